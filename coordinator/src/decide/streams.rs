@@ -72,10 +72,16 @@ pub fn heartbeat(
     let g = require_group(draft, group)?;
     let m = g.members.get(&id).ok_or_else(|| unknown_member(&id))?;
     let view = view::respond(g, m, h, s, had.as_deref(), &mut memory);
+    // A client that lacks a source topic ends after two intervals.
+    let heartbeat_interval_ms =
+        match view.statuses.iter().any(|s| s.code == StreamsStatus::MISSING_SOURCE_TOPICS) {
+            true => g.config.streams.heartbeat_interval_ms,
+            false => super::view::interval_ms(g, m),
+        };
     let response = ConsumerView {
         member: id.clone(),
         epoch: m.epoch,
-        heartbeat_interval_ms: super::view::interval_ms(g, m),
+        heartbeat_interval_ms,
         assignment: None,
         streams: Some(Box::new(view)),
     };

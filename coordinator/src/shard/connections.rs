@@ -31,7 +31,7 @@ impl LeaderState {
 impl Shard {
     /// The connection of a Kafka member has ended. It counts as dead if it is not heard within
     /// `consumer.disconnect.timeout.ms`. `heard_at`: when it was heard last on this connection. If
-    /// it was heard later, it has another one.
+    /// it was heard later, or a heartbeat of it is held, it has another one.
     pub fn connection_ended(
         &mut self,
         group: &GroupId,
@@ -40,6 +40,9 @@ impl Shard {
         now: Now,
     ) {
         let Some(l) = &mut self.leader_state else { return };
+        if l.long_polls.contains_key(&(group.clone(), member.clone())) {
+            return;
+        }
         let session = self.state.groups.get(group).and_then(|g| session_of(g, member));
         let Some((session_ms, is_stated)) = session else { return };
         let Some(session_ends) = l.session_ends(group, member) else { return };

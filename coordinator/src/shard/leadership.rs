@@ -214,7 +214,7 @@ impl Shard {
                 refresh_group(l, &id, g, &self.metadata, &self.limits, now);
             }
             classic::follow_batch(l, &mut self.out, &id, group, &self.limits, now);
-            requeue_long_polls(l, &id, now);
+            wake_long_polls(l, &id, group, &members, &self.limits, now);
         }
     }
 }

@@ -20,7 +20,13 @@ pub(super) struct LongPoll {
     command: Arc<QueuedCommand>,
     pub(super) until: Millis,
     response: Response,
+    /// The group has changed since the response was decided, but the target of this epoch leaves the
+    /// member as it is. The heartbeat is decided again when the wait ends.
+    passed_over: Option<Epoch>,
 }
+
+/// To decide a heartbeat and respond costs as much as this many partitions in a step.
+const PARTITIONS_PER_HEARTBEAT: usize = 20;
 
 /// The longest wait of a Kafka member, ms: as for HTTP members a part of the session, so that a
 /// lost response costs no member its partitions.
@@ -134,13 +140,17 @@ pub(super) fn respond_or_hold(
     if leader.released.remove(&key) {
         return out.push_back(Action::Reply { ticket, result });
     }
-    let held = LongPoll { ticket, command, until, response: response.clone() };
+    let held = LongPoll { ticket, command, until, response: response.clone(), passed_over: None };
     // The time may have passed while the entry was in flight. A deadline before the last poll would
     // mean that the driver was late, and move all timers (`safety.md` 19).
     let timer = Timer::Wait(key.0.clone(), key.1.clone());
     leader.timers.arm(timer, until.max(leader.polled_at));
-    if let Some(earlier) = leader.long_polls.insert(key, held) {
-        out.push_back(Action::Reply { ticket: earlier.ticket, result: Ok(earlier.response) });
+    match leader.long_polls.insert(key, held) {
+        Some(earlier) if earlier.passed_over.is_some() => leader.decide_again(earlier, true),
+        Some(LongPoll { ticket, response, .. }) => {
+            out.push_back(Action::Reply { ticket, result: Ok(response) })
+        }
+        None => {}
     }
 }
 
@@ -154,7 +164,7 @@ pub(super) fn end_long_poll(
     now: Now,
 ) {
     let Some(long_poll) = leader.take_long_poll(group, member, now) else { return };
-    if leader.is_in_flight(group) {
+    if leader.is_in_flight(group) || long_poll.passed_over.is_some() {
         leader.decide_again(long_poll, true);
     } else {
         let (ticket, result) = (long_poll.ticket, Ok(long_poll.response));
@@ -191,8 +201,51 @@ fn has_member(g: &Group, member: &MemberId) -> bool {
 }
 
 /// Decides the long polls of a changed group again, because there may be news for their members.
+/// `changed` are the members that the batch names.
+///
+/// In a large group, Kafka members that only get a new epoch go on waiting. Otherwise each join
+/// would cost a record and a response for every member at once, and other groups would wait.
+pub(super) fn wake_long_polls(
+    l: &mut LeaderState,
+    id: &GroupId,
+    group: Option<&Group>,
+    changed: &BTreeSet<MemberId>,
+    limits: &Limits,
+    now: Now,
+) {
+    let is_large = |g: &&Group| g.members.len() * PARTITIONS_PER_HEARTBEAT > limits.step_partitions;
+    let Some(g) = group.filter(is_large) else { return requeue_long_polls(l, id, now) };
+    let polls = l.long_polls.range_mut((id.clone(), MemberId::default())..);
+    let mut woken: Vec<MemberId> = changed.iter().cloned().collect();
+    for ((_, member), poll) in polls.take_while(|(key, _)| key.0 == *id) {
+        if poll.passed_over == Some(g.target_epoch) || has_its_target(g, member) {
+            poll.passed_over = Some(g.target_epoch);
+        } else {
+            woken.push(member.clone());
+        }
+    }
+    requeue(l, id, woken, now);
+}
+
+/// Whether a member of the consumer protocol has exactly the partitions of its target.
+fn has_its_target(g: &Group, id: &MemberId) -> bool {
+    g.members.get(id).is_some_and(|m| {
+        let target = g.target.get(id).into_iter().flat_map(|partitions| partitions.iter());
+        !m.conforming()
+            && m.classic.is_none()
+            && m.streams.is_none()
+            && m.state == MemberState::Stable
+            && m.assigned.keys().eq(target)
+    })
+}
+
+/// Decides all long polls of a group again.
 pub(super) fn requeue_long_polls(l: &mut LeaderState, id: &GroupId, now: Now) {
     let members: Vec<MemberId> = l.long_polls_of(id).cloned().collect();
+    requeue(l, id, members, now);
+}
+
+fn requeue(l: &mut LeaderState, id: &GroupId, members: Vec<MemberId>, now: Now) {
     for m in members {
         if let Some(long_poll) = l.take_long_poll(id, &m, now) {
             l.decide_again(long_poll, false);

@@ -38,7 +38,7 @@ pub(super) fn arm_assign(l: &mut LeaderState, group: &GroupId, g: Option<&Group>
     let is_due =
         |g: &Group| g.pause.is_none() && (g.epoch > g.target_epoch || g.can_continue_moves());
     // Members without long polls compute the target with their next heartbeat.
-    if g.is_some_and(|g| is_due(g) && (g.has_conforming() || l.has_long_poll(group))) {
+    if g.is_some_and(|g| is_due(g) && (l.has_long_poll(group) || g.has_conforming())) {
         l.timers.arm(Timer::Command(group.clone(), TimerCommand::Refresh), at);
     }
 }

@@ -388,7 +388,8 @@ impl Metadata {
         self.group_configs.get(group).map(GroupConfig::with).unwrap_or_default()
     }
 
-    fn sets(&self, group: &GroupId, setting: Setting) -> bool {
+    /// Whether the group has a value of its own for this setting.
+    pub fn sets(&self, group: &GroupId, setting: Setting) -> bool {
         self.group_configs.get(group).is_some_and(|settings| settings.contains_key(&setting))
     }
 

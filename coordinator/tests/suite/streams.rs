@@ -138,6 +138,18 @@ fn list_says_which_topics_an_application_waits_for() {
 }
 
 #[test]
+fn a_member_without_its_source_topic_gets_no_short_interval() {
+    let mut w = harness();
+    w.set_config(Setting::StreamsInitialDelay, Some(3_000));
+    let interval = |w: &mut ShardHarness, id| {
+        w.kafka_heartbeat(StreamsClient::new(id).heartbeat()).unwrap().heartbeat_interval_ms
+    };
+    assert_eq!(interval(&mut w, "a"), 100, "it waits for its tasks");
+    w.change_metadata(MetaCommand::DeleteTopic { name: "t".into() });
+    assert_eq!(interval(&mut w, "b"), 5_000, "it ends after two intervals");
+}
+
+#[test]
 fn only_the_member_with_the_task_commits() {
     let (mut w, a, _) = two_members();
     let mut commit = |partition| {

@@ -17,6 +17,8 @@ impl Simulation {
             for n in 0..self.replicas.nodes.len() {
                 let clocks = self.replicas.clocks(n, self.now);
                 let shard = &mut self.replicas.nodes[n].shard;
+                // The gateway ends the wait first.
+                shard.release(&c.group, &c.id, clocks);
                 shard.connection_ended(&c.group, &c.id, clocks.mono_ms, clocks);
             }
         }

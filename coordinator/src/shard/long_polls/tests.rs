@@ -6,6 +6,7 @@ use crate::{
     consumer_protocol::{ConsumerProtocolSubscription, VERSION_MAX},
     types::{
         config::{GroupConfig, Setting},
+        encoding::FeatureLevel,
         topics::{MetaCommand, Metadata},
     },
 };
@@ -196,6 +197,23 @@ fn a_change_reaches_held_members_at_once() {
 }
 
 #[test]
+fn a_change_of_a_large_group_wakes_only_members_whose_partitions_move() {
+    let mut w = Harness::new(3);
+    w.shard.limits.step_partitions = PARTITIONS_PER_HEARTBEAT;
+    let (mut a, mut b) = (Consumer::join(&mut w, "a"), Consumer::join(&mut w, "b"));
+    a.settle(&mut w);
+    b.settle(&mut w);
+    assert_eq!((a.owned[&7].len(), b.owned[&7].len()), (2, 1));
+    let (a_waits, b_waits) = (a.wait(&mut w), b.wait(&mut w));
+    Consumer::join(&mut w, "c");
+    w.advance(100);
+    assert_eq!(w.view(a_waits).assignment.as_ref().map(|a| a[&7].len()), Some(1));
+    assert!(w.is_held(b_waits));
+    w.advance(WAIT_MS - 100);
+    assert_eq!(w.view(b_waits).epoch, b.epoch + 1, "the response is not the old one");
+}
+
+#[test]
 fn a_response_is_held_until_its_limit_or_another_request() {
     let mut w = Harness::new(4);
     let mut a = Consumer::join(&mut w, "a");
@@ -289,12 +307,32 @@ fn held_members_learn_of_changed_topics() {
     assert_eq!(w.view(waits).assignment.as_ref().map(|a| a[&7].len()), Some(5));
 }
 
+/// A proxy may close the old connection of a member after the member has used a new one.
+#[test]
+fn a_held_member_has_a_connection() {
+    for is_held in [true, false] {
+        let mut w = Harness::new(2);
+        w.metadata.feature_level = FeatureLevel::V0_2;
+        w.change_metadata(MetaCommand::SetGroupConfig {
+            group: "g".into(),
+            settings: [(Setting::DisconnectTimeout, Some(3_000))].into(),
+        });
+        let mut a = Consumer::join(&mut w, "a");
+        a.settle(&mut w);
+        w.send(a.heartbeat(None), if is_held { 5_000 } else { 0 });
+        w.shard.connection_ended(&"g".into(), &"a".into(), w.now.mono_ms, w.now);
+        w.advance(4_000);
+        assert_eq!(w.group().members.contains_key(&"a".into()), is_held);
+    }
+}
+
 /// The first join of a classic member. `random` is part of its id.
-fn classic_join(random: u128) -> Command {
+fn classic_join(random: u128, instance_id: Option<&str>) -> Command {
     let topics = ConsumerProtocolSubscription { topics: vec!["t".into()], ..Default::default() };
     let metadata = topics.encode(VERSION_MAX).expect("a short subscription");
     Command::Classic(ClassicCommand::Join(Box::new(JoinGroup {
         random,
+        instance_id: instance_id.map(Into::into),
         client_id: "c".into(),
         session_timeout_ms: 10_000,
         rebalance_timeout_ms: 10_000,
@@ -304,10 +342,9 @@ fn classic_join(random: u128) -> Command {
     })))
 }
 
-#[test]
-fn a_classic_member_is_held_while_its_group_is_stable() {
-    let mut w = Harness::new(2);
-    let joins = w.send(classic_join(1), 0);
+/// Forms a stable group of one classic member, and returns its heartbeat.
+fn form_classic_group(w: &mut Harness, instance_id: Option<&str>) -> Command {
+    let joins = w.send(classic_join(1, instance_id), 0);
     w.advance(10_000);
     let Some(Ok(Response::Classic(ClassicResponse::Joined(joined)))) = w.responses.get(&joins)
     else {
@@ -316,7 +353,7 @@ fn a_classic_member_is_held_while_its_group_is_stable() {
     let (member, generation) = (joined.member.clone(), joined.generation);
     let heartbeat = Command::Classic(ClassicCommand::Heartbeat(ClassicHeartbeat {
         member: member.clone(),
-        instance_id: None,
+        instance_id: instance_id.map(Into::into),
         generation,
     }));
     let completing = w.send(heartbeat.clone(), WAIT_MS);
@@ -324,18 +361,37 @@ fn a_classic_member_is_held_while_its_group_is_stable() {
     let assignments = [(member.clone(), vec![1].into())].into();
     let sync = SyncGroup { member, generation, assignments, ..SyncGroup::default() };
     w.send(Command::Classic(ClassicCommand::Sync(sync)), 0);
+    heartbeat
+}
 
+fn classic_code(w: &Harness, ticket: Ticket) -> ClassicCode {
+    match &w.responses[&ticket] {
+        Err(GroupError::Classic { code, .. }) => *code,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_new_process_of_a_static_member_ends_the_wait_of_the_old_one() {
+    let mut w = Harness::new(2);
+    let heartbeat = form_classic_group(&mut w, Some("pod-1"));
+    let waits = w.send(heartbeat, WAIT_MS);
+    assert!(w.is_held(waits));
+    w.send(classic_join(2, Some("pod-1")), 0);
+    assert_eq!(classic_code(&w, waits), ClassicCode::FencedInstanceId);
+}
+
+#[test]
+fn a_classic_member_is_held_while_its_group_is_stable() {
+    let mut w = Harness::new(2);
+    let heartbeat = form_classic_group(&mut w, None);
     let waits = w.send(heartbeat.clone(), WAIT_MS);
     assert!(w.is_held(waits));
     w.advance(WAIT_MS);
     assert!(matches!(w.responses[&waits], Ok(Response::Classic(ClassicResponse::Heartbeat))));
     let waits = w.send(heartbeat.clone(), WAIT_MS);
-    w.send(classic_join(2), 0);
-    let code = |ticket| match &w.responses[&ticket] {
-        Err(GroupError::Classic { code, .. }) => *code,
-        other => panic!("{other:?}"),
-    };
-    assert_eq!(code(waits), ClassicCode::RebalanceInProgress);
+    w.send(classic_join(2, None), 0);
+    assert_eq!(classic_code(&w, waits), ClassicCode::RebalanceInProgress);
     let preparing = w.send(heartbeat, WAIT_MS);
     assert!(!w.is_held(preparing), "the member has to join again");
 }
