@@ -147,7 +147,7 @@ impl Gateway {
     /// process ends.
     pub async fn listen(self: &Arc<Self>, slot: Option<u16>) -> std::io::Result<()> {
         let address = SocketAddr::new(self.config.listen.ip(), self.port(slot));
-        let listener = TcpListener::bind(address).await?;
+        let listener = bind(address).await?;
         tracing::info!(%address, broker = slot.and_then(|s| self.upstream().broker_at(s)), "Kafka listener");
         tokio::spawn(self.clone().accept(listener, slot));
         Ok(())
@@ -230,4 +230,20 @@ impl Gateway {
         }
         connection::serve(self, stream, peer.ip(), entry).await
     }
+}
+
+/// Listens with room for many waiting connections. All members of a shard connect at once when its
+/// leader changes, and a client that finds no room tries again only after a second.
+#[cfg(not(madsim))]
+async fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
+    use tokio::net::TcpSocket;
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(CONNECTIONS_MAX as u32)
+}
+
+#[cfg(madsim)]
+async fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
+    TcpListener::bind(address).await
 }

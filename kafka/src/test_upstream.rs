@@ -54,6 +54,7 @@ pub struct FakeGroup {
     /// Loses the connection at the next commit, and keeps the commit.
     pub delays_next_commit: bool,
     pub delayed: Option<OffsetCommitRequest>,
+    pub throttle_time_ms: i32,
     /// Its settings, by their names.
     pub settings: BTreeMap<String, String>,
 }
@@ -98,7 +99,8 @@ impl FakeGroup {
             _ if request.member_id.is_empty() => 25,
             _ => 82,
         };
-        let mut response = OffsetCommitResponse::default();
+        let mut response =
+            OffsetCommitResponse { throttle_time_ms: self.throttle_time_ms, ..Default::default() };
         for t in &request.topics {
             let mut topic =
                 OffsetCommitResponseTopic { name: t.name.clone(), ..Default::default() };

@@ -1,6 +1,9 @@
 //! ConsumerGroupHeartbeat: the heartbeats of the consumer protocol (KIP-848).
 
-use super::service::{Caller, NodeGroups, UNEXPECTED, error_code};
+use super::{
+    service::{Caller, NodeGroups, UNEXPECTED, error_code},
+    topic_names::TopicNames,
+};
 use crate::codec::messages::{
     ConsumerGroupHeartbeatRequest as Heartbeat,
     ConsumerGroupHeartbeatResponse as HeartbeatResponse,
@@ -12,10 +15,8 @@ use baton_coordinator::{
     types::{
         ids::{MemberId, TopicName},
         state::ClientInfo,
-        topics::Metadata,
     },
 };
-use std::collections::BTreeSet;
 
 impl NodeGroups {
     pub(super) async fn consumer_group_heartbeat(
@@ -45,7 +46,7 @@ impl NodeGroups {
         };
         match result {
             Ok(Response::ConsumerGroupHeartbeat(view)) => {
-                let mut response = response(view, &self.node.metadata());
+                let mut response = response(view, &self.topic_names());
                 if !member_id.is_empty() {
                     response.member_id = Some(member_id);
                 }
@@ -86,19 +87,11 @@ fn command(caller: &Caller, h: Heartbeat) -> ConsumerHeartbeat {
 }
 
 /// Leaves out topics that exist only in Baton: the client could not resolve their ids.
-fn response(view: ConsumerView, metadata: &Metadata) -> HeartbeatResponse {
-    let own: BTreeSet<u128> = match metadata.topics.len() == metadata.upstream_topics.len() {
-        true => BTreeSet::new(),
-        false => {
-            let topics = metadata.topics.iter();
-            let own = topics.filter(|(name, _)| !metadata.upstream_topics.contains(*name));
-            own.map(|(_, topic)| topic.id).collect()
-        }
-    };
+fn response(view: ConsumerView, names: &TopicNames) -> HeartbeatResponse {
     let assignment = view.assignment.map(|topics| Assignment {
         topic_partitions: topics
             .into_iter()
-            .filter(|(topic_id, _)| !own.contains(topic_id))
+            .filter(|(topic_id, _)| !names.is_own(*topic_id))
             .map(|(topic_id, partitions)| TopicPartitions {
                 topic_id,
                 partitions: partitions.into_iter().collect(),

@@ -5,6 +5,10 @@
 //! not with its next heartbeat. No client may give up while it waits: [`Heartbeats`] knows what the
 //! client of a connection does, and what it was told.
 
+mod impatient;
+
+pub use impatient::ImpatientMembers;
+
 use super::{
     lane::LaneError,
     service::{Caller, NodeGroups, REQUEST_TIMEOUT, request},
@@ -37,10 +41,15 @@ const LONGEST_INTERVAL_MS: Millis = 5_000;
 const SOON_MS: Millis = 100;
 /// With a shorter interval, librdkafka closes the connection when a busy machine delays a response.
 const SHORTEST_INTERVAL_MS: Millis = 800;
-/// The same for a client that counts from the response.
+/// The interval of a client that counts it from the response.
 const AT_ONCE_MS: Millis = 20;
-/// The interval of a client whose heartbeats are held for longer than that.
-const HELD_INTERVAL_MS: Millis = 1_000;
+/// The interval of a held member of a streams group. It is deaf for this time after each commit.
+const STREAMS_INTERVAL_MS: Millis = 1_000;
+/// A member that commits twice within this time is hardly ever held. It learns of a change with its
+/// next heartbeat, so this is its interval.
+const BUSY_INTERVAL_MS: Millis = 250;
+/// It keeps that interval for a while, because Java's client logs each change.
+const BUSY_FOR: Duration = Duration::from_secs(10);
 
 /// What a client does while the response to its heartbeat is late.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,7 +61,9 @@ enum Habit {
     /// Its interval begins with the request. A member of the consumer protocol gives up when the
     /// interval has passed.
     GivesUp,
-    /// Its interval begins with the request. It sends the next one after a late response at once.
+    /// Its interval begins with the request. A member of the consumer protocol uses a whole core
+    /// while a response is later than that. It starts a changed interval again at the response, so
+    /// a longer one would leave it deaf for that time.
     Waits,
     /// Its interval begins with the response.
     Pauses,
@@ -85,6 +96,7 @@ pub struct Heartbeats {
     interrupted: watch::Sender<bool>,
     has_ended: AtomicBool,
     last: Mutex<Option<Last>>,
+    commits: Mutex<Commits>,
     /// When the members were heard last on this connection. A process has one in each group.
     members: Mutex<BTreeMap<(GroupId, MemberId), Instant>>,
 }
@@ -97,16 +109,24 @@ struct Last {
     told_ms: Millis,
 }
 
-/// The longest interval between the heartbeats of a member that is held. Only a group whose
-/// interval nobody has set gets a longer one.
-fn longest_interval_ms(group: &str, is_streams: bool, metadata: &Metadata) -> Millis {
-    let (group, interval) = (GroupId::from(group), Setting::HeartbeatInterval);
-    let config = metadata.config_of(&group);
-    if is_streams {
-        return config.streams.heartbeat_interval_ms;
-    }
-    match metadata.group_configs.get(&group).is_some_and(|set| set.contains_key(&interval)) {
-        true => config.heartbeat_interval_ms,
+/// The commits on a connection.
+#[derive(Debug, Default)]
+struct Commits {
+    last: Option<Instant>,
+    /// When one came soon after another.
+    last_busy: Option<Instant>,
+}
+
+/// The longest interval between the heartbeats of a member that is held. An interval that is set
+/// for the group counts.
+fn longest_interval_ms(group: &GroupId, is_streams: bool, metadata: &Metadata) -> Millis {
+    let config = metadata.config_of(group);
+    match is_streams {
+        true if metadata.sets(group, Setting::StreamsHeartbeatInterval) => {
+            config.streams.heartbeat_interval_ms
+        }
+        true => STREAMS_INTERVAL_MS,
+        false if metadata.sets(group, Setting::HeartbeatInterval) => config.heartbeat_interval_ms,
         false => LONGEST_INTERVAL_MS.min(config.session_timeout_ms / 3),
     }
 }
@@ -161,6 +181,17 @@ impl Heartbeats {
         members.iter().map(|((g, m), at)| (g.clone(), m.clone(), at.elapsed())).collect()
     }
 
+    pub fn note_commit(&self, now: Instant) {
+        let mut commits = locked(&self.commits);
+        let before = commits.last.replace(now);
+        if before.is_some_and(|at| now - at < Duration::from_millis(BUSY_INTERVAL_MS)) {
+            commits.last_busy = Some(now);
+        }
+    }
+    fn is_busy(&self) -> bool {
+        locked(&self.commits).last_busy.is_some_and(|at| at.elapsed() < BUSY_FOR)
+    }
+
     fn hold(&self, for_ms: Millis) -> Option<Hold> {
         let is_over = self.interrupted.subscribe();
         let is_possible = for_ms > 0 && self.habit() != Habit::Stops && !*is_over.borrow();
@@ -183,7 +214,8 @@ impl Heartbeats {
         }
         self.hold(match self.habit() {
             Habit::GivesUp => shortened(last.told_ms),
-            _ => longest_ms,
+            Habit::Waits => last.told_ms.saturating_sub(SOON_MS),
+            Habit::Pauses | Habit::Stops => longest_ms,
         })
     }
 
@@ -202,6 +234,11 @@ impl Heartbeats {
         let mut last = locked(&self.last);
         let told_ms = last.map_or(named_ms, |last| last.told_ms);
         let next_ms = match (held_ms, self.habit()) {
+            // In proportion to an interval that was set for a slow network.
+            (_, Habit::GivesUp | Habit::Waits) if self.is_busy() => {
+                named_ms.min(BUSY_INTERVAL_MS.max(named_ms / 4))
+            }
+            (None, Habit::Pauses) if self.is_busy() => named_ms.min(SOON_MS),
             // Otherwise the leader cannot hold it.
             (Some(held_ms), habit) if is_early || waited_ms >= held_ms * 4 / 5 => match habit {
                 Habit::Pauses => AT_ONCE_MS,
@@ -211,8 +248,7 @@ impl Heartbeats {
                 // In steps: between two heartbeats no response is held, and that time must not be
                 // longer than without held responses.
                 Habit::GivesUp => (told_ms + (told_ms / 2).min(500)).min(longest_ms),
-                // Always the same: Java's client starts a changed interval again.
-                Habit::Waits | Habit::Stops => named_ms.min(HELD_INTERVAL_MS),
+                Habit::Waits | Habit::Stops => named_ms,
             },
             _ => named_ms,
         };
@@ -237,7 +273,8 @@ impl NodeGroups {
         h: ConsumerHeartbeat,
     ) -> Result<Result<Response, RequestError>, LaneError> {
         let (epoch, arrived) = (h.epoch, Instant::now());
-        let longest_ms = longest_interval_ms(group, h.streams.is_some(), &self.node.metadata());
+        let longest_ms =
+            longest_interval_ms(&group.into(), h.streams.is_some(), &self.node.metadata());
         let reports = h.owned.is_some() || h.streams.as_ref().is_some_and(|s| s.active.is_some());
         let hold = match epoch > 0 {
             true => caller.heartbeats.hold_consumer(reports, longest_ms, arrived),
@@ -257,7 +294,13 @@ impl NodeGroups {
         if let Ok(Response::ConsumerGroupHeartbeat(view)) = &mut result
             && epoch >= 0
         {
-            let (has_news, named_ms) = (view.has_news(epoch), view.heartbeat_interval_ms);
+            let (has_news, mut named_ms) = (view.has_news(epoch), view.heartbeat_interval_ms);
+            // A client that lacks a source topic ends after two intervals, so it keeps the long one.
+            if view.streams.as_ref().is_some_and(|s| s.statuses.is_empty())
+                && caller.heartbeats.habit() == Habit::Waits
+            {
+                named_ms = named_ms.min(longest_ms);
+            }
             view.heartbeat_interval_ms =
                 caller.heartbeats.next_interval(held_ms, has_news, named_ms, longest_ms, arrived);
         }
@@ -284,38 +327,6 @@ impl NodeGroups {
             self.impatient_members.remove(&member);
         }
         response
-    }
-}
-
-/// Members whose clients close the connection while a heartbeat is held, because they wait for less
-/// time than others. They are not held any more.
-#[derive(Debug, Default)]
-pub struct ImpatientMembers(Mutex<BTreeMap<MemberId, (u32, Instant)>>);
-
-/// One closed connection can have other reasons.
-const CLOSED_MAX: u32 = 2;
-/// A member without heartbeats is forgotten after this time.
-const FORGET_AFTER: Duration = Duration::from_secs(600);
-
-impl ImpatientMembers {
-    /// The client has closed the connection while a heartbeat of the member was held.
-    pub fn add(&self, member: &MemberId, now: Instant) {
-        let mut members = locked(&self.0);
-        members.retain(|_, (_, last)| now - *last < FORGET_AFTER);
-        let (closed, last) = members.entry(member.clone()).or_insert((0, now));
-        (*closed, *last) = (*closed + 1, now);
-    }
-
-    /// The client has waited for nearly the whole time.
-    pub fn remove(&self, member: &MemberId) {
-        locked(&self.0).remove(member);
-    }
-
-    pub fn contains(&self, member: &MemberId, now: Instant) -> bool {
-        let mut members = locked(&self.0);
-        let Some((closed, last)) = members.get_mut(member) else { return false };
-        *last = now;
-        *closed >= CLOSED_MAX
     }
 }
 
@@ -381,17 +392,16 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_waits_returns_after_the_response() {
+    fn java_gets_its_response_within_an_interval_that_stays_the_same() {
         let heartbeats = Heartbeats::default();
         heartbeats.set_client("apache-kafka-java", "");
-        heartbeats.next_interval(None, true, 50, 5_000, ago(0));
-        assert_eq!(for_ms(heartbeats.hold_consumer(true, 5_000, Instant::now())), Some(5_000));
-        for (waited, has_news) in [(5_000, false), (10, true)] {
-            let next = heartbeats.next_interval(Some(5_000), has_news, 5_000, 5_000, ago(waited));
-            assert_eq!(next, HELD_INTERVAL_MS);
+        heartbeats.next_interval(None, true, 100, 5_000, ago(0));
+        assert_eq!(for_ms(heartbeats.hold_consumer(true, 5_000, Instant::now())), None);
+        for (waited, has_news) in [(900, false), (10, true)] {
+            let next = heartbeats.next_interval(Some(900), has_news, 1_000, 5_000, ago(waited));
+            assert_eq!(next, 1_000);
+            assert_eq!(for_ms(heartbeats.hold_consumer(true, 5_000, Instant::now())), Some(900));
         }
-        let next = heartbeats.next_interval(Some(5_000), false, 5_000, 5_000, ago(1));
-        assert_eq!(next, 5_000, "another node leads the group and held nothing");
     }
 
     #[test]
@@ -412,13 +422,19 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_gives_up_twice_is_not_held_again() {
-        let (members, now, a) = (ImpatientMembers::default(), Instant::now(), "a".into());
-        members.add(&a, now);
-        assert!(!members.contains(&a, now));
-        members.add(&a, now);
-        assert!(members.contains(&a, now) && !members.contains(&"b".into(), now));
-        members.remove(&a);
-        assert!(!members.contains(&a, now));
+    fn a_member_that_commits_often_gets_a_short_interval() {
+        for (client, usual_ms) in [("librdkafka", 800), ("apache-kafka-java", 1_000)] {
+            let heartbeats = Heartbeats::default();
+            heartbeats.set_client(client, "");
+            heartbeats.interrupt(false);
+            let next =
+                |named_ms| heartbeats.next_interval(Some(800), false, named_ms, 5_000, ago(0));
+            for at_ms in [20_100, 20_000, 5_100, 100] {
+                heartbeats.note_commit(ago(at_ms));
+            }
+            assert_eq!(next(1_000), usual_ms, "it committed often long ago");
+            heartbeats.note_commit(ago(0));
+            assert_eq!([50, 1_000, 8_000].map(next), [50, 250, 2_000]);
+        }
     }
 }

@@ -17,7 +17,7 @@ use baton_coordinator::{
 pub use completed::Completed;
 pub use requests::READ_VERSION;
 use requests::{Commit, Fetch, Refused, TxnCommit, refused};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Instant};
 
 /// The first versions in which topics have ids instead of names.
 const OFFSETS_BY_ID: i16 = 10;
@@ -56,6 +56,7 @@ impl NodeGroups {
         caller: &Caller,
         mut request: OffsetCommitRequest,
     ) -> OffsetCommitResponse {
+        caller.heartbeats.note_commit(Instant::now());
         if caller.version >= OFFSETS_BY_ID {
             let names = self.names_of(request.topics.iter().map(|t| t.topic_id)).await;
             request.topics.iter_mut().for_each(|t| t.name = names.name(t.topic_id));

@@ -1,6 +1,7 @@
 //! Group requests to a real node, in front of a small upstream that stores offsets.
 
 mod brokers;
+mod held;
 mod principals;
 mod streams;
 mod upstream_groups;
@@ -23,10 +24,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::{
-    net::TcpListener,
-    time::{sleep, timeout},
-};
+use tokio::{net::TcpListener, time::sleep};
 
 async fn start() -> (NodeGroups, Arc<FakeUpstream>) {
     start_behind(&[]).await
@@ -339,45 +337,6 @@ async fn a_classic_member_joins_syncs_commits_and_leaves() {
     let leave = LeaveGroupRequest { group_id: "g".into(), member_id, ..Default::default() };
     assert_eq!(call(&groups, 1, &leave).await.error_code, 0);
     assert_eq!(call(&groups, 1, &leave).await.error_code, 25);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_response_to_a_heartbeat_waits_for_news_or_another_request() {
-    let (groups, _upstream) = start().await;
-    let epoch = join(&groups).await;
-    let connection = Arc::new(Heartbeats::default());
-    connection.set_client("kgo", ""); // it can be held for seconds
-    let owned = ConsumerGroupHeartbeatRequestTopicPartitions {
-        topic_id: groups.node.metadata().topics[&TOPIC.into()].id,
-        partitions: vec![0, 1],
-    };
-    let report =
-        ConsumerGroupHeartbeatRequest { topic_partitions: Some(vec![owned]), ..heartbeat(epoch) };
-    let send = || call_on(&groups, &connection, None, 1, &report);
-    assert_eq!(send().await.heartbeat_interval_ms, 1_000, "the first one on a connection");
-    let mut held = Box::pin(send());
-    assert!(timeout(Duration::from_millis(300), &mut held).await.is_err(), "no news");
-    connection.interrupt(false);
-    let released = held.await;
-    assert_eq!((released.error_code, released.member_epoch), (0, epoch));
-    assert!(released.heartbeat_interval_ms < 1_000, "the next one can be held again");
-    connection.resume();
-
-    let other = ConsumerGroupHeartbeatRequest { member_id: "n".into(), ..heartbeat(0) };
-    let (changed, joined) = tokio::join!(
-        async {
-            loop {
-                let response = send().await;
-                if response.assignment.is_some() || response.error_code != 0 {
-                    return response;
-                }
-            }
-        },
-        call(&groups, 1, &other)
-    );
-    assert_eq!((changed.error_code, joined.error_code), (0, 0));
-    let kept = changed.assignment.map(|a| a.topic_partitions[0].partitions.len());
-    assert_eq!(kept, Some(1), "the other partition is for the new member");
 }
 
 #[tokio::test(flavor = "multi_thread")]

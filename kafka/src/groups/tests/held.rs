@@ -1,0 +1,110 @@
+//! Heartbeats whose responses are held.
+
+use super::*;
+use prometheus_client::{encoding::text::encode, registry::Registry};
+use tokio::time::timeout;
+
+/// A connection of the only member, on which its heartbeats can be held for seconds.
+struct Connection<'a> {
+    groups: &'a NodeGroups,
+    heartbeats: Arc<Heartbeats>,
+    report: ConsumerGroupHeartbeatRequest,
+}
+
+impl<'a> Connection<'a> {
+    async fn open(groups: &'a NodeGroups, epoch: i32) -> Self {
+        let heartbeats = Arc::new(Heartbeats::default());
+        heartbeats.set_client("kgo", "");
+        let owned = ConsumerGroupHeartbeatRequestTopicPartitions {
+            topic_id: groups.node.metadata().topics[&TOPIC.into()].id,
+            partitions: vec![0, 1],
+        };
+        let report = ConsumerGroupHeartbeatRequest {
+            topic_partitions: Some(vec![owned]),
+            ..heartbeat(epoch)
+        };
+        let connection = Self { groups, heartbeats, report };
+        let first = connection.send().await;
+        assert_eq!((first.member_epoch, first.heartbeat_interval_ms), (epoch, 1_000));
+        assert!(first.assignment.is_some(), "the last response may have been lost");
+        connection
+    }
+
+    async fn send(&self) -> ConsumerGroupHeartbeatResponse {
+        call_on(self.groups, &self.heartbeats, None, 1, &self.report).await
+    }
+
+    /// Sends a heartbeat that must be held. Then another request arrives, or the connection ends.
+    async fn hold_and_interrupt(&self, has_ended: bool) -> ConsumerGroupHeartbeatResponse {
+        let mut held = Box::pin(self.send());
+        assert!(timeout(Duration::from_millis(300), &mut held).await.is_err(), "no news");
+        self.heartbeats.interrupt(has_ended);
+        let response = held.await;
+        self.heartbeats.resume();
+        response
+    }
+}
+
+/// How many long polls the node has answered, and how many other requests.
+fn count_requests(groups: &NodeGroups) -> [u64; 2] {
+    let (mut registry, mut text) = (Registry::default(), String::new());
+    groups.node.register_metrics(&mut registry);
+    encode(&mut text, &registry).expect("valid metrics");
+    ["baton_long_poll_duration_seconds_count", "baton_request_duration_seconds_count"].map(|name| {
+        let line = text.lines().find(|line| line.starts_with(name));
+        line.and_then(|l| l.rsplit(' ').next()?.parse().ok()).expect("a number")
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_response_to_a_heartbeat_waits_for_news_or_another_request() {
+    let (groups, _upstream) = start().await;
+    let epoch = join(&groups).await;
+    let connection = Connection::open(&groups, epoch).await;
+    let [long_polls, others] = count_requests(&groups);
+    let released = connection.hold_and_interrupt(false).await;
+    assert_eq!((released.error_code, released.member_epoch), (0, epoch));
+    assert!(released.heartbeat_interval_ms < 1_000, "the next one can be held again");
+    assert_eq!(count_requests(&groups), [long_polls + 1, others]);
+
+    let other = ConsumerGroupHeartbeatRequest { member_id: "n".into(), ..heartbeat(0) };
+    let (changed, joined) = tokio::join!(
+        async {
+            loop {
+                let response = connection.send().await;
+                if response.assignment.is_some() || response.error_code != 0 {
+                    return response;
+                }
+            }
+        },
+        call(&groups, 1, &other)
+    );
+    assert_eq!((changed.error_code, joined.error_code), (0, 0));
+    let kept = changed.assignment.map(|a| a.topic_partitions[0].partitions.len());
+    assert_eq!(kept, Some(1), "the other partition is for the new member");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_closes_its_connections_returns_and_is_not_held() {
+    let (groups, _upstream) = start().await;
+    let epoch = join(&groups).await;
+    for _ in 0..2 {
+        let connection = Connection::open(&groups, epoch).await;
+        connection.hold_and_interrupt(true).await;
+        groups.connection_ended(&connection.heartbeats);
+    }
+    assert_eq!(count_requests(&groups)[0], 2, "the leader holds neither of them");
+    let response = Connection::open(&groups, epoch).await.send().await;
+    assert_eq!((response.error_code, response.heartbeat_interval_ms), (0, 1_000));
+    assert_eq!(count_requests(&groups)[0], 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn quotas_of_the_upstream_do_not_throttle_heartbeats() {
+    let (groups, upstream) = start().await;
+    upstream.group().throttle_time_ms = 700;
+    let epoch = join(&groups).await;
+    assert_eq!(commit(&groups, "m", epoch, 1).await, 0);
+    let response = Connection::open(&groups, epoch).await.hold_and_interrupt(false).await;
+    assert_eq!((response.error_code, response.throttle_time_ms), (0, 0));
+}
