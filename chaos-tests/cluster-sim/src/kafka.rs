@@ -4,6 +4,9 @@
 //! At first one client uses the address of the upstream, which then coordinates the group. Baton takes
 //! it over when this client has gone (rule 32).
 //!
+//! The heartbeats of one member are held. No leader answers one after its successor was elected
+//! (rule 36).
+//!
 //! Three nodes lose leaderships, their connections and their processes, while members pause for
 //! longer than their sessions. The upstream carries out some commits long after they were sent.
 
@@ -12,10 +15,13 @@ mod member;
 mod upstream;
 
 use super::disks::Disks;
-use baton_coordinator::types::{config::Limits, topics::MetaCommand};
+use baton_coordinator::{
+    command::kafka_errors::NOT_COORDINATOR,
+    types::{config::Limits, topics::MetaCommand},
+};
 use baton_kafka::{
-    codec::{Message, Request, RequestHeader},
-    groups::{GroupRequest, GroupService, NodeGroups},
+    codec::{Message, Request, RequestHeader, api, messages::ConsumerGroupHeartbeatResponse},
+    groups::{GroupRequest, GroupService, Heartbeats, NodeGroups},
     upstream::UpstreamConfig,
 };
 use baton_node::{Node, NodeConfig};
@@ -46,6 +52,10 @@ const FAULTS: Duration = Duration::from_secs(180);
 /// Longer than the session of a member and the session of a lock.
 const RECOVERY: Duration = Duration::from_secs(120);
 
+/// A lease check fails in less time.
+const HELD_MIN: Duration = Duration::from_secs(1);
+const OUTDATED_HEARTBEAT: &str = "outdated heartbeat";
+
 /// What happened in one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KafkaRun {
@@ -56,6 +66,8 @@ pub struct KafkaRun {
     /// Commits that it has refused because of a later lock.
     pub refused: u64,
     pub crashes: u64,
+    /// Heartbeats that were held when their leader lost its lease.
+    pub outdated_heartbeats: u64,
 }
 
 struct KafkaCluster {
@@ -130,7 +142,14 @@ async fn run() -> KafkaRun {
     let is_locked = group.is_locked();
     let violation =
         violation.or_else(|| (!is_locked).then(|| "Baton has not taken the group over".to_owned()));
-    KafkaRun { violation, commits: group.commits, refused: group.refused, crashes }
+    let outdated_heartbeats = faults::counted(OUTDATED_HEARTBEAT);
+    KafkaRun {
+        violation,
+        commits: group.commits,
+        refused: group.refused,
+        crashes,
+        outdated_heartbeats,
+    }
 }
 
 impl KafkaCluster {
@@ -190,13 +209,19 @@ impl KafkaCluster {
     }
 
     /// Sends a request to the node that leads the group.
-    async fn call<R>(&self, version: i16, request: R) -> Option<R::Response>
+    async fn call<R>(
+        self: &Arc<Self>,
+        heartbeats: Arc<Heartbeats>,
+        version: i16,
+        request: R,
+    ) -> Option<R::Response>
     where
         R: Request + Send + Sync + 'static,
         R::Response: Send + 'static,
     {
         let leader = self.leader()?;
         let groups = lock(&self.nodes).get(&leader)?.1.clone();
+        let cluster = self.clone();
         let answer = async move {
             let client_id = Some("member".into());
             let header = RequestHeader { key: R::KEY, version, correlation_id: 1, client_id };
@@ -211,22 +236,45 @@ impl KafkaCluster {
                 broker: None,
                 upstream_groups: Vec::new(),
                 denied: Default::default(),
+                heartbeats,
             };
+            let (began, is_ours) = (Instant::now(), cluster.upstream.group().is_locked());
             let response = groups.respond(request).await.ok()?;
+            if R::KEY == api::CONSUMER_GROUP_HEARTBEAT && is_ours {
+                let code =
+                    ConsumerGroupHeartbeatResponse::decode(&response, version).ok()?.error_code;
+                cluster.check_heartbeat(leader, code, began.elapsed());
+            }
             R::Response::decode(&response, version).ok()
         };
         // A task, because the node goes on if the client has no time left.
         Handle::current().get_node(self.hosts[&leader])?.spawn(answer).await.ok().flatten()
     }
 
-    /// One of the nodes that state that they lead the group.
-    fn leader(&self) -> Option<u64> {
+    /// Checks the response to a heartbeat when it leaves the node.
+    fn check_heartbeat(&self, node: u64, code: i16, held_for: Duration) {
+        let leaders = self.leaders();
+        let Some(term) = leaders.get(&node) else { return };
+        if code == 0 && leaders.values().any(|other| other > term) {
+            let text = format!("node {node} accepts a heartbeat, the leaders are {leaders:?}");
+            self.upstream.group().violation.get_or_insert(text);
+        }
+        if code == NOT_COORDINATOR.code && (HELD_MIN..member::HELD_MAX).contains(&held_for) {
+            faults::count(OUTDATED_HEARTBEAT);
+        }
+    }
+
+    /// The nodes that state that they lead the group, with their terms.
+    fn leaders(&self) -> BTreeMap<u64, u64> {
         let nodes = lock(&self.nodes);
-        let leads = |id: u64, node: &Node| {
-            node.shard_leadership(0).is_some_and(|(leader, ..)| leader == Some(id))
-        };
-        let leaders: Vec<u64> =
-            nodes.iter().filter(|(id, (node, _))| leads(**id, node)).map(|(id, _)| *id).collect();
+        let terms = nodes.iter().filter_map(|(id, (node, _))| {
+            let (leader, term, _) = node.shard_leadership(0)?;
+            (leader == Some(*id)).then_some((*id, term))
+        });
+        terms.collect()
+    }
+    fn leader(&self) -> Option<u64> {
+        let leaders: Vec<u64> = self.leaders().into_keys().collect();
         (!leaders.is_empty()).then(|| leaders[thread_rng().gen_range(0..leaders.len())])
     }
 

@@ -1,17 +1,19 @@
 //! A Kafka consumer of the consumer protocol (KIP-848) that commits its position all the time.
 
 use super::{GROUP, KafkaCluster, TOPIC, TOPIC_ID, upstream::Owner};
-use baton_kafka::codec::messages::*;
+use baton_kafka::{codec::messages::*, groups::Heartbeats};
 use madsim::{
     rand::{Rng, thread_rng},
     time::{Instant, sleep, timeout},
 };
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 const COORDINATOR_ERRORS: [i16; 3] = [14, 15, 16];
 const STALE_MEMBER_EPOCH: i16 = 113;
 /// A client that has no response after this time goes on with its next request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// A held heartbeat ends after this time, as if the client sent a commit.
+pub const HELD_MAX: Duration = Duration::from_millis(1_800);
 
 pub struct Member {
     cluster: Arc<KafkaCluster>,
@@ -22,13 +24,18 @@ pub struct Member {
     /// The owned partitions have changed since the last heartbeat.
     changed: bool,
     next_heartbeat: Instant,
+    heartbeats: Arc<Heartbeats>,
 }
 
 impl Member {
     pub fn new(cluster: Arc<KafkaCluster>, number: usize) -> Self {
         let id = format!("member-{number}");
         let (owned, next_heartbeat) = (BTreeMap::new(), Instant::now());
-        Self { cluster, id, epoch: 0, owned, changed: true, next_heartbeat }
+        let heartbeats = Arc::new(Heartbeats::default());
+        if number == 0 {
+            heartbeats.set_client("kgo", "");
+        }
+        Self { cluster, id, epoch: 0, owned, changed: true, next_heartbeat, heartbeats }
     }
 
     pub async fn run(mut self) {
@@ -166,7 +173,13 @@ impl Member {
         R: Send + Sync + 'static,
         R::Response: Send + 'static,
     {
-        timeout(REQUEST_TIMEOUT, self.cluster.call(version, request)).await.ok().flatten()
+        self.heartbeats.resume();
+        let mut response = pin!(self.cluster.call(self.heartbeats.clone(), version, request));
+        if let Ok(response) = timeout(HELD_MAX, &mut response).await {
+            return response;
+        }
+        self.heartbeats.interrupt(false);
+        timeout(REQUEST_TIMEOUT - HELD_MAX, response).await.ok().flatten()
     }
 }
 
