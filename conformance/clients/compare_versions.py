@@ -24,7 +24,7 @@ CHANGING = {22, 35}
 OF_BATON = {8, 9, 11, 12, 13, 14, 15, 16, 18, 28, 32, 33, 42, 44, 47, 68, 69, 74, 88, 89}
 # AddPartitionsToTxn: Kafka does not answer an empty list of transactions, which these versions have.
 UNANSWERED = {(24, 4), (24, 5)}
-ONLY_ANSWERED = WITH_ADDRESSES | CHANGING | OF_BATON
+ONLY_ANSWERED = WITH_ADDRESSES | CHANGING
 
 
 def requests(jar):
@@ -107,7 +107,9 @@ def main(kafka, baton, jar):
                 continue
             direct, passed = (call(at, messages[key], version) for at in (kafka, baton))
             are_answers = isinstance(direct, bytes) and isinstance(passed, bytes)
-            if direct == passed or (key in ONLY_ANSWERED and are_answers):
+            # For groups Baton offers versions that an older Kafka does not answer.
+            is_own = key in OF_BATON and isinstance(passed, bytes)
+            if direct == passed or is_own or (key in ONLY_ANSWERED and are_answers):
                 same += 1
             else:
                 different += 1

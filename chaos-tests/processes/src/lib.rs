@@ -24,7 +24,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-pub use programs::{bins, free_ports};
+pub use programs::{bins, cpu_ms, free_ports};
 pub use sink::Sink;
 
 pub const GROUP: &str = "workers";

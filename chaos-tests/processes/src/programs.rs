@@ -60,3 +60,12 @@ pub fn free_ports(n: usize) -> Vec<u16> {
     }
     ports
 }
+
+/// User and system time of a process, ms.
+pub fn cpu_ms(pid: u32) -> f64 {
+    let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    let fields: Vec<&str> = text.rsplit(')').next().unwrap_or("").split_whitespace().collect();
+    let ticks = |i: usize| fields.get(i).and_then(|f| f.parse::<f64>().ok()).unwrap_or(0.0);
+    // Fields 14 and 15 of the whole line; the clock tick is 10 ms on Linux.
+    (ticks(11) + ticks(12)) * 10.0
+}

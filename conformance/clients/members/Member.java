@@ -36,6 +36,13 @@ public class Member {
         } else if (args[0].equals("classic")) {
             config.put("session.timeout.ms", "10000");
         }
+        if (System.getenv("COMMIT_MS") != null) {
+            config.put("enable.auto.commit", "true");
+            config.put("auto.commit.interval.ms", System.getenv("COMMIT_MS"));
+        }
+        System.getenv().getOrDefault("SETTINGS", "").lines()
+                .map(line -> line.split("=", 2))
+                .forEach(setting -> config.put(setting[0], setting[1]));
         ConcurrentLinkedQueue<String> commands = readCommands();
         try (KafkaConsumer<String, String> consumer = new KafkaConsumer<>(config, TEXT, TEXT)) {
             if (System.getenv("CONNECT_FIRST") != null) {

@@ -71,6 +71,9 @@ class Librdkafka:
             config["session.timeout.ms"] = session_ms
         if instance:
             config["group.instance.id"] = instance
+        for line in os.environ.get("SETTINGS", "").splitlines():
+            name, _, value = line.partition("=")
+            config[name] = value
         self.bootstrap = bootstrap
         self.commit_s = int(os.environ.get("COMMIT_MS", 0)) / 1000
         self.committed_at = 0.0

@@ -1,11 +1,16 @@
 //! Three nodes of Baton in front of Kafka.
 
-use crate::kafka::target_dir;
+use crate::{
+    kafka::target_dir,
+    proxy::{self, Proxy},
+};
+use anyhow::Result;
 use baton_process_tests::{Host, ProcessCluster};
 use std::{
     fs,
     net::SocketAddr,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
@@ -31,6 +36,17 @@ impl Baton {
         Self::start_at(kafka, &target_dir().join("debug"), KAFKA_PORT, env)
     }
 
+    /// Starts nodes that tell their clients the addresses of a proxy.
+    pub fn start_behind_proxy(kafka: SocketAddr) -> Result<(Self, Arc<Proxy>)> {
+        let ports = [0, 1, 2].map(|n| KAFKA_PORT + 101 * n);
+        // The listener of each node, and that for the broker with the id 1.
+        let proxy = Proxy::start(ports.into_iter().flat_map(|port| [port, port + 2]))?;
+        let [a, b, c] = ports.map(|port| format!("{}:{port}", proxy::HOST));
+        let advertise = format!("1={a},2={b},3={c}");
+        let baton = Self::start_with(kafka, &[("BATON_KAFKA_ADVERTISE", &advertise)]);
+        Ok((Self { addresses: [a, b, c].join(","), ..baton }, proxy))
+    }
+
     /// Starts the build in a folder, or else that of this worktree. The nodes use 303 ports from
     /// `port` on.
     pub fn start_build(kafka: SocketAddr, bins: Option<&PathBuf>, port: u16) -> Self {
@@ -43,7 +59,14 @@ impl Baton {
         for host in &mut hosts {
             host.env.extend(env.iter().map(|(name, value)| ((*name).into(), (*value).into())));
         }
-        let cluster = ProcessCluster::start_on(bins, "kafka", 1, SESSION, hosts, "127.0.0.1");
+        let cluster = ProcessCluster::start_on(
+            bins,
+            &format!("kafka-{port}"),
+            1,
+            SESSION,
+            hosts,
+            "127.0.0.1",
+        );
         Self { cluster, addresses: addresses.join(",") }
     }
 

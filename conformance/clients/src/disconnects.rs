@@ -1,75 +1,82 @@
 //! Connections that end although their clients live: the coordinator may remove no member.
 //!
-//! All clients run at the same time, each one in a group of its own. First the kernel closes every
-//! connection of a client, as when a proxy restarts, which needs root. Then each node is killed. At the
-//! end members are killed, and have to be removed.
+//! All clients run at the same time, each one in a group of its own. Nodes are killed, and then a
+//! proxy in between fails. At the end members are killed, and have to be removed.
 
 use crate::{
     admin::Admin,
     baton::Baton,
     kafka::Kafka,
     languages::{BOTH, CLIENTS},
-    member::{Member, wait_for_partitions},
-    scenarios::{Case, PARTITIONS, Target},
+    scenarios::{Case, Target},
+    steady::{Group, keep_partitions},
 };
-use anyhow::{Context, Result, bail, ensure};
-use std::{process::Command, thread::sleep, time::Duration};
+use anyhow::{Result, ensure};
+use std::{thread::sleep, time::Duration};
 
 /// Members without a connection are removed after this time, by default.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Clients connect again within this time.
 const PAUSE: Duration = Duration::from_secs(5);
+/// Shorter than the session of the consumer protocol. For Baton the members are frozen meanwhile.
+const BROKEN_PATH: Duration = Duration::from_secs(25);
 
 /// What the nodes log when they remove a member for this reason.
 const REMOVED: &str = "did not return within";
 
 pub fn run(version: &str, port: u16) -> Result<()> {
     let kafka = Kafka::start(version, port, &[])?;
+    kill_nodes(&kafka)?;
+    fail_proxy(&kafka)
+}
+
+fn kill_nodes(kafka: &Kafka) -> Result<()> {
     let mut baton = Baton::start(kafka.address);
     let mut groups = start_groups(&baton)?;
-    for _ in 0..3 {
-        close_connections(&baton.addresses)?;
-        sleep(PAUSE);
-    }
-    sleep(DISCONNECT_TIMEOUT);
-    let moved = groups.iter_mut().map(Group::has_moved).collect::<Result<Vec<_>>>()?;
-    let moved = groups.iter().zip(moved).filter(|(_, moved)| *moved).map(|(g, _)| &*g.name);
-    let moved: Vec<&str> = moved.collect();
-    ensure!(moved.is_empty(), "partitions moved: {}", moved.join(", "));
-    println!("| {version} | all connections closed: {} groups kept their partitions", groups.len());
-
-    baton.kill_each_node(|| sleep(PAUSE));
-    sleep(DISCONNECT_TIMEOUT + PAUSE);
-    // Some clients join again of their own accord.
+    // Some classic clients join again of their own accord.
+    let classic: Vec<_> = groups.extract_if(.., |group| group.protocol == "classic").collect();
+    keep_partitions(&mut groups, "each node is killed", || {
+        baton.kill_each_node(|| sleep(PAUSE));
+        sleep(DISCONNECT_TIMEOUT + PAUSE);
+    })?;
     ensure!(!baton.logs().contains(REMOVED), "a member was removed: see the logs of the nodes");
-    println!("| {version} | each node killed: no member was removed");
-
-    let is_consumer = |g: &&mut Group| g.protocol == "consumer";
-    let expected = groups.iter_mut().filter(is_consumer).map(|g| drop(g.members.remove(0))).count();
-    sleep(DISCONNECT_TIMEOUT + PAUSE);
-    let removed = baton.logs().lines().filter(|line| line.contains(REMOVED)).count();
-    ensure!(removed >= expected, "{removed} of {expected} killed members were removed");
-    println!("| {version} | {expected} members killed: all were removed");
-    drop(groups);
+    drop((groups, classic));
     baton.delete_files();
     Ok(())
 }
 
-/// Two members that use the same client.
-struct Group {
-    name: String,
-    protocol: &'static str,
-    members: Vec<Member>,
-}
+fn fail_proxy(kafka: &Kafka) -> Result<()> {
+    let (baton, proxy) = Baton::start_behind_proxy(kafka.address)?;
+    let mut groups = start_groups(&baton)?;
+    keep_partitions(&mut groups, "the proxy closes all connections three times", || {
+        for _ in 0..3 {
+            proxy.close_connections();
+            sleep(PAUSE);
+        }
+        sleep(DISCONNECT_TIMEOUT);
+    })?;
 
-impl Group {
-    /// Whether a member has had another assignment since the last call.
-    fn has_moved(&mut self) -> Result<bool> {
-        let assignments = |members: &[Member]| members.iter().map(|m| m.assignments).sum::<u64>();
-        let before = assignments(&self.members);
-        wait_for_partitions(&mut self.members, PARTITIONS).with_context(|| self.name.clone())?;
-        Ok(assignments(&self.members) != before)
-    }
+    // The session of the classic members is 10 s, so the disconnect timeout does not concern them.
+    groups.retain(|group| group.protocol == "consumer");
+    // Clients wait longer after each attempt that fails.
+    keep_partitions(&mut groups, "the proxy is down for 5 s", || {
+        proxy.restart(PAUSE);
+        sleep(DISCONNECT_TIMEOUT + PAUSE);
+    })?;
+    keep_partitions(&mut groups, "the network passes nothing for 25 s", || {
+        proxy.break_path(BROKEN_PATH);
+        sleep(DISCONNECT_TIMEOUT + PAUSE);
+    })?;
+    ensure!(!baton.logs().contains(REMOVED), "a member was removed: see the logs of the nodes");
+
+    groups.iter_mut().for_each(|group| drop(group.members.remove(0)));
+    sleep(DISCONNECT_TIMEOUT + PAUSE);
+    let (removed, killed) = (baton.logs().matches(REMOVED).count(), groups.len());
+    ensure!(removed >= killed, "{removed} of {killed} killed members were removed");
+    println!("{killed} members are killed: all were removed");
+    drop(groups);
+    baton.delete_files();
+    Ok(())
 }
 
 fn start_groups(baton: &Baton) -> Result<Vec<Group>> {
@@ -84,30 +91,8 @@ fn start_groups(baton: &Baton) -> Result<Vec<Group>> {
             continue;
         }
         for protocol in client.protocols {
-            let case = Case::new(client, protocol, &target, &admin)?;
-            let mut members = vec![case.join()?];
-            wait_for_partitions(&mut members, PARTITIONS)?;
-            members.push(case.join()?);
-            groups.push(Group { name: format!("{} {protocol}", client.name), protocol, members });
+            groups.push(Group::start(&Case::new(client, protocol, &target, &admin)?, &[])?);
         }
     }
-    groups.iter_mut().try_for_each(|g| g.has_moved().map(drop))?;
-    // The last group may still be in motion.
-    sleep(PAUSE);
-    groups.iter_mut().try_for_each(|g| g.has_moved().map(drop))?;
     Ok(groups)
-}
-
-/// Closes the connections to the Kafka ports of all nodes, at both ends.
-fn close_connections(addresses: &str) -> Result<()> {
-    let ports = addresses.split(',').filter_map(|a| a.rsplit(':').next()?.parse::<u16>().ok());
-    for port in ports {
-        let filter = format!("sport >= :{port} and sport < :{}", port + 101);
-        let out = Command::new("ss").args(["--kill", "--tcp", "--no-header"]).arg(filter).output();
-        let out = out.context("ss is missing")?;
-        if out.stdout.is_empty() {
-            bail!("no connection was closed: {}", String::from_utf8_lossy(&out.stderr));
-        }
-    }
-    Ok(())
 }

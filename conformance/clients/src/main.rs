@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, bail};
 use baton_kafka_clients::{
-    clients, disconnects,
+    clients, disconnects, held,
     kafka::{self, Kafka},
     rebalances, streams,
 };
@@ -31,12 +31,16 @@ time (default 600). `cargo xtask soak streams` builds Baton before.
 
 Measures how long a steady group takes after a member joins or leaves, at Kafka and at Baton in
 front of it. --other adds the build of `baton` in another folder. With --commit-ms the members
-commit at this interval (librdkafka only).
+commit at this interval (librdkafka and Java).
 
        cargo run -p baton-kafka-clients -- disconnects [VERSION]
 
-Closes the connections of all clients and kills each node of Baton. No member may lose partitions.
-Needs root.";
+Runs all clients behind a proxy that fails, and kills each node of Baton. No member may lose
+partitions.
+
+       cargo run -p baton-kafka-clients -- held
+
+Runs clients that have to log in again, or give up, while their heartbeats are held.";
 
 fn main() -> Result<()> {
     let args: Vec<String> = env::args().skip(1).collect();
@@ -53,6 +57,7 @@ fn main() -> Result<()> {
         Some((command, rest)) if command == "disconnects" => {
             disconnects::run(rest.first().map_or(kafka::DEFAULT_VERSION, String::as_str), 29_092)
         }
+        Some((command, [])) if command == "held" => held::run(29_092),
         _ => bail!("{USAGE}"),
     }
 }

@@ -146,6 +146,10 @@ impl Member {
         (self.assignments, self.changed_at) = (self.assignments + 1, time);
     }
 
+    pub fn cpu_ms(&self) -> f64 {
+        baton_process_tests::cpu_ms(self.process.id())
+    }
+
     pub fn partitions(&self) -> BTreeSet<u64> {
         self.assigned.keys().copied().collect()
     }

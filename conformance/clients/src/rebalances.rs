@@ -5,12 +5,16 @@ use crate::{
     admin::Admin,
     baton::Baton,
     kafka::Kafka,
-    languages::{BOTH, CLIENTS, Client, KAFKA_STREAMS},
+    languages::{BOTH, CLIENTS, KAFKA_STREAMS},
     member::{Member, wait_for_partitions},
     scenarios::{Case, PARTITIONS, Target},
 };
 use anyhow::{Context, Result};
-use std::{path::PathBuf, thread::sleep, time::Duration};
+use std::{
+    path::PathBuf,
+    thread::sleep,
+    time::{Duration, Instant},
+};
 
 /// The options of a measurement.
 pub struct Options {
@@ -40,76 +44,112 @@ const PAUSE_STEP: Duration = Duration::from_millis(370);
 /// Prints a line for each client, protocol and system: the medians in seconds, then all times.
 pub fn run(options: &Options) -> Result<()> {
     let kafka = Kafka::start(&options.kafka, options.port, &[])?;
-    println!("| client | protocol | system | joins, s | leaves, s |\n|---|---|---|---|---|");
+    let admin = Admin::start(&kafka.address.to_string())?;
+    let target = |addresses| Target { addresses, protocols: BOTH, upstream: None };
     let name = format!("Apache Kafka {}", options.kafka);
-    if name.contains(&options.system) {
-        measure_all(options, &name, &kafka.address.to_string())?;
+    let (mut systems, mut batons) = (vec![(&*name, target(kafka.address.to_string()))], Vec::new());
+    let other = options.other.as_ref().map(|bins| ("other build", Some(bins), 400));
+    for (name, bins, offset) in [("Baton", None, 8)].into_iter().chain(other) {
+        let baton = Baton::start_build(kafka.address, bins, options.port + offset);
+        systems.push((name, target(baton.addresses.clone())));
+        batons.push(baton);
     }
-    for (name, bins) in [("Baton", None), ("other build", options.other.as_ref())] {
-        if name.contains(&options.system) && (name == "Baton" || bins.is_some()) {
-            let baton = Baton::start_build(kafka.address, bins, options.port + 8);
-            measure_all(options, name, &baton.addresses)?;
-            baton.delete_files();
-        }
-    }
-    Ok(())
-}
-
-fn measure_all(options: &Options, system: &str, addresses: &str) -> Result<()> {
-    let target = Target { addresses: addresses.into(), protocols: BOTH, upstream: None };
-    let admin = Admin::start(addresses)?;
+    systems.retain(|(name, _)| name.contains(&options.system));
+    println!("| client | protocol | system | joins, s | leaves, s | CPU time of a member, s |");
+    println!("|---|---|---|---|---|---|");
     let clients = CLIENTS.iter().chain([&KAFKA_STREAMS]);
     for client in clients.filter(|c| c.name.contains(&options.client)) {
         client.install()?;
         for protocol in client.protocols.iter().filter(|p| p.contains(&options.protocol)) {
-            let times = measure(options, client, protocol, &target, &admin);
-            let (joins, leaves) = match times {
-                Ok(times) => times,
-                Err(error) => {
-                    println!("| {} | {protocol} | {system} | FAILED: {error:#} | |", client.name);
-                    continue;
-                }
-            };
-            let [joins, leaves] = [joins, leaves].map(describe);
-            println!("| {} | {protocol} | {system} | {joins} | {leaves} |", client.name);
+            let mut groups = Vec::new();
+            for (system, target) in &systems {
+                groups.push(Group::new(system, Case::new(client, protocol, target, &admin)?));
+            }
+            measure(options, &mut groups);
+            groups.into_iter().for_each(Group::print);
         }
     }
+    batons.into_iter().for_each(Baton::delete_files);
     Ok(())
 }
 
-/// The times in ms after joins, and after leaves.
-fn measure(
-    options: &Options,
-    client: &'static Client,
-    protocol: &'static str,
-    target: &Target,
-    admin: &Admin,
-) -> Result<(Vec<u64>, Vec<u64>)> {
-    let case = Case::new(client, protocol, target, admin)?;
+/// Changes the groups in turn, so that all systems see the same machine.
+fn measure(options: &Options, groups: &mut [Group<'_>]) {
     let interval = options.commit_ms.map(|ms| ms.to_string());
     let mut env = vec![("CONNECT_FIRST", "1")];
     env.extend(interval.iter().map(|ms| ("COMMIT_MS", ms.as_str())));
-    let join = || case.join_with(protocol, &case.group, &env);
-    let (mut members, mut joins, mut leaves) = (Vec::new(), Vec::new(), Vec::new());
+    let mut each = |step: &dyn Fn(&mut Group<'_>) -> Result<()>| {
+        for group in groups.iter_mut().filter(|group| group.result.is_ok()) {
+            group.result = step(group);
+        }
+    };
     for _ in 0..MEMBERS {
-        members.push(join()?);
-        wait_for_partitions(&mut members, PARTITIONS)?;
+        each(&|group| group.add_member(&env));
+        each(&|group| group.settle());
     }
     for round in 0..options.rounds {
-        sleep(PAUSE + PAUSE_STEP * round as u32);
-        members.push(join()?);
-        wait_for_partitions(&mut members, PARTITIONS)?;
-        let began = members[MEMBERS].subscribed_at.context("the member says when it subscribes")?;
-        joins.push(last_change(&members).saturating_sub(began));
-
-        sleep(PAUSE + PAUSE_STEP * round as u32);
-        let began = members.remove(MEMBERS).close()?;
-        wait_for_partitions(&mut members, PARTITIONS)?;
-        leaves.push(last_change(&members).saturating_sub(began));
+        let pause = PAUSE + PAUSE_STEP * round as u32;
+        each(&|group| group.measure_join(pause, &env));
+        each(&|group| group.measure_leave(pause));
     }
-    members.clear();
-    case.owners.check()?;
-    Ok((joins, leaves))
+}
+
+/// The group at one system.
+struct Group<'a> {
+    system: &'a str,
+    case: Case<'a>,
+    members: Vec<Member>,
+    settled: Instant,
+    /// Times in ms.
+    joins: Vec<u64>,
+    leaves: Vec<u64>,
+    result: Result<()>,
+}
+
+impl<'a> Group<'a> {
+    fn new(system: &'a str, case: Case<'a>) -> Self {
+        let (members, joins, leaves) = Default::default();
+        Self { system, case, members, settled: Instant::now(), joins, leaves, result: Ok(()) }
+    }
+
+    fn add_member(&mut self, env: &[(&str, &str)]) -> Result<()> {
+        self.members.push(self.case.join_with(self.case.protocol, &self.case.group, env)?);
+        Ok(())
+    }
+
+    fn settle(&mut self) -> Result<()> {
+        wait_for_partitions(&mut self.members, PARTITIONS)?;
+        self.settled = Instant::now();
+        Ok(())
+    }
+
+    fn measure_join(&mut self, pause: Duration, env: &[(&str, &str)]) -> Result<()> {
+        sleep(pause.saturating_sub(self.settled.elapsed()));
+        self.add_member(env)?;
+        self.settle()?;
+        let began = self.members[MEMBERS].subscribed_at.context("the member has not subscribed")?;
+        self.joins.push(last_change(&self.members).saturating_sub(began));
+        Ok(())
+    }
+
+    fn measure_leave(&mut self, pause: Duration) -> Result<()> {
+        sleep(pause.saturating_sub(self.settled.elapsed()));
+        let began = self.members.remove(MEMBERS).close()?;
+        self.settle()?;
+        self.leaves.push(last_change(&self.members).saturating_sub(began));
+        Ok(())
+    }
+
+    fn print(mut self) {
+        let cpu = self.members.first().map_or(0.0, Member::cpu_ms) / 1_000.0;
+        self.members.clear();
+        let times = match self.result.and_then(|()| self.case.owners.check()) {
+            Ok(()) => [self.joins, self.leaves].map(describe).join(" | "),
+            Err(error) => format!("FAILED: {error:#} |"),
+        };
+        let Case { client, protocol, .. } = self.case;
+        println!("| {} | {protocol} | {} | {times} | {cpu:.1} |", client.name, self.system);
+    }
 }
 
 fn last_change(members: &[Member]) -> u64 {

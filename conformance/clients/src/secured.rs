@@ -95,7 +95,7 @@ pub fn run(version: &str, port: u16) -> Result<()> {
 const RULE: &str = "RULE:^CN=([^,]+)$/$1/";
 
 /// Makes the certificates of Kafka, of Baton and of all users, and the accounts of the users.
-fn create_certificates() -> Result<PathBuf> {
+pub fn create_certificates() -> Result<PathBuf> {
     let dir = target_dir().canonicalize()?.join("kafka/certificates");
     let _ = fs::remove_dir_all(&dir);
     let baton = |args: &[&str]| {
