@@ -2,6 +2,7 @@
 
 use crate::load_members::{LoadMembers, Steady};
 use anyhow::{Context, Result, bail};
+pub use baton_process_tests::cpu_ms;
 use baton_process_tests::http::call;
 use serde_json::Value;
 use std::{
@@ -92,13 +93,4 @@ pub fn rss_kib(pid: u32) -> u64 {
         .and_then(|v| v.split_whitespace().next())
         .and_then(|v| v.parse().ok())
         .unwrap_or(0)
-}
-
-/// User and system time of a process, ms.
-pub fn cpu_ms(pid: u32) -> f64 {
-    let text = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    let fields: Vec<&str> = text.rsplit(')').next().unwrap_or("").split_whitespace().collect();
-    let ticks = |i: usize| fields.get(i).and_then(|f| f.parse::<f64>().ok()).unwrap_or(0.0);
-    // Fields 14 and 15 of the whole line; the clock tick is 10 ms on Linux.
-    (ticks(11) + ticks(12)) * 10.0
 }

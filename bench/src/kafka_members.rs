@@ -1,4 +1,4 @@
-//! Members that use Kafka's consumer protocol (KIP-848) as its Java client does: each has its own
+//! Members that use Kafka's consumer protocol (KIP-848) as its clients do: each has its own
 //! connection, confirms a changed assignment at once, and otherwise sends a heartbeat at the interval
 //! that the coordinator names.
 
@@ -11,7 +11,6 @@ use baton_kafka::{
     },
     upstream::{Client, UpstreamConfig},
 };
-use baton_kafka_clients::kafka::DEFAULT_VERSION;
 use std::{
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -26,6 +25,7 @@ const BACKOFF: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// The default of `max.poll.interval.ms`.
 const REBALANCE_TIMEOUT_MS: i32 = 300_000;
+const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 const BALANCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 const UNKNOWN_MEMBER_ID: i16 = 25;
@@ -37,7 +37,19 @@ pub struct KafkaMembers {
     tasks: JoinSet<()>,
 }
 
+/// How members send their heartbeats.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Pace {
+    /// With the name of librdkafka, whose interval grows at rest.
+    Held,
+    /// With a name that Baton does not know.
+    NotHeld,
+    /// The same every few milliseconds, to notice each delay.
+    Probe,
+}
+
 struct Group {
+    pace: Pace,
     bootstrap: Vec<String>,
     name: String,
     topic: String,
@@ -53,6 +65,7 @@ struct State {
     /// When the coordinator accepted the last join.
     last_join: Option<Instant>,
     killed_at: Option<Instant>,
+    longest_heartbeat: Duration,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -71,7 +84,7 @@ pub struct Settled {
     pub since_last_join: Duration,
 }
 
-/// The first heartbeat of a member that was sent after the coordinator was killed, and accepted.
+/// The first heartbeat of a member that the next coordinator has accepted.
 #[derive(Clone, Copy)]
 pub struct Recovery {
     pub since_kill: Duration,
@@ -80,8 +93,9 @@ pub struct Recovery {
 }
 
 impl KafkaMembers {
-    pub fn new(bootstrap: &[String], name: &str, topic: &str) -> Self {
+    pub fn new(bootstrap: &[String], name: &str, topic: &str, pace: Pace) -> Self {
         let group = Group {
+            pace,
             bootstrap: bootstrap.to_vec(),
             name: name.into(),
             topic: topic.into(),
@@ -122,6 +136,11 @@ impl KafkaMembers {
         accepted
     }
 
+    /// The longest time for a response since the last call.
+    pub fn take_longest_heartbeat(&self) -> Duration {
+        std::mem::take(&mut self.group.state().longest_heartbeat)
+    }
+
     /// Kafka's id of the broker that coordinates the group.
     pub async fn coordinator(&self) -> Result<i32> {
         Ok(self.group.find_coordinator().await?.node_id)
@@ -148,12 +167,14 @@ impl Group {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether all partitions are assigned, and no member has two more than another.
+    /// Whether all have joined, all partitions are assigned, and no member has two more than another.
     fn is_balanced(&self, partitions: usize) -> bool {
         let state = self.state();
         let counts = || state.members.iter().map(|m| m.partitions);
         let (least, most) = (counts().min().unwrap_or(0), counts().max().unwrap_or(0));
-        counts().sum::<usize>() == partitions && most <= least + 1
+        counts().sum::<usize>() == partitions
+            && most <= least + 1
+            && state.members.iter().all(|m| m.last_accepted.is_some())
     }
 
     async fn find_coordinator(&self) -> Result<FindCoordinatorResponse> {
@@ -177,6 +198,7 @@ struct Member {
     n: usize,
     /// The connection to the coordinator.
     client: Option<Client>,
+    connected: Instant,
     epoch: i32,
     owned: Vec<Partitions>,
     /// The coordinator has not confirmed `owned` yet.
@@ -188,7 +210,16 @@ struct Member {
 impl Member {
     fn new(group: Arc<Group>, n: usize) -> Self {
         let owned = Vec::new();
-        Self { group, n, client: None, epoch: 0, owned, is_changed: true, sends_all: true }
+        Self {
+            group,
+            n,
+            client: None,
+            connected: Instant::now(),
+            epoch: 0,
+            owned,
+            is_changed: true,
+            sends_all: true,
+        }
     }
 
     async fn run(mut self) {
@@ -218,13 +249,14 @@ impl Member {
             let found = self.group.find_coordinator().await?;
             let address = format!("{}:{}", found.host, found.port);
             let mut client = Client::connect(&address, &UpstreamConfig::default()).await?;
+            let name = if self.group.pace == Pace::Held { "librdkafka" } else { "bench" };
             let name = ApiVersionsRequest {
-                client_software_name: "apache-kafka-java".into(),
-                client_software_version: DEFAULT_VERSION.into(),
+                client_software_name: name.into(),
+                client_software_version: "1".into(),
                 ..Default::default()
             };
             client.request(&name, 3).await?;
-            self.client = Some(client);
+            (self.client, self.connected) = (Some(client), Instant::now());
         }
         let (request, sent) = (self.request(), Instant::now());
         let client = self.client.as_mut().context("the member is connected")?;
@@ -238,7 +270,10 @@ impl Member {
             }
             code => bail!("the coordinator answers with code {code}"),
         }
-        let interval = Duration::from_millis(response.heartbeat_interval_ms as u64);
+        let interval = match self.group.pace {
+            Pace::Probe => PROBE_INTERVAL,
+            _ => Duration::from_millis(response.heartbeat_interval_ms as u64),
+        };
         let joined = self.epoch == 0;
         self.apply(response);
         self.report(sent, joined);
@@ -275,10 +310,11 @@ impl Member {
         let now = Instant::now();
         self.group.accepted.fetch_add(1, Relaxed);
         let mut state = self.group.state();
+        state.longest_heartbeat = state.longest_heartbeat.max(now - sent);
         if joined {
             state.last_join = Some(now);
         }
-        let killed_at = state.killed_at.filter(|at| *at < sent);
+        let killed_at = state.killed_at.filter(|at| *at < self.connected);
         let progress = &mut state.members[self.n];
         progress.partitions = self.owned.iter().map(|t| t.partitions.len()).sum();
         if let (Some(killed_at), None) = (killed_at, progress.recovery) {

@@ -7,6 +7,7 @@ pub mod handover;
 pub mod http;
 pub mod impatient;
 pub mod kafka_members;
+pub mod kafka_servers;
 pub mod load_members;
 pub mod memory;
 pub mod shard;

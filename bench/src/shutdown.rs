@@ -20,7 +20,7 @@ const SPREAD: Duration = Duration::from_secs(5);
 /// commits of each group that the stopped node was leading, ascending.
 ///
 /// # Errors
-/// If another node refuses a commit.
+/// If another node refuses a commit for good.
 pub fn pauses(rt: &Runtime, w: &mut ProcessCluster, rounds: usize) -> Result<Vec<Duration>> {
     let mut pauses = Vec::new();
     for n in (1..=w.http.len()).cycle().take(rounds * w.http.len()) {
@@ -49,11 +49,14 @@ async fn longest_pause(address: String, group: String) -> Result<Duration> {
     let (began, mut last, mut longest) = (Instant::now(), None, Duration::ZERO);
     while began.elapsed() < 2 * OBSERVED {
         let (status, answer) = connection.send("PUT", &path, body.clone()).await?;
+        if status == 503 {
+            continue; // it was under way when the leadership moved
+        }
         anyhow::ensure!(status == 200, "{path}: {status} {}", String::from_utf8_lossy(&answer));
         let now = Instant::now();
         longest = longest.max(last.map_or(Duration::ZERO, |last| now - last));
         last = Some(now);
         tokio::time::sleep(PAUSE).await;
     }
-    Ok(longest)
+    Ok(longest.max(last.unwrap_or(began).elapsed()))
 }

@@ -2,11 +2,14 @@
 //! commits`. Needs the release build of `baton` in the same folder, Java 17 and Maven.
 //!
 //! Each client is the only member of its group and commits all partitions of one topic, as soon as
-//! the last commit is answered. Three brokers and three nodes run with their default settings. The
-//! load generator shares the machine with them, so the rounds alternate between both.
+//! the last commit is answered. One broker, or as many as the argument says, and three nodes run with
+//! their default settings. The load generator shares the machine with them, so the rounds alternate.
 
 use anyhow::{Context, Result, bail};
-use baton_bench::cluster::{ask, bins, cpu_ms};
+use baton_bench::{
+    cluster::{ask, cpu_ms},
+    kafka_servers::{Servers, TOPIC},
+};
 use baton_kafka::{
     codec::messages::{
         ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatRequestTopicPartitions as Owned,
@@ -15,23 +18,16 @@ use baton_kafka::{
     },
     upstream::{Client, UpstreamConfig},
 };
-use baton_kafka_clients::kafka::{self, DEFAULT_VERSION, Kafka};
-use baton_process_tests::{Host, ProcessCluster};
+use baton_kafka_clients::kafka::Kafka;
 use std::time::{Duration, Instant};
 use tokio::{task::JoinSet, time::sleep};
 
-/// The brokers of Kafka use this port and the next ones.
-const KAFKA_PORT: u16 = 12_000;
-/// Each node of Baton uses 101 ports.
-const BATON_PORT: u16 = 12_100;
-const JVM: &[&str] = &["-Xmx512m", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20"];
-const TOPIC: &str = "orders";
 const PARTITIONS: i32 = 10;
 const CLIENTS: usize = 32;
 const ROUNDS: usize = 5;
 const ROUND: Duration = Duration::from_secs(3);
 /// The compiler of Java needs some time under load.
-const WARM_UP: Duration = Duration::from_secs(8);
+const WARM_UP: Duration = Duration::from_secs(20);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The only member of a group, and its connection to the coordinator.
@@ -202,30 +198,13 @@ fn median(values: &[f64]) -> f64 {
     sorted[sorted.len() / 2]
 }
 
-fn create_topic(bootstrap: &str) -> Result<()> {
-    let jars = kafka::jars(DEFAULT_VERSION)?.join("*");
-    let mut tool = kafka::java(&[&jars], "org.apache.kafka.tools.TopicCommand");
-    tool.args(["--bootstrap-server", bootstrap, "--create", "--topic", TOPIC]);
-    tool.args(["--partitions", &PARTITIONS.to_string()]);
-    let created = tool.output().context("java cannot be started")?;
-    if !created.status.success() {
-        bail!("the topic cannot be created: {}", String::from_utf8_lossy(&created.stderr));
-    }
-    Ok(())
-}
-
 fn main() -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let brokers = Kafka::start_cluster(DEFAULT_VERSION, KAFKA_PORT, 3, JVM, &[])?;
-    let upstream: Vec<String> = brokers.iter().map(|k| k.address.to_string()).collect();
-    create_topic(&upstream[0])?;
-    let bins = bins()?;
-    let (hosts, addresses) = Host::with_kafka(&bins, BATON_PORT, &upstream.join(","));
-    let (session, here) = (Duration::from_secs(15), "127.0.0.1");
-    let baton = ProcessCluster::start_on(&bins, "bench-commits", 1, session, hosts, here);
-    while ask(&baton.http[0], "GET", &format!("/v1/topics/{TOPIC}"), "").is_err() {
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    let brokers =
+        std::env::args().nth(1).map_or(Ok(1), |n| n.parse()).context("commits [BROKERS]")?;
+    let Servers { kafka: brokers, baton, addresses } =
+        Servers::start(brokers, PARTITIONS as usize)?;
+    let upstream = brokers[0].address.to_string();
     // The members of one side send no heartbeat while those of the other one are measured.
     for n in 0..CLIENTS {
         let path = format!("/v1/groups/commits-baton-{n}/config");
@@ -234,7 +213,7 @@ fn main() -> Result<()> {
     let pids = (1..=3).map(|n| baton.pid(n)).collect();
     runtime.block_on(async {
         let mut sides = [
-            Side::new("kafka", &upstream[0], brokers.iter().map(Kafka::pid).collect()).await?,
+            Side::new("kafka", &upstream, brokers.iter().map(Kafka::pid).collect()).await?,
             Side::new("baton", &addresses[0], pids).await?,
         ];
         for side in &mut sides {

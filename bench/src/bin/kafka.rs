@@ -7,36 +7,24 @@
 
 use anyhow::{Context, Result, bail};
 use baton_bench::{
-    cluster::{ask, bins, cpu_ms},
-    kafka_members::{KafkaMembers, Recovery, Settled},
+    cluster::cpu_ms,
+    kafka_members::{KafkaMembers, Pace, Recovery, Settled},
+    kafka_servers::{Servers, TOPIC, create_topic, output, tool},
 };
-use baton_kafka_clients::kafka::{self, DEFAULT_VERSION, Kafka};
-use baton_process_tests::{Host, ProcessCluster};
-use std::{
-    process::Command,
-    time::{Duration, Instant},
-};
+use baton_kafka_clients::kafka::Kafka;
+use std::time::Duration;
 use tokio::runtime::Runtime;
 
 /// Clients see node 1 of Baton as broker 1,000,001.
 const FIRST_NODE_ID: i32 = 1_000_000;
 const USAGE: &str = "kafka [crowd] [join] [heartbeats] [rest] [reading] [failover]";
-/// The brokers of Kafka use this port and the next ones.
-const KAFKA_PORT: u16 = 12_000;
-/// Each node of Baton uses 101 ports.
-const BATON_PORT: u16 = 12_100;
 const NODES: u16 = 3;
-/// Without those of Kafka's start script that only concern logs and the size of the heap.
-const JVM: &[&str] = &["-Xmx512m", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20"];
-const START_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The topic of all groups.
-const TOPIC: &str = "orders";
 const PARTITIONS: usize = 1_000;
 const FAILOVER_MEMBERS: usize = 300;
 const ROUNDS: usize = 3;
 const ROUND: Duration = Duration::from_secs(3);
-const REST: Duration = Duration::from_secs(20);
+/// The intervals of held members grow for nearly this time.
+const REST: Duration = Duration::from_secs(25);
 /// The compiler of Java needs some time under load.
 const WARM_UP: Duration = Duration::from_secs(6);
 const RECORDS: usize = 1_000_000;
@@ -58,7 +46,7 @@ fn main() -> Result<()> {
         bail!("{USAGE}");
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let mut servers = Servers::start()?;
+    let mut servers = Servers::start(NODES, PARTITIONS)?;
     println!("| | Kafka | Baton | ratio |\n|---|---|---|---|");
     for (name, measure) in ALL {
         if wanted.is_empty() || wanted.iter().any(|w| w == name) {
@@ -80,13 +68,6 @@ fn percentile(mut all: Vec<f64>, percent: usize) -> f64 {
     all[(all.len() * percent / 100).min(all.len() - 1)]
 }
 
-struct Servers {
-    kafka: Vec<Kafka>,
-    baton: ProcessCluster,
-    /// Where Baton serves Kafka clients.
-    addresses: Vec<String>,
-}
-
 /// What clients and measurements need to know of a cluster.
 struct Side {
     name: &'static str,
@@ -103,77 +84,28 @@ impl Side {
     /// The members of a new group. Its name is not used on the other side, because the upstream
     /// coordinates groups that have members there.
     fn group(&self, name: &str) -> KafkaMembers {
-        KafkaMembers::new(&self.bootstrap, &format!("{name}-{}", self.name), TOPIC)
+        KafkaMembers::new(&self.bootstrap, &format!("{name}-{}", self.name), TOPIC, Pace::Held)
     }
 }
 
-impl Servers {
-    fn start() -> Result<Self> {
-        let kafka = Kafka::start_cluster(DEFAULT_VERSION, KAFKA_PORT, NODES, JVM, &[])?;
-        let upstream: Vec<String> = kafka.iter().map(|k| k.address.to_string()).collect();
-        create_topic(&upstream[0], TOPIC, PARTITIONS)?;
-
-        let bins = bins()?;
-        let (hosts, addresses) = Host::with_kafka(&bins, BATON_PORT, &upstream.join(","));
-        let (session, here) = (Duration::from_secs(15), "127.0.0.1");
-        let baton = ProcessCluster::start_on(&bins, "bench-kafka", 1, session, hosts, here);
-        let servers = Self { kafka, baton, addresses };
-        let began = Instant::now();
-        // Every node follows the topics of the upstream.
-        for address in &servers.baton.http {
-            while ask(address, "GET", &format!("/v1/topics/{TOPIC}"), "").is_err() {
-                if began.elapsed() > START_TIMEOUT {
-                    bail!("Baton does not know the topic {TOPIC} after {START_TIMEOUT:?}");
-                }
-                std::thread::sleep(Duration::from_millis(100));
-            }
-        }
-        Ok(servers)
-    }
-
-    /// Kafka and Baton.
-    fn sides(&self) -> [Side; 2] {
-        let kafka = Side {
-            name: "kafka",
-            bootstrap: self.kafka.iter().map(|k| k.address.to_string()).collect(),
-            pids: self.kafka.iter().map(Kafka::pid).collect(),
-        };
-        let baton = Side {
-            name: "baton",
-            bootstrap: self.addresses.clone(),
-            pids: (1..=usize::from(NODES)).map(|n| self.baton.pid(n)).collect(),
-        };
-        [kafka, baton]
-    }
-}
-
-fn create_topic(bootstrap: &str, topic: &str, partitions: usize) -> Result<()> {
-    let mut command = tool("TopicCommand", bootstrap)?;
-    command.args(["--create", "--topic", topic, "--partitions", &partitions.to_string()]);
-    output(&mut command).map(drop)
-}
-
-/// A command-line tool of Kafka.
-fn tool(class: &str, bootstrap: &str) -> Result<Command> {
-    let jars = kafka::jars(DEFAULT_VERSION)?.join("*");
-    let class = format!("org.apache.kafka.tools.{class}");
-    let mut command = kafka::java_with(JVM, &[&jars], &class);
-    command.args(["--bootstrap-server", bootstrap]);
-    Ok(command)
-}
-
-fn output(command: &mut Command) -> Result<String> {
-    let output = command.output().context("java cannot be started")?;
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    if !output.status.success() {
-        bail!("{command:?} has failed: {text}{}", String::from_utf8_lossy(&output.stderr));
-    }
-    Ok(text)
+/// Kafka and Baton.
+fn sides(servers: &Servers) -> [Side; 2] {
+    let kafka = Side {
+        name: "kafka",
+        bootstrap: servers.kafka.iter().map(|k| k.address.to_string()).collect(),
+        pids: servers.kafka.iter().map(Kafka::pid).collect(),
+    };
+    let baton = Side {
+        name: "baton",
+        bootstrap: servers.addresses.clone(),
+        pids: (1..=usize::from(NODES)).map(|n| servers.baton.pid(n)).collect(),
+    };
+    [kafka, baton]
 }
 
 /// Many members join an empty group at once.
 fn crowd(rt: &Runtime, servers: &mut Servers) -> Result<()> {
-    let [kafka, baton] = servers.sides().map(|side| {
+    let [kafka, baton] = sides(servers).map(|side| {
         let mut members = side.group("crowd");
         rt.block_on(members.join(PARTITIONS, PARTITIONS))
     });
@@ -189,7 +121,7 @@ fn crowd(rt: &Runtime, servers: &mut Servers) -> Result<()> {
 
 /// One member joins a stable group.
 fn join(rt: &Runtime, servers: &mut Servers) -> Result<()> {
-    let [kafka, baton] = servers.sides().map(|side| {
+    let [kafka, baton] = sides(servers).map(|side| {
         let mut members = side.group("join");
         rt.block_on(async {
             members.join(100, PARTITIONS).await?;
@@ -207,7 +139,7 @@ fn join(rt: &Runtime, servers: &mut Servers) -> Result<()> {
 
 /// Heartbeats that change nothing, for each second of processor time of all servers.
 fn heartbeats(rt: &Runtime, servers: &mut Servers) -> Result<()> {
-    let sides = servers.sides();
+    let sides = sides(servers);
     let mut groups = Vec::new();
     for side in &sides {
         let mut members = side.group("heartbeats");
@@ -233,15 +165,15 @@ fn heartbeats(rt: &Runtime, servers: &mut Servers) -> Result<()> {
 
 /// Stable members, with the heartbeats that the coordinator asks for.
 fn rest(rt: &Runtime, servers: &mut Servers) -> Result<()> {
-    let [kafka, baton] = servers.sides().map(|side| {
+    let [kafka, baton] = sides(servers).map(|side| {
         let percent = || {
             let before = side.cpu_ms();
-            rt.block_on(tokio::time::sleep(REST));
+            std::thread::sleep(REST);
             (side.cpu_ms() - before) / REST.as_secs_f64() / 10.0
         };
         let (mut members, without) = (side.group("rest"), percent());
         rt.block_on(members.join(PARTITIONS, PARTITIONS))?;
-        rt.block_on(tokio::time::sleep(REST));
+        std::thread::sleep(REST);
         anyhow::Ok((without, percent()))
     });
     let (kafka, baton) = (kafka?, baton?);
@@ -252,7 +184,7 @@ fn rest(rt: &Runtime, servers: &mut Servers) -> Result<()> {
 
 /// Kafka's own consumer reads records.
 fn reading(_: &Runtime, servers: &mut Servers) -> Result<()> {
-    let sides = servers.sides();
+    let sides = sides(servers);
     let kafka = sides[0].bootstrap.join(",");
     create_topic(&kafka, "records", 6)?;
     output(tool("ProducerPerformance", &kafka)?.args([
@@ -289,7 +221,7 @@ fn reading(_: &Runtime, servers: &mut Servers) -> Result<()> {
 
 /// The coordinator of a group is killed. Each member continues with its next heartbeat.
 fn failover(rt: &Runtime, servers: &mut Servers) -> Result<()> {
-    let sides = servers.sides();
+    let sides = sides(servers);
     // Baton comes first, because its upstream must be complete.
     let baton = rt.block_on(async {
         let mut members = sides[1].group("failover");

@@ -161,6 +161,15 @@ fn start_kafka(runtime: &Runtime, topics: i32) -> Result<Kafka> {
                 bail!("{} was not created: code {}", failed.name, failed.error_code);
             }
         }
+        // The broker lists a topic only when it has created the files of all earlier ones.
+        let (all, began) = (MetadataRequest { topics: None, ..Default::default() }, Instant::now());
+        while client.request(&all, METADATA_VERSION).await?.topics.len() < topics as usize {
+            if began.elapsed() > TIMEOUT {
+                bail!("the broker does not list all topics after {TIMEOUT:?}");
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        println!("The broker lists all topics {:.0?} after their creation.", began.elapsed());
         anyhow::Ok(())
     })?;
     Ok(kafka)
