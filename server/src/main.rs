@@ -117,7 +117,7 @@ fn tidy_environment() {
 
 /// Turns off transparent huge pages for this process and the nodes that it starts. mimalloc asks
 /// for them, and a page of 2 MiB is resident as soon as one byte of it is used. This would more
-/// than double the memory of a node (`docs/performance.md`).
+/// than double the memory of a node (`docs/adr/003-mimalloc.md`).
 fn disable_huge_pages() {
     #[cfg(target_os = "linux")]
     // An error only costs memory: the kernel has no huge pages then, or does not allow the call.
