@@ -46,14 +46,14 @@ pub fn bins(one_of_them: &str) -> PathBuf {
 }
 
 /// Free ports below the range of outgoing connections, so that a killed node finds its port free
-/// again.
+/// again. They are also below 29,000, where the tests with Kafka have fixed ports.
 pub fn free_ports(n: usize) -> Vec<u16> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    let first = 17_000 + (std::process::id() as u16 % 997) * 14;
+    let first = 17_000 + (std::process::id() as u16 % 853) * 14;
     let mut ports = Vec::new();
     while ports.len() < n {
         // Never returns a port twice, because it may not be in use yet.
-        let port = 17_000 + (first - 17_000 + NEXT.fetch_add(1, Ordering::Relaxed)) % 15_000;
+        let port = 17_000 + (first - 17_000 + NEXT.fetch_add(1, Ordering::Relaxed)) % 12_000;
         if TcpListener::bind(("127.0.0.1", port)).is_ok() {
             ports.push(port);
         }
