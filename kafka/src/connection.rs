@@ -346,7 +346,12 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             api::HEARTBEAT | api::CONSUMER_GROUP_HEARTBEAT | api::STREAMS_GROUP_HEARTBEAT => {
                 self.await_heartbeat(response).await?
             }
-            _ => response.await?,
+            _ => {
+                let began = Instant::now();
+                let response = response.await?;
+                self.heartbeats.note_response(began.elapsed());
+                response
+            }
         };
         let response = self.add_upstream_configs(&header, body, response).await?;
         let response = self.hide(&header, body, response).await?;

@@ -39,8 +39,6 @@ const CLASSIC_HOLD_MS: Millis = 8_000;
 const LONGEST_INTERVAL_MS: Millis = 5_000;
 /// The time until a client sends its next heartbeat, if that can be held again at once.
 const SOON_MS: Millis = 100;
-/// With a shorter interval, librdkafka closes the connection when a busy machine delays a response.
-const SHORTEST_INTERVAL_MS: Millis = 800;
 /// The interval of a client that counts it from the response.
 const AT_ONCE_MS: Millis = 20;
 /// The interval of a held member of a streams group. It is deaf for this time after each commit.
@@ -95,6 +93,8 @@ pub struct Heartbeats {
     /// Another request has arrived, or the connection has ended: no response is held any more.
     interrupted: watch::Sender<bool>,
     has_ended: AtomicBool,
+    /// The next heartbeat may have waited behind a slow request already.
+    is_behind: AtomicBool,
     last: Mutex<Option<Last>>,
     commits: Mutex<Commits>,
     /// When the members were heard last on this connection. A process has one in each group.
@@ -188,6 +188,12 @@ impl Heartbeats {
             commits.last_busy = Some(now);
         }
     }
+    /// Another request than a heartbeat is answered.
+    pub fn note_response(&self, took: Duration) {
+        if took > Duration::from_millis(SOON_MS) {
+            self.is_behind.store(true, Relaxed);
+        }
+    }
     fn is_busy(&self) -> bool {
         locked(&self.commits).last_busy.is_some_and(|at| at.elapsed() < BUSY_FOR)
     }
@@ -207,12 +213,14 @@ impl Heartbeats {
     /// early has a reason, and is answered at once unless it `reports` the partitions of the
     /// member.
     pub fn hold_consumer(&self, reports: bool, longest_ms: Millis, now: Instant) -> Option<Hold> {
+        let is_behind = self.is_behind.swap(false, Relaxed);
         let last = (*locked(&self.last))?;
         let since_ms = (now - last.arrived).as_millis() as Millis;
         if !reports && since_ms < last.told_ms * 4 / 5 {
             return None;
         }
         self.hold(match self.habit() {
+            Habit::GivesUp | Habit::Waits if is_behind => 0,
             Habit::GivesUp => shortened(last.told_ms),
             Habit::Waits => last.told_ms.saturating_sub(SOON_MS),
             Habit::Pauses | Habit::Stops => longest_ms,
@@ -242,9 +250,8 @@ impl Heartbeats {
             // Otherwise the leader cannot hold it.
             (Some(held_ms), habit) if is_early || waited_ms >= held_ms * 4 / 5 => match habit {
                 Habit::Pauses => AT_ONCE_MS,
-                Habit::GivesUp if is_early => {
-                    named_ms.min((waited_ms + SOON_MS).max(SHORTEST_INTERVAL_MS))
-                }
+                // Not less: the next one may wait a second behind a commit.
+                Habit::GivesUp if is_early => named_ms,
                 // In steps: between two heartbeats no response is held, and that time must not be
                 // longer than without held responses.
                 Habit::GivesUp => (told_ms + (told_ms / 2).min(500)).min(longest_ms),
@@ -353,6 +360,10 @@ mod tests {
         assert_eq!(for_ms(heartbeats.hold_consumer(true, 5_000, now)), Some(800));
         let due = now + Duration::from_millis(900);
         assert_eq!(for_ms(heartbeats.hold_consumer(false, 5_000, due)), Some(800));
+        heartbeats.note_response(Duration::from_secs(1));
+        assert_eq!(for_ms(heartbeats.hold_consumer(false, 5_000, due)), None, "it has waited");
+        heartbeats.note_response(Duration::from_millis(5));
+        assert_eq!(for_ms(heartbeats.hold_consumer(false, 5_000, due)), Some(800));
         heartbeats.interrupt(false);
         assert_eq!(for_ms(heartbeats.hold_consumer(false, 5_000, due)), None);
     }
@@ -375,7 +386,7 @@ mod tests {
             "not held"
         );
         heartbeats.interrupt(false);
-        assert_eq!(heartbeats.next_interval(Some(800), false, 1_000, 5_000, ago(50)), 800);
+        assert_eq!(heartbeats.next_interval(Some(800), false, 1_000, 5_000, ago(50)), 1_000);
     }
 
     #[test]
@@ -423,7 +434,7 @@ mod tests {
 
     #[test]
     fn a_member_that_commits_often_gets_a_short_interval() {
-        for (client, usual_ms) in [("librdkafka", 800), ("apache-kafka-java", 1_000)] {
+        for client in ["librdkafka", "apache-kafka-java"] {
             let heartbeats = Heartbeats::default();
             heartbeats.set_client(client, "");
             heartbeats.interrupt(false);
@@ -432,7 +443,7 @@ mod tests {
             for at_ms in [20_100, 20_000, 5_100, 100] {
                 heartbeats.note_commit(ago(at_ms));
             }
-            assert_eq!(next(1_000), usual_ms, "it committed often long ago");
+            assert_eq!(next(1_000), 1_000, "it committed often long ago");
             heartbeats.note_commit(ago(0));
             assert_eq!([50, 1_000, 8_000].map(next), [50, 250, 2_000]);
         }
