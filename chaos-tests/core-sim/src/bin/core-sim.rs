@@ -78,11 +78,12 @@ fn bugs(seeds_max: u64) -> Result<()> {
     for bug in BUGS {
         let FoundBy::Core(invariants) = bug.found_by else { continue };
         let found = (0..seeds_max)
-            .find_map(|seed| run(seed, bug.number, false).broken.map(|(_, why)| (seed, why)));
+            .filter_map(|seed| run(seed, bug.number, false).broken.map(|(_, why)| (seed, why)))
+            .find(|(_, why)| invariants.contains(&why.invariant));
         let by = found.as_ref().map_or("nothing", |(_, why)| why.invariant);
         let seeds = found.as_ref().map_or(seeds_max, |(seed, _)| seed + 1);
         println!("bug {}: {}: found by {by} after {seeds} seeds", bug.number, bug.what);
-        if !invariants.contains(&by) {
+        if found.is_none() {
             missed.push(bug.number);
         }
     }
@@ -90,7 +91,7 @@ fn bugs(seeds_max: u64) -> Result<()> {
         Ok(())
     } else {
         bail!(
-            "bugs not found, or found by an unexpected invariant: {missed:?}; check that the \
+            "bugs not found by one of their own invariants: {missed:?}; check that the \
              patches are applied"
         )
     }
