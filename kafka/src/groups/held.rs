@@ -37,11 +37,11 @@ use tokio::sync::watch;
 const CLASSIC_HOLD_MS: Millis = 8_000;
 /// The longest interval between the heartbeats of a member that is held, as Kafka's default.
 const LONGEST_INTERVAL_MS: Millis = 5_000;
-/// The time until a client sends its next heartbeat, if that can be held again at once.
+/// A delay that does not matter to a client.
 const SOON_MS: Millis = 100;
 /// The interval of a client that counts it from the response.
 const AT_ONCE_MS: Millis = 20;
-/// The interval of a held member of a streams group. It is deaf for this time after each commit.
+/// The interval of a held member of a streams group. After a commit, news waits this long at most.
 const STREAMS_INTERVAL_MS: Millis = 1_000;
 /// A member that commits twice within this time is hardly ever held. It learns of a change with its
 /// next heartbeat, so this is its interval.
@@ -61,7 +61,7 @@ enum Habit {
     GivesUp,
     /// Its interval begins with the request. A member of the consumer protocol uses a whole core
     /// while a response is later than that. It starts a changed interval again at the response, so
-    /// a longer one would leave it deaf for that time.
+    /// a longer one would delay news for that time.
     Waits,
     /// Its interval begins with the response.
     Pauses,
