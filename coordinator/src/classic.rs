@@ -21,6 +21,7 @@
 pub mod join;
 pub mod leave;
 pub mod rebalance;
+mod returned;
 pub mod sync;
 pub mod volatile_state;
 

@@ -224,8 +224,6 @@ const NOTES: &str = "\
   has joined again, `commitOffsets` fails, or does nothing and reports no error.
 - kafka-python: a member has no partitions after a rebalance that takes longer than the timeout of
   `poll`. This happens directly on Kafka too.
-- kafka-python: when the static member that computes the assignment restarts, it joins twice, and
-  its group rebalances once. Directly on Kafka it does not, so the step `static restart` fails.
 - sarama: `Commit` reports no error if another node has become the coordinator. The next `Commit`
   sends the offsets again.
 - sarama and kafkajs: while a heartbeat is unanswered, sarama sends no commit and kafkajs processes

@@ -1,17 +1,19 @@
 //! JoinGroup: checks the member and decides whether its join starts a new generation.
 
-use super::{generation_members, rebalance, validate_member, volatile_state::*};
+use super::{
+    generation_members, rebalance,
+    returned::{Returned, has_new_partitions},
+    validate_member,
+    volatile_state::*,
+};
 use crate::{
     command::{Ticket, classic::*},
-    consumer_protocol::{
-        CONSUMER_PROTOCOL_TYPE, ConsumerProtocolAssignment, ConsumerProtocolSubscription,
-    },
+    consumer_protocol::{CONSUMER_PROTOCOL_TYPE, ConsumerProtocolSubscription},
     decide::missing_topics_note,
     draft::ClassicTimer,
     records::ClassicRecord,
-    types::{classic::*, ids::*, topics::Metadata},
+    types::{classic::*, ids::*},
 };
-use std::collections::{BTreeMap, BTreeSet};
 
 /// From this version on a dynamic member receives its id before it joins (KIP-394).
 const MEMBER_ID_FIRST: i16 = 4;
@@ -59,7 +61,7 @@ pub fn join(t: &mut Transition, ticket: Ticket, j: &JoinGroup) {
     if first { join_without_id(t, ticket, j) } else { rejoin_member(t, ticket, j) }
 }
 
-/// Why a join cannot t this group into a classic one. None: it can.
+/// Why a join cannot turn this group into a classic one. None: it can.
 fn refuse_new_group(t: &Transition, j: &JoinGroup) -> Option<ClassicCode> {
     let taken = t.draft.group().is_some_and(|g| !g.members.is_empty() || !g.holds.is_empty());
     (taken || !ClassicGroup::default().supports(&j.protocol_type, &j.protocols))
@@ -129,6 +131,8 @@ fn rejoin_member(t: &mut Transition, ticket: Ticket, j: &JoinGroup) {
     }
     let same = c.members.get(&j.member).is_some_and(|m| m.protocols == j.protocols);
     let (assigning, id) = (c.is_assigning(&j.member), j.member.clone());
+    let returned = t.volatile.returned.as_ref().filter(|r| r.member == id);
+    let has_learned_topics = returned.is_some_and(|r| r.has_learned_topics(c, &j.protocols));
     match c.phase {
         ClassicPhase::Empty => t.refuse(ticket, ClassicCode::UnknownMemberId, Some(&id)),
         ClassicPhase::Preparing => update(t, ticket, j, format!("{id} joined again")),
@@ -137,6 +141,8 @@ fn rejoin_member(t: &mut Transition, ticket: Ticket, j: &JoinGroup) {
         // A repeated join of the assigning member may have a reason that only the member knows,
         // such as new partitions. So it starts a rebalance.
         ClassicPhase::Stable if same && !assigning => respond_with_current(t, ticket, &id),
+        // Its SyncGroup shows whether these topics have new partitions.
+        ClassicPhase::Stable if has_learned_topics => respond_with_current(t, ticket, &id),
         ClassicPhase::Stable if assigning => {
             update(t, ticket, j, format!("the assigning member {id} joined again"))
         }
@@ -149,9 +155,8 @@ fn rejoin_member(t: &mut Transition, ticket: Ticket, j: &JoinGroup) {
 /// Responds with the current generation, without a rebalance.
 fn respond_with_current(t: &mut Transition, ticket: Ticket, id: &MemberId) {
     let Some(c) = t.classic() else { return };
-    let listed = c.phase == ClassicPhase::Completing && c.is_assigning(id);
-    let response = joined(c, id, if listed { generation_members(c) } else { Vec::new() });
-    t.reply(ticket, response);
+    let members = if c.is_assigning(id) { generation_members(c) } else { Vec::new() };
+    t.reply(ticket, joined(c, id, members));
 }
 
 /// The response to a join.
@@ -261,11 +266,11 @@ fn replace(t: &mut Transition, ticket: Ticket, j: &JoinGroup, old: MemberId, new
         ClassicPhase::Stable if c.elect_protocol() == c.protocol => {
             let members = if is_assigning { generation_members(c) } else { Vec::new() };
             let mut response = joined(c, &new, members);
-            // The assigning member must know that it is the one, because no other member looks for
-            // new partitions (KAFKA-13435). An older client does not know `skip_assignment`. It
-            // sends an assignment in its SyncGroup, and the response has the stored one.
             if let ClassicResponse::Joined(generation) = &mut response {
                 generation.skip_assignment = is_assigning && j.version >= SKIPS_ASSIGNMENT;
+            }
+            if is_assigning && j.version < SKIPS_ASSIGNMENT {
+                t.volatile.returned = Some(Returned::new(new));
             }
             t.reply(ticket, response);
         }
@@ -286,29 +291,6 @@ fn replace(t: &mut Transition, ticket: Ticket, j: &JoinGroup, old: MemberId, new
             );
         }
     }
-}
-
-/// Whether a subscribed topic has more partitions than the assignment reaches. False if the members
-/// use a format of their own.
-fn has_new_partitions(c: &ClassicGroup, metadata: &Metadata) -> bool {
-    let protocol = c.protocol.as_deref().unwrap_or_default();
-    let (mut subscribed, mut reached) = (BTreeSet::new(), BTreeMap::<TopicName, i32>::new());
-    for m in c.members.values() {
-        let subscription = m.metadata(protocol).map(|m| ConsumerProtocolSubscription::decode(&m.0));
-        let assignment = ConsumerProtocolAssignment::decode(&m.assignment.0);
-        let (Some(Ok(subscription)), Ok(assignment)) = (subscription, assignment) else {
-            return false;
-        };
-        subscribed.extend(subscription.topics);
-        for p in assignment.partitions {
-            let partitions = reached.entry(p.topic).or_default();
-            *partitions = (*partitions).max(p.partition + 1);
-        }
-    }
-    subscribed.iter().any(|topic| {
-        let partitions = metadata.topics.get(topic).map_or(0, |t| t.partitions);
-        partitions > reached.get(topic).copied().unwrap_or(0)
-    })
 }
 
 /// Names the topics that a consumer subscribes to and that do not exist.

@@ -56,6 +56,7 @@ pub fn prepare_rebalance(t: &mut Transition, reason: String) {
         t.restart_session(&id);
     }
     t.volatile.pending_sync.clear();
+    t.volatile.returned = None;
     t.cancel(ClassicTimer::Sync);
     t.add_record(ClassicRecord::Preparing);
     t.add_history("rebalance", reason, None);

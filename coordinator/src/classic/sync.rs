@@ -1,6 +1,6 @@
 //! SyncGroup, Heartbeat and OffsetCommit by members of a generation.
 
-use super::{validate_member, volatile_state::*};
+use super::{rebalance, validate_member, volatile_state::*};
 use crate::{
     command::{Response, Ticket, classic::*},
     decide,
@@ -37,10 +37,22 @@ pub fn sync(t: &mut Transition, ticket: Ticket, s: &SyncGroup) {
         }
         ClassicPhase::Stable => {
             let response = assignment(c, &s.member);
+            if has_found_partitions(t, s) {
+                t.refuse(ticket, ClassicCode::RebalanceInProgress, None);
+                let reason = format!("{} has found new partitions", s.member);
+                return rebalance::prepare_rebalance(t, reason);
+            }
             synced(t, &s.member);
             t.reply(ticket, response);
         }
     }
+}
+
+/// Whether the assigning member has restarted, and assigns partitions that no member has.
+fn has_found_partitions(t: &mut Transition, s: &SyncGroup) -> bool {
+    let returned = t.volatile.returned.as_mut().filter(|r| r.member == s.member);
+    let classic = t.draft.group().and_then(|g| g.classic.as_deref());
+    returned.zip(classic).is_some_and(|(returned, c)| returned.compare_assignment(c, s))
 }
 
 /// The assigning member submitted the assignment. All waiting members receive their part.

@@ -5,6 +5,7 @@
 //! only if its records can be proposed now. If the batch is lost, the volatile state is rebuilt as
 //! by a new leader.
 
+use super::returned::Returned;
 use crate::{
     command::{classic::*, *},
     draft::{ClassicEffect, ClassicTimer, Draft},
@@ -36,6 +37,8 @@ pub struct VolatileState {
     pub extend: bool,
     /// The number of members that end a first join phase, if it is known.
     pub expected: Option<usize>,
+    /// The assigning member has restarted in this generation, and sends assignments of its own.
+    pub returned: Option<Returned>,
 }
 /// The maximum number of assigned ids that a group remembers. A client whose id was dropped gets a
 /// new one.

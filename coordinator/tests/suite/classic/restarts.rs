@@ -43,6 +43,45 @@ fn a_restarted_member_knows_that_it_assigns() {
     }
 }
 
+/// kafka-python joins before it knows its topics, and again when it does.
+#[test]
+fn a_restarted_member_that_learns_of_its_topics_causes_no_rebalance() {
+    let mut w = harness();
+    let (mut a, b) = two_consumers(&mut w, 7);
+    let (generation, assignment) =
+        (state(&w).generation, state(&w).members[&a.id].assignment.clone());
+    restart(&mut a);
+    for (own, other) in [(&[][..], &[][..]), (&[2, 3], &[0, 1])] {
+        let r = w.request(a.join());
+        let joined = a.joined(r);
+        assert_eq!((&joined.assigning_member, joined.members.len()), (&a.id, 2));
+        w.request(a.sync_partitions(&[(&a, own), (&b, other)])).expect("the assignment");
+    }
+    assert_eq!((state(&w).phase, state(&w).generation), (ClassicPhase::Stable, generation));
+    assert_eq!(state(&w).members[&a.id].assignment, assignment);
+    w.send(a.join());
+    assert_eq!(state(&w).phase, ClassicPhase::Preparing, "this join has another reason");
+}
+
+#[test]
+fn partitions_that_only_the_restarted_member_knows_are_assigned() {
+    for knows_topic in [true, false] {
+        let mut w = harness();
+        let (mut a, b) = two_consumers(&mut w, 7);
+        restart(&mut a);
+        let r = w.request(a.join());
+        a.joined(r);
+        if !knows_topic {
+            w.request(a.sync_partitions(&[(&a, &[]), (&b, &[])])).expect("the assignment");
+            let r = w.request(a.join());
+            a.joined(r);
+        }
+        let more = a.sync_partitions(&[(&a, &[0, 1, 4]), (&b, &[2, 3])]);
+        assert_eq!(code(&mut w, more), ClassicCode::RebalanceInProgress);
+        assert_eq!(state(&w).phase, ClassicPhase::Preparing);
+    }
+}
+
 #[test]
 fn partitions_that_were_created_during_a_restart_are_assigned() {
     let mut w = harness();
