@@ -4,12 +4,12 @@
 //! response leaves only after a lease check in the term in which it was decided (`safety.md` 3).
 
 mod actions;
+mod callers;
 mod leadership;
 mod lease_check;
 
 use crate::{
     clock::Clock,
-    latency::between,
     state_machine::{SharedMetadata, SharedShard},
 };
 use baton_coordinator::{
@@ -21,8 +21,9 @@ use baton_coordinator::{
     },
 };
 use baton_raft::GroupHandle;
+use callers::Caller;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, VecDeque},
     future::Future,
     pin::{Pin, pin},
     sync::{Arc, atomic::AtomicU64},
@@ -95,14 +96,6 @@ pub struct ShardRequest {
     pub reply: oneshot::Sender<DecidedOutcome>,
 }
 
-/// The sender of a request that the shard has not answered yet.
-struct Caller {
-    reply: oneshot::Sender<DecidedOutcome>,
-    arrived: Millis,
-    /// The response may wait for news.
-    is_long_poll: bool,
-}
-
 /// A response that waits for its lease check.
 struct DecidedResponse {
     ticket: Ticket,
@@ -160,6 +153,8 @@ pub struct ShardDriver {
     /// Requests that arrived while this node prepares to serve a new term.
     early_requests: Vec<ShardMessage>,
     callers: BTreeMap<Ticket, Caller>,
+    /// Long polls of a term that has ended, which have no response yet.
+    ended_polls: VecDeque<Caller>,
     last_ticket: u64,
     callers_swept: Millis,
 
@@ -217,6 +212,7 @@ impl ShardDriver {
             requests,
             early_requests: Vec::new(),
             callers: BTreeMap::new(),
+            ended_polls: VecDeque::new(),
             last_ticket: 0,
             callers_swept: now,
             proposals: Arc::default(),
@@ -386,41 +382,14 @@ impl ShardDriver {
             self.drop_closed_callers();
         }
         self.start_lease_check(now);
-        is_unfinished
+        self.refuse_ended_polls(now.mono_ms);
+        is_unfinished || !self.ended_polls.is_empty()
     }
 
     fn update_metadata(&mut self, image: Arc<Metadata>, now: Now) {
         self.metadata_revision = image.revision;
         self.cluster_exists = image.cluster_id != 0;
         self.shared.shard().update_metadata(image, now);
-    }
-
-    /// Passes a result to the caller. `lease_check` is the term and the start of the lease check
-    /// that covers it.
-    fn respond(
-        &mut self,
-        ticket: Ticket,
-        result: Result<Response, GroupError>,
-        lease_check: Option<(Term, Millis)>,
-        now: Millis,
-    ) {
-        if let Some(caller) = self.callers.remove(&ticket) {
-            let latency = &self.shared.latency;
-            let kind = if caller.is_long_poll { &latency.long_poll } else { &latency.request };
-            kind.record(between(caller.arrived, now));
-            // The caller may have stopped waiting.
-            let _ =
-                caller.reply.send(DecidedOutcome { outcome: Outcome::Done(result), lease_check });
-        }
-    }
-
-    /// Cancels the requests of callers that have stopped waiting.
-    fn drop_closed_callers(&mut self) {
-        let closed: BTreeSet<Ticket> =
-            self.callers.extract_if(.., |_, c| c.reply.is_closed()).map(|(t, _)| t).collect();
-        if !closed.is_empty() {
-            self.shared.shard().cancel_requests(&closed);
-        }
     }
 }
 
