@@ -5,8 +5,10 @@
 //! not with its next heartbeat. No client may give up while it waits: [`Heartbeats`] knows what the
 //! client of a connection does, and what it was told.
 
+mod departures;
 mod impatient;
 
+pub use departures::Departures;
 pub use impatient::ImpatientMembers;
 
 use super::{
@@ -327,7 +329,10 @@ impl NodeGroups {
         let Some(hold) = hold.filter(may_wait) else { return self.request(group, command).await };
         let (arrived, held) = (Instant::now(), Duration::from_millis(hold.for_ms * 4 / 5));
         let request = request(group.into(), command);
-        let response = self.node.request_held(request, REQUEST_TIMEOUT, hold).await;
+        let response = self.node.request_held(request, REQUEST_TIMEOUT, hold.clone()).await;
+        if matches!(response, Err(RequestError::Unavailable { .. })) {
+            self.departures.wait_for_turn(group, arrived, hold).await;
+        }
         if caller.heartbeats.have_ended() {
             self.impatient_members.add(&member, Instant::now());
         } else if arrived.elapsed() >= held {

@@ -2,7 +2,7 @@
 
 use super::{
     Denied, GroupFuture, GroupRequest, GroupService, TopicsFuture,
-    held::{Heartbeats, ImpatientMembers},
+    held::{Departures, Heartbeats, ImpatientMembers},
     lane::LaneError,
     lanes::Lanes,
     lock::UpstreamGroup,
@@ -35,6 +35,7 @@ pub struct NodeGroups {
     pub(super) node: Node,
     pub(super) lanes: Lanes,
     pub(super) impatient_members: ImpatientMembers,
+    pub(super) departures: Departures,
     names: CachedNames,
 }
 
@@ -91,6 +92,7 @@ impl NodeGroups {
             node,
             lanes,
             impatient_members: ImpatientMembers::default(),
+            departures: Departures::default(),
             names: CachedNames::default(),
         }
     }
