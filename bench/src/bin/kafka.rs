@@ -17,7 +17,7 @@ use tokio::runtime::Runtime;
 
 /// Clients see node 1 of Baton as broker 1,000,001.
 const FIRST_NODE_ID: i32 = 1_000_000;
-const USAGE: &str = "kafka [crowd] [join] [heartbeats] [rest] [reading] [failover]";
+const USAGE: &str = "kafka [rest] [crowd] [join] [heartbeats] [reading] [failover]";
 const NODES: u16 = 3;
 const PARTITIONS: usize = 1_000;
 const FAILOVER_MEMBERS: usize = 300;
@@ -25,6 +25,8 @@ const ROUNDS: usize = 3;
 const ROUND: Duration = Duration::from_secs(3);
 /// The intervals of held members grow for nearly this time.
 const REST: Duration = Duration::from_secs(25);
+/// After this time members that have ended are removed.
+const SESSION: Duration = Duration::from_secs(45);
 /// The compiler of Java needs some time under load.
 const WARM_UP: Duration = Duration::from_secs(6);
 const RECORDS: usize = 1_000_000;
@@ -32,10 +34,10 @@ const RECORD_SIZE: usize = 1_000;
 
 type Measure = fn(&Runtime, &mut Servers) -> Result<()>;
 const ALL: [(&str, Measure); 6] = [
+    ("rest", rest),
     ("crowd", crowd),
     ("join", join),
     ("heartbeats", heartbeats),
-    ("rest", rest),
     ("reading", reading),
     ("failover", failover),
 ];
@@ -163,22 +165,30 @@ fn heartbeats(rt: &Runtime, servers: &mut Servers) -> Result<()> {
     Ok(())
 }
 
-/// Stable members, with the heartbeats that the coordinator asks for.
+/// Stable members, with the heartbeats that the coordinator asks for. It comes first, because the
+/// members of other measurements would expire meanwhile.
 fn rest(rt: &Runtime, servers: &mut Servers) -> Result<()> {
-    let [kafka, baton] = sides(servers).map(|side| {
-        let percent = || {
-            let before = side.cpu_ms();
-            std::thread::sleep(REST);
-            (side.cpu_ms() - before) / REST.as_secs_f64() / 10.0
-        };
-        let (mut members, without) = (side.group("rest"), percent());
-        rt.block_on(members.join(PARTITIONS, PARTITIONS))?;
+    let sides = sides(servers);
+    let percent = || {
         std::thread::sleep(REST);
-        anyhow::Ok((without, percent()))
-    });
-    let (kafka, baton) = (kafka?, baton?);
-    print_row("without members", "% of a core", 1, kafka.0, baton.0);
-    print_row(&format!("{PARTITIONS} stable members"), "% of a core", 1, kafka.1, baton.1);
+        let before = sides.each_ref().map(Side::cpu_ms);
+        std::thread::sleep(2 * REST);
+        [0, 1].map(|n| (sides[n].cpu_ms() - before[n]) / (2 * REST).as_secs_f64() / 10.0)
+    };
+    let mut groups = sides.each_ref().map(|side| side.group("rest"));
+    for members in &mut groups {
+        rt.block_on(members.join(PARTITIONS, PARTITIONS))?;
+        rt.block_on(members.saturate(WARM_UP));
+    }
+    let with = percent();
+    drop(groups);
+    std::thread::sleep(SESSION - REST / 2);
+    let without = percent();
+    let print =
+        |what: &str, [kafka, baton]: [f64; 2]| print_row(what, "% of a core", 1, kafka, baton);
+    print(&format!("{PARTITIONS} stable members"), with);
+    print("without members", without);
+    print("what the members cost", [0, 1].map(|n| with[n] - without[n]));
     Ok(())
 }
 
