@@ -23,10 +23,9 @@ const PARTITIONS: usize = 1_000;
 const FAILOVER_MEMBERS: usize = 300;
 const ROUNDS: usize = 3;
 const ROUND: Duration = Duration::from_secs(3);
-/// The intervals of held members grow for nearly this time.
-const REST: Duration = Duration::from_secs(25);
-/// After this time members that have ended are removed.
-const SESSION: Duration = Duration::from_secs(45);
+/// After this time held members have their longest interval, and those that have ended are removed.
+const CALM: Duration = Duration::from_secs(80);
+const REST: Duration = Duration::from_secs(40);
 /// The compiler of Java needs some time under load.
 const WARM_UP: Duration = Duration::from_secs(6);
 const RECORDS: usize = 1_000_000;
@@ -170,10 +169,10 @@ fn heartbeats(rt: &Runtime, servers: &mut Servers) -> Result<()> {
 fn rest(rt: &Runtime, servers: &mut Servers) -> Result<()> {
     let sides = sides(servers);
     let percent = || {
-        std::thread::sleep(REST);
+        std::thread::sleep(CALM);
         let before = sides.each_ref().map(Side::cpu_ms);
-        std::thread::sleep(2 * REST);
-        [0, 1].map(|n| (sides[n].cpu_ms() - before[n]) / (2 * REST).as_secs_f64() / 10.0)
+        std::thread::sleep(REST);
+        [0, 1].map(|n| (sides[n].cpu_ms() - before[n]) / REST.as_secs_f64() / 10.0)
     };
     let mut groups = sides.each_ref().map(|side| side.group("rest"));
     for members in &mut groups {
@@ -182,7 +181,6 @@ fn rest(rt: &Runtime, servers: &mut Servers) -> Result<()> {
     }
     let with = percent();
     drop(groups);
-    std::thread::sleep(SESSION - REST / 2);
     let without = percent();
     let print =
         |what: &str, [kafka, baton]: [f64; 2]| print_row(what, "% of a core", 1, kafka, baton);

@@ -39,6 +39,11 @@ use tokio::sync::watch;
 const CLASSIC_HOLD_MS: Millis = 8_000;
 /// The longest interval between the heartbeats of a member that is held, as Kafka's default.
 const LONGEST_INTERVAL_MS: Millis = 5_000;
+/// The interval of librdkafka grows by this much with each heartbeat. No response is held for the
+/// time that is added, so news can wait that much longer.
+const GROWTH_MS: Millis = 250;
+/// It grows only after this time without news and commits, because one change often follows another.
+const CALM_AFTER: Duration = Duration::from_secs(30);
 /// A delay that does not matter to a client.
 const SOON_MS: Millis = 100;
 /// The interval of a client that counts it from the response.
@@ -109,6 +114,8 @@ struct Last {
     arrived: Instant,
     /// The interval in its response.
     told_ms: Millis,
+    /// When the last one arrived that was not held to its end.
+    calm_since: Instant,
 }
 
 /// The commits on a connection.
@@ -243,25 +250,23 @@ impl Heartbeats {
         let is_early = has_news || *self.interrupted.borrow();
         let mut last = locked(&self.last);
         let told_ms = last.map_or(named_ms, |last| last.told_ms);
+        // If it ended early without a reason, the leader could not hold it.
+        let was_held = held_ms.is_some_and(|held_ms| is_early || waited_ms >= held_ms * 4 / 5);
+        let calm_since = last.filter(|_| was_held && !is_early).map_or(arrived, |l| l.calm_since);
         let next_ms = match (held_ms, self.habit()) {
             // In proportion to an interval that was set for a slow network.
             (_, Habit::GivesUp | Habit::Waits) if self.is_busy() => {
                 named_ms.min(BUSY_INTERVAL_MS.max(named_ms / 4))
             }
             (None, Habit::Pauses) if self.is_busy() => named_ms.min(SOON_MS),
-            // Otherwise the leader cannot hold it.
-            (Some(held_ms), habit) if is_early || waited_ms >= held_ms * 4 / 5 => match habit {
-                Habit::Pauses => AT_ONCE_MS,
-                // Not less: the next one may wait a second behind a commit.
-                Habit::GivesUp if is_early => named_ms,
-                // In steps: between two heartbeats no response is held, and that time must not be
-                // longer than without held responses.
-                Habit::GivesUp => (told_ms + (told_ms / 2).min(500)).min(longest_ms),
-                Habit::Waits | Habit::Stops => named_ms,
-            },
+            (_, Habit::Pauses) if was_held => AT_ONCE_MS,
+            (_, Habit::GivesUp) if arrived - calm_since >= CALM_AFTER => {
+                (told_ms + GROWTH_MS).min(longest_ms)
+            }
+            // Not less after an early response: the next one may wait a second behind a commit.
             _ => named_ms,
         };
-        *last = Some(Last { arrived, told_ms: next_ms });
+        *last = Some(Last { arrived, told_ms: next_ms, calm_since });
         next_ms
     }
 }
@@ -373,25 +378,47 @@ mod tests {
         assert_eq!(for_ms(heartbeats.hold_consumer(false, 5_000, due)), None);
     }
 
-    #[test]
-    fn the_interval_grows_while_nothing_happens() {
+    /// A client of librdkafka that has had no news for this time.
+    fn calm_for(ms: u64) -> Heartbeats {
         let heartbeats = Heartbeats::default();
         heartbeats.set_client("librdkafka", "");
-        heartbeats.next_interval(None, true, 1_000, 5_000, ago(0));
-        let mut told = vec![1_000];
-        while told.last() != Some(&5_000) {
-            let held = shortened(*told.last().expect("not empty"));
-            told.push(heartbeats.next_interval(Some(held), false, 1_000, 5_000, ago(held)));
+        heartbeats.next_interval(None, true, 1_000, 5_000, ago(ms));
+        heartbeats
+    }
+
+    /// The interval after a heartbeat that was held to its end.
+    fn after_hold(heartbeats: &Heartbeats, told_ms: Millis) -> Millis {
+        let held = shortened(told_ms);
+        heartbeats.next_interval(Some(held), false, 1_000, 5_000, ago(held))
+    }
+
+    #[test]
+    fn the_interval_grows_when_nothing_has_happened_for_a_while() {
+        assert_eq!(after_hold(&calm_for(20_000), 1_000), 1_000);
+        let (heartbeats, mut told) = (calm_for(40_000), vec![1_000]);
+        for n in 0..17 {
+            told.push(after_hold(&heartbeats, told[n]));
         }
-        assert_eq!(told, [1_000, 1_500, 2_000, 2_500, 3_000, 3_500, 4_000, 4_500, 5_000]);
-        assert_eq!(heartbeats.next_interval(Some(4_500), true, 1_000, 5_000, ago(900)) / 100, 10);
         assert_eq!(
-            heartbeats.next_interval(Some(400), false, 1_000, 5_000, ago(0)),
-            1_000,
-            "not held"
+            (&told[..3], &told[15..]),
+            (&[1_000, 1_250, 1_500][..], &[4_750, 5_000, 5_000][..])
         );
-        heartbeats.interrupt(false);
-        assert_eq!(heartbeats.next_interval(Some(800), false, 1_000, 5_000, ago(50)), 1_000);
+    }
+
+    #[test]
+    fn news_and_other_requests_end_the_calm() {
+        // News, another request, and a leader that cannot hold the response.
+        for (has_news, is_interrupted) in [(true, false), (false, true), (false, false)] {
+            let heartbeats = calm_for(40_000);
+            assert_eq!(after_hold(&heartbeats, 1_000), 1_250);
+            heartbeats.interrupted.send_replace(is_interrupted);
+            assert_eq!(
+                heartbeats.next_interval(Some(1_050), has_news, 1_000, 5_000, ago(0)),
+                1_000
+            );
+            heartbeats.resume();
+            assert_eq!(after_hold(&heartbeats, 1_000), 1_000);
+        }
     }
 
     #[test]
