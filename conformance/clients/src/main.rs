@@ -28,10 +28,11 @@ time (default 600). `cargo xtask soak streams` builds Baton before.
 
        cargo run -p baton-kafka-clients -- rebalances [--client NAME] [--protocol NAME]
            [--system NAME] [--rounds N] [--port PORT] [--other FOLDER] [--commit-ms MS]
+           [--pause-s SECONDS]
 
 Measures how long a steady group takes after a member joins or leaves, at Kafka and at Baton in
 front of it. --other adds the build of `baton` in another folder. With --commit-ms the members
-commit at this interval (librdkafka and Java).
+commit at this interval (librdkafka and Java). --pause-s is the time before each change (3).
 
        cargo run -p baton-kafka-clients -- disconnects [VERSION]
 
@@ -110,6 +111,7 @@ fn rebalance_options(args: &[String]) -> Result<rebalances::Options> {
         port: 29_092,
         other: None,
         commit_ms: None,
+        pause: Duration::from_secs(3),
     };
     for option in args.chunks(2) {
         let [name, value] = option else { bail!("{USAGE}") };
@@ -120,6 +122,7 @@ fn rebalance_options(args: &[String]) -> Result<rebalances::Options> {
             "--rounds" => options.rounds = value.parse()?,
             "--port" => options.port = value.parse()?,
             "--other" => options.other = Some(value.into()),
+            "--pause-s" => options.pause = Duration::from_secs(value.parse()?),
             "--commit-ms" => options.commit_ms = Some(value.parse()?),
             _ => bail!("{USAGE}"),
         }

@@ -32,13 +32,13 @@ pub struct Options {
     pub other: Option<PathBuf>,
     /// The members commit their offsets at this interval.
     pub commit_ms: Option<u64>,
+    /// The group stays as it is for this time before each change.
+    pub pause: Duration,
 }
 
 /// The members of the steady group. One more joins and leaves.
 const MEMBERS: usize = 3;
-/// The group stays as it is for this time before each change, and a little longer each time, so
-/// that the changes do not follow the heartbeats.
-const PAUSE: Duration = Duration::from_millis(3_000);
+/// The pause is this much longer in each round, so that the changes do not follow the heartbeats.
 const PAUSE_STEP: Duration = Duration::from_millis(370);
 
 /// Prints a line for each client, protocol and system: the medians in seconds, then all times.
@@ -88,7 +88,7 @@ fn measure(options: &Options, groups: &mut [Group<'_>]) {
         each(&|group| group.settle());
     }
     for round in 0..options.rounds {
-        let pause = PAUSE + PAUSE_STEP * round as u32;
+        let pause = options.pause + PAUSE_STEP * round as u32;
         each(&|group| group.measure_join(pause, &env));
         each(&|group| group.measure_leave(pause));
     }
