@@ -3,11 +3,13 @@
 use super::{rebalance, validate_member, volatile_state::*};
 use crate::{
     command::{Response, Ticket, classic::*},
+    consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription},
     decide,
     draft::{ClassicEffect, ClassicTimer},
     records::ClassicRecord,
     types::{classic::*, ids::*},
 };
+use std::collections::BTreeSet;
 
 pub fn sync(t: &mut Transition, ticket: Ticket, s: &SyncGroup) {
     let Some(c) = t.classic().filter(|c| c.phase != ClassicPhase::Empty) else {
@@ -85,6 +87,18 @@ fn assignment(c: &ClassicGroup, id: &MemberId) -> ClassicResponse {
         protocol: c.protocol.clone(),
         assignment,
     }
+}
+
+/// Whether a member of a cooperative rebalance has claimed partitions that it was not given. It
+/// releases them and then joins again, which franz-go does only between two heartbeats.
+pub fn has_to_join_again(c: &ClassicGroup, m: &ClassicMember) -> bool {
+    let strategy = c.protocol.as_deref().filter(|name| name.contains("cooperative"));
+    let Some(metadata) = strategy.and_then(|name| m.metadata(name)) else { return false };
+    let subscription = ConsumerProtocolSubscription::decode(&metadata.0);
+    let assignment = ConsumerProtocolAssignment::decode(&m.assignment.0);
+    let (Ok(subscription), Ok(assignment)) = (subscription, assignment) else { return false };
+    let assigned: BTreeSet<_> = assignment.partitions.iter().collect();
+    subscription.owned.iter().any(|p| !assigned.contains(p))
 }
 
 fn synced(t: &mut Transition, id: &MemberId) {

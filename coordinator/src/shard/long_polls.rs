@@ -7,7 +7,7 @@
 
 use super::{leader_state::*, timers::Timer, *};
 use crate::{
-    classic::ClassicPhase,
+    classic::{ClassicPhase, sync::has_to_join_again},
     command::classic::{ClassicCommand, ClassicResponse},
     draft::{ClassicEffect, ClassicTimer},
     types::config::lease_ms,
@@ -64,6 +64,7 @@ pub(super) fn hold_until(
             let session_ms = match g?.classic.as_deref() {
                 // In the other phases the member waits for a response that it needs soon.
                 Some(c) if c.phase != ClassicPhase::Stable => return None,
+                Some(c) if has_to_join_again(c, c.members.get(&h.member)?) => return None,
                 Some(c) => c.members.get(&h.member)?.session_timeout_ms,
                 None => g?.members.get(&h.member)?.session_enforced_ms,
             };

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     command::classic::*,
-    consumer_protocol::{ConsumerProtocolSubscription, VERSION_MAX},
+    consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription, VERSION_MAX},
     types::{
         config::{GroupConfig, Setting},
         encoding::FeatureLevel,
@@ -344,7 +344,16 @@ fn classic_join(random: u128, instance_id: Option<&str>) -> Command {
 
 /// Forms a stable group of one classic member, and returns its heartbeat.
 fn form_classic_group(w: &mut Harness, instance_id: Option<&str>) -> Command {
-    let joins = w.send(classic_join(1, instance_id), 0);
+    form_with(w, classic_join(1, instance_id), instance_id, vec![1])
+}
+
+fn form_with(
+    w: &mut Harness,
+    join: Command,
+    instance_id: Option<&str>,
+    assignment: Vec<u8>,
+) -> Command {
+    let joins = w.send(join, 0);
     w.advance(10_000);
     let Some(Ok(Response::Classic(ClassicResponse::Joined(joined)))) = w.responses.get(&joins)
     else {
@@ -358,7 +367,7 @@ fn form_classic_group(w: &mut Harness, instance_id: Option<&str>) -> Command {
     }));
     let completing = w.send(heartbeat.clone(), WAIT_MS);
     assert!(!w.is_held(completing), "the member has to sync");
-    let assignments = [(member.clone(), vec![1].into())].into();
+    let assignments = [(member.clone(), assignment.into())].into();
     let sync = SyncGroup { member, generation, assignments, ..SyncGroup::default() };
     w.send(Command::Classic(ClassicCommand::Sync(sync)), 0);
     heartbeat
@@ -394,4 +403,24 @@ fn a_classic_member_is_held_while_its_group_is_stable() {
     assert_eq!(classic_code(&w, waits), ClassicCode::RebalanceInProgress);
     let preparing = w.send(heartbeat, WAIT_MS);
     assert!(!w.is_held(preparing), "the member has to join again");
+}
+
+#[test]
+fn a_cooperative_member_that_loses_partitions_is_not_held() {
+    let partitions = |count| (0..count).map(|n| Partition::new("t", n)).collect();
+    for (strategy, assigned, is_held) in
+        [("cooperative-sticky", 1, false), ("cooperative-sticky", 2, true), ("sticky", 1, true)]
+    {
+        let claim = ConsumerProtocolSubscription { owned: partitions(2), ..Default::default() };
+        let mut join = classic_join(1, None);
+        if let Command::Classic(ClassicCommand::Join(join)) = &mut join {
+            join.protocols = vec![(strategy.into(), claim.encode(VERSION_MAX).unwrap().into())];
+        }
+        let given =
+            ConsumerProtocolAssignment { partitions: partitions(assigned), user_data: None };
+        let mut w = Harness::new(2);
+        let heartbeat = form_with(&mut w, join, None, given.encode(VERSION_MAX).unwrap());
+        let waits = w.send(heartbeat, WAIT_MS);
+        assert_eq!(w.is_held(waits), is_held, "{strategy} with {assigned} of 2");
+    }
 }
