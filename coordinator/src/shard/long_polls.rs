@@ -34,6 +34,12 @@ fn wait_max_ms(session_ms: u64) -> u64 {
     lease_ms(session_ms) / 3
 }
 
+/// The same for a classic member. It ends just before a whole second, because the client sends its
+/// next heartbeat at a multiple of its own interval, and hears nothing until then.
+fn classic_wait_max_ms(session_ms: u64) -> u64 {
+    (session_ms / 3_000 * 1_000).saturating_sub(100)
+}
+
 /// Until when the response to a heartbeat may be held. None if it has news for the member, or if
 /// nobody asked for a wait. `g` is the group after the decision.
 pub(super) fn hold_until(
@@ -68,7 +74,7 @@ pub(super) fn hold_until(
                 Some(c) => c.members.get(&h.member)?.session_timeout_ms,
                 None => g?.members.get(&h.member)?.session_enforced_ms,
             };
-            w.wait_ms.min(wait_max_ms(session_ms))
+            w.wait_ms.min(classic_wait_max_ms(session_ms))
         }
         _ => 0,
     };

@@ -36,7 +36,8 @@ use tokio::sync::watch;
 
 /// How long the heartbeat of a classic member is held. The protocol does not tell its interval, and
 /// franz-go waits for 10 s. A client with a shorter interval may send the next one, which ends this.
-const CLASSIC_HOLD_MS: Millis = 8_000;
+/// librdkafka leaves it out instead, so this is just below a multiple of the usual intervals.
+const CLASSIC_HOLD_MS: Millis = 8_900;
 /// The longest interval between the heartbeats of a member that is held, as Kafka's default.
 const LONGEST_INTERVAL_MS: Millis = 5_000;
 /// The interval of librdkafka grows by this much with each heartbeat. No response is held for the

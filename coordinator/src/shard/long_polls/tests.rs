@@ -424,3 +424,14 @@ fn a_cooperative_member_that_loses_partitions_is_not_held() {
         assert_eq!(w.is_held(waits), is_held, "{strategy} with {assigned} of 2");
     }
 }
+
+#[test]
+fn a_classic_member_is_held_until_just_before_its_next_heartbeat() {
+    let mut w = Harness::new(2);
+    let heartbeat = form_classic_group(&mut w, None);
+    let waits = w.send(heartbeat, 8_900);
+    w.advance(2_899);
+    assert!(w.is_held(waits), "the session has 10 s, and the usual interval 3 s");
+    w.advance(1);
+    assert!(!w.is_held(waits));
+}
