@@ -397,7 +397,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         }
         let (gateway, broker) = (self.session.gateway, self.session.broker);
         let upstream = gateway.upstream();
-        let offered = versions::response(&upstream.versions(broker), gateway.groups.as_ref());
+        let offered = versions::response(upstream.versions(broker), gateway.groups.as_ref());
         let id = self.session.entry.id(&upstream, gateway.config.node, body, header.version);
         let cluster = upstream.metadata.cluster_id.as_deref();
         let (body, version) = versions::answer(offered, header.version, body, cluster, id);

@@ -41,6 +41,8 @@ pub struct Upstream {
     more_slots: u16,
     /// The supported versions of each broker that this node has asked.
     versions: BTreeMap<i32, ApiVersionsResponse>,
+    /// Those that all of them support.
+    common_versions: ApiVersionsResponse,
     pub access: Access,
 }
 
@@ -109,10 +111,17 @@ impl Upstream {
 
     /// The versions that a broker supports. For `None`, and for a broker that has not been asked
     /// yet: those that all known brokers support.
-    pub fn versions(&self, broker: Option<i32>) -> ApiVersionsResponse {
-        if let Some(versions) = broker.and_then(|b| self.versions.get(&b)) {
-            return versions.clone();
-        }
+    pub fn versions(&self, broker: Option<i32>) -> &ApiVersionsResponse {
+        broker.and_then(|b| self.versions.get(&b)).unwrap_or(&self.common_versions)
+    }
+
+    fn set_versions(&mut self, broker: i32, versions: ApiVersionsResponse) {
+        self.versions.insert(broker, versions);
+        self.find_common_versions();
+    }
+
+    /// Not for each request: with 200 brokers it takes a millisecond.
+    fn find_common_versions(&mut self) {
         let mut all = self.versions.values();
         let mut common = all.next().cloned().unwrap_or_default();
         for other in all {
@@ -125,7 +134,7 @@ impl Upstream {
                 key.min_version <= key.max_version
             });
         }
-        common
+        self.common_versions = common;
     }
 
     /// The broker whose clients connect to this slot.
@@ -146,6 +155,7 @@ impl Upstream {
         if self.versions.len() > 1 {
             self.versions.remove(&-1);
         }
+        self.find_common_versions();
         self.metadata = metadata;
         self.advertise();
     }
@@ -168,5 +178,25 @@ impl Upstream {
     pub fn set_live_nodes(&mut self, nodes: BTreeMap<u64, NodeAddress>) {
         self.nodes = nodes;
         self.advertise();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::messages::ApiVersionsResponseApiVersion as ApiVersion;
+
+    #[test]
+    fn the_common_versions_follow_the_brokers() {
+        let mut upstream = Upstream::default();
+        for (broker, max_version) in [(1, 9), (2, 7)] {
+            let api_keys = vec![ApiVersion { api_key: 0, min_version: 0, max_version }];
+            upstream.set_versions(broker, ApiVersionsResponse { api_keys, ..Default::default() });
+        }
+        let newest = |u: &Upstream, broker| u.versions(broker).api_keys[0].max_version;
+        assert_eq!([None, Some(1), Some(3)].map(|broker| newest(&upstream, broker)), [7, 9, 7]);
+        let brokers = vec![MetadataResponseBroker { node_id: 1, ..Default::default() }];
+        upstream.update(MetadataResponse { brokers, ..Default::default() });
+        assert_eq!(newest(&upstream, None), 9, "the older broker is gone");
     }
 }

@@ -61,7 +61,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
     ) -> Result<Vec<u8>, ConnectionError> {
         let (key, version) = (header.key, header.version);
         let upstream = self.session.gateway.upstream();
-        let supported = upstream.versions(self.session.broker).api_keys;
+        let supported = &upstream.versions(self.session.broker).api_keys;
         let has_share_groups = supported.iter().any(|k| k.api_key == api::SHARE_GROUP_HEARTBEAT);
         if !has_share_groups || !upstream.is_reachable() {
             return Ok(response);

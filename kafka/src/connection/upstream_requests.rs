@@ -47,10 +47,10 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
     ) -> Result<Vec<ListedGroup>, ConnectionError> {
         let gateway = self.session.gateway;
         let mut request = ListGroupsRequest::decode(body, version)?;
-        let supported = gateway.upstream().versions(self.session.broker);
-        let mut keys = supported.api_keys.iter();
+        let upstream = gateway.upstream();
+        let mut keys = upstream.versions(self.session.broker).api_keys.iter();
         let newest = keys.find(|k| k.api_key == api::LIST_GROUPS).map_or(0, |k| k.max_version);
-        if !gateway.upstream().is_reachable() {
+        if !upstream.is_reachable() {
             return Ok(Vec::new());
         }
         // An older upstream has only classic groups, and does not know types.

@@ -209,7 +209,7 @@ impl Watcher {
                     warn_of_missing_apis(address, &versions);
                 }
                 let has_more = supports::<ApiVersionsRequest>(&versions, 4);
-                self.gateway.change_upstream(|u| drop(u.versions.insert(broker, versions)));
+                self.gateway.change_upstream(|u| u.set_versions(broker, versions));
                 client.log_in(address, config).await.map_err(|e| match e {
                     ConnectionError::Refused(reason) => Failure { access: Access::Refused, reason },
                     e => e.into(),
@@ -218,13 +218,13 @@ impl Watcher {
                 // authentication, Kafka closes the connection at a second request.
                 if has_more {
                     let versions = api_versions(&mut client, 4).await?;
-                    self.gateway.change_upstream(|u| drop(u.versions.insert(broker, versions)));
+                    self.gateway.change_upstream(|u| u.set_versions(broker, versions));
                 }
                 let (address, since) = (address.into(), Instant::now());
                 self.asked.insert(Asked { broker, address, client, since })
             }
         };
-        let versions = self.gateway.upstream().versions(Some(broker));
+        let versions = self.gateway.upstream().versions(Some(broker)).clone();
         let newest = (10..=12).rev().find(|v| supports::<MetadataRequest>(&versions, *v));
         let version = newest.ok_or_else(|| without_topic_ids(&versions))?;
         let all = MetadataRequest { allow_auto_topic_creation: false, ..Default::default() };
