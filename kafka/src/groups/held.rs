@@ -247,12 +247,11 @@ impl Heartbeats {
         longest_ms: Millis,
         arrived: Instant,
     ) -> Millis {
-        let waited_ms = arrived.elapsed().as_millis() as Millis;
         let is_early = has_news || *self.interrupted.borrow();
         let mut last = locked(&self.last);
         let told_ms = last.map_or(named_ms, |last| last.told_ms);
         // If it ended early without a reason, the leader could not hold it.
-        let was_held = held_ms.is_some_and(|held_ms| is_early || waited_ms >= held_ms * 4 / 5);
+        let was_held = held_ms.is_some() && is_early || has_waited(held_ms, arrived);
         let calm_since = last.filter(|_| was_held && !is_early).map_or(arrived, |l| l.calm_since);
         let next_ms = match (held_ms, self.habit()) {
             // In proportion to an interval that was set for a slow network.
@@ -276,6 +275,11 @@ impl Heartbeats {
 /// the interval is short: a member that waits for partitions asks often.
 fn shortened(interval_ms: Millis) -> Millis {
     interval_ms.saturating_sub((interval_ms / 10).clamp(200, 500))
+}
+
+/// Whether a heartbeat was held for nearly the whole time.
+fn has_waited(held_ms: Option<Millis>, arrived: Instant) -> bool {
+    held_ms.is_some_and(|ms| arrived.elapsed() >= Duration::from_millis(ms * 4 / 5))
 }
 
 impl NodeGroups {
@@ -309,7 +313,9 @@ impl NodeGroups {
         if let Ok(Response::ConsumerGroupHeartbeat(view)) = &mut result
             && epoch >= 0
         {
-            let (has_news, mut named_ms) = (view.has_news(epoch), view.heartbeat_interval_ms);
+            // In a large group most members get only a new epoch, when their wait ends.
+            let known_epoch = if has_waited(held_ms, arrived) { view.epoch } else { epoch };
+            let (has_news, mut named_ms) = (view.has_news(known_epoch), view.heartbeat_interval_ms);
             // A client that lacks a source topic ends after two intervals, so it keeps the long one.
             if view.streams.as_ref().is_some_and(|s| s.statuses.is_empty())
                 && caller.heartbeats.habit() == Habit::Waits
@@ -333,7 +339,7 @@ impl NodeGroups {
         let member = command.heartbeat_member().cloned().unwrap_or_default();
         let may_wait = |_: &Hold| !self.impatient_members.contains(&member, Instant::now());
         let Some(hold) = hold.filter(may_wait) else { return self.request(group, command).await };
-        let (arrived, held) = (Instant::now(), Duration::from_millis(hold.for_ms * 4 / 5));
+        let (arrived, held_ms) = (Instant::now(), Some(hold.for_ms));
         let request = request(group.into(), command);
         let response = self.node.request_held(request, REQUEST_TIMEOUT, hold.clone()).await;
         if matches!(response, Err(RequestError::Unavailable { .. })) {
@@ -341,7 +347,7 @@ impl NodeGroups {
         }
         if caller.heartbeats.have_ended() {
             self.impatient_members.add(&member, Instant::now());
-        } else if arrived.elapsed() >= held {
+        } else if has_waited(held_ms, arrived) {
             self.impatient_members.remove(&member);
         }
         response
@@ -349,136 +355,4 @@ impl NodeGroups {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn ago(ms: u64) -> Instant {
-        Instant::now() - Duration::from_millis(ms)
-    }
-
-    fn for_ms(hold: Option<Hold>) -> Option<Millis> {
-        hold.map(|hold| hold.for_ms)
-    }
-
-    #[test]
-    fn a_client_gets_its_response_before_it_gives_up() {
-        let heartbeats = Heartbeats::default();
-        heartbeats.set_client("librdkafka", "");
-        assert_eq!(for_ms(heartbeats.hold_consumer(true, 5_000, Instant::now())), None, "unknown");
-        assert_eq!(heartbeats.next_interval(None, true, 1_000, 5_000, ago(0)), 1_000, "a join");
-        let now = Instant::now();
-        assert_eq!(for_ms(heartbeats.hold_consumer(false, 5_000, now)), None, "it is early");
-        assert_eq!(for_ms(heartbeats.hold_consumer(true, 5_000, now)), Some(800));
-        let due = now + Duration::from_millis(900);
-        assert_eq!(for_ms(heartbeats.hold_consumer(false, 5_000, due)), Some(800));
-        heartbeats.note_response(Duration::from_secs(1));
-        assert_eq!(for_ms(heartbeats.hold_consumer(false, 5_000, due)), None, "it has waited");
-        heartbeats.note_response(Duration::from_millis(5));
-        assert_eq!(for_ms(heartbeats.hold_consumer(false, 5_000, due)), Some(800));
-        heartbeats.interrupt(false);
-        assert_eq!(for_ms(heartbeats.hold_consumer(false, 5_000, due)), None);
-    }
-
-    /// A client of librdkafka that has had no news for this time.
-    fn calm_for(ms: u64) -> Heartbeats {
-        let heartbeats = Heartbeats::default();
-        heartbeats.set_client("librdkafka", "");
-        heartbeats.next_interval(None, true, 1_000, 5_000, ago(ms));
-        heartbeats
-    }
-
-    /// The interval after a heartbeat that was held to its end.
-    fn after_hold(heartbeats: &Heartbeats, told_ms: Millis) -> Millis {
-        let held = shortened(told_ms);
-        heartbeats.next_interval(Some(held), false, 1_000, 5_000, ago(held))
-    }
-
-    #[test]
-    fn the_interval_grows_when_nothing_has_happened_for_a_while() {
-        assert_eq!(after_hold(&calm_for(20_000), 1_000), 1_000);
-        let (heartbeats, mut told) = (calm_for(40_000), vec![1_000]);
-        for n in 0..17 {
-            told.push(after_hold(&heartbeats, told[n]));
-        }
-        assert_eq!(
-            (&told[..3], &told[15..]),
-            (&[1_000, 1_250, 1_500][..], &[4_750, 5_000, 5_000][..])
-        );
-    }
-
-    #[test]
-    fn news_and_other_requests_end_the_calm() {
-        // News, another request, and a leader that cannot hold the response.
-        for (has_news, is_interrupted) in [(true, false), (false, true), (false, false)] {
-            let heartbeats = calm_for(40_000);
-            assert_eq!(after_hold(&heartbeats, 1_000), 1_250);
-            heartbeats.interrupted.send_replace(is_interrupted);
-            assert_eq!(
-                heartbeats.next_interval(Some(1_050), has_news, 1_000, 5_000, ago(0)),
-                1_000
-            );
-            heartbeats.resume();
-            assert_eq!(after_hold(&heartbeats, 1_000), 1_000);
-        }
-    }
-
-    #[test]
-    fn a_client_that_counts_from_the_response_returns_at_once() {
-        let heartbeats = Heartbeats::default();
-        heartbeats.set_client("kgo", "");
-        heartbeats.next_interval(None, true, 1_000, 5_000, ago(0));
-        assert_eq!(for_ms(heartbeats.hold_consumer(true, 5_000, Instant::now())), Some(5_000));
-        assert_eq!(
-            heartbeats.next_interval(Some(4_500), false, 1_000, 5_000, ago(4_500)),
-            AT_ONCE_MS
-        );
-        assert_eq!(heartbeats.next_interval(Some(4_500), false, 1_000, 5_000, ago(1)), 1_000);
-    }
-
-    #[test]
-    fn java_gets_its_response_within_an_interval_that_stays_the_same() {
-        let heartbeats = Heartbeats::default();
-        heartbeats.set_client("apache-kafka-java", "");
-        heartbeats.next_interval(None, true, 100, 5_000, ago(0));
-        assert_eq!(for_ms(heartbeats.hold_consumer(true, 5_000, Instant::now())), None);
-        for (waited, has_news) in [(900, false), (10, true)] {
-            let next = heartbeats.next_interval(Some(900), has_news, 1_000, 5_000, ago(waited));
-            assert_eq!(next, 1_000);
-            assert_eq!(for_ms(heartbeats.hold_consumer(true, 5_000, Instant::now())), Some(900));
-        }
-    }
-
-    #[test]
-    fn members_are_held_only_if_their_client_is_known() {
-        for (name, client_id, held) in [
-            ("librdkafka", "", true),
-            ("confluent-kafka-python", "", true),
-            ("rust-rdkafka", "", true),
-            ("apache-kafka-java", "sarama", true),
-            ("", "aiokafka-0.14.0", true),
-            ("sarama", "aiokafka-0.14.0", false),
-            ("", "kafkajs", false),
-        ] {
-            let heartbeats = Heartbeats::default();
-            heartbeats.set_client(name, client_id);
-            assert_eq!(heartbeats.hold_classic().is_some(), held, "{name}");
-        }
-    }
-
-    #[test]
-    fn a_member_that_commits_often_gets_a_short_interval() {
-        for client in ["librdkafka", "apache-kafka-java"] {
-            let heartbeats = Heartbeats::default();
-            heartbeats.set_client(client, "");
-            heartbeats.interrupt(false);
-            let next =
-                |named_ms| heartbeats.next_interval(Some(800), false, named_ms, 5_000, ago(0));
-            for at_ms in [20_100, 20_000, 5_100, 100] {
-                heartbeats.note_commit(ago(at_ms));
-            }
-            assert_eq!(next(1_000), 1_000, "it committed often long ago");
-            heartbeats.note_commit(ago(0));
-            assert_eq!([50, 1_000, 8_000].map(next), [50, 250, 2_000]);
-        }
-    }
-}
+mod tests;

@@ -1,0 +1,121 @@
+use super::*;
+
+fn ago(ms: u64) -> Instant {
+    Instant::now() - Duration::from_millis(ms)
+}
+
+fn for_ms(hold: Option<Hold>) -> Option<Millis> {
+    hold.map(|hold| hold.for_ms)
+}
+
+#[test]
+fn a_client_gets_its_response_before_it_gives_up() {
+    let heartbeats = Heartbeats::default();
+    heartbeats.set_client("librdkafka", "");
+    assert_eq!(for_ms(heartbeats.hold_consumer(true, 5_000, Instant::now())), None, "unknown");
+    assert_eq!(heartbeats.next_interval(None, true, 1_000, 5_000, ago(0)), 1_000, "a join");
+    let now = Instant::now();
+    assert_eq!(for_ms(heartbeats.hold_consumer(false, 5_000, now)), None, "it is early");
+    assert_eq!(for_ms(heartbeats.hold_consumer(true, 5_000, now)), Some(800));
+    let due = now + Duration::from_millis(900);
+    assert_eq!(for_ms(heartbeats.hold_consumer(false, 5_000, due)), Some(800));
+    heartbeats.note_response(Duration::from_secs(1));
+    assert_eq!(for_ms(heartbeats.hold_consumer(false, 5_000, due)), None, "it has waited");
+    heartbeats.note_response(Duration::from_millis(5));
+    assert_eq!(for_ms(heartbeats.hold_consumer(false, 5_000, due)), Some(800));
+    heartbeats.interrupt(false);
+    assert_eq!(for_ms(heartbeats.hold_consumer(false, 5_000, due)), None);
+}
+
+/// A client of librdkafka that has had no news for this time.
+fn calm_for(ms: u64) -> Heartbeats {
+    let heartbeats = Heartbeats::default();
+    heartbeats.set_client("librdkafka", "");
+    heartbeats.next_interval(None, true, 1_000, 5_000, ago(ms));
+    heartbeats
+}
+
+/// The interval after a heartbeat that was held to its end.
+fn after_hold(heartbeats: &Heartbeats, told_ms: Millis) -> Millis {
+    let held = shortened(told_ms);
+    heartbeats.next_interval(Some(held), false, 1_000, 5_000, ago(held))
+}
+
+#[test]
+fn the_interval_grows_when_nothing_has_happened_for_a_while() {
+    assert_eq!(after_hold(&calm_for(20_000), 1_000), 1_000);
+    let (heartbeats, mut told) = (calm_for(40_000), vec![1_000]);
+    for n in 0..17 {
+        told.push(after_hold(&heartbeats, told[n]));
+    }
+    assert_eq!((&told[..3], &told[15..]), (&[1_000, 1_250, 1_500][..], &[4_750, 5_000, 5_000][..]));
+}
+
+#[test]
+fn news_and_other_requests_end_the_calm() {
+    // News, another request, and a leader that cannot hold the response.
+    for (has_news, is_interrupted) in [(true, false), (false, true), (false, false)] {
+        let heartbeats = calm_for(40_000);
+        assert_eq!(after_hold(&heartbeats, 1_000), 1_250);
+        heartbeats.interrupted.send_replace(is_interrupted);
+        assert_eq!(heartbeats.next_interval(Some(1_050), has_news, 1_000, 5_000, ago(0)), 1_000);
+        heartbeats.resume();
+        assert_eq!(after_hold(&heartbeats, 1_000), 1_000);
+    }
+}
+
+#[test]
+fn a_client_that_counts_from_the_response_returns_at_once() {
+    let heartbeats = Heartbeats::default();
+    heartbeats.set_client("kgo", "");
+    heartbeats.next_interval(None, true, 1_000, 5_000, ago(0));
+    assert_eq!(for_ms(heartbeats.hold_consumer(true, 5_000, Instant::now())), Some(5_000));
+    assert_eq!(heartbeats.next_interval(Some(4_500), false, 1_000, 5_000, ago(4_500)), AT_ONCE_MS);
+    assert_eq!(heartbeats.next_interval(Some(4_500), false, 1_000, 5_000, ago(1)), 1_000);
+}
+
+#[test]
+fn java_gets_its_response_within_an_interval_that_stays_the_same() {
+    let heartbeats = Heartbeats::default();
+    heartbeats.set_client("apache-kafka-java", "");
+    heartbeats.next_interval(None, true, 100, 5_000, ago(0));
+    assert_eq!(for_ms(heartbeats.hold_consumer(true, 5_000, Instant::now())), None);
+    for (waited, has_news) in [(900, false), (10, true)] {
+        let next = heartbeats.next_interval(Some(900), has_news, 1_000, 5_000, ago(waited));
+        assert_eq!(next, 1_000);
+        assert_eq!(for_ms(heartbeats.hold_consumer(true, 5_000, Instant::now())), Some(900));
+    }
+}
+
+#[test]
+fn members_are_held_only_if_their_client_is_known() {
+    for (name, client_id, held) in [
+        ("librdkafka", "", true),
+        ("confluent-kafka-python", "", true),
+        ("rust-rdkafka", "", true),
+        ("apache-kafka-java", "sarama", true),
+        ("", "aiokafka-0.14.0", true),
+        ("sarama", "aiokafka-0.14.0", false),
+        ("", "kafkajs", false),
+    ] {
+        let heartbeats = Heartbeats::default();
+        heartbeats.set_client(name, client_id);
+        assert_eq!(heartbeats.hold_classic().is_some(), held, "{name}");
+    }
+}
+
+#[test]
+fn a_member_that_commits_often_gets_a_short_interval() {
+    for client in ["librdkafka", "apache-kafka-java"] {
+        let heartbeats = Heartbeats::default();
+        heartbeats.set_client(client, "");
+        heartbeats.interrupt(false);
+        let next = |named_ms| heartbeats.next_interval(Some(800), false, named_ms, 5_000, ago(0));
+        for at_ms in [20_100, 20_000, 5_100, 100] {
+            heartbeats.note_commit(ago(at_ms));
+        }
+        assert_eq!(next(1_000), 1_000, "it committed often long ago");
+        heartbeats.note_commit(ago(0));
+        assert_eq!([50, 1_000, 8_000].map(next), [50, 250, 2_000]);
+    }
+}
