@@ -20,6 +20,8 @@ use std::{
 };
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 
+/// After this time held members have their longest interval, and those that have ended are removed.
+pub const CALM: Duration = Duration::from_secs(80);
 /// The defaults of `retry.backoff.ms` and `retry.backoff.max.ms`.
 const BACKOFF: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);

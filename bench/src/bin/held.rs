@@ -5,7 +5,7 @@
 use anyhow::{Context, Result};
 use baton_bench::{
     cluster::{ask, cpu_ms, rss_kib},
-    kafka_members::{KafkaMembers, Pace},
+    kafka_members::{CALM, KafkaMembers, Pace},
     kafka_servers::{Servers, TOPIC},
     shutdown,
 };
@@ -60,6 +60,10 @@ fn measure(count: usize, pace: Pace) -> Result<()> {
     };
     join(&format!("{CROWD} join at once"), CROWD)?;
     join("all others join at once", count.saturating_sub(CROWD))?;
+    if pace == Pace::Held {
+        sleep(CALM);
+        longest();
+    }
     let leader = baton.leader_of("large");
     let (pid, before) = (baton.pid(leader), cpu_ms(baton.pid(leader)));
     sleep(REST);

@@ -8,7 +8,7 @@
 use anyhow::{Context, Result, bail};
 use baton_bench::{
     cluster::cpu_ms,
-    kafka_members::{KafkaMembers, Pace, Recovery, Settled},
+    kafka_members::{CALM, KafkaMembers, Pace, Recovery, Settled},
     kafka_servers::{Servers, TOPIC, create_topic, output, tool},
 };
 use baton_kafka_clients::kafka::Kafka;
@@ -23,8 +23,6 @@ const PARTITIONS: usize = 1_000;
 const FAILOVER_MEMBERS: usize = 300;
 const ROUNDS: usize = 3;
 const ROUND: Duration = Duration::from_secs(3);
-/// After this time held members have their longest interval, and those that have ended are removed.
-const CALM: Duration = Duration::from_secs(80);
 const REST: Duration = Duration::from_secs(40);
 /// The compiler of Java needs some time under load.
 const WARM_UP: Duration = Duration::from_secs(6);
@@ -85,7 +83,11 @@ impl Side {
     /// The members of a new group. Its name is not used on the other side, because the upstream
     /// coordinates groups that have members there.
     fn group(&self, name: &str) -> KafkaMembers {
-        KafkaMembers::new(&self.bootstrap, &format!("{name}-{}", self.name), TOPIC, Pace::Held)
+        self.group_with(name, Pace::Held)
+    }
+
+    fn group_with(&self, name: &str, pace: Pace) -> KafkaMembers {
+        KafkaMembers::new(&self.bootstrap, &format!("{name}-{}", self.name), TOPIC, pace)
     }
 }
 
@@ -138,12 +140,13 @@ fn join(rt: &Runtime, servers: &mut Servers) -> Result<()> {
     Ok(())
 }
 
-/// Heartbeats that change nothing, for each second of processor time of all servers.
+/// Heartbeats that change nothing, for each second of processor time of all servers. They are
+/// not held, so that they come as fast as they can.
 fn heartbeats(rt: &Runtime, servers: &mut Servers) -> Result<()> {
     let sides = sides(servers);
     let mut groups = Vec::new();
     for side in &sides {
-        let mut members = side.group("heartbeats");
+        let mut members = side.group_with("heartbeats", Pace::NotHeld);
         rt.block_on(async {
             members.join(100, PARTITIONS).await?;
             members.saturate(WARM_UP).await;
