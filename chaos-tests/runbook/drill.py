@@ -342,6 +342,17 @@ def certificate_has_ended(operator: Operator) -> None:
         cluster.wait_until_ready()
 
 
+@drill("BatonUpstreamProblem", "new")
+def upstream_problem(operator: Operator) -> None:
+    cluster, node = operator.cluster, operator.cluster.nodes[0]
+    node.options |= {"kafka": f"127.0.0.1:{free_port()}", "upstream": f"127.0.0.1:{free_port()}"}
+    try:
+        cluster.start()
+        operator.run("baton cluster", "the upstream Kafka cluster is unreachable")
+    finally:
+        cluster.end()
+
+
 @drill("The Kafka cluster is unreachable", "new")
 def kafka_unreachable(operator: Operator) -> None:
     if not KAFKA.exists() or shutil.which("java") is None:

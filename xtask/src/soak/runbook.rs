@@ -35,6 +35,15 @@ mod tests {
         fs::read_to_string(&path).expect(file)
     }
 
+    /// The drills check this too, but only `cargo xtask soak` runs them.
+    #[test]
+    fn the_drills_name_each_section_of_the_runbook() {
+        let (drills, page) = (read("chaos-tests/runbook/drill.py"), read("docs/runbook.md"));
+        for section in page.lines().filter_map(|line| line.strip_prefix("## ")) {
+            assert!(drills.contains(&format!("{section:?}")), "{section} has no drill");
+        }
+    }
+
     #[test]
     fn each_alert_has_a_section_in_the_runbook() {
         let (rules, page) = (read("deploy/alerts.yml"), read("docs/runbook.md"));
