@@ -35,8 +35,8 @@ pub fn administrate(addresses: &str, group: &str) -> Result<()> {
     let committed = offsets(3)?;
     ensure!(committed.iter().all(|offset| offset == "0"), "the offsets are {committed:?}");
 
-    run(&["--delete-offsets", "--group", group, "--topic", group])?;
-    ensure!(offsets(3)?.is_empty(), "the offsets were not deleted");
+    let answer = run(&["--delete-offsets", "--group", group, "--topic", group])?;
+    ensure!(offsets(3)?.is_empty(), "the offsets were not deleted: {answer}");
 
     run(&["--delete", "--group", group])?;
     ensure!(!is_listed()?, "the group was not deleted");

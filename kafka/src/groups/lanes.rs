@@ -202,8 +202,16 @@ impl Lanes {
         &self,
         delete: &OffsetDeleteRequest,
     ) -> Result<OffsetDeleteResponse, LaneError> {
-        self.0.lane(delete.group_id.as_str().into()).run_unlocked(delete, 0, |r| r.error_code).await
+        self.0.lane(delete.group_id.as_str().into()).run_unlocked(delete, 0, deletion_error).await
     }
+}
+
+/// The code that concerns a whole OffsetDelete. To the upstream a lock subscribes to all topics, so
+/// that of an earlier leader shows only in the codes of the partitions.
+fn deletion_error(response: &OffsetDeleteResponse) -> i16 {
+    let mut partitions = response.topics.iter().flat_map(|t| &t.partitions);
+    let is_in_use = partitions.any(|p| p.error_code == GROUP_SUBSCRIBED_TO_TOPIC.code);
+    if is_in_use { NON_EMPTY_GROUP.code } else { response.error_code }
 }
 
 impl Shared {
@@ -239,5 +247,21 @@ async fn maintain(shared: Weak<Shared>) {
         locked(&shared.lanes).retain(|group, lane| {
             Arc::strong_count(lane) > 1 || led.contains(group) || !lane.is_idle()
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::messages::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
+
+    #[test]
+    fn a_topic_in_use_at_the_upstream_may_mean_an_earlier_lock() {
+        for (error_code, expected) in [(0, 0), (3, 0), (86, NON_EMPTY_GROUP.code)] {
+            let partitions = vec![OffsetDeleteResponsePartition { partition_index: 0, error_code }];
+            let topics = vec![OffsetDeleteResponseTopic { name: "t".into(), partitions }];
+            let response = OffsetDeleteResponse { topics, ..Default::default() };
+            assert_eq!(deletion_error(&response), expected);
+        }
     }
 }
