@@ -71,7 +71,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Kafka clients cannot work, because Baton has a problem with the Kafka cluster"
-          action: "`baton cluster` has the reason."
+          action: "`baton status` has the reason."
           runbook_url: "docs/runbook.md#batonupstreamproblem"
       - alert: BatonDiskNearlyFull
         expr: baton_disk_free_bytes < baton_disk_wanted_bytes

@@ -348,7 +348,7 @@ def upstream_problem(operator: Operator) -> None:
     node.options |= {"kafka": f"127.0.0.1:{free_port()}", "upstream": f"127.0.0.1:{free_port()}"}
     try:
         cluster.start()
-        operator.run("baton cluster", "the upstream Kafka cluster is unreachable")
+        operator.run("baton status", "the upstream Kafka cluster is unreachable")
     finally:
         cluster.end()
 
