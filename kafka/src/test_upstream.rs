@@ -1,8 +1,10 @@
 //! The upstream of all tests in this crate: one broker with one group, in the process of the test.
 
 mod create_topics;
+mod group;
 
 pub use create_topics::FORBIDDEN;
+pub use group::FakeGroup;
 
 use crate::{
     codec::{Message, RequestHeader, api, messages::*, write_response_header},
@@ -10,7 +12,6 @@ use crate::{
 };
 use baton_security::{BoxStream, Credentials, Mechanism, NodeTls, scram_server_response};
 use std::{
-    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
@@ -37,135 +38,6 @@ pub const SECRET_GROUP: &str = "secret";
 pub const SLOW_USER: &str = "slow";
 /// The password of every user.
 pub const PASSWORD: &str = "right";
-
-/// The group of all requests.
-#[derive(Default)]
-pub struct FakeGroup {
-    /// The member id that has the lock. Each join replaces it.
-    pub holder: Option<String>,
-    pub joins: u32,
-    /// The members that are not the lock.
-    pub consumers: BTreeSet<String>,
-    pub offsets: BTreeMap<i32, i64>,
-    /// The longest session that it allows.
-    pub session_max_ms: Option<i32>,
-    /// Does not answer the next join, like Kafka while it waits for more members.
-    pub delays_join: bool,
-    /// Loses the connection at the next commit, and keeps the commit.
-    pub delays_next_commit: bool,
-    pub delayed: Option<OffsetCommitRequest>,
-    pub throttle_time_ms: i32,
-    /// Its settings, by their names.
-    pub settings: BTreeMap<String, String>,
-}
-
-impl FakeGroup {
-    fn join(&mut self, request: &JoinGroupRequest) -> JoinGroupResponse {
-        let is_lock = request.group_instance_id.is_some();
-        if self.session_max_ms.is_some_and(|max| request.session_timeout_ms > max) {
-            return JoinGroupResponse { error_code: 26, ..Default::default() };
-        }
-        if is_lock != self.consumers.is_empty() {
-            return JoinGroupResponse { error_code: 23, ..Default::default() };
-        }
-        self.joins += 1;
-        let mut member_id = request.member_id.clone();
-        if is_lock {
-            member_id = format!("lock-{}", self.joins);
-            self.holder = Some(member_id.clone());
-        } else if member_id.is_empty() {
-            member_id = format!("consumer-{}", self.joins);
-            self.consumers.insert(member_id.clone());
-        }
-        JoinGroupResponse {
-            generation_id: 1,
-            leader: member_id.clone(),
-            member_id,
-            ..Default::default()
-        }
-    }
-
-    pub fn commit(&mut self, request: &OffsetCommitRequest) -> OffsetCommitResponse {
-        let error_code = match &self.holder {
-            _ if self.consumers.contains(&request.member_id) => 0,
-            None => {
-                if request.member_id.is_empty() && self.consumers.is_empty() {
-                    0
-                } else {
-                    25
-                }
-            }
-            Some(holder) if *holder == request.member_id => 0,
-            _ if request.member_id.is_empty() => 25,
-            _ => 82,
-        };
-        let mut response =
-            OffsetCommitResponse { throttle_time_ms: self.throttle_time_ms, ..Default::default() };
-        for t in &request.topics {
-            let mut topic =
-                OffsetCommitResponseTopic { name: t.name.clone(), ..Default::default() };
-            for p in &t.partitions {
-                if error_code == 0 {
-                    self.offsets.insert(p.partition_index, p.committed_offset);
-                }
-                let partition_index = p.partition_index;
-                topic
-                    .partitions
-                    .push(OffsetCommitResponsePartition { partition_index, error_code });
-            }
-            response.topics.push(topic);
-        }
-        response
-    }
-
-    fn describe(&self, group_id: &str) -> DescribeGroupsResponse {
-        let member = |id: &String| DescribeGroupsResponseDescribedGroupMember {
-            member_id: id.clone(),
-            group_instance_id: Some(format!("baton-{:032x}", 1))
-                .filter(|_| self.holder.as_ref() == Some(id)),
-            ..Default::default()
-        };
-        let group = DescribeGroupsResponseDescribedGroup {
-            error_code: if group_id == SECRET_GROUP { 30 } else { 0 },
-            group_id: group_id.into(),
-            group_state: match &self.holder {
-                None if self.consumers.is_empty() => "Dead".into(),
-                None => "Stable".into(),
-                Some(_) if self.delays_join => "PreparingRebalance".into(),
-                Some(_) => "Stable".into(),
-            },
-            members: self.holder.iter().chain(&self.consumers).map(member).collect(),
-            ..Default::default()
-        };
-        DescribeGroupsResponse { groups: vec![group], ..Default::default() }
-    }
-
-    fn describe_settings(&self) -> DescribeConfigsResponse {
-        let config = |(name, value): (&String, &String)| {
-            DescribeConfigsResponseDescribeConfigsResourceResult {
-                name: name.clone(),
-                value: Some(value.clone()),
-                config_source: 8,
-                ..Default::default()
-            }
-        };
-        let configs = self.settings.iter().map(config).collect();
-        let group = DescribeConfigsResponseDescribeConfigsResult { configs, ..Default::default() };
-        DescribeConfigsResponse { results: vec![group], ..Default::default() }
-    }
-
-    fn fetch(&self) -> OffsetFetchResponse {
-        let partition =
-            |(partition_index, committed_offset): (&i32, &i64)| OffsetFetchResponsePartition {
-                partition_index: *partition_index,
-                committed_offset: *committed_offset,
-                ..Default::default()
-            };
-        let partitions = self.offsets.iter().map(partition).collect();
-        let topic = OffsetFetchResponseTopic { name: TOPIC.into(), partitions };
-        OffsetFetchResponse { topics: vec![topic], ..Default::default() }
-    }
-}
 
 /// A broker with the id 1. Requests of other kinds than here end their connection.
 #[derive(Default)]
@@ -319,6 +191,7 @@ impl FakeUpstream {
             api::LEAVE_GROUP => {
                 let members = LeaveGroupRequest::decode(body, version)?.members;
                 group.consumers.retain(|id| members.iter().all(|m| m.member_id != *id));
+                group.holder.take_if(|id| members.iter().any(|m| m.member_id == *id));
                 encode(LeaveGroupResponse::default(), version)
             }
             api::HEARTBEAT => {
@@ -328,8 +201,7 @@ impl FakeUpstream {
                 encode(HeartbeatResponse { error_code, ..Default::default() }, version)
             }
             api::OFFSET_DELETE => {
-                let error_code = code(&OffsetDeleteRequest::decode(body, version)?.group_id);
-                encode(OffsetDeleteResponse { error_code, ..Default::default() }, version)
+                encode(group.delete_offsets(Message::decode(body, version)?), version)
             }
             api::DESCRIBE_GROUPS => {
                 let asked = DescribeGroupsRequest::decode(body, version)?.groups;

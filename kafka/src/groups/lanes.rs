@@ -249,19 +249,3 @@ async fn maintain(shared: Weak<Shared>) {
         });
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::codec::messages::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
-
-    #[test]
-    fn a_topic_in_use_at_the_upstream_may_mean_an_earlier_lock() {
-        for (error_code, expected) in [(0, 0), (3, 0), (86, NON_EMPTY_GROUP.code)] {
-            let partitions = vec![OffsetDeleteResponsePartition { partition_index: 0, error_code }];
-            let topics = vec![OffsetDeleteResponseTopic { name: "t".into(), partitions }];
-            let response = OffsetDeleteResponse { topics, ..Default::default() };
-            assert_eq!(deletion_error(&response), expected);
-        }
-    }
-}

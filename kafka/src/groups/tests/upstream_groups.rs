@@ -1,7 +1,7 @@
 //! What the upstream knows of groups: offsets, settings, and members of share groups.
 
 use super::{call, commit, heartbeat, join, start};
-use crate::{codec::messages::*, groups::NodeGroups};
+use crate::{codec::messages::*, groups::NodeGroups, test_upstream::TOPIC};
 use baton_coordinator::types::config::Setting;
 
 async fn is_listed(groups: &NodeGroups) -> bool {
@@ -27,6 +27,26 @@ async fn a_group_without_members_and_offsets_is_dropped() {
     upstream.group().consumers.insert("direct".into());
     lanes.drop_if_unused(&group).await.expect("dropped");
     assert!(!is_listed(&groups).await, "its members have returned to the upstream");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn offsets_are_deleted_under_an_earlier_lock_but_not_those_of_members() {
+    let (groups, upstream) = start().await;
+    let delete = async || {
+        let partitions = vec![OffsetDeleteRequestPartition { partition_index: 0 }];
+        let topics = vec![OffsetDeleteRequestTopic { name: TOPIC.into(), partitions }];
+        let request = OffsetDeleteRequest { group_id: "g".into(), topics };
+        call(&groups, 0, &request).await.topics[0].partitions[0].error_code
+    };
+    upstream.group().offsets = [(0, 5), (1, 6)].into();
+    upstream.group().holder = Some("an earlier leader".into());
+    assert_eq!(delete().await, 0);
+    assert_eq!(upstream.group().offsets, [(1, 6)].into());
+
+    upstream.group().offsets.insert(0, 7);
+    upstream.group().consumers.insert("direct".into());
+    assert_eq!(delete().await, 86);
+    assert_eq!(upstream.group().offsets, [(0, 7), (1, 6)].into());
 }
 
 #[tokio::test(flavor = "multi_thread")]
