@@ -26,6 +26,7 @@ use crate::codec::{
     },
 };
 use baton_coordinator::{
+    classic::ClassicCommand,
     command::{Command, Response, kafka_errors::*},
     types::ids::GroupId,
 };
@@ -71,6 +72,10 @@ impl Lanes {
     }
 
     /// Locks the group at the upstream, then executes the join of a member.
+    ///
+    /// A classic member that joins again does not depend on the upstream (`safety.md` 31). If it were
+    /// refused, it would lose its session. kafkajs would go on with its heartbeats instead, and send
+    /// its commits to the former leader for ever.
     pub async fn join(
         &self,
         group: &str,
@@ -80,10 +85,15 @@ impl Lanes {
         let locking = lane.clone();
         // A task, because the lock must be complete even if the client gives up.
         let locked = tokio::spawn(async move { locking.lock_for_member().await });
-        match timeout(ANSWER_TIMEOUT, locked).await {
-            Ok(Ok(result)) => result?,
-            Ok(Err(e)) => return Err(LaneError::Unavailable(e.to_string())),
-            Err(_) => return Err(LaneError::Unavailable("the group is being locked".into())),
+        let locked = match timeout(ANSWER_TIMEOUT, locked).await {
+            Ok(Ok(result)) => result,
+            Ok(Err(e)) => Err(LaneError::Unavailable(e.to_string())),
+            Err(_) => Err(LaneError::Unavailable("the group is being locked".into())),
+        };
+        match locked {
+            Err(LaneError::Unavailable(_))
+                if joins_again(&command) && self.0.node.has_kafka_members(&group.into()) => {}
+            locked => locked?,
         }
         let joined = self.0.node.request_as_leader(request(group.into(), command), JOIN_TIMEOUT);
         Ok(joined.await.map(|(_, response)| response))
@@ -204,6 +214,11 @@ impl Lanes {
     ) -> Result<OffsetDeleteResponse, LaneError> {
         self.0.lane(delete.group_id.as_str().into()).run_unlocked(delete, 0, deletion_error).await
     }
+}
+
+/// Whether a classic member joins with its id. The coordinator refuses ids that it has not given.
+fn joins_again(command: &Command) -> bool {
+    matches!(command, Command::Classic(ClassicCommand::Join(j)) if !j.member.as_str().is_empty())
 }
 
 /// The code that concerns a whole OffsetDelete. To the upstream a lock subscribes to all topics, so

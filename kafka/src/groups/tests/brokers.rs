@@ -1,8 +1,8 @@
 //! Brokers that are dead, that connect and never answer, or that have other settings.
 
-use super::{call, join, start, start_behind};
-use crate::codec::messages::*;
-use baton_coordinator::command::kafka_errors::COORDINATOR_NOT_AVAILABLE;
+use super::{call, classic_join, commit, join, start, start_behind};
+use crate::{codec::messages::*, groups::NodeGroups, upstream::UpstreamConfig};
+use baton_coordinator::command::kafka_errors::*;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::net::TcpListener;
 
@@ -46,4 +46,27 @@ async fn groups_are_locked_with_the_sessions_that_the_upstream_allows() {
     let (groups, upstream) = start().await;
     upstream.group().session_max_ms = Some(10_000);
     assert!(join(&groups).await > 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn while_the_upstream_is_away_only_members_join_at_a_new_leader() {
+    let (groups, upstream) = start().await;
+    let first = call(&groups, 3, &classic_join()).await;
+    let again = JoinGroupRequest { member_id: first.member_id.clone(), ..classic_join() };
+    let stranger = JoinGroupRequest { member_id: "stranger".into(), ..classic_join() };
+    upstream.is_hung.store(true, Relaxed);
+    for away in [format!("127.0.0.1:{}", upstream.port), "127.0.0.1:1".into()] {
+        let config = UpstreamConfig { bootstrap: vec![away], ..Default::default() };
+        let next = NodeGroups::new(groups.node.clone(), 1, config);
+        let joined = call(&next, 3, &again).await;
+        assert_eq!((joined.error_code, &joined.member_id), (0, &first.member_id));
+
+        let waits = COORDINATOR_LOAD_IN_PROGRESS.code;
+        assert_eq!(commit(&next, &joined.member_id, joined.generation_id, 5).await, waits);
+        assert_eq!(call(&next, 3, &classic_join()).await.error_code, waits);
+        assert_eq!(call(&next, 3, &stranger).await.error_code, UNKNOWN_MEMBER_ID.code);
+        // The upstream may coordinate a group that Baton does not know.
+        let other = JoinGroupRequest { group_id: "other".into(), ..stranger.clone() };
+        assert_eq!(call(&next, 3, &other).await.error_code, waits);
+    }
 }
