@@ -1,8 +1,8 @@
 //! Follows the brokers and topics of the upstream.
 
 use super::{
-    Access, NodeAddress, broker_address, brokers::HIGH_FIRST_NODE_ID, client::Client,
-    follow::follow, missing_topics, stored::StoredBrokers, warnings,
+    Access, broker_address, brokers::HIGH_FIRST_NODE_ID, client::Client, follow::follow,
+    missing_topics, stored::StoredBrokers, warnings,
 };
 use crate::{
     codec::{
@@ -17,7 +17,7 @@ use crate::{
     versions::{missing_for_groups, supports},
 };
 use baton_coordinator::types::encoding::FeatureLevel;
-use baton_node::{ClusterProblem, ClusterStatus, Node};
+use baton_node::{ClusterProblem, Node};
 use futures_util::future::BoxFuture;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,7 +25,10 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
 
 /// Interval between two checks of the nodes of Baton, and minimum time between two requests.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -45,10 +48,8 @@ async fn run(gateway: Arc<Gateway>, node: Node) {
     let (answers, receiver) = watch::channel(None);
     tokio::spawn(follow(gateway.clone(), node.clone(), receiver));
     tokio::spawn(missing_topics::watch(gateway.clone(), node.clone()));
+    tokio::spawn(follow_nodes(gateway.clone(), node.clone()));
     loop {
-        let cluster = node.cluster();
-        gateway.relay.follow(&cluster, gateway.config.listen.port());
-        gateway.set_live_nodes(&live_nodes(&gateway, &cluster));
         if Instant::now() >= watcher.next {
             if let Some((broker, answer)) = watcher.ask().await {
                 if node.metadata().feature_level >= FeatureLevel::V0_2 {
@@ -58,18 +59,24 @@ async fn run(gateway: Arc<Gateway>, node: Node) {
             }
             watcher.open_listeners().await;
         }
-        let problem = |(group, text)| ClusterProblem { group, text };
-        node.set_problems(warnings::shown().into_iter().map(problem).collect());
         if timeout(INTERVAL, gateway.topics_changed.notified()).await.is_ok() {
             watcher.next = Instant::now();
         }
     }
 }
 
-/// The nodes of Baton that clients can use.
-fn live_nodes(gateway: &Gateway, cluster: &ClusterStatus) -> BTreeMap<u64, NodeAddress> {
-    let alive = cluster.nodes.iter().filter(|n| n.alive && !n.draining);
-    gateway.config.addresses_of(alive.map(|n| n.id))
+/// Tells clients which nodes of Baton they can use, and the node what keeps groups from working.
+/// This has a task of its own, because each broker that hangs keeps the watcher waiting.
+async fn follow_nodes(gateway: Arc<Gateway>, node: Node) {
+    loop {
+        let cluster = node.cluster();
+        gateway.relay.follow(&cluster, gateway.config.listen.port());
+        let alive = cluster.nodes.iter().filter(|n| n.alive && !n.draining);
+        gateway.set_live_nodes(&gateway.config.addresses_of(alive.map(|n| n.id)));
+        let problem = |(group, text)| ClusterProblem { group, text };
+        node.set_problems(warnings::shown().into_iter().map(problem).collect());
+        sleep(INTERVAL).await;
+    }
 }
 
 /// Asks the brokers of the upstream in turn.

@@ -1,10 +1,19 @@
 //! Brokers that are dead, that connect and never answer, or that have other settings.
 
 use super::{call, classic_join, commit, join, start, start_behind};
-use crate::{codec::messages::*, groups::NodeGroups, upstream::UpstreamConfig};
+use crate::{
+    Gateway, GatewayConfig,
+    codec::messages::*,
+    entry::EntryConfig,
+    groups::NodeGroups,
+    upstream::{NodeAddress, UpstreamConfig, watch},
+};
 use baton_coordinator::command::kafka_errors::*;
-use std::sync::atomic::Ordering::Relaxed;
-use tokio::net::TcpListener;
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+use tokio::{net::TcpListener, time::sleep};
 
 #[tokio::test]
 async fn one_broker_that_answers_is_enough() {
@@ -69,4 +78,33 @@ async fn while_the_upstream_is_away_only_members_join_at_a_new_leader() {
         let other = JoinGroupRequest { group_id: "other".into(), ..stranger.clone() };
         assert_eq!(call(&next, 3, &other).await.error_code, waits);
     }
+}
+
+/// Otherwise clients would not find a coordinator that has just returned.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_live_nodes_are_followed_while_brokers_hang() {
+    const BROKERS: usize = 10;
+    let (groups, upstream) = start().await;
+    upstream.is_hung.store(true, Relaxed);
+    let bootstrap = vec![format!("127.0.0.1:{}", upstream.port); BROKERS];
+    let config = GatewayConfig {
+        node: 1,
+        listen: "127.0.0.1:0".parse().expect("an address"),
+        nodes: [(1, NodeAddress { host: "baton".into(), port: 9000 })].into(),
+        entry: EntryConfig::default(),
+        upstream: UpstreamConfig { bootstrap, ..Default::default() },
+        brokers_file: None,
+        tls: None,
+        authenticator: None,
+    };
+    let node = groups.node.clone();
+    let gateway = Gateway::new(config, Arc::new(groups));
+    tokio::spawn(watch(gateway.clone(), node));
+    for _ in 0..2 {
+        gateway.set_live_nodes(&[].into());
+        while gateway.upstream().nodes().is_empty() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+    assert!(upstream.connections.load(Relaxed) < BROKERS, "the watcher still waits");
 }
