@@ -322,7 +322,7 @@ impl Lane {
             };
             if start.elapsed() > RETRY_TIMEOUT {
                 let text = format!("offsets cannot be read or committed: {reason}");
-                warnings::show("offsets", Some(self.group.as_str()), text);
+                warnings::report("offsets", self.group.as_str(), text);
             }
             if limit.is_some_and(|limit| start.elapsed() > limit) {
                 return Err(LaneError::Unavailable(reason));

@@ -88,7 +88,7 @@ impl NodeGroups {
             // Kafka's code for this ends the client. With this one it waits for the other members.
             Err(e @ RequestError::Group(GroupError::NotConvertible { .. })) if joins => {
                 let text = format!("a Kafka Streams application waits to join: {e}");
-                warnings::show("streams", Some(group), text);
+                warnings::report("streams", group, text);
                 Err((COORDINATOR_LOAD_IN_PROGRESS.code, e.to_string()))
             }
             Err(e) => Err((error_code(&e), e.to_string())),

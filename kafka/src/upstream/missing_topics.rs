@@ -37,7 +37,7 @@ pub async fn watch(gateway: Arc<Gateway>, node: Node) {
                 continue;
             }
             if let Some(text) = explain(&missing, &upstream.metadata, &known) {
-                warnings::show("missing topics", Some(group.group.as_str()), text);
+                warnings::report("missing topics", group.group.as_str(), text);
             }
         }
     }

@@ -41,6 +41,14 @@ pub fn show(kind: &'static str, group: Option<&str>, text: impl Into<String>) {
     locked(&PROBLEMS).0.insert((kind, group.map(GroupId::from)), (Instant::now(), text.into()));
 }
 
+/// Shows a problem of one group, and logs it if that is due.
+pub fn report(kind: &'static str, group: &str, text: String) {
+    if is_due(kind) {
+        tracing::warn!(group, "{text}");
+    }
+    show(kind, Some(group), text);
+}
+
 /// A problem of several groups has ended.
 pub fn end(kind: &'static str) {
     locked(&PROBLEMS).0.remove(&(kind, None));

@@ -88,6 +88,8 @@ pub struct Watcher {
     pub next: Instant,
     /// The id of the upstream, once a broker has answered.
     cluster_id: Option<String>,
+    /// The last time no broker has answered.
+    has_failed: bool,
     /// What the file contains.
     stored: Option<StoredBrokers>,
     /// `None` is the listener of the node.
@@ -112,13 +114,24 @@ impl From<ConnectionError> for Failure {
     fn from(e: ConnectionError) -> Self {
         let is_closed =
             matches!(&e, ConnectionError::Closed(e) if e.kind() == ErrorKind::UnexpectedEof);
-        let reason = match is_closed {
-            true => "a broker closes connections: if it demands TLS or authentication, set \
-                     --upstream-tls or --upstream-user"
-                .into(),
-            false => e.to_string(),
-        };
-        Self { access: if is_closed { Access::Closed } else { Access::Away }, reason }
+        Self {
+            access: if is_closed { Access::Closed } else { Access::Away },
+            reason: e.to_string(),
+        }
+    }
+}
+
+/// Why brokers may close connections. Those that have answered before need no other settings.
+fn explain_closed(has_answered: bool) -> &'static str {
+    match has_answered {
+        true => {
+            "a broker closes connections: it stops, or has reached max.connections or \
+             max.connections.per.ip"
+        }
+        false => {
+            "a broker closes connections: if it demands TLS or authentication, set --upstream-tls \
+             or --upstream-user"
+        }
     }
 }
 
@@ -135,6 +148,7 @@ impl Watcher {
             turn: 0,
             next: Instant::now(),
             cluster_id: None,
+            has_failed: false,
             stored,
             listening: BTreeSet::new(),
         }
@@ -154,6 +168,9 @@ impl Watcher {
                 Ok(Ok(answer)) => {
                     self.gateway.config.upstream.addresses.note(&address, true);
                     warnings::end("upstream");
+                    if std::mem::take(&mut self.has_failed) {
+                        tracing::info!(address, "the upstream Kafka cluster answers again");
+                    }
                     return Some((broker, answer));
                 }
                 Ok(Err(failure)) => failure,
@@ -165,7 +182,11 @@ impl Watcher {
                 shown = failure;
             }
         }
-        let Failure { access, reason } = shown;
+        let Failure { access, mut reason } = shown;
+        if access == Access::Closed {
+            reason = explain_closed(self.cluster_id.is_some()).into();
+        }
+        self.has_failed = true;
         self.gateway.change_upstream(|u| u.access = access);
         if access == Access::Refused {
             self.use_stored();
