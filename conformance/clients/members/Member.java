@@ -15,6 +15,7 @@ import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.consumer.SubscriptionPattern;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
@@ -62,14 +63,26 @@ public class Member {
                 if (command.equals("close")) {
                     return;
                 }
-                if (command.equals("commit")) {
-                    consumer.commitSync();
-                } else {
+                if (!command.equals("commit")) {
                     copy(consumer, args, values, command.equals("copy"));
+                } else if (!commit(consumer)) {
+                    System.out.println("failed");
+                    continue;
                 }
                 values.clear();
                 System.out.println("done");
             }
+        }
+    }
+
+    /** Returns whether the commit has succeeded. */
+    private static boolean commit(KafkaConsumer<?, ?> consumer) {
+        try {
+            consumer.commitSync();
+            return true;
+        } catch (KafkaException error) {
+            System.err.println("commit: " + error);
+            return false;
         }
     }
 

@@ -41,6 +41,16 @@ func (m *member) say(format string, args ...any) {
 	fmt.Printf(format+"\n", args...)
 }
 
+// finish reports the end of a command.
+func (m *member) finish(command string, err error) {
+	if err != nil {
+		log.Print(command, ": ", err)
+		m.say("failed")
+		return
+	}
+	m.say("done")
+}
+
 func (m *member) assign(partitions []int32, owned bool) {
 	m.Lock()
 	defer m.Unlock()
@@ -176,12 +186,12 @@ func (m *member) runFranz() {
 				client.Close()
 				return
 			case "commit":
-				check("commit", client.CommitUncommittedOffsets(ctx))
+				m.finish(command, client.CommitUncommittedOffsets(ctx))
 			default:
 				m.copyFranz(ctx, session, values, command == "copy")
+				m.finish(command, nil)
 			}
 			values = nil
-			m.say("done")
 		default:
 			wait, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
 			fetches := client.PollFetches(wait)
@@ -272,29 +282,42 @@ func (m *member) runSarama() {
 				check("close", client.Close())
 				return
 			case "commit":
-				m.commitSarama(current, messages)
+				// The messages may be those of a newer session.
+				for len(h.sessions) > 0 {
+					current = <-h.sessions
+				}
+				m.finish(command, m.commitSarama(current, messages))
 			default:
 				m.copySarama(messages, command == "copy")
+				m.finish(command, nil)
 			}
-			m.say("done")
 		}
 	}
 }
 
 // commitSarama commits until the offsets are stored. When the coordinator has changed, sarama sends
-// offsets again only with the next commit, and reports no error.
-func (m *member) commitSarama(session sarama.ConsumerGroupSession, messages []*sarama.ConsumerMessage) {
+// offsets again only with the next commit, and reports no error. A session that has ended sends none.
+func (m *member) commitSarama(session sarama.ConsumerGroupSession, messages []*sarama.ConsumerMessage) error {
+	// Also what an earlier command has failed to store.
+	session.Commit()
 	admin, err := sarama.NewClusterAdmin(m.bootstrap, saramaConfig())
-	check("admin", err)
+	if err != nil {
+		return err
+	}
 	defer admin.Close()
 	next := map[int32]int64{}
 	for _, message := range messages {
 		next[message.Partition] = message.Offset + 1
 	}
 	for len(next) > 0 {
+		if err := context.Cause(session.Context()); err != nil {
+			return err
+		}
 		session.Commit()
 		response, err := admin.ListConsumerGroupOffsets(m.group, map[string][]int32{m.topic: session.Claims()[m.topic]})
-		check("offsets", err)
+		if err != nil {
+			return err
+		}
 		for partition, offset := range next {
 			if block := response.GetBlock(m.topic, partition); block == nil || block.Offset >= offset {
 				delete(next, partition)
@@ -302,6 +325,7 @@ func (m *member) commitSarama(session sarama.ConsumerGroupSession, messages []*s
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
+	return nil
 }
 
 func (m *member) copySarama(messages []*sarama.ConsumerMessage, isCommitted bool) {

@@ -139,11 +139,17 @@ const clients = {
 const member = await clients[client]()
 for await (const command of createInterface({ input: process.stdin })) {
   if (command === 'close') break
-  if (records.length > 0) {
-    await (command === 'commit' ? member.commit() : member.copy(command === 'copy'))
+  try {
+    if (records.length > 0) {
+      await (command === 'commit' ? member.commit() : member.copy(command === 'copy'))
+    }
+    records = []
+    console.log('done')
+  } catch (error) {
+    if (command !== 'commit') throw error
+    console.error(`commit: ${error}`, error.errors?.join() ?? '')
+    console.log('failed')
   }
-  records = []
-  console.log('done')
 }
 assign([])
 await member.close()

@@ -248,6 +248,16 @@ class Aiokafka:
 CLIENTS = {"librdkafka": Librdkafka, "kafka-python": KafkaPython, "aiokafka": Aiokafka}
 
 
+async def commit(member) -> bool:
+    """Returns whether the commit has succeeded. Each library has exceptions of its own."""
+    try:
+        await member.commit()
+    except Exception as error:
+        print(f"commit: {error!r}", file=sys.stderr, flush=True)
+        return False
+    return True
+
+
 async def main(client, protocol, bootstrap, group, topic):
     threading.Thread(target=read_commands, daemon=True).start()
     instance = os.environ.get("INSTANCE")
@@ -265,10 +275,11 @@ async def main(client, protocol, bootstrap, group, topic):
                 assigned.clear()
                 report()
                 return await member.close()
-            if command == "commit":
-                await member.commit()
-            else:
+            if command != "commit":
                 await member.copy(f"{topic}-copy", values, f"{group}-copy", command == "copy")
+            elif not await commit(member):
+                say("failed")
+                continue
             values = []
             say("done")
 

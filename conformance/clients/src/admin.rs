@@ -35,6 +35,7 @@ impl Admin {
                 Ok(error) if error.contains("_TIMED_OUT") => {}
                 Ok(error) => bail!("{error}"),
             }
+            eprintln!("admin.py has crashed or timed out, and starts again: {command}");
             let running = Running::start(&self.addresses)?;
             self.running.replace(running);
         }

@@ -225,7 +225,7 @@ const NOTES: &str = "\
 - kafka-python: a member has no partitions after a rebalance that takes longer than the timeout of
   `poll`. This happens directly on Kafka too.
 - sarama: `Commit` reports no error if another node has become the coordinator. The next `Commit`
-  sends the offsets again.
+  sends the offsets again. If the coordinator is killed, sarama ends its session and joins again.
 - sarama and kafkajs: while a heartbeat is unanswered, sarama sends no commit and kafkajs processes
   no record. Baton therefore answers their heartbeats at once, and they learn of a rebalance with
   the next one.

@@ -1,6 +1,6 @@
 //! A process with one member of a group. `README.md` describes what it reads and prints.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
@@ -62,6 +62,8 @@ fn now_ms() -> u64 {
 
 /// A running member. Dropping it kills the process.
 pub struct Member {
+    /// The name of its client.
+    name: &'static str,
     process: Child,
     lines: Receiver<String>,
     owners: Owners,
@@ -74,14 +76,14 @@ pub struct Member {
     pub subscribed_at: Option<u64>,
     /// The records since the last call of [`read_all_records`].
     records: Vec<u64>,
-    /// Commands that were executed.
-    executed: u64,
+    /// Whether the last command has succeeded. `None`: it still runs.
+    has_succeeded: Option<bool>,
     /// What the process has printed as errors.
     errors: Vec<String>,
 }
 
 impl Member {
-    pub fn start(command: &mut Command, owners: &Owners) -> Result<Self> {
+    pub fn start(name: &'static str, command: &mut Command, owners: &Owners) -> Result<Self> {
         let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut process = command.spawn().with_context(|| format!("cannot start {command:?}"))?;
         let (sender, lines) = channel();
@@ -90,6 +92,7 @@ impl Member {
         let errors = process.stderr.take().context("the process has an output for errors")?;
         forward_lines(errors, sender, ERROR);
         Ok(Self {
+            name,
             process,
             lines,
             owners: owners.clone(),
@@ -98,7 +101,7 @@ impl Member {
             changed_at: 0,
             subscribed_at: None,
             records: Vec::new(),
-            executed: 0,
+            has_succeeded: None,
             errors: Vec::new(),
         })
     }
@@ -109,7 +112,8 @@ impl Member {
             self.handle_event(&line);
         }
         if self.process.try_wait()?.is_some() {
-            bail!("the client has ended: {}", self.last_errors());
+            self.read_to_end();
+            bail!("the client has ended: {}", self.describe());
         }
         Ok(())
     }
@@ -126,7 +130,7 @@ impl Member {
             (Some("assigned"), Some(time)) => self.set_assigned(time, numbers.collect()),
             (Some("subscribes"), Some(time)) => self.subscribed_at = Some(time),
             (Some("record"), Some(value)) => self.records.push(value),
-            (Some("done"), _) => self.executed += 1,
+            (Some(end @ ("done" | "failed")), _) => self.has_succeeded = Some(end == "done"),
             _ => {}
         }
     }
@@ -154,16 +158,20 @@ impl Member {
         self.assigned.keys().copied().collect()
     }
 
-    /// The last errors of a process that has ended.
-    fn last_errors(&mut self) -> String {
+    /// Reads the rest of what a process has printed that has ended.
+    fn read_to_end(&mut self) {
         while let Ok(line) = self.lines.recv() {
             self.handle_event(&line);
         }
+    }
+
+    /// The client, its partitions and its last errors.
+    fn describe(&self) -> String {
         let says_something = |line: &&String| line.chars().any(char::is_alphabetic);
         let mut last: Vec<&str> =
             self.errors.iter().filter(says_something).rev().take(12).map(|e| e.trim()).collect();
         last.reverse();
-        last.join(" | ")
+        format!("{} has {:?} and has printed [{}]", self.name, self.partitions(), last.join(" | "))
     }
 
     fn send(&mut self, command: &str) -> Result<()> {
@@ -173,17 +181,25 @@ impl Member {
 
     /// Executes a command and waits until it is done.
     pub fn execute(&mut self, command: &str) -> Result<()> {
-        let before = self.executed;
+        ensure!(self.attempt(command)?, "{command} has failed: {}", self.describe());
+        Ok(())
+    }
+
+    /// Executes a command that may fail. Returns whether it has succeeded.
+    fn attempt(&mut self, command: &str) -> Result<bool> {
+        self.has_succeeded = None;
         self.send(command)?;
         let end = Instant::now() + TIMEOUT;
-        while self.executed == before {
+        loop {
             self.update()?;
+            if let Some(has_succeeded) = self.has_succeeded {
+                return Ok(has_succeeded);
+            }
             if Instant::now() > end {
-                bail!("{command} is not done after {} s", TIMEOUT.as_secs());
+                bail!("{command} is not done after {} s: {}", TIMEOUT.as_secs(), self.describe());
             }
             thread::sleep(Duration::from_millis(10));
         }
-        Ok(())
     }
 
     /// Whether the member has received partitions at any time. It may have ended.
@@ -198,14 +214,14 @@ impl Member {
         let end = Instant::now() + TIMEOUT;
         while self.process.try_wait()?.is_none() {
             if Instant::now() > end {
-                bail!("the client does not close");
+                bail!("the client does not close: {}", self.describe());
             }
             thread::sleep(Duration::from_millis(10));
         }
+        self.read_to_end();
         if !self.process.wait()?.success() {
-            bail!("the client has failed: {}", self.last_errors());
+            bail!("the client has failed: {}", self.describe());
         }
-        self.last_errors();
         Ok(self.changed_at)
     }
 }
@@ -213,9 +229,15 @@ impl Drop for Member {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
-        self.last_errors();
+        self.read_to_end();
         self.set_assigned(now_ms(), BTreeSet::new());
     }
+}
+
+/// What the members are doing when the time is over.
+fn timed_out(members: &[Member]) -> String {
+    let members: Vec<String> = members.iter().map(Member::describe).collect();
+    format!("after {} s: {}", TIMEOUT.as_secs(), members.join("; "))
 }
 
 /// Waits until the members together have all partitions, each of them the same number. Before that
@@ -231,8 +253,7 @@ pub fn wait_for_partitions(members: &mut [Member], partitions: u64) -> Result<()
             return Ok(());
         }
         if Instant::now() > end {
-            let assigned: Vec<_> = members.iter().map(Member::partitions).collect();
-            bail!("the partitions are {assigned:?} after {} s", TIMEOUT.as_secs());
+            bail!("the partitions are not divided evenly {}", timed_out(members));
         }
         thread::sleep(Duration::from_millis(20));
     }
@@ -245,7 +266,7 @@ pub fn wait_for_assignments(members: &mut [Member]) -> Result<()> {
     while members.iter().zip(&before).any(|(m, before)| m.assignments == *before) {
         members.iter_mut().try_for_each(Member::update)?;
         if Instant::now() > end {
-            bail!("the group has not been taken over after {} s", TIMEOUT.as_secs());
+            bail!("the group has not been taken over {}", timed_out(members));
         }
         thread::sleep(Duration::from_millis(10));
     }
@@ -280,9 +301,24 @@ pub fn read_all_records(members: &mut [Member], expected: Range<u64>) -> Result<
         }
         if Instant::now() > end {
             let missing = missing.len();
-            bail!("{missing} records of {expected:?} are missing after {} s", TIMEOUT.as_secs());
+            bail!("{missing} records of {expected:?} are missing {}", timed_out(members));
         }
         thread::sleep(Duration::from_millis(10));
     }
     Ok(read)
+}
+
+/// Lets the members commit again and again, until `check` succeeds.
+pub fn commit_until(members: &mut [Member], check: impl Fn() -> Result<()>) -> Result<()> {
+    let end = Instant::now() + TIMEOUT;
+    loop {
+        for member in members.iter_mut() {
+            member.attempt("commit")?;
+        }
+        match check() {
+            Ok(()) => return Ok(()),
+            Err(error) if Instant::now() > end => bail!("{error} {}", timed_out(members)),
+            Err(_) => thread::sleep(Duration::from_millis(500)),
+        }
+    }
 }

@@ -110,7 +110,7 @@ impl<'a> Case<'a> {
     pub fn join_with(&self, protocol: &str, topic: &str, env: &[(&str, &str)]) -> Result<Member> {
         let addresses = &self.target.addresses;
         let mut command = self.client.member(protocol, addresses, &self.group, topic)?;
-        Member::start(command.envs(env.iter().copied()), &self.owners)
+        Member::start(self.client.name, command.envs(env.iter().copied()), &self.owners)
     }
 
     /// Lets the members read and commit new records, each of them once.
@@ -126,7 +126,7 @@ impl<'a> Case<'a> {
         self.check(members.len())
     }
 
-    fn check(&self, members: usize) -> Result<()> {
+    pub fn check(&self, members: usize) -> Result<()> {
         self.admin.execute(&format!("check {} {members} {}", self.group, self.sent))
     }
 
@@ -138,7 +138,7 @@ impl<'a> Case<'a> {
         let error = commit.err().context("Kafka has accepted a commit that bypasses Baton")?;
         ensure!(error.to_string().contains("UNKNOWN_MEMBER_ID"), "unexpected: {error}");
         let mut command = self.client.member(self.protocol, address, group, group)?;
-        Ok(Some(Member::start(&mut command, &Owners::default())?))
+        Ok(Some(Member::start(self.client.name, &mut command, &Owners::default())?))
     }
 }
 
@@ -257,7 +257,7 @@ fn move_from_kafka(case: &mut Case<'_>) -> Result<()> {
     let join_kafka = |case: &Case<'_>| {
         let group = &case.group;
         let mut command = case.client.member(case.protocol, &upstream.address, group, group)?;
-        Member::start(&mut command, &case.owners)
+        Member::start(case.client.name, &mut command, &case.owners)
     };
     let mut members = vec![join_kafka(case)?, join_kafka(case)?];
     wait_for_partitions(&mut members, PARTITIONS)?;

@@ -5,7 +5,7 @@ use crate::{
     baton::Baton,
     kafka::Kafka,
     languages::CLIENTS,
-    member::{Member, read_all_records, read_records, wait_for_partitions},
+    member::{Member, commit_until, read_all_records, read_records, wait_for_partitions},
     scenarios::{Case, PARTITIONS, Target},
 };
 use anyhow::Result;
@@ -59,12 +59,17 @@ impl Group<'_> {
         });
     }
 
-    /// Members may read records twice that they could not commit.
+    /// Members may read records twice that they could not commit. Some classic clients join again
+    /// when their coordinator is gone, and the rebalance can make any commit fail.
     fn process_records(&mut self) {
         self.attempt(|case, members| {
             let records = case.produce(60)?;
             read_all_records(members, records)?;
-            case.commit(members)
+            let count = members.len();
+            match case.protocol {
+                "classic" => commit_until(members, || case.check(count)),
+                _ => case.commit(members),
+            }
         });
     }
 
