@@ -25,8 +25,9 @@ impl Admin {
         Ok(Self { addresses: addresses.to_owned(), running })
     }
 
-    /// Executes one of the functions of `admin.py`. When a broker fails, librdkafka crashes at times,
-    /// or waits for that broker until the time is over. Then another process tries again.
+    /// Executes one of the functions of `admin.py`. librdkafka crashes when it reads offsets at a
+    /// former coordinator, and waits for a dead one until the time is over. Then another process
+    /// tries again.
     pub fn execute(&self, command: &str) -> Result<()> {
         for _ in 0..3 {
             match self.running.borrow_mut().execute(command).as_deref() {

@@ -231,6 +231,9 @@ const NOTES: &str = "\
   the next one.
 - librdkafka: when its coordinator refuses to read offsets, a member waits for them for ever, and
   releases no partitions. Baton therefore adds a code to each partition, and the member tries again.
+- librdkafka: its admin client crashes when it reads the offsets of a group whose coordinator has
+  changed. Users report this [for Kafka](https://github.com/confluentinc/librdkafka/issues/5040)
+  too. With Baton it can happen after each restart of a node, so let such programs restart.
 
 ## Steps that clients cannot execute
 
