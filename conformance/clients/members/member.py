@@ -75,7 +75,7 @@ class Librdkafka:
             name, _, value = line.partition("=")
             config[name] = value
         self.bootstrap = bootstrap
-        self.commit_s = int(os.environ.get("COMMIT_MS", 0)) / 1000
+        self.commit_s = int(os.environ.get("COMMIT_MS", "0")) / 1000
         self.committed_at = 0.0
         self.consumer = Consumer(config)
         subscribes()
@@ -252,7 +252,7 @@ async def commit(member) -> bool:
     """Returns whether the commit has succeeded. Each library has exceptions of its own."""
     try:
         await member.commit()
-    except Exception as error:
+    except Exception as error:  # noqa: BLE001
         print(f"commit: {error!r}", file=sys.stderr, flush=True)
         return False
     return True
