@@ -88,7 +88,7 @@ pub struct Watcher {
     pub next: Instant,
     /// The id of the upstream, once a broker has answered.
     cluster_id: Option<String>,
-    /// The last time no broker has answered.
+    /// No broker has answered the last request.
     has_failed: bool,
     /// What the file contains.
     stored: Option<StoredBrokers>,
