@@ -158,7 +158,7 @@ impl Member {
         self.assigned.keys().copied().collect()
     }
 
-    /// Reads the rest of what a process has printed that has ended.
+    /// Reads the remaining output. The process must have ended.
     fn read_to_end(&mut self) {
         while let Ok(line) = self.lines.recv() {
             self.handle_event(&line);
@@ -234,8 +234,8 @@ impl Drop for Member {
     }
 }
 
-/// What the members are doing when the time is over.
-fn timed_out(members: &[Member]) -> String {
+/// The end of an error after a timeout, which describes each member.
+fn describe_timeout(members: &[Member]) -> String {
     let members: Vec<String> = members.iter().map(Member::describe).collect();
     format!("after {} s: {}", TIMEOUT.as_secs(), members.join("; "))
 }
@@ -253,7 +253,7 @@ pub fn wait_for_partitions(members: &mut [Member], partitions: u64) -> Result<()
             return Ok(());
         }
         if Instant::now() > end {
-            bail!("the partitions are not divided evenly {}", timed_out(members));
+            bail!("the partitions are not divided evenly {}", describe_timeout(members));
         }
         thread::sleep(Duration::from_millis(20));
     }
@@ -266,7 +266,7 @@ pub fn wait_for_assignments(members: &mut [Member]) -> Result<()> {
     while members.iter().zip(&before).any(|(m, before)| m.assignments == *before) {
         members.iter_mut().try_for_each(Member::update)?;
         if Instant::now() > end {
-            bail!("the group has not been taken over {}", timed_out(members));
+            bail!("the group has not been taken over {}", describe_timeout(members));
         }
         thread::sleep(Duration::from_millis(10));
     }
@@ -301,7 +301,7 @@ pub fn read_all_records(members: &mut [Member], expected: Range<u64>) -> Result<
         }
         if Instant::now() > end {
             let missing = missing.len();
-            bail!("{missing} records of {expected:?} are missing {}", timed_out(members));
+            bail!("{missing} records of {expected:?} are missing {}", describe_timeout(members));
         }
         thread::sleep(Duration::from_millis(10));
     }
@@ -317,7 +317,7 @@ pub fn commit_until(members: &mut [Member], check: impl Fn() -> Result<()>) -> R
         }
         match check() {
             Ok(()) => return Ok(()),
-            Err(error) if Instant::now() > end => bail!("{error} {}", timed_out(members)),
+            Err(error) if Instant::now() > end => bail!("{error} {}", describe_timeout(members)),
             Err(_) => thread::sleep(Duration::from_millis(500)),
         }
     }
