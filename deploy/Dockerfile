@@ -1,5 +1,5 @@
 # An image with nothing but the static binary. Build it from the source, in the root of the repository:
-#   docker build -f deploy/Dockerfile -t baton:0.2.0 .
+#   docker build -f deploy/Dockerfile -t baton:0.3.0 .
 # `cargo xtask release` makes the same image from its own binary, without Docker.
 FROM rust:1.94-bookworm AS build
 WORKDIR /src

@@ -84,7 +84,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: baton}
       containers:
         - name: baton
-          image: baton:0.2.0
+          image: baton:0.3.0
           args: [serve]
           # The settings for Kafka clients, if kubernetes-kafka.yaml has been applied.
           envFrom: [{configMapRef: {name: baton-kafka, optional: true}}]

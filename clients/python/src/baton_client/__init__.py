@@ -14,4 +14,4 @@ from ._member import Member
 from ._run import run
 
 __all__ = ["Guard", "Lost", "Member", "run"]
-__version__ = "0.2.0"
+__version__ = "0.3.0"
