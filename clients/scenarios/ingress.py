@@ -1,0 +1,53 @@
+"""An HTTP proxy in front of a node, as an ingress is."""
+
+import http.client
+import http.server
+import threading
+
+
+class Ingress(http.server.ThreadingHTTPServer):
+    """Forwards requests below `prefix`. While `status` is set, it answers with a page instead."""
+
+    def __init__(self, node, prefix=""):
+        super().__init__(("127.0.0.1", 0), Forward)
+        self.node, self.prefix, self.status = node, prefix, None
+        self.url = f"http://localhost:{self.server_port}{prefix}"
+        self.accepted = self.refused = 0
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def __exit__(self, *_):
+        self.shutdown()
+        self.server_close()
+
+    def handle_error(self, *_):
+        """Workers close the connection of a long poll that they replace."""
+
+
+class Forward(http.server.BaseHTTPRequestHandler):
+    def forward(self):
+        ingress = self.server
+        body = self.rfile.read(int(self.headers.get("content-length", 0)))
+        if ingress.status or not self.path.startswith(f"{ingress.prefix}/v1/"):
+            ingress.refused += 1
+            self.answer(ingress.status or 404, "text/html", b"<h1>A page of the ingress</h1>")
+            return
+        node = http.client.HTTPConnection(ingress.node, timeout=20)
+        path = self.path.removeprefix(ingress.prefix)
+        node.request(self.command, path, body, {"content-type": "application/json"})
+        response = node.getresponse()
+        self.answer(response.status, response.getheader("content-type", ""), response.read())
+        node.close()
+        ingress.accepted += response.status == 200
+
+    do_GET = do_PUT = do_POST = do_DELETE = forward
+
+    def answer(self, status, kind, body):
+        self.send_response(status)
+        self.send_header("content-type", kind)
+        self.send_header("content-length", str(len(body)))
+        self.send_header("connection", "close")
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, *_):
+        pass

@@ -1,0 +1,94 @@
+"""The libraries, and how each one is built and installed outside the repository."""
+
+import os
+import shutil
+import subprocess
+import sys
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from cluster import ROOT, skip
+
+CLIENTS = ROOT / "clients"
+WORKERS = Path(__file__).parent / "workers"
+IS_SOAK = bool(os.environ.get("BATON_SOAK"))
+# They need a native build, which `npm run soak` in clients/typescript makes.
+NATIVE_NODE_CLIENTS = ["node-rdkafka", "@confluentinc/kafka-javascript"]
+
+
+@dataclass
+class Library:
+    """A library in one style of programming."""
+
+    package: str
+    worker: list[str]
+    postgres_drivers: list[str] = field(default_factory=list)
+    kafka_clients: list[str] = field(default_factory=list)
+
+
+def built_native_clients():
+    modules = CLIENTS / "typescript" / "node_modules"
+    return [name for name in NATIVE_NODE_CLIENTS if IS_SOAK and (modules / name).exists()]
+
+
+LIBRARIES = {
+    "python": Library(
+        "python", ["worker.py"], ["psycopg", "psycopg2"], ["confluent-kafka", "kafka-python"]
+    ),
+    "asyncio": Library("python", ["worker_asyncio.py"], ["psycopg", "asyncpg"], ["aiokafka"]),
+    "node": Library("node", ["worker.mjs"], ["pg"], ["kafkajs", *built_native_clients()]),
+    "rust": Library("rust", []),
+}
+
+
+@dataclass
+class Installation:
+    """A project that has a package. `command` runs a program that is in `folder`."""
+
+    folder: Path
+    command: list[str]
+    environment: dict[str, str] = field(default_factory=dict)
+
+
+def run(*command, **options):
+    done = subprocess.run(command, capture_output=True, text=True, timeout=900, **options)
+    assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
+    return done.stdout
+
+
+def install_python(folder):
+    """The wheel. Drivers and frameworks come from the environment that runs the tests."""
+    pip = [sys.executable, "-m", "pip", "--quiet"]
+    run(*pip, "wheel", "--no-deps", "--wheel-dir", folder, CLIENTS / "python")
+    run(*pip, "install", "--target", folder / "site", next(folder.glob("baton_client-*.whl")))
+    for worker in WORKERS.glob("*.py"):
+        shutil.copy(worker, folder)
+    return Installation(folder, [sys.executable, "-u"], {"PYTHONPATH": str(folder / "site")})
+
+
+def install_node(folder):
+    source = CLIENTS / "typescript"
+    if shutil.which("npm") is None or not (source / "node_modules").exists():
+        skip("Node.js is not tested: it needs npm, and `npm ci` in clients/typescript")
+    run("npm", "pack", "--pack-destination", folder, cwd=source)
+    (folder / "package.json").write_text("{}")
+    package = next(folder.glob("baton-client-*.tgz"))
+    run("npm", "install", "--no-audit", "--no-fund", package, "pg", "kafkajs", cwd=folder)
+    for name in built_native_clients():
+        link = folder / "node_modules" / name
+        link.parent.mkdir(exist_ok=True)
+        link.symlink_to(source / "node_modules" / name)
+    for worker in WORKERS.glob("*.mjs"):
+        shutil.copy(worker, folder)
+    return Installation(folder, ["node"])
+
+
+def install_rust(folder):
+    """An example is a crate of its own, so it sees only the public API."""
+    built = ROOT / "target" / "debug" / "examples" / "scenario"
+    if not built.exists():
+        skip("Rust is not tested: run `cargo build -p baton-client --example scenario`")
+    return Installation(folder, [shutil.copy(built, folder)])
+
+
+INSTALLERS = {"python": install_python, "node": install_node, "rust": install_rust}

@@ -1,0 +1,108 @@
+"""If `fenced` returns, the work is committed under the token. Otherwise it raises."""
+
+import signal
+
+import pytest
+from cluster import wait_until
+
+
+@pytest.fixture
+def fencing(server, worker, name, driver, database):
+    """Starts a worker with the handler `fence`."""
+    server.declare(name, 1)
+    database.execute("create table baton_fence (resource text primary key, token bigint not null)")
+    database.execute("create table ledger (token bigint not null)")
+    return lambda **more: worker("fence", DRIVER=driver, DATABASE_URL=database.url, **more)
+
+
+def results(process):
+    lines = process.output.splitlines()
+    return [line.split()[::2] for line in lines if line.startswith(("done ", "error "))]
+
+
+def act(process, action, meanwhile=lambda: None):
+    """Returns "done", or the code of the error."""
+    process.wait_for("registered")
+    before, inside = len(results(process)), len(process.events("inside"))
+    process.create("action", action)
+    if action == "pause":
+        process.wait_for("inside", inside + 1)
+    meanwhile()
+    kind, detail = wait_until(lambda: results(process)[before:])[0]
+    return kind if kind == "done" else detail
+
+
+def ledger(database):
+    return [token for (token,) in database.execute("select token from ledger order by 1")]
+
+
+def token_of(process):
+    return int(process.events("start")[0][1])
+
+
+def other_backends(database):
+    query = """select pid, state from pg_stat_activity where datname = current_database()
+        and pid <> pg_backend_pid() and backend_type = 'client backend'"""
+    return dict(database.execute(query).fetchall())
+
+
+def test_only_a_block_that_returns_is_committed(fencing, database):
+    process, rows = fencing(), 0
+    for action, result, written in (
+        ("write", "done", 1),
+        ("raise", "other", 0),
+        ("caught-error", "NOT_COMMITTED", 0),
+        ("rollback", "NOT_COMMITTED", 0),
+        ("own-rollback", "done", 0),
+        ("own-commit", "done", 1),
+        ("write", "done", 1),
+    ):
+        rows += written
+        assert (action, act(process, action), len(ledger(database))) == (action, result, rows)
+    database.execute("update baton_fence set token = token + 1")
+    assert [act(process, "write"), act(process, "own-commit")] == ["LOST", "LOST"]
+    assert len(ledger(database)) == rows
+
+
+def test_a_broken_connection_fails_only_its_block(fencing, database):
+    process = fencing(IDLE_TIMEOUT_MS=60_000)
+
+    def restart_database():
+        for pid in other_backends(database):
+            database.execute("select pg_terminate_backend(%s)", [pid])
+        wait_until(lambda: not other_backends(database))
+        process.create("finish")
+
+    assert act(process, "pause", restart_database) != "done"
+    assert act(process, "write") == "done"
+    assert len(ledger(database)) == 1 and len(process.events("start")) == 1
+
+
+def test_a_block_that_idles_too_long_fails(fencing, database):
+    process = fencing(IDLE_TIMEOUT_MS=1_000)
+
+    def idle():
+        wait_until(lambda: "idle in transaction" not in other_backends(database).values())
+        process.create("finish")
+
+    assert act(process, "pause", idle) != "done"
+    assert ledger(database) == [] and process.process.poll() is None
+
+
+@pytest.mark.parametrize("action", ["pause", "large-result"])
+def test_a_frozen_owner_delays_the_next_one_for_a_bounded_time(
+    server, fencing, database, name, action
+):
+    server.shorten_sessions(name)
+    frozen = fencing(IDLE_TIMEOUT_MS=600_000)
+    frozen.wait_for("registered")
+    frozen.create("action", action)
+    frozen.wait_for("inside")
+    frozen.signal(signal.SIGSTOP)
+    assert act(fencing(REGISTER_TIMEOUT_MS=500), "write") == "done"
+    frozen.create("finish")
+    frozen.signal(signal.SIGCONT)
+    wait_until(lambda: "lost" in frozen.log)
+    frozen.stop()
+    assert frozen.events("done") == []
+    assert token_of(frozen) not in ledger(database) and len(ledger(database)) == 1

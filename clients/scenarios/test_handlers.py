@@ -1,0 +1,128 @@
+"""A partition is never held silently without work, nor released while its work runs."""
+
+import signal
+
+import pytest
+from cluster import wait_until
+from libraries import IS_SOAK
+
+
+def test_workers_share_the_partitions_and_hand_them_over(server, worker, name):
+    server.declare(name, 6)
+    first = worker("loop")
+    first.wait_for("start", 6)
+    second = worker("loop")
+    wait_until(lambda: len(first.working()) == len(second.working()) == 3)
+    assert not first.working() & second.working()
+    second.stop()
+    assert second.working() == set()
+    wait_until(lambda: len(first.working()) == 6)
+    first.stop()
+    assert server.owners(name) == {}
+
+
+def test_a_handler_that_returns_is_finished(server, worker, name):
+    server.declare(name, 1)
+    done = worker("return")
+    done.wait_for("start")
+    # A failing handler is called three times in this time.
+    worker("crash", GROUP=f"{name}-clock").wait_for("start", 3)
+    assert len(done.events("start")) == 1 and len(server.owners(name)) == 1
+    done.stop()
+
+
+def test_any_other_exit_is_a_failure(server, worker, name):
+    server.declare(name, 1)
+    broken = worker("crash")
+    broken.wait_for("start", 2)
+    assert "no configuration" in broken.log
+    worker("loop").wait_for("use")
+    broken.stop()
+
+
+def test_a_handler_without_progress_loses_its_partition(server, worker, name):
+    server.declare(name, 1)
+    server.shorten_sessions(name)
+    hung = worker("blocking", PROGRESS_TIMEOUT_MS=1_000)
+    hung.wait_for("start")
+    worker("loop").wait_for("use")
+    assert "progress" in hung.log
+
+
+def test_the_release_waits_for_blocking_work(server, worker, name):
+    server.declare(name, 1)
+    first = worker("blocking")
+    first.wait_for("start")
+    second = worker("loop")
+    wait_until(lambda: len(server.call("GET", f"/v1/groups/{name}")["members"]) == 2)
+    first.signal(signal.SIGTERM)
+    # Twenty turns of a worker in another group: a confirmed release would be through by now.
+    worker("loop", GROUP=f"{name}-clock").wait_for("use", 20)
+    assert second.events("start") == []
+    first.create("finish")
+    second.wait_for("start")
+    assert first.events("end") and first.process.wait(60) == 0
+
+
+def test_a_sleep_of_a_month_lasts_until_the_partition_is_released(server, worker, name):
+    server.declare(name, 1)
+    monthly = worker("monthly")
+    monthly.wait_for("start")
+    worker("loop", GROUP=f"{name}-clock").wait_for("use", 5)
+    monthly.stop()
+    assert monthly.events("use") == [] and monthly.events("end") == [["0"]]
+
+
+def test_the_second_ctrl_c_exits(server, worker, name):
+    server.declare(name, 1)
+    process = worker("blocking")
+    process.wait_for("start")
+    # Lines about the grant may follow `start`.
+    wait_until(lambda: f"{name}:0" in process.log)
+    before = process.log
+    process.signal(signal.SIGINT)
+    wait_until(lambda: process.log != before)
+    assert process.process.poll() is None
+    process.signal(signal.SIGINT)
+    # Without the second signal it would wait 25 s, and exit with 0.
+    assert process.process.wait(60) != 0
+
+
+@pytest.mark.skipif(not IS_SOAK, reason="a part of the soak")
+def test_a_short_outage_leaves_the_group_balanced(server, worker, name):
+    server.declare(name, 12)
+    workers = [worker("loop") for _ in range(3)]
+
+    def shares():
+        owners = list(server.owners(name).values())
+        return sorted(map(owners.count, set(owners)))
+
+    wait_until(lambda: shares() == [4, 4, 4])
+    for process in workers:
+        process.create("outage")
+    wait_until(lambda: all(len(process.events("start")) >= 4 * 6 for process in workers), 120)
+    for process in workers:
+        process.remove("outage")
+    worker("loop")
+    wait_until(lambda: shares() == [3, 3, 3, 3], 180)
+
+
+@pytest.mark.skipif(not IS_SOAK, reason="a part of the soak")
+def test_cpu_time_grows_in_proportion_to_the_partitions(server, worker, name):
+    def cost(partitions):
+        topic = f"{name}-{partitions}"
+        server.declare(topic, partitions)
+        server.set_session(topic, 120_000)
+        first = worker("monthly", GROUP=topic, TOPIC=topic)
+        first.wait_for("start", partitions, 300)
+        second = worker("monthly", GROUP=topic, TOPIC=topic)
+        second.wait_for("start", partitions // 2, 300)
+        seconds = first.cpu_seconds()
+        first.stop()
+        second.stop()
+        return seconds
+
+    small, large = cost(2_500), cost(10_000)
+    print(f"CPU time to take all and release half: 2,500: {small:.2f} s, 10,000: {large:.2f} s")
+    # Linear is 4, quadratic 16.
+    assert large < 8 * small

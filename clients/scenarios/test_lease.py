@@ -1,0 +1,48 @@
+"""Lease renewal does not depend on the program, and the program never outlives its lease."""
+
+import signal
+
+from cluster import wait_until
+from ingress import Ingress
+
+
+def test_the_lease_is_renewed_while_the_runtime_is_occupied(server, worker, name):
+    server.declare(name, 1)
+    server.set_session(name, 6_000)
+    # The ingress closes each connection, so each heartbeat needs a new one, to a host name.
+    with Ingress(server.address) as ingress:
+        process = worker("hog", BATON_SERVERS=ingress.url)
+        process.wait_for("hogging")
+        before = ingress.accepted
+        # More long polls than fit into one session.
+        wait_until(lambda: ingress.accepted >= before + 8)
+        process.create("finish")
+        assert process.wait_for("use")[0] == process.events("start")[0]
+        assert len(process.events("start")) == 1
+
+
+def test_a_sleep_across_a_freeze_returns_false(server, worker, name):
+    server.declare(name, 1)
+    server.shorten_sessions(name)
+    process = worker("loop", INTERVAL_MS=2_000)
+    old = process.wait_for("use")[0]
+    process.signal(signal.SIGSTOP)
+    wait_until(lambda: server.owners(name) == {})
+    used = process.events("use").count(old)
+    process.signal(signal.SIGCONT)
+    new = process.wait_for("start", 2)[1]
+    assert int(new[1]) > int(old[1])
+    assert process.events("use").count(old) == used
+    wait_until(lambda: "lost" in process.log)
+
+
+def test_a_health_probe_sees_whether_the_worker_is_connected(server, worker, name):
+    server.declare(name, 1)
+    server.shorten_sessions(name)
+    with Ingress(server.address) as ingress:
+        ingress.status = 502
+        process = worker("probe", BATON_SERVERS=ingress.url)
+        assert process.wait_for("connected") == [["false"]]
+        for status, connected in ((None, "true"), (502, "false"), (None, "true")):
+            ingress.status = status
+            wait_until(lambda wanted=connected: process.events("connected")[-1] == [wanted])
