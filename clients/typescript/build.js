@@ -1,7 +1,18 @@
-// Puts the code of the lease thread into a module as text. A bundler of a user would not find a file
+// Builds dist/ for `import` and dist/cjs/ for `require`.
+//
+// The code of the lease thread goes into a module as text. A user's bundler would not find a file
 // that only `new Worker` names.
 import { build } from 'esbuild';
+import { execFileSync } from 'node:child_process';
 import { rm, writeFile } from 'node:fs/promises';
+import { createRequire } from 'node:module';
+
+const compiler = createRequire(import.meta.url).resolve('typescript/bin/tsc');
+const tsc = (...args) => execFileSync(process.execPath, [compiler, ...args], { stdio: 'inherit' });
+
+tsc();
+tsc('--module', 'commonjs', '--moduleResolution', 'node10', '--outDir', 'dist/cjs', '--noCheck');
+await writeFile('dist/cjs/package.json', '{ "type": "commonjs" }\n');
 
 const { outputFiles } = await build({
   entryPoints: ['dist/thread.js'],
@@ -11,6 +22,13 @@ const { outputFiles } = await build({
   target: 'node20',
   write: false,
 });
-await writeFile('dist/thread-code.js', `export default ${JSON.stringify(outputFiles[0].text)};\n`);
-await rm('dist/thread.js');
-await rm('dist/thread.d.ts');
+const code = JSON.stringify(outputFiles[0].text);
+await writeFile('dist/thread-code.js', `export default ${code};\n`);
+await writeFile(
+  'dist/cjs/thread-code.js',
+  `exports.__esModule = true;\nexports.default = ${code};\n`,
+);
+for (const folder of ['dist', 'dist/cjs']) {
+  await rm(`${folder}/thread.js`);
+  await rm(`${folder}/thread.d.ts`);
+}

@@ -13,7 +13,7 @@ export default ts.config(
     },
   },
   {
-    files: ['test/**/*.js', 'build.js'],
+    files: ['test/**/*.js', '*.js'],
     languageOptions: {
       globals: {
         process: 'readonly',
@@ -22,7 +22,7 @@ export default ts.config(
         fetch: 'readonly',
         URL: 'readonly',
         AbortController: 'readonly',
-        setImmediate: 'readonly',
+        AbortSignal: 'readonly',
       },
     },
   },

@@ -1,9 +1,11 @@
 import { now, STEP } from './clock.js';
+import { hasMark, Lost, mark } from './errors.js';
 
-/** This process may no longer use the partition. */
-export class Lost extends Error {
-  override name = 'Lost';
-}
+// Shared by the ESM and the CommonJS build.
+const GUARD = Symbol.for('baton-client.Guard');
+const GUARD_OF_SIGNAL = Symbol.for('baton-client.guardOfSignal');
+/** `setTimeout` fires at once for a longer time. @internal */
+export const TIMER_MAX = 2 ** 31 - 1;
 
 /** What a guard needs of its member. */
 export interface Owner {
@@ -12,19 +14,22 @@ export interface Owner {
   endOf(guard: Guard): number;
   commit(guard: Guard, offset: number, metadata: string, timeout: number): Promise<void>;
   committed(guard: Guard, timeout: number): Promise<number | undefined>;
+  warn?(text: string): void;
 }
 
 /**
  * Permission to use one partition, under one grant.
  *
- * Call `check` before every effect outside of this process. The token grows with each grant, so a
- * store that remembers the highest one can refuse every former owner.
+ * Call `check` before every side effect. The token grows with each grant, so a store that remembers
+ * the highest one can refuse every former owner.
  */
 export class Guard {
   readonly #owner: Owner;
   readonly #ending = new AbortController();
-  /** When the work went on last, as `performance.now`. @internal */
+  /** When the work made progress last, as `performance.now`. @internal */
   progressed = performance.now();
+  /** Final, even if a late renewal extends the lease: the handler may have quit. @internal */
+  hasExpired = false;
 
   constructor(
     owner: Owner,
@@ -33,24 +38,33 @@ export class Guard {
     readonly token: number,
   ) {
     this.#owner = owner;
+    mark(this, GUARD);
+    mark(this.#ending.signal, GUARD_OF_SIGNAL, this);
   }
 
-  /** The fencing token, if this process may use the partition now. Throws `Lost` otherwise. */
+  /** @internal */
+  static [Symbol.hasInstance](value: unknown): boolean {
+    if (this === Guard) return hasMark(value, GUARD);
+    return Function.prototype[Symbol.hasInstance].call(this, value);
+  }
+
+  /**
+   * The fencing token, if this process may use the partition now. Otherwise it throws `Lost`, and so
+   * does every later call.
+   */
   check(): number {
-    if (now() + STEP >= this.#owner.endOf(this)) {
-      throw new Lost(`this process no longer owns ${this.toString()}`);
-    }
+    if (!this.#isValid()) throw new Lost(`this process no longer owns ${this.toString()}`);
     return this.token;
   }
 
   /** False as soon as the partition has to be given back. */
   get active(): boolean {
-    return !this.signal.aborted && now() + STEP < this.#owner.endOf(this);
+    return !this.signal.aborted && this.#isValid();
   }
 
   /**
-   * Says that the work goes on. Without it, another process gets the partition when the
-   * `progressTimeout` of the member is over.
+   * Reports that the work continues. Without it, another process gets the partition after the
+   * member's `progressTimeout`.
    */
   progress(): void {
     this.progressed = performance.now();
@@ -80,22 +94,43 @@ export class Guard {
     return `${this.topic}:${this.partition}`;
   }
 
-  /** Asks the function to end. */
+  /** Asks the handler to return. */
   stop(reason: Error): void {
     this.#ending.abort(reason);
   }
+
+  /** Writes to the member's log. @internal */
+  warn(text: string): void {
+    this.#owner.warn?.(text);
+  }
+
+  #isValid(): boolean {
+    this.hasExpired ||= now() + STEP >= this.#owner.endOf(this);
+    return !this.hasExpired;
+  }
 }
 
-/** Waits, but at most until the signal aborts. Returns whether the partition can still be used. */
+/**
+ * Waits for any length of time, but at most until the signal aborts. With `guard.signal` it resolves
+ * to `guard.active`, with another signal to whether that one has not aborted.
+ */
 export function sleep(ms: number, signal: AbortSignal): Promise<boolean> {
+  const guard = (signal as { [GUARD_OF_SIGNAL]?: Guard })[GUARD_OF_SIGNAL];
   return new Promise((resolve) => {
+    let timer: NodeJS.Timeout | undefined;
     const end = (): void => {
       clearTimeout(timer);
       signal.removeEventListener('abort', end);
-      resolve(!signal.aborted);
+      resolve(guard ? guard.active : !signal.aborted);
     };
-    const timer = setTimeout(end, ms);
+    const wait = (left: number): void => {
+      timer =
+        left > TIMER_MAX ? setTimeout(wait, TIMER_MAX, left - TIMER_MAX) : setTimeout(end, left);
+    };
     if (signal.aborted) end();
-    else signal.addEventListener('abort', end);
+    else {
+      signal.addEventListener('abort', end);
+      wait(ms);
+    }
   });
 }

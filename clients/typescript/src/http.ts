@@ -2,50 +2,89 @@
 import { readFileSync } from 'node:fs';
 import * as http from 'node:http';
 import * as https from 'node:https';
+import { setTimeout as delay } from 'node:timers/promises';
+import { describe, invalidSetting } from './errors.js';
+import { Resolver } from './lookup.js';
 
 const DEFAULT_PORT = 7600;
 const BODY_MAX = 64 << 20;
 /** Send a copy of an urgent request to the next server after this time. */
 const HEDGE_MS = 150;
+/** The time limit of one attempt of a request that is retried, and the pause before the next. */
+export const ATTEMPT_MS = 1_500;
+export const RETRY_MS = 200;
 
 export interface Settings {
   servers: string[];
-  /** The file of the CA that has signed the certificates of the servers. */
+  /** The certificates of the CA, as PEM. */
   ca?: string | undefined;
   token?: string | undefined;
+  /** Read before each request. While it is unreadable, the last token is used. */
+  tokenFile?: string | undefined;
 }
-export interface Answer {
-  status: number;
-  /** Undefined if the body is not a JSON object, for example the error page of a proxy. */
-  body: Record<string, unknown> | undefined;
+/** Why a request has failed. The code is NO_ANSWER if no node of Baton has answered. */
+export interface Failure {
+  code: string;
+  message: string;
+  retriable: boolean;
+  /** The node's problem document. */
+  problem?: Record<string, unknown>;
 }
+export type Answer =
+  { body: Record<string, unknown>; failure?: undefined } | { body?: undefined; failure: Failure };
 interface Server {
   hostname: string;
   port: number;
   host: string;
   tls: boolean;
+  /** The path under which a proxy serves Baton, or empty. */
+  prefix: string;
+}
+interface Request {
+  method: string;
+  path: string;
+  content: string;
+  signal: AbortSignal;
 }
 
 /** Reads `host:port` or a URL. `tls` is for an address without a scheme. */
 export function parseServer(address: string, tls: boolean): Server {
   const text = address.trim();
   const scheme = /^(https?):\/\//.exec(text)?.[1];
-  const url = URL.canParse(`http://${text.replace(/^https?:\/\//, '')}`)
-    ? new URL(`http://${text.replace(/^https?:\/\//, '')}`)
-    : undefined;
-  if (!url?.hostname || (text.includes('://') && scheme === undefined)) {
-    throw new TypeError(`${JSON.stringify(address)} is no address of a server: use host:port`);
+  const rest = text.replace(/^https?:\/\//, '');
+  if (/^[^/]*@|[?#]/.test(rest)) {
+    throw invalidSetting('a server address cannot have a user name, a password or a query');
+  }
+  const url = URL.canParse(`http://${rest}`) ? new URL(`http://${rest}`) : undefined;
+  if (!url?.hostname || rest.includes('://')) {
+    throw invalidSetting(`${JSON.stringify(address)} is no address of a server: use host:port`);
   }
   if (scheme !== undefined) tls = scheme === 'https';
   // `URL` leaves out port 80.
-  const named = /:(\d+)\/?$/.exec(text)?.[1];
+  const named = /^[^/]*:(\d+)(\/|$)/.exec(rest)?.[1];
   const port = Number(named ?? (scheme === undefined ? DEFAULT_PORT : tls ? 443 : 80));
   return {
     hostname: url.hostname.replace(/^\[|\]$/g, ''),
     port,
     host: `${url.hostname}:${port}`,
     tls,
+    prefix: url.pathname.replace(/\/+$/, ''),
   };
+}
+
+/** An API token without the white space around it. Throws if it cannot be sent in a header. */
+export function cleanToken(text: string): string {
+  const token = text.trim();
+  if (/[^ -~]/.test(token)) throw new Error('an API token is one line of ASCII characters');
+  return token;
+}
+
+export function readToken(file: string): string {
+  return cleanToken(readFileSync(file, 'utf8'));
+}
+
+export function noAnswer(message: string): { failure: Failure } {
+  return { failure: { code: 'NO_ANSWER', message, retriable: true } };
 }
 
 /**
@@ -54,50 +93,65 @@ export function parseServer(address: string, tls: boolean): Server {
  */
 export class Client {
   readonly #servers: Server[];
-  readonly #headers: Record<string, string> = { 'content-type': 'application/json' };
-  readonly #ca: Buffer | undefined;
+  readonly #resolver = new Resolver();
   readonly #agents = {
     http: new http.Agent({ keepAlive: true }),
     https: new https.Agent({ keepAlive: true }),
   };
+  #token: string | undefined;
   #turn = 0;
+  /** Why the token file could not be read the last time. */
+  tokenProblem: string | undefined;
 
-  constructor(settings: Settings) {
-    this.#servers = settings.servers
-      .filter((server) => server.trim() !== '')
-      .map((server) => parseServer(server, settings.ca !== undefined));
-    if (this.#servers.length === 0) {
-      throw new TypeError('no server is given: set `servers` or BATON_SERVERS');
-    }
-    if (settings.ca !== undefined) this.#ca = readFileSync(settings.ca);
-    if (settings.token) this.#headers['authorization'] = `Bearer ${settings.token}`;
+  constructor(private readonly settings: Settings) {
+    this.#servers = settings.servers.map((text) => parseServer(text, settings.ca !== undefined));
+    this.#token = settings.token;
+    for (const { hostname } of this.#servers) void this.#resolver.refresh(hostname);
   }
 
-  /** Undefined without an answer: whether the request was carried out is unknown. */
+  /** Never rejects. After NO_ANSWER it is unknown whether the request was carried out. */
   async request(
     method: string,
     path: string,
     body: unknown,
     timeout: number,
     options: { hedged?: boolean; signal?: AbortSignal } = {},
-  ): Promise<Answer | undefined> {
+  ): Promise<Answer> {
     const first = this.#turn;
     const end = new AbortController();
-    const signals = [end.signal, AbortSignal.timeout(timeout)];
-    if (options.signal) signals.push(options.signal);
-    const signal = AbortSignal.any(signals);
-    const calls = this.#servers
-      .slice(0, options.hedged ? undefined : 1)
-      .map((_, i) =>
-        this.#send(i * HEDGE_MS, (first + i) % this.#servers.length, method, path, body, signal),
-      );
+    const abort = (): void => {
+      end.abort();
+    };
+    // Not `AbortSignal.timeout`: the garbage collector can take its timer away.
+    const timer = setTimeout(abort, timeout);
+    options.signal?.addEventListener('abort', abort);
+    this.#readToken();
+    const content = body === undefined ? '' : JSON.stringify(body);
+    const request = { method, path, content, signal: end.signal };
+    const calls = this.#servers.slice(0, options.hedged ? undefined : 1).map(async (_, i) => {
+      if (i > 0) await delay(i * HEDGE_MS, undefined, { signal: end.signal });
+      return this.#ask((first + i) % this.#servers.length, request);
+    });
     try {
       return await Promise.any(calls);
-    } catch {
-      if (this.#turn === first) this.#turn = (first + 1) % this.#servers.length;
-      return undefined;
+    } catch (error) {
+      if (!options.signal?.aborted) this.#skip(first);
+      const reason = describe((error as AggregateError).errors[0]);
+      return noAnswer(`no answer from ${this.settings.servers[first] ?? ''}: ${reason}`);
     } finally {
-      end.abort();
+      clearTimeout(timer);
+      options.signal?.removeEventListener('abort', abort);
+      abort();
+    }
+  }
+
+  /** Retries a request that may be carried out twice, for about `ms`. */
+  async persist(method: string, path: string, ms: number, body?: unknown): Promise<Answer> {
+    const end = performance.now() + ms;
+    for (;;) {
+      const answer = await this.request(method, path, body, ATTEMPT_MS);
+      if (!answer.failure?.retriable || performance.now() + RETRY_MS >= end) return answer;
+      await delay(RETRY_MS);
     }
   }
 
@@ -106,32 +160,60 @@ export class Client {
     this.#agents.https.destroy();
   }
 
-  async #send(
-    pause: number,
-    index: number,
-    method: string,
-    path: string,
-    body: unknown,
-    signal: AbortSignal,
-  ): Promise<Answer> {
-    if (pause > 0) await delay(pause, signal);
+  #readToken(): void {
+    if (this.settings.tokenFile === undefined) return;
+    try {
+      // A file that is being rewritten is empty for a moment.
+      this.#token = readToken(this.settings.tokenFile) || this.#token;
+      this.tokenProblem = undefined;
+    } catch (error) {
+      this.tokenProblem = `the token file is unreadable, the last token is used: ${describe(error)}`;
+    }
+  }
+
+  /** Rejects unless a node of Baton answers. */
+  async #ask(index: number, request: Request): Promise<Answer> {
     const server = this.#servers[index];
     if (!server) throw new RangeError('no such server');
-    const content = body === undefined ? '' : JSON.stringify(body);
-    const options = {
-      hostname: server.hostname,
-      port: server.port,
-      method,
-      path,
-      signal,
-      headers: { ...this.#headers, 'content-length': Buffer.byteLength(content) },
+    const { response, text, disconnect } = await this.#exchange(server, request).catch(
+      (error: unknown) => {
+        throw request.signal.aborted ? new Error('the request has timed out') : error;
+      },
+    );
+    const status = response.statusCode ?? 0;
+    const answer = interpret(status, text);
+    // Behind a load balancer, only a new connection can reach another node.
+    if (!answer || status >= 500) disconnect();
+    if (!answer) {
+      const name = `${status} ${http.STATUS_CODES[status] ?? ''}`.trim();
+      throw new Error(`HTTP ${name} from a proxy or another server, not from Baton`);
+    }
+    const leader = this.#servers.findIndex(
+      ({ host, tls }) => host === response.headers['x-baton-leader'] && tls === server.tls,
+    );
+    if (leader >= 0) this.#turn = leader;
+    else if (status >= 500) this.#skip(index);
+    return answer;
+  }
+
+  async #exchange(
+    { hostname, port, tls, prefix }: Server,
+    { method, path, content, signal }: Request,
+  ): Promise<{ response: http.IncomingMessage; text: string; disconnect: () => void }> {
+    const headers = {
+      'content-type': 'application/json',
+      'content-length': Buffer.byteLength(content),
+      ...(this.#token ? { authorization: `Bearer ${this.#token}` } : {}),
     };
+    const { lookup } = this.#resolver;
+    const options = { hostname, port, method, path: prefix + path, signal, headers, lookup };
     const response = await new Promise<http.IncomingMessage>((resolve, reject) => {
-      const request = server.tls
-        ? https.request({ ...options, agent: this.#agents.https, ca: this.#ca })
+      const request = tls
+        ? https.request({ ...options, agent: this.#agents.https, ca: this.settings.ca })
         : http.request({ ...options, agent: this.#agents.http });
       request.on('response', resolve).on('error', reject).end(content);
     });
+    const { socket } = response;
     const parts: Buffer[] = [];
     let size = 0;
     for await (const part of response as AsyncIterable<Buffer>) {
@@ -139,20 +221,23 @@ export class Client {
       if (size > BODY_MAX) throw new RangeError(`the response has more than ${BODY_MAX} bytes`);
       parts.push(part);
     }
-    const status = response.statusCode ?? 0;
-    this.#followLeader(index, status, response.headers['x-baton-leader']);
-    return { status, body: jsonObject(Buffer.concat(parts).toString()) };
+    return { response, text: Buffer.concat(parts).toString(), disconnect: () => socket.destroy() };
   }
 
-  #followLeader(index: number, status: number, leader: string | string[] | undefined): void {
-    const tls = this.#servers[index]?.tls;
-    const known = this.#servers.findIndex((s) => s.host === leader && s.tls === tls);
-    if (known >= 0) this.#turn = known;
-    // A node without a leader, or a proxy without nodes.
-    else if (status >= 500 && this.#turn === index) {
-      this.#turn = (index + 1) % this.#servers.length;
-    }
+  #skip(index: number): void {
+    if (this.#turn === index) this.#turn = (index + 1) % this.#servers.length;
   }
+}
+
+/** Undefined if the response is not one of Baton, for example the error page of a proxy. */
+function interpret(status: number, text: string): Answer | undefined {
+  const body = status === 204 ? {} : jsonObject(text);
+  if (!body) return undefined;
+  if (status >= 200 && status < 300) return { body };
+  const { code, detail, action, retriable } = body;
+  if (typeof code !== 'string' || typeof retriable !== 'boolean') return undefined;
+  const advice = [detail, action].filter((part) => typeof part === 'string').join('. ');
+  return { failure: { code, message: `${code}: ${advice}`, retriable, problem: body } };
 }
 
 function jsonObject(text: string): Record<string, unknown> | undefined {
@@ -163,20 +248,4 @@ function jsonObject(text: string): Record<string, unknown> | undefined {
   } catch {
     return undefined;
   }
-}
-
-/** Resolves after the time. Rejects as soon as the signal aborts. */
-export function delay(ms: number, signal: AbortSignal): Promise<void> {
-  return new Promise((resolve, reject) => {
-    const abort = (): void => {
-      clearTimeout(timer);
-      reject(signal.reason instanceof Error ? signal.reason : new Error('aborted'));
-    };
-    const timer = setTimeout(() => {
-      signal.removeEventListener('abort', abort);
-      resolve();
-    }, ms);
-    if (signal.aborted) abort();
-    else signal.addEventListener('abort', abort, { once: true });
-  });
 }

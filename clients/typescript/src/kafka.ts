@@ -1,233 +1,203 @@
 // Reads the partitions of this process from Kafka. Baton owns the group, and any client reads.
 //
 // Offsets are stored in Baton under the token of the partition: a former owner cannot move them.
-import type { Guard } from './guard.js';
-import { Lost, sleep } from './guard.js';
-import { Member, type Options } from './member.js';
-import { leaveWhenStopped } from './run.js';
+import { describe, invalidSetting, Lost } from './errors.js';
+import { sleep, type Guard } from './guard.js';
+import { Health } from './kafka/health.js';
+import { KafkaJsReader, type KafkaJs } from './kafka/kafkajs.js';
+import { RdKafkaReader, type RdKafka } from './kafka/rdkafka.js';
+import { kafkaError, type Position, type Reader, type Sink } from './kafka/reader.js';
+import { Member } from './member.js';
+import { hasMethods, type Options } from './options.js';
+import { leaveAtSignals } from './run.js';
+import { attempt, checkHandler, hasToStop, isCancellation } from './work.js';
+
+export type { KafkaJs, RdKafka };
 
 const COMMIT_MS = 5_000;
-const RECORDS_MAX = 100;
-const IDLE_MS = 500;
+const PROGRESS_MS = 250;
+const UNKNOWN_START =
+  'kafkajs reveals where a partition starts only with its first record. Unless it is subscribed ' +
+  'with fromBeginning, pass startOffset, or a restart before that record can skip records';
 
-/** The consumer of kafkajs. */
-export interface KafkaJs<R> {
-  run(config: {
-    autoCommit: false;
-    eachMessage: (payload: { topic: string; partition: number; message: R }) => Promise<void>;
-  }): Promise<void>;
-  on(event: 'consumer.group_join', listener: () => void): () => void;
-  pause(topics: { topic: string; partitions?: number[] }[]): void;
-  resume(topics: { topic: string; partitions?: number[] }[]): void;
-  seek(position: { topic: string; partition: number; offset: string }): void;
-  stop(): Promise<void>;
+export interface ConsumeOptions extends Options {
+  /** The offset at which a partition without a stored one starts. Default: the consumer decides. */
+  startOffset?: ((partition: Guard) => number | Promise<number>) | undefined;
 }
 
-/** `KafkaConsumer` of @confluentinc/kafka-javascript and node-rdkafka. */
-export interface RdKafka<R> {
-  incrementalAssign(partitions: { topic: string; partition: number; offset?: number }[]): unknown;
-  incrementalUnassign(partitions: { topic: string; partition: number }[]): unknown;
-  consume(count: number, done: (error: unknown, records: R[]) => void): void;
+interface Reading extends Position {
+  /** The record that is being handled. */
+  working?: Promise<boolean>;
+  /** Why the start could not be stored. No record is handled then. */
+  failure?: { error: unknown } | undefined;
+  isRemoved?: boolean;
 }
-
-interface Position {
-  guard: Guard;
-  /** The next record to read. Undefined: the consumer decides. */
-  offset: number | undefined;
-  /** The record in work. */
-  working: Promise<void>;
-}
-
-/** Passes partitions to a consumer and records to the program. */
-interface Reader {
-  add(position: Position): void;
-  remove(position: Position): void;
-  /** Reads until the signal aborts. */
-  run(signal: AbortSignal): Promise<void>;
-}
-
-/** What a record of librdkafka says about itself. */
-interface Place {
-  topic: string;
-  partition: number;
-  offset: number;
-}
-
-/** Returns whether the record was handled. */
-type Receive = (place: Place, record: unknown) => Promise<boolean>;
 
 /**
- * Calls `handle(record, partition)` for each record, one after the other, until SIGTERM, Ctrl-C or
- * `signal`.
+ * Calls `handle(record, partition)` for each record, one after the other, until `options.signal`
+ * aborts or, without one, until SIGTERM or Ctrl-C.
  *
- * A partition continues at the offset that its last owner has stored. Without one, the consumer
- * decides. An error of `handle` ends the call, and the next owner gets the record again.
+ * A partition continues at its stored offset. Without one, its start is stored before the first
+ * record is handled. An error of `handle` ends the call, and the next owner gets the record again.
+ * An error that the client does not recover from ends it with KAFKA_ERROR.
  *
- * A consumer of kafkajs is connected and subscribed, with a group id that no other process has:
- * it cannot be given partitions, so it pauses those of others.
+ * The consumer is connected. One of kafkajs is also subscribed, with a group id that no other
+ * process has.
  */
 export async function consume<R extends { offset: string | number }>(
   consumer: KafkaJs<R> | RdKafka<R>,
-  handle: (record: R, partition: Guard) => Promise<unknown> | undefined,
-  options: Options & { signal?: AbortSignal },
+  handle: (record: R, partition: Guard) => unknown,
+  options: ConsumeOptions,
 ): Promise<void> {
-  const positions = new Map<string, Position>();
-  const failure = new AbortController();
-
-  let inWork = 0;
-  const progress = (): void => {
-    for (const { guard } of positions.values()) guard.progress();
-  };
-  const idle = setInterval(() => {
-    if (inWork === 0) progress();
-  }, IDLE_MS).unref();
-
-  const receive: Receive = async ({ topic, partition, offset }, record) => {
-    const position = positions.get(`${topic}:${partition}`);
-    if (!position?.guard.active || failure.signal.aborted) return false;
-    const work = async (): Promise<void> => {
-      inWork += 1;
-      try {
-        await handle(record as R, position.guard);
-        position.offset = offset + 1;
-      } catch (error) {
-        failure.abort(error);
-      }
-      inWork -= 1;
-      progress();
-    };
-    position.working = work();
-    await position.working;
-    return true;
-  };
-  const reader =
-    'pause' in consumer
-      ? new Pausing(consumer, options, receive)
-      : new Assigning(consumer, receive);
-
-  const hold = async (guard: Guard): Promise<void> => {
-    const offset = await guard.committed();
-    if (guard.signal.aborted) return;
-    const position: Position = { guard, offset, working: Promise.resolve() };
-    positions.set(guard.toString(), position);
-    reader.add(position);
-    let committed = offset;
-    const commit = async (): Promise<void> => {
-      const next = position.offset;
-      if (next === undefined || next === committed) return;
-      try {
-        await guard.commit(next);
-        committed = next;
-      } catch (error) {
-        if (!(error instanceof Lost)) console.warn(`${guard.toString()}: not stored:`, error);
-      }
-    };
-    while (await sleep(COMMIT_MS, guard.signal)) await commit();
-    reader.remove(position);
-    positions.delete(guard.toString());
-    await position.working;
-    await commit();
-  };
-
-  const member = new Member(hold, options);
-  const signals = [failure.signal, ...(options.signal ? [options.signal] : [])];
-  const stop = new AbortController();
-  const reading = reader.run(stop.signal).catch((error: unknown) => {
-    failure.abort(error);
-  });
-  try {
-    await leaveWhenStopped(member, AbortSignal.any(signals), options.signal === undefined);
-  } finally {
-    clearInterval(idle);
-    stop.abort();
-    await reading;
+  checkHandler(handle);
+  // Both kinds have `pause` and `seek`.
+  const assigns = hasMethods(consumer, 'incrementalAssign', 'getMetadata');
+  if (!assigns && !hasMethods(consumer, 'run', 'on', 'pause')) {
+    throw invalidSetting('the consumer must be one of kafkajs, or a KafkaConsumer of librdkafka');
   }
-  if (failure.signal.aborted) throw failure.signal.reason;
+  if (options.startOffset && !hasMethods(options, 'startOffset')) {
+    throw invalidSetting('startOffset must be a function');
+  }
+  const consumption = new Consumption(handle as Handle, options, (topics, sink) =>
+    assigns
+      ? new RdKafkaReader(consumer as RdKafka<R>, topics, sink)
+      : new KafkaJsReader(consumer as KafkaJs<R>, sink),
+  );
+  await consumption.run();
 }
 
-/** A consumer with `assign`. */
-class Assigning<R extends { offset: string | number }> implements Reader {
+type Handle = (record: unknown, partition: Guard) => unknown;
+
+class Consumption {
+  readonly #member: Member;
+  readonly #health: Health;
+  readonly #reader: Reader;
+  readonly #guards = new Set<Guard>();
+  /** The error that ends the call. */
+  #failure: { error: unknown } | undefined;
+  /** Whether `handle` runs, and whether it has returned since progress was reported. */
+  #isHandling = false;
+  #hasHandled = false;
+
   constructor(
-    private readonly consumer: RdKafka<R>,
-    private readonly receive: Receive,
-  ) {}
-
-  add({ guard: { topic, partition }, offset }: Position): void {
-    this.consumer.incrementalAssign([
-      { topic, partition, ...(offset === undefined ? {} : { offset }) },
-    ]);
+    private readonly handle: Handle,
+    private readonly options: ConsumeOptions,
+    createReader: (topics: string[], sink: Sink) => Reader,
+  ) {
+    const settings = { ...options };
+    delete settings.startOffset;
+    this.#member = new Member((guard) => this.#hold(guard), settings);
+    const topics = [options.topic].flat();
+    const health = (this.#health = new Health(this.#member, topics));
+    this.#reader = createReader(topics, {
+      receive: this.#receive.bind(this),
+      layout: health.layout.bind(health),
+      outage: health.outage.bind(health),
+      recovered: health.recovered.bind(health),
+      warn: health.warn.bind(health),
+    });
   }
 
-  remove({ guard: { topic, partition } }: Position): void {
-    this.consumer.incrementalUnassign([{ topic, partition }]);
+  async run(): Promise<void> {
+    const stop = new AbortController();
+    const reading = this.#reader.run(stop.signal).catch((error: unknown) => {
+      this.#fail(kafkaError('the Kafka consumer has failed', error));
+    });
+    const progress = setInterval(() => {
+      if (this.#hasHandled || !this.#isHandling) for (const guard of this.#guards) guard.progress();
+      this.#hasHandled = false;
+    }, PROGRESS_MS).unref();
+    try {
+      await (this.options.signal ? this.#member.ended : leaveAtSignals(this.#member));
+    } finally {
+      clearInterval(progress);
+      stop.abort();
+      // The reader waits for `handle`, which has outlasted the leave if it still runs.
+      if (!this.#isHandling) await reading;
+    }
+    if (this.#failure) throw this.#failure.error;
   }
 
-  async run(signal: AbortSignal): Promise<void> {
-    while (!signal.aborted) {
-      const records = await new Promise<R[]>((resolve, reject) => {
-        this.consumer.consume(RECORDS_MAX, (error, found) => {
-          if (error instanceof Error) reject(error);
-          else resolve(found);
-        });
+  #fail(error: unknown): void {
+    this.#failure ??= { error };
+    this.#member.leave().catch(() => undefined);
+  }
+
+  /** The handler of the member. If it fails, it is retried and the partition is given up. */
+  async #hold(guard: Guard): Promise<void> {
+    this.#guards.add(guard);
+    try {
+      await this.#health.require(guard).catch((error: unknown) => {
+        this.#reader.refresh?.();
+        throw error;
       });
-      for (const record of records) {
-        await this.receive(record as unknown as Place, record);
-      }
-      // The consumer answers at once if it has no partitions.
-      if (records.length === 0) await sleep(50, signal);
+      if (hasToStop(guard)) return;
+      const offset = (await guard.committed()) ?? (await this.#storeStart(guard));
+      if (guard.active) await this.#read({ guard, offset });
+    } finally {
+      this.#guards.delete(guard);
     }
   }
-}
 
-/** A consumer without `assign`. It is the only member of a group in Kafka, and owns everything. */
-class Pausing<R extends { offset: string | number }> implements Reader {
-  readonly #owned = new Set<Position>();
-  /** The first record of each partition that came when its partition was no longer owned. */
-  readonly #missed = new Map<string, number>();
-  #hasJoined = false;
-
-  constructor(
-    private readonly consumer: KafkaJs<R>,
-    private readonly options: Options,
-    private readonly receive: Receive,
-  ) {}
-
-  add(position: Position): void {
-    this.#owned.add(position);
-    if (this.#hasJoined) this.#resume(position);
+  /** Otherwise each owner would resolve "latest" again, and skip what was written in between. */
+  async #storeStart(guard: Guard): Promise<number | undefined> {
+    const offset = await (this.options.startOffset?.(guard) ?? this.#reader.start(guard));
+    if (offset !== undefined) await guard.commit(offset);
+    return offset;
   }
 
-  remove(position: Position): void {
-    this.#owned.delete(position);
-    const { topic, partition } = position.guard;
-    if (this.#hasJoined) this.consumer.pause([{ topic, partitions: [partition] }]);
+  async #read(position: Reading): Promise<void> {
+    const { guard } = position;
+    let stored = position.offset;
+    const commit = async (): Promise<void> => {
+      const next = position.offset;
+      if (next === undefined || next === stored) return;
+      try {
+        await guard.commit(next);
+        stored = next;
+      } catch (error) {
+        if (!(error instanceof Lost))
+          this.#health.warn(`offsets are not stored: ${describe(error)}`);
+      }
+    };
+    this.#reader.add(position);
+    try {
+      while (await sleep(COMMIT_MS, guard.signal)) {
+        if (position.failure) throw position.failure.error;
+        await this.#health.require(guard);
+        if (position.offset === undefined) this.#health.warn(UNKNOWN_START);
+        await commit();
+      }
+    } finally {
+      position.isRemoved = true;
+      await position.working;
+      this.#reader.remove(position);
+      await commit();
+    }
   }
 
-  async run(signal: AbortSignal): Promise<void> {
-    // The client forgets what is paused when it starts again.
-    const off = this.consumer.on('consumer.group_join', () => {
-      this.#hasJoined = true;
-      this.consumer.pause([this.options.topic].flat().map((topic) => ({ topic })));
-      for (const position of this.#owned) this.#resume(position);
+  #receive(position: Reading, offset: number, record: unknown): Promise<boolean> {
+    // Each of these is final, so no record is handled after one that was dropped.
+    if (position.isRemoved || position.failure || this.#failure || hasToStop(position.guard)) {
+      return Promise.resolve(false);
+    }
+    this.#isHandling = true;
+    position.working = this.#work(position, offset, record).finally(() => {
+      [this.#isHandling, this.#hasHandled] = [false, true];
     });
-    await this.consumer.run({
-      autoCommit: false,
-      eachMessage: async ({ topic, partition, message }) => {
-        const [name, offset] = [`${topic}:${partition}`, Number(message.offset)];
-        const isHandled = await this.receive({ topic, partition, offset }, message);
-        if (!isHandled && !this.#missed.has(name)) this.#missed.set(name, offset);
-      },
-    });
-    while (await sleep(3_600_000, signal));
-    off();
-    await this.consumer.stop();
+    return position.working;
   }
 
-  #resume({ guard, ...position }: Position): void {
-    const { topic, partition } = guard;
-    const offset = position.offset ?? this.#missed.get(guard.toString());
-    this.#missed.delete(guard.toString());
-    if (offset !== undefined) this.consumer.seek({ topic, partition, offset: String(offset) });
-    this.consumer.resume([{ topic, partitions: [partition] }]);
+  async #work(position: Reading, offset: number, record: unknown): Promise<boolean> {
+    const { guard } = position;
+    if (position.offset === undefined) {
+      position.offset = offset;
+      position.failure = await attempt(() => guard.commit(offset));
+      if (position.failure || hasToStop(guard)) return false;
+    }
+    const failure = await attempt(() => this.handle(record, guard));
+    if (!failure) position.offset = offset + 1;
+    else if (guard.active || !isCancellation(failure.error, guard)) this.#fail(failure.error);
+    return !failure;
   }
 }

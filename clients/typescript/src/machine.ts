@@ -19,7 +19,7 @@ const LONG_POLL_MIN = 50;
 /** After so many failures in a row the member leaves without having said it. */
 const FAILURES_BEFORE_LEAVE = 3;
 /** A longer reason is cut off. */
-const REASON_CHARS = 200;
+export const REASON_CHARS = 200;
 /** What a member states about its partitions, to coordinators that accept it. */
 const STATEMENTS = ['obeys_taken', 'leaving_ms', 'give_up'];
 
@@ -163,6 +163,16 @@ export class Machine {
     return hasStopped && !joins && !this.#mustSayThatItLeaves();
   }
 
+  /** 0 while the member is not in the group. */
+  get epoch(): number {
+    return this.#epoch;
+  }
+
+  /** How many partitions each heartbeat names as given up. */
+  get givenUpCount(): number {
+    return this.#givenUp.size;
+  }
+
   takeEffects(): Effect[] {
     return this.#effects.splice(0);
   }
@@ -170,10 +180,11 @@ export class Machine {
   /** When `tick` or `nextHeartbeat` has something to do. */
   nextWakeup(): number {
     const due = !this.#inFlight && this.#shouldHeartbeat() ? this.#due : Infinity;
-    const caps = this.#sorted()
-      .filter((owned) => owned.state !== 'lost')
-      .map((owned) => owned.cap ?? Infinity);
-    return Math.min(due, this.#deadline ?? Infinity, ...caps);
+    let next = Math.min(due, this.#deadline ?? Infinity);
+    for (const { state, cap } of this.#owned.values()) {
+      if (state !== 'lost' && cap !== undefined) next = Math.min(next, cap);
+    }
+    return next;
   }
 
   /** Ends the use of all partitions at the end of the lease, and of each one at its cap. */
@@ -181,11 +192,9 @@ export class Machine {
     if (this.#deadline !== undefined && now >= this.#deadline) {
       this.#loseAll('lapsed', this.#deadline, now, 0);
     }
-    for (const owned of this.#sorted()) {
-      if (owned.state !== 'lost' && owned.cap !== undefined && now >= owned.cap) {
-        this.#lose([owned], 'taken', owned.cap);
-      }
-    }
+    const isOver = (owned: Owned): boolean =>
+      owned.state !== 'lost' && owned.cap !== undefined && now >= owned.cap;
+    for (const owned of this.#sorted(isOver)) this.#lose([owned], 'taken', owned.cap ?? now);
   }
 
   /** The next heartbeat if one is due. A confirmation replaces a long poll in flight. */
@@ -292,7 +301,10 @@ export class Machine {
     if (ended) {
       this.#owned.delete(name);
       this.#effects.push(['stop', [item]]);
-    } else this.#revokeWhere((other) => other === owned);
+    } else {
+      owned.state = 'revoking';
+      this.#effects.push(['revoke', [item]]);
+    }
     this.#reportNews(now);
     return true;
   }
@@ -447,7 +459,7 @@ export class Machine {
     this.#assignment.clear();
     this.#givenUp.clear();
     this.#rejoinAfter = rejoinAfter;
-    const used = this.#sorted().filter((owned) => owned.state !== 'lost');
+    const used = this.#sorted((owned) => owned.state !== 'lost');
     if (used.length > 0) this.#lose(used, reason, at);
     if (this.#phase !== 'leaving') {
       this.#phase = 'losing';
@@ -491,7 +503,7 @@ export class Machine {
         partitions.map((partition) => key(topic, partition)),
       ),
     );
-    const missing = this.#sorted().filter((owned) => {
+    const missing = this.#sorted((owned) => {
       const name = key(owned.topic, owned.partition);
       return owned.state !== 'lost' && !this.#assignment.has(name) && !mentioned.has(name);
     });
@@ -526,7 +538,7 @@ export class Machine {
   }
 
   #revokeWhere(condition: (owned: Owned) => boolean): void {
-    const revoked = this.#sorted().filter(condition);
+    const revoked = this.#sorted(condition);
     for (const owned of revoked) owned.state = 'revoking';
     if (revoked.length > 0) this.#effects.push(['revoke', revoked.map(granted)]);
   }
@@ -536,8 +548,10 @@ export class Machine {
     this.#effects.push(['lose', partitions.map(granted), reason, at]);
   }
 
-  #sorted(): Owned[] {
-    return [...this.#owned.values()].sort((a, b) => compare(granted(a), granted(b)));
+  #sorted(condition: (owned: Owned) => boolean = () => true): Owned[] {
+    return [...this.#owned.values()]
+      .filter(condition)
+      .sort((a, b) => compare(granted(a), granted(b)));
   }
 
   /** Fields that older servers refuse. */
@@ -562,7 +576,9 @@ export class Machine {
     const joins = this.#epoch === 0;
     const topics = new Map<string, number[]>();
     for (const { topic, partition } of this.#sorted()) {
-      topics.set(topic, [...(topics.get(topic) ?? []), partition]);
+      const partitions = topics.get(topic);
+      if (partitions) partitions.push(partition);
+      else topics.set(topic, [partition]);
     }
     const config = this.config;
     return {

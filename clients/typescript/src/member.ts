@@ -1,346 +1,275 @@
 import { randomBytes } from 'node:crypto';
-import { readFileSync } from 'node:fs';
+// Not the global timers, which a program or its test framework can replace.
+import { clearInterval, setInterval } from 'node:timers';
 import { Worker } from 'node:worker_threads';
-import { now } from './clock.js';
-import { Guard, Lost, sleep, type Owner } from './guard.js';
-import { parseServer, type Answer, type Settings } from './http.js';
-import { key, type Granted } from './machine.js';
-import { SharedTimes, type FromThread, type ThreadData, type ToThread } from './shared.js';
+import { now, sharedClock, STEP } from './clock.js';
+import { adopt, BatonError, describe, hasMark, invalidSetting, Lost, mark } from './errors.js';
+import { sleep, TIMER_MAX, type Guard, type Owner } from './guard.js';
+import type { Answer } from './http.js';
+import { list, Log } from './log.js';
+import type { Config } from './machine.js';
+import { checkOptions, httpSettings, type Options } from './options.js';
+import { SharedTimes } from './shared.js';
+import type { FromThread, Question, ThreadData, ToThread } from './shared.js';
 import code from './thread-code.js';
+import { checkHandler, Handlers } from './work.js';
 
-const RETRY_MIN = 1_000;
-const RETRY_MAX = 60_000;
-/**
- * After a loss, the member joins again although a function has not ended yet. `check` fails there,
- * so this is safe.
- */
-const LOST_FUNCTION_MS = 10_000;
+const MEMBER = Symbol.for('baton-client.Member');
 const LOOP_INTERVAL = 500;
-/** Another member gets a partition whose function fails so often. */
-const FAILURES_MAX = 3;
+const METADATA_BYTES = 4_096;
+const ENDED: Answer = {
+  failure: { code: 'MEMBER_ENDED', message: 'the member has ended', retriable: false },
+};
 
 /**
- * Works on one partition until `guard.signal` aborts. If it fails, it is called again after a pause,
- * and another process gets the partition after the third time.
+ * Works on one partition until `guard.signal` aborts. What it returns is awaited. If it fails, it is
+ * called again after a pause, and another process gets the partition after `maxFailures` failures.
  */
-export type Handler = (guard: Guard) => Promise<unknown> | undefined;
+export type Handler = (guard: Guard) => unknown;
 
-/** What is not given comes from BATON_SERVERS, BATON_CA, BATON_TOKEN and BATON_TOKEN_FILE. */
-export interface Options {
-  group: string;
-  topic: string | string[];
-  /** Addresses of nodes or of a load balancer, as `host:port` or URL. */
-  servers?: string | string[];
-  /** The file of the CA that has signed the certificates of the servers. */
-  ca?: string;
-  token?: string;
-  memberId?: string;
-  /** The member keeps its partitions while it restarts. */
-  instanceId?: string;
-  rack?: string;
-  assignor?: string;
-  /** Time for functions to end when partitions move, in milliseconds. */
-  rebalanceTimeout?: number;
-  /** If the event loop is blocked for longer, others take over. In milliseconds. */
-  stallTimeout?: number;
-  /**
-   * If a function does not call `guard.progress` for so long, another process gets its partition. In
-   * milliseconds. Without it, functions need not call it.
-   */
-  progressTimeout?: number;
-}
-
-interface Work {
-  guard: Guard;
-  slot: number;
-  /** Before the next call of the function. */
-  pause: number;
-  /** False while the function of an earlier grant still runs. */
-  hasBegun: boolean;
-  isRunning: boolean;
-  isReported: boolean;
-  /** Resolves when the function runs no longer. */
-  ended: Promise<void>;
-}
-
-/** A member of a group. It renews its lease on a thread of its own, whatever the program does. */
-export class Member implements Owner {
+/** A member of a group. It renews its lease on a thread of its own, so the program may be busy. */
+export class Member {
   readonly group: string;
   /** Resolves when the member has joined its group for the first time. */
   readonly joined: Promise<void>;
   /** Resolves when the member has left, and rejects if it has ended by an error. */
   readonly ended: Promise<void>;
-  readonly #handler: Handler;
+  /** @internal */
+  readonly log: Log;
   readonly #times = new SharedTimes();
-  readonly #work = new Map<string, Work>();
-  readonly #answers = new Map<number, (answer: Answer | undefined) => void>();
+  readonly #handlers: Handlers;
+  readonly #answers = new Map<number, (answer: Answer) => void>();
   readonly #thread: Worker;
-  /** The next pauses of partitions that were given up. */
-  readonly #pauses = new Map<string, number>();
-  readonly #progressTimeout: number;
   #requests = 0;
+  #hasEnded = false;
+  #hasLeft = false;
+  /** Ends the member without a leave. */
+  #abandon: () => void = () => undefined;
 
+  /** Joins the group. Throws INVALID_SETTING for a handler or an option that cannot work. */
   constructor(handler: Handler, options: Options) {
-    if (!options.group) throw new TypeError('the group needs a name');
+    checkHandler(handler);
+    const unknown = checkOptions(options);
+    mark(this, MEMBER);
     this.group = options.group;
-    this.#handler = handler;
+    this.log = new Log(options.group, options.logger ?? undefined);
+    for (const name of unknown) this.log.write('warn', `the option ${name} is unknown and ignored`);
     this.#times.loopRan = now();
-    this.#progressTimeout = options.progressTimeout ?? Infinity;
-    const beat = setInterval(() => {
-      this.#times.loopRan = now();
-      this.#checkProgress();
-    }, LOOP_INTERVAL).unref();
     const workerData: ThreadData = {
-      config: {
-        topics: [options.topic].flat(),
-        member_id: options.memberId ?? randomBytes(16).toString('hex'),
-        member_id_is_random: options.memberId === undefined,
-        rebalance_timeout_ms: options.rebalanceTimeout ?? 60_000,
-        instance_id: options.instanceId ?? null,
-        rack: options.rack ?? null,
-        assignor: options.assignor ?? null,
-        predecessor_dead: false,
-        long_poll_ms: 2_000,
-        request_timeout_ms: 1_500,
-      },
+      config: machineConfig(options),
       group: options.group,
       http: httpSettings(options),
       times: this.#times.buffer,
+      clock: sharedClock(),
       stallTimeout: options.stallTimeout ?? 30_000,
     };
-    // Options of the program, such as a loader, are not for this code.
-    this.#thread = new Worker(code, { eval: true, workerData, execArgv: [] });
+    this.#handlers = new Handlers({
+      handler,
+      owner: this.#owner(),
+      times: this.#times,
+      log: this.log,
+      post: this.#post.bind(this),
+      maxFailures: options.maxFailures ?? 3,
+      progressTimeout: options.progressTimeout ?? Infinity,
+    });
+    this.#thread = startThread(workerData);
     let joined: () => void = () => undefined;
-    this.joined = new Promise((resolve) => (joined = resolve));
-    this.ended = new Promise((resolve, reject) => {
-      this.#thread.on('message', (message: FromThread) => {
-        if (message.kind === 'joined') joined();
-        else if (message.kind === 'left') resolve();
-        else this.#receive(message);
-      });
-      this.#thread.on('error', reject);
+    this.ended = this.#serve(Math.min(LOOP_INTERVAL, workerData.stallTimeout / 4), () => {
+      joined();
     });
-    const stop = (): void => {
-      clearInterval(beat);
-      this.#times.deadline = -1;
-      for (const { guard } of this.#work.values()) guard.stop(new Lost('the member has ended'));
-      for (const answer of this.#answers.values()) answer(undefined);
-      void this.#thread.terminate();
-    };
-    this.ended.then(stop, (error: unknown) => {
-      console.error(`group ${this.group}: the member has ended:`, error);
-      stop();
+    this.joined = new Promise((resolve, reject) => {
+      joined = resolve;
+      this.ended.catch(reject);
     });
+    this.joined.catch(() => undefined);
+    if (options.signal) this.#leaveAt(options.signal);
+  }
+
+  /** @internal */
+  static [Symbol.hasInstance](value: unknown): boolean {
+    if (this === Member) return hasMark(value, MEMBER);
+    return Function.prototype[Symbol.hasInstance].call(this, value);
   }
 
   /** The partitions that this process owns now. */
   get guards(): Guard[] {
-    return [...this.#work.values()].map(({ guard }) => guard).filter((g) => !g.signal.aborted);
+    return this.#handlers.guards;
+  }
+
+  /** Whether the member has a valid lease now, with or without partitions. For health probes. */
+  get connected(): boolean {
+    return !this.#hasEnded && now() + STEP < this.#times.deadline;
   }
 
   /**
-   * Gives all partitions back and leaves. Other members get them at once. Resolves to false if a
-   * function has not ended in this time; its partitions are free when the lease has ended.
+   * Gives all partitions back and leaves. Resolves to false if that is not done within `timeout`
+   * milliseconds; the partitions are then free when the lease has expired. Called by a handler, it
+   * starts the leave and resolves to false at once, because the leave waits for that handler.
    */
   async leave(timeout = 25_000): Promise<boolean> {
-    this.#post({ kind: 'leave', limit: timeout });
-    const limit = new AbortController();
-    const left = this.ended.then(() => true);
-    const late = sleep(timeout, limit.signal).then(() => false);
-    const hasLeft = await Promise.race([left, late]);
-    limit.abort();
-    if (!hasLeft) {
-      console.warn(`group ${this.group}: functions still run ${timeout} ms after the end`);
-      await this.#thread.terminate();
-    }
-    return hasLeft;
+    if (!(timeout >= 0)) throw invalidSetting('the timeout of leave must be a number, at least 0');
+    const leaving = this.#leave(timeout);
+    if (!this.#handlers.isCaller) return leaving;
+    // `ended` reports the error.
+    leaving.catch(() => undefined);
+    return false;
   }
 
-  /** @internal */
+  /** Until when the partition may be used. @internal */
   endOf(guard: Guard): number {
-    const work = this.#work.get(guard.toString());
-    return work ? this.#times.endOf(work.slot, guard.token) : -1;
+    return this.#hasEnded ? -1 : this.#handlers.endOf(guard);
   }
 
-  /** @internal */
-  async commit(guard: Guard, offset: number, metadata: string, timeout: number): Promise<void> {
-    const { topic, partition, token } = guard;
-    const item = { topic, partition, token, offset, metadata };
-    const body = await this.#ask({ kind: 'commit', id: 0, offset: item, timeout });
-    const [result] = body['results'] as { code: string | null }[];
-    if (result?.code === 'STALE_TOKEN') throw new Lost(`another process owns ${guard.toString()}`);
-    if (result?.code) {
-      throw new RangeError(
-        `the offset ${offset} of ${guard.toString()} is refused: ${result.code}`,
-      );
+  /** The number of partitions that a topic has in Baton. @internal */
+  async partitionsOf(topic: string): Promise<number> {
+    return Number((await this.#ask({ kind: 'topic', topic }, 5_000))['partitions']);
+  }
+
+  async #leave(timeout: number): Promise<boolean> {
+    this.#post({ kind: 'leave', limit: Math.min(timeout, TIMER_MAX) });
+    const limit = new AbortController();
+    void sleep(timeout, limit.signal).then((isLate) => {
+      if (isLate) this.#abandon();
+    });
+    await this.ended.finally(() => {
+      limit.abort();
+    });
+    return this.#hasLeft;
+  }
+
+  #leaveAt(signal: AbortSignal): void {
+    const leave = (): void => void this.leave().catch(() => undefined);
+    const forget = (): void => {
+      signal.removeEventListener('abort', leave);
+    };
+    if (signal.aborted) leave();
+    else signal.addEventListener('abort', leave);
+    this.ended.then(forget, forget);
+  }
+
+  /** Carries out what the lease thread reports, until the member ends. */
+  async #serve(interval: number, joined: () => void): Promise<void> {
+    const beat = setInterval(() => {
+      this.#times.loopRan = now();
+      this.#handlers.watch();
+    }, interval).unref();
+    try {
+      await new Promise<void>((resolve, reject) => {
+        this.#abandon = resolve;
+        this.#thread.on('error', reject).on('exit', () => {
+          reject(new Error('the lease thread has exited'));
+        });
+        this.#thread.on('message', (message: FromThread) => {
+          if (this.#hasEnded) return;
+          if (message.kind === 'joined') joined();
+          else if (message.kind === 'log') this.log.write(message.level, message.text);
+          else if (message.kind === 'answer') this.#answers.get(message.id)?.(message.answer);
+          else if (message.kind !== 'left') this.#handlers.apply(message);
+          else {
+            this.#hasLeft = true;
+            resolve();
+          }
+        });
+      });
+    } catch (cause) {
+      const text = `the member has ended: ${describe(cause)}`;
+      this.log.write('error', text, cause);
+      throw new BatonError('MEMBER_ENDED', text, { cause });
+    } finally {
+      clearInterval(beat);
+      this.#end();
     }
   }
 
-  /** @internal */
-  async committed(guard: Guard, timeout: number): Promise<number | undefined> {
-    const { topic, partition } = guard;
-    const body = await this.#ask({ kind: 'committed', id: 0, topic, partition, timeout });
-    return (body['offsets'] as { offset: number }[])[0]?.offset;
+  #end(): void {
+    this.#hasEnded = true;
+    const running = this.#handlers.abandon();
+    if (running.length > 0) {
+      this.log.write(
+        'warn',
+        `${list(running)}: lost, the member has ended and the handler still runs`,
+      );
+    } else if (!this.#hasLeft) {
+      this.log.write('warn', 'the member has ended without a leave, so its session has to expire');
+    }
+    for (const answer of this.#answers.values()) answer(ENDED);
+    void this.#thread.terminate();
   }
 
-  async #ask(message: Extract<ToThread, { id: number }>): Promise<Record<string, unknown>> {
+  #owner(): Owner {
+    return {
+      group: this.group,
+      endOf: (guard) => this.endOf(guard),
+      commit: (guard, offset, metadata, timeout) => this.#commit(guard, offset, metadata, timeout),
+      committed: async ({ topic, partition }, timeout) => {
+        const entry = await this.#ask({ kind: 'committed', topic, partition }, timeout);
+        return entry['offset'] as number | undefined;
+      },
+      warn: (text) => {
+        this.log.write('warn', text);
+      },
+    };
+  }
+
+  async #commit(guard: Guard, offset: number, metadata: string, timeout: number): Promise<void> {
+    const { topic, partition, token } = guard;
+    const commit = { topic, partition, token, offset, metadata };
+    // Commits share a request, which one malformed value would fail for all of them.
+    const code =
+      malformed(offset, metadata) ?? (await this.#ask({ kind: 'commit', commit }, timeout))['code'];
+    if (code === 'STALE_TOKEN') throw new Lost(`another process owns ${guard.toString()}: ${code}`);
+    if (typeof code === 'string') {
+      const text = `the offset ${offset} of ${guard.toString()} is refused: ${code}`;
+      throw adopt(new RangeError(text), code);
+    }
+  }
+
+  async #ask(question: Question, timeout: number): Promise<Record<string, unknown>> {
+    if (!(timeout > 0)) throw invalidSetting('timeout must be a positive number of milliseconds');
     const id = ++this.#requests;
-    const answer = await new Promise<Answer | undefined>((resolve) => {
+    const answer = await new Promise<Answer>((resolve) => {
       this.#answers.set(id, resolve);
-      this.#post({ ...message, id });
+      if (this.#hasEnded) resolve(ENDED);
+      else this.#post({ kind: 'ask', id, question, timeout: Math.min(timeout, TIMER_MAX) });
     });
     this.#answers.delete(id);
-    if (!answer) throw new Error(`no server has answered within ${message.timeout} ms`);
-    if (answer.status !== 200 || !answer.body) {
-      const detail = answer.body?.['detail'];
-      throw new Error(typeof detail === 'string' ? detail : `status ${answer.status}`);
-    }
+    if (answer.failure) throw new BatonError(answer.failure.code, answer.failure.message);
     return answer.body;
   }
 
   #post(message: ToThread): void {
     this.#thread.postMessage(message);
   }
+}
 
-  #receive(message: Exclude<FromThread, { kind: 'joined' | 'left' }>): void {
-    switch (message.kind) {
-      case 'answer':
-        this.#answers.get(message.id)?.(message.answer);
-        break;
-      case 'grant':
-        this.#start(message.granted, message.slot);
-        break;
-      case 'revoke':
-        for (const granted of message.granted) {
-          void this.#stop(granted, new Error('the partition has to be given back'));
-        }
-        break;
-      case 'lose':
-        console.warn(
-          `group ${this.group}: ${message.granted.length} partitions lost (${message.reason})`,
-        );
-        for (const granted of message.granted) {
-          void this.#stop(granted, new Lost('the partition is lost'), LOST_FUNCTION_MS);
-        }
-        break;
-      case 'givenUp':
-        this.#givenUp(message.granted, message.reason, message.done);
-        break;
-      case 'notice':
-        console.warn(`group ${this.group}: ${message.text}`);
-        break;
-      case 'refused':
-        console.error(`group ${this.group}: the cluster rejects this member: ${message.code}`);
-        break;
-    }
-  }
-
-  #start([topic, partition, token]: Granted, slot: number): void {
-    const guard = new Guard(this, topic, partition, token);
-    const name = guard.toString();
-    // The function of an earlier grant may still run. Two of them must not work at once.
-    const previous = Promise.resolve(this.#work.get(name)?.ended);
-    const pause = this.#pauses.get(name) ?? 0;
-    this.#pauses.delete(name);
-    const flags = { hasBegun: false, isRunning: true, isReported: false };
-    const work: Work = { guard, slot, pause, ...flags, ended: Promise.resolve() };
-    work.ended = previous.then(() => this.#repeat(work)).finally(() => (work.isRunning = false));
-    this.#work.set(name, work);
-  }
-
-  async #repeat(work: Work): Promise<void> {
-    const { guard } = work;
-    work.hasBegun = true;
-    for (let failures = 1; ; failures += 1) {
-      // A pause is no lack of progress.
-      guard.progressed = performance.now() + work.pause;
-      if (work.pause > 0) await sleep(work.pause, guard.signal);
-      if (guard.signal.aborted) return;
-      const began = performance.now();
-      try {
-        await this.#handler(guard);
-        return;
-      } catch (error) {
-        // After a loss, `check` fails before the signal aborts.
-        if (!guard.active) return;
-        // It has worked since the last failure.
-        if (performance.now() - began > RETRY_MAX) [failures, work.pause] = [1, 0];
-        work.pause = Math.min(Math.max(2 * work.pause, RETRY_MIN), RETRY_MAX);
-        const name = guard.toString();
-        console.error(`${name}: the function failed, again in ${work.pause / 1_000} s:`, error);
-        const reason = `failed ${failures} times: ${String(error)}`;
-        if (failures >= FAILURES_MAX) this.#giveUp(guard, reason);
-      }
-    }
-  }
-
-  #checkProgress(): void {
-    for (const { guard, hasBegun, isRunning } of this.#work.values()) {
-      if (!isRunning || !guard.active) continue;
-      const ms = performance.now() - guard.progressed;
-      if (!hasBegun && ms > LOST_FUNCTION_MS) {
-        this.#giveUp(guard, 'the function of an earlier grant has not ended');
-      } else if (ms > this.#progressTimeout) {
-        this.#giveUp(guard, `no progress for ${this.#progressTimeout / 1_000} s`);
-      }
-    }
-  }
-
-  #giveUp({ topic, partition, token }: Guard, reason: string): void {
-    this.#post({ kind: 'giveUp', granted: [topic, partition, token], reason });
-  }
-
-  #givenUp([topic, partition, token]: Granted, reason: string, done: boolean): void {
-    const name = key(topic, partition);
-    const work = this.#work.get(name);
-    if (work?.guard.token !== token) return;
-    if (done) {
-      this.#pauses.set(name, work.pause);
-      console.error(`${name}: another process gets the partition: ${reason}`);
-    } else if (!work.isReported && !work.guard.signal.aborted) {
-      work.isReported = true;
-      console.error(`${name}: ${reason}. This cluster cannot move one partition`);
-    }
-  }
-
-  /** Asks a function to end, and confirms it when it has ended or after the limit. */
-  async #stop(granted: Granted, reason: Error, limit?: number): Promise<void> {
-    const work = this.#work.get(key(granted[0], granted[1]));
-    if (work?.guard.token !== granted[2]) return;
-    work.guard.stop(reason);
-    // A function that has not begun will not begin.
-    const waits = [work.hasBegun ? work.ended.then(() => true) : Promise.resolve(true)];
-    if (limit !== undefined) {
-      waits.push(
-        new Promise((resolve) => {
-          setTimeout(resolve, limit, false).unref();
-        }),
-      );
-    }
-    if (!(await Promise.race(waits))) {
-      console.error(
-        `${work.guard.toString()}: the function still runs after the partition was lost. It gets ` +
-          'the partition again only when it has ended',
-      );
-    }
-    this.#post({ kind: 'finished', granted });
+function startThread(workerData: ThreadData): Worker {
+  try {
+    // Options of the program, such as a loader or a preloaded agent, are not for this code.
+    const env = { ...process.env, NODE_OPTIONS: '' };
+    return new Worker(code, { eval: true, workerData, execArgv: [], env });
+  } catch (error) {
+    throw invalidSetting(`the lease thread cannot be started: ${describe(error)}`, error);
   }
 }
 
-function httpSettings(options: Options): Settings {
-  const env = process.env;
-  const given = options.servers ?? (env['BATON_SERVERS']?.trim() || '127.0.0.1:7600');
-  const file = env['BATON_TOKEN_FILE'];
-  const servers = typeof given === 'string' ? given.split(',') : given;
-  const ca = options.ca ?? (env['BATON_CA'] || undefined);
-  // A wrong address is an error here, not on the thread.
-  for (const server of servers) if (server.trim()) parseServer(server, ca !== undefined);
+/** The server's code for a commit that it could not read. */
+function malformed(offset: number, metadata: unknown): string | undefined {
+  if (!Number.isInteger(offset) || Math.abs(offset) >= 2 ** 63) return 'INVALID_OFFSET';
+  if (typeof metadata !== 'string' || /\p{Cs}/u.test(metadata)) return 'INVALID_FIELD';
+  return Buffer.byteLength(metadata) > METADATA_BYTES ? 'OFFSET_METADATA_TOO_LARGE' : undefined;
+}
+
+function machineConfig(options: Options): Config {
   return {
-    servers,
-    ca,
-    token:
-      options.token ??
-      (env['BATON_TOKEN'] ||
-        (file ? readFileSync(file, 'utf8').replace('\uFEFF', '').trim() : undefined)),
+    topics: [options.topic].flat(),
+    member_id: options.memberId ?? randomBytes(16).toString('hex'),
+    member_id_is_random: !options.memberId,
+    rebalance_timeout_ms: Math.ceil(options.rebalanceTimeout ?? 60_000),
+    instance_id: options.instanceId ?? null,
+    rack: options.rack ?? null,
+    assignor: options.assignor ?? null,
+    predecessor_dead: false,
+    long_poll_ms: 2_000,
+    request_timeout_ms: 1_500,
   };
 }

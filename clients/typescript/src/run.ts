@@ -1,30 +1,35 @@
-import { sleep } from './guard.js';
-import { Member, type Handler, type Options } from './member.js';
+import { Member, type Handler } from './member.js';
+import type { Options } from './options.js';
+
+/** A launcher such as npm passes on the Ctrl-C that the terminal has also sent to this process. */
+const SAME_CTRL_C_MS = 200;
 
 /**
- * Runs `handler` for each partition that this process owns, until SIGTERM or Ctrl-C. Rejects if the
- * member has ended by an error.
+ * Runs `handler` for each partition that this process owns, until SIGTERM, Ctrl-C or
+ * `options.signal`. A second Ctrl-C exits at once. Rejects if the member has ended by an error.
  */
 export async function run(handler: Handler, options: Options): Promise<void> {
-  await leaveWhenStopped(new Member(handler, options), new AbortController().signal, true);
+  await leaveAtSignals(new Member(handler, options));
 }
 
-/** Leaves at the signal, and at SIGTERM and Ctrl-C if they count. */
-export async function leaveWhenStopped(
-  member: Member,
-  signal: AbortSignal,
-  listens: boolean,
-): Promise<void> {
-  const asked = new AbortController();
-  const ask = (): void => {
-    asked.abort();
+/** Waits for the end of the member, which SIGTERM and Ctrl-C start. @internal */
+export async function leaveAtSignals(member: Member): Promise<void> {
+  let timer: NodeJS.Timeout | undefined;
+  let mayExit = false;
+  const stop = (signal: NodeJS.Signals): void => {
+    if (mayExit && signal === 'SIGINT') process.exit(130);
+    if (timer) return;
+    member.leave().catch(() => undefined);
+    timer = setTimeout(() => {
+      mayExit = true;
+      member.log.write('info', `${signal}: waiting for the handlers. Press Ctrl-C to exit at once`);
+    }, SAME_CTRL_C_MS);
   };
-  if (listens) process.on('SIGTERM', ask).on('SIGINT', ask);
-  const stop = AbortSignal.any([signal, asked.signal]);
+  process.on('SIGTERM', stop).on('SIGINT', stop);
   try {
-    while (await Promise.race([sleep(3_600_000, stop), member.ended.then(() => false)]));
-    await member.leave();
+    await member.ended;
   } finally {
-    process.off('SIGTERM', ask).off('SIGINT', ask);
+    clearTimeout(timer);
+    process.off('SIGTERM', stop).off('SIGINT', stop);
   }
 }

@@ -58,22 +58,40 @@ export interface ThreadData {
   group: string;
   http: Settings;
   times: SharedArrayBuffer;
+  clock: BigInt64Array;
   stallTimeout: number;
 }
+export interface Commit {
+  topic: string;
+  partition: number;
+  token: number;
+  offset: number;
+  metadata: string;
+}
+/** A request that the program waits for. */
+export type Question =
+  | { kind: 'commit'; commit: Commit }
+  | { kind: 'committed'; topic: string; partition: number }
+  | { kind: 'topic'; topic: string };
+export interface GiveUp {
+  granted: Granted;
+  reason: string;
+}
 export type ToThread =
-  | { kind: 'finished'; granted: Granted }
-  | { kind: 'committed'; id: number; topic: string; partition: number; timeout: number }
-  | { kind: 'commit'; id: number; offset: Record<string, unknown>; timeout: number }
-  | { kind: 'giveUp'; granted: Granted; reason: string }
+  | { kind: 'ask'; id: number; question: Question; timeout: number }
+  /** The handlers that have stopped, and the partitions that another member should get. */
+  | { kind: 'report'; finished: Granted[]; giveUp: GiveUp[] }
   | { kind: 'leave'; limit: number };
-export type FromThread =
-  | { kind: 'grant'; granted: Granted; slot: number }
+/** What happens to partitions. */
+export type Change =
+  | { kind: 'grant'; grants: { granted: Granted; slot: number }[] }
   | { kind: 'revoke'; granted: Granted[] }
   | { kind: 'lose'; granted: Granted[]; reason: string }
-  | { kind: 'answer'; id: number; answer: Answer | undefined }
-  /** Another member gets the partition, or the cluster cannot do this. */
-  | { kind: 'givenUp'; granted: Granted; reason: string; done: boolean }
+  /** `done` is false if the cluster cannot move one partition, or if its use has ended. */
+  | { kind: 'givenUp'; results: (GiveUp & { done: boolean })[] };
+export type FromThread =
+  | Change
+  | { kind: 'answer'; id: number; answer: Answer }
   | { kind: 'joined' }
-  | { kind: 'notice'; text: string }
-  | { kind: 'refused'; code: string }
+  | { kind: 'log'; level: 'info' | 'warn' | 'error'; text: string }
   | { kind: 'left' };

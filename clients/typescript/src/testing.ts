@@ -1,5 +1,6 @@
 // For the unit tests of a function that works on a partition. No server is needed.
-import { Guard, Lost, type Owner } from './guard.js';
+import { Lost } from './errors.js';
+import { Guard, type Owner } from './guard.js';
 
 /** A partition that this process owns until `takeAway`. */
 export class TestGuard extends Guard {

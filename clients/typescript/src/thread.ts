@@ -1,33 +1,41 @@
 // Renews the lease on a thread of its own, so that a busy program keeps its partitions.
 import { randomBytes } from 'node:crypto';
 import { parentPort, workerData } from 'node:worker_threads';
-import { now } from './clock.js';
-import { Client, delay, type Answer } from './http.js';
-import { hex128, Machine, type Effect, type Granted, type Outcome } from './machine.js';
-import { SharedTimes, type FromThread, type ThreadData, type ToThread } from './shared.js';
+import { now, useClock } from './clock.js';
+import { Client, noAnswer, type Answer, type Failure } from './http.js';
+import { hex128, Machine } from './machine.js';
+import type { Effect, Granted, Heartbeat, Outcome, Problem, Response } from './machine.js';
+import { Offsets } from './offsets.js';
+import { SharedTimes } from './shared.js';
+import type { FromThread, GiveUp, Question, ThreadData, ToThread } from './shared.js';
 
-const ATTEMPT_MS = 1_500;
-const RETRY_MS = 200;
 const LEAVE_MS = 5_000;
+/** How soon the thread notices that a blocked event loop runs again. */
+const STALLED_MS = 50;
+/** So many partitions are given up at a time. With their reasons they fit into a heartbeat. */
+const GIVE_UP_MAX = 500;
 
-const { config, group, http, times: buffer, stallTimeout } = workerData as ThreadData;
+const { config, group, http, times: buffer, clock, stallTimeout } = workerData as ThreadData;
 if (!parentPort) throw new Error('this is the code of a worker thread');
+useClock(clock);
 const port = parentPort;
 const times = new SharedTimes(buffer);
 const client = new Client(http);
 const machine = new Machine(config, () => BigInt(`0x${randomBytes(16).toString('hex')}`));
 const groupPath = `/v1/groups/${encodeURIComponent(group)}`;
-/** The slot of each grant whose function runs, and the slots that are free again. */
+const offsets = new Offsets(client, machine, groupPath);
+/** The slot of each grant whose handler runs, and the slots that are free again. */
 const slots = new Map<string, number>();
 const free: number[] = [];
 let slotsUsed = 0;
-/** Grants that were lost before their function has ended. */
+/** Grants that were lost before their handler has returned. */
 const lost = new Set<string>();
+let toGiveUp: GiveUp[] = [];
 let heartbeat: AbortController | undefined;
 let timer: NodeJS.Timeout | undefined;
-let commits = 0;
-let leaving = false;
-let joined = false;
+let phase: 'running' | 'stopping' | 'leaving' = 'running';
+/** The causes of failure that are in the log since the last accepted heartbeat. */
+const causes = new Set<string>();
 let notices: string[] = [];
 
 function post(message: FromThread): void {
@@ -44,60 +52,103 @@ function name([topic, partition, token]: Granted): string {
 
 function step(): void {
   clearTimeout(timer);
+  if (phase === 'leaving') return;
   const time = now();
-  // If the event loop of the program is blocked for too long, others take over.
-  const next = time - times.loopRan > stallTimeout ? null : machine.nextHeartbeat(time);
   machine.tick(time);
+  giveUp(time);
+  // If the event loop of the program is blocked for too long, others take over.
+  const isStalled = time - times.loopRan > stallTimeout;
+  if (isStalled) {
+    const text = `the event loop was blocked for more than stallTimeout (${stallTimeout} ms)`;
+    reportCause('stalled', 'warn', `${text}, so the lease is not renewed`);
+  }
+  const next = isStalled ? null : machine.nextHeartbeat(time);
   if (next) {
     heartbeat?.abort();
     heartbeat = new AbortController();
     void send(next, heartbeat.signal);
   }
-  machine.takeEffects().forEach(apply);
-  if (leaving && machine.canLeave()) {
+  applyEffects();
+  if (phase === 'stopping' && machine.canLeave()) {
+    phase = 'leaving';
     heartbeat?.abort();
     void leave();
     return;
   }
-  timer = setTimeout(step, Math.min(Math.max(machine.nextWakeup() - now(), 1), 1_000));
+  const wait = Math.max(machine.nextWakeup() - now(), isStalled ? STALLED_MS : 1);
+  timer = setTimeout(step, Math.min(wait, 1_000));
 }
 
-async function send(
-  next: NonNullable<ReturnType<Machine['nextHeartbeat']>>,
-  signal: AbortSignal,
-): Promise<void> {
+async function send(next: Heartbeat, signal: AbortSignal): Promise<void> {
   const limit = next.timeout_ms + Number(next.body['wait_ms']);
-  const path = `${memberPath()}/heartbeat`;
-  const answer = await client.request('POST', path, next.body, limit, {
-    hedged: next.hedged,
-    signal,
-  });
+  const options = { hedged: next.hedged, signal };
+  const answer = await client.request(
+    'POST',
+    `${memberPath()}/heartbeat`,
+    next.body,
+    limit,
+    options,
+  );
   if (signal.aborted) return;
-  report(answer);
   machine.handleResponse(next.ticket, outcome(answer), now());
   step();
 }
 
-/** Reports the notices that are new, and that no server answers a program that has not joined. */
-function report(answer: Answer | undefined): void {
-  let found: string[] = [];
-  if (answer?.status === 200) {
-    const list = (answer.body?.['notices'] ?? []) as { code: string; detail: string }[];
-    // A revocation that is not confirmed yet is usual while a function ends.
-    found = list.filter((n) => n.code !== 'REVOCATION_UNCONFIRMED').map((n) => n.detail);
-  } else if (!answer && !joined) {
-    found = [`no answer from ${http.servers.join(', ')}. The member tries again`];
-  } else {
-    return;
+/** What an answer means to the machine. Logs what is new about it. */
+function outcome({ body, failure }: Answer): Outcome {
+  if (body && isResponse(body)) {
+    reportSuccess(body);
+    return { response: body };
   }
-  for (const text of found) if (!notices.includes(text)) post({ kind: 'notice', text });
+  reportFailure(failure ?? noAnswer('the response to a heartbeat is not one of Baton').failure);
+  return failure?.problem ? { problem: failure.problem as unknown as Problem } : null;
+}
+
+function isResponse(body: Record<string, unknown>): body is Record<string, unknown> & Response {
+  const numbers = ['member_epoch', 'heartbeat_interval_ms', 'lease_ms', 'assignment_revision'];
+  return (
+    numbers.every((field) => typeof body[field] === 'number') &&
+    ['pending_revocation', 'taken'].every((field) => Array.isArray(body[field]))
+  );
+}
+
+function reportCause(cause: string, level: 'warn' | 'error', text: string): void {
+  if (!causes.has(cause)) post({ kind: 'log', level, text });
+  causes.add(cause);
+}
+
+function reportFailure({ code, message, retriable, problem }: Failure): void {
+  const text = `a heartbeat has failed and is retried: ${message}`;
+  // The detail of a problem can differ each time.
+  reportCause(problem ? code : message, retriable ? 'warn' : 'error', text);
+  if (client.tokenProblem) reportCause(client.tokenProblem, 'warn', client.tokenProblem);
+}
+
+function reportSuccess(body: Record<string, unknown>): void {
+  if (causes.size > 0)
+    post({ kind: 'log', level: 'info', text: 'connected: heartbeats succeed again' });
+  causes.clear();
+  const list = (body['notices'] ?? []) as { code: string; detail: string }[];
+  // A revocation that is not confirmed yet is usual while a handler finishes.
+  const found = list.filter((n) => n.code !== 'REVOCATION_UNCONFIRMED').map((n) => n.detail);
+  if (client.tokenProblem) found.push(client.tokenProblem);
+  for (const text of found) if (!notices.includes(text)) post({ kind: 'log', level: 'warn', text });
   notices = found;
 }
 
-function outcome(answer: Answer | undefined): Outcome {
-  if (!answer?.body) return null;
-  if (answer.status === 200) return { response: answer.body } as unknown as Outcome;
-  return 'code' in answer.body ? ({ problem: answer.body } as unknown as Outcome) : null;
+function applyEffects(): void {
+  const effects: Effect[] = [];
+  for (const effect of machine.takeEffects()) {
+    const last = effects.at(-1);
+    // The machine reports partitions one by one when they are given up or reach their cap.
+    const isOfPartitions = effect[0] === 'lose' || effect[0] === 'revoke';
+    if (isOfPartitions && last?.[0] === effect[0] && last[2] === effect[2]) {
+      for (const granted of effect[1]) last[1].push(granted);
+    } else effects.push(effect);
+  }
+  effects.forEach(apply);
+  // A member that was removed has no lease, even if it had no partition to lose.
+  if (machine.epoch === 0) times.deadline = -1;
 }
 
 function apply(effect: Effect): void {
@@ -106,129 +157,131 @@ function apply(effect: Effect): void {
       times.deadline = effect[1];
       break;
     case 'grant':
-      for (const granted of effect[1]) {
-        const slot = free.pop() ?? slotsUsed++;
-        times.grant(slot, granted[2]);
-        slots.set(name(granted), slot);
-        post({ kind: 'grant', granted, slot });
-      }
+      post({
+        kind: 'grant',
+        grants: effect[1].map((granted) => ({ granted, slot: take(granted) })),
+      });
       break;
     case 'revoke':
       post({ kind: 'revoke', granted: effect[1] });
       break;
     case 'stop':
-      effect[1].forEach(end);
+      for (const granted of effect[1]) setEnd(granted, -1);
       break;
     case 'lose':
-      effect[1].forEach(end);
-      for (const granted of effect[1]) lost.add(name(granted));
+      for (const granted of effect[1]) {
+        setEnd(granted, -1);
+        lost.add(name(granted));
+      }
       post({ kind: 'lose', granted: effect[1], reason: effect[2] });
       break;
     case 'cap':
-      for (const granted of effect[1]) {
-        const slot = slots.get(name(granted));
-        if (slot !== undefined) times.setEnd(slot, effect[2]);
-      }
-      break;
-    case 'incarnation':
-      commits = 0;
+      for (const granted of effect[1]) setEnd(granted, effect[2]);
       break;
     case 'joined':
-      joined = true;
       post({ kind: 'joined' });
       break;
-    case 'refused':
-      post({ kind: 'refused', code: effect[1] });
-      break;
   }
 }
 
-function end(granted: Granted): void {
-  const slot = slots.get(name(granted));
-  if (slot !== undefined) times.setEnd(slot, -1);
+function take(granted: Granted): number {
+  const slot = free.pop() ?? slotsUsed++;
+  times.grant(slot, granted[2]);
+  slots.set(name(granted), slot);
+  return slot;
 }
 
-/** The program has stopped a partition. */
-function finished(granted: Granted): void {
-  const callback = lost.delete(name(granted)) ? 'lost' : 'revoke';
-  machine.callbackFinished(callback, [granted], now());
-  machine.takeEffects().forEach(apply);
+function setEnd(granted: Granted, time: number): void {
   const slot = slots.get(name(granted));
-  if (slot !== undefined) {
+  if (slot !== undefined) times.setEnd(slot, time);
+}
+
+/** The program has stopped these partitions. */
+function finish(all: Granted[]): void {
+  const time = now();
+  // A lease that expires now turns revocations into losses.
+  machine.tick(time);
+  applyEffects();
+  const stopped = { lost: [] as Granted[], revoke: [] as Granted[] };
+  for (const granted of all) {
+    stopped[lost.delete(name(granted)) ? 'lost' : 'revoke'].push(granted);
+    setEnd(granted, -1);
+    const slot = slots.get(name(granted));
+    if (slot !== undefined) free.push(slot);
     slots.delete(name(granted));
-    times.setEnd(slot, -1);
-    free.push(slot);
+  }
+  for (const kind of ['lost', 'revoke'] as const) {
+    if (stopped[kind].length > 0) machine.callbackFinished(kind, stopped[kind], time);
   }
 }
 
-/** Repeats a request that may be carried out twice. */
-async function persist(
-  method: string,
-  path: string,
-  body: unknown,
-  ms: number,
-): Promise<Answer | undefined> {
-  const limit = AbortSignal.timeout(ms);
-  while (!limit.aborted) {
-    const answer = await client.request(method, path, body, ATTEMPT_MS, { signal: limit });
-    const isFinal = answer && answer.status < 500 && answer.status !== 429;
-    if (isFinal && answer.body?.['retriable'] !== true) return answer;
-    await delay(RETRY_MS, limit).catch(() => undefined);
-  }
-  return undefined;
-}
-
-async function commit(
-  offset: Record<string, unknown>,
-  timeout: number,
-): Promise<Answer | undefined> {
-  // All attempts have the same number. If a later commit was applied first, this one is refused.
-  commits += 1;
-  const body = {
-    member_id: machine.config.member_id,
-    incarnation: hex128(machine.incarnation),
-    commit_seq: commits,
-    timeout_ms: ATTEMPT_MS,
-    offsets: [offset],
-  };
-  return persist('PUT', `${groupPath}/offsets`, body, timeout);
+function giveUp(time: number): void {
+  const results = toGiveUp
+    .splice(0, GIVE_UP_MAX - machine.givenUpCount)
+    .map((item) => ({ ...item, done: machine.giveUp(item.granted, item.reason, false, time) }));
+  if (results.length === 0) return;
+  // The program learns first why a partition could not be given up.
+  applyEffects();
+  post({ kind: 'givenUp', results });
 }
 
 async function leave(): Promise<void> {
-  const incarnation = hex128(machine.incarnation);
-  const query = `incarnation=${incarnation}&assignment_revision=${machine.seen}`;
-  await persist('DELETE', `${memberPath()}?${query}`, undefined, LEAVE_MS);
+  times.deadline = -1;
+  const { failure } = config.instance_id ? await leaveStatic() : await sendLeave(machine.seen);
+  if (failure && !['UNKNOWN_MEMBER', 'UNKNOWN_GROUP'].includes(failure.code)) {
+    const text = `the leave has failed, so the session has to expire: ${failure.message}`;
+    post({ kind: 'log', level: 'warn', text });
+  }
   client.close();
   post({ kind: 'left' });
 }
 
+function sendLeave(revision: number, more = ''): Promise<Answer> {
+  const query = `incarnation=${hex128(machine.incarnation)}&assignment_revision=${revision}${more}`;
+  return client.persist('DELETE', `${memberPath()}?${query}`, LEAVE_MS);
+}
+
+/** A static leave must name the newest revision. If there is a newer one, a heartbeat tells it. */
+async function leaveStatic(): Promise<Answer> {
+  const answer = await sendLeave(machine.seen, '&static=true');
+  if (answer.failure?.code !== 'STALE_LEAVE' || machine.epoch === 0) return answer;
+  const { body } = await client.persist('POST', `${memberPath()}/heartbeat`, LEAVE_MS, {
+    member_epoch: machine.epoch,
+    incarnation: hex128(machine.incarnation),
+    assignment_revision: machine.seen,
+    owned: [],
+  });
+  return body && isResponse(body) ? sendLeave(body.assignment_revision, '&static=true') : answer;
+}
+
+function ask(question: Question, timeout: number): Promise<Answer> {
+  switch (question.kind) {
+    case 'commit':
+      return offsets.commits.add(question.commit, timeout);
+    case 'committed':
+      return offsets.reads.add(question, timeout);
+    case 'topic':
+      return client.persist('GET', `/v1/topics/${encodeURIComponent(question.topic)}`, timeout);
+  }
+}
+
 port.on('message', (message: ToThread) => {
   switch (message.kind) {
-    case 'finished':
-      finished(message.granted);
-      break;
-    case 'committed': {
-      const { id, topic, partition, timeout } = message;
-      const path = `${groupPath}/offsets?topic=${encodeURIComponent(topic)}&partition=${partition}`;
-      void persist('GET', path, undefined, timeout).then((answer) => {
-        post({ kind: 'answer', id, answer });
-      });
-      return;
-    }
-    case 'commit':
-      void commit(message.offset, message.timeout).then((answer) => {
+    case 'ask':
+      void ask(message.question, message.timeout).then((answer) => {
         post({ kind: 'answer', id: message.id, answer });
       });
       return;
-    case 'giveUp': {
-      const { granted, reason } = message;
-      const done = machine.giveUp(granted, reason, false, now());
-      post({ kind: 'givenUp', granted, reason, done });
+    case 'report':
+      finish(message.finished);
+      toGiveUp = toGiveUp.concat(message.giveUp);
       break;
-    }
     case 'leave':
-      leaving = true;
-      machine.leaveWithin(message.limit, now());
+      if (phase !== 'running') return;
+      phase = 'stopping';
+      // The statement that a member leaves would move its partitions to others.
+      if (config.instance_id) machine.leave();
+      else machine.leaveWithin(message.limit, now());
       break;
   }
   step();

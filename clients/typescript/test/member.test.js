@@ -1,10 +1,10 @@
-// Members against a real server.
+// What is specific to Node.js in a member, against a real server. The rest is in ../../scenarios.
 import assert from 'node:assert/strict';
-import { spawn } from 'node:child_process';
 import { after, before, test } from 'node:test';
-import { Lost, Member, sleep } from '../dist/index.js';
+import { now } from '../dist/clock.js';
+import { BatonError, Lost, Member, run, sleep } from '../dist/index.js';
 import { TestGuard } from '../dist/testing.js';
-import { missing, Server, until } from './server.js';
+import { missing, recorder, Server, until } from './server.js';
 
 const options = { skip: missing };
 const work = async (tenant) => {
@@ -18,51 +18,14 @@ before(async () => {
 after(() => server?.stop());
 
 function member(group, handler, more = {}) {
-  return new Member(handler, { group, topic: 'tenants', servers: server.address, ...more });
+  return new Member(handler, {
+    group,
+    topic: 'tenants',
+    servers: server.address,
+    logger: recorder(),
+    ...more,
+  });
 }
-
-/** A process that runs `code` with the address of the server and the name of the group. */
-function start(group, code) {
-  const url = new URL('../dist/index.js', import.meta.url);
-  const program = `import { run, sleep, Lost } from ${JSON.stringify(url)};\n${code}`;
-  const env = { ...process.env, BATON_SERVERS: server.address, GROUP: group };
-  const child = spawn(process.execPath, ['--input-type=module', '-e', program], { env });
-  child.output = '';
-  child.stdout.on('data', (data) => (child.output += data));
-  child.stderr.on('data', (data) => (child.output += data));
-  child.ended = new Promise((resolve) => child.on('close', resolve));
-  return child;
-}
-
-test('two members share the partitions, and the first one takes over', options, async () => {
-  const a = member('share', work);
-  await until(() => a.guards.length === 6);
-  const b = member('share', work);
-  await until(() => a.guards.length === 3 && b.guards.length === 3);
-  const names = new Set([...a.guards, ...b.guards].map(String));
-  assert.equal(names.size, 6);
-  assert.equal(await b.leave(), true);
-  await until(() => a.guards.length === 6);
-  await a.leave();
-  await a.ended;
-  assert.deepEqual(await server.owned('share'), []);
-});
-
-test('offsets continue at the next owner', options, async () => {
-  for (const expected of [undefined, 7]) {
-    let done;
-    const result = new Promise((resolve) => (done = resolve));
-    const m = member('offsets', async (tenant) => {
-      if (tenant.partition !== 0) return;
-      const before = await tenant.committed();
-      await tenant.commit(7, { metadata: 'note' });
-      await assert.rejects(tenant.commit(-5), /INVALID_OFFSET/);
-      done([before, await tenant.committed()]);
-    });
-    assert.deepEqual(await result, [expected, 7]);
-    await m.leave();
-  }
-});
 
 test('a blocked event loop keeps its partitions', options, async () => {
   await server.shortenSessions('blocked');
@@ -81,12 +44,14 @@ test('a blocked event loop keeps its partitions', options, async () => {
 
 test('a member whose event loop has stalled gives up', options, async () => {
   await server.shortenSessions('stalled');
-  const m = member('stalled', work, { stallTimeout: 1_000 });
+  const logger = recorder();
+  const m = member('stalled', work, { stallTimeout: 1_000, logger });
   await until(() => m.guards.length === 6);
   const { guards } = m;
   const end = performance.now() + 5_000;
   while (performance.now() < end);
   for (const guard of guards) assert.throws(() => guard.check(), Lost);
+  await until(() => logger.count(/stallTimeout/));
   await m.leave();
 });
 
@@ -96,83 +61,8 @@ test('a function that does not end costs nothing but its partition', options, as
   const m = member('hangs', (tenant) => (tenant.partition === 0 ? blocked : work(tenant)));
   await until(() => m.guards.length === 6);
   assert.equal(await m.leave(500), false);
+  await m.ended;
   release();
-});
-
-test('one function without progress costs one partition', options, async (t) => {
-  if (!(await server.hasStatements())) return t.skip('the server is too old');
-  await server.shortenSessions('progress');
-  let release;
-  const blocked = new Promise((resolve) => (release = resolve));
-  const handler = async (tenant) => {
-    if (tenant.partition === 0) return blocked;
-    while (await sleep(100, tenant.signal)) tenant.progress();
-  };
-  const m = member('progress', handler, { progressTimeout: 2_000 });
-  await until(() => m.guards.length === 6);
-  const tokens = new Map(m.guards.map((guard) => [guard.partition, guard.token]));
-  const other = member('progress', work);
-  await until(() => other.guards.some((guard) => guard.partition === 0));
-  assert.ok(m.guards.length > 0);
-  for (const guard of m.guards) assert.equal(guard.token, tokens.get(guard.partition));
-  release();
-  await Promise.all([m.leave(), other.leave()]);
-});
-
-test('SIGTERM gives the partitions back', options, async () => {
-  const child = start(
-    'sigterm',
-    `await run(async tenant => {
-       console.log('work');
-       while (await sleep(1000, tenant.signal));
-       console.log('end');
-     }, { group: process.env.GROUP, topic: 'tenants' });
-     console.log('left');`,
-  );
-  await until(() => child.output.split('work').length === 7);
-  child.kill('SIGTERM');
-  assert.equal(await child.ended, 0, child.output);
-  assert.match(child.output, /(end\n){6}left\n$/);
-  assert.deepEqual(await server.owned('sigterm'), []);
-});
-
-test('a frozen process knows that it has lost', options, async () => {
-  await server.shortenSessions('frozen');
-  const child = start(
-    'frozen',
-    `await run(async tenant => {
-       console.log('work');
-       for (;;) {
-         await new Promise(resolve => setTimeout(resolve, 10));
-         try { tenant.check(); } catch (error) { console.log(error instanceof Lost ? 'lost' : error); return; }
-       }
-     }, { group: process.env.GROUP, topic: 'tenants' });`,
-  );
-  await until(() => child.output.split('work').length === 7);
-  child.kill('SIGSTOP');
-  await until(async () => (await server.owned('frozen')).length === 0);
-  assert.doesNotMatch(child.output, /lost/);
-  child.kill('SIGCONT');
-  await until(() => child.output.includes('lost'));
-  child.kill('SIGKILL');
-  await child.ended;
-});
-
-test('a worker without a topic or a server says so', options, async (t) => {
-  const warn = t.mock.method(console, 'warn', () => {});
-  const texts = () => warn.mock.calls.map((call) => String(call.arguments[0])).join('\n');
-  const idle = member('idle', work, { topic: 'nothing' });
-  await until(() => texts().includes('topic nothing does not exist'));
-  await idle.leave();
-  const closed = member('idle', work, { servers: '127.0.0.1:1' });
-  await until(() => texts().includes('no answer from 127.0.0.1:1'));
-  await closed.leave(100);
-});
-
-test('wrong settings are named', () => {
-  const wrong = (settings) => () => new Member(work, { group: 'g', topic: 't', ...settings });
-  assert.throws(wrong({ servers: 'ftp://x' }), /no address/);
-  assert.throws(wrong({ group: '' }), /group needs a name/);
 });
 
 test('a guard for unit tests', async () => {
@@ -184,4 +74,156 @@ test('a guard for unit tests', async () => {
   assert.deepEqual([tenant.signal.aborted, tenant.check()], [true, 9]);
   tenant.takeAway();
   assert.throws(() => tenant.check(), Lost);
+});
+
+test('every way to throw is a failure, and the reason reaches the server', options, async () => {
+  const thrown = [new Lost('early'), undefined, Object.create(null), `a\nb${'😀'.repeat(200)}`];
+  const handler = ({ partition }) => {
+    if (partition < thrown.length) throw thrown[partition];
+    if (partition === 4) return { then: (_, reject) => reject(new Error('thenable')) };
+    return (async function* () {})();
+  };
+  const logger = recorder();
+  const m = member('throws', handler, { maxFailures: 1, logger });
+  const tokens = async () =>
+    (await server.call('GET', '/v1/groups/throws/assignment'))?.partitions.map((p) => p.token) ??
+    [];
+  await until(() => logger.count(/granted/));
+  for (const reason of ['early', 'undefined', 'null prototype', 'a b😀', 'thenable', 'generator']) {
+    await until(() => logger.count(new RegExp(`given up: failed 1 times: .*${reason}`)));
+  }
+  const before = Math.max(...(await tokens()));
+  await until(async () => (await tokens()).every((token) => token > before));
+  assert.equal(logger.count(/: lost|INVALID_(FIELD|JSON)/), 0, logger.lines.join('\n'));
+  await m.leave();
+});
+
+for (const canGiveUp of [true, false]) {
+  test(`a guard stays failed after a late renewal; give_up: ${canGiveUp}`, options, async (t) => {
+    const servers = await server.proxy(t, async (_, forward) => {
+      const { status, body } = await forward();
+      return { status, body: canGiveUp ? body : body.replace('"give_up"', '"other"') };
+    });
+    const m = member(`late-${canGiveUp}`, (guard) => sleep(Infinity, guard.signal), { servers });
+    const guard = await until(() => m.guards[0]);
+    // What the guard sees just before a renewal arrives.
+    t.mock.method(m, 'endOf', now, { times: 1 });
+    assert.equal(guard.active, false);
+    assert.throws(() => guard.check(), Lost);
+    const next = await until(() => m.guards.find(({ partition }) => partition === guard.partition));
+    assert.deepEqual([next.token > guard.token, guard.signal.aborted], [canGiveUp, true]);
+    await m.leave();
+  });
+}
+
+test('a handler can await leave', options, async () => {
+  const results = [];
+  const m = member('leaves', async () => results.push(await m.leave(Infinity)));
+  await m.ended;
+  assert.deepEqual(results, Array(6).fill(false));
+  assert.deepEqual([await m.leave(), m.connected, await server.owned('leaves')], [true, false, []]);
+});
+
+test('a signal stops run, and a commit fails afterwards', options, async () => {
+  const listeners = process.listenerCount('SIGINT');
+  const [stop, logger, guards] = [new AbortController(), recorder(), []];
+  const settings = { group: 'signal', topic: 'tenants', servers: server.address, logger };
+  const ended = run((guard) => guards.push(guard), { ...settings, signal: stop.signal, tpoic: 1 });
+  await until(() => guards.length === 6);
+  stop.abort();
+  await ended;
+  assert.deepEqual(await server.owned('signal'), []);
+  assert.equal(process.listenerCount('SIGINT'), listeners);
+  await assert.rejects(guards[0].commit(1), { code: 'MEMBER_ENDED' });
+  for (const line of [/tpoic is unknown/, /tenants:0-5: granted/, /tenants:0-5: released/]) {
+    assert.equal(logger.count(line), 1, logger.lines.join('\n'));
+  }
+});
+
+test('commits share requests, stay in order, and fail alone', options, async (t) => {
+  await server.declare('many', 300);
+  let requests = 0;
+  const servers = await server.proxy(t, ({ url }, forward) => {
+    if (url.includes('/offsets')) requests += 1;
+    return forward();
+  });
+  const m = member('commits', () => undefined, { topic: 'many', servers });
+  await until(() => m.guards.length === 300);
+  const [{ guards }, patient] = [m, { timeout: 60_000 }];
+  const commits = guards.flatMap((g) => [g.commit(999, patient), g.commit(g.partition, patient)]);
+  for (const [offset, metadata, code] of [
+    [-1, '', 'INVALID_OFFSET'],
+    [NaN, '', 'INVALID_OFFSET'],
+    [1, 'x'.repeat(2e6), 'OFFSET_METADATA_TOO_LARGE'],
+  ]) {
+    const error = await guards[0].commit(offset, { metadata, ...patient }).catch((error) => error);
+    assert.deepEqual(
+      [error.code, error instanceof RangeError, error instanceof BatonError],
+      [code, true, true],
+    );
+  }
+  await Promise.all(commits);
+  const stored = await Promise.all(guards.map((guard) => guard.committed(patient)));
+  assert.deepEqual(
+    stored,
+    guards.map(({ partition }) => partition),
+  );
+  assert.ok(requests < 100, `${requests} requests`);
+  await m.leave();
+});
+
+test('no response of a proxy ends the member, and each is logged once', options, async (t) => {
+  const pages = [
+    { status: 200, body: '{}' },
+    { status: 200, body: '<html>' },
+    { status: 400, body: '{"code": "BAD_REQUEST"}' },
+  ];
+  const queue = [...pages, ...pages];
+  const servers = await server.proxy(t, (_, forward) => queue.shift() ?? forward());
+  const logger = recorder();
+  const m = member('pages', work, { servers, logger });
+  await until(() => m.guards.length === 6);
+  for (const line of [/not one of Baton/, /HTTP 200/, /HTTP 400/, /succeed again/]) {
+    assert.equal(logger.count(line), 1, logger.lines.join('\n'));
+  }
+  await m.leave();
+});
+
+test('a static leave succeeds although the assignment has just changed', options, async (t) => {
+  let other, heartbeat;
+  const statuses = [];
+  const servers = await server.proxy(t, async (request, forward) => {
+    if (request.method === 'POST') heartbeat = request;
+    if (request.method !== 'DELETE') return forward();
+    // A heartbeat that is still on its way brings the other member's partitions.
+    await other.leave();
+    await until(async () => {
+      if ((await server.owned('static')).length === 6) return true;
+      await server.call('POST', heartbeat.url, { ...JSON.parse(heartbeat.body), wait_ms: 0 });
+    });
+    const answer = await forward();
+    statuses.push(answer.status);
+    return answer;
+  });
+  const logger = recorder();
+  const m = member('static', work, { servers, instanceId: 'a', logger });
+  other = member('static', work);
+  await until(() => m.guards.length === 3 && other.guards.length === 3);
+  await m.leave();
+  assert.deepEqual([statuses[0], statuses.at(-1), logger.count(/leave has failed/)], [409, 204, 0]);
+  assert.equal((await server.owned('static')).length, 6);
+});
+
+test('a missing topic is named, even to a logger that throws', options, async (t) => {
+  const stderr = t.mock.method(console, 'error', () => undefined);
+  const fail = () => assert.fail('the logger is broken');
+  const m = member('idle', work, {
+    topic: 'nothing',
+    logger: { info: fail, warn: fail, error: fail },
+  });
+  await until(() =>
+    stderr.mock.calls.some((call) => /nothing does not exist/.test(call.arguments[0])),
+  );
+  assert.equal(m.connected, true);
+  await m.leave();
 });

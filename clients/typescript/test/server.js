@@ -1,9 +1,12 @@
 // A real server for the tests. BATON names the program.
 import { spawn } from 'node:child_process';
+import { once } from 'node:events';
 import { existsSync, mkdtempSync } from 'node:fs';
+import { createServer as createHttpServer } from 'node:http';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
 import { fileURLToPath } from 'node:url';
 import { setTimeout as sleep } from 'node:timers/promises';
 
@@ -25,7 +28,22 @@ export async function until(condition, seconds = 60) {
   }
 }
 
-function freePort() {
+/** The reason to skip tests that need a variable; false if it is set. */
+export function lacks(variable) {
+  const why = !process.env[variable] && `set ${variable}, or run \`cargo xtask languages\``;
+  if (why && process.env.BATON_NO_SKIPS) throw new Error(why);
+  return why;
+}
+
+/** A logger that keeps its lines. */
+export function recorder() {
+  const lines = [];
+  const keep = (line) => lines.push(line);
+  const count = (pattern) => lines.filter((line) => pattern.test(line)).length;
+  return { info: keep, warn: keep, error: keep, lines, count };
+}
+
+export function freePort() {
   return new Promise((resolve) => {
     const probe = createServer().listen(0, '127.0.0.1', () => {
       const { port } = probe.address();
@@ -43,7 +61,7 @@ export class Server {
     const data = mkdtempSync(join(tmpdir(), 'baton-client-'));
     const options = ['dev', '--nodes', '1', '--http-port', String(port), '--data', data];
     server.process = spawn(program, options, { stdio: 'ignore' });
-    await until(() => server.call('PUT', '/v1/topics/tenants', { partitions: 6 }));
+    await server.declare('tenants', 6);
     return server;
   }
 
@@ -66,18 +84,37 @@ export class Server {
     return (found?.partitions ?? []).filter((p) => p.owner).map((p) => p.partition);
   }
 
-  /** Whether the server can move single partitions. */
-  async hasStatements() {
-    const body = { member_epoch: 0, incarnation: '7'.padStart(32, '0'), owned: [] };
-    const join = { ...body, subscribed_topics: ['tenants'] };
-    const answer = await this.call('POST', '/v1/groups/statements/members/m/heartbeat', join);
-    return answer?.accepts?.includes('give_up') === true;
+  declare(topic, partitions) {
+    return until(() => this.call('PUT', `/v1/topics/${topic}`, { partitions }));
   }
 
-  /** The members that own a partition. */
-  async owners(group) {
-    const found = await this.call('GET', `/v1/groups/${group}/assignment`);
-    return new Set((found?.partitions ?? []).map((p) => p.owner).filter(Boolean));
+  /**
+   * A proxy in front of the node. `intercept(request, forward)` resolves to `{ status, body }`, as
+   * `forward()` does.
+   */
+  async proxy(t, intercept) {
+    const proxy = createHttpServer(async (request, response) => {
+      const { method, url } = request;
+      const headers = { 'content-type': 'application/json' };
+      try {
+        const sent = (await text(request)) || undefined;
+        const forward = async () => {
+          const answer = await fetch(`http://${this.address}${url}`, {
+            method,
+            headers,
+            body: sent,
+          });
+          return { status: answer.status, body: await answer.text() };
+        };
+        const { status, body } = await intercept({ method, url, body: sent }, forward);
+        response.writeHead(status, headers).end(body);
+      } catch {
+        response.destroy();
+      }
+    });
+    await once(proxy.listen(0, '127.0.0.1'), 'listening');
+    t.after(() => proxy.close().closeAllConnections());
+    return `127.0.0.1:${proxy.address().port}`;
   }
 
   /** A member that is silent loses its partitions after 3 s. */

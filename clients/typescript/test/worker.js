@@ -3,11 +3,10 @@
 //
 // Its members write to a sink and log their beliefs. On SIGTERM they leave, and it ends with status
 // 0. SIGUSR2 blocks the event loop.
-import { openSync, writeSync } from 'node:fs';
+import { openSync, readFileSync, writeSync } from 'node:fs';
 import { connect } from 'node:net';
 import { createInterface } from 'node:readline';
 import { parseArgs } from 'node:util';
-import { now } from '../dist/clock.js';
 import { Lost, Member, sleep } from '../dist/index.js';
 
 const text = { type: 'string' };
@@ -32,13 +31,14 @@ const offset = clockOffset();
 /** The number of the last commit. Those of one partition are in order. */
 let calls = 0;
 
-/** Nanoseconds of the clock that all workers use. The clock of the leases has steps of 10 ms. */
+/** Nanoseconds of the clock that all workers use. `/proc/uptime` has it in steps of 10 ms. */
 function time() {
   return process.hrtime.bigint() + offset;
 }
 
 /** The difference between both clocks, seen when the slow one moves on. */
 function clockOffset() {
+  const now = () => Math.round(Number.parseFloat(readFileSync('/proc/uptime', 'latin1')) * 1_000);
   const samples = Array.from({ length: 5 }, () => {
     const before = now();
     let uptime = before;

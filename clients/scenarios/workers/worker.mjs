@@ -1,0 +1,199 @@
+// The Node.js worker of the scenarios. ../README.md describes what it does.
+import { pbkdf2 } from 'node:crypto';
+import { existsSync, readFileSync, rmSync } from 'node:fs';
+import { setTimeout as pause } from 'node:timers/promises';
+import { promisify } from 'node:util';
+import { BatonError, Member, run, sleep } from 'baton-client';
+import { consume } from 'baton-client/kafka';
+import { fence, fenced, register } from 'baton-client/postgres';
+
+const { env } = process;
+const MONTH_MS = 30 * 86_400_000;
+const POLL_MS = 50;
+const number = (name) => (env[name] ? Number(env[name]) : undefined);
+const print = (...fields) => console.log(fields.join(' '));
+const codeOf = (error) => (error instanceof BatonError ? error.code : 'other');
+const options = {
+  group: env.GROUP,
+  topic: env.TOPIC,
+  instanceId: env.INSTANCE_ID,
+  progressTimeout: number('PROGRESS_TIMEOUT_MS'),
+};
+
+async function untilFile(name) {
+  while (!existsSync(name)) await pause(POLL_MS);
+}
+
+function failInOutage() {
+  if (existsSync('outage')) throw new Error('the database is down');
+}
+
+async function loop(guard, interval = number('INTERVAL_MS') ?? 100) {
+  while (await sleep(interval, guard.signal)) {
+    failInOutage();
+    print('use', guard.partition, guard.token);
+  }
+  print('end', guard.partition);
+}
+
+/** Keeps a queue in front of libuv's thread pool that takes many seconds to drain. */
+async function hog(guard) {
+  const job = () => promisify(pbkdf2)('a', 'b', 100_000, 32, 'sha512');
+  for (let i = 0; i < 200; i++) {
+    void (async () => {
+      while (!existsSync('finish')) await job();
+    })();
+  }
+  print('hogging', guard.partition);
+  await untilFile('finish');
+  await loop(guard);
+}
+
+async function offsets(guard) {
+  const committed = await guard.committed();
+  print('committed', guard.partition, committed ?? 'none');
+  await guard.commit((committed ?? 0) + 1);
+  await guard.commit(-5).catch((error) => print('error', guard.partition, codeOf(error)));
+  await loop(guard, MONTH_MS);
+}
+
+function fenceActions(pool, guard) {
+  const settings = { idleTimeout: number('IDLE_TIMEOUT_MS') };
+  const write = (db) => db.query('insert into ledger values ($1)', [guard.token]);
+  const block = (rest) => () =>
+    fenced(pool, guard, (db) => write(db).then(() => rest(db)), settings);
+  const own = (end) => async () => {
+    const db = await pool.connect();
+    try {
+      await db.query('begin');
+      await fence(db, guard, settings);
+      await write(db);
+      await db.query(end);
+      db.release();
+    } catch (error) {
+      db.release(true);
+      throw error;
+    }
+  };
+  return {
+    write: block(() => undefined),
+    raise: block(() => Promise.reject(new Error('an error of the program'))),
+    'caught-error': block((db) => db.query('select 1/0').catch(() => undefined)),
+    rollback: block((db) => db.query('rollback')),
+    pause: block(async (db) => {
+      print('inside', guard.partition);
+      await untilFile('finish');
+      await write(db);
+    }),
+    'large-result': block((db) => {
+      const query = "select pg_sleep(0.01), repeat('x', 1000000) from generate_series(1, 300)";
+      const result = db.query(query);
+      print('inside', guard.partition);
+      return result;
+    }),
+    'own-commit': own('commit'),
+    'own-rollback': own('rollback'),
+  };
+}
+
+async function fencing(guard) {
+  const { default: pg } = await import('pg');
+  const pool = new pg.Pool({ connectionString: env.DATABASE_URL });
+  const report = (error) => print('error', guard.partition, codeOf(error));
+  try {
+    await register(pool, guard, { timeout: number('REGISTER_TIMEOUT_MS') }).catch((error) => {
+      report(error);
+      throw error;
+    });
+    print('registered', guard.partition);
+    await pool.query('select count(*) from ledger');
+    const actions = fenceActions(pool, guard);
+    while (await sleep(POLL_MS, guard.signal)) {
+      if (!existsSync('action')) continue;
+      const action = readFileSync('action', 'utf8').trim();
+      rmSync('action');
+      await actions[action]().then(() => print('done', guard.partition, action), report);
+    }
+  } finally {
+    await pool.end();
+  }
+}
+
+async function readWithKafkaJs() {
+  const { Kafka, logLevel } = await import('kafkajs');
+  // Its log goes to standard output.
+  const kafka = new Kafka({ brokers: [env.KAFKA], logLevel: logLevel.NOTHING });
+  const [consumer, admin] = [
+    kafka.consumer({ groupId: `${env.GROUP}-${process.pid}` }),
+    kafka.admin(),
+  ];
+  const fromBeginning = env.OFFSET_RESET === 'earliest';
+  await Promise.all([consumer.connect(), admin.connect()]);
+  await consumer.subscribe({ topic: env.TOPIC, fromBeginning });
+  // As the library's README says for a consumer that starts at the end.
+  const atTheEnd = async ({ topic, partition }) =>
+    Number((await admin.fetchTopicOffsets(topic)).find((p) => p.partition === partition).high);
+  await consume(consumer, printRecord, {
+    ...options,
+    startOffset: fromBeginning ? undefined : atTheEnd,
+  });
+  await Promise.all([consumer.disconnect(), admin.disconnect()]);
+}
+
+async function readWithLibrdkafka() {
+  const { KafkaConsumer } = (await import(env.DRIVER)).default;
+  const reset = env.OFFSET_RESET ? { 'auto.offset.reset': env.OFFSET_RESET } : {};
+  const consumer = new KafkaConsumer(
+    { 'bootstrap.servers': env.KAFKA, 'group.id': 'not-used' },
+    reset,
+  );
+  await promisify(consumer.connect.bind(consumer))({});
+  await consume(consumer, printRecord, options);
+  await promisify(consumer.disconnect.bind(consumer))();
+}
+
+function printRecord(record, guard) {
+  failInOutage();
+  print('record', guard.partition, record.offset, record.value);
+}
+
+async function probe(handler) {
+  const stop = new AbortController();
+  process.on('SIGTERM', () => stop.abort());
+  const member = new Member(handler, { ...options, signal: stop.signal });
+  let connected;
+  do {
+    const before = connected;
+    connected = member.connected;
+    if (connected !== before) print('connected', connected);
+  } while (await sleep(POLL_MS, stop.signal));
+  await member.ended;
+}
+
+const handlers = {
+  loop,
+  monthly: (guard) => loop(guard, MONTH_MS),
+  return: () => undefined,
+  crash: () => {
+    throw 'no configuration';
+  },
+  blocking: (guard) => untilFile('finish').then(() => print('end', guard.partition)),
+  hog,
+  offsets,
+  probe: (guard) => loop(guard, MONTH_MS),
+  fence: fencing,
+};
+
+const name = process.argv[2];
+const handler = (guard) => {
+  print('start', guard.partition, guard.token);
+  return handlers[name](guard);
+};
+try {
+  if (name === 'probe') await probe(handler);
+  else if (name !== 'kafka') await run(handler, options);
+  else await (env.DRIVER === 'kafkajs' ? readWithKafkaJs() : readWithLibrdkafka());
+} catch (error) {
+  print('fatal', codeOf(error), error.message);
+  process.exit(1);
+}

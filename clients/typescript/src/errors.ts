@@ -1,0 +1,71 @@
+// The errors of this library. A program can load both the ESM and the CommonJS build, so
+// `instanceof` looks for a mark that both share.
+import { inspect } from 'node:util';
+
+const ERROR = Symbol.for('baton-client.BatonError');
+const LOST = Symbol.for('baton-client.Lost');
+
+/** The base of all errors of this library. */
+export class BatonError extends Error {
+  override name = 'BatonError';
+  /** The server's error code, or one of the library's codes, which the README lists. */
+  readonly code: string;
+
+  constructor(code: string, message?: string, options?: { cause?: unknown }) {
+    super(message, options);
+    this.code = code;
+    mark(this, ERROR);
+  }
+
+  static override [Symbol.hasInstance](value: unknown): boolean {
+    if (this === BatonError) return hasMark(value, ERROR);
+    if (this === (Lost as unknown)) return hasMark(value, LOST);
+    return Function.prototype[Symbol.hasInstance].call(this, value);
+  }
+}
+
+/** This process may no longer use the partition. */
+export class Lost extends BatonError {
+  override name = 'Lost';
+
+  constructor(message?: string, options?: { cause?: unknown }) {
+    super('LOST', message, options);
+    mark(this, LOST);
+  }
+}
+
+/** A `BatonError` that is also a `TypeError`. @internal */
+export function invalidSetting(message: string, cause?: unknown): BatonError {
+  return adopt(new TypeError(message, cause === undefined ? {} : { cause }), 'INVALID_SETTING');
+}
+
+/** Makes a built-in error a `BatonError`. It keeps its class. @internal */
+export function adopt(error: Error, code: string): BatonError {
+  mark(error, ERROR);
+  Object.assign(error, { code });
+  return error as BatonError;
+}
+
+/** Whatever was thrown, as one sentence. @internal */
+export function describe(error: unknown): string {
+  if (typeof error === 'string') return error;
+  const { message, errors } = Object(error) as { message?: unknown; errors?: unknown };
+  if (typeof message === 'string' && message !== '') return message;
+  // A connection to a name with several addresses fails with one error for each.
+  return Array.isArray(errors) ? errors.map(describe).join('; ') : inspect(error, { depth: 1 });
+}
+
+/** The `code` of whatever was thrown. @internal */
+export function codeOf(error: unknown): unknown {
+  return (Object(error) as { code?: unknown }).code;
+}
+
+/** @internal */
+export function mark(object: object, symbol: symbol, value: unknown = true): void {
+  Object.defineProperty(object, symbol, { value });
+}
+
+/** @internal */
+export function hasMark(value: unknown, symbol: symbol): boolean {
+  return typeof value === 'object' && value !== null && symbol in value;
+}

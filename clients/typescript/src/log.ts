@@ -1,0 +1,85 @@
+// What a member tells its operator.
+import { inspect } from 'node:util';
+import type { Granted } from './machine.js';
+
+/** A line names at most so many ranges of partitions. */
+const RANGES_MAX = 20;
+
+/** Receives one string for each event. `console` and the usual logging libraries fit. */
+export interface Logger {
+  info(message: string): unknown;
+  warn(message: string): unknown;
+  error(message: string): unknown;
+}
+
+/** Leaves stdout to the program. */
+const STDERR: Logger = {
+  info: (message) => {
+    console.error(message);
+  },
+  warn: (message) => {
+    console.warn(message);
+  },
+  error: (message) => {
+    console.error(message);
+  },
+};
+
+/** @internal */
+export class Log {
+  readonly #batches = new Map<string, { level: keyof Logger; error: unknown; all: Granted[] }>();
+
+  constructor(
+    private readonly group: string,
+    private readonly logger: Logger = STDERR,
+  ) {}
+
+  write(level: keyof Logger, text: string, error?: unknown): void {
+    const trace = typeof error === 'object' ? inspect(error).split('\n') : [];
+    const lines = [`baton: group ${this.group}: ${text}`, ...trace];
+    const message = lines.map(printable).join('\n  ');
+    try {
+      this.logger[level](message);
+    } catch (failure) {
+      // A logger that fails must not stop the member.
+      STDERR.error(`${message}\n  The logger has failed: ${inspect(failure)}`);
+    }
+  }
+
+  /** Partitions with the same text share one line, which `flush` writes. */
+  collect(level: keyof Logger, granted: Granted, text: string, error?: unknown): void {
+    const batch = this.#batches.get(text) ?? { level, error, all: [] };
+    batch.all.push(granted);
+    this.#batches.set(text, batch);
+  }
+
+  flush(): void {
+    for (const [text, { level, error, all }] of this.#batches) {
+      this.write(level, `${list(all)}: ${text}`, error);
+    }
+    this.#batches.clear();
+  }
+}
+
+/** For example `orders:0-3, orders:7`. @internal */
+export function list(partitions: Granted[]): string {
+  const sorted = [...partitions].sort((a, b) =>
+    a[0] === b[0] ? a[1] - b[1] : a[0] < b[0] ? -1 : 1,
+  );
+  const ranges: { topic: string; first: number; last: number }[] = [];
+  for (const [topic, partition] of sorted) {
+    const range = ranges.at(-1);
+    if (range?.topic === topic && partition <= range.last + 1) range.last = partition;
+    else ranges.push({ topic, first: partition, last: partition });
+  }
+  const names = ranges
+    .slice(0, RANGES_MAX)
+    .map(({ topic, first, last }) => `${topic}:${first}${last > first ? `-${last}` : ''}`);
+  if (ranges.length > RANGES_MAX) names.push(`... (${partitions.length} partitions)`);
+  return names.join(', ');
+}
+
+/** Without control characters, which could forge a log line or drive a terminal. @internal */
+export function printable(text: string): string {
+  return text.replace(/\p{Cc}/gu, ' ');
+}

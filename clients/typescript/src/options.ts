@@ -1,0 +1,154 @@
+// The options of a member, and their validation.
+import { readFileSync } from 'node:fs';
+import { resolve } from 'node:path';
+import { describe, invalidSetting } from './errors.js';
+import { cleanToken, parseServer, readToken, type Settings } from './http.js';
+import type { Logger } from './log.js';
+
+/** Times are in milliseconds. */
+export interface Options {
+  /** The processes of one group share the partitions. */
+  group: string;
+  /** The topic or topics whose partitions the group works on. */
+  topic: string | string[];
+  /**
+   * Nodes or a load balancer, as `host:port` or as a URL, which can have a path. Default:
+   * BATON_SERVERS, or `127.0.0.1:7600`.
+   */
+  servers?: string | string[] | undefined;
+  /** The PEM file of the CA that has signed the servers' certificates. Default: BATON_CA. */
+  ca?: string | undefined;
+  /** The API token. It wins over `tokenFile`. Default: BATON_TOKEN. */
+  token?: string | undefined;
+  /** A file with the API token, read before each request. Default: BATON_TOKEN_FILE. */
+  tokenFile?: string | undefined;
+  /** The name of this process in the group. Default: a random one. */
+  memberId?: string | undefined;
+  /** Makes the member static: its partitions wait for one session while it restarts. */
+  instanceId?: string | undefined;
+  /** The rack or zone of this process, for assignors that use it. */
+  rack?: string | undefined;
+  /** The assignor that this member votes for. Default: the group's. */
+  assignor?: string | undefined;
+  /** The time that a handler has to return when its partition moves. Default: 60,000. */
+  rebalanceTimeout?: number | undefined;
+  /** If the event loop is blocked for longer, the lease is not renewed. Default: 30,000. */
+  stallTimeout?: number | undefined;
+  /**
+   * If a handler does not call `guard.progress` for so long, another process gets its partition.
+   * Default: no limit.
+   */
+  progressTimeout?: number | undefined;
+  /** After so many failures of a handler in a row, another process gets its partition. Default: 3. */
+  maxFailures?: number | undefined;
+  /** Receives grants, releases, losses and failures. Default: stderr. */
+  logger?: Logger | undefined;
+  /** The member leaves when it aborts. */
+  signal?: AbortSignal | undefined;
+}
+
+/** What a value has to be, and the test for it. */
+type Rule = [expected: string, isValid: (value: unknown) => boolean];
+
+const isText = (value: unknown): value is string => typeof value === 'string';
+const TEXT: Rule = ['a string', isText];
+const NAME: Rule = [
+  'a name of 1 to 249 bytes without control characters',
+  (value) => isText(value) && /^[^\p{Cc}\p{Cs}]+$/u.test(value) && Buffer.byteLength(value) <= 249,
+];
+// A time can come straight from an environment variable: it is only compared and divided.
+const TIME: Rule = [
+  'a positive number of milliseconds',
+  (value) => (isText(value) || typeof value === 'number') && Number(value) > 0,
+];
+const RULES: Record<keyof Options, Rule> = {
+  group: NAME,
+  topic: [
+    'one or more names of 1 to 249 letters, digits, ".", "_" and "-"',
+    (value) => isOneOrMore(value, (name) => isText(name) && /^[\w.-]{1,249}$/.test(name)),
+  ],
+  servers: ['one or more addresses', (value) => isOneOrMore(value, isText)],
+  ca: TEXT,
+  token: TEXT,
+  tokenFile: TEXT,
+  memberId: NAME,
+  instanceId: NAME,
+  rack: NAME,
+  assignor: NAME,
+  rebalanceTimeout: [
+    'a positive number of milliseconds below 2^31',
+    (value) => TIME[1](value) && Number(value) < 2 ** 31,
+  ],
+  stallTimeout: TIME,
+  progressTimeout: TIME,
+  maxFailures: [
+    'a positive integer or Infinity',
+    (value) => value === Infinity || (Number.isInteger(value) && Number(value) > 0),
+  ],
+  logger: [
+    'an object with the methods info, warn and error',
+    (value) => hasMethods(value, 'info', 'warn', 'error'),
+  ],
+  signal: ['an AbortSignal', (value) => hasMethods(value, 'addEventListener')],
+};
+
+/** Throws for an invalid option. Returns the names of the unknown ones. @internal */
+export function checkOptions(options: Options): string[] {
+  const values = Object(options) as Record<string, unknown>;
+  if (!values['group']) throw invalidSetting('the group needs a name');
+  for (const [name, [expected, isValid]] of Object.entries(RULES)) {
+    const isGiven = name === 'topic' || (values[name] ?? undefined) !== undefined;
+    if (isGiven && !isValid(values[name])) throw invalidSetting(`${name} must be ${expected}`);
+  }
+  return Object.keys(values).filter((name) => !Object.hasOwn(RULES, name));
+}
+
+/** Reads the files and addresses, so that a wrong one is an error at the start. @internal */
+export function httpSettings(options: Options): Settings {
+  const given = options.servers ?? variable('BATON_SERVERS') ?? '127.0.0.1:7600';
+  const servers = (isText(given) ? given.split(',') : given).map((s) => s.trim()).filter(Boolean);
+  if (servers.length === 0) {
+    throw invalidSetting('no server is given: set `servers` or BATON_SERVERS');
+  }
+  for (const server of servers) parseServer(server, false);
+  const file = options.ca ?? variable('BATON_CA');
+  const ca = file ? load(`the CA file ${file}`, () => readCertificates(file)) : undefined;
+  return { servers, ca, ...credentials(options) };
+}
+
+/** @internal */
+export function hasMethods(value: unknown, ...names: string[]): boolean {
+  const object = Object(value) as Record<string, unknown>;
+  return names.every((name) => typeof object[name] === 'function');
+}
+
+function credentials(options: Options): Pick<Settings, 'token' | 'tokenFile'> {
+  const token = options.token ?? (options.tokenFile ? undefined : variable('BATON_TOKEN'));
+  if (token !== undefined) return { token: load('the API token', () => cleanToken(token)) };
+  const file = options.tokenFile || variable('BATON_TOKEN_FILE');
+  if (!file) return {};
+  return { token: load(`the token file ${file}`, () => readToken(file)), tokenFile: resolve(file) };
+}
+
+function readCertificates(file: string): string {
+  const text = readFileSync(file, 'utf8');
+  if (!text.includes('CERTIFICATE-----')) throw new Error('it has no certificate in PEM format');
+  return text;
+}
+
+function load(what: string, read: () => string): string {
+  try {
+    return read();
+  } catch (error) {
+    throw invalidSetting(`${what} cannot be used: ${describe(error)}`, error);
+  }
+}
+
+function variable(name: string): string | undefined {
+  return process.env[name]?.trim() || undefined;
+}
+
+function isOneOrMore(value: unknown, isValid: (item: unknown) => boolean): boolean {
+  const items = [value].flat();
+  return items.length > 0 && items.every(isValid);
+}

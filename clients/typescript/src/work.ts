@@ -1,0 +1,302 @@
+// Runs the handler for each grant: retries it, stops it, and reports when it has returned.
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { now, STEP } from './clock.js';
+import { describe, invalidSetting, Lost } from './errors.js';
+import { Guard, sleep, type Owner } from './guard.js';
+import { list, printable, type Log } from './log.js';
+import { key, REASON_CHARS, type Granted } from './machine.js';
+import type { Change, GiveUp, SharedTimes, ToThread } from './shared.js';
+
+const RETRY_MIN = 1_000;
+const RETRY_MAX = 60_000;
+/**
+ * After a loss, the member joins again although a handler has not returned yet. `check` fails there,
+ * so this is safe.
+ */
+const LOST_HANDLER_MS = 10_000;
+/**
+ * Each report causes a heartbeat that lists all partitions. So a report waits 1 ms for each so many
+ * partitions, and takes along what happens meanwhile.
+ */
+const PARTITIONS_PER_MS = 40;
+const LOSSES: Record<string, string> = {
+  lapsed: 'the lease has expired',
+  taken: 'the coordinator has taken them',
+  fenced: 'the member is fenced',
+  removed: 'the member was removed',
+  unknownmember: 'the coordinator does not know the member',
+  replaced: 'another process has replaced the member',
+  refused: 'the cluster refuses the member',
+};
+
+interface Work {
+  guard: Guard;
+  slot: number;
+  /** The length of the last pause after a failure, and its end as `performance.now`. */
+  backoff: { pause: number; until: number };
+  /** `waiting` while the handler of an earlier grant still runs. */
+  state: 'waiting' | 'running' | 'ended';
+  /** Set when the machine has ended the grant. */
+  stop?: 'revoked' | 'lost';
+  /** `impossible` if the cluster could not move the partition the last time. */
+  giveUp?: 'asked' | 'impossible';
+  hasWarned?: boolean;
+  /** Resolves when the handler runs no longer. */
+  ended: Promise<void>;
+}
+
+interface Context {
+  handler: (guard: Guard) => unknown;
+  owner: Owner;
+  times: SharedTimes;
+  log: Log;
+  post: (message: ToThread) => void;
+  maxFailures: number;
+  progressTimeout: number;
+}
+
+const current = new AsyncLocalStorage<Work>();
+
+export class Handlers {
+  readonly #work = new Map<string, Work>();
+  /** Of partitions that were given up: they may come back at once. */
+  readonly #backoffs = new Map<string, Work['backoff']>();
+  #finished: Granted[] = [];
+  #giveUps: GiveUp[] = [];
+  #report: NodeJS.Timeout | undefined;
+
+  constructor(private readonly context: Context) {}
+
+  get guards(): Guard[] {
+    return [...this.#work.values()].map(({ guard }) => guard).filter((guard) => guard.active);
+  }
+
+  /** Whether the caller is a handler that still runs. */
+  get isCaller(): boolean {
+    const work = current.getStore();
+    return work?.state === 'running' && this.#work.get(work.guard.toString()) === work;
+  }
+
+  endOf(guard: Guard): number {
+    const work = this.#work.get(guard.toString());
+    return work ? this.context.times.endOf(work.slot, guard.token) : -1;
+  }
+
+  apply(change: Change): void {
+    const { log } = this.context;
+    switch (change.kind) {
+      case 'grant':
+        log.write('info', `${list(change.grants.map(({ granted }) => granted))}: granted`);
+        for (const { granted, slot } of change.grants) this.#start(granted, slot);
+        break;
+      case 'revoke':
+        this.#stop(change.granted, 'revoked');
+        break;
+      case 'lose':
+        log.write(
+          'warn',
+          `${list(change.granted)}: lost, ${LOSSES[change.reason] ?? change.reason}`,
+        );
+        this.#stop(change.granted, 'lost');
+        break;
+      case 'givenUp':
+        for (const result of change.results) this.#givenUp(result, result.done);
+        log.flush();
+        break;
+    }
+  }
+
+  /** Gives up the partitions that are held without work. */
+  watch(): void {
+    const { progressTimeout } = this.context;
+    const time = now();
+    for (const work of this.#work.values()) {
+      if (work.stop || time + STEP >= this.endOf(work.guard)) continue;
+      const ms = performance.now() - work.guard.progressed;
+      if (work.guard.hasExpired) {
+        work.guard.stop(new Lost('the lease was renewed too late'));
+        this.#giveUp(work, 'the lease was renewed too late');
+      } else if (work.state === 'waiting' && ms > LOST_HANDLER_MS) {
+        this.#giveUp(work, 'the handler of an earlier grant has not returned');
+      } else if (work.state === 'running' && ms > progressTimeout) {
+        this.#giveUp(work, `no progress for ${progressTimeout / 1_000} s`);
+      }
+    }
+  }
+
+  /** The member has ended. Returns the partitions whose handlers still run. */
+  abandon(): Granted[] {
+    clearTimeout(this.#report);
+    this.context.log.flush();
+    const all = [...this.#work.values()];
+    const reason = new Lost('the member has ended');
+    for (const { guard } of all) guard.stop(reason);
+    return all.filter(({ state }) => state === 'running').map(({ guard }) => grantOf(guard));
+  }
+
+  #start([topic, partition, token]: Granted, slot: number): void {
+    const guard = new Guard(this.context.owner, topic, partition, token);
+    const name = guard.toString();
+    // The handler of an earlier grant may still run. Two of them must not work at once.
+    const previous = Promise.resolve(this.#work.get(name)?.ended);
+    const former = this.#backoffs.get(name);
+    this.#backoffs.delete(name);
+    const isRecent = former && performance.now() < former.until + RETRY_MAX;
+    const backoff = isRecent ? former : { pause: 0, until: 0 };
+    const work: Work = { guard, slot, backoff, state: 'waiting', ended: previous };
+    work.ended = previous.then(async () => {
+      work.state = 'running';
+      await current.run(work, () => this.#retry(work));
+      work.state = 'ended';
+    });
+    this.#work.set(name, work);
+  }
+
+  async #retry(work: Work): Promise<void> {
+    const { guard, backoff } = work;
+    for (let failures = 1; ; failures += 1) {
+      const wait = backoff.until - performance.now();
+      // A pause is no lack of progress.
+      guard.progressed = Math.max(performance.now(), backoff.until);
+      if (wait > 0) await sleep(wait, guard.signal);
+      if (!guard.active) return;
+      const began = performance.now();
+      const failure = await attempt(() => this.context.handler(guard));
+      if (!failure) return;
+      const { error } = failure;
+      if (hasToStop(guard)) {
+        if (!isCancellation(error, guard))
+          this.#log('warn', work, 'the handler failed while it stopped', error);
+        return;
+      }
+      // It has worked since the last failure.
+      if (performance.now() - began > RETRY_MAX) [failures, backoff.pause] = [1, 0];
+      backoff.pause = Math.min(Math.max(2 * backoff.pause, RETRY_MIN), RETRY_MAX);
+      backoff.until = performance.now() + backoff.pause;
+      this.#log('error', work, `the handler failed, retry in ${backoff.pause / 1_000} s`, error);
+      if (failures >= this.context.maxFailures) {
+        this.#giveUp(work, `failed ${failures} times: ${describe(error)}`);
+      }
+    }
+  }
+
+  #giveUp(work: Work, text: string): void {
+    if (work.giveUp === 'asked') return;
+    work.giveUp = 'asked';
+    // The server refuses half of a surrogate pair, which the cut can leave.
+    const reason = Buffer.from(printable(text.slice(0, REASON_CHARS))).toString();
+    this.#giveUps.push({ granted: grantOf(work.guard), reason });
+    this.#scheduleReport();
+  }
+
+  #givenUp({ granted, reason }: GiveUp, done: boolean): void {
+    const name = key(granted[0], granted[1]);
+    const work = this.#work.get(name);
+    if (done) this.context.log.collect('error', granted, `given up: ${reason}`);
+    if (done || work?.guard.token !== granted[2] || work.stop) return;
+    work.giveUp = 'impossible';
+    // The grant is valid and stays here, so the work continues with a new guard.
+    if (work.guard.hasExpired) this.#start(granted, work.slot);
+    else if (!work.hasWarned) {
+      work.hasWarned = true;
+      this.context.log.collect(
+        'error',
+        granted,
+        `${reason}. This cluster cannot move one partition`,
+      );
+    }
+  }
+
+  /** Asks handlers to return. Confirms each when it has, and a lost one after a limit too. */
+  #stop(all: Granted[], stop: 'revoked' | 'lost'): void {
+    const reason =
+      stop === 'lost'
+        ? new Lost('the partition is lost')
+        : new Error('the partition has to be given back');
+    const open = new Set<Work>();
+    for (const [topic, partition, token] of all) {
+      const name = key(topic, partition);
+      const work = this.#work.get(name);
+      if (work?.guard.token !== token) continue;
+      work.stop = stop;
+      work.guard.stop(reason);
+      if (work.giveUp) this.#backoffs.set(name, work.backoff);
+      // A handler that has not begun will not begin.
+      if (work.state === 'waiting') this.#confirm(work);
+      else open.add(work);
+      void work.ended.then(() => {
+        if (open.delete(work)) this.#confirm(work);
+        if (this.#work.get(name) === work) this.#work.delete(name);
+      });
+    }
+    if (stop === 'revoked') return;
+    setTimeout(() => {
+      for (const work of open) {
+        this.#log('error', work, 'the handler still runs after the loss, and blocks a new grant');
+        this.#confirm(work);
+      }
+      open.clear();
+    }, LOST_HANDLER_MS).unref();
+  }
+
+  #confirm(work: Work): void {
+    if (work.stop === 'revoked') this.#log('info', work, 'released');
+    this.#finished.push(grantOf(work.guard));
+    this.#scheduleReport();
+  }
+
+  #log(level: 'info' | 'warn' | 'error', { guard }: Work, text: string, error?: unknown): void {
+    const line = error === undefined ? text : `${text}: ${describe(error)}`;
+    this.context.log.collect(level, grantOf(guard), line, error);
+    this.#scheduleReport();
+  }
+
+  #scheduleReport(): void {
+    this.#report ??= setTimeout(() => {
+      const [finished, giveUp] = [this.#finished, this.#giveUps];
+      [this.#finished, this.#giveUps, this.#report] = [[], [], undefined];
+      this.context.log.flush();
+      if (finished.length + giveUp.length > 0)
+        this.context.post({ kind: 'report', finished, giveUp });
+    }, this.#work.size / PARTITIONS_PER_MS);
+  }
+}
+
+/** Refuses what would do no work when it is called. */
+export function checkHandler(handler: unknown): void {
+  if (typeof handler !== 'function') throw invalidSetting('the handler must be a function');
+  refuseGenerator(handler);
+}
+
+/** Calls a function of the program and awaits it. Resolves to what it has thrown, if anything. */
+export async function attempt(call: () => unknown): Promise<{ error: unknown } | undefined> {
+  try {
+    refuseGenerator(await call());
+    return undefined;
+  } catch (error) {
+    return { error };
+  }
+}
+
+/** After a loss, `check` fails before the signal aborts. */
+export function hasToStop(guard: Guard): boolean {
+  return !guard.active;
+}
+
+/** Whether an error only says that the partition is no longer to be used. */
+export function isCancellation(error: unknown, guard: Guard): boolean {
+  const { name } = Object(error) as { name?: unknown };
+  return error instanceof Lost || error === guard.signal.reason || name === 'AbortError';
+}
+
+function refuseGenerator(value: unknown): void {
+  if (/^\[object (Async)?Generator/.test(Object.prototype.toString.call(value))) {
+    throw invalidSetting(
+      'the handler is a generator, whose code never runs: use an async function',
+    );
+  }
+}
+
+function grantOf({ topic, partition, token }: Guard): Granted {
+  return [topic, partition, token];
+}
