@@ -1,11 +1,15 @@
 """Fixtures of the scenarios. A test that takes `library` runs once for each library."""
 
-import functools
+import fcntl
+import os
+import pickle
 import secrets
+import shutil
 
 import pytest
+
 from cluster import Server, needed
-from libraries import INSTALLERS, LIBRARIES
+from libraries import INSTALLERS, IS_SOAK, LIBRARIES
 from processes import Process
 
 
@@ -22,14 +26,27 @@ def pytest_generate_tests(metafunc):
 
 @pytest.fixture(scope="session")
 def server(tmp_path_factory):
-    with Server(tmp_path_factory.mktemp("cluster"), nodes=3) as server:
+    with Server(tmp_path_factory.mktemp("cluster"), nodes=3 if IS_SOAK else 1) as server:
         yield server
 
 
 @pytest.fixture(scope="session")
 def installed(tmp_path_factory):
-    """Installs a package when the first test needs it."""
-    return functools.cache(lambda package: INSTALLERS[package](tmp_path_factory.mktemp(package)))
+    """Installs a package when the first test needs it, once for all processes of pytest-xdist."""
+    base = tmp_path_factory.getbasetemp()
+    base = base.parent if "PYTEST_XDIST_WORKER" in os.environ else base
+
+    def install(package):
+        folder, record = base / f"installed-{package}", base / f"installed-{package}.pickle"
+        with (base / f"installed-{package}.lock").open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            if not record.exists():
+                shutil.rmtree(folder, ignore_errors=True)
+                folder.mkdir()
+                record.write_bytes(pickle.dumps(INSTALLERS[package](folder)))
+        return pickle.loads(record.read_bytes())
+
+    return install
 
 
 @pytest.fixture
@@ -59,9 +76,11 @@ def start(server, installed, tmp_path):
 
 
 @pytest.fixture
-def worker(start, library, name):
+def worker(server, start, library, name):
     """Starts the library's worker program with one of the handlers of README.md."""
     chosen = LIBRARIES[library]
+    # No lease expires because the machine is busy. Tests of expiry shorten it.
+    server.set_session(name, 60_000)
 
     def worker(handler, **environment):
         environment = {"GROUP": name, "TOPIC": name} | environment

@@ -59,7 +59,7 @@ def run(*command, **options):
 def install_python(folder):
     """The wheel. Drivers and frameworks come from the environment that runs the tests."""
     pip = [sys.executable, "-m", "pip", "--quiet"]
-    run(*pip, "wheel", "--no-deps", "--wheel-dir", folder, CLIENTS / "python")
+    run(*pip, "wheel", "--no-deps", "--no-build-isolation", "--wheel-dir", folder, CLIENTS / "python")
     run(*pip, "install", "--target", folder / "site", next(folder.glob("baton_client-*.whl")))
     for worker in WORKERS.glob("*.py"):
         shutil.copy(worker, folder)

@@ -3,6 +3,7 @@
 import signal
 
 import pytest
+
 from cluster import wait_until
 
 
@@ -93,12 +94,14 @@ def test_a_block_that_idles_too_long_fails(fencing, database):
 def test_a_frozen_owner_delays_the_next_one_for_a_bounded_time(
     server, fencing, database, name, action
 ):
-    server.shorten_sessions(name)
+    server.set_session(name, 6_000)
     frozen = fencing(IDLE_TIMEOUT_MS=600_000)
     frozen.wait_for("registered")
     frozen.create("action", action)
     frozen.wait_for("inside")
     frozen.signal(signal.SIGSTOP)
+    wait_until(lambda: server.owners(name) == {})
+    server.set_session(name, 60_000)
     assert act(fencing(REGISTER_TIMEOUT_MS=500), "write") == "done"
     frozen.create("finish")
     frozen.signal(signal.SIGCONT)

@@ -3,6 +3,7 @@
 import signal
 
 import pytest
+
 from cluster import wait_until
 from libraries import IS_SOAK
 
@@ -83,9 +84,10 @@ def test_the_second_ctrl_c_exits(server, worker, name):
     process.signal(signal.SIGINT)
     wait_until(lambda: process.log != before)
     assert process.process.poll() is None
-    process.signal(signal.SIGINT)
-    # Without the second signal it would wait 25 s, and exit with 0.
-    assert process.process.wait(60) != 0
+    # A library may take a signal that follows at once for a duplicate.
+    wait_until(lambda: process.signal(signal.SIGINT) or process.process.poll() is not None)
+    # Otherwise it would have waited 25 s, and exited with 0.
+    assert process.process.returncode != 0
 
 
 @pytest.mark.skipif(not IS_SOAK, reason="a part of the soak")

@@ -1,6 +1,7 @@
 """The Kafka adapters never skip a record, and never hold a partition that they cannot read."""
 
 import pytest
+
 from cluster import needed, wait_until
 
 

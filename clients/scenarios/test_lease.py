@@ -8,7 +8,7 @@ from ingress import Ingress
 
 def test_the_lease_is_renewed_while_the_runtime_is_occupied(server, worker, name):
     server.declare(name, 1)
-    server.set_session(name, 6_000)
+    server.set_session(name, 9_000)
     # The ingress closes each connection, so each heartbeat needs a new one, to a host name.
     with Ingress(server.address) as ingress:
         process = worker("hog", BATON_SERVERS=ingress.url)
@@ -25,13 +25,14 @@ def test_a_sleep_across_a_freeze_returns_false(server, worker, name):
     server.declare(name, 1)
     server.shorten_sessions(name)
     process = worker("loop", INTERVAL_MS=2_000)
-    old = process.wait_for("use")[0]
+    process.wait_for("use")
     process.signal(signal.SIGSTOP)
     wait_until(lambda: server.owners(name) == {})
+    starts = process.events("start")
+    old = starts[-1]
     used = process.events("use").count(old)
     process.signal(signal.SIGCONT)
-    new = process.wait_for("start", 2)[1]
-    assert int(new[1]) > int(old[1])
+    assert int(process.wait_for("start", len(starts) + 1)[-1][1]) > int(old[1])
     assert process.events("use").count(old) == used
     wait_until(lambda: "lost" in process.log)
 

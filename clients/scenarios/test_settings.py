@@ -4,6 +4,7 @@ import os
 import subprocess
 
 import pytest
+
 from cluster import Server, free_port, server_binary, wait_until
 from ingress import Ingress
 from libraries import run
@@ -119,7 +120,6 @@ def test_a_rotated_token_file_costs_no_partition(secure, worker, name, tmp_path)
 
 def test_a_static_member_keeps_its_partitions_while_it_restarts(server, worker, name):
     server.declare(name, 4)
-    server.set_session(name, 60_000)
     first = worker("loop", INSTANCE_ID="a")
     first.wait_for("start", 4)
     second = worker("loop", INSTANCE_ID="b")

@@ -10,7 +10,7 @@ import threading
 import time
 
 import pytest
-from conftest import free_port
+from cluster import free_port
 
 import baton_client as baton
 from baton_client import _clock, testing
@@ -22,9 +22,7 @@ def worker(server, group, code, **environment):
     """A process that runs `code` with the address of the server and the name of the group."""
     settings = {"BATON_SERVERS": server.address, "GROUP": group, **environment}
     command = [sys.executable, "-u", "-c", textwrap.dedent(code)]
-    return subprocess.Popen(
-        command, env=os.environ | settings, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
-    )
+    return subprocess.Popen(command, env=os.environ | settings, stdout=subprocess.PIPE)
 
 
 def test_two_members_share_the_partitions_and_the_first_one_takes_over(server):
@@ -83,7 +81,6 @@ def test_a_failing_function_is_called_again(server, monkeypatch):
 
 
 def test_another_member_gets_what_fails(server, monkeypatch):
-    server.needs_statements()
     monkeypatch.setattr("baton_client._work.RETRY_MIN_SECONDS", 0.05)
     calls = []
 
@@ -99,7 +96,6 @@ def test_another_member_gets_what_fails(server, monkeypatch):
 
 
 def test_one_function_without_progress_costs_one_partition(server):
-    server.needs_statements()
     server.shorten_sessions("hangs")
     release = threading.Event()
 
@@ -121,7 +117,6 @@ def test_one_function_without_progress_costs_one_partition(server):
 
 
 def test_members_that_stop_at_once_hold_nothing(server):
-    server.needs_statements()
 
     def work(tenant):
         while tenant.wait(1):

@@ -7,6 +7,7 @@ SIGUSR2 blocks the program, and SIGHUP forks it. The child tries to use the part
 
 import argparse
 import asyncio
+import functools
 import itertools
 import os
 import signal
@@ -19,7 +20,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).parents[1] / "src"))
 
 import baton_client as baton
-from baton_client import _clock, _machine
+from baton_client import _clock, _lease, _machine, _member
 
 CHILD_SECONDS = 6
 # Numbers of commits. Those of one partition are in order.
@@ -69,12 +70,12 @@ class Sink:
         return self.answers.readline().strip()
 
 
-class LoggedMember(baton.Member):
+class LoggedKeeper(_lease.LeaseKeeper):
     """Logs grants and leases before they count, and ends after they count."""
 
-    def __init__(self, label, log, *arguments, **settings):
+    def __init__(self, label, log, *arguments):
         self.label, self.log = label, log
-        super().__init__(*arguments, **settings)
+        super().__init__(*arguments)
 
     def _apply(self, effect):
         before = isinstance(effect, (_machine.Grant, _machine.Lease))
@@ -181,7 +182,7 @@ def block(o):
 
 def fork(log, members):
     """The child must not use a partition. A use without a grant is a violation."""
-    guards = [(member.label, guard) for member in members for guard in member.guards]
+    guards = [(member._keeper.label, guard) for member in members for guard in member.guards]
     if os.fork():
         return
     end = time.monotonic() + CHILD_SECONDS
@@ -201,7 +202,8 @@ def start(o, log):
         label, sink = f"{o.name}-{i}", Sink(o.sink, o.slow_write_ms)
         work = handler(log, sink, label, o)
         settings = {"group": o.group, "topic": o.topic, "servers": o.servers}
-        members.append(LoggedMember(label, log, work, rebalance_timeout=20, **settings))
+        _member.LeaseKeeper = functools.partial(LoggedKeeper, label, log)
+        members.append(baton.Member(work, rebalance_timeout=20, **settings))
     return members
 
 

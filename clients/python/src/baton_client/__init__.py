@@ -9,9 +9,43 @@ def work(tenant):
 baton.run(work, group="billing", topic="tenants")
 """
 
-from ._guard import Guard, Lost
-from ._member import Member
+from ._calls import Handler
+from ._errors import (
+    BatonError,
+    FenceBlocked,
+    InvalidSetting,
+    KafkaError,
+    Lost,
+    MemberEnded,
+    MissingFile,
+    NoAnswer,
+    NotCommitted,
+    NotInTransaction,
+    OffsetRefused,
+    Refused,
+)
+from ._guard import Guard
+from ._member import Member, Options, connected
 from ._run import run
 
-__all__ = ["Guard", "Lost", "Member", "run"]
+__all__ = [
+    "BatonError",
+    "FenceBlocked",
+    "Guard",
+    "Handler",
+    "InvalidSetting",
+    "KafkaError",
+    "Lost",
+    "Member",
+    "MemberEnded",
+    "MissingFile",
+    "NoAnswer",
+    "NotCommitted",
+    "NotInTransaction",
+    "OffsetRefused",
+    "Options",
+    "Refused",
+    "connected",
+    "run",
+]
 __version__ = "0.3.0"

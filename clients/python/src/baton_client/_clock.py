@@ -43,3 +43,8 @@ else:
         global _gained
         _gained = max(_gained, time.time_ns() - time.monotonic_ns())
         return time.monotonic_ns() + _gained - _start
+
+
+def after(seconds: float) -> int:
+    """The time that is so many seconds from now. They may be infinite."""
+    return now() + int(min(seconds, 1e9) * SECOND)

@@ -156,7 +156,6 @@ class Heartbeat:
 class _Owned:
     token: int
     state: Literal["active", "revoking", "lost"] = "active"
-    cap: int | None = None
 
 
 @dataclass
@@ -176,6 +175,8 @@ class Machine:
     _applied: int = 0
     _assignment: dict[Partition, int] = field(default_factory=dict)
     _owned: dict[Partition, _Owned] = field(default_factory=dict)
+    # The partitions that have a cap and are not lost yet, so that a tick need not look at all.
+    _caps: dict[Partition, int] = field(default_factory=dict)
     _deadline: int | None = None
     _interval_ms: int = 1_000
     _lease_ms: int = 0
@@ -200,6 +201,11 @@ class Machine:
     def __post_init__(self) -> None:
         self.incarnation = self.entropy()
 
+    @property
+    def deadline(self) -> int | None:
+        """When the lease expires. None while the member is not in the group."""
+        return self._deadline
+
     def can_leave(self) -> bool:
         """Whether the member has stopped all partitions, so that the leave can be sent.
 
@@ -220,7 +226,7 @@ class Machine:
 
     def next_wakeup(self) -> int | None:
         """When `tick` or `next_heartbeat` has something to do."""
-        times = [o.cap for o in self._owned.values() if o.state != "lost" and o.cap is not None]
+        times = list(self._caps.values())
         if self._deadline is not None:
             times.append(self._deadline)
         if self.in_flight is None and self._should_heartbeat():
@@ -231,10 +237,12 @@ class Machine:
         """Ends the use of all partitions at the end of the lease, and of each one at its cap."""
         if self._deadline is not None and now >= self._deadline:
             self._lose_all("lapsed", self._deadline, now, 0)
-        for partition in sorted(self._owned):
-            owned = self._owned[partition]
-            if owned.state != "lost" and owned.cap is not None and now >= owned.cap:
-                self._lose([(partition, owned.token)], "taken", owned.cap)
+        for partition, cap in sorted(item for item in self._caps.items() if now >= item[1]):
+            self._lose([(partition, self._owned[partition].token)], "taken", cap)
+
+    def expire(self, now: int) -> None:
+        """Ends the lease early. The member joins again when it has stopped all partitions."""
+        self._lose_all("lapsed", now, now, 0)
 
     def next_heartbeat(self, now: int) -> Heartbeat | None:
         """The next heartbeat if one is due. A confirmation replaces a long poll in flight."""
@@ -303,7 +311,7 @@ class Machine:
         for partition, token in granted:
             owned = self._owned.get(partition)
             if owned is not None and owned.token == token and owned.state == state:
-                del self._owned[partition]
+                self._release(partition)
                 stopped.append((partition, token))
         if callback == "revoke" and stopped:
             self._effects.append(Stop(stopped))
@@ -342,12 +350,17 @@ class Machine:
             return False
         self._given_up[partition] = (token, reason[:REASON_CHARS])
         if ended:
-            del self._owned[partition]
+            self._release(partition)
             self._effects.append(Stop([granted]))
         else:
-            self._revoke_where(lambda p, _: p == partition)
+            self._owned[partition].state = "revoking"
+            self._effects.append(Revoke([granted]))
         self._report_news(now)
         return True
+
+    def _release(self, partition: Partition) -> None:
+        del self._owned[partition]
+        self._caps.pop(partition, None)
 
     def _report_news(self, now: int) -> None:
         """The coordinator has to know something. The next heartbeat is due now, and replaces a long
@@ -498,8 +511,8 @@ class Machine:
     def _cap_taken(self, response: Json, at: int) -> None:
         for partition in _partitions(response["taken"]):
             owned = self._owned.get(partition)
-            if owned is not None and owned.cap is None and owned.state != "lost":
-                owned.cap = at
+            if owned is not None and partition not in self._caps and owned.state != "lost":
+                self._caps[partition] = at
                 self._effects.append(Cap((partition, owned.token), at))
 
     def _take_assignment(self, response: Json, now: int) -> None:
@@ -570,6 +583,7 @@ class Machine:
     def _lose(self, granted: list[Granted], reason: str, at: int) -> None:
         for partition, _ in granted:
             self._owned[partition].state = "lost"
+            self._caps.pop(partition, None)
         self._effects.append(Lose(granted, reason, at))
 
     def _statements(self, ticket: Ticket) -> Json:

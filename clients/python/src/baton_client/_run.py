@@ -1,77 +1,66 @@
-"""Runs a member until the process is asked to end."""
+"""Runs a member until the process is asked to stop."""
 
 from __future__ import annotations
 
 import asyncio
-import inspect
-import signal
-from collections.abc import Iterator
-from contextlib import contextmanager
-from types import FrameType
-from typing import Any, Protocol
+import logging
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING
 
-from ._member import Handler, Member
+from ._calls import Handler, is_async
+from ._log import default_logging
+from ._member import LEAVE_SECONDS, Member, Options
+from ._signals import Signals, Stop, stop_signals
 
-# Kubernetes kills a process 30 s after SIGTERM.
-LEAVE_SECONDS = 25.0
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+# A wait without a limit would delay signals on Windows.
+POLL_SECONDS = 0.1
 
 
-def run(handler: Handler, *, group: str, topic: str | list[str], **settings: Any) -> None:
-    """Runs `handler` for each partition that this process owns, until SIGTERM or Ctrl-C.
+def run(
+    handler: Handler,
+    *,
+    group: str,
+    topic: str | Sequence[str],
+    stop: Stop | None = None,
+    **options: Unpack[Options],
+) -> None:
+    """Runs `handler` for each partition that this process owns, until SIGTERM, Ctrl-C or `stop`.
 
-    The settings are those of `Member`. Call it on the main thread.
+    Then the handlers have 25 s to return; a second Ctrl-C exits at once. Signals are handled only
+    on the main thread, and only without `stop`. See `Member` for what a handler is.
     """
-    settings |= {"group": group, "topic": topic}
-    if inspect.iscoroutinefunction(handler):
-        asyncio.run(_run_async(handler, settings))
-        return
-    with _stop_signals() as stop:
-        member = Member(handler, **settings)
-        # A wait without a limit would delay signals on Windows.
-        while not stop.is_set() and not member.wait(0.1):
-            pass
-        member.leave(LEAVE_SECONDS)
+    with default_logging(), stop_signals(stop is None) as signals:
+        join = partial(
+            join_with, signals, partial(Member, handler, group=group, topic=topic, **options)
+        )
+        if is_async(handler):
+            asyncio.run(_run_async(join, stop or signals))
+            return
+        with join() as member:
+            while not (stop or signals).is_set() and not member.wait(POLL_SECONDS):
+                pass
 
 
-async def _run_async(handler: Handler, settings: dict[str, Any]) -> None:
-    with _stop_signals() as stop:
-        member = Member(handler, **settings)
-        # An end by an error is raised here.
+async def _run_async(join: Callable[[], Member], stop: Stop) -> None:
+    async with join() as member:
         while not stop.is_set() and not member.wait(0):  # noqa: ASYNC110
-            await asyncio.sleep(0.1)
-        await asyncio.to_thread(member.leave, LEAVE_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
 
 
-class Stop(Protocol):
-    """For example a `threading.Event`."""
+def join_with(signals: Signals, create: Callable[[], Member]) -> Member:
+    """Creates a member that begins to leave at the first signal."""
+    member = create()
+    supervisor = member._supervisor
 
-    def is_set(self) -> bool: ...
+    def begin_leave() -> None:
+        # Here and not in the loop of `run`, which a handler may be blocking.
+        message = "stopping when the handlers have returned. Press Ctrl-C again to exit now"
+        supervisor.post(partial(supervisor.say, logging.INFO, message))
+        member._keeper.leave(LEAVE_SECONDS)
 
-
-class _Signals:
-    """Whether the process is asked to end.
-
-    `threading.Event` has a lock. A signal that arrives while the main thread waits for the event
-    can wait for this lock for ever.
-    """
-
-    asked = False
-
-    def is_set(self) -> bool:
-        return self.asked
-
-
-@contextmanager
-def _stop_signals() -> Iterator[_Signals]:
-    """Notes SIGTERM and Ctrl-C, instead of what they did before."""
-    stop = _Signals()
-
-    def ask(_signal: int, _frame: FrameType | None) -> None:
-        stop.asked = True
-
-    before = {s: signal.signal(s, ask) for s in (signal.SIGTERM, signal.SIGINT)}
-    try:
-        yield stop
-    finally:
-        for number, former in before.items():
-            signal.signal(number, former)
+    signals.on_signal = begin_leave
+    return member

@@ -1,179 +1,132 @@
-"""Runs the function of the program for one partition, on a thread or as a task."""
+"""The work on one partition under one grant: calls, retries and the end."""
 
 from __future__ import annotations
 
 import asyncio
-import logging
-import threading
 import time
-from collections.abc import Callable
-from dataclasses import dataclass
-from typing import Any
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TYPE_CHECKING
 
+from ._calls import TaskCall
+from ._errors import Lost
 from ._guard import Guard
+from ._log import log
 
-log = logging.getLogger("baton_client")
+if TYPE_CHECKING:
+    from ._supervisor import Supervisor
 
 RETRY_MIN_SECONDS = 1.0
 RETRY_MAX_SECONDS = 60.0
 
 
-@dataclass(frozen=True)
-class Calls:
-    """What the work on a partition calls."""
-
-    # The function of the program.
-    handler: Callable[[Guard], Any]
-    # Called once, when the function runs no longer and the partition has to be given back. A
-    # function that returns earlier leaves the partition with this process, without work.
-    ended: Callable[[Work], None]
-    # Called after each failure of the function, with the reason.
-    failed: Callable[[Work, str], None]
-
-
 class Work:
-    """The work on one partition under one grant. It begins after `pause` seconds, and when the
-    function of an earlier grant no longer runs."""
+    """Its state belongs to the supervisor's thread; a call reports to it through `post`.
 
-    def __init__(self, guard: Guard, calls: Calls, previous: Work | None, pause: float) -> None:
+    A handler that returns leaves the partition with this process, without work.
+    """
+
+    def __init__(self, guard: Guard, supervisor: Supervisor, pause: float) -> None:
         self.guard = guard
-        self.is_lost = False
-        self.failures = 0
-        self.is_reported = False
-        # Before the next call of the function.
+        self.is_calling = False
+        # The pause after the last failure. It doubles with each one.
         self.pause = pause
-        self._calls = calls
-        # The function of an earlier grant may still run. Two of them must not work at once.
-        self._previous = previous
-        self.has_begun = False
-        # When the function was called last.
-        self._began = time.monotonic()
-        self._lock = threading.Lock()
-        self.has_returned = False
+        self.failed_at = 0.0
+        self._supervisor = supervisor
+        self._task: TaskCall | None = None
+        # Executor jobs of the handler. They can outlive its task.
+        self._jobs = 0
+        self._failures = 0
+        self._began = 0.0
         self._is_stopping = False
-        self.has_ended = False
+        self._has_ended = False
 
-    def stop(self) -> None:
-        """Asks the function to end."""
-        self.guard._ending.set()
-        with self._lock:
-            self._is_stopping = True
-        self._end_if_done()
-
-    def abandon(self) -> None:
-        """The function cannot run any more."""
-        self._returned()
-
-    def _returned(self) -> None:
-        with self._lock:
-            self.has_returned = True
-        self._end_if_done()
-
-    def _end_if_done(self) -> None:
-        with self._lock:
-            if not (self.has_returned and self._is_stopping) or self.has_ended:
-                return
-            self.has_ended = True
-        self._calls.ended(self)
-
-    def _failed(self, error: Exception) -> None:
-        """Called in the handler of the exception."""
-        if time.monotonic() - self._began > RETRY_MAX_SECONDS:
-            self.failures, self.pause = 0, 0.0  # It has worked since the last failure.
-        self.failures += 1
-        self.pause = min(max(2 * self.pause, RETRY_MIN_SECONDS), RETRY_MAX_SECONDS)
-        log.exception("%s: the function failed, again in %g s", self.guard, self.pause)
-        times = "once" if self.failures == 1 else f"{self.failures} times"
-        self._calls.failed(self, f"failed {times}: {type(error).__name__}: {error}")
-
-    def _begin_pause(self) -> float:
-        # A pause is no lack of progress.
-        self._began = self.guard._progressed = time.monotonic() + self.pause
-        return self.pause
-
-
-class ThreadWork(Work):
-    """A function on a thread of its own."""
-
-    def __init__(self, guard: Guard, calls: Calls, previous: Work | None, pause: float) -> None:
-        super().__init__(guard, calls, previous, pause)
-        self._thread = threading.Thread(target=self._run, name=str(guard), daemon=True)
-        self._thread.start()
-
-    def _run(self) -> None:
+    def begin(self) -> None:
+        if self.guard._is_ending:
+            return
+        self.is_calling = True
+        self._began = self.guard._progressed = time.monotonic()
         try:
-            if isinstance(self._previous, ThreadWork):
-                while self._previous._thread.is_alive():
-                    if not self.guard.wait(0.1):
-                        return
-            self._previous = None
-            self.has_begun = True
-            self._repeat()
-        finally:
-            self._returned()
+            self._task = self._supervisor.call(self)
+        except RuntimeError as error:
+            self._on_call_ended(error)  # No thread can be started.
 
-    def _repeat(self) -> None:
-        while self.guard.wait(self._begin_pause()):
-            try:
-                self._calls.handler(self.guard)
-                return
-            except Exception as error:
-                if not self.guard.active:
-                    return
-                self._failed(error)
+    def stop(self, seconds: float) -> None:
+        """Asks the handler to end. One that waits for this has `seconds` before it is cancelled."""
+        self._is_stopping = True
+        self.guard._wake()
+        if seconds > 0 and self.guard._has_waited_async:
+            self._supervisor.later(seconds, self._cancel)
+        else:
+            self._cancel()
+        self._end_if_idle()
 
+    def abandon_task(self) -> None:
+        """The event loop is closed, so a task will not run again."""
+        if self._task is not None:
+            self._on_call_ended(None)
 
-class AsyncWork(Work):
-    """A coroutine function as a task in the event loop of the program."""
+    def call_awaits(self, start: Callable[[], Awaitable[object]]) -> None:
+        self._supervisor.post(partial(self._on_call_awaits, start))
 
-    def __init__(
-        self,
-        guard: Guard,
-        calls: Calls,
-        previous: Work | None,
-        pause: float,
-        loop: asyncio.AbstractEventLoop,
-    ) -> None:
-        super().__init__(guard, calls, previous, pause)
-        self._loop = loop
-        self._task: asyncio.Task[None] | None = None
-        self._call(self._create)
+    def call_ended(self, error: BaseException | None) -> None:
+        self._supervisor.post(partial(self._on_call_ended, error))
 
-    def stop(self) -> None:
-        """Asks the function to end: its task is cancelled."""
-        if not self.guard._ending.is_set():
-            self._call(self._cancel)
-        super().stop()
+    def job_started(self) -> None:
+        self._supervisor.post(partial(self._count_jobs, 1))
 
-    def _call(self, call: Callable[[], None]) -> None:
-        try:
-            self._loop.call_soon_threadsafe(call)
-        except RuntimeError:
-            self._returned()  # The event loop is closed.
-
-    def _create(self) -> None:
-        self._task = self._loop.create_task(self._run(), name=str(self.guard))
-        # Also called for a task that is cancelled before it begins.
-        self._task.add_done_callback(lambda _: self._returned())
+    def job_ended(self) -> None:
+        self._supervisor.post(partial(self._count_jobs, -1))
 
     def _cancel(self) -> None:
         if self._task is not None:
             self._task.cancel()
 
-    async def _run(self) -> None:
-        if isinstance(self._previous, AsyncWork) and self._previous._task is not None:
-            await asyncio.wait([self._previous._task])
-        self._previous = None
-        self.has_begun = True
-        await self._repeat()
+    def _on_call_awaits(self, start: Callable[[], Awaitable[object]]) -> None:
+        try:
+            self._task = self._supervisor.call_as_task(start, self)
+        except RuntimeError as error:
+            self._on_call_ended(error)
+        if self._is_stopping:
+            self._cancel()
 
-    async def _repeat(self) -> None:
-        while self.guard.active:
-            await asyncio.sleep(self._begin_pause())
-            try:
-                await self._calls.handler(self.guard)
-                return
-            except Exception as error:
-                if not self.guard.active:
-                    return
-                self._failed(error)
+    def _on_call_ended(self, error: BaseException | None) -> None:
+        self.is_calling, self._task = False, None
+        if error is not None and not self.guard._is_ending:
+            self._retry_after(error)
+        elif error is not None and not isinstance(error, Lost | asyncio.CancelledError):
+            log.warning("%s: the handler failed while it was stopping", self.guard, exc_info=error)
+        self._end_if_idle()
+
+    def _retry_after(self, error: BaseException) -> None:
+        self.failed_at = time.monotonic()
+        if self.failed_at - self._began > RETRY_MAX_SECONDS:
+            self._failures, self.pause = 0, 0.0  # It has worked since the last failure.
+        self._failures += 1
+        self.pause = min(max(2 * self.pause, RETRY_MIN_SECONDS), RETRY_MAX_SECONDS)
+        log.error(
+            "%s: the handler failed, retrying in %g s", self.guard, self.pause, exc_info=error
+        )
+        self._supervisor.later(self.pause, self.begin)
+        limit = self._supervisor.max_failures
+        if limit is not None and self._failures >= limit:
+            times = "once" if self._failures == 1 else f"{self._failures} times"
+            self._supervisor.give_up(self, f"failed {times}: {_describe(error)}")
+
+    def _count_jobs(self, change: int) -> None:
+        self._jobs += change
+        self._end_if_idle()
+
+    def _end_if_idle(self) -> None:
+        if self._is_stopping and not (self.is_calling or self._jobs or self._has_ended):
+            self._has_ended = True
+            self._supervisor.on_work_ended(self)
+
+
+def _describe(error: BaseException) -> str:
+    """Text that a heartbeat can carry, whatever the program's exception does."""
+    try:
+        text = f"{type(error).__name__}: {error}"
+    except Exception:
+        text = type(error).__name__
+    return text.encode(errors="replace").decode()

@@ -3,73 +3,134 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+import inspect
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
 from importlib import import_module
-from typing import Any, TypeAlias
+from typing import TYPE_CHECKING, Any, TypeAlias
 
+from . import _calls
+from ._errors import KafkaError
 from ._guard import Guard
-from ._machine import Partition
-from ._member import Member
-from ._run import Stop, _stop_signals
-from .kafka import COMMIT_SECONDS, POLL_SECONDS, Position, Positions
+from ._log import default_logging
+from ._member import Member, Options
+from ._positions import ASK_SECONDS, COMMIT_SECONDS, POLL_SECONDS, Position, Positions
+from ._run import join_with
+from ._signals import Stop, stop_signals
 
-AsyncHandler: TypeAlias = Callable[[Any, Guard], Awaitable[object]]
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+AsyncHandler: TypeAlias = Callable[[Any, Guard], Awaitable[object] | object]
 
 
 async def consume(
-    consumer: Any, handle: AsyncHandler, *, stop: Stop | None = None, **settings: Any
+    consumer: Any,
+    handle: AsyncHandler,
+    *,
+    group: str,
+    topic: str | Sequence[str],
+    stop: Stop | None = None,
+    **options: Unpack[Options],
 ) -> None:
-    """Calls `await handle(record, partition)` for each record, until SIGTERM, Ctrl-C or `stop`.
-
-    The consumer is started, and has no topics yet.
-    """
-    if stop is None:
-        with _stop_signals() as signals:
-            await consume(consumer, handle, stop=signals, **settings)
-        return
-    positions, assigned = Positions(), dict[Partition, Position]()
-
-    async def hold(guard: Guard) -> None:
-        released = asyncio.Event()
-        position = Position(guard, await guard.committed_async(), released)
-        positions.add(position)
-        try:
-            while True:
-                await asyncio.sleep(COMMIT_SECONDS)
-                await asyncio.to_thread(position.commit)
-        finally:
-            await released.wait()
-            await asyncio.to_thread(position.commit)
-
-    async with Member(hold, **settings) as member:
-        try:
-            while not stop.is_set() and not member.wait(0):
-                if positions.has_changed:
-                    assigned = positions.take()
-                    await _assign(consumer, assigned)
-                if not assigned:
-                    await asyncio.sleep(POLL_SECONDS / 10)
-                    continue
-                batches = await consumer.getmany(timeout_ms=int(POLL_SECONDS * 1_000))
-                for record in (record for batch in batches.values() for record in batch):
-                    position = positions.readable((record.topic, record.partition))
-                    if position is not None and not stop.is_set():
-                        await handle(record, position.guard)
-                        position.offset = record.offset + 1
-                    positions.release()
-                positions.release()
-        finally:
-            positions.close()
+    """`kafka.consume` for asyncio. The consumer is started, and has no topics yet."""
+    _calls.check_handler(handle)
+    positions = Positions[asyncio.Lock]()
+    create = partial(Member, partial(_hold, positions), group=group, topic=topic, **options)
+    with default_logging(), stop_signals(stop is None) as signals:
+        async with join_with(signals, create) as member:
+            asked = stop or signals
+            while not asked.is_set() and not member.wait(0):
+                await _prepare(consumer, positions)
+                for record in await _poll(consumer, positions):
+                    if asked.is_set():
+                        break
+                    position = positions.assigned.get((record.topic, record.partition))
+                    if position is not None:
+                        call = partial(handle, record, position.guard)
+                        await _handle(position, record.offset, call)
+                    positions.progress()
+                positions.progress()
 
 
-async def _assign(consumer: Any, positions: dict[Partition, Position]) -> None:
-    # This consumer forgets all positions.
-    topic_partition: Any = import_module("aiokafka").TopicPartition
-    consumer.assign([topic_partition(*partition) for partition in positions])
-    for partition, position in positions.items():
-        name = topic_partition(*partition)
-        if position.offset is None:
-            # The next owner continues here, even if no record follows.
-            position.offset = await consumer.position(name)
-        else:
-            consumer.seek(name, position.offset)
+async def _hold(positions: Positions[asyncio.Lock], guard: Guard) -> None:
+    """The member's handler. It returns when no record of the partition is in work."""
+    position = Position(guard, await guard.committed_async(), asyncio.Lock())
+    positions.add(position)
+    try:
+        while await guard.wait_async(COMMIT_SECONDS):
+            positions.watch(position)
+            await _commit(position)
+    finally:
+        position.is_closed = True
+        # A record may take longer than the member waits before it cancels this task.
+        with suppress(asyncio.CancelledError):
+            await position.lock.acquire()
+            position.lock.release()
+        async with position.lock:
+            await _commit(position)
+
+
+async def _commit(position: Position[asyncio.Lock]) -> None:
+    if (offset := position.offset) is not None and offset != position.stored:
+        with position.storing(offset):
+            await position.guard.commit_async(offset)
+
+
+async def _prepare(consumer: Any, positions: Positions[asyncio.Lock]) -> None:
+    for topic in positions.topics_to_compare():
+        with positions.asking():
+            found = await asyncio.wait_for(_partitions(consumer, topic), ASK_SECONDS)
+            positions.compare(topic, found)
+    name: Any = import_module("aiokafka").TopicPartition
+    if positions.has_changed():
+        # This consumer forgets all positions.
+        consumer.assign([name(*partition) for partition in positions.assigned])
+        for partition, position in positions.assigned.items():
+            if position.offset is not None:
+                consumer.seek(name(*partition), position.offset)
+    with suppress(asyncio.TimeoutError):
+        for partition, position in positions.assigned.items():
+            if position.offset is None and position.is_readable:
+                offset = await asyncio.wait_for(consumer.position(name(*partition)), POLL_SECONDS)
+                async with position.lock:
+                    await _start_at(position, offset)
+
+
+async def _partitions(consumer: Any, topic: str) -> set[int]:
+    # The consumer has no public call that refreshes the metadata of one topic.
+    await consumer._client.add_topic(topic)
+    if not await consumer._client.force_metadata_update():
+        raise KafkaError("no broker has sent metadata")
+    return set(consumer.partitions_for_topic(topic) or ())
+
+
+async def _poll(consumer: Any, positions: Positions[asyncio.Lock]) -> list[Any]:
+    if not positions.assigned:
+        await asyncio.sleep(POLL_SECONDS / 10)
+        return []
+    batches = await consumer.getmany(timeout_ms=int(POLL_SECONDS * 1_000))
+    return [record for batch in batches.values() for record in batch]
+
+
+async def _start_at(position: Position[asyncio.Lock], offset: int) -> None:
+    if position.is_readable and position.is_new_start(offset):
+        with position.starting_at(offset):
+            await position.guard.commit_async(offset)
+
+
+async def _handle(
+    position: Position[asyncio.Lock], offset: int, call: Callable[[], object]
+) -> None:
+    async with position.lock:
+        await _start_at(position, offset)
+        if position.is_readable:
+            with position.handling(offset):
+                result = call()
+                while inspect.isawaitable(result):
+                    result = await result
+                _calls.check_result(result)
+
+
+__all__ = ["AsyncHandler", "Stop", "consume"]

@@ -1,51 +1,99 @@
-"""The fence of `postgres` for asyncio. Works with psycopg's AsyncConnection and with asyncpg."""
+"""The fence of `postgres` for asyncio.
+
+Works with psycopg's AsyncConnection and with asyncpg; `register` and `fence` also with SQLAlchemy's
+AsyncSession and AsyncConnection.
+"""
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Any, TypeVar
 
-from ._guard import Guard, Lost
-from .postgres import CHECK, REGISTER, TABLE
+from . import _fence
+from ._fence import IDLE_SECONDS, REGISTER_SECONDS, TABLE, Step, Steps
+from ._guard import Guard
 
 C = TypeVar("C")
+T = TypeVar("T")
 
 
-async def register(connection: Any, guard: Guard) -> None:
-    """Makes this process the owner in the database. Call it before the first read."""
-    arguments = (guard.resource, guard.check())
-    if _is_asyncpg(connection):
-        # For example "INSERT 0 1".
-        is_owner = (await connection.execute(_numbered(REGISTER), *arguments)).endswith(" 1")
-    else:
-        is_owner = (await connection.execute(REGISTER, arguments)).rowcount == 1
-        await connection.commit()
-    if not is_owner:
-        raise Lost(f"another process owns {guard}")
+async def register(connection: Any, guard: Guard, timeout: float = REGISTER_SECONDS) -> None:
+    """`postgres.register` for asyncio."""
+    await _run(connection, _fence.register(guard, timeout))
 
 
 @asynccontextmanager
-async def fenced(connection: C, guard: Guard) -> AsyncIterator[C]:
-    """A transaction that is committed only if this process still owns the partition."""
+async def fenced(
+    connection: C, guard: Guard, idle_timeout: float | None = IDLE_SECONDS
+) -> AsyncIterator[C]:
+    """`postgres.fenced` for asyncio."""
+    _fence.refuse_orm(connection)
     database: Any = connection
-    async with database.transaction():
-        arguments = (guard.resource, guard.check())
-        if _is_asyncpg(database):
-            row = await database.fetchrow(_numbered(CHECK), *arguments)
-        else:
-            row = await (await database.execute(CHECK, arguments)).fetchone()
-        if row is None:
-            raise Lost(f"another process owns {guard}, or `register` was not called")
+    # asyncpg has no implicit BEGIN.
+    async with database.transaction() if _is_asyncpg(database) else _psycopg_transaction(database):
+        transaction = await _run(database, _fence.lock(guard, idle_timeout))
         yield connection
+        await _run(database, _fence.verify(guard, idle_timeout, transaction))
+
+
+async def fence(transaction: Any, guard: Guard, idle_timeout: float | None = IDLE_SECONDS) -> None:
+    """`postgres.fence` for asyncio."""
+    await _run(transaction, _fence.lock_in_transaction(guard, idle_timeout))
+
+
+@asynccontextmanager
+async def _psycopg_transaction(connection: Any) -> AsyncIterator[None]:
+    # After the driver's implicit BEGIN, `transaction()` is only a savepoint.
+    try:
+        async with connection.transaction():
+            yield
+    except BaseException:
+        if connection.info.transaction_status.name == "INERROR":
+            with suppress(connection.Error):
+                await connection.rollback()
+        raise
+    if not connection.autocommit:
+        try:
+            await connection.commit()
+        except Exception as error:
+            if not _fence.is_refusal_of_driver(connection, error):
+                raise
+
+
+async def _run(database: Any, steps: Steps[T]) -> T:
+    try:
+        step = next(steps)
+        while True:
+            try:
+                column = await _execute(database, step)
+            except Exception as error:
+                step = steps.throw(error)
+            else:
+                step = steps.send(column)
+    except StopIteration as end:
+        result: T = end.value
+        return result
+
+
+async def _execute(database: Any, step: Step) -> list[Any]:
+    if isinstance(step, str):
+        if not _is_asyncpg(database):
+            await getattr(database, step)()
+        return []
+    if _fence.is_sqlalchemy(database):
+        rows = await database.execute(*step.for_sqlalchemy())
+    elif _is_asyncpg(database):
+        rows = await database.fetch(step.numbered("$"), *step.arguments)
+    else:
+        async with database.cursor(row_factory=_fence.plain_rows) as cursor:
+            await cursor.execute(step.text, step.arguments)
+            rows = await cursor.fetchall()
+    return [row[0] for row in rows]
 
 
 def _is_asyncpg(connection: Any) -> bool:
     return hasattr(connection, "fetchrow")
 
 
-def _numbered(statement: str) -> str:
-    return statement.replace("%s", "$1", 1).replace("%s", "$2", 1)
-
-
-__all__ = ["TABLE", "fenced", "register"]
+__all__ = ["TABLE", "fence", "fenced", "register"]

@@ -2,43 +2,50 @@
 
 from __future__ import annotations
 
-from typing import cast
-
-from . import _clock
+from ._errors import Lost
 from ._guard import Guard
-from ._member import Member
+from ._machine import Json
+from ._requests import Commit, Read
+from ._tasks import NEVER
 
 
 class _Owner:
-    """A member that owns its partitions for an hour, and stores offsets in memory."""
+    """A member whose lease never expires, and that stores offsets in memory."""
+
+    guard: Guard
 
     def __init__(self, group: str) -> None:
         self.group = group
-        self._deadline = _clock.now() + 3_600 * _clock.SECOND
-        self._offset: int | None = None
+        self.deadline = self.due = NEVER
+        self._offsets: list[Json] = []
 
-    def _commit(self, guard: Guard, offset: int, _metadata: str, _timeout: float) -> None:
-        guard.check()
-        self._offset = offset
+    def submit(self, request: Read | Commit) -> None:
+        if isinstance(request, Commit):
+            if self.guard._is_stopped:
+                raise Lost(f"another process owns {self.guard}")
+            self._offsets = [request.item]
+        request.answer({"offsets": self._offsets})
 
-    def _committed(self, _guard: Guard, _timeout: float) -> int | None:
-        return self._offset
+    def report_expiry(self, guard: Guard) -> None:
+        guard._wake()
 
 
 def guard(topic: str = "topic", partition: int = 0, token: int = 1, group: str = "group") -> Guard:
     """A guard of a partition that this process owns until `take_away`."""
-    return Guard(cast(Member, _Owner(group)), topic, partition, token)
+    owner = _Owner(group)
+    owner.guard = Guard(owner, topic, partition, token)
+    return owner.guard
 
 
 def take_away(guard: Guard) -> None:
     """The partition goes to another process: `check` raises `Lost`, and `wait` returns False."""
-    guard._stopped = True
-    guard._ending.set()
+    guard._is_stopped = True
+    guard._wake()
 
 
 def ask_back(guard: Guard) -> None:
     """The partition has to be given back: `wait` returns False, and `check` still succeeds."""
-    guard._ending.set()
+    guard._wake()
 
 
 __all__ = ["ask_back", "guard", "take_away"]

@@ -12,9 +12,9 @@ import types
 from pathlib import Path
 
 import pytest
-from conftest import free_port, skip
 
 from baton_client import testing
+from conftest import free_port, skip
 
 ROOT = Path(__file__).parents[3]
 CLIENTS = ROOT / "clients"

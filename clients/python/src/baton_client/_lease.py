@@ -1,0 +1,359 @@
+"""The lease thread: drives the state machine and talks to the cluster.
+
+It uses nothing that the program can replace, fill or hold: no event loop, no executor, no lock and
+no logging. Whatever touches the program is passed to the supervisor.
+"""
+
+from __future__ import annotations
+
+import logging
+import secrets
+from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import Any, Protocol
+from urllib.parse import quote, urlencode
+
+from . import _clock, _native
+from ._access import Access
+from ._errors import Lost, NoAnswer
+from ._guard import Guard
+from ._http import Client, Response
+from ._log import names, printable
+from ._machine import (
+    Cap,
+    Config,
+    Effect,
+    Grant,
+    Granted,
+    Heartbeat,
+    Joined,
+    Lease,
+    Lose,
+    Machine,
+    Partition,
+    Revoke,
+    Stop,
+)
+from ._requests import RETRY_SECONDS, Commit, Read, Requests
+from ._tasks import NEVER, Task, Wait, sleep, wait_for_any
+
+LEAVE_SECONDS = 5.0
+# The thread wakes at least this often, so guards can tell when it is starved.
+TICK_SECONDS = 0.5
+LATE_SECONDS = 0.2
+# Confirming releases costs time for every owned partition, so a large member does it less often.
+CONFIRM_SECONDS_PER_PARTITION = 50e-6
+# A failure of a member that has a lease is a warning from this many in a row.
+FAILURES_TO_WARN = 3
+_RESPONSE_FIELDS = ("lease_ms", "member_epoch", "assignment_revision", "heartbeat_interval_ms")
+
+
+class Listener(Protocol):
+    """The supervisor. The lease thread calls the methods through `post`."""
+
+    @property
+    def responded(self) -> int:
+        """When the program last showed that it can run handlers, on `_clock`."""
+
+    def post(self, call: Callable[[], object]) -> None: ...
+
+    def say(self, level: int, message: str) -> None: ...
+
+    def on_joined(self) -> None: ...
+
+    def on_granted(self, guards: list[Guard]) -> None: ...
+
+    def on_revoked(self, guards: list[Guard]) -> None: ...
+
+    def on_lost(self, guards: list[Guard], reason: str, held_until: int) -> None: ...
+
+    def on_ended(self, error: BaseException | None) -> None: ...
+
+
+class LeaseKeeper:
+    """Keeps a member in its group. The public methods may be called on any thread."""
+
+    def __init__(
+        self, group: str, config: Config, access: Access, stall_timeout: float, listener: Listener
+    ) -> None:
+        self.group = group
+        self.deadline = 0
+        self.due = NEVER
+        self.guards: dict[Partition, Guard] = {}
+        self._listener = listener
+        self._stall_timeout = stall_timeout
+        self._mailbox, self._poller = _native.Mailbox(), _native.Poller()
+        self._machine = Machine(config, lambda: secrets.randbits(128))
+        self._http = Client(access)
+        self._tasks: list[Task[None]] = []
+        self._heartbeat: Task[None] | None = None
+        self._requests = Requests(group, self._http, self._machine, self._spawn)
+        # Handlers that have ended and partitions that are given up, until `_confirm_at`.
+        self._finished: list[Granted] = []
+        self._given_up: list[tuple[Guard, str]] = []
+        self._confirm_at = 0
+        # What has been logged and is still true.
+        self._notices: list[str] = []
+        self._causes: set[str] = set()
+        self._failures = 0
+        self._has_ended = False
+
+    def start(self) -> None:
+        _native.start_thread(self._run)
+
+    @property
+    def connected(self) -> bool:
+        return not self._has_ended and _clock.now() < (self._machine.deadline or 0)
+
+    def leave(self, seconds: float) -> None:
+        self._mailbox.post(partial(self._begin_leave, seconds))
+
+    def finish(self, guard: Guard) -> None:
+        """Nothing uses the partition any more."""
+        self._mailbox.post(lambda: self._finished.append(_granted(guard)))
+
+    def give_up(self, guard: Guard, reason: str) -> None:
+        """Lets another member have the partition."""
+        self._mailbox.post(lambda: self._given_up.append((guard, reason)))
+
+    def report_expiry(self, guard: Guard) -> None:
+        self._mailbox.post(partial(self._drop_expired, guard))
+
+    def submit(self, request: Read | Commit) -> None:
+        if self._has_ended:
+            raise Lost("the member has left its group")
+        answer = request.answer
+        request.answer = lambda outcome: self._listener.post(partial(answer, outcome))
+        self._mailbox.post(partial(self._requests.submit, request))
+
+    # On the lease thread.
+
+    def _run(self) -> None:
+        error = None
+        try:
+            while not self._machine.can_leave():
+                self._turn()
+            if self._heartbeat is not None:
+                self._heartbeat.cancel()
+            leave = self._spawn(self._send_leave())
+            while not leave.is_done:
+                self._wait(NEVER)
+        except BaseException as unexpected:
+            error = unexpected
+        finally:
+            self._has_ended, self.due = True, NEVER
+            for guard in self.guards.values():
+                guard._is_stopped = guard._is_ending = True
+            for task in self._tasks:
+                task.cancel()
+            self._http.close()
+            self._listener.post(partial(self._listener.on_ended, error))
+
+    def _turn(self) -> None:
+        machine, now = self._machine, _clock.now()
+        until = NEVER
+        if self._is_stalled(now):
+            machine.tick(now)
+        else:
+            if heartbeat := machine.next_heartbeat(now):
+                if self._heartbeat is not None:
+                    self._heartbeat.cancel()
+                self._heartbeat = self._spawn(self._send(heartbeat))
+            until = machine.next_wakeup() or NEVER
+        self._apply_effects()
+        self._wait(min(until, self._confirm_at) if self._finished or self._given_up else until)
+        self._confirm()
+        self._apply_effects()
+
+    def _wait(self, until: int) -> None:
+        """Waits for the tasks and the mailbox, and serves those that are ready."""
+        self._step(set())
+        wait = wait_for_any(self._tasks, min(until, _clock.after(TICK_SECONDS)))
+        if self._heartbeat is not None and self._heartbeat.is_done:
+            self._heartbeat, wait = None, Wait(wait.events, 0)
+        seconds = max(wait.until - _clock.now(), 0) / _clock.SECOND
+        self.due = _clock.after(seconds + LATE_SECONDS)
+        ready = self._poller.ready({**wait.events, self._mailbox.fileno(): _native.READ}, seconds)
+        if self._mailbox.fileno() in ready:
+            for call in self._mailbox.take():
+                call()
+        self._step(ready)
+
+    def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> Task[None]:
+        self._tasks.append(Task(coroutine))
+        return self._tasks[-1]
+
+    def _step(self, ready: set[int]) -> None:
+        for task in self._tasks:
+            if not task.is_done:
+                task.step(ready)
+        self._tasks = [task for task in self._tasks if not task.is_done]
+
+    def _is_stalled(self, now: int) -> bool:
+        """A program that cannot run its handlers must not keep their partitions."""
+        if now - self._listener.responded <= self._stall_timeout * _clock.SECOND:
+            return False
+        self._report_cause(
+            logging.ERROR,
+            f"the program has been blocked for {self._stall_timeout:g} s (`stall_timeout`), so the "
+            "lease is not renewed",
+        )
+        return True
+
+    def _begin_leave(self, seconds: float) -> None:
+        if self._machine.config.instance_id is None:
+            self._machine.leave_within(int(min(seconds, 86_400) * 1_000), _clock.now())
+        else:
+            # Announcing the leave would move the partitions that a static member keeps.
+            self._machine.leave()
+
+    def _confirm(self) -> None:
+        now = _clock.now()
+        if now < self._confirm_at or not (self._finished or self._given_up):
+            return
+        self._confirm_at = _clock.after(len(self.guards) * CONFIRM_SECONDS_PER_PARTITION)
+        given_up, self._given_up = self._given_up, []
+        for guard, reason in given_up:
+            if self._machine.give_up(_granted(guard), reason, False, now):
+                self._say(logging.ERROR, f"giving up {guard}: {printable(reason)}")
+            elif not guard._is_ending:
+                self._say(logging.ERROR, f"keeping {guard}: this cluster cannot move it alone")
+        finished, self._finished = self._finished, []
+        if finished:
+            # The machine takes from each call what is in that state.
+            self._machine.callback_finished("revoke", finished, now)
+            self._machine.callback_finished("lost", finished, now)
+
+    def _drop_expired(self, guard: Guard) -> None:
+        """A guard saw the lease expire. A renewal that has arrived just then does not count."""
+        self._machine.tick(_clock.now())
+        self._apply_effects()
+        if self.guards.get(_granted(guard)[0]) is guard:
+            self._machine.expire(_clock.now())
+
+    async def _send(self, heartbeat: Heartbeat) -> None:
+        number = heartbeat.ticket.number
+        path = self._member_path(heartbeat.member_id) + "/heartbeat"
+        seconds = (heartbeat.timeout_ms + heartbeat.ticket.wait_ms) / 1_000
+        try:
+            response = await self._http.request(
+                "POST", path, heartbeat.body, seconds, heartbeat.hedged
+            )
+            if "code" not in response.body and not all(
+                f in response.body for f in _RESPONSE_FIELDS
+            ):
+                raise NoAnswer("a server that is not Baton: check the addresses")
+        except NoAnswer as error:
+            self._report_failure(f"no answer from {error}")
+            self._machine.handle_silence(number, _clock.now())
+            return
+        if response.status == 200:
+            self._report_success(response)
+            self._machine.handle_response(number, response.body, _clock.now())
+        else:
+            self._report_problem(response)
+            self._machine.handle_problem(number, response.body, _clock.now())
+
+    async def _send_leave(self) -> None:
+        machine = self._machine
+        query = {"incarnation": f"{machine.incarnation:032x}", "assignment_revision": machine.seen}
+        if machine.config.instance_id is not None:
+            query["static"] = "true"
+        path = f"{self._member_path(machine.config.member_id)}?{urlencode(query)}"
+        end, cause = _clock.after(LEAVE_SECONDS), ""
+        while (left := (end - _clock.now()) / _clock.SECOND) > 0:
+            try:
+                response = await self._http.request("DELETE", path, None, min(left, 1.5))
+            except NoAnswer as error:
+                cause = str(error)
+            else:
+                if response.status < 500 and response.status != 429:
+                    return
+                cause = str(response.body.get("detail"))
+            await sleep(RETRY_SECONDS)
+        self._say(
+            logging.WARNING,
+            f"no server has accepted the leave ({printable(cause)}). The partitions are free when "
+            "the session expires",
+        )
+
+    def _member_path(self, member_id: str) -> str:
+        return f"/v1/groups/{quote(self.group, '')}/members/{quote(member_id, '')}"
+
+    def _apply_effects(self) -> None:
+        for effect in self._machine.take_effects():
+            self._apply(effect)
+
+    def _apply(self, effect: Effect) -> None:
+        listener = self._listener
+        if isinstance(effect, Lease):
+            self.deadline = effect.deadline
+        elif isinstance(effect, Grant):
+            new = {p: Guard(self, *p, token) for p, token in effect.granted}
+            self.guards.update(new)
+            listener.post(partial(listener.on_granted, list(new.values())))
+        elif isinstance(effect, Revoke):
+            guards = [self.guards[partition] for partition, _ in effect.granted]
+            for guard in guards:
+                guard._is_ending = True
+            listener.post(partial(listener.on_revoked, guards))
+        elif isinstance(effect, Lose):
+            guards = self._stop(effect.granted)
+            listener.post(partial(listener.on_lost, guards, effect.reason, self.deadline))
+        elif isinstance(effect, Stop):
+            self._say(logging.INFO, f"released {names(self._stop(effect.granted))}")
+        elif isinstance(effect, Cap):
+            self.guards[effect.granted[0]]._cap = effect.at
+        elif isinstance(effect, Joined):
+            listener.post(listener.on_joined)
+
+    def _stop(self, granted: list[Granted]) -> list[Guard]:
+        guards = [self.guards.pop(partition) for partition, _ in granted]
+        for guard in guards:
+            guard._is_stopped = guard._is_ending = True
+        return guards
+
+    def _say(self, level: int, message: str) -> None:
+        self._listener.post(partial(self._listener.say, level, message))
+
+    def _report_cause(self, level: int, cause: str, detail: str = "") -> None:
+        """Logs each cause once, until a heartbeat succeeds."""
+        if cause not in self._causes:
+            self._causes.add(cause)
+            self._say(level, printable(cause + detail))
+
+    def _report_failure(self, cause: str, detail: str = "") -> None:
+        # One failed node is routine while the others answer.
+        self._failures += 1
+        if self._failures >= FAILURES_TO_WARN or not self.connected:
+            self._report_cause(logging.WARNING, f"retrying after {cause}", detail)
+        else:
+            self._say(logging.DEBUG, printable(cause + detail))
+
+    def _report_problem(self, response: Response) -> None:
+        problem = response.body
+        code, detail = str(problem.get("code")), f": {problem.get('detail')}"
+        if problem.get("retriable"):
+            self._report_failure(code, detail)
+        else:
+            cause = f"the cluster rejects this member, retrying: {code}"
+            self._report_cause(logging.ERROR, cause, detail)
+
+    def _report_success(self, response: Response) -> None:
+        if self._causes:
+            self._say(logging.INFO, "connected")
+        self._causes, self._failures = set(), 0
+        # A revocation that is not confirmed yet is usual while a handler finishes.
+        notices = [
+            str(notice.get("detail"))
+            for notice in response.body.get("notices", [])
+            if notice.get("code") != "REVOCATION_UNCONFIRMED"
+        ]
+        for notice in notices:
+            if notice not in self._notices:
+                self._say(logging.WARNING, printable(notice))
+        self._notices = notices
+
+
+def _granted(guard: Guard) -> Granted:
+    return (guard.topic, guard.partition), guard.token

@@ -1,0 +1,172 @@
+"""Commits and reads of the program, on the lease thread.
+
+Thousands of partitions may ask at once. Their commits share requests and their reads take turns,
+so a member needs few connections.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import deque
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
+from urllib.parse import quote
+
+from ._errors import BatonError, Lost, NoAnswer, OffsetRefused, Refused
+from ._http import Client
+from ._machine import Json, Machine, Partition
+from ._tasks import sleep
+
+REQUEST_SECONDS = 1.5
+RETRY_SECONDS = 0.2
+READERS_MAX = 4
+# Half of what the server accepts in one request.
+BATCH_BYTES = 512 << 10
+BATCH_COMMITS = 5_000
+METADATA_BYTES = 4_096
+
+
+class Request:
+    """`answer` gets the body of the response, or an error."""
+
+    answer: Callable[[Json | BatonError], object]
+    # The caller has stopped waiting, so it is not sent any more.
+    is_abandoned = False
+    # Why the last attempt failed.
+    cause = ""
+
+
+class Read(Request):
+    def __init__(self, path: str) -> None:
+        self.path = path
+
+
+class Commit(Request):
+    def __init__(self, partition: Partition, token: int, offset: int, metadata: str) -> None:
+        self.partition = partition
+        self.item: Json = {
+            "topic": partition[0],
+            "partition": partition[1],
+            "token": token,
+            "offset": offset,
+            "metadata": metadata,
+        }
+        self.size = len(json.dumps(self.item))
+        try:
+            is_valid = type(offset) is int and 0 <= offset < 1 << 63
+            is_valid = is_valid and len(metadata.encode()) <= METADATA_BYTES
+        except (AttributeError, UnicodeError):
+            is_valid = False
+        if not is_valid:
+            # The server may refuse the whole request for it, so it gets one to itself.
+            self.size = BATCH_BYTES
+
+
+R = TypeVar("R", bound=Request)
+
+
+def offsets_path(group: str) -> str:
+    return f"/v1/groups/{quote(group, '')}/offsets"
+
+
+class Requests:
+    def __init__(
+        self,
+        group: str,
+        http: Client,
+        machine: Machine,
+        spawn: Callable[[Coroutine[Any, Any, None]], object],
+    ) -> None:
+        self._path = offsets_path(group)
+        self._http, self._machine, self._spawn = http, machine, spawn
+        self._commits: deque[Commit] = deque()
+        self._reads: deque[Read] = deque()
+        self._is_committing = False
+        self._readers = 0
+        # Of two commits of a partition, the server keeps the one with the higher number.
+        self._sequence = 0
+
+    def submit(self, request: Read | Commit) -> None:
+        if isinstance(request, Read):
+            self._reads.append(request)
+            if self._readers < READERS_MAX:
+                self._readers += 1
+                self._spawn(self._read_all())
+        else:
+            self._commits.append(request)
+            if not self._is_committing:
+                self._is_committing = True
+                self._spawn(self._commit_all())
+
+    async def _read_all(self) -> None:
+        while self._reads:
+            request = self._reads.popleft()
+            if not request.is_abandoned:
+                found = await self._try([request], self._reads, "GET", request.path, None)
+                if found is not None:
+                    request.answer(found)
+        self._readers -= 1
+
+    async def _commit_all(self) -> None:
+        while batch := self._next_batch():
+            self._sequence += 1
+            body = {
+                "member_id": self._machine.config.member_id,
+                "incarnation": f"{self._machine.incarnation:032x}",
+                "commit_seq": self._sequence,
+                "timeout_ms": int(REQUEST_SECONDS * 1_000),
+                "offsets": [request.item for request in batch],
+            }
+            if (
+                found := await self._try(batch, self._commits, "PUT", self._path, body)
+            ) is not None:
+                codes = {(r["topic"], r["partition"]): r["code"] for r in found["results"]}
+                for request in batch:
+                    request.answer(_commit_error(request, codes[request.partition]) or found)
+        self._is_committing = False
+
+    def _next_batch(self) -> list[Commit]:
+        """The oldest commits, one for each partition."""
+        batch: dict[Partition, Commit] = {}
+        size = 0
+        while self._commits and len(batch) < BATCH_COMMITS:
+            request = self._commits[0]
+            if batch and (request.partition in batch or size + request.size > BATCH_BYTES):
+                break
+            self._commits.popleft()
+            if not request.is_abandoned:
+                batch[request.partition] = request
+                size += request.size
+        return list(batch.values())
+
+    async def _try(
+        self, requests: list[R], queue: deque[R], method: str, path: str, body: object
+    ) -> Json | None:
+        """One attempt. After a failure the requests are answered, or back in their queue."""
+        try:
+            response = await self._http.request(method, path, body, REQUEST_SECONDS)
+        except NoAnswer as error:
+            cause = str(error)
+        else:
+            if response.status == 200:
+                return response.body
+            code = response.body.get("code")
+            cause = response.body.get("detail") or f"status {response.status}"
+            if not response.body.get("retriable", response.status in (429, 502, 503, 504)):
+                for request in requests:
+                    request.answer(Refused(cause, code=code))
+                return None
+        queue.extendleft(reversed(requests))
+        for request in queue:
+            request.cause = cause
+        await sleep(RETRY_SECONDS)
+        return None
+
+
+def _commit_error(request: Commit, code: str | None) -> BatonError | None:
+    name = "{}:{}".format(*request.partition)
+    if code == "STALE_TOKEN":
+        return Lost(f"another process owns {name}", code=code)
+    if code is not None:
+        return OffsetRefused(f"the offset of {name} is refused: {code}", code=code)
+    return None

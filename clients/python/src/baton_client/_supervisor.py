@@ -1,0 +1,245 @@
+"""The supervisor's thread: starts and stops handlers, and logs.
+
+All of this can block or be slow, so it is kept off the lease thread. Under gevent the supervisor is
+a greenlet, as the handlers are.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import heapq
+import itertools
+import logging
+import os
+import selectors
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import Future
+from functools import partial
+
+from . import _calls, _clock
+from ._calls import Handler, TaskCall
+from ._guard import Guard
+from ._lease import LeaseKeeper
+from ._log import log, names
+from ._machine import Partition
+from ._native import Mailbox
+from ._work import RETRY_MAX_SECONDS, Work
+
+# After a loss the member joins again even if a handler still runs. Its guard fails, so it is safe.
+LOST_HANDLER_SECONDS = 10.0
+TICK_SECONDS = 0.25
+EXIT_SECONDS = 10.0
+
+
+class Supervisor:
+    keeper: LeaseKeeper
+
+    def __init__(
+        self,
+        handler: Handler,
+        max_failures: int | None,
+        progress_timeout: float | None,
+        cancel_timeout: float,
+    ) -> None:
+        self.max_failures = max_failures
+        self.joined = threading.Event()
+        # Has the error that ended the member, or None.
+        self.ended: Future[BaseException | None] = Future()
+        self.ended.set_running_or_notify_cancel()
+        # The event loop that runs handlers, from the first one that needs it.
+        self.loop: asyncio.AbstractEventLoop | None = None
+        # The interpreter is exiting, so an event loop that has stopped will not run again.
+        self.is_exiting = False
+        self._handler, self._is_async = handler, _calls.is_async(handler)
+        self._progress_timeout, self._cancel_timeout = progress_timeout, cancel_timeout
+        self._program_loop = asyncio._get_running_loop()
+        self._context = contextvars.copy_context()
+        if self._is_async:
+            self.loop = self._program_loop
+        self._mailbox = Mailbox()
+        self._process = os.getpid()
+        self._timers: list[tuple[float, int, Callable[[], object]]] = []
+        self._timer_numbers = itertools.count()
+        self._gate = threading.Event()
+        self._work: dict[Guard, Work] = {}
+        # Work that still runs although the member has moved on, and the work that waits for it.
+        self._stuck: dict[Partition, Work] = {}
+        self._waiting: dict[Partition, Work] = {}
+        # The last work on partitions that were given up, whose pauses continue if they return.
+        self._failed: dict[Partition, Work] = {}
+        self._ran = self._loop_ran = _clock.now()
+        self._is_pinging = False
+
+    def start(self, keeper: LeaseKeeper) -> None:
+        self.keeper = keeper
+        threading.Thread(target=self._run, name=f"baton-{keeper.group}", daemon=True).start()
+        keeper.start()
+
+    def post(self, call: Callable[[], object]) -> None:
+        self._mailbox.post(call)
+
+    @property
+    def responded(self) -> int:
+        return min(self._ran, self._loop_ran) if self._is_pinging else self._ran
+
+    # On the supervisor's thread.
+
+    def _run(self) -> None:
+        self._tick()
+        with selectors.DefaultSelector() as selector:
+            selector.register(self._mailbox.fileno(), selectors.EVENT_READ)
+            while not self.ended.done():
+                selector.select(max(self._timers[0][0] - time.monotonic(), 0))
+                if os.getpid() != self._process:
+                    return  # A greenlet survives a fork.
+                for call in itertools.chain(self._mailbox.take(), self._due_timers()):
+                    try:
+                        call()
+                    except Exception as error:
+                        self.on_ended(error)
+                    self._ran = _clock.now()
+                # Starting a thread takes long once the others compete for the GIL.
+                self._gate.set()
+                self._gate = threading.Event()
+
+    def later(self, seconds: float, call: Callable[[], object]) -> None:
+        heapq.heappush(self._timers, (time.monotonic() + seconds, next(self._timer_numbers), call))
+
+    def _due_timers(self) -> list[Callable[[], object]]:
+        now, due = time.monotonic(), []
+        while self._timers and self._timers[0][0] <= now:
+            due.append(heapq.heappop(self._timers)[2])
+        return due
+
+    def _tick(self) -> None:
+        self.later(TICK_SECONDS, self._tick)
+        if self.loop is not None:
+            self._watch_loop(self.loop)
+        if self._progress_timeout is not None:
+            limit = time.monotonic() - self._progress_timeout
+            for guard, work in self._work.items():
+                if work.is_calling and guard._progressed < limit and not guard._is_ending:
+                    guard.progress()
+                    self.give_up(work, f"no progress for {self._progress_timeout:g} s")
+
+    def _watch_loop(self, loop: asyncio.AbstractEventLoop) -> None:
+        if loop.is_closed() or (self.is_exiting and not loop.is_running()):
+            # The program has ended its event loop, and all tasks with it.
+            self._is_pinging = False
+            self.keeper.leave(EXIT_SECONDS)
+            for work in list(self._work.values()):
+                work.abandon_task()
+        elif not self._is_pinging:
+            self._loop_ran, self._is_pinging = _clock.now(), True
+            try:
+                loop.call_soon_threadsafe(setattr, self, "_is_pinging", False)
+            except RuntimeError:
+                pass  # It has closed just now.
+
+    def call(self, work: Work) -> TaskCall | None:
+        self._ran = _clock.now()
+        if self._is_async:
+            return self.call_as_task(lambda: work.guard.active and self._handler(work.guard), work)
+        _calls.call_on_thread(self._handler, work, self._gate)
+        return None
+
+    def call_as_task(self, start: Callable[[], object], work: Work) -> TaskCall:
+        if self.loop is None:
+            self.loop = self._program_loop or self._start_loop()
+        return TaskCall(start, work, self.loop, self._context)
+
+    def _start_loop(self) -> asyncio.AbstractEventLoop:
+        """An event loop for a program that has none. All handlers share it."""
+        loop = asyncio.new_event_loop()
+
+        def run() -> None:
+            try:
+                loop.run_until_complete(asyncio.wrap_future(self.ended, loop=loop))
+            finally:
+                loop.close()
+
+        threading.Thread(target=run, name=f"baton-{self.keeper.group}-loop", daemon=True).start()
+        return loop
+
+    def give_up(self, work: Work, reason: str) -> None:
+        self._failed[_partition(work.guard)] = work
+        self.keeper.give_up(work.guard, reason)
+
+    def on_work_ended(self, work: Work) -> None:
+        partition = _partition(work.guard)
+        del self._work[work.guard]
+        if self._stuck.get(partition) is not work:
+            self.keeper.finish(work.guard)
+            return
+        del self._stuck[partition]
+        if (waiting := self._waiting.pop(partition, None)) is not None:
+            waiting.begin()
+
+    def say(self, level: int, message: str) -> None:
+        log.log(level, "group %s: %s", self.keeper.group, message)
+
+    def on_joined(self) -> None:
+        self.joined.set()
+
+    def on_granted(self, guards: list[Guard]) -> None:
+        self.say(logging.INFO, f"granted {names(guards)}")
+        now = time.monotonic()
+        for guard in guards:
+            partition = _partition(guard)
+            pause = delay = 0.0
+            failed = self._failed.pop(partition, None)
+            if failed is not None and now - failed.failed_at < 2 * RETRY_MAX_SECONDS:
+                pause, delay = failed.pause, failed.failed_at + failed.pause - now
+            work = self._work[guard] = Work(guard, self, pause)
+            if partition in self._stuck:
+                self._waiting[partition] = work
+                self.later(LOST_HANDLER_SECONDS, partial(self._give_up_if_waiting, work))
+            elif delay > 0:
+                self.later(delay, work.begin)
+            else:
+                work.begin()
+
+    def _give_up_if_waiting(self, work: Work) -> None:
+        if self._waiting.get(_partition(work.guard)) is work:
+            self.give_up(work, "the handler of an earlier grant is still running")
+
+    def on_revoked(self, guards: list[Guard]) -> None:
+        for guard in guards:
+            self._work[guard].stop(self._cancel_timeout)
+
+    def on_lost(self, guards: list[Guard], reason: str, held_until: int) -> None:
+        self.say(logging.WARNING, f"lost {names(guards)} ({reason})")
+        # Joining again confirms the release, so not before the cluster frees them anyway.
+        seconds = max(LOST_HANDLER_SECONDS, (held_until - _clock.now()) / _clock.SECOND)
+        for guard in guards:
+            if (work := self._work.get(guard)) is not None:
+                work.stop(0)
+                self.later(seconds, partial(self._move_on, guard))
+
+    def _move_on(self, guard: Guard) -> None:
+        if (work := self._work.get(guard)) is not None:
+            log.error(
+                "%s: the handler is still running after the partition was lost. This process "
+                "works on the partition again only after it has returned",
+                guard,
+            )
+            self._stuck[_partition(guard)] = work
+            self.keeper.finish(guard)
+
+    def on_ended(self, error: BaseException | None) -> None:
+        if self.ended.done():
+            return
+        if error is not None:
+            log.error("group %s: the member has stopped", self.keeper.group, exc_info=error)
+            self.keeper.leave(0)
+        for work in list(self._work.values()):
+            work.guard._is_stopped = True
+            work.stop(0)
+        self.ended.set_result(error)
+
+
+def _partition(guard: Guard) -> Partition:
+    return guard.topic, guard.partition

@@ -1,0 +1,242 @@
+"""The worker program of ../README.md with plain functions. `worker_asyncio.py` shares its parts."""
+
+import asyncio
+import os
+import signal
+import sys
+import threading
+import time
+from contextlib import contextmanager, suppress
+from importlib import import_module
+from pathlib import Path
+
+import baton_client as baton
+from baton_client import kafka, postgres
+
+INTERVAL = int(os.environ.get("INTERVAL_MS", 100)) / 1_000
+MONTH = 30 * 86_400
+POLL = 0.05
+LARGE_RESULT = "select pg_sleep(0.01), repeat('x', 1000000) from generate_series(1, 300)"
+
+
+def seconds(option, variable):
+    return {option: int(os.environ[variable]) / 1_000} if variable in os.environ else {}
+
+
+OPTIONS = {
+    "group": os.environ["GROUP"],
+    "topic": os.environ["TOPIC"],
+    "instance_id": os.environ.get("INSTANCE_ID"),
+    **seconds("progress_timeout", "PROGRESS_TIMEOUT_MS"),
+}
+IDLE = seconds("idle_timeout", "IDLE_TIMEOUT_MS")
+REGISTER = seconds("timeout", "REGISTER_TIMEOUT_MS")
+
+
+def say(*words):
+    os.write(1, (" ".join(map(str, words)) + "\n").encode())
+
+
+def code_of(error):
+    return error.code if isinstance(error, baton.BatonError) else "other"
+
+
+def fail_during_outage():
+    if Path("outage").exists():
+        raise ConnectionError("the database is down")
+
+
+def wait_for_finish():
+    while not Path("finish").exists():
+        time.sleep(POLL)
+
+
+def take_action():
+    with suppress(FileNotFoundError):
+        action = Path("action").read_text()
+        Path("action").unlink()
+        return action
+
+
+def insert(guard):
+    return f"insert into ledger values ({guard.token})"
+
+
+def loop(guard, interval=INTERVAL):
+    while guard.wait(interval):
+        fail_during_outage()
+        say("use", guard.partition, guard.token)
+    say("end", guard.partition)
+
+
+def monthly(guard):
+    loop(guard, MONTH)
+
+
+def blocking(guard):
+    wait_for_finish()
+    say("end", guard.partition)
+
+
+def hog(guard):
+    """Computes on 16 threads, and takes asyncio away."""
+    asyncio.new_event_loop = asyncio.events.new_event_loop = None
+
+    def compute():
+        while guard.active and not Path("finish").exists():
+            sum(n * n for n in range(100_000))
+
+    threads = [threading.Thread(target=compute) for _ in range(16)]
+    for thread in threads:
+        thread.start()
+    say("hogging", guard.partition)
+    for thread in threads:
+        thread.join()
+    loop(guard)
+
+
+def offsets(guard):
+    committed = guard.committed()
+    say("committed", guard.partition, "none" if committed is None else committed)
+    guard.commit((committed or 0) + 1)
+    try:
+        guard.commit(-5)
+    except baton.BatonError as error:
+        say("error", guard.partition, error.code)
+    monthly(guard)
+
+
+def execute(db, statement):
+    with db.cursor() as cursor:
+        cursor.execute(statement)
+
+
+def act(db, guard, action):
+    if action.startswith("own-"):
+        try:
+            postgres.fence(db, guard, **IDLE)
+            execute(db, insert(guard))
+            if action == "own-commit":
+                db.commit()
+        finally:
+            db.rollback()
+        return
+    with postgres.fenced(db, guard, **IDLE):
+        execute(db, insert(guard))
+        if action == "raise":
+            raise ArithmeticError
+        if action == "caught-error":
+            with suppress(db.Error):
+                execute(db, "select 1/0")
+        if action == "rollback":
+            execute(db, "rollback")
+        if action in ("pause", "large-result"):
+            say("inside", guard.partition)
+            if action == "pause":
+                wait_for_finish()
+            execute(db, insert(guard) if action == "pause" else LARGE_RESULT)
+
+
+@contextmanager
+def reporting_register(guard):
+    try:
+        yield
+    except Exception as error:
+        say("error", guard.partition, code_of(error))
+        raise
+    say("registered", guard.partition)
+
+
+@contextmanager
+def reporting(guard, action):
+    try:
+        yield
+    except Exception as error:
+        say("error", guard.partition, code_of(error))
+    else:
+        say("done", guard.partition, action)
+
+
+def fence(guard):
+    def connect():
+        return import_module(os.environ["DRIVER"]).connect(os.environ["DATABASE_URL"])
+
+    db = connect()
+    with reporting_register(guard):
+        postgres.register(db, guard, **REGISTER)
+        execute(db, "select count(*) from ledger")
+    while guard.wait(POLL):
+        if action := take_action():
+            db = connect() if db.closed else db
+            with reporting(guard, action):
+                act(db, guard, action)
+
+
+def handle(record, guard):
+    fail_during_outage()
+    offset, value = record.offset, record.value
+    if callable(offset):
+        offset, value = offset(), value()
+    say("record", guard.partition, offset, value.decode())
+
+
+def read_kafka():
+    address, reset = os.environ["KAFKA"], os.environ.get("OFFSET_RESET")
+    if os.environ["DRIVER"] == "confluent-kafka":
+        settings = {"bootstrap.servers": address, "group.id": "not-used"}
+        settings |= {"auto.offset.reset": reset} if reset else {}
+        consumer = import_module("confluent_kafka").Consumer(settings)
+    else:
+        settings = {"auto_offset_reset": reset} if reset else {}
+        consumer = import_module("kafka").KafkaConsumer(bootstrap_servers=address, **settings)
+    kafka.consume(consumer, handle, **OPTIONS)
+
+
+def probe(member):
+    """Yields between two looks at the member, until SIGTERM."""
+    stop, last = [], None
+    signal.signal(signal.SIGTERM, lambda *_: stop.append(True))
+    while not stop:
+        if (connected := member.connected) != last:
+            say("connected", str(connected).lower())
+            last = connected
+        yield
+
+
+HANDLERS = {
+    "loop": loop,
+    "monthly": monthly,
+    "return": lambda guard: None,
+    "crash": lambda guard: sys.exit("no configuration"),
+    "blocking": blocking,
+    "hog": hog,
+    "offsets": offsets,
+    "probe": monthly,
+    "fence": fence,
+}
+
+
+def work(guard):
+    say("start", guard.partition, guard.token)
+    HANDLERS[sys.argv[1]](guard)
+
+
+@contextmanager
+def exiting_on_error():
+    try:
+        yield
+    except Exception as error:
+        say("fatal", code_of(error), error)
+        sys.exit(1)
+
+
+if __name__ == "__main__":
+    with exiting_on_error():
+        if sys.argv[1] == "kafka":
+            read_kafka()
+        elif sys.argv[1] == "probe":
+            with baton.Member(work, **OPTIONS) as embedded:
+                for _ in probe(embedded):
+                    time.sleep(POLL)
+        else:
+            baton.run(work, **OPTIONS)

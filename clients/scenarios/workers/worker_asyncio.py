@@ -1,0 +1,156 @@
+"""The worker program of ../README.md with asyncio."""
+
+import asyncio
+import os
+import sys
+from contextlib import asynccontextmanager, suppress
+from importlib import import_module
+
+import worker as plain
+from worker import IDLE, OPTIONS, POLL, insert, say
+
+import baton_client as baton
+from baton_client import kafka_async, postgres_async
+
+IS_ASYNCPG = os.environ.get("DRIVER") == "asyncpg"
+
+
+async def loop(guard, interval=plain.INTERVAL):
+    try:
+        while await guard.wait_async(interval):
+            plain.fail_during_outage()
+            say("use", guard.partition, guard.token)
+    finally:
+        say("end", guard.partition)
+
+
+async def monthly(guard):
+    await loop(guard, plain.MONTH)
+
+
+async def finish(_guard):
+    pass
+
+
+async def crash(_guard):
+    sys.exit("no configuration")
+
+
+async def blocking(guard):
+    await guard.to_thread(plain.blocking, guard)
+
+
+async def hog(guard):
+    """More jobs than the default executor has threads."""
+    run = asyncio.get_running_loop().run_in_executor
+    jobs = [run(None, plain.wait_for_finish) for _ in range(40)]
+    say("hogging", guard.partition)
+    await asyncio.gather(*jobs)
+    await loop(guard)
+
+
+async def offsets(guard):
+    committed = await guard.committed_async()
+    say("committed", guard.partition, "none" if committed is None else committed)
+    await guard.commit_async((committed or 0) + 1)
+    try:
+        await guard.commit_async(-5)
+    except baton.BatonError as error:
+        say("error", guard.partition, error.code)
+    await monthly(guard)
+
+
+@asynccontextmanager
+async def own_transaction(db, commits):
+    transaction = db
+    if IS_ASYNCPG:
+        transaction = db.transaction()
+        await transaction.start()
+    try:
+        yield
+    except BaseException:
+        commits = False
+        raise
+    finally:
+        await (transaction.commit() if commits else transaction.rollback())
+
+
+async def act(db, guard, action):
+    if action.startswith("own-"):
+        async with own_transaction(db, action == "own-commit"):
+            await postgres_async.fence(db, guard, **IDLE)
+            await db.execute(insert(guard))
+        return
+    async with postgres_async.fenced(db, guard, **IDLE):
+        await db.execute(insert(guard))
+        if action == "raise":
+            raise ArithmeticError
+        if action == "caught-error":
+            with suppress(Exception):
+                await db.execute("select 1/0")
+        if action == "rollback":
+            await db.execute("rollback")
+        if action in ("pause", "large-result"):
+            say("inside", guard.partition)
+            if action == "pause":
+                await asyncio.to_thread(plain.wait_for_finish)
+            await db.execute(insert(guard) if action == "pause" else plain.LARGE_RESULT)
+
+
+async def fence(guard):
+    driver = import_module(os.environ["DRIVER"])
+    connect = driver.connect if IS_ASYNCPG else driver.AsyncConnection.connect
+    db = await connect(os.environ["DATABASE_URL"])
+    with plain.reporting_register(guard):
+        await postgres_async.register(db, guard, **plain.REGISTER)
+        await db.execute("select count(*) from ledger")
+    while await guard.wait_async(POLL):
+        if action := plain.take_action():
+            if db.is_closed() if IS_ASYNCPG else db.closed:
+                db = await connect(os.environ["DATABASE_URL"])
+            with plain.reporting(guard, action):
+                await act(db, guard, action)
+
+
+async def read_kafka():
+    async def handle(record, guard):
+        plain.handle(record, guard)
+
+    settings = {"bootstrap_servers": os.environ["KAFKA"]}
+    if reset := os.environ.get("OFFSET_RESET"):
+        settings["auto_offset_reset"] = reset
+    async with import_module("aiokafka").AIOKafkaConsumer(**settings) as consumer:
+        await kafka_async.consume(consumer, handle, **OPTIONS)
+
+
+async def probe():
+    async with baton.Member(work, **OPTIONS) as member:
+        for _ in plain.probe(member):
+            await asyncio.sleep(POLL)
+
+
+HANDLERS = {
+    "loop": loop,
+    "monthly": monthly,
+    "return": finish,
+    "crash": crash,
+    "blocking": blocking,
+    "hog": hog,
+    "offsets": offsets,
+    "probe": monthly,
+    "fence": fence,
+}
+
+
+async def work(guard):
+    say("start", guard.partition, guard.token)
+    await HANDLERS[sys.argv[1]](guard)
+
+
+with plain.exiting_on_error():
+    if sys.argv[1] == "kafka":
+        asyncio.run(read_kafka())
+    elif sys.argv[1] == "probe":
+        asyncio.run(probe())
+    else:
+        baton.run(work, **OPTIONS)
