@@ -7,6 +7,10 @@ import type { Commit } from './shared.js';
 
 /** Half of the server's limit for a body. */
 const BATCH_BYTES = 512 << 10;
+/** So many commits take the server only a fraction of an attempt's time. */
+const BATCH_COMMITS = 500;
+/** A read gets more time: the response can have all partitions of a topic. */
+const TOPIC_READ_MS = 4_000;
 /** With more waiting partitions, the offsets of the whole topic are read. */
 const SINGLE_READS_MAX = 8;
 
@@ -96,7 +100,7 @@ export class Offsets {
     const query = new URLSearchParams({ topic: first?.topic ?? '' });
     if (!second) query.set('partition', String(first?.partition));
     const path = `${this.groupPath}/offsets?${query.toString()}`;
-    return this.client.request('GET', path, undefined, ATTEMPT_MS);
+    return this.client.request('GET', path, undefined, second ? TOPIC_READ_MS : ATTEMPT_MS);
   }
 }
 
@@ -108,7 +112,7 @@ function chooseCommits(waiting: Commit[]): Commit[] {
     const name = key(commit.topic, commit.partition);
     if (batch.has(name)) continue;
     bytes += Buffer.byteLength(JSON.stringify(commit));
-    if (bytes > BATCH_BYTES && batch.size > 0) break;
+    if (batch.size === BATCH_COMMITS || (bytes > BATCH_BYTES && batch.size > 0)) break;
     batch.set(name, commit);
   }
   return [...batch.values()];

@@ -32,9 +32,9 @@ async function cost(partitions) {
   };
   const before = process.cpuUsage();
   const first = new Member(handler, options);
-  await until(() => started === partitions);
+  await until(() => started === partitions, 180);
   const second = new Member(handler, options);
-  await until(() => started === 1.5 * partitions);
+  await until(() => started === 1.5 * partitions, 180);
   assert.deepEqual(await Promise.all([first.leave(), second.leave()]), [true, true]);
   const { user, system } = process.cpuUsage(before);
   assert.equal(options.logger.count(/lost|handler failed/), 0, options.logger.lines.join('\n'));

@@ -45,6 +45,7 @@ export class RdKafkaReader<R extends { offset: string | number }> implements Rea
   readonly #assigned = new Map<string, Position>();
   /** They wait for the end of the running poll, so that each record belongs to one known grant. */
   readonly #changes = new Map<string, Position | undefined>();
+  readonly #codes = new Set<unknown>();
   /** The partitions whose start is looked up next, in one request. */
   #lookup: { places: Place[]; found: Promise<Map<string, number>> } | undefined;
 
@@ -80,6 +81,10 @@ export class RdKafkaReader<R extends { offset: string | number }> implements Rea
   async run(signal: AbortSignal): Promise<void> {
     const end = new AbortController();
     const watching = this.#watchMetadata(end.signal);
+    // Only this event tells why no broker answers, for example after a wrong password.
+    const events = this.consumer as Partial<NodeJS.EventEmitter>;
+    const warn = this.#warn.bind(this);
+    events.on?.('event.error', warn);
     try {
       while (!signal.aborted) {
         this.#applyChanges();
@@ -87,6 +92,7 @@ export class RdKafkaReader<R extends { offset: string | number }> implements Rea
       }
     } finally {
       end.abort();
+      events.off?.('event.error', warn);
       await watching;
       for (const position of this.#assigned.values()) this.remove(position);
       this.#applyChanges();
@@ -100,7 +106,7 @@ export class RdKafkaReader<R extends { offset: string | number }> implements Rea
       this.consumer.consume(1, done);
     }).catch((error: unknown) => {
       if (!HARMLESS.includes(codeOf(error))) throw error;
-      this.sink.warn(`Kafka reports: ${describe(error)}`);
+      this.#warn(error);
       return [];
     });
     if (!record) return false;
@@ -108,6 +114,12 @@ export class RdKafkaReader<R extends { offset: string | number }> implements Rea
     const position = this.#assigned.get(key(topic, partition));
     if (position) await this.sink.receive(position, offset, record);
     return true;
+  }
+
+  /** Once for each code: the messages differ by their timings. */
+  #warn(error: unknown): void {
+    if (!this.#codes.has(codeOf(error))) this.sink.warn(`librdkafka reports: ${describe(error)}`);
+    this.#codes.add(codeOf(error));
   }
 
   #applyChanges(): void {
