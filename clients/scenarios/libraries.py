@@ -7,11 +7,14 @@ import sys
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import pytest
+
 from cluster import ROOT, skip
 
 CLIENTS = ROOT / "clients"
 WORKERS = Path(__file__).parent / "workers"
 IS_SOAK = bool(os.environ.get("BATON_SOAK"))
+for_soak = pytest.mark.skipif(not IS_SOAK, reason="a part of the soak")
 # They need a native build, which `npm run soak` in clients/typescript makes.
 NATIVE_NODE_CLIENTS = ["node-rdkafka", "@confluentinc/kafka-javascript"]
 
@@ -59,7 +62,15 @@ def run(*command, **options):
 def install_python(folder):
     """The wheel. Drivers and frameworks come from the environment that runs the tests."""
     pip = [sys.executable, "-m", "pip", "--quiet"]
-    run(*pip, "wheel", "--no-deps", "--no-build-isolation", "--wheel-dir", folder, CLIENTS / "python")
+    run(
+        *pip,
+        "wheel",
+        "--no-deps",
+        "--no-build-isolation",
+        "--wheel-dir",
+        folder,
+        CLIENTS / "python",
+    )
     run(*pip, "install", "--target", folder / "site", next(folder.glob("baton_client-*.whl")))
     for worker in WORKERS.glob("*.py"):
         shutil.copy(worker, folder)

@@ -2,10 +2,8 @@
 
 import signal
 
-import pytest
-
 from cluster import wait_until
-from libraries import IS_SOAK
+from libraries import for_soak
 
 
 def test_workers_share_the_partitions_and_hand_them_over(server, worker, name):
@@ -90,7 +88,7 @@ def test_the_second_ctrl_c_exits(server, worker, name):
     assert process.process.returncode != 0
 
 
-@pytest.mark.skipif(not IS_SOAK, reason="a part of the soak")
+@for_soak
 def test_a_short_outage_leaves_the_group_balanced(server, worker, name):
     server.declare(name, 12)
     workers = [worker("loop") for _ in range(3)]
@@ -109,7 +107,7 @@ def test_a_short_outage_leaves_the_group_balanced(server, worker, name):
     wait_until(lambda: shares() == [3, 3, 3, 3], 180)
 
 
-@pytest.mark.skipif(not IS_SOAK, reason="a part of the soak")
+@for_soak
 def test_cpu_time_grows_in_proportion_to_the_partitions(server, worker, name):
     def cost(partitions):
         topic = f"{name}-{partitions}"

@@ -1,5 +1,5 @@
-//! The client libraries in Python and TypeScript: linters, types and tests, and the programs of
-//! `docs/members.md`. The tests need the built server, and PostgreSQL and Redis for the fences.
+//! The worker libraries: linters, types and tests of those in Python and TypeScript, and the
+//! scenarios that all libraries share. They need the built server, PostgreSQL, Redis and Kafka.
 
 use crate::{
     cargo::{cargo, run_package},
@@ -18,6 +18,8 @@ use std::{
 
 const PYTHON: &str = "clients/python";
 const TYPESCRIPT: &str = "clients/typescript";
+const SCENARIOS: &str = "clients/scenarios";
+pub const RUST_WORKER: &str = "build -p baton-client --example scenario";
 
 /// The variables of the tests, for example with the address of a server that runs.
 type Variables = Vec<(&'static str, String)>;
@@ -30,45 +32,55 @@ pub fn test() -> Result<()> {
     test_with(Vec::new())
 }
 
-/// The same with a real Kafka and the stores that `verify` leaves out, then an hour of faults.
+/// The same with the frameworks, native clients and stores that `verify` leaves out, then an hour of
+/// faults.
 pub fn soak() -> Result<()> {
-    cargo(verify::BINARIES)?;
-    let port = free_port()?;
-    let kafka = Kafka::start(port)?;
-    let address = format!("127.0.0.1:{port}");
-    test_with(vec![("BATON_KAFKA", address), ("BATON_SOAK", "1".into())])?;
-    drop(kafka);
+    test_with(vec![("BATON_SOAK", "1".into())])?;
     run_package("baton-process-tests --bin members", &[])
 }
 
 fn test_with(mut variables: Variables) -> Result<()> {
+    let is_soak = variables.iter().any(|(name, _)| *name == "BATON_SOAK");
+    cargo(verify::BINARIES)?;
+    cargo(RUST_WORKER)?;
     let postgres = Postgres::start()?;
     variables.extend(postgres.as_ref().map(|p| ("BATON_POSTGRES", p.address.clone())));
-    // The programs of `docs/members.md` need both packages.
-    let has_typescript = build_typescript()?;
-    test_python(&variables)?;
-    if has_typescript { npm(&["test"], &variables) } else { Ok(()) }
+    let kafka = Kafka::start()?;
+    variables.extend(kafka.as_ref().map(|k| ("BATON_KAFKA", k.address.clone())));
+    if build_typescript()? {
+        npm(if is_soak { &["run", "soak"] } else { &["test"] }, &variables)?;
+    }
+    test_python(&variables, is_soak)
 }
 
-fn test_python(variables: &Variables) -> Result<()> {
-    let has_venv = Command::new("python3").args(["-c", "import ensurepip, venv"]).output();
-    if !has_venv.is_ok_and(|out| out.status.success()) {
-        return skip("the Python client is not tested, it needs python3 with venv");
+/// The tests of the Python library, and the scenarios, whose harness is written in Python.
+fn test_python(variables: &Variables, is_soak: bool) -> Result<()> {
+    if !succeeds("python3", &["-c", "import ensurepip, venv"]) {
+        return skip("Python and the scenarios are not tested, they need python3 with venv");
     }
     let venv = env::current_dir()?.join("target/python");
     let program = |name: &str| Command::new(venv.join("bin").join(name));
     if !venv.join("bin/pytest").exists() {
         run(Command::new("python3").args(["-m", "venv"]).arg(&venv))?;
     }
-    let is_soak = variables.iter().any(|(name, _)| *name == "BATON_SOAK");
     let files = ["requirements.txt", "requirements-soak.txt"];
     for file in &files[..1 + usize::from(is_soak)] {
         run(program("pip").args(["install", "--quiet", "--requirement", file]))?;
     }
-    run(program("ruff").args(["format", "--check", "."]))?;
-    run(program("ruff").args(["check", "."]))?;
+    for folder in [PYTHON, SCENARIOS] {
+        run(program("ruff").args(["format", "--check", "."]).current_dir(folder))?;
+        run(program("ruff").args(["check", "."]).current_dir(folder))?;
+    }
     run(&mut program("mypy"))?;
-    run(program("pytest").arg("--quiet").env("PYTHONPATH", "src").envs(variables.clone()))
+    run(program("pytest").arg("--quiet").env("PYTHONPATH", "src").envs(variables.clone()))?;
+    // The scenarios mostly wait. Those of the soak measure CPU time and use three nodes.
+    let jobs = if is_soak { "0" } else { "3" };
+    let options = ["--quiet", "--numprocesses", jobs];
+    run(program("pytest").args(options).current_dir(SCENARIOS).envs(variables.clone()))
+}
+
+fn succeeds(program: &str, args: &[&str]) -> bool {
+    Command::new(program).args(args).output().is_ok_and(|out| out.status.success())
 }
 
 /// Builds and checks the TypeScript client. False if Node.js is missing.
@@ -91,15 +103,23 @@ fn free_port() -> Result<u16> {
 }
 
 /// A real Kafka. It ends with this value.
-struct Kafka(Child);
+struct Kafka {
+    broker: Child,
+    address: String,
+}
 
 impl Kafka {
-    fn start(port: u16) -> Result<Kafka> {
+    fn start() -> Result<Option<Kafka>> {
+        if !succeeds("java", &["-version"]) || !succeeds("mvn", &["--version"]) {
+            skip("the Kafka adapters are not tested, they need Java and Maven")?;
+            return Ok(None);
+        }
+        let port = free_port()?;
         cargo("build -p baton-kafka-clients")?;
         let program = env::current_dir()?.join("target/debug/baton-kafka-clients");
         let mut command = Command::new(program);
         command.args(["kafka", "--port", &port.to_string()]).process_group(0);
-        let kafka = Kafka(command.spawn()?);
+        let kafka = Kafka { broker: command.spawn()?, address: format!("127.0.0.1:{port}") };
         let end = Instant::now() + Duration::from_secs(300);
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
             if Instant::now() > end {
@@ -107,15 +127,16 @@ impl Kafka {
             }
             sleep(Duration::from_millis(200));
         }
-        Ok(kafka)
+        Ok(Some(kafka))
     }
 }
 
 impl Drop for Kafka {
     fn drop(&mut self) {
         // As Ctrl-C, which also reaches the broker.
-        let _ = Command::new("kill").args(["-INT", "--", &format!("-{}", self.0.id())]).status();
-        let _ = self.0.wait();
+        let group = format!("-{}", self.broker.id());
+        let _ = Command::new("kill").args(["-INT", "--", &group]).status();
+        let _ = self.broker.wait();
     }
 }
 

@@ -98,7 +98,7 @@ fn test_clients(steps: &mut Steps) -> Result<()> {
     cargo(BINARIES)?;
     steps.run("Kafka clients", test_kafka_client)?;
     steps.run("dashboard in a browser", dashboard::test_in_browser)?;
-    steps.run("clients in Python and TypeScript", languages::test)
+    steps.run("worker libraries", languages::test)
 }
 
 /// A command of xtask that runs beside the next steps. They give way to it, because its tests depend
@@ -131,7 +131,8 @@ pub fn check_features() -> Result<()> {
     // `--workspace` needs all features, so it comes first.
     let commands = ["test --workspace", BUILD, CRATES, BINARIES, PROCESSES, "build", KAFKA_CLIENTS]
         .into_iter()
-        .chain(["build -p baton-client --example worker", "build -p baton-xtask"])
+        .chain(["build -p baton-client --example worker", languages::RUST_WORKER])
+        .chain(["build -p baton-xtask"])
         .map(String::from)
         .chain(bugs::test_commands());
     features::check(commands.map(|c| plan(&c, cargo_command)).collect())?;

@@ -267,7 +267,7 @@ def test_a_worker_without_a_topic_or_a_server_says_so(server, caplog):
     for address, text in ((server.address, "topic nothing does not exist"), (closed, closed)):
         member = baton.Member(print, group="idle", topic="nothing", servers=address)
         server.wait_until(lambda text=text: text in caplog.text)
-        member.leave(1)
+        assert member.leave()
     assert caplog.text.count("topic nothing does not exist") == 1
 
 
@@ -288,3 +288,53 @@ def test_a_guard_for_unit_tests():
     testing.take_away(tenant)
     with pytest.raises(baton.Lost, match="tenants:3"):
         tenant.check()
+
+
+def test_a_guard_that_saw_the_lease_expire_stays_failed_and_is_replaced(server):
+    calls = []
+    settings = {"group": "late", "topic": "tenants", "servers": server.address}
+    with baton.Member(calls.append, **settings) as member:
+        server.wait_until(lambda: len(calls) == 6)
+        first = calls[0]
+        # As if a renewal arrived just after this guard has looked at the clock.
+        first._cap = 0
+        assert not first.active
+        first._cap = 1 << 63
+        server.wait_until(lambda: len(calls) == 12 and len(member.guards) == 6)
+        with pytest.raises(baton.Lost):
+            first.check()
+
+
+def test_commits_that_share_a_request_get_their_own_results(server):
+    async def main():
+        async def work(_tenant):
+            pass
+
+        settings = {"group": "batch", "topic": "tenants", "servers": server.address}
+        async with baton.Member(work, **settings) as member:
+            await asyncio.to_thread(server.wait_until, lambda: len(member.guards) == 6)
+            good, *others = sorted(member.guards, key=str)
+            commits = [good.commit_async(n, timeout=60) for n in range(20)]
+            commits += [
+                guard.commit_async(*arguments, timeout=60)
+                for guard, arguments in zip(others, [(-5,), ("1",), (1, "x" * 5_000)], strict=False)
+            ]
+            return await asyncio.gather(
+                *commits, others[-1].commit_async(3), return_exceptions=True
+            )
+
+    results = asyncio.run(main())
+    assert [isinstance(r, baton.BatonError) for r in results] == [False] * 20 + [True] * 3 + [False]
+    assert server.offsets("batch") == {0: 19, 5: 3}
+
+
+def test_run_ends_at_its_stop_event(server):
+    stop = threading.Event()
+    seen = []
+
+    def work(_tenant):
+        seen.append(baton.connected())
+        stop.set()
+
+    baton.run(work, group="stop", topic="tenants", servers=server.address, stop=stop)
+    assert seen[0] and not baton.connected() and server.owners("stop") == {}

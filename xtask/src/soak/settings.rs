@@ -28,7 +28,7 @@ the variables of the log). Set the options that begin with `--group` equally on 
 node leads a group applies them.
 
 `baton config check` finds mistakes before a node starts. Members have
-[settings of their own](members.md#tenants-with-a-table-that-only-the-owner-changes).
+[settings of their own](members.md).
 
 This page is made from the program, by `cargo build && BLESS=1 cargo test -p baton-xtask settings`.
 ";
