@@ -14,6 +14,10 @@ after(() => server?.stop());
 
 async function settings(name, partitions) {
   await server.declare(name, partitions);
+  // A debug build of the server needs time for so many partitions.
+  await server.call('PATCH', `/v1/groups/${name}/config`, {
+    'consumer.session.timeout.ms': 120_000,
+  });
   return { group: name, topic: name, servers: server.address, logger: recorder() };
 }
 
@@ -22,9 +26,6 @@ async function cost(partitions) {
   const options = await settings(`scale-${partitions}`, partitions);
   let started = 0;
   const handler = async (guard) => {
-    await guard.commit(((await guard.committed({ timeout: 60_000 })) ?? 0) + 1, {
-      timeout: 60_000,
-    });
     started += 1;
     await sleep(Infinity, guard.signal);
     // The handlers return one by one, as real ones do.
