@@ -3,10 +3,11 @@
 use crate::{
     api::{Api, Exit, Failure, parse},
     clock::now_ms,
-    drain,
+    drain, given_up,
     group_list::{Filter, list, path, word},
     output::{
-        count, duration, partition_noun, partitions, print, table, time, time_of_day, try_print,
+        count, duration, partition_noun, partitions, print, printable, table, time, time_of_day,
+        try_print,
     },
     plan,
     question::confirm,
@@ -181,6 +182,9 @@ fn describe(api: &Api, group: &str) -> Result<Exit, Failure> {
     if let Some(reason) = &reason {
         print(&format!("\n{reason}"));
     }
+    if let Some(text) = given_up::describe(group, &given_up::read(api, &g)?, now_ms()) {
+        print(&format!("\n{text}"));
+    }
     Ok(Exit::Success)
 }
 
@@ -256,7 +260,7 @@ fn history_line(r: &HistoryRecord) -> String {
         "{}  {:<12} {}{}{}",
         time(r.at_ms),
         r.kind,
-        r.cause,
+        printable(&r.cause),
         moved.unwrap_or_default(),
         took.unwrap_or_default()
     )

@@ -6,6 +6,7 @@ mod backup;
 mod clock;
 mod cluster;
 mod drain;
+mod given_up;
 mod group;
 mod group_list;
 mod health;

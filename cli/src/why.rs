@@ -2,6 +2,8 @@
 
 use crate::{
     api::{Api, Exit, Failure},
+    clock::now_ms,
+    given_up,
     group_list::{self, Filter, path},
     output::{count, duration, partition_names, partition_noun, print},
 };
@@ -38,6 +40,7 @@ pub fn now(api: &Api, group: &str) -> Result<Exit, Failure> {
     let is_stuck = is_stuck(&g) || defect.is_some() || !outside.of_group.is_empty();
     let exit = if is_stuck { Exit::Unhealthy } else { Exit::Success };
     let reason = outside.add_to(&g, explain(&g).or(defect));
+    let given_up = given_up::read(api, &g)?;
     if api.json {
         crate::api::print_json(&serde_json::json!({
             "group": g.group,
@@ -46,9 +49,11 @@ pub fn now(api: &Api, group: &str) -> Result<Exit, Failure> {
             "stuck_because": g.stuck_because,
             "paused_for_ms": g.paused_for_ms,
             "holds": g.holds,
+            "given_up": given_up,
         }));
     } else {
         print(&reason.unwrap_or_else(|| settled(&g)));
+        given_up::describe(group, &given_up, now_ms()).iter().for_each(|text| print(text));
     }
     Ok(exit)
 }

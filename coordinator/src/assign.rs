@@ -10,6 +10,7 @@
 //! partitions that members own now (KIP-848).
 
 pub mod client;
+mod given_up;
 mod id_mapping;
 pub mod preferences;
 pub mod rack_aware;
@@ -49,6 +50,10 @@ pub trait Assignor: Sync {
     /// Whether it uses [`GroupSpec::loads`]. A change of weights, capacities or the limit on moves
     /// then starts a new target.
     fn uses_loads(&self) -> bool {
+        false
+    }
+    /// Whether members rely on having the same partition numbers of all topics.
+    fn keeps_numbers_together(&self) -> bool {
         false
     }
     /// Whether the limit on moves kept `owners` from being balanced. A next target then continues
@@ -150,10 +155,10 @@ impl AssignmentInput {
     }
 }
 
-/// The partitions that the member has given up. None: it has given up nothing.
+/// The partitions that the member has given up without an excuse. None if there are none.
 fn given_up(m: &Member) -> Option<BTreeSet<Partition>> {
-    let given_up = &m.statements()?.given_up;
-    (!given_up.is_empty()).then(|| given_up.keys().cloned().collect())
+    let counted = m.statements()?.given_up.iter().filter(|(_, x)| !x.is_excused());
+    Some(counted.map(|(p, _)| p.clone()).collect()).filter(|all: &BTreeSet<_>| !all.is_empty())
 }
 
 /// The topics of each member that stays. A draining member has only those that no other member
@@ -211,34 +216,12 @@ pub fn compute_target(name: &str, input: &AssignmentInput) -> (Assignment, Targe
     let owners = assignor.assign(&spec);
     inputs.moves_left = input.moves_max.is_some() && assignor.has_moves_left(&spec, &owners);
     let mut target = id_mapping::named(input, &owners);
-    if move_given_up(input, &mut target) {
+    let exchanges = input.moves_max.is_none() && !assignor.keeps_numbers_together();
+    if given_up::correct(input, &mut target, exchanges) {
         // The assignor would move them back again and again.
         inputs.moves_left = false;
     }
     (target, inputs)
-}
-
-/// Moves partitions from members that have given them up: to the previous owner, or else to the
-/// member with the fewest. Returns whether any was moved.
-fn move_given_up(input: &AssignmentInput, target: &mut Assignment) -> bool {
-    let mut moved = false;
-    for (id, partitions) in &input.given_up {
-        for p in partitions {
-            if !target.get(id).is_some_and(|owned| owned.contains(p)) {
-                continue;
-            }
-            let has_given_up = |m| input.given_up.get(m).is_some_and(|x| x.contains(p));
-            let others = input.subscriptions.iter().filter(|(_, t)| t.contains(&p.topic));
-            let had_it = |m| input.previous.get(m).is_some_and(|x| x.contains(p));
-            let count = |m| target.get(m).map_or(0, BTreeSet::len);
-            let next = others.map(|(m, _)| m).filter(|m| !has_given_up(m));
-            let Some(next) = next.min_by_key(|m| (!had_it(m), count(m))).cloned() else { continue };
-            target.entry(next).or_default().insert(p.clone());
-            target.entry(id.clone()).or_default().remove(p);
-            moved = true;
-        }
-    }
-    moved
 }
 
 #[cfg(test)]

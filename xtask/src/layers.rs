@@ -94,6 +94,7 @@ const CLI_LAYERS: Layers = &[
     &["output"],
     &["api", "rebalances"],
     &["group_list", "question", "words"],
+    &["given_up"],
     &["backup", "cluster", "drain", "offsets", "plan", "topic", "upgrade", "why"],
     &["group", "health", "member", "node"],
 ];

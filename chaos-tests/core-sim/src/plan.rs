@@ -193,6 +193,7 @@ pub const REQUIRED_EVENTS: [&str; 111] = [
     "member leaves",
     "member says that it leaves",
     "partition given up",
+    "all members fail together",
     "partition confirmed alone",
     "rebalance timeout takes partitions",
     "taken partition free after a session",

@@ -19,6 +19,10 @@ impl Assignor for Range {
         "range"
     }
 
+    fn keeps_numbers_together(&self) -> bool {
+        true
+    }
+
     fn assign(&self, group: &GroupSpec) -> Owners {
         let mut owners = vec![UNASSIGNED; group.partitions()];
         let members_with = members_with(group);

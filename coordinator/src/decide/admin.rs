@@ -5,6 +5,7 @@ use super::{
     metadata::{Bump, refresh_metadata},
     pause::require_no_pause,
     removal::{Removal, remove_member},
+    statements::forget_given_up,
     target::update_target,
 };
 use crate::{
@@ -78,6 +79,8 @@ pub fn rebalance(draft: &mut Draft, group: &GroupId) -> Result<Response, GroupEr
     if draft.image_is_behind() {
         return Err(loading(draft, g));
     }
+    // An operator asks for it after a repair, so every member gets its share again.
+    forget_given_up(draft, u64::MAX);
     draft.bump_epoch("rebalance", rebalance_request(draft), None);
     refresh_metadata(draft, group, Bump::Done);
     update_target(draft);

@@ -16,6 +16,11 @@ use crate::{
 
 /// How long other members go first for a partition that a member has given up, ms.
 pub const GIVEN_UP_MS: u64 = 600_000;
+/// Members that give partitions up within this time fail together, ms. A member that stays broken
+/// after an outage keeps its partitions this much longer.
+const TOGETHER_MS: u64 = 60_000;
+/// The number of partitions that a history record names.
+const NAMED_PARTITIONS_MAX: usize = 10;
 
 /// Whether this leader can record statements. Nodes of earlier feature levels cannot read them.
 pub fn are_accepted(draft: &Draft) -> bool {
@@ -71,11 +76,7 @@ fn runs(h: &Heartbeat, p: &Partition) -> bool {
 /// can have a partition, it returns to the member under a new token.
 fn give_up(draft: &mut Draft, h: &Heartbeat, partitions: &[Partition]) {
     let (id, Some(first)) = (&h.member, partitions.first()) else { return };
-    let reason = h.give_up.get(first).map_or("", String::as_str);
-    let cause = match partitions.len() {
-        1 => format!("{id} gives up {first}: {reason}"),
-        n => format!("{id} gives up {n} partitions, the first is {first}: {reason}"),
-    };
+    let cause = describe(h, partitions);
     // During a pause no target follows that could find another owner.
     if draft.group().is_some_and(|g| g.pause.is_some()) {
         draft.add_history("given_up", cause, Some(id), Vec::new());
@@ -84,6 +85,7 @@ fn give_up(draft: &mut Draft, h: &Heartbeat, partitions: &[Partition]) {
         let epoch = draft.group().map_or(0, |g| g.epoch);
         let given_up = GivenUp { epoch, until_ms: draft.context.time_ms + GIVEN_UP_MS };
         update(draft, id, |s| s.given_up.extend(partitions.iter().map(|p| (p.clone(), given_up))));
+        excuse_common_failure(draft, &first.topic);
     }
     let running: Vec<Partition> = partitions.iter().filter(|p| runs(h, p)).cloned().collect();
     take(draft, id, &running);
@@ -93,6 +95,57 @@ fn give_up(draft: &mut Draft, h: &Heartbeat, partitions: &[Partition]) {
     if !revoked.is_empty() {
         revoke(draft, id.clone(), revoked);
     }
+}
+
+/// The cause for the history, as one line: the reason is often the text of an exception.
+fn describe(h: &Heartbeat, partitions: &[Partition]) -> String {
+    let named: Vec<String> =
+        partitions.iter().take(NAMED_PARTITIONS_MAX).map(Partition::to_string).collect();
+    let more = match partitions.len() - named.len() {
+        0 => String::new(),
+        n => format!(" and {n} more"),
+    };
+    let reason = partitions.first().and_then(|p| h.give_up.get(p)).map_or("", String::as_str);
+    let reason = reason.replace(char::is_control, " ");
+    format!("{} gives up {}{more}: {reason}", h.member, named.join(", "))
+}
+
+/// If all members that work on the topic fail together, the cause is not in any of them. What they
+/// have given up then has no effect on targets, so the group is balanced when the cause is gone.
+fn excuse_common_failure(draft: &mut Draft, topic: &TopicName) {
+    let Some(g) = draft.group() else { return };
+    for id in failing_together(g, topic, draft.context.time_ms) {
+        let m = draft.group().and_then(|g| g.members.get(&id));
+        let stated = m.and_then(|m| m.statements());
+        if stated.is_some_and(|s| s.given_up.values().any(|x| !x.is_excused())) {
+            update(draft, &id, |s| {
+                s.given_up.values_mut().for_each(|x| x.epoch = GivenUp::EXCUSED)
+            });
+        }
+    }
+}
+
+/// The members that have recently given up half an even share. Empty if another member works on the
+/// topic. Two of them must have given up several partitions: one partition may fail wherever it
+/// runs, and one member may be broken.
+fn failing_together(g: &Group, topic: &TopicName, time_ms: u64) -> Vec<MemberId> {
+    let subscribers =
+        || g.members.iter().filter(|(_, m)| !m.is_leaving() && g.subscribes(m, topic));
+    let target = |id: &MemberId| g.target.get(id).map_or(0, |partitions| partitions.len());
+    let total: usize = subscribers().map(|(id, _)| target(id)).sum();
+    let enough = (total / subscribers().count().max(1)).div_ceil(2).max(1);
+    let is_recent = |x: &&GivenUp| x.until_ms + TOGETHER_MS > time_ms + GIVEN_UP_MS;
+    let (mut failing, mut with_several) = (Vec::new(), 0);
+    for (id, m) in subscribers() {
+        let recent = m.statements().map_or(0, |s| s.given_up.values().filter(is_recent).count());
+        if recent >= enough {
+            failing.push(id.clone());
+            with_several += usize::from(recent > 1);
+        } else if target(id) > 0 {
+            return Vec::new();
+        }
+    }
+    if with_several >= failing.len().min(2) { failing } else { Vec::new() }
 }
 
 /// Takes partitions from a member: their lease is not renewed any more. They are free when the
@@ -157,9 +210,8 @@ pub fn release_taken(draft: &mut Draft, id: &MemberId, at: AssignmentRevision) {
     draft.add_history("moved", cause, Some(id), moved);
 }
 
-/// Forgets which partitions members have given up, if the time for it has passed.
-pub fn forget_given_up(draft: &mut Draft) {
-    let time_ms = draft.context.time_ms;
+/// Forgets the given-up partitions whose time ends at `time_ms` or earlier.
+pub fn forget_given_up(draft: &mut Draft, time_ms: u64) {
     let Some(g) = draft.group().filter(|_| are_accepted(draft)) else { return };
     let has_passed = |s: &Statements| s.given_up.values().any(|x| x.until_ms <= time_ms);
     let members: Vec<MemberId> = g

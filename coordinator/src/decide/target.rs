@@ -100,7 +100,7 @@ fn compute_target(draft: &mut Draft) {
         return streams::record_target(draft);
     }
     let limits = draft.context.limits;
-    forget_given_up(draft);
+    forget_given_up(draft, draft.context.time_ms);
     let Some(g) = draft.group() else { return };
     if g.size() >= limits.offload_from {
         draft.needs_target_job = true;

@@ -33,10 +33,19 @@ pub struct Taken {
 /// A partition that goes to other members first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GivenUp {
-    /// The first group epoch whose target respects it.
+    /// The first group epoch whose target respects it, or [`GivenUp::EXCUSED`].
     pub epoch: Epoch,
     /// The end, in the shard's time.
     pub until_ms: u64,
+}
+
+impl GivenUp {
+    /// The epoch of a partition that was given up while all members failed. No target respects it.
+    pub const EXCUSED: Epoch = 0;
+
+    pub fn is_excused(&self) -> bool {
+        self.epoch == Self::EXCUSED
+    }
 }
 
 impl Member {

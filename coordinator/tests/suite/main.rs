@@ -28,6 +28,7 @@ mod notices;
 mod offload;
 mod offset_retention;
 mod offsets;
+mod outages;
 mod overview;
 mod pauses;
 mod plans;

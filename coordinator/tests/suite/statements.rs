@@ -6,7 +6,7 @@ use baton_coordinator::decide::GIVEN_UP_MS;
 const SESSION_MS: u64 = 15_000;
 
 /// Stable members that share the partitions of topic t. Their clients make statements.
-fn members<const N: usize>(ids: [&str; N], partitions: i32) -> (ShardHarness, [HttpMember; N]) {
+pub fn members<const N: usize>(ids: [&str; N], partitions: i32) -> (ShardHarness, [HttpMember; N]) {
     let mut w = ShardHarness::new(&[("t", partitions)]);
     w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
     let mut all = ids.map(|id| HttpMember::new(id, &["t"]));
@@ -19,7 +19,7 @@ fn members<const N: usize>(ids: [&str; N], partitions: i32) -> (ShardHarness, [H
 }
 
 /// The next heartbeat of a client that makes statements.
-fn states(m: &HttpMember) -> Heartbeat {
+pub fn states(m: &HttpMember) -> Heartbeat {
     Heartbeat { obeys_taken: true, ..m.heartbeat_request() }
 }
 fn leaves(m: &HttpMember) -> Heartbeat {
@@ -41,7 +41,7 @@ fn without(set: &BTreeSet<Partition>, p: &Partition) -> BTreeSet<Partition> {
     set.iter().filter(|x| *x != p).cloned().collect()
 }
 /// Heartbeats until the others have what is free.
-fn renew_all(w: &mut ShardHarness, members: &mut [&mut HttpMember]) {
+pub fn renew_all(w: &mut ShardHarness, members: &mut [&mut HttpMember]) {
     for _ in 0..4 {
         w.advance(200);
         for m in members.iter_mut() {
@@ -183,7 +183,7 @@ fn a_partition_whose_work_goes_on_is_taken_and_free_after_one_session() {
     }
     w.advance(1_000);
     v = w.heartbeat(uses(states(&a), &all, &v)).expect("still a member");
-    assert_eq!((v.taken.len(), w.member("a").assigned.len()), (0, kept.len()));
+    assert!(v.taken.is_empty() && kept.iter().all(|x| w.member("a").assigned.contains_key(x)));
     renew_all(&mut w, &mut [&mut b]);
     assert!(b.owned.contains(&p));
     a.apply(&v);
@@ -303,6 +303,15 @@ fn a_new_leader_releases_a_taken_partition_after_a_full_session() {
     }
     renew_all(&mut w, &mut [&mut b]);
     assert!(b.owned.contains(&p));
+}
+
+#[test]
+fn the_reason_is_one_line_of_the_history() {
+    let (mut w, [a]) = members(["a"], 12);
+    let give_up = a.owned.iter().map(|p| (p.clone(), "one\ntwo\x1b[2J".into())).collect();
+    w.heartbeat(Heartbeat { give_up, ..states(&a) }).expect("accepted");
+    let log = format!("{:?}", w.log);
+    assert!(log.contains(" and 2 more: one two [2J"), "{log}");
 }
 
 #[test]

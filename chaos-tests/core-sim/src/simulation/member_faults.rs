@@ -210,6 +210,18 @@ impl Simulation {
         }
     }
 
+    /// The database of a group's members is down: they give up all their partitions.
+    fn fail_together(&mut self, group: &GroupId) {
+        self.log_event(|_| format!("the members of {group} give up all partitions"));
+        for n in self.live_members() {
+            let m = &mut self.processes[n];
+            if m.group == *group && m.makes_statements() && !m.zombie && !m.is_leaving() {
+                let owned: Vec<Partition> = m.owned.keys().cloned().collect();
+                owned.iter().for_each(|p| m.give_up(self.now, p, 0));
+            }
+        }
+    }
+
     /// Members give partitions up, or say that they leave, sometimes all of a group at once.
     fn make_statements(&mut self) {
         let (now, plan) = (self.now, self.plan);
@@ -223,6 +235,9 @@ impl Simulation {
             if let Some(p) = self.rng.pick(&owned).cloned() {
                 self.log_event(|w| format!("{} gives up {p}", w.processes[i].name));
                 self.processes[i].give_up(now, &p, work_ms);
+            }
+            if self.rng.pct(10) {
+                self.fail_together(&self.processes[i].group.clone());
             }
         }
         if let Some(i) = self.random_member(plan.member_leave) {

@@ -1,0 +1,72 @@
+//! The partitions that the members of a group have given up, from the group's history.
+
+use crate::{
+    api::{Api, Failure},
+    clock::now_ms,
+    group_list::path,
+    output::{count, duration, printable},
+};
+use baton_api_types::{GroupView, HistoryRecord, HistoryResponse};
+
+/// How long a partition stays away from the member that gave it up.
+const PERIOD_MS: u64 = 600_000;
+/// The number of records shown for each member.
+const SHOWN_MAX: usize = 5;
+
+/// The recent records in which present members gave partitions up, oldest first.
+pub fn read(api: &Api, g: &GroupView) -> Result<Vec<HistoryRecord>, Failure> {
+    let found: HistoryResponse = api.get(&path(&g.group, "/history"))?;
+    let is_recent = |r: &HistoryRecord| {
+        r.kind == "given_up"
+            && now_ms().saturating_sub(r.at_ms) < PERIOD_MS
+            && g.members.iter().any(|m| Some(&m.member_id) == r.member_id.as_ref())
+    };
+    Ok(found.records.into_iter().filter(is_recent).collect())
+}
+
+/// The newest records of each member. None if there are none.
+pub fn describe(group: &str, records: &[HistoryRecord], now_ms: u64) -> Option<String> {
+    let mut records: Vec<&HistoryRecord> = records.iter().rev().collect();
+    records.sort_by_key(|r| &r.member_id);
+    let mut lines = vec!["Partitions given up in the last 10 minutes:".to_string()];
+    for of_member in records.chunk_by(|a, b| a.member_id == b.member_id) {
+        for r in of_member.iter().take(SHOWN_MAX) {
+            let age = duration(now_ms.saturating_sub(r.at_ms));
+            lines.push(format!("  {age} ago: {}", printable(&r.cause)));
+        }
+        if of_member.len() > SHOWN_MAX {
+            let more = count(of_member.len() - SHOWN_MAX, "earlier record");
+            lines.push(format!("  and {more} of this member: `baton group history {group}`"));
+        }
+    }
+    lines.push(format!(
+        "  Once the cause is fixed, `baton group rebalance {group}` lets members have them again."
+    ));
+    (!records.is_empty()).then(|| lines.join("\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_records_of_each_member_are_shown_as_plain_text() {
+        let record = |member: &str, n: u64| HistoryRecord {
+            revision: n,
+            at_ms: n * 1_000,
+            kind: "given_up".into(),
+            cause: format!("{member} gives up t-{n}: one\ntwo\x1b[2J"),
+            member_id: Some(member.into()),
+            moved: Vec::new(),
+            took_ms: None,
+        };
+        let mut records = vec![record("b", 0)];
+        records.extend((1..=7).map(|n| record("a", n)));
+        let text = describe("billing", &records, 9_000).unwrap();
+        let lines: Vec<&str> = text.lines().collect();
+        assert_eq!(lines[1], r"  2.0 s ago: a gives up t-7: one\ntwo\u{1b}[2J");
+        assert!(lines[6].starts_with("  and 2 earlier records"), "{text}");
+        assert!(lines[7].contains("b gives up t-0"), "{text}");
+        assert_eq!(describe("billing", &[], 0), None);
+    }
+}
