@@ -80,13 +80,17 @@ const COORDINATOR_LAYERS: Layers = &[
 
 const CLIENT_LAYERS: Layers = &[
     &["clock", "credentials", "error", "flush_on_write", "panics", "partition", "random"],
-    &["guard", "http", "machine"],
+    &["http", "lease_thread", "log", "machine", "signals"],
     &["admin", "event"],
+    &["offsets"],
+    &["guard"],
     &["context"],
-    &["callbacks"],
+    &["callbacks", "heartbeat"],
     &["driver"],
+    &["builder"],
     &["member"],
-    &["run", "work"],
+    &["work"],
+    &["run"],
 ];
 
 const CLI_LAYERS: Layers = &[

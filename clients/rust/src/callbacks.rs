@@ -11,8 +11,8 @@
 use crate::{
     clock::{self, Nanos},
     context::MemberContext,
-    event::Event,
     guard::Guard,
+    log::with_sources,
     machine::Callback,
     panics::catch,
     partition::{Granted, Partition},
@@ -44,9 +44,9 @@ pub trait Listener: Send + Sync + 'static {
     ///
     /// If it panics, `on_lost` is called for the same partitions, and then this again for each of
     /// them alone. One that cannot be prepared stays without work, and the others continue. The
-    /// member logs the reason, reports [`Event::Notice`] and tries again, at least once a minute.
-    /// If it can prepare none of its partitions, it leaves the group for a while, so that other
-    /// members get them.
+    /// member logs the reason, reports [`Event::Notice`](crate::Event::Notice) and tries again, at
+    /// least once a minute. If it can prepare none of its partitions, it leaves the group for a
+    /// while, so that other members get them.
     ///
     /// [`Member::guard`]: crate::Member::guard
     /// [`Member::assignment`]: crate::Member::assignment
@@ -106,6 +106,8 @@ pub(crate) enum Report {
     Finished(Callback, Vec<Granted>),
     /// No partition of the member can be prepared.
     StepAside(Duration),
+    /// The task that calls the listener has panicked.
+    Failed(String),
 }
 
 /// A partition of this member that the listener could not prepare yet.
@@ -162,7 +164,11 @@ impl<L: Listener> Callbacks<L> {
                 Some(ListenerCall::Revoked(granted)) => {
                     let known = self.forget_unprepared(&granted);
                     if !known.is_empty() {
-                        self.revoke(self.context.table.close(&known)).await;
+                        let guards = self.context.table.close(&known);
+                        self.revoke(&guards).await;
+                        for guard in &guards {
+                            guard.idle().await;
+                        }
                     }
                     self.report(Report::Finished(Callback::Revoke, granted));
                 }
@@ -197,12 +203,10 @@ impl<L: Listener> Callbacks<L> {
         if let [guard] = &guards[..] {
             return self.record_failure(guard, 1, &error);
         }
-        tracing::warn!(
-            group = %self.context.group,
-            error,
-            partitions = guards.len(),
-            "the listener failed to prepare partitions, trying each of them alone"
-        );
+        self.context.log.warn(&format!(
+            "the listener failed to prepare {} partitions, trying each of them alone: {error}",
+            guards.len()
+        ));
         for guard in guards {
             let unprepared = Unprepared { token: guard.token(), tries: 0, retry_at: clock::now() };
             self.unprepared.insert(guard.partition().clone(), unprepared);
@@ -214,7 +218,7 @@ impl<L: Listener> Callbacks<L> {
     async fn prepare(&self, guards: &[Guard]) -> Result<(), String> {
         let call = async { self.listener.try_on_assigned(guards).await };
         let result = self.watch("on_assigned", catch(call)).await;
-        let Err(error) = result.and_then(|r| r.map_err(|e| e.to_string())) else {
+        let Err(error) = result.and_then(|r| r.map_err(|e| with_sources(&*e))) else {
             self.context.table.open(guards);
             return Ok(());
         };
@@ -252,7 +256,7 @@ impl<L: Listener> Callbacks<L> {
         let partition = guard.partition().clone();
         // Fewer messages, the longer it lasts.
         if tries.is_power_of_two() {
-            self.notice(format!(
+            self.context.notice(format!(
                 "the listener cannot prepare {partition}: {error}. No member works on it; the next \
                  attempt follows in {} s",
                 pause.as_secs()
@@ -271,12 +275,12 @@ impl<L: Listener> Callbacks<L> {
     }
 
     /// Calls `on_revoked`. Where it fails, the guards are invalid from now on.
-    async fn revoke(&self, guards: Vec<Guard>) {
+    async fn revoke(&self, guards: &[Guard]) {
         let revoke = async |guards: &[Guard]| {
             let call = async { self.listener.on_revoked(guards).await };
             self.watch("on_revoked", catch(call)).await
         };
-        let Err(error) = revoke(&guards).await else { return };
+        let Err(error) = revoke(guards).await else { return };
         self.warn("on_revoked", &error);
         for guard in guards.chunks(1) {
             if guards.len() == 1 || revoke(guard).await.is_err() {
@@ -310,7 +314,7 @@ impl<L: Listener> Callbacks<L> {
                 () = sleep(pause) => {}
             }
             pause = Duration::from_nanos(clock::now().saturating_sub(began));
-            self.notice(format!(
+            self.context.notice(format!(
                 "{callback} has run for {} s. Until it returns, the member can neither start nor \
                  give back other partitions",
                 pause.as_secs()
@@ -319,14 +323,9 @@ impl<L: Listener> Callbacks<L> {
     }
 
     fn warn(&self, callback: &str, error: &str) {
-        self.notice(format!(
+        self.context.notice(format!(
             "{callback} has panicked: {error}. The member no longer uses these partitions"
         ));
-    }
-
-    fn notice(&self, text: String) {
-        tracing::error!(group = %self.context.group, "{text}");
-        self.context.emit(Event::Notice { at: clock::now(), text });
     }
 }
 

@@ -25,6 +25,11 @@ pub fn now() -> Nanos {
     read()
 }
 
+/// A duration in nanoseconds, at most `Nanos::MAX`.
+pub(crate) fn nanos(duration: std::time::Duration) -> Nanos {
+    duration.as_nanos().try_into().unwrap_or(Nanos::MAX)
+}
+
 /// The clock that counts suspended time. On Apple systems, `CLOCK_MONOTONIC` can be adjusted.
 #[cfg(all(unix, not(target_vendor = "apple")))]
 const CLOCK: libc::clockid_t = libc::CLOCK_BOOTTIME;

@@ -2,19 +2,20 @@
 
 use crate::{
     clock::{self, Nanos},
-    error::Error,
     event::Event,
     guard::Table,
     http::{HttpClient, escape},
+    log::Log,
     machine::StopReason,
+    offsets::Offsets,
     panics::panic_message,
     partition::Granted,
 };
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU32, Ordering::SeqCst},
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     },
 };
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -24,30 +25,22 @@ pub(crate) type EventHook = Arc<dyn Fn(&Event) + Send + Sync>;
 /// State that the `Member` handle and the driver share.
 pub(crate) struct MemberContext {
     pub group: String,
+    /// Only for the lease thread.
     pub http: HttpClient,
+    pub log: Log,
     pub table: Table,
-    pub identity: Mutex<Identity>,
+    pub offsets: Arc<Offsets>,
     pub joined: AtomicBool,
     pub joined_notify: Notify,
-    /// Heartbeats without a response of a node in a row.
-    pub failures: AtomicU32,
+    /// When the lease expires; 0 without one.
+    pub connected_until: AtomicU64,
+    /// When the program's runtime last ran a task of the member.
+    pub runtime_ran: AtomicU64,
     pub hook: Option<EventHook>,
     pub give_ups: mpsc::UnboundedSender<GiveUp>,
 }
 
-/// Identifies the member in its commits.
-#[derive(Clone)]
-pub(crate) struct Identity {
-    pub member_id: String,
-    pub incarnation: u128,
-    /// Number of the last commit.
-    pub commit_seq: u64,
-}
-
 impl MemberContext {
-    pub fn identity<R>(&self, f: impl FnOnce(&mut Identity) -> R) -> R {
-        f(&mut self.identity.lock().unwrap_or_else(PoisonError::into_inner))
-    }
     pub fn member_path(&self, member_id: &str) -> String {
         format!("/v1/groups/{}/members/{}", escape(&self.group), escape(member_id))
     }
@@ -55,15 +48,13 @@ impl MemberContext {
         let Some(hook) = &self.hook else { return };
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| hook(&event))) {
             let error = panic_message(&*panic);
-            tracing::error!(group = %self.group, error, "the function for events has panicked");
+            self.log.error(&format!("the function for events has panicked: {error}"));
         }
     }
-    /// Logs a heartbeat without response: not the first ones, and fewer the longer it lasts.
-    pub fn warn_of_failure(&self, error: &Error) {
-        let failures = self.failures.fetch_add(1, SeqCst) + 1;
-        if failures >= 4 && failures.is_power_of_two() {
-            tracing::warn!(group = %self.group, %error, failures, "no node responds to the member");
-        }
+    /// Reports something that keeps the member from working.
+    pub fn notice(&self, text: String) {
+        self.log.error(&text);
+        self.emit(Event::Notice { at: clock::now(), text });
     }
     /// Gives a partition up. Returns false if the member keeps it. `ended`: its work has ended.
     pub async fn give_up(&self, granted: Granted, reason: String, ended: bool) -> bool {
@@ -78,6 +69,7 @@ impl MemberContext {
     }
     /// Invalidates all guards, as at a crash.
     pub fn stop_all_guards(&self) {
+        self.connected_until.store(0, SeqCst);
         let stopped = self.table.stop_all();
         self.emit_stopped(&stopped, clock::now(), StopReason::Crashed);
     }

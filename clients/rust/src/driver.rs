@@ -2,26 +2,29 @@
 //! and finished callbacks to it.
 //!
 //! There are two tasks. The driver never waits for the listener, so it renews the lease while a
-//! callback runs. The second task calls the listener (`callbacks.rs`). Aborting the tasks is
-//! equivalent to a crash of the member.
+//! callback runs. It runs on the lease thread. The second task calls the listener (`callbacks.rs`)
+//! on the program's runtime. Aborting the tasks is equivalent to a crash of the member.
 
 use crate::{
     callbacks::{ListenerCall, Report},
-    clock::{self, MS},
-    context::{GiveUp, Identity, MemberContext},
+    clock::{self, MS, Nanos},
+    context::{GiveUp, MemberContext},
     error::Error,
     event::{EndReason, Event},
-    http::{Failure, Outgoing, RequestKind},
+    heartbeat::send,
+    log::list,
     machine::{
-        Config, Effect, HeartbeatOutcome, HeartbeatTicket, MemberStateMachine, OutgoingHeartbeat,
-        StopReason,
+        Callback, Config, Effect, HeartbeatOutcome, HeartbeatTicket, MemberStateMachine, StopReason,
     },
+    offsets::Identity,
+    partition::Granted,
     random::entropy,
 };
-use baton_api_types::{HeartbeatResponse, Notice, Problem, code, hex128};
+use baton_api_types::{Notice, code, hex128};
 use hyper::Method;
 use std::{
     future::Future,
+    iter::successors,
     pin::Pin,
     sync::{Arc, atomic::Ordering::SeqCst},
     time::Duration,
@@ -31,6 +34,14 @@ use tokio::{
     sync::{mpsc, oneshot},
     time::sleep,
 };
+
+/// Each step of the state machine costs time for all partitions. So after reports the driver takes no
+/// further ones for this time per partition, and the next step handles all that have accumulated.
+const BATCH_PAUSE: Nanos = 20_000;
+/// How often the driver looks whether a stalled runtime runs again.
+const STALL_POLL: Nanos = 100 * MS;
+/// The longest time for leaving that the coordinator accepts.
+const LEAVING_MAX: Duration = Duration::from_secs(3_600);
 
 /// A request to leave the group: the time that the process can still work, and the channel for the
 /// result.
@@ -53,6 +64,18 @@ pub(crate) struct MemberDriver {
     pub notices: Vec<Notice>,
     /// For the next time that the member joins after it has stepped aside.
     pub config: Config,
+    pub stall_timeout: Option<Duration>,
+    pub progress_timeout: Option<Duration>,
+    pub pace: Pace,
+}
+
+/// What decides when the driver acts, besides the state machine.
+#[derive(Default)]
+pub(crate) struct Pace {
+    next_batch: Nanos,
+    next_progress_check: Nanos,
+    /// The program's runtime has not run for the stall timeout.
+    is_stalled: bool,
 }
 
 /// Why the member leaves the group.
@@ -65,12 +88,17 @@ impl MemberDriver {
     /// Runs until the member has left for good. Returns why it has ended.
     pub async fn run(mut self) -> EndReason {
         loop {
-            let Some(departure) = self.run_until_departure().await else {
-                // Nobody can stop partitions any more.
-                self.context.stop_all_guards();
-                return EndReason::Failed("the task of the listener has ended".into());
+            let departure = match self.run_until_departure().await {
+                Ok(departure) => departure,
+                Err(reason) => {
+                    // Nobody can stop partitions any more.
+                    self.context.stop_all_guards();
+                    return reason;
+                }
             };
-            let result = self.send_leave().await;
+            self.context.connected_until.store(0, SeqCst);
+            let is_static = matches!(departure, Departure::Leave(_)) && self.is_static();
+            let result = self.send_leave(is_static).await;
             match departure {
                 Departure::Leave(leave) => {
                     let _ = leave.reply.send(result);
@@ -82,8 +110,7 @@ impl MemberDriver {
                          left the group and joins again in {} s",
                         pause.as_secs()
                     );
-                    tracing::error!(group = %self.context.group, "{text}");
-                    self.context.emit(Event::Notice { at: clock::now(), text });
+                    self.context.notice(text);
                     select! { biased;
                         Some(leave) = self.leaves.recv() => {
                             let _ = leave.reply.send(result);
@@ -104,54 +131,55 @@ impl MemberDriver {
         self.config.member_id = self.machine.member_id().into();
         self.machine = MemberStateMachine::new(self.config.clone(), Box::new(entropy));
         let (member_id, incarnation) = (self.config.member_id.clone(), self.machine.incarnation());
-        self.context.identity(|i| *i = Identity { member_id, incarnation, commit_seq: 0 });
+        self.context.offsets.identity(|i| *i = Identity { member_id, incarnation, commit_seq: 0 });
     }
 
-    /// Runs until the member leaves and has stopped all partitions. None if the task of the
+    fn is_static(&self) -> bool {
+        self.config.instance_id.is_some()
+    }
+
+    /// Runs until the member leaves and has stopped all partitions. Fails if the task of the
     /// listener has ended.
-    async fn run_until_departure(&mut self) -> Option<Departure> {
+    async fn run_until_departure(&mut self) -> Result<Departure, EndReason> {
         let mut in_flight: Option<(HeartbeatTicket, InFlight)> = None;
         let mut departure: Option<Departure> = None;
         loop {
             self.machine.tick(clock::now());
             self.carry_out_effects();
-            if let Some(heartbeat) = self.machine.next_heartbeat(clock::now()) {
+            if self.context.table.take_lapse() {
+                self.machine.lapse(clock::now());
+            }
+            self.check_progress();
+            if !self.is_stalled()
+                && let Some(heartbeat) = self.machine.next_heartbeat(clock::now())
+            {
                 // This drops a replaced request, which closes its connection.
-                in_flight = Some((heartbeat.ticket, send(self.context.clone(), heartbeat)));
+                in_flight =
+                    Some((heartbeat.ticket, Box::pin(send(self.context.clone(), heartbeat))));
             }
             self.carry_out_effects();
             if in_flight.as_ref().is_some_and(|(t, _)| self.machine.in_flight() != Some(*t)) {
                 in_flight = None;
             }
-            if departure.is_some() && self.machine.can_leave() {
-                return departure;
+            if let Some(departure) = departure.take_if(|_| self.machine.can_leave()) {
+                return Ok(departure);
             }
-            let pause = Duration::from_nanos(
-                self.machine.next_wakeup().saturating_sub(clock::now()).min(60_000 * MS),
-            );
+            let now = clock::now();
+            let (pause, takes_batch) = (self.pause(now), now >= self.pace.next_batch);
             let is_leaving = matches!(departure, Some(Departure::Leave(_)));
             select! { biased;
                 Some(leave) = self.leaves.recv(), if !is_leaving => {
-                    self.machine.leave_within(leave.within.as_millis() as u64, clock::now());
+                    self.begin_leave(leave.within);
                     departure = Some(Departure::Leave(leave));
                 }
-                report = self.reports.recv() => match report? {
-                    Report::Finished(callback, granted) => {
-                        self.machine.callback_finished(callback, &granted, clock::now())
-                    }
-                    Report::StepAside(pause) if departure.is_none() => {
+                report = self.reports.recv(), if takes_batch => {
+                    let aside = self.handle_reports(report.ok_or(EndReason::Dropped)?)?;
+                    if let Some(pause) = aside.filter(|_| departure.is_none()) {
                         departure = Some(Departure::Aside(pause));
                         self.machine.leave_within(self.config.rebalance_timeout_ms, clock::now());
                     }
-                    Report::StepAside(_) => {}
-                },
-                Some(g) = self.give_ups.recv() => {
-                    let now = clock::now();
-                    let done = self.machine.give_up(&g.granted, &g.reason, g.ended, now);
-                    // The guards are invalid before the caller goes on.
-                    self.carry_out_effects();
-                    let _ = g.reply.send(done);
                 }
+                Some(first) = self.give_ups.recv(), if takes_batch => self.handle_give_ups(first),
                 (ticket, outcome) = response(&mut in_flight) => {
                     in_flight = None;
                     self.report_notices(&outcome);
@@ -162,17 +190,120 @@ impl MemberDriver {
         }
     }
 
+    /// The time until the driver has something to do.
+    fn pause(&self, now: Nanos) -> Duration {
+        let Pace { next_batch, next_progress_check, is_stalled } = self.pace;
+        let machine = if is_stalled { now + STALL_POLL } else { self.machine.next_wakeup() };
+        let others = [
+            Some(next_batch).filter(|at| *at > now),
+            self.progress_timeout.map(|_| next_progress_check),
+        ];
+        let next = others.into_iter().flatten().fold(machine, Nanos::min);
+        Duration::from_nanos(next.saturating_sub(now).min(60_000 * MS))
+    }
+
+    fn begin_leave(&mut self, within: Duration) {
+        if self.is_static() {
+            // If it said that it leaves, other members would get its partitions.
+            self.machine.leave();
+        } else {
+            self.machine.leave_within(within.min(LEAVING_MAX).as_millis() as u64, clock::now());
+        }
+    }
+
+    /// Handles all waiting reports. Returns the pause if the member has to step aside.
+    fn handle_reports(&mut self, first: Report) -> Result<Option<Duration>, EndReason> {
+        let (mut revoked, mut lost, mut aside) = (Vec::new(), Vec::new(), None);
+        for report in successors(Some(first), |_| self.reports.try_recv().ok()) {
+            match report {
+                Report::Finished(Callback::Revoke, granted) => revoked.extend(granted),
+                Report::Finished(Callback::Lost, granted) => lost.extend(granted),
+                Report::StepAside(pause) => aside = aside.or(Some(pause)),
+                Report::Failed(panic) => return Err(EndReason::Failed(panic)),
+            }
+        }
+        for (callback, granted) in [(Callback::Revoke, revoked), (Callback::Lost, lost)] {
+            if !granted.is_empty() {
+                self.machine.callback_finished(callback, &granted, clock::now());
+            }
+        }
+        self.delay_next_batch();
+        Ok(aside)
+    }
+
+    fn handle_give_ups(&mut self, first: GiveUp) {
+        let all: Vec<GiveUp> = successors(Some(first), |_| self.give_ups.try_recv().ok()).collect();
+        let done: Vec<bool> =
+            all.iter().map(|g| self.give_up(&g.granted, &g.reason, g.ended)).collect();
+        // The guards are invalid before the callers go on.
+        self.carry_out_effects();
+        for (g, done) in all.into_iter().zip(done) {
+            let _ = g.reply.send(done);
+        }
+        self.delay_next_batch();
+    }
+
+    fn give_up(&mut self, granted: &Granted, reason: &str, ended: bool) -> bool {
+        let done = self.machine.give_up(granted, reason, ended, clock::now());
+        if done {
+            self.context.log.warn(&format!("giving up {}: {reason}", granted.0));
+        }
+        done
+    }
+
+    fn delay_next_batch(&mut self) {
+        let pause = self.context.table.len() as u64 * BATCH_PAUSE;
+        if pause >= MS {
+            self.pace.next_batch = clock::now().saturating_add(pause);
+        }
+    }
+
+    /// Gives up the partitions whose handlers make no progress.
+    fn check_progress(&mut self) {
+        let now = clock::now();
+        let Some(limit) = self.progress_timeout.filter(|_| now >= self.pace.next_progress_check)
+        else {
+            return;
+        };
+        let nanos = clock::nanos(limit);
+        self.pace.next_progress_check = now.saturating_add((nanos / 4).clamp(10 * MS, 1_000 * MS));
+        let reason = format!("no progress for {limit:?}");
+        for granted in self.context.table.take_stalled(now.saturating_sub(nanos), now) {
+            if !self.give_up(&granted, &reason, false) {
+                self.context
+                    .notice(format!("{}: {reason}, and the cluster cannot move it", granted.0));
+            }
+        }
+    }
+
+    /// Whether the program's runtime has not run for the stall timeout. The member then lets its
+    /// lease expire, so that others take over.
+    fn is_stalled(&mut self) -> bool {
+        let Some(limit) = self.stall_timeout else { return false };
+        let idle = clock::now().saturating_sub(self.context.runtime_ran.load(SeqCst));
+        let is_stalled = idle > clock::nanos(limit);
+        if is_stalled && !self.pace.is_stalled {
+            self.context.notice(format!(
+                "the program's runtime has not run for {limit:?}, so the lease is not renewed. Move \
+                 blocking work to Guard::run_blocking"
+            ));
+        }
+        self.pace.is_stalled = is_stalled;
+        is_stalled
+    }
+
     /// Reports the notices that the previous response did not have.
     fn report_notices(&mut self, outcome: &HeartbeatOutcome) {
         let HeartbeatOutcome::Accepted(response) = outcome else { return };
         for notice in response.notices.iter().filter(|n| !self.notices.contains(n)) {
-            tracing::warn!(group = %self.context.group, "{}", notice.detail);
+            self.context.log.warn(&notice.detail);
             self.context.emit(Event::Notice { at: clock::now(), text: notice.detail.clone() });
         }
         self.notices.clone_from(&response.notices);
     }
 
     fn carry_out_effects(&mut self) {
+        let mut released = Vec::new();
         while let Some(effect) = self.machine.next_effect() {
             let s = &self.context;
             match effect {
@@ -187,15 +318,18 @@ impl MemberDriver {
                     for (partition, token) in &granted {
                         s.emit(Event::Granted { partition: partition.clone(), token: *token, at });
                     }
+                    s.log.info(&format!("granted {}", list(&granted)));
                     let guards = s.table.grant(&granted);
                     let _ = self.calls.send(ListenerCall::Assigned(guards));
                 }
                 Effect::Revoke(granted) => {
+                    s.table.ask_to_end(&granted);
                     let _ = self.calls.send(ListenerCall::Revoked(granted));
                 }
                 Effect::Stop(granted) => {
                     s.table.stop(&granted);
                     s.emit_stopped(&granted, clock::now(), StopReason::Revoked);
+                    released.extend(granted);
                 }
                 Effect::Lose { granted, reason, at } => {
                     s.table.stop(&granted);
@@ -206,19 +340,15 @@ impl MemberDriver {
                         if reason == StopReason::Lapsed { at } else { clock::now() },
                         reason,
                     );
-                    tracing::warn!(
-                        group = %s.group,
-                        ?reason,
-                        partitions = granted.len(),
-                        "partitions lost"
-                    );
+                    s.log.warn(&format!("lost {}: {reason:?}", list(&granted)));
                     let _ = self.calls.send(ListenerCall::Lost(granted));
                 }
                 Effect::Cap(granted, at) => s.table.cap(&granted, at),
                 Effect::IncarnationChanged { member_id, incarnation } => {
-                    s.identity(|i| *i = Identity { member_id, incarnation, commit_seq: 0 })
+                    s.offsets.identity(|i| *i = Identity { member_id, incarnation, commit_seq: 0 })
                 }
                 Effect::Joined => {
+                    s.connected_until.store(self.machine.deadline().unwrap_or(0), SeqCst);
                     s.joined.store(true, SeqCst);
                     s.joined_notify.notify_waiters();
                     s.emit(Event::Joined {
@@ -227,18 +357,18 @@ impl MemberDriver {
                     });
                 }
                 Effect::Refused(problem) => {
-                    tracing::warn!(
-                        group = %s.group,
-                        %problem,
-                        "the cluster rejects this member, retrying in 5 s"
-                    );
                     s.emit(Event::Refused { at: clock::now(), code: problem.code });
                 }
             }
         }
+        if !released.is_empty() {
+            self.context.log.info(&format!("released {}", list(&released)));
+        }
+        self.context.connected_until.store(self.machine.deadline().unwrap_or(0), SeqCst);
     }
 
-    async fn send_leave(&mut self) -> Result<(), Error> {
+    /// After a static leave the member keeps its place for one session.
+    async fn send_leave(&mut self, is_static: bool) -> Result<(), Error> {
         let m = &self.machine;
         let path = format!(
             "{}?incarnation={}&assignment_revision={}",
@@ -246,7 +376,17 @@ impl MemberDriver {
             hex128(m.incarnation()),
             m.seen()
         );
-        match self.context.http.call(Method::DELETE, &path, None, self.leave_timeout).await {
+        let (http, limit) = (&self.context.http, self.leave_timeout);
+        let delete = async |path: &str| http.call(Method::DELETE, path, None, limit).await;
+        let result = match is_static {
+            true => match delete(&format!("{path}&static=true")).await {
+                // The assignment has just changed, so the member cannot keep its place.
+                Err(e) if e.code() == Some(code::STALE_LEAVE) => delete(&path).await,
+                result => result,
+            },
+            false => delete(&path).await,
+        };
+        match result {
             Ok(_) => Ok(()),
             // The member is not in the group, for example because an earlier attempt succeeded.
             Err(Error::Refused(p))
@@ -272,41 +412,4 @@ async fn response(
         Some((ticket, request)) => (*ticket, request.await),
         None => std::future::pending().await,
     }
-}
-
-fn send(context: Arc<MemberContext>, heartbeat: OutgoingHeartbeat) -> InFlight {
-    Box::pin(async move {
-        let path = format!("{}/heartbeat", context.member_path(&heartbeat.member_id));
-        let Ok(body) = serde_json::to_vec(&heartbeat.body) else {
-            return HeartbeatOutcome::NoAnswer;
-        };
-        let request = Outgoing::new(Method::POST, &path, Some(body));
-        let limit = Duration::from_millis(heartbeat.timeout_ms + heartbeat.body.wait_ms);
-        let response = if heartbeat.hedged {
-            context.http.try_hedged(&request, limit).await
-        } else {
-            let kind = if heartbeat.body.wait_ms > 0 {
-                RequestKind::LongPoll
-            } else {
-                RequestKind::Immediate
-            };
-            context.http.try_once(&request, limit, kind).await
-        };
-        if response.is_ok() {
-            context.failures.store(0, SeqCst);
-        }
-        match response {
-            Ok(r) if r.is_success() => serde_json::from_slice::<HeartbeatResponse>(&r.body)
-                .map_or(HeartbeatOutcome::NoAnswer, |r| HeartbeatOutcome::Accepted(Box::new(r))),
-            Ok(r) => HeartbeatOutcome::Refused(r.problem()),
-            Err(Failure { error, retry_after, .. }) => {
-                context.warn_of_failure(&error);
-                // A proxy can limit the rate of requests.
-                retry_after.map_or(HeartbeatOutcome::NoAnswer, |pause| {
-                    let problem = Problem::new(code::UNAVAILABLE, error.to_string());
-                    HeartbeatOutcome::Refused(problem.after(pause.as_millis() as u64))
-                })
-            }
-        }
-    })
 }

@@ -12,12 +12,37 @@ pub enum Error {
     /// The response has an unknown format.
     #[error("invalid response: {0}")]
     Unreadable(String),
-    /// An argument is invalid.
+    /// An argument is invalid, or a worker cannot continue: see [`Error::is_ended`].
     #[error("{0}")]
     Invalid(String),
     /// The member has left or was stopped.
     #[error("the member has left")]
     Closed,
+}
+
+/// Begins the text of the error for a member that ended by itself.
+const ENDED: &str = "the worker has stopped: ";
+
+impl Error {
+    /// The server's code, such as `STALE_TOKEN`. None if the server has not rejected anything.
+    pub fn code(&self) -> Option<&str> {
+        match self {
+            Error::Refused(problem) => Some(&problem.code),
+            _ => None,
+        }
+    }
+    /// Whether the member has ended, so that only a new one can continue.
+    pub fn is_ended(&self) -> bool {
+        match self {
+            Error::Closed => true,
+            Error::Invalid(text) => text.starts_with(ENDED),
+            _ => false,
+        }
+    }
+    #[cfg(not(madsim))]
+    pub(crate) fn ended(reason: impl std::fmt::Display) -> Error {
+        Error::Invalid(format!("{ENDED}{reason}"))
+    }
 }
 
 /// The text for users, because `main` prints the error that it returns with `Debug`.

@@ -1,16 +1,24 @@
 //! Guards: a worker checks its guard before each use of a partition. All guards of a member share
 //! one table, which the driver updates.
 
+mod table;
+
+pub use crate::offsets::Offset;
+pub(crate) use table::Table;
+
 use crate::{
     clock::{self, Nanos},
-    partition::{Granted, Partition},
+    error::Error,
+    offsets::Offsets,
+    partition::Partition,
 };
+use baton_api_types::CommittedOffset;
 use std::{
-    collections::BTreeMap,
     fmt,
+    panic::AssertUnwindSafe,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
+        Arc,
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst},
     },
     time::Duration,
 };
@@ -49,6 +57,13 @@ struct Cell {
     /// The partition has to be given back.
     ending: AtomicBool,
     ending_notify: Notify,
+    /// A check has seen the deadline pass.
+    lapsed: AtomicBool,
+    /// The last progress of the handler. `Nanos::MAX` while none is expected.
+    progressed: AtomicU64,
+    /// The number of calls of `run_blocking` whose work is not over.
+    blocking: AtomicUsize,
+    idle_notify: Notify,
 }
 
 impl Cell {
@@ -60,17 +75,36 @@ impl Cell {
             cap: AtomicU64::new(cap),
             ending: AtomicBool::new(stopped),
             ending_notify: Notify::new(),
+            lapsed: AtomicBool::new(false),
+            progressed: AtomicU64::new(Nanos::MAX),
+            blocking: AtomicUsize::new(0),
+            idle_notify: Notify::new(),
         })
     }
     /// The member hands out no more guards, and the work has to end.
     fn close(&self) {
         self.open.store(false, SeqCst);
+        self.ask_to_end();
+    }
+    fn ask_to_end(&self) {
         self.ending.store(true, SeqCst);
         self.ending_notify.notify_waiters();
     }
     fn stop(&self) {
         self.stopped.store(true, SeqCst);
         self.close();
+    }
+}
+
+/// Counts as blocking work until it is dropped.
+#[cfg(not(madsim))]
+struct Blocking(Arc<Cell>);
+
+#[cfg(not(madsim))]
+impl Drop for Blocking {
+    fn drop(&mut self) {
+        self.0.blocking.fetch_sub(1, SeqCst);
+        self.0.idle_notify.notify_waiters();
     }
 }
 
@@ -83,6 +117,10 @@ struct Lease {
     deadline: AtomicU64,
     /// Whether the deadline ends the use; see `Config::self_fencing`.
     fences: bool,
+    /// A cell has lapsed since the driver last looked.
+    has_lapsed: AtomicBool,
+    /// The wrapper lets programs use a guard inside `catch_unwind`.
+    offsets: AssertUnwindSafe<Arc<Offsets>>,
 }
 
 impl Guard {
@@ -95,16 +133,24 @@ impl Guard {
     }
     /// Returns the fencing token if the partition may be used now.
     ///
-    /// Call it before *each* external effect, not once for a batch of them.
+    /// Call it before *each* side effect, not once for a batch of them. Once it has failed, it
+    /// always fails.
     pub fn check(&self) -> Result<u64, Lost> {
-        // Read the deadline before `stopped`. When a lease expires, the cells are stopped before a
-        // later join moves the deadline, so a check that sees the new deadline also sees `stopped`.
-        let deadline = self.lease.deadline.load(SeqCst).min(self.cell.cap.load(SeqCst));
-        if self.lease.fences && clock::now() >= deadline {
+        if self.lease.process != std::process::id() {
             return Err(Lost);
         }
-        let is_child = self.lease.process != std::process::id();
-        if is_child || self.cell.stopped.load(SeqCst) { Err(Lost) } else { Ok(self.cell.token) }
+        // Read the deadline before `stopped`. When a lease expires, the cells are stopped before a
+        // later join moves the deadline, so a check that sees the new deadline also sees `stopped`.
+        let (deadline, cap) = (self.lease.deadline.load(SeqCst), self.cell.cap.load(SeqCst));
+        let now = clock::now();
+        if self.lease.fences && now >= deadline {
+            // The driver may be accepting a renewal at this moment. It then gives the grant up.
+            self.cell.stopped.store(true, SeqCst);
+            self.cell.lapsed.store(true, SeqCst);
+            self.lease.has_lapsed.store(true, SeqCst);
+        }
+        let is_over = self.cell.stopped.load(SeqCst) || (self.lease.fences && now >= cap);
+        if is_over { Err(Lost) } else { Ok(self.cell.token) }
     }
     /// Whether the work may go on. False as soon as the partition has to be given back, which is
     /// before the end of [`check`](Self::check).
@@ -130,6 +176,58 @@ impl Guard {
         }
         self.is_active()
     }
+    /// Runs blocking work on tokio's blocking pool. The partition is not released while the work
+    /// runs, even if this future is dropped. A panic of the work continues in the caller.
+    ///
+    /// Fails without starting the work if [`check`](Self::check) fails.
+    #[cfg(not(madsim))]
+    pub async fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Lost> {
+        self.cell.blocking.fetch_add(1, SeqCst);
+        let (blocking, guard) = (Blocking(self.cell.clone()), self.clone());
+        let task = tokio::task::spawn_blocking(move || {
+            let _blocking = blocking;
+            // The work may have waited long for a thread.
+            guard.check().map(|_| work())
+        });
+        task.await.unwrap_or_else(|e| match e.try_into_panic() {
+            Ok(panic) => std::panic::resume_unwind(panic),
+            Err(_) => Err(Lost), // The runtime shuts down.
+        })
+    }
+    /// Returns when no work of [`run_blocking`](Self::run_blocking) runs.
+    pub(crate) async fn idle(&self) {
+        loop {
+            // It receives `notify_waiters` from its creation on.
+            let notified = self.cell.idle_notify.notified();
+            if self.cell.blocking.load(SeqCst) == 0 {
+                return;
+            }
+            notified.await;
+        }
+    }
+    /// Reports that the handler makes progress, for the
+    /// [`progress_timeout`](crate::Builder::progress_timeout).
+    pub fn progress(&self) {
+        let renew = |last| (last != Nanos::MAX).then(clock::now);
+        let _ = self.cell.progressed.fetch_update(SeqCst, SeqCst, renew);
+    }
+    /// Starts or stops the progress timeout.
+    pub(crate) fn expect_progress(&self, on: bool) {
+        self.cell.progressed.store(if on { clock::now() } else { Nanos::MAX }, SeqCst);
+    }
+    /// Commits an offset under the token of this grant, and retries until `limit`. If the server
+    /// rejects it, [`Error::code`] says why.
+    pub async fn commit(&self, offset: i64, limit: Duration) -> Result<(), Error> {
+        self.lease.offsets.commit_one(self.offset(offset), limit).await
+    }
+    /// The committed offset of the partition, with its metadata. Retries until `limit`.
+    pub async fn committed(&self, limit: Duration) -> Result<Option<CommittedOffset>, Error> {
+        let Partition { topic, partition } = &self.partition;
+        Ok(self.lease.offsets.fetch(Some(topic), Some(*partition), limit).await?.pop())
+    }
     /// The name of the partition in a fence. It contains the group, because each group has tokens of
     /// its own.
     pub fn resource(&self) -> String {
@@ -148,123 +246,5 @@ impl Guard {
 impl fmt::Display for Guard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.partition.fmt(f)
-    }
-}
-
-/// An offset to commit. It has the token of the grant under which the work was done, so that the
-/// coordinator rejects late commits of an earlier grant.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Offset {
-    pub partition: Partition,
-    pub token: u64,
-    pub offset: i64,
-    pub metadata: Option<String>,
-}
-
-/// The grants of a member.
-pub(crate) struct Table {
-    lease: Arc<Lease>,
-    closed: AtomicBool,
-    cells: Mutex<BTreeMap<Partition, Arc<Cell>>>,
-}
-
-impl Table {
-    pub fn new(group: &str, fences: bool) -> Table {
-        let (group, process) = (group.into(), std::process::id());
-        Table {
-            lease: Arc::new(Lease { group, process, deadline: AtomicU64::new(0), fences }),
-            closed: AtomicBool::new(false),
-            cells: Mutex::default(),
-        }
-    }
-    fn guard_of(&self, partition: &Partition, cell: &Arc<Cell>) -> Guard {
-        Guard { partition: partition.clone(), cell: cell.clone(), lease: self.lease.clone() }
-    }
-    /// The guard of a partition that the listener knows.
-    pub fn guard(&self, partition: &Partition) -> Option<Guard> {
-        let cells = self.cells();
-        let cell = cells.get(partition).filter(|cell| cell.open.load(SeqCst))?;
-        Some(self.guard_of(partition, cell))
-    }
-    /// The guards of all partitions that the listener knows.
-    pub fn guards(&self) -> Vec<Guard> {
-        let cells = self.cells();
-        let open = cells.iter().filter(|(_, cell)| cell.open.load(SeqCst));
-        open.map(|(p, cell)| self.guard_of(p, cell)).collect()
-    }
-    pub fn renew(&self, deadline: Nanos) {
-        self.lease.deadline.store(deadline, SeqCst);
-    }
-    /// Adds grants. Their guards are only for `on_assigned`, until [`open`](Self::open).
-    pub fn grant(&self, granted: &[Granted]) -> Vec<Guard> {
-        let mut cells = self.cells();
-        granted
-            .iter()
-            .map(|(p, token)| {
-                let cell = Cell::new(*token, Nanos::MAX, self.closed.load(SeqCst));
-                if let Some(old) = cells.insert(p.clone(), cell.clone()) {
-                    old.stop();
-                }
-                self.guard_of(p, &cell)
-            })
-            .collect()
-    }
-    /// `on_assigned` has returned: the member hands out guards of these grants.
-    pub fn open(&self, guards: &[Guard]) {
-        guards.iter().for_each(|g| g.cell.open.store(true, SeqCst));
-    }
-    /// The listener cannot prepare or stop the partitions. Their guards are invalid from now on, but
-    /// the member keeps the grants.
-    pub fn suspend(&self, guards: &[Guard]) {
-        guards.iter().for_each(|g| g.cell.stop());
-    }
-    /// A new guard for another attempt to prepare a partition. None if the member has lost it.
-    pub fn reissue(&self, (partition, token): &Granted) -> Option<Guard> {
-        let mut cells = self.cells();
-        let cell = cells.get_mut(partition).filter(|cell| cell.token == *token)?;
-        cell.stop();
-        *cell = Cell::new(*token, cell.cap.load(SeqCst), false);
-        Some(self.guard_of(partition, cell))
-    }
-    /// `on_revoked` begins: the member hands out no more guards of these grants. Existing guards
-    /// stay valid. Returns the guards for the callback.
-    pub fn close(&self, granted: &[Granted]) -> Vec<Guard> {
-        let cells = self.cells();
-        let current = |(p, token): &Granted| {
-            let cell = cells.get(p).filter(|cell| cell.token == *token)?;
-            cell.close();
-            Some(self.guard_of(p, cell))
-        };
-        granted.iter().filter_map(current).collect()
-    }
-    pub fn cap(&self, granted: &Granted, at: Nanos) {
-        if let Some(cell) = self.cells().get(&granted.0).filter(|c| c.token == granted.1) {
-            cell.cap.store(at, SeqCst);
-        }
-    }
-    pub fn stop(&self, granted: &[Granted]) {
-        let mut cells = self.cells();
-        for (p, token) in granted {
-            if cells.get(p).is_some_and(|c| c.token == *token)
-                && let Some(cell) = cells.remove(p)
-            {
-                cell.stop();
-            }
-        }
-    }
-    /// Stops all grants, present and future. Returns those that were active.
-    pub fn stop_all(&self) -> Vec<Granted> {
-        let mut cells = self.cells();
-        self.closed.store(true, SeqCst);
-        std::mem::take(&mut *cells)
-            .into_iter()
-            .map(|(p, cell)| {
-                cell.stop();
-                (p, cell.token)
-            })
-            .collect()
-    }
-    fn cells(&self) -> MutexGuard<'_, BTreeMap<Partition, Arc<Cell>>> {
-        self.cells.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

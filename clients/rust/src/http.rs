@@ -11,6 +11,7 @@ mod nodes;
 mod retry_after;
 #[cfg(madsim)]
 pub mod sim_intercept;
+mod token;
 
 pub use download::Download;
 pub(crate) use exchange::Outgoing;
@@ -30,6 +31,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
+use token::Token;
 use tokio::select;
 
 type Sender = SendRequest<Full<Bytes>>;
@@ -64,7 +66,7 @@ impl Reply {
 #[derive(Clone)]
 pub struct HttpClient {
     tls: Option<Arc<ClientTls>>,
-    authorization: Option<HeaderValue>,
+    token: Option<Arc<Token>>,
     idle: Arc<Mutex<BTreeMap<Address, Vec<Sender>>>>,
     selector: Arc<Mutex<NodeSelector>>,
 }
@@ -78,7 +80,8 @@ pub(crate) enum RequestKind {
 }
 impl HttpClient {
     /// `nodes` are addresses of the form `host:port` or `https://host:port`, of nodes or of a proxy
-    /// in front of them. `https://host` means port 443.
+    /// in front of them. `https://host` means port 443. A path after the port is put before the
+    /// path of each request.
     pub fn new(nodes: Vec<String>, credentials: &Credentials) -> Result<HttpClient, Error> {
         let has_tls =
             credentials.ca.is_some() || nodes.iter().any(|n| n.trim().starts_with("https://"));
@@ -96,23 +99,28 @@ impl HttpClient {
             })
             .transpose()
             .map_err(|e| Error::Invalid(e.to_string()))?;
-        let authorization = credentials.token.as_ref().map(|token| {
-            // Some editors begin each file with a byte order mark.
-            let token = token.trim_start_matches('\u{feff}').trim();
-            if token.is_empty() {
-                return Err(Error::Invalid("the token is empty".into()));
-            }
-            let mut value = HeaderValue::try_from(format!("Bearer {token}"))
-                .map_err(|_| Error::Invalid("the token contains invalid characters".into()))?;
-            value.set_sensitive(true);
-            Ok::<_, Error>(value)
-        });
+        let token = credentials.token.as_deref().map(Token::fixed).transpose()?;
         Ok(HttpClient {
             tls: tls.map(Arc::new),
-            authorization: authorization.transpose()?,
+            token: token.map(Arc::new),
             idle: Arc::default(),
             selector: Arc::new(Mutex::new(NodeSelector::new(nodes))),
         })
+    }
+    /// Takes the token from this file for each request.
+    pub(crate) fn with_token_file(self, path: std::path::PathBuf) -> Result<HttpClient, Error> {
+        Ok(HttpClient { token: Some(Arc::new(Token::file(path)?)), ..self })
+    }
+    /// A clone for another runtime. A connection works only while the runtime that opened it runs.
+    pub(crate) fn with_own_connections(&self) -> HttpClient {
+        HttpClient { idle: Arc::default(), ..self.clone() }
+    }
+    pub(crate) fn authorization(&self) -> Option<HeaderValue> {
+        self.token.as_ref().map(|token| token.header())
+    }
+    /// Why the token file has no usable token now.
+    pub(crate) fn token_problem(&self) -> Option<Error> {
+        self.token.as_ref()?.problem()
     }
     fn selector(&self) -> MutexGuard<'_, NodeSelector> {
         self.selector.lock().unwrap_or_else(PoisonError::into_inner)

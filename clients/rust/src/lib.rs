@@ -5,8 +5,9 @@
 //! [`Guard::check`] before *each* use of a partition, and it passes the token to the sink.
 //! [`run`] is the shortest way to a worker; `examples/worker.rs` shows a member in a larger program.
 //!
-//! `machine` contains the rules, without clock and network. `driver` runs it.
+//! `machine` contains the rules, without clock and network. `driver` runs it on the lease thread.
 pub mod admin;
+mod builder;
 mod callbacks;
 pub mod clock;
 mod context;
@@ -18,25 +19,33 @@ mod event;
 #[path = "../../../api/src/flush_on_write.rs"]
 mod flush_on_write;
 pub mod guard;
+mod heartbeat;
 pub mod http;
+mod lease_thread;
+mod log;
+#[doc(hidden)]
 pub mod machine;
 pub mod member;
+mod offsets;
 mod panics;
 pub mod partition;
 mod random;
 #[cfg(not(madsim))]
 mod run;
+#[cfg(all(unix, not(madsim)))]
+mod signals;
 pub mod work;
 
 pub use admin::Admin;
 pub use baton_api_types::{CommitResult, CommittedOffset};
+pub use builder::Builder;
 pub use credentials::Credentials;
 pub use error::Error;
 pub use guard::{Guard, Lost, Offset};
 #[cfg(madsim)]
 pub use http::sim_intercept;
 pub use machine::StopReason;
-pub use member::{Builder, EndReason, Event, Listener, ListenerError, Member};
+pub use member::{EndReason, Event, Listener, ListenerError, Member};
 pub use partition::{Granted, Partition};
 #[cfg(not(madsim))]
 pub use run::run;

@@ -1,187 +1,70 @@
 //! The public interface of a group member: build it, get guards, commit offsets, leave.
 
 pub use crate::{
+    builder::Builder,
     callbacks::{Listener, ListenerError},
     event::{EndReason, Event},
 };
 
 use crate::{
-    admin::{json, read},
-    callbacks::{CallQueue, RETRY_PAUSE},
-    context::{EventHook, Identity, MemberContext},
-    credentials::Credentials,
-    driver::{Leave, MemberDriver},
+    builder::Settings,
+    callbacks::{CallQueue, Report},
+    clock,
+    context::{EventHook, GiveUp, MemberContext},
+    driver::{Leave, MemberDriver, Pace},
     error::Error,
     guard::{Guard, Offset, Table},
-    http::{HttpClient, escape},
-    machine::{Config, MemberStateMachine},
-    panics::panic_message,
+    http::HttpClient,
+    lease_thread::{self, IS_SEPARATE, Task},
+    log::Log,
+    machine::MemberStateMachine,
+    offsets::{Identity, Offsets},
+    panics::catch,
     partition::Partition,
     random::entropy,
 };
-use baton_api_types::{
-    CommitOffset, CommitRequest, CommitResponse, CommitResult, CommittedOffset, OffsetsResponse,
-    hex128,
-};
-use futures_util::FutureExt;
-use hyper::Method;
+use baton_api_types::{CommitResult, CommittedOffset, hex128};
 use std::{
     future::Future,
-    panic::AssertUnwindSafe,
     sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, AtomicU32, Ordering::SeqCst},
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     },
     time::Duration,
 };
 use tokio::{
     sync::{Notify, mpsc, oneshot, watch},
-    task::JoinHandle,
-    time::timeout,
+    time::{sleep, timeout},
 };
 
-/// Settings of a member.
-pub struct Builder<L> {
-    nodes: Vec<String>,
-    credentials: Credentials,
-    group: String,
-    member_id: Option<String>,
-    config: Config,
-    leave_timeout: Duration,
-    retry_pause: Duration,
-    listener: L,
-    hook: Option<EventHook>,
-}
-
 impl<L: Listener> Builder<L> {
-    /// For a cluster with TLS or authentication.
-    pub fn credentials(mut self, credentials: Credentials) -> Self {
-        self.credentials = credentials;
-        self
-    }
-    /// The topics to subscribe to.
-    pub fn topics<S: Into<String>>(mut self, topics: impl IntoIterator<Item = S>) -> Self {
-        self.config.topics = topics.into_iter().map(Into::into).collect();
-        self
-    }
-    /// Sets a fixed member id. The default is a new random id at each start, which suits most
-    /// workers.
-    pub fn member_id(mut self, id: impl Into<String>) -> Self {
-        self.member_id = Some(id.into());
-        self
-    }
-    /// Time limit for `on_revoked`, 1 s to 1 h; default 60 s.
-    pub fn rebalance_timeout(mut self, limit: Duration) -> Self {
-        self.config.rebalance_timeout_ms = limit.as_millis() as u64;
-        self
-    }
-    pub fn instance_id(mut self, id: impl Into<String>) -> Self {
-        self.config.instance_id = Some(id.into());
-        self
-    }
-    pub fn rack(mut self, rack: impl Into<String>) -> Self {
-        self.config.rack = Some(rack.into());
-        self
-    }
-    pub fn assignor(mut self, name: impl Into<String>) -> Self {
-        self.config.assignor = Some(name.into());
-        self
-    }
-    /// States that every earlier process with this member id is dead. The join then does not wait
-    /// for its session to expire.
-    pub fn predecessor_dead(mut self, dead: bool) -> Self {
-        self.config.predecessor_dead = dead;
-        self
-    }
-    /// Enables long polls: the server delays a response until something changes, at most this long
-    /// and at most a fifth of the lease. Rebalances are faster then. Off by default.
-    pub fn long_poll(mut self, wait: Duration) -> Self {
-        self.config.long_poll_ms = wait.as_millis() as u64;
-        self
-    }
-    /// Time limit for one attempt of a heartbeat; default 1.5 s.
-    pub fn request_timeout(mut self, limit: Duration) -> Self {
-        self.config.request_timeout_ms = (limit.as_millis() as u64).max(1);
-        self
-    }
-    /// Time limit for the leave request with its retries; default 5 s.
-    pub fn leave_timeout(mut self, limit: Duration) -> Self {
-        self.leave_timeout = limit;
-        self
-    }
-    /// Sets a function that receives every event. It runs in the task of the member and must not
-    /// block.
-    pub fn on_event(mut self, hook: impl Fn(&Event) + Send + Sync + 'static) -> Self {
-        self.hook = Some(Arc::new(hook));
-        self
-    }
-    /// With false the member ignores its deadline. Only for tests that show why it must not.
-    #[doc(hidden)]
-    pub fn self_fencing(mut self, on: bool) -> Self {
-        self.config.self_fencing = on;
-        self
-    }
-    /// The first pause after a partition could not be prepared. Only for tests, which are faster
-    /// with a short one.
-    #[doc(hidden)]
-    pub fn retry_pause(mut self, pause: Duration) -> Self {
-        self.retry_pause = pause;
-        self
-    }
-    /// Sets the listener for changes of the assignment.
-    pub fn listener<M: Listener>(self, listener: M) -> Builder<M> {
-        Builder {
-            nodes: self.nodes,
-            credentials: self.credentials,
-            group: self.group,
-            member_id: self.member_id,
-            config: self.config,
-            leave_timeout: self.leave_timeout,
-            retry_pause: self.retry_pause,
-            listener,
-            hook: self.hook,
-        }
-    }
-
     /// Starts the member. It joins in the background and runs until it leaves or is dropped.
-    pub async fn spawn(mut self) -> Result<Member, Error> {
-        if self.group.is_empty() {
-            return Err(Error::Invalid("the group id is empty".into()));
-        }
-        self.config.member_id_is_random = self.member_id.is_none();
-        self.config.member_id = self.member_id.unwrap_or_else(|| hex128(entropy()));
-        if self.config.member_id.is_empty() {
-            return Err(Error::Invalid("the member id is empty".into()));
-        }
-        let http = HttpClient::new(self.nodes, &self.credentials)?;
-        let machine = MemberStateMachine::new(self.config.clone(), Box::new(entropy));
-        let identity = Identity {
-            member_id: self.config.member_id.clone(),
-            incarnation: machine.incarnation(),
-            commit_seq: 0,
-        };
+    pub async fn spawn(self) -> Result<Member, Error> {
+        let Builder { settings: mut s, listener } = self;
+        s.config.member_id_is_random = s.member_id.is_none();
+        s.config.member_id = s.member_id.take().unwrap_or_else(|| hex128(entropy()));
+        validate(&s)?;
+        let lease_thread = lease_thread::runtime()?;
+        let machine = MemberStateMachine::new(s.config.clone(), Box::new(entropy));
         let (give_ups, give_up_queue) = mpsc::unbounded_channel();
-        let context = Arc::new(MemberContext {
-            table: Table::new(&self.group, self.config.self_fencing),
-            group: self.group,
-            http,
-            identity: Mutex::new(identity),
-            joined: AtomicBool::new(false),
-            joined_notify: Notify::new(),
-            failures: AtomicU32::new(0),
-            hook: self.hook,
-            give_ups,
-        });
-        let rebalance_timeout = Duration::from_millis(self.config.rebalance_timeout_ms);
+        let context = Arc::new(context(&s, &machine, give_ups)?);
+        let rebalance_timeout = Duration::from_millis(s.config.rebalance_timeout_ms);
         let (calls, call_queue) = mpsc::unbounded_channel();
         let (report_queue, reports) = mpsc::unbounded_channel();
         let (leave, leaves) = mpsc::channel(1);
-        let callbacks = tokio::spawn(self.listener.serve(CallQueue {
+        let queue = CallQueue {
             context: context.clone(),
             calls: call_queue,
-            reports: report_queue,
-            retry_pause: self.retry_pause,
-        }));
+            reports: report_queue.clone(),
+            retry_pause: s.retry_pause,
+        };
+        let mut tasks = vec![Task(tokio::spawn(async move {
+            if let Err(panic) = catch(listener.serve(queue)).await {
+                let _ = report_queue.send(Report::Failed(panic));
+            }
+        }))];
+        let stall_timeout = IS_SEPARATE.then_some(s.stall_timeout);
+        tasks.extend(stall_timeout.map(|limit| Task(tokio::spawn(pulse(context.clone(), limit)))));
         let driver = MemberDriver {
             machine,
             context: context.clone(),
@@ -189,35 +72,97 @@ impl<L: Listener> Builder<L> {
             reports,
             leaves,
             give_ups: give_up_queue,
-            leave_timeout: self.leave_timeout,
+            leave_timeout: s.leave_timeout,
             notices: Vec::new(),
-            config: self.config,
+            config: s.config,
+            stall_timeout,
+            progress_timeout: s.progress_timeout,
+            pace: Pace::default(),
         };
         let (end, ended) = watch::channel(None);
         let shared = context.clone();
-        let driver = tokio::spawn(async move {
-            let result = AssertUnwindSafe(driver.run()).catch_unwind().await;
-            let reason = result.unwrap_or_else(|panic| {
+        tasks.push(Task(lease_thread.spawn(async move {
+            let reason = catch(driver.run()).await.unwrap_or_else(|panic| {
                 shared.stop_all_guards();
-                EndReason::Failed(panic_message(&*panic))
+                EndReason::Failed(panic)
             });
-            if reason != EndReason::Left {
-                tracing::error!(group = %shared.group, "{reason}");
+            if matches!(reason, EndReason::Failed(_)) {
+                shared.log.error(&reason.to_string());
             }
             end.send_replace(Some(reason));
-        });
-        Ok(Member { context, leave, rebalance_timeout, driver, callbacks, ended })
+        })));
+        Ok(Member { context, leave, rebalance_timeout, tasks, ended })
+    }
+}
+
+fn validate(s: &Settings) -> Result<(), Error> {
+    let problem = if s.group.is_empty() {
+        "the group id is empty"
+    } else if s.config.member_id.is_empty() {
+        "the member id is empty"
+    } else if s.stall_timeout.is_zero() || s.progress_timeout.is_some_and(|t| t.is_zero()) {
+        "the stall timeout and the progress timeout must be above zero"
+    } else {
+        return Ok(());
+    };
+    Err(Error::Invalid(problem.into()))
+}
+
+fn context(
+    s: &Settings,
+    machine: &MemberStateMachine,
+    give_ups: mpsc::UnboundedSender<GiveUp>,
+) -> Result<MemberContext, Error> {
+    let mut http = HttpClient::new(s.nodes.clone(), &s.credentials)?;
+    if let Some(path) = &s.token_file {
+        http = http.with_token_file(path.clone())?;
+    }
+    let (member_id, incarnation) = (machine.member_id().into(), machine.incarnation());
+    let identity = Identity { member_id, incarnation, commit_seq: 0 };
+    let offsets = Arc::new(Offsets::new(&s.group, http.clone(), identity));
+    Ok(MemberContext {
+        table: Table::new(&s.group, s.config.self_fencing, offsets.clone()),
+        group: s.group.clone(),
+        http: if IS_SEPARATE { http.with_own_connections() } else { http },
+        log: Log::new(&s.group, s.logs_to_stderr),
+        offsets,
+        joined: AtomicBool::new(false),
+        joined_notify: Notify::new(),
+        connected_until: AtomicU64::new(0),
+        runtime_ran: AtomicU64::new(clock::now()),
+        hook: s.hook.clone().map(in_current_runtime),
+        give_ups,
+    })
+}
+
+/// Tasks that the hook spawns belong on the program's runtime, not on the lease thread.
+fn in_current_runtime(hook: EventHook) -> EventHook {
+    #[cfg(not(madsim))]
+    let hook = {
+        let runtime = tokio::runtime::Handle::current();
+        Arc::new(move |event: &Event| {
+            let _entered = runtime.enter();
+            hook(event)
+        })
+    };
+    hook
+}
+
+/// Shows the lease thread that the program's runtime runs.
+async fn pulse(context: Arc<MemberContext>, stall_timeout: Duration) {
+    loop {
+        context.runtime_ran.store(clock::now(), SeqCst);
+        sleep((stall_timeout / 4).min(Duration::from_secs(1))).await;
     }
 }
 
 /// A running member. Dropping it without `leave` is equivalent to a crash: its partitions are free
 /// when its session expires.
 pub struct Member {
-    context: Arc<MemberContext>,
+    pub(crate) context: Arc<MemberContext>,
     leave: mpsc::Sender<Leave>,
     rebalance_timeout: Duration,
-    driver: JoinHandle<()>,
-    callbacks: JoinHandle<()>,
+    tasks: Vec<Task<()>>,
     ended: watch::Receiver<Option<EndReason>>,
 }
 
@@ -228,33 +173,19 @@ impl Member {
         nodes: impl IntoIterator<Item = S>,
         group: impl Into<String>,
     ) -> Builder<()> {
-        let config = Config {
-            member_id: String::new(),
-            member_id_is_random: true,
-            topics: Vec::new(),
-            rebalance_timeout_ms: 60_000,
-            instance_id: None,
-            rack: None,
-            assignor: None,
-            predecessor_dead: false,
-            long_poll_ms: 0,
-            request_timeout_ms: 1_500,
-            self_fencing: true,
-        };
-        Builder {
-            nodes: nodes.into_iter().map(Into::into).collect(),
-            credentials: Credentials::default(),
-            group: group.into(),
-            member_id: None,
-            config,
-            leave_timeout: Duration::from_secs(5),
-            retry_pause: RETRY_PAUSE,
-            listener: (),
-            hook: None,
-        }
+        let nodes = nodes.into_iter().map(Into::into).collect();
+        Builder { settings: Settings::new(nodes, group.into()), listener: () }
     }
     pub fn member_id(&self) -> String {
-        self.context.identity(|i| i.member_id.clone())
+        self.context.offsets.identity(|i| i.member_id.clone())
+    }
+    /// Whether the member is in the group with a valid lease, for a health probe.
+    pub fn connected(&self) -> bool {
+        clock::now() < self.context.connected_until.load(SeqCst)
+    }
+    /// Whether the member has ended; [`ended`](Self::ended) returns the reason.
+    pub fn has_ended(&self) -> bool {
+        self.ended.borrow().is_some() || self.ended.has_changed().is_err()
     }
     /// Returns when the member has joined the group for the first time.
     pub async fn joined(&self) {
@@ -299,31 +230,7 @@ impl Member {
         offsets: &[Offset],
         limit: Duration,
     ) -> Result<Vec<CommitResult>, Error> {
-        // All attempts of a commit have the same number. If a later commit is applied first, a
-        // delayed attempt of this one is rejected as stale.
-        let identity = self.context.identity(|i| {
-            i.commit_seq += 1;
-            i.clone()
-        });
-        let offsets = offsets.iter().map(|o| CommitOffset {
-            topic: o.partition.topic.clone(),
-            partition: o.partition.partition,
-            token: Some(o.token),
-            offset: o.offset,
-            metadata: o.metadata.clone(),
-            leader_epoch: None,
-        });
-        let request = CommitRequest {
-            member_id: Some(identity.member_id),
-            incarnation: Some(hex128(identity.incarnation)),
-            commit_seq: Some(identity.commit_seq),
-            timeout_ms: Some((limit.as_millis() as u64).clamp(1, 1_500)),
-            offsets: offsets.collect(),
-        };
-        let path = format!("/v1/groups/{}/offsets", escape(&self.context.group));
-        let reply =
-            self.context.http.call(Method::PUT, &path, Some(json(&request)?), limit).await?;
-        Ok(read::<CommitResponse>(&reply)?.results)
+        self.context.offsets.commit(offsets, limit).await
     }
 
     /// Returns the committed offsets of all topics, of one topic or of one partition. Partitions
@@ -334,19 +241,12 @@ impl Member {
         partition: Option<i32>,
         limit: Duration,
     ) -> Result<Vec<CommittedOffset>, Error> {
-        let mut path = format!("/v1/groups/{}/offsets", escape(&self.context.group));
-        if let Some(t) = topic {
-            path.push_str(&format!("?topic={}", escape(t)));
-        }
-        if let (Some(_), Some(p)) = (topic, partition) {
-            path.push_str(&format!("&partition={p}"));
-        }
-        let reply = self.context.http.call(Method::GET, &path, None, limit).await?;
-        Ok(read::<OffsetsResponse>(&reply)?.offsets)
+        self.context.offsets.fetch(topic, partition, limit).await
     }
 
     /// Calls `on_revoked` for all partitions, then leaves the group, so that other members get them
-    /// immediately. After an error they are free when the session expires.
+    /// immediately. After an error they are free when the session expires. A member with an
+    /// instance id keeps its place for one session instead.
     pub async fn leave(self) -> Result<(), Error> {
         self.request_leave(self.rebalance_timeout).await
     }
@@ -379,8 +279,7 @@ impl Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        self.driver.abort();
-        self.callbacks.abort();
+        self.tasks.clear();
         self.context.stop_all_guards();
     }
 }

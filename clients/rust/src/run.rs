@@ -1,21 +1,28 @@
 //! The whole life of a worker in one call.
 
+#[cfg(unix)]
+use crate::signals::StopSignal;
 use crate::{
-    callbacks::ListenerError, credentials::Credentials, error::Error, guard::Guard, member::Member,
+    builder::Builder,
+    callbacks::{Listener, ListenerError},
+    credentials::Credentials,
+    error::Error,
+    guard::Guard,
+    lease_thread::{self, Task},
+    log::Log,
+    member::Member,
 };
 use std::{env, fs, future::Future, time::Duration};
 use tokio::select;
 
-/// Kubernetes kills a process 30 s after SIGTERM.
-const LEAVE_LIMIT: Duration = Duration::from_secs(25);
 const LONG_POLL: Duration = Duration::from_secs(2);
 
 /// Runs `work` for each partition of `topic` that this process owns, until SIGTERM or Ctrl-C. Then
 /// it gives the partitions back, and others get them at once.
 ///
-/// [`Builder::work`](crate::Builder::work) says when the function is called and when it has to end.
-/// The addresses of the nodes come from `BATON_SERVERS`, the credentials from `BATON_CA` and
-/// `BATON_TOKEN_FILE` or `BATON_TOKEN`, as for the command line.
+/// [`Builder::work`] says when the function is called and when it has to return. The addresses of
+/// the nodes and the credentials come from the environment ([`Member::from_env`]). For other
+/// options use [`Builder::run`].
 ///
 /// ```no_run
 /// use std::time::Duration;
@@ -40,58 +47,74 @@ where
     F: Fn(Guard) -> W + Send + Sync + 'static,
     W: Future<Output = Result<(), ListenerError>> + Send + 'static,
 {
-    let stop = stop_signal().map_err(|e| Error::Invalid(format!("no signals: {e}")))?;
-    let member = Member::builder(servers(), group)
-        .credentials(credentials()?)
-        .topics([topic])
-        .long_poll(LONG_POLL)
-        .work(work)
-        .spawn()
-        .await?;
-    select! {
-        () = stop => {}
-        reason = member.ended() => return Err(Error::Invalid(reason.to_string())),
-    }
-    member.leave_within(LEAVE_LIMIT).await
+    Member::from_env(group).topics([topic]).work(work).run().await
 }
 
-/// Begins to listen, and resolves when this process is asked to end.
-#[cfg(unix)]
-fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
-    use tokio::signal::unix::{SignalKind, signal};
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    Ok(async move {
-        select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
+impl Member {
+    /// Configures a member with long polls, and with the settings of the command line:
+    /// `BATON_SERVERS`, `BATON_CA`, and `BATON_TOKEN_FILE` or else `BATON_TOKEN`.
+    pub fn from_env(group: impl Into<String>) -> Builder<()> {
+        let group = group.into();
+        let list = setting("BATON_SERVERS").unwrap_or_else(|| "127.0.0.1:7600".into());
+        let servers = list.split(',').map(str::trim).filter(|s| !s.is_empty());
+        let (ca, token) = (setting("BATON_CA").map(Into::into), setting("BATON_TOKEN"));
+        let builder = Member::builder(servers, &group).long_poll(LONG_POLL);
+        let Some(file) = setting("BATON_TOKEN_FILE") else {
+            return builder.credentials(Credentials { ca, token });
+        };
+        let differs = |t: String| fs::read_to_string(&file).is_ok_and(|f| f.trim() != t.trim());
+        if token.is_some_and(differs) {
+            Log::new(&group, true).warn("BATON_TOKEN is ignored, because BATON_TOKEN_FILE is set");
         }
-    })
+        builder.credentials(Credentials { ca, token: None }).token_file(file)
+    }
 }
+
+impl<L: Listener> Builder<L> {
+    /// Runs the member until SIGTERM or Ctrl-C, then leaves the group within the
+    /// [`shutdown_timeout`](Self::shutdown_timeout). A second Ctrl-C terminates the process.
+    ///
+    /// If the program has no `tracing` subscriber, the log goes to standard error.
+    pub async fn run(mut self) -> Result<(), Error> {
+        let no_signals = |e| Error::Invalid(format!("cannot listen for signals: {e}"));
+        let stop = StopSignal::listen().map_err(no_signals)?;
+        self.settings.logs_to_stderr = true;
+        let limit = self.settings.shutdown_timeout;
+        let member = self.spawn().await?;
+        // The program's runtime may be too busy to notice a signal or a time limit.
+        let mut task = Task(lease_thread::runtime()?.spawn(async move {
+            select! {
+                received = stop.received() => received.map_err(no_signals)?,
+                reason = member.ended() => return Err(Error::ended(reason)),
+            }
+            member.context.log.info("stopping: releasing all partitions; Ctrl-C exits at once");
+            member.leave_within(limit).await
+        }));
+        (&mut task.0).await.unwrap_or_else(|e| Err(Error::ended(e)))
+    }
+}
+
 #[cfg(not(unix))]
-fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
-    Ok(async {
-        let _ = tokio::signal::ctrl_c().await;
-    })
+struct StopSignal;
+
+#[cfg(not(unix))]
+impl StopSignal {
+    fn listen() -> std::io::Result<StopSignal> {
+        Ok(StopSignal)
+    }
+    /// The handler stays installed, so every later Ctrl-C has to terminate the process.
+    async fn received(&self) -> std::io::Result<()> {
+        tokio::signal::ctrl_c().await?;
+        tokio::spawn(async {
+            if tokio::signal::ctrl_c().await.is_ok() {
+                std::process::exit(130);
+            }
+        });
+        Ok(())
+    }
 }
 
 /// An environment variable that is not empty.
 fn setting(name: &str) -> Option<String> {
     env::var(name).ok().filter(|text| !text.trim().is_empty())
-}
-
-fn servers() -> Vec<String> {
-    let list = setting("BATON_SERVERS").unwrap_or_else(|| "127.0.0.1:7600".into());
-    list.split(',').map(|server| server.trim().to_string()).filter(|s| !s.is_empty()).collect()
-}
-
-fn credentials() -> Result<Credentials, Error> {
-    let read = |file: String| {
-        fs::read_to_string(&file).map_err(|e| Error::Invalid(format!("{file} cannot be read: {e}")))
-    };
-    let token = setting("BATON_TOKEN_FILE").map(read).transpose()?.or(setting("BATON_TOKEN"));
-    Ok(Credentials {
-        ca: setting("BATON_CA").map(Into::into),
-        token: token.map(|token| token.trim().to_string()),
-    })
 }

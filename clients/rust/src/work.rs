@@ -3,18 +3,27 @@
 //! Each function ends, fails and is confirmed alone: one that hangs delays no other partition.
 
 use crate::{
+    builder::Builder,
     callbacks::{CallQueue, Listener, ListenerCall, ListenerError, Report},
     clock::{self, MS, Nanos},
     context::MemberContext,
-    event::Event,
-    guard::Guard,
+    guard::{Guard, Lost},
+    log::with_sources,
     machine::Callback,
-    member::Builder,
     panics::catch,
     partition::{Granted, Partition},
 };
-use std::{collections::BTreeMap, future::Future, sync::Arc, time::Duration};
-use tokio::{select, sync::mpsc, task::JoinHandle, time::sleep};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    future::Future,
+    sync::Arc,
+    time::Duration,
+};
+use tokio::{
+    select,
+    sync::{Notify, mpsc},
+    time::sleep,
+};
 
 /// From this failure in a row on, the member gives the partition up.
 const FAILURES_MAX: u32 = 3;
@@ -29,8 +38,11 @@ impl<L: Listener> Builder<L> {
     ///
     /// The function has to end when [`Guard::sleep`] returns false or [`Guard::ended`] returns:
     /// only then do others get the partition. If it returns earlier, the partition stays with this
-    /// member, without work. If it fails, it is called again after 1 s, then 2 s, up to 60 s. From
-    /// the third failure on the member gives the partition up, and another one gets it.
+    /// member, without work. If it fails or panics, it is called again after 1 s, then 2 s, up to
+    /// 60 s. From the third failure on the member gives the partition up, and another one gets it.
+    ///
+    /// Use [`Guard::run_blocking`] for blocking work. The release does not wait for tasks and threads
+    /// that the function starts in other ways.
     pub fn work<F, W>(self, function: F) -> Builder<Work<F>>
     where
         F: Fn(Guard) -> W + Send + Sync + 'static,
@@ -58,6 +70,7 @@ where
             retry_pause,
             ended,
             running: BTreeMap::new(),
+            lost: VecDeque::new(),
             stuck: BTreeMap::new(),
             failures: BTreeMap::new(),
         };
@@ -68,12 +81,13 @@ where
 /// A function that has not ended.
 struct Running {
     token: u64,
-    task: JoinHandle<()>,
-    /// What the driver waits for, and since when.
-    asked: Option<(Callback, Nanos)>,
+    /// Drops the function at its next await.
+    cancel: Arc<Notify>,
+    /// What the driver waits for.
+    asked: Option<Callback>,
 }
 
-/// Tells that a function has ended, also if its task was aborted.
+/// Tells that a function and its blocking work have ended.
 struct Ending {
     granted: Granted,
     /// Failures in a row.
@@ -93,6 +107,8 @@ struct Functions<F> {
     retry_pause: Duration,
     ended: mpsc::UnboundedSender<(Granted, u32)>,
     running: BTreeMap<Partition, Running>,
+    /// Lost grants whose functions were running, with the time until which the member waits.
+    lost: VecDeque<(Nanos, Granted)>,
     /// Functions that did not end after a loss, with the later grant that waits for them.
     stuck: BTreeMap<Partition, (u64, Option<Guard>)>,
     /// How often the function of a partition has failed in a row.
@@ -110,7 +126,7 @@ where
         mut endings: mpsc::UnboundedReceiver<(Granted, u32)>,
     ) {
         loop {
-            let limit = self.lost().map(|(_, since)| since + LOST_LIMIT_MS * MS).min();
+            let limit = self.lost.front().map(|(until, _)| *until);
             let pause = limit.unwrap_or(Nanos::MAX).saturating_sub(clock::now());
             select! { biased;
                 Some((granted, failures)) = endings.recv() => self.function_ended(granted, failures),
@@ -147,18 +163,32 @@ where
     fn start(&mut self, guard: Guard) {
         let granted = (guard.partition().clone(), guard.token());
         let failures = self.failures.get(&granted.0).copied().unwrap_or(0);
-        let ending = Ending { granted, failures, queue: self.ended.clone() };
-        let (partition, token) = (guard.partition().clone(), guard.token());
+        let mut ending = Ending { granted, failures, queue: self.ended.clone() };
         let (function, context) = (self.function.clone(), self.context.clone());
-        let task = tokio::spawn(repeat(function, guard, context, self.retry_pause, ending));
-        self.running.insert(partition, Running { token, task, asked: None });
+        let (cancel, pause) = (Arc::new(Notify::new()), self.retry_pause);
+        let running = Running { token: guard.token(), cancel: cancel.clone(), asked: None };
+        self.running.insert(guard.partition().clone(), running);
+        tokio::spawn(async move {
+            select! { biased;
+                () = cancel.notified() => {}
+                () = repeat(&*function, &guard, &context, pause, &mut ending) => {}
+            }
+            guard.idle().await;
+            drop(ending);
+        });
     }
 
     /// The driver waits until the functions have ended. Their guards tell them.
     fn ask(&mut self, callback: Callback, granted: Vec<Granted>) {
         for (partition, token) in granted {
             match self.running.get_mut(&partition).filter(|r| r.token == token) {
-                Some(running) => running.asked = Some((callback, clock::now())),
+                Some(running) => {
+                    running.asked = Some(callback);
+                    if callback == Callback::Lost {
+                        self.lost
+                            .push_back((clock::now() + LOST_LIMIT_MS * MS, (partition, token)));
+                    }
+                }
                 None => self.report(callback, (partition, token)),
             }
         }
@@ -166,42 +196,37 @@ where
 
     fn function_ended(&mut self, granted: Granted, failures: u32) {
         let (partition, token) = &granted;
-        self.failures.insert(partition.clone(), failures);
-        self.failures.retain(|_, n| *n > 0);
+        match failures {
+            0 => self.failures.remove(partition),
+            _ => self.failures.insert(partition.clone(), failures),
+        };
         if self.stuck.get(partition).is_some_and(|(stuck, _)| stuck == token) {
             let waiting = self.stuck.remove(partition).and_then(|(_, guard)| guard);
             if let Some(guard) = waiting.filter(Guard::is_active) {
                 self.start(guard);
             }
         } else if self.running.get(partition).is_some_and(|r| r.token == *token)
-            && let Some((callback, _)) = self.running.remove(partition).and_then(|r| r.asked)
+            && let Some(callback) = self.running.remove(partition).and_then(|r| r.asked)
         {
             self.report(callback, granted);
         }
     }
 
-    /// The partitions that are lost and whose functions still run.
-    fn lost(&self) -> impl Iterator<Item = (&Partition, Nanos)> {
-        self.running.iter().filter_map(|(p, r)| match r.asked {
-            Some((Callback::Lost, since)) => Some((p, since)),
-            _ => None,
-        })
-    }
-
     /// Does not wait any longer for functions of lost partitions. The member refuses these
     /// partitions until the functions have ended.
     fn abandon_lost(&mut self) {
-        let latest = clock::now().saturating_sub(LOST_LIMIT_MS * MS);
-        let late: Vec<Partition> =
-            self.lost().filter(|(_, since)| *since <= latest).map(|(p, _)| p.clone()).collect();
-        for partition in late {
+        let now = clock::now();
+        while let Some((_, (partition, token))) = self.lost.pop_front_if(|(until, _)| *until <= now)
+        {
+            if self.running.get(&partition).is_none_or(|r| r.token != token) {
+                continue;
+            }
             let Some(running) = self.running.remove(&partition) else { continue };
-            running.task.abort(); // it ends at its next await
-            tracing::error!(
-                group = %self.context.group,
+            running.cancel.notify_one();
+            self.context.log.error(&format!(
                 "the function of {partition} still runs {} s after the partition was lost",
                 LOST_LIMIT_MS / 1_000
-            );
+            ));
             self.stuck.insert(partition.clone(), (running.token, None));
             self.report(Callback::Lost, (partition, running.token));
         }
@@ -216,11 +241,11 @@ where
 /// Calls the function until it succeeds, the partition has to be given back, or the member has given
 /// it up.
 async fn repeat<F, W>(
-    function: Arc<F>,
-    guard: Guard,
-    context: Arc<MemberContext>,
+    function: &F,
+    guard: &Guard,
+    context: &MemberContext,
     first_pause: Duration,
-    mut ending: Ending,
+    ending: &mut Ending,
 ) where
     F: Fn(Guard) -> W + Send + Sync + 'static,
     W: Future<Output = Result<(), ListenerError>> + Send + 'static,
@@ -231,20 +256,29 @@ async fn repeat<F, W>(
             return;
         }
         let began = clock::now();
+        guard.expect_progress(true);
         let result = catch(async { function(guard.clone()).await }).await;
-        let Err(error) = result.and_then(|r| r.map_err(|e| e.to_string())) else {
-            ending.failures = 0;
-            return guard.ended().await;
+        guard.idle().await;
+        guard.expect_progress(false);
+        let (error, is_loss) = match result {
+            Ok(Ok(())) => {
+                ending.failures = 0;
+                return guard.ended().await;
+            }
+            Ok(Err(error)) => (with_sources(&*error), error.is::<Lost>()),
+            Err(panic) => (panic, false),
         };
         if !guard.is_active() {
+            if !is_loss {
+                context.log.warn(&format!("the function of {guard} failed as it stopped: {error}"));
+            }
             return;
         }
         let worked = clock::now().saturating_sub(began) > PAUSE_MAX.as_nanos() as u64;
         ending.failures = if worked { 1 } else { ending.failures + 1 };
         let failures = ending.failures;
         let text = format!("the function of {guard} has failed {failures} times in a row: {error}");
-        tracing::error!(group = %context.group, "{text}");
-        context.emit(Event::Notice { at: clock::now(), text });
+        context.notice(text);
         let granted = (guard.partition().clone(), guard.token());
         let reason = format!("failed {failures} times: {error}");
         if failures >= FAILURES_MAX && context.give_up(granted, reason, true).await {

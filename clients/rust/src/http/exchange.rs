@@ -115,13 +115,13 @@ impl HttpClient {
     ) -> Result<(Sender, Parts, Incoming), Failure> {
         let mut message = hyper::Request::builder()
             .method(&request.method)
-            .uri(&request.path)
+            .uri(format!("{}{}", address.prefix, request.path))
             .header(HOST, &address.host)
             .header(CONTENT_TYPE, "application/json")
             .body(Full::new(request.body.clone().unwrap_or_default()))
             .map_err(|e| Failure::lasting(Error::Invalid(e.to_string())))?;
-        if let Some(authorization) = &self.authorization {
-            message.headers_mut().insert(AUTHORIZATION, authorization.clone());
+        if let Some(authorization) = self.authorization() {
+            message.headers_mut().insert(AUTHORIZATION, authorization);
         }
         // The connection is not in the idle list during the request. If the request is dropped,
         // the connection is closed and no later request reads its response.

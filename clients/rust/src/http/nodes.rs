@@ -33,11 +33,13 @@ pub(crate) struct Address {
     /// `host:port`
     pub host: String,
     pub tls: bool,
+    /// The path under which a proxy serves the API, such as `/baton`. Empty for a node.
+    pub prefix: String,
 }
 
 impl Address {
     /// Reads `host:port`, with or without `https://` or `http://`. With one of them the port can be
-    /// missing.
+    /// missing. A path may follow.
     pub fn parse(text: &str, tls_is_default: bool) -> Result<Address, Error> {
         let expected = || {
             let form = "expected addresses of the form host:port or https://host:port";
@@ -50,19 +52,25 @@ impl Address {
             Some(_) => return Err(expected()),
             None => (tls_is_default, text),
         };
-        let host = host.trim_end_matches('/');
-        if host.is_empty() || host.contains(|c: char| "/?#@".contains(c) || c.is_whitespace()) {
+        let rest = host.trim_end_matches('/');
+        let (host, prefix) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        let is_invalid = |c: char| "?#@".contains(c) || c.is_whitespace();
+        let is_path = prefix.is_empty() || prefix.parse::<hyper::http::uri::PathAndQuery>().is_ok();
+        if host.is_empty() || rest.contains(is_invalid) || !is_path {
             return Err(expected());
         }
         // An IPv6 address has colons too, in brackets.
-        let has_port = host.rsplit(']').next().is_some_and(|end| end.contains(':'));
-        let port = match (has_port, text.contains("://")) {
+        let port = host.rsplit(']').next().and_then(|end| end.rsplit_once(':'));
+        if port.is_some_and(|(_, port)| port.parse::<u16>().is_err()) {
+            return Err(expected());
+        }
+        let port = match (port.is_some(), text.contains("://")) {
             (true, _) => "",
             (false, true) if tls => ":443",
             (false, true) => ":80",
             (false, false) => return Err(expected()),
         };
-        Ok(Address { host: format!("{host}{port}"), tls })
+        Ok(Address { host: format!("{host}{port}"), tls, prefix: prefix.into() })
     }
 }
 
@@ -126,7 +134,7 @@ impl NodeSelector {
             let is_avoided = address != *from && clock::now() < record(&address).avoid_until;
             return (!is_avoided).then_some(address);
         }
-        let address = Address { host: host.clone(), tls: from.tls };
+        let address = Address { host: host.clone(), tls: from.tls, prefix: String::new() };
         if address == *from || record(&address).is_checked {
             return Some(address);
         }
@@ -240,7 +248,7 @@ impl HttpClient {
     /// Whether requests can go to the hint: a node responds there, and it is of the same cluster.
     async fn check(&self, hint: &Hint) -> bool {
         // The token goes only to an address that speaks the expected protocol.
-        let without_token = HttpClient { authorization: None, ..self.clone() };
+        let without_token = HttpClient { token: None, ..self.clone() };
         let health = Outgoing::new(Method::GET, "/healthz", None);
         let alive = without_token.send(&hint.address, &health, CHECK_TIMEOUT).await;
         if !alive.is_ok_and(|r| r.is_success()) {
@@ -285,11 +293,20 @@ mod tests {
         assert_eq!(parse("https://baton.example.com"), found("baton.example.com:443", true));
         assert_eq!(parse("http://[::1]"), found("[::1]:80", false));
         assert_eq!(parse("[::1]:7600"), found("[::1]:7600", false));
-        for wrong in
-            ["", "node", "[::1]", "ftp://node:1", "https://node/baton", "a b:1", "me@node:1"]
-        {
+        for wrong in [
+            "",
+            "node",
+            "[::1]",
+            "ftp://node:1",
+            "https://node/a?b",
+            "node:port",
+            "a b:1",
+            "me@node:1",
+        ] {
             assert_eq!(parse(wrong), None, "{wrong:?}");
         }
+        let below = Address::parse("https://node/baton/", false).expect("valid");
+        assert_eq!((&*below.host, &*below.prefix), ("node:443", "/baton"));
         assert!(Address::parse("node:7600", true).is_ok_and(|a| a.tls));
     }
 }

@@ -9,6 +9,16 @@ use baton_api_types::{HeartbeatResponse, Owned, TopicPartitions};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl MemberStateMachine {
+    /// When the lease expires. None if the member has none.
+    pub fn deadline(&self) -> Option<Nanos> {
+        self.deadline
+    }
+
+    /// Treats the lease as expired: the program has seen it expire just before a renewal.
+    pub fn lapse(&mut self, now: Nanos) {
+        self.lose_all(StopReason::Lapsed, now, now, 0);
+    }
+
     /// Whether the member owns nothing but what the newest assignment contains.
     pub(super) fn is_settled(&self) -> bool {
         self.owned

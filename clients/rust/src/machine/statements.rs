@@ -80,8 +80,9 @@ impl MemberStateMachine {
         if ended {
             self.owned.remove(p);
             self.effects.push_back(Effect::Stop(vec![granted.clone()]));
-        } else {
-            self.revoke_where(|x, _| x == p);
+        } else if let Some(o) = self.owned.get_mut(p) {
+            o.state = Use::Revoking;
+            self.effects.push_back(Effect::Revoke(vec![granted.clone()]));
         }
         self.report_news(now);
         true

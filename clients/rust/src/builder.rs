@@ -1,0 +1,173 @@
+//! The options of a member.
+
+use crate::{
+    callbacks::{Listener, RETRY_PAUSE},
+    context::EventHook,
+    credentials::Credentials,
+    event::Event,
+    machine::Config,
+};
+use std::{path::PathBuf, sync::Arc, time::Duration};
+
+/// Settings of a member.
+pub struct Builder<L> {
+    pub(crate) settings: Settings,
+    pub(crate) listener: L,
+}
+
+pub(crate) struct Settings {
+    pub nodes: Vec<String>,
+    pub credentials: Credentials,
+    pub token_file: Option<PathBuf>,
+    pub group: String,
+    pub member_id: Option<String>,
+    pub config: Config,
+    pub leave_timeout: Duration,
+    pub shutdown_timeout: Duration,
+    pub stall_timeout: Duration,
+    pub progress_timeout: Option<Duration>,
+    pub retry_pause: Duration,
+    pub hook: Option<EventHook>,
+    pub logs_to_stderr: bool,
+}
+
+impl Settings {
+    pub fn new(nodes: Vec<String>, group: String) -> Settings {
+        let config = Config {
+            member_id: String::new(),
+            member_id_is_random: true,
+            topics: Vec::new(),
+            rebalance_timeout_ms: 60_000,
+            instance_id: None,
+            rack: None,
+            assignor: None,
+            predecessor_dead: false,
+            long_poll_ms: 0,
+            request_timeout_ms: 1_500,
+            self_fencing: true,
+        };
+        Settings {
+            nodes,
+            credentials: Credentials::default(),
+            token_file: None,
+            group,
+            member_id: None,
+            config,
+            leave_timeout: Duration::from_secs(5),
+            // Kubernetes kills a process 30 s after SIGTERM.
+            shutdown_timeout: Duration::from_secs(25),
+            stall_timeout: Duration::from_secs(30),
+            progress_timeout: None,
+            retry_pause: RETRY_PAUSE,
+            hook: None,
+            logs_to_stderr: false,
+        }
+    }
+}
+
+impl<L: Listener> Builder<L> {
+    /// For a cluster with TLS or authentication.
+    pub fn credentials(mut self, credentials: Credentials) -> Self {
+        self.settings.credentials = credentials;
+        self
+    }
+    /// Reads the API token from this file for each request, so that it can be rotated. It replaces
+    /// the token of the credentials.
+    pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.settings.token_file = Some(path.into());
+        self
+    }
+    /// The topics to subscribe to.
+    pub fn topics<S: Into<String>>(mut self, topics: impl IntoIterator<Item = S>) -> Self {
+        self.settings.config.topics = topics.into_iter().map(Into::into).collect();
+        self
+    }
+    /// Sets a fixed member id. The default is a new random id at each start, which suits most
+    /// workers.
+    pub fn member_id(mut self, id: impl Into<String>) -> Self {
+        self.settings.member_id = Some(id.into());
+        self
+    }
+    /// Time limit for `on_revoked`, 1 s to 1 h; default 60 s.
+    pub fn rebalance_timeout(mut self, limit: Duration) -> Self {
+        self.settings.config.rebalance_timeout_ms = limit.as_millis() as u64;
+        self
+    }
+    /// Makes the member static: after it has left, its partitions wait one session for a process with
+    /// the same id.
+    pub fn instance_id(mut self, id: impl Into<String>) -> Self {
+        self.settings.config.instance_id = Some(id.into());
+        self
+    }
+    /// The zone of the process, for the assignor `rack-aware`.
+    pub fn rack(mut self, rack: impl Into<String>) -> Self {
+        self.settings.config.rack = Some(rack.into());
+        self
+    }
+    /// The assignor that the member votes for. The default is the server's.
+    pub fn assignor(mut self, name: impl Into<String>) -> Self {
+        self.settings.config.assignor = Some(name.into());
+        self
+    }
+    /// States that every earlier process with this member id is dead. The join then does not wait
+    /// for its session to expire.
+    pub fn predecessor_dead(mut self, dead: bool) -> Self {
+        self.settings.config.predecessor_dead = dead;
+        self
+    }
+    /// Enables long polls: the server delays a response until something changes, at most this long
+    /// and at most a fifth of the lease. Rebalances are faster then. Off by default.
+    pub fn long_poll(mut self, wait: Duration) -> Self {
+        self.settings.config.long_poll_ms = wait.as_millis() as u64;
+        self
+    }
+    /// Time limit for one attempt of a heartbeat; default 1.5 s.
+    pub fn request_timeout(mut self, limit: Duration) -> Self {
+        self.settings.config.request_timeout_ms = (limit.as_millis() as u64).max(1);
+        self
+    }
+    /// Time limit for the leave request with its retries; default 5 s.
+    pub fn leave_timeout(mut self, limit: Duration) -> Self {
+        self.settings.leave_timeout = limit;
+        self
+    }
+    /// The time that `run` gives the handlers to return after a signal; default 25 s.
+    pub fn shutdown_timeout(mut self, limit: Duration) -> Self {
+        self.settings.shutdown_timeout = limit;
+        self
+    }
+    /// If the program's runtime runs no task for this long, the member stops renewing its lease, and
+    /// others take over; default 30 s.
+    pub fn stall_timeout(mut self, limit: Duration) -> Self {
+        self.settings.stall_timeout = limit;
+        self
+    }
+    /// Gives a partition up if its [`work`](Self::work) function runs this long without a call of
+    /// [`Guard::progress`](crate::Guard::progress). Off by default.
+    pub fn progress_timeout(mut self, limit: Duration) -> Self {
+        self.settings.progress_timeout = Some(limit);
+        self
+    }
+    /// Sets a function that receives every event. It runs on the lease thread and must not block.
+    pub fn on_event(mut self, hook: impl Fn(&Event) + Send + Sync + 'static) -> Self {
+        self.settings.hook = Some(Arc::new(hook));
+        self
+    }
+    /// With false the member ignores its deadline. Only for tests that show why it must not.
+    #[doc(hidden)]
+    pub fn self_fencing(mut self, on: bool) -> Self {
+        self.settings.config.self_fencing = on;
+        self
+    }
+    /// The first pause after a partition could not be prepared. Only for tests, which are faster
+    /// with a short one.
+    #[doc(hidden)]
+    pub fn retry_pause(mut self, pause: Duration) -> Self {
+        self.settings.retry_pause = pause;
+        self
+    }
+    /// Sets the listener for changes of the assignment.
+    pub fn listener<M: Listener>(self, listener: M) -> Builder<M> {
+        Builder { settings: self.settings, listener }
+    }
+}

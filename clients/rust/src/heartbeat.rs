@@ -1,0 +1,74 @@
+//! Sends one heartbeat, and logs why it fails.
+
+use crate::{
+    admin::read,
+    context::MemberContext,
+    error::Error,
+    http::{Failure, Outgoing, Reply, RequestKind},
+    machine::{HeartbeatOutcome, OutgoingHeartbeat},
+};
+use baton_api_types::{Problem, code};
+use hyper::Method;
+use std::{sync::Arc, time::Duration};
+
+pub(crate) async fn send(
+    context: Arc<MemberContext>,
+    heartbeat: OutgoingHeartbeat,
+) -> HeartbeatOutcome {
+    let http = &context.http;
+    let path = format!("{}/heartbeat", context.member_path(&heartbeat.member_id));
+    let Ok(body) = serde_json::to_vec(&heartbeat.body) else {
+        return HeartbeatOutcome::NoAnswer;
+    };
+    let request = Outgoing::new(Method::POST, &path, Some(body));
+    let limit = Duration::from_millis(heartbeat.timeout_ms.saturating_add(heartbeat.body.wait_ms));
+    let token = http.authorization();
+    let response = if heartbeat.hedged {
+        http.try_hedged(&request, limit).await
+    } else if heartbeat.body.wait_ms > 0 {
+        http.try_once(&request, limit, RequestKind::LongPoll).await
+    } else {
+        http.try_once(&request, limit, RequestKind::Immediate).await
+    };
+    match response {
+        Ok(reply) if reply.is_success() => accepted(&context, &reply),
+        // The token was rotated while the request was on its way.
+        Ok(reply) if reply.status == 401 && http.authorization() != token => {
+            HeartbeatOutcome::NoAnswer
+        }
+        Ok(reply) => {
+            let problem = reply.problem();
+            let file = http.token_problem().map_or(String::new(), |e| format!(" ({e})"));
+            context.log.failure(&problem.code, &format!("{problem}{file}"));
+            HeartbeatOutcome::Refused(problem)
+        }
+        Err(Failure { error, retry_after, .. }) => {
+            log_error(&context, &error);
+            // A proxy can limit the rate of requests.
+            retry_after.map_or(HeartbeatOutcome::NoAnswer, |pause| {
+                let problem = Problem::new(code::UNAVAILABLE, error.to_string());
+                HeartbeatOutcome::Refused(problem.after(pause.as_millis() as u64))
+            })
+        }
+    }
+}
+
+fn accepted(context: &MemberContext, reply: &Reply) -> HeartbeatOutcome {
+    match read(reply) {
+        Ok(response) => {
+            context.log.success();
+            HeartbeatOutcome::Accepted(Box::new(response))
+        }
+        Err(error) => {
+            log_error(context, &error);
+            HeartbeatOutcome::NoAnswer
+        }
+    }
+}
+
+fn log_error(context: &MemberContext, error: &Error) {
+    let text = error.to_string();
+    // Timeouts of different lengths have the same cause.
+    let key = text.strip_suffix(" ms").map_or(&*text, |t| t.trim_end_matches(char::is_numeric));
+    context.log.failure(key, &text);
+}
