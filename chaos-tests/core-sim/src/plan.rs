@@ -153,7 +153,7 @@ impl FaultPlan {
 }
 
 /// Events that must occur in every batch, because a fault that never occurs tests nothing.
-pub const REQUIRED_EVENTS: [&str; 111] = [
+pub const REQUIRED_EVENTS: [&str; 112] = [
     "old join after a subscription change",
     "session changes while a member is slow",
     "member removed after its session was lowered",

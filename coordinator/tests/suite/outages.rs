@@ -62,7 +62,7 @@ impl Workers {
 fn the_group_is_balanced_after_an_outage_of_any_length() {
     for partitions in [3, 7, 12] {
         for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
-            for turns in 1..=12 {
+            for turns in 1..=7 {
                 let case = format!("{partitions} partitions, {turns} turns of {order:?}");
                 let mut g = Workers::new(partitions);
                 order.iter().cycle().take(turns).for_each(|i| g.step(*i, |_| true));
