@@ -80,13 +80,17 @@ const COORDINATOR_LAYERS: Layers = &[
 
 const CLIENT_LAYERS: Layers = &[
     &["clock", "credentials", "error", "flush_on_write", "panics", "partition", "random"],
-    &["guard", "http", "machine"],
+    &["http", "lease_thread", "log", "machine", "signals"],
     &["admin", "event"],
+    &["offsets"],
+    &["guard"],
     &["context"],
-    &["callbacks"],
+    &["callbacks", "heartbeat"],
     &["driver"],
+    &["builder"],
     &["member"],
-    &["run", "work"],
+    &["work"],
+    &["run"],
 ];
 
 const CLI_LAYERS: Layers = &[
@@ -94,6 +98,7 @@ const CLI_LAYERS: Layers = &[
     &["output"],
     &["api", "rebalances"],
     &["group_list", "question", "words"],
+    &["given_up"],
     &["backup", "cluster", "drain", "offsets", "plan", "topic", "upgrade", "why"],
     &["group", "health", "member", "node"],
 ];
