@@ -1,6 +1,7 @@
 """A partition is never held silently without work, nor released while its work runs."""
 
 import signal
+from collections import Counter
 
 from cluster import wait_until
 from libraries import for_soak
@@ -105,6 +106,19 @@ def test_a_short_outage_leaves_the_group_balanced(server, worker, name):
         process.remove("outage")
     worker("loop")
     wait_until(lambda: shares() == [3, 3, 3, 3], 180)
+
+
+@for_soak
+def test_more_handlers_fail_at_once_than_one_heartbeat_can_give_up(server, worker, name):
+    server.declare(name, 2_500)
+    broken = worker("crash")
+
+    def granted_again():
+        partitions = [partition for partition, _ in set(map(tuple, broken.events("start")))]
+        return sum(count > 1 for count in Counter(partitions).values())
+
+    wait_until(lambda: granted_again() == 2_500, 300)
+    assert "lost" not in broken.log
 
 
 @for_soak

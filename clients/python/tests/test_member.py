@@ -328,6 +328,25 @@ def test_commits_that_share_a_request_get_their_own_results(server):
     assert server.offsets("batch") == {0: 19, 5: 3}
 
 
+def test_reads_that_share_a_request_get_their_own_offsets(server):
+    server.declare("many", 200)
+    found = {}
+
+    async def work(tenant):
+        if tenant.partition % 2:
+            await tenant.commit_async(tenant.partition, timeout=60)
+
+    async def main():
+        async with baton.Member(work, group="many", topic="many", servers=server.address) as member:
+            await asyncio.to_thread(server.wait_until, lambda: len(server.offsets("many")) == 100)
+            guards = member.guards
+            offsets = await asyncio.gather(*(guard.committed_async(60) for guard in guards))
+            found.update(zip((guard.partition for guard in guards), offsets, strict=True))
+
+    asyncio.run(main())
+    assert found == {number: number if number % 2 else None for number in range(200)}
+
+
 def test_run_ends_at_its_stop_event(server):
     stop = threading.Event()
     seen = []

@@ -1,9 +1,11 @@
 """The fence, with a real PostgreSQL."""
 
 import asyncio
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing
 from urllib.parse import urlsplit
 
+import asyncpg
 import django.db
 import psycopg
 import psycopg2
@@ -273,4 +275,37 @@ def test_django(connect, postgres_url, tenant):
         with pytest.raises(baton.Lost), atomic():
             write(connection, 9)
             postgres.fence(connection, tenant)
+    assert stored(connect) == 4
+
+
+def test_blocks_on_a_shared_connection_take_turns(connect, tenant):
+    with closing(connect()) as shared, ThreadPoolExecutor() as threads:
+        with pytest.raises(OSError), postgres.fenced(shared, tenant):
+            other = threads.submit(fenced_write, shared, tenant, 4)
+            assert not wait([other], 0.5).done
+            raise OSError
+        other.result()
+    assert stored(connect) == 4
+
+
+@pytest.mark.parametrize("open_connection", [psycopg.AsyncConnection.connect, asyncpg.connect])
+def test_async_blocks_on_a_shared_connection_take_turns(
+    connect, postgres_url, tenant, open_connection
+):
+    async def add(shared, amount, fails):
+        # The inner block is part of the outer one.
+        async with postgres_async.fenced(shared, tenant), postgres_async.fenced(shared, tenant):
+            await shared.execute(f"update account set n = n + {amount}")
+            if fails:
+                await asyncio.sleep(0.3)
+                raise OSError
+
+    async def main():
+        shared = await open_connection(postgres_url)
+        blocks = (add(shared, 9, True), add(shared, 4, False))
+        results = await asyncio.gather(*blocks, return_exceptions=True)
+        await shared.close()
+        return list(map(type, results))
+
+    assert asyncio.run(main()) == [OSError, type(None)]
     assert stored(connect) == 4

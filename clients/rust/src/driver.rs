@@ -17,12 +17,12 @@ use crate::{
         Callback, Config, Effect, HeartbeatOutcome, HeartbeatTicket, MemberStateMachine, StopReason,
     },
     offsets::Identity,
-    partition::Granted,
     random::entropy,
 };
 use baton_api_types::{Notice, code, hex128};
 use hyper::Method;
 use std::{
+    collections::VecDeque,
     future::Future,
     iter::successors,
     pin::Pin,
@@ -50,6 +50,9 @@ pub(crate) struct Leave {
     pub reply: oneshot::Sender<Result<(), Error>>,
 }
 
+/// Partitions that one heartbeat gives up. The server refuses more than 1,000, or a body above 1 MiB.
+const GIVE_UP_MAX: usize = 400;
+
 type InFlight = Pin<Box<dyn Future<Output = HeartbeatOutcome> + Send>>;
 
 pub(crate) struct MemberDriver {
@@ -76,6 +79,8 @@ pub(crate) struct Pace {
     next_progress_check: Nanos,
     /// The program's runtime has not run for the stall timeout.
     is_stalled: bool,
+    /// They wait for room in a heartbeat.
+    give_ups: VecDeque<GiveUp>,
 }
 
 /// Why the member leaves the group.
@@ -150,6 +155,7 @@ impl MemberDriver {
                 self.machine.lapse(clock::now());
             }
             self.check_progress();
+            self.give_up_waiting();
             if !self.is_stalled()
                 && let Some(heartbeat) = self.machine.next_heartbeat(clock::now())
             {
@@ -179,7 +185,7 @@ impl MemberDriver {
                         self.machine.leave_within(self.config.rebalance_timeout_ms, clock::now());
                     }
                 }
-                Some(first) = self.give_ups.recv(), if takes_batch => self.handle_give_ups(first),
+                Some(first) = self.give_ups.recv(), if takes_batch => self.queue_give_ups(first),
                 (ticket, outcome) = response(&mut in_flight) => {
                     in_flight = None;
                     self.report_notices(&outcome);
@@ -192,7 +198,7 @@ impl MemberDriver {
 
     /// The time until the driver has something to do.
     fn pause(&self, now: Nanos) -> Duration {
-        let Pace { next_batch, next_progress_check, is_stalled } = self.pace;
+        let Pace { next_batch, next_progress_check, is_stalled, .. } = self.pace;
         let machine = if is_stalled { now + STALL_POLL } else { self.machine.next_wakeup() };
         let others = [
             Some(next_batch).filter(|at| *at > now),
@@ -231,24 +237,30 @@ impl MemberDriver {
         Ok(aside)
     }
 
-    fn handle_give_ups(&mut self, first: GiveUp) {
-        let all: Vec<GiveUp> = successors(Some(first), |_| self.give_ups.try_recv().ok()).collect();
-        let done: Vec<bool> =
-            all.iter().map(|g| self.give_up(&g.granted, &g.reason, g.ended)).collect();
-        // The guards are invalid before the callers go on.
-        self.carry_out_effects();
-        for (g, done) in all.into_iter().zip(done) {
-            let _ = g.reply.send(done);
-        }
+    fn queue_give_ups(&mut self, first: GiveUp) {
+        self.pace.give_ups.extend(successors(Some(first), |_| self.give_ups.try_recv().ok()));
         self.delay_next_batch();
     }
 
-    fn give_up(&mut self, granted: &Granted, reason: &str, ended: bool) -> bool {
-        let done = self.machine.give_up(granted, reason, ended, clock::now());
-        if done {
-            self.context.log.warn(&format!("giving up {}: {reason}", granted.0));
+    /// Gives up as many waiting partitions as one heartbeat can name.
+    fn give_up_waiting(&mut self) {
+        let mut replies = Vec::new();
+        while self.machine.given_up_count() < GIVE_UP_MAX
+            && let Some(GiveUp { granted, reason, ended, reply }) = self.pace.give_ups.pop_front()
+        {
+            let done = self.machine.give_up(&granted, &reason, ended, clock::now());
+            if done {
+                self.context.log.warn(&format!("giving up {}: {reason}", granted.0));
+            } else if reply.is_closed() {
+                self.context.notice(format!("{}: {reason}, and it cannot be moved", granted.0));
+            }
+            replies.push((reply, done));
         }
-        done
+        // The guards are invalid before the callers continue.
+        self.carry_out_effects();
+        for (reply, done) in replies {
+            let _ = reply.send(done);
+        }
     }
 
     fn delay_next_batch(&mut self) {
@@ -269,10 +281,8 @@ impl MemberDriver {
         self.pace.next_progress_check = now.saturating_add((nanos / 4).clamp(10 * MS, 1_000 * MS));
         let reason = format!("no progress for {limit:?}");
         for granted in self.context.table.take_stalled(now.saturating_sub(nanos), now) {
-            if !self.give_up(&granted, &reason, false) {
-                self.context
-                    .notice(format!("{}: {reason}, and the cluster cannot move it", granted.0));
-            }
+            let (reason, (reply, _)) = (reason.clone(), oneshot::channel());
+            self.pace.give_ups.push_back(GiveUp { granted, reason, ended: false, reply });
         }
     }
 

@@ -16,6 +16,7 @@ export type { KafkaJs, RdKafka };
 
 const COMMIT_MS = 5_000;
 const PROGRESS_MS = 250;
+const SLOW_RECORD_MS = 30_000;
 const UNKNOWN_START =
   'kafkajs reveals where a partition starts only with its first record. Unless it is subscribed ' +
   'with fromBeginning, pass startOffset, or a restart before that record can skip records';
@@ -182,7 +183,15 @@ class Consumption {
       return Promise.resolve(false);
     }
     this.#isHandling = true;
+    const slow = setTimeout(() => {
+      position.guard.warn(
+        `${position.guard.toString()}: the record at offset ${offset} has been in work for ` +
+          `${SLOW_RECORD_MS / 1_000} s, and no partition is read meanwhile. With ` +
+          'progressTimeout, other processes take over',
+      );
+    }, SLOW_RECORD_MS).unref();
     position.working = this.#work(position, offset, record).finally(() => {
+      clearTimeout(slow);
       [this.#isHandling, this.#hasHandled] = [false, true];
     });
     return position.working;

@@ -175,14 +175,32 @@ async function runWork<C extends Client, T>(
     client.query('begin read only').catch(() => undefined);
   };
   connection?.on?.('readyForQuery', ready);
+  let isOver = false;
   try {
-    const result = await work(client);
+    const result = await work(usableUntil(() => isOver, client, guard));
     return { result, ends };
   } catch (error) {
     throw ends > 0 && codeOf(error) === READ_ONLY ? afterTheEnd(guard, error) : error;
   } finally {
+    isOver = true;
     connection?.off?.('readyForQuery', ready);
   }
+}
+
+/**
+ * A branch of `Promise.all` can outlive the block. Its queries would run without the fence, or in
+ * the transaction of whoever has borrowed the client next.
+ */
+function usableUntil<C extends Client>(isOver: () => boolean, client: C, guard: Guard): C {
+  const query = (...args: Parameters<Client['query']>): ReturnType<Client['query']> => {
+    if (!isOver()) return client.query(...args);
+    const error = notCommitted(guard, 'a query was sent after its fenced block had ended');
+    guard.warn(error.message);
+    return Promise.reject(error);
+  };
+  return new Proxy(client, {
+    get: (target, name) => (name === 'query' ? query : Reflect.get(target, name)),
+  });
 }
 
 /** False if the row stays locked for `timeout`. */
@@ -253,7 +271,18 @@ async function borrow<C extends Client, T>(
   const client = await pool.connect();
   // The pool does not listen to a borrowed client, and an `error` without a listener exits.
   let closedBy: unknown;
-  const closed = (error: unknown): void => void (closedBy ??= error);
+  let isReleased = false;
+  const release = (isBroken: boolean): void => {
+    if (!isReleased) client.release(isBroken);
+    isReleased = true;
+  };
+  const closed = (error: unknown): void => {
+    if (closedBy !== undefined) return;
+    closedBy = error;
+    guard.warn(`${guard.toString()}: its connection to PostgreSQL has closed: ${describe(error)}`);
+    // At once, because `use` may be waiting for another client of the same pool.
+    release(true);
+  };
   (client as Emitter).on?.('error', closed);
   let isBroken = false;
   try {
@@ -263,7 +292,7 @@ async function borrow<C extends Client, T>(
     await client.query('rollback').catch(() => (isBroken = true));
     throw cause === undefined || error instanceof Lost ? error : disconnected(guard, cause, error);
   } finally {
-    client.release(isBroken);
+    release(isBroken);
     (client as Emitter).off?.('error', closed);
   }
 }

@@ -150,3 +150,23 @@ test('register names a backend that it may not terminate', { skip }, async (t) =
   await Promise.all([weak.end(), client.query('commit')]);
   await pool.query(`drop owned by ${schema}; drop role ${schema}`);
 });
+
+test('a query that outlives its block is refused', { skip }, async () => {
+  for (const end of [() => 'done', () => assert.fail('another branch')]) {
+    let kept;
+    await fenced(pool, owner, async (db) => end((kept = db))).catch(() => undefined);
+    await assert.rejects(kept.query(WRITE), { code: 'NOT_COMMITTED' });
+  }
+  assert.equal(await written(), 0);
+});
+
+test('a block that waits for its own pool fails instead of hanging', { skip }, async (t) => {
+  const small = new pg.Pool({ ...settings, max: 1 });
+  t.after(() => small.end());
+  const work = async (db) => {
+    await small.query('select 1');
+    await db.query(WRITE);
+  };
+  await assert.rejects(fenced(small, owner, work, { idleTimeout: 2_000 }), /idleTimeout/);
+  assert.equal(await written(), 0);
+});

@@ -175,12 +175,13 @@ def is_sqlalchemy(database: object) -> bool:
     return _is_from(database, "sqlalchemy") and not hasattr(database, "cursor")
 
 
-def is_django(database: object) -> bool:
-    return hasattr(database, "in_atomic_block")
+def is_orm(database: object) -> bool:
+    """Django's `connection`, or something of SQLAlchemy."""
+    return hasattr(database, "in_atomic_block") or is_sqlalchemy(database)
 
 
 def refuse_orm(database: object) -> None:
-    if is_sqlalchemy(database) or is_django(database):
+    if is_orm(database):
         raise InvalidSetting(
             "`fenced` takes a driver's connection. With an ORM, begin its own transaction and "
             "call `fence` in it"

@@ -11,13 +11,12 @@ from collections.abc import Callable
 from concurrent.futures import Future, wait
 from functools import partial
 from typing import ParamSpec, Protocol, TypeVar
-from urllib.parse import urlencode
 
 from . import _clock
 from ._errors import BatonError, Lost, NoAnswer
 from ._log import log
 from ._machine import Json
-from ._requests import Commit, Read, offsets_path
+from ._requests import Commit, Read
 from ._tasks import NEVER
 
 P = ParamSpec("P")
@@ -140,7 +139,7 @@ class Guard:
 
     def committed(self, timeout: float = 5.0) -> int | None:
         """The offset that was committed last, by this owner or an earlier one."""
-        return _offset(self._call(self._read(), timeout))
+        return self._call(Read(self.topic, self.partition), timeout).get("offset")
 
     async def commit_async(self, offset: int, metadata: str = "", timeout: float = 5.0) -> None:
         """`commit` for asyncio."""
@@ -148,7 +147,7 @@ class Guard:
 
     async def committed_async(self, timeout: float = 5.0) -> int | None:
         """`committed` for asyncio."""
-        return _offset(await self._call_async(self._read(), timeout))
+        return (await self._call_async(Read(self.topic, self.partition), timeout)).get("offset")
 
     def __str__(self) -> str:
         return f"{self.topic}:{self.partition}"
@@ -198,10 +197,6 @@ class Guard:
     def _commit(self, offset: int, metadata: str) -> Commit:
         return Commit((self.topic, self.partition), self.token, offset, metadata)
 
-    def _read(self) -> Read:
-        query = urlencode({"topic": self.topic, "partition": self.partition})
-        return Read(f"{offsets_path(self._owner.group)}?{query}")
-
     def _submit(self, request: Read | Commit) -> Future[Json | BatonError]:
         if os.getpid() != self._process:
             raise Lost(f"a forked process does not own {self}")
@@ -237,7 +232,3 @@ def _outcome(request: Read | Commit, result: Future[Json | BatonError], timeout:
     if isinstance(outcome := result.result(), BatonError):
         raise outcome
     return outcome
-
-
-def _offset(response: Json) -> int | None:
-    return response["offsets"][0]["offset"] if response["offsets"] else None

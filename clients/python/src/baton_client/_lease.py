@@ -43,6 +43,8 @@ TICK_SECONDS = 0.5
 LATE_SECONDS = 0.2
 # Confirming releases costs time for every owned partition, so a large member does it less often.
 CONFIRM_SECONDS_PER_PARTITION = 50e-6
+# Partitions that one heartbeat gives up. With their reasons, more could exceed the limit of a body.
+GIVE_UP_MAX = 400
 # A failure of a member that has a lease is a warning from this many in a row.
 FAILURES_TO_WARN = 3
 _RESPONSE_FIELDS = ("lease_ms", "member_epoch", "assignment_revision", "heartbeat_interval_ms")
@@ -90,7 +92,7 @@ class LeaseKeeper:
         self._requests = Requests(group, self._http, self._machine, self._spawn)
         # Handlers that have ended and partitions that are given up, until `_confirm_at`.
         self._finished: list[Granted] = []
-        self._given_up: list[tuple[Guard, str]] = []
+        self._given_up: dict[Guard, str] = {}
         self._confirm_at = 0
         # What has been logged and is still true.
         self._notices: list[str] = []
@@ -114,7 +116,7 @@ class LeaseKeeper:
 
     def give_up(self, guard: Guard, reason: str) -> None:
         """Lets another member have the partition."""
-        self._mailbox.post(lambda: self._given_up.append((guard, reason)))
+        self._mailbox.post(partial(self._given_up.setdefault, guard, reason))
 
     def report_expiry(self, guard: Guard) -> None:
         self._mailbox.post(partial(self._drop_expired, guard))
@@ -161,7 +163,7 @@ class LeaseKeeper:
                 self._heartbeat = self._spawn(self._send(heartbeat))
             until = machine.next_wakeup() or NEVER
         self._apply_effects()
-        self._wait(min(until, self._confirm_at) if self._finished or self._given_up else until)
+        self._wait(min(until, self._confirm_at) if self._has_news() else until)
         self._confirm()
         self._apply_effects()
 
@@ -207,13 +209,19 @@ class LeaseKeeper:
             # Announcing the leave would move the partitions that a static member keeps.
             self._machine.leave()
 
+    def _has_news(self) -> bool:
+        can_give_up = self._machine.given_up_count < GIVE_UP_MAX
+        return bool(self._finished or (self._given_up and can_give_up))
+
     def _confirm(self) -> None:
         now = _clock.now()
-        if now < self._confirm_at or not (self._finished or self._given_up):
+        if now < self._confirm_at or not self._has_news():
             return
         self._confirm_at = _clock.after(len(self.guards) * CONFIRM_SECONDS_PER_PARTITION)
-        given_up, self._given_up = self._given_up, []
-        for guard, reason in given_up:
+        for guard in list(self._given_up):
+            if self._machine.given_up_count >= GIVE_UP_MAX:
+                break
+            reason = self._given_up.pop(guard)
             if self._machine.give_up(_granted(guard), reason, False, now):
                 self._say(logging.ERROR, f"giving up {guard}: {printable(reason)}")
             elif not guard._is_ending:

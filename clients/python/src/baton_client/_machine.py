@@ -206,6 +206,11 @@ class Machine:
         """When the lease expires. None while the member is not in the group."""
         return self._deadline
 
+    @property
+    def given_up_count(self) -> int:
+        """How many partitions the next heartbeat gives up."""
+        return len(self._given_up)
+
     def can_leave(self) -> bool:
         """Whether the member has stopped all partitions, so that the leave can be sent.
 

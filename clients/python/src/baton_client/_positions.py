@@ -12,7 +12,6 @@ from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Generic, TypeVar
-from urllib.parse import quote
 
 from ._errors import BatonError, KafkaError, Lost
 from ._guard import Guard
@@ -29,6 +28,7 @@ COMPARE_SECONDS = 10.0
 ASK_SECONDS = 5.0
 # Partitions fail when Kafka has not answered for so long. Another process may be able to read them.
 SILENCE_SECONDS = 30.0
+SLOW_RECORD_SECONDS = 30.0
 
 
 class Position(Generic[L]):
@@ -45,6 +45,8 @@ class Position(Generic[L]):
         self.error: BatonError | None = None
         self.is_closed = False
         self.since = time.monotonic()
+        # The offset of the record in work and when it began, until it is reported as slow.
+        self.in_work: tuple[int, float] | None = None
 
     @property
     def is_readable(self) -> bool:
@@ -80,12 +82,24 @@ class Position(Generic[L]):
     @contextmanager
     def handling(self, offset: int) -> Iterator[None]:
         """Around the call for one record. The loss of this partition does not end the others."""
+        self.in_work = (offset, time.monotonic())
         try:
             yield
             self.offset = offset + 1
         except Lost:
             if self.guard.active:
                 raise
+        finally:
+            self.in_work = None
+
+    def report_if_slow(self) -> None:
+        if (work := self.in_work) and time.monotonic() - work[1] > SLOW_RECORD_SECONDS:
+            self.in_work = None
+            log.warning(
+                "%s: the record at offset %d has been in work for %g s, and no partition is read "
+                "meanwhile. With `progress_timeout`, other processes take over",
+                *(self.guard, work[0], SLOW_RECORD_SECONDS),
+            )
 
     def fail(self, reason: str) -> None:
         self.error = KafkaError(f"{self.guard} cannot be read from Kafka: {reason}")
@@ -111,6 +125,7 @@ class Positions(Generic[L]):
 
     def watch(self, position: Position[L]) -> None:
         """Called by the handler. Raises if its partition cannot be read."""
+        position.report_if_slow()
         since = self._unanswered_since
         if since is not None and time.monotonic() - max(since, position.since) > SILENCE_SECONDS:
             position.fail(self._cause)
@@ -158,7 +173,7 @@ class Positions(Generic[L]):
                 position.fail("the consumer does not find where to start")
         if (earlier := self._count_requests.get(topic)) is not None:
             earlier.is_abandoned = True
-        request = self._count_requests[topic] = Read(f"/v1/topics/{quote(topic, '')}")
+        request = self._count_requests[topic] = Read(topic)
         request.answer = partial(self._report_unread, topic, len(in_kafka))
         with suppress(Lost):
             owned[0].guard._owner.submit(request)

@@ -1,16 +1,16 @@
 """Commits and reads of the program, on the lease thread.
 
-Thousands of partitions may ask at once. Their commits share requests and their reads take turns,
-so a member needs few connections.
+Thousands of partitions may ask at once. They share requests, so a member needs few connections.
 """
 
 from __future__ import annotations
 
+import itertools
 import json
 from collections import deque
-from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
-from urllib.parse import quote
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any
+from urllib.parse import quote, urlencode
 
 from ._errors import BatonError, Lost, NoAnswer, OffsetRefused, Refused
 from ._http import Client
@@ -20,14 +20,17 @@ from ._tasks import sleep
 REQUEST_SECONDS = 1.5
 RETRY_SECONDS = 0.2
 READERS_MAX = 4
+# With more reads of a topic waiting, one request fetches all its offsets, and gets more time.
+SINGLE_READS_MAX = 32
+TOPIC_READ_SECONDS = 4.0
 # Half of what the server accepts in one request.
 BATCH_BYTES = 512 << 10
-BATCH_COMMITS = 5_000
+BATCH_COMMITS = 500
 METADATA_BYTES = 4_096
 
 
 class Request:
-    """`answer` gets the body of the response, or an error."""
+    """`answer` gets its part of the response, or an error."""
 
     answer: Callable[[Json | BatonError], object]
     # The caller has stopped waiting, so it is not sent any more.
@@ -37,8 +40,10 @@ class Request:
 
 
 class Read(Request):
-    def __init__(self, path: str) -> None:
-        self.path = path
+    """Reads the offset of a partition, or without one the description of the topic."""
+
+    def __init__(self, topic: str, partition: int | None = None) -> None:
+        self.topic, self.partition = topic, partition
 
 
 class Commit(Request):
@@ -62,13 +67,6 @@ class Commit(Request):
             self.size = BATCH_BYTES
 
 
-R = TypeVar("R", bound=Request)
-
-
-def offsets_path(group: str) -> str:
-    return f"/v1/groups/{quote(group, '')}/offsets"
-
-
 class Requests:
     def __init__(
         self,
@@ -77,10 +75,10 @@ class Requests:
         machine: Machine,
         spawn: Callable[[Coroutine[Any, Any, None]], object],
     ) -> None:
-        self._path = offsets_path(group)
+        self._path = f"/v1/groups/{quote(group, '')}/offsets"
         self._http, self._machine, self._spawn = http, machine, spawn
         self._commits: deque[Commit] = deque()
-        self._reads: deque[Read] = deque()
+        self._reads: dict[str, deque[Read]] = {}
         self._is_committing = False
         self._readers = 0
         # Of two commits of a partition, the server keeps the one with the higher number.
@@ -88,7 +86,7 @@ class Requests:
 
     def submit(self, request: Read | Commit) -> None:
         if isinstance(request, Read):
-            self._reads.append(request)
+            self._reads.setdefault(request.topic, deque()).append(request)
             if self._readers < READERS_MAX:
                 self._readers += 1
                 self._spawn(self._read_all())
@@ -100,12 +98,27 @@ class Requests:
 
     async def _read_all(self) -> None:
         while self._reads:
-            request = self._reads.popleft()
-            if not request.is_abandoned:
-                found = await self._try([request], self._reads, "GET", request.path, None)
-                if found is not None:
-                    request.answer(found)
+            topic, waiting = next(iter(self._reads.items()))
+            batch = [waiting.popleft()]
+            if batch[0].partition is not None and len(waiting) >= SINGLE_READS_MAX:
+                batch += (read for read in waiting if read.partition is not None)
+                self._reads[topic] = deque(read for read in waiting if read.partition is None)
+            if not self._reads[topic]:
+                del self._reads[topic]
+            if batch := [read for read in batch if not read.is_abandoned]:
+                await self._read(topic, batch)
         self._readers -= 1
+
+    async def _read(self, topic: str, batch: list[Read]) -> None:
+        if batch[0].partition is None:
+            if found := await self._try(batch, "GET", f"/v1/topics/{quote(topic, '')}"):
+                batch[0].answer(found)
+            return
+        query = {"topic": topic} | ({"partition": batch[0].partition} if len(batch) == 1 else {})
+        if found := await self._try(batch, "GET", f"{self._path}?{urlencode(query)}"):
+            offsets = {entry["partition"]: entry for entry in found["offsets"]}
+            for read in batch:
+                read.answer(offsets.get(read.partition, {}))
 
     async def _commit_all(self) -> None:
         while batch := self._next_batch():
@@ -117,9 +130,7 @@ class Requests:
                 "timeout_ms": int(REQUEST_SECONDS * 1_000),
                 "offsets": [request.item for request in batch],
             }
-            if (
-                found := await self._try(batch, self._commits, "PUT", self._path, body)
-            ) is not None:
+            if (found := await self._try(batch, "PUT", self._path, body)) is not None:
                 codes = {(r["topic"], r["partition"]): r["code"] for r in found["results"]}
                 for request in batch:
                     request.answer(_commit_error(request, codes[request.partition]) or found)
@@ -140,11 +151,12 @@ class Requests:
         return list(batch.values())
 
     async def _try(
-        self, requests: list[R], queue: deque[R], method: str, path: str, body: object
+        self, requests: Sequence[Read | Commit], method: str, path: str, body: object = None
     ) -> Json | None:
         """One attempt. After a failure the requests are answered, or back in their queue."""
+        seconds = TOPIC_READ_SECONDS if body is None and len(requests) > 1 else REQUEST_SECONDS
         try:
-            response = await self._http.request(method, path, body, REQUEST_SECONDS)
+            response = await self._http.request(method, path, body, seconds)
         except NoAnswer as error:
             cause = str(error)
         else:
@@ -156,9 +168,13 @@ class Requests:
                 for request in requests:
                     request.answer(Refused(cause, code=code))
                 return None
-        queue.extendleft(reversed(requests))
-        for request in queue:
-            request.cause = cause
+        for request in reversed(requests):
+            if isinstance(request, Commit):
+                self._commits.appendleft(request)
+            else:
+                self._reads.setdefault(request.topic, deque()).appendleft(request)
+        for waiting in itertools.chain(self._commits, *self._reads.values()):
+            waiting.cause = cause
         await sleep(RETRY_SECONDS)
         return None
 

@@ -11,7 +11,7 @@ Works with psycopg (3) and psycopg2; `register` and `fence` also with SQLAlchemy
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from importlib import import_module
 from typing import Any, TypeVar
 
@@ -19,6 +19,7 @@ from . import _fence
 from ._errors import InvalidSetting
 from ._fence import IDLE_SECONDS, REGISTER_SECONDS, TABLE, Step, Steps
 from ._guard import Guard
+from ._turns import turn
 
 C = TypeVar("C")
 T = TypeVar("T")
@@ -30,7 +31,8 @@ def register(connection: Any, guard: Guard, timeout: float = REGISTER_SECONDS) -
     From then on, no former owner can commit a fenced transaction. One that is still open after
     `timeout` seconds has its session terminated. Raises `Lost` if there is a newer owner.
     """
-    _run(connection, _fence.register(guard, timeout))
+    with nullcontext() if _fence.is_orm(connection) else turn(connection):
+        _run(connection, _fence.register(guard, timeout))
 
 
 @contextmanager
@@ -43,7 +45,7 @@ def fenced(connection: C, guard: Guard, idle_timeout: float | None = IDLE_SECOND
     """
     _fence.refuse_orm(connection)
     begin = _psycopg_transaction if hasattr(connection, "transaction") else _psycopg2_transaction
-    with begin(connection):
+    with turn(connection), begin(connection):
         transaction = _run(connection, _fence.lock(guard, idle_timeout))
         yield connection
         _run(connection, _fence.verify(guard, idle_timeout, transaction))

@@ -7,12 +7,13 @@ AsyncSession and AsyncConnection.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 from typing import Any, TypeVar
 
 from . import _fence
 from ._fence import IDLE_SECONDS, REGISTER_SECONDS, TABLE, Step, Steps
 from ._guard import Guard
+from ._turns import async_turn
 
 C = TypeVar("C")
 T = TypeVar("T")
@@ -20,7 +21,9 @@ T = TypeVar("T")
 
 async def register(connection: Any, guard: Guard, timeout: float = REGISTER_SECONDS) -> None:
     """`postgres.register` for asyncio."""
-    await _run(connection, _fence.register(guard, timeout))
+    # A pool of asyncpg and the sessions of an ORM have no `transaction`.
+    async with async_turn(connection) if hasattr(connection, "transaction") else nullcontext():
+        await _run(connection, _fence.register(guard, timeout))
 
 
 @asynccontextmanager
@@ -31,7 +34,8 @@ async def fenced(
     _fence.refuse_orm(connection)
     database: Any = connection
     # asyncpg has no implicit BEGIN.
-    async with database.transaction() if _is_asyncpg(database) else _psycopg_transaction(database):
+    begin = database.transaction() if _is_asyncpg(database) else _psycopg_transaction(database)
+    async with async_turn(database), begin:
         transaction = await _run(database, _fence.lock(guard, idle_timeout))
         yield connection
         await _run(database, _fence.verify(guard, idle_timeout, transaction))

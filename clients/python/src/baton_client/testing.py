@@ -17,14 +17,14 @@ class _Owner:
     def __init__(self, group: str) -> None:
         self.group = group
         self.deadline = self.due = NEVER
-        self._offsets: list[Json] = []
+        self._stored: Json = {}
 
     def submit(self, request: Read | Commit) -> None:
         if isinstance(request, Commit):
             if self.guard._is_stopped:
                 raise Lost(f"another process owns {self.guard}")
-            self._offsets = [request.item]
-        request.answer({"offsets": self._offsets})
+            self._stored = request.item
+        request.answer(self._stored)
 
     def report_expiry(self, guard: Guard) -> None:
         guard._wake()

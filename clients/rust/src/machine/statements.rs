@@ -88,6 +88,11 @@ impl MemberStateMachine {
         true
     }
 
+    /// How many partitions the next heartbeat gives up.
+    pub fn given_up_count(&self) -> usize {
+        self.statements.given_up.len()
+    }
+
     /// The coordinator has to know something. The next heartbeat is due now, and replaces a long
     /// poll in flight.
     pub(super) fn report_news(&mut self, now: Nanos) {
