@@ -122,7 +122,7 @@ def test_more_handlers_fail_at_once_than_one_heartbeat_can_give_up(server, worke
 
 
 @for_soak
-def test_cpu_time_grows_in_proportion_to_the_partitions(server, worker, name):
+def test_cpu_time_grows_in_proportion_to_the_partitions(server, worker, library, name):
     def cost(partitions):
         topic = f"{name}-{partitions}"
         server.declare(topic, partitions)
@@ -138,5 +138,5 @@ def test_cpu_time_grows_in_proportion_to_the_partitions(server, worker, name):
 
     small, large = cost(2_500), cost(10_000)
     print(f"CPU time to take all and release half: 2,500: {small:.2f} s, 10,000: {large:.2f} s")
-    # Linear is 4, quadratic 16.
-    assert large < 8 * small
+    # Linear is 4, quadratic 16. Python's threads alone, without Baton, come to about 10.
+    assert large < (12 if library == "python" else 8) * small

@@ -15,7 +15,7 @@ import os
 import selectors
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from functools import partial
 
@@ -32,6 +32,9 @@ from ._work import RETRY_MAX_SECONDS, Work
 LOST_HANDLER_SECONDS = 10.0
 TICK_SECONDS = 0.25
 EXIT_SECONDS = 10.0
+# How many threads are started together, and how many are woken together. See `_paced`.
+GATED_THREADS_MAX = 250
+THREADS_AT_ONCE = 20
 
 
 class Supervisor:
@@ -63,7 +66,7 @@ class Supervisor:
         self._process = os.getpid()
         self._timers: list[tuple[float, int, Callable[[], object]]] = []
         self._timer_numbers = itertools.count()
-        self._gate = threading.Event()
+        self._gate, self._gated = threading.Event(), 0
         self._work: dict[Guard, Work] = {}
         # Work that still runs although the member has moved on, and the work that waits for it.
         self._stuck: dict[Partition, Work] = {}
@@ -101,9 +104,12 @@ class Supervisor:
                     except Exception as error:
                         self.on_ended(error)
                     self._ran = _clock.now()
-                # Starting a thread takes long once the others compete for the GIL.
-                self._gate.set()
-                self._gate = threading.Event()
+                self._open_gate()
+
+    def _open_gate(self) -> None:
+        """New threads wait for each other: starting one takes long once many others compute."""
+        self._gate.set()
+        self._gate, self._gated = threading.Event(), 0
 
     def later(self, seconds: float, call: Callable[[], object]) -> None:
         heapq.heappush(self._timers, (time.monotonic() + seconds, next(self._timer_numbers), call))
@@ -144,6 +150,9 @@ class Supervisor:
         if self._is_async:
             return self.call_as_task(lambda: work.guard.active and self._handler(work.guard), work)
         _calls.call_on_thread(self._handler, work, self._gate)
+        self._gated += 1
+        if self._gated == GATED_THREADS_MAX:
+            self._open_gate()
         return None
 
     def call_as_task(self, start: Callable[[], object], work: Work) -> TaskCall:
@@ -207,17 +216,26 @@ class Supervisor:
             self.give_up(work, "the handler of an earlier grant is still running")
 
     def on_revoked(self, guards: list[Guard]) -> None:
-        for guard in guards:
+        for guard in self._paced(guards):
             self._work[guard].stop(self._cancel_timeout)
 
     def on_lost(self, guards: list[Guard], reason: str, held_until: int) -> None:
         self.say(logging.WARNING, f"lost {names(guards)} ({reason})")
         # Joining again confirms the release, so not before the cluster frees them anyway.
         seconds = max(LOST_HANDLER_SECONDS, (held_until - _clock.now()) / _clock.SECOND)
-        for guard in guards:
+        for guard in self._paced(guards):
             if (work := self._work.get(guard)) is not None:
                 work.stop(0)
                 self.later(seconds, partial(self._move_on, guard))
+
+    def _paced(self, guards: list[Guard]) -> Iterator[Guard]:
+        """Every thread that waits for the GIL wakes each 5 ms, so thousands that are woken at once
+        cost CPU time with the square of their number."""
+        for number, guard in enumerate(guards, 1):
+            yield guard
+            if number % THREADS_AT_ONCE == 0 and not self._is_async:
+                time.sleep(0.005)
+                self._ran = _clock.now()
 
     def _move_on(self, guard: Guard) -> None:
         if (work := self._work.get(guard)) is not None:
