@@ -89,7 +89,7 @@ fn topology() -> ConsumerView {
 #[tokio::test]
 async fn every_setting_can_be_read_changed_and_reset() {
     let fake = Fake::default();
-    let level = MetaCommand::RaiseFeatureLevel { level: FeatureLevel::V0_2 };
+    let level = MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST };
     fake.change_metadata(level).await.expect("a new cluster");
     let (at, path) = (start(&fake).await, "/v1/groups/g/config");
     let defaults = call(at, "GET", path, "").await.json();

@@ -27,6 +27,8 @@ pub struct GroupConfig {
         skip_serializing_if = "Option::is_none"
     )]
     pub disconnect_timeout_ms: Option<u64>,
+    #[serde(rename = "consumer.heartbeat.hold", default, skip_serializing_if = "Option::is_none")]
+    pub heartbeat_hold: Option<u64>,
     // Those of Kafka Streams applications.
     #[serde(
         rename = "streams.session.timeout.ms",
@@ -126,6 +128,13 @@ pub struct GroupConfigPatch {
         skip_serializing_if = "Option::is_none"
     )]
     pub disconnect_timeout_ms: Option<Option<u64>>,
+    #[serde(
+        rename = "consumer.heartbeat.hold",
+        default,
+        deserialize_with = "null_is_a_value",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub heartbeat_hold: Option<Option<u64>>,
     #[serde(
         rename = "streams.session.timeout.ms",
         default,

@@ -1,6 +1,6 @@
 //! Group settings and limits. Values are checked where they enter the system.
 
-use super::encoding::since_v0_2;
+use super::encoding::{since_v0_2, since_v0_3};
 pub use super::{setting::Setting, streams::StreamsConfig};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -28,6 +28,24 @@ pub struct GroupConfig {
     pub streams: StreamsConfig,
     #[serde(default, with = "since_v0_2", skip_serializing_if = "DisconnectTimeout::is_default")]
     pub disconnect_timeout: DisconnectTimeout,
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "HeartbeatHold::is_on")]
+    pub heartbeat_hold: HeartbeatHold,
+}
+
+/// `consumer.heartbeat.hold`: 1 if the response to a Kafka member's heartbeat may wait until the
+/// assignment changes, 0 if it is sent at once.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct HeartbeatHold(pub u64);
+
+impl HeartbeatHold {
+    pub fn is_on(&self) -> bool {
+        self.0 != 0
+    }
+}
+impl Default for HeartbeatHold {
+    fn default() -> Self {
+        Self(1)
+    }
 }
 
 /// `consumer.disconnect.timeout.ms`: a dynamic Kafka member whose connection has ended counts as dead
@@ -57,6 +75,7 @@ impl Default for GroupConfig {
             moves_max: 0,
             streams: StreamsConfig::default(),
             disconnect_timeout: DisconnectTimeout::default(),
+            heartbeat_hold: HeartbeatHold::default(),
         }
     }
 }

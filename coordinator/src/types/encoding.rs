@@ -19,10 +19,12 @@ impl FeatureLevel {
     /// with names of fields. A new field has `#[serde(default)]`: older values have none, and older
     /// nodes ignore it.
     pub const DATA_ON_MEMBERS: FeatureLevel = FeatureLevel(3);
-    /// The level of Baton 0.2. Its formats may change until that version is released.
+    /// The level of Baton 0.2.
     pub const V0_2: FeatureLevel = FeatureLevel(4);
+    /// The level of Baton 0.3. Its formats may change until that version is released.
+    pub const V0_3: FeatureLevel = FeatureLevel(5);
     /// The newest level that this version supports.
-    pub const NEWEST: FeatureLevel = Self::V0_2;
+    pub const NEWEST: FeatureLevel = Self::V0_3;
 
     /// Whether this version reads and writes the level.
     pub fn is_supported(self) -> bool {
@@ -121,27 +123,42 @@ pub mod since_level_2 {
     }
 }
 
-/// For a field that levels before 4 do not have: `#[serde(default, with = "since_v0_2",
-/// skip_serializing_if = "Option::is_none")]`, or another test for its default. Older levels neither
-/// write nor read it.
-pub mod since_v0_2 {
-    use super::*;
-    use serde::{Deserializer, Serializer};
+/// Defines a module for fields that exist from a level on. Older levels neither write nor read them.
+macro_rules! fields_since {
+    ($(#[$doc:meta])* $module:ident, $level:expr) => {
+        $(#[$doc])*
+        pub mod $module {
+            use super::*;
+            use serde::{Deserializer, Serializer};
 
-    pub fn serialize<T: Serialize, S: Serializer>(value: &T, s: S) -> Result<S::Ok, S::Error> {
-        if CURRENT.get() < FeatureLevel::V0_2 { s.serialize_unit() } else { value.serialize(s) }
-    }
+            pub fn serialize<T: Serialize, S: Serializer>(v: &T, s: S) -> Result<S::Ok, S::Error> {
+                if CURRENT.get() < $level { s.serialize_unit() } else { v.serialize(s) }
+            }
 
-    pub fn deserialize<'de, T: Deserialize<'de> + Default, D: Deserializer<'de>>(
-        d: D,
-    ) -> Result<T, D::Error> {
-        if CURRENT.get() < FeatureLevel::V0_2 {
-            <()>::deserialize(d).map(|()| T::default())
-        } else {
-            T::deserialize(d)
+            pub fn deserialize<'de, T: Deserialize<'de> + Default, D: Deserializer<'de>>(
+                d: D,
+            ) -> Result<T, D::Error> {
+                if CURRENT.get() < $level {
+                    <()>::deserialize(d).map(|()| T::default())
+                } else {
+                    T::deserialize(d)
+                }
+            }
         }
-    }
+    };
 }
+
+fields_since!(
+    /// For a field that levels before 4 do not have: `#[serde(default, with = "since_v0_2",
+    /// skip_serializing_if = "Option::is_none")]`, or another test for its default.
+    since_v0_2,
+    FeatureLevel::V0_2
+);
+fields_since!(
+    /// Like [`since_v0_2`], for a field that levels before 5 do not have.
+    since_v0_3,
+    FeatureLevel::V0_3
+);
 
 #[cfg(test)]
 mod tests {

@@ -28,6 +28,7 @@ pub enum Setting {
     StreamsOffsetInterval,
     StreamsRecoveryLag,
     DisconnectTimeout,
+    HeartbeatHold,
 }
 
 /// The names of the variants, in their order.
@@ -46,6 +47,7 @@ const VARIANTS: &[&str] = &[
     "StreamsOffsetInterval",
     "StreamsRecoveryLag",
     "DisconnectTimeout",
+    "HeartbeatHold",
 ];
 
 impl Setting {
@@ -71,11 +73,14 @@ impl Setting {
     /// All settings, in the order of the variants.
     pub fn all() -> impl Iterator<Item = Setting> {
         let earlier = Setting::CONSUMER.into_iter().chain(Setting::STREAMS);
-        earlier.chain([Setting::DisconnectTimeout])
+        earlier.chain([Setting::DisconnectTimeout, Setting::HeartbeatHold])
     }
     /// Whether every node of a cluster with this feature level can read the setting.
     pub fn is_known_at(self, level: FeatureLevel) -> bool {
-        level >= FeatureLevel::V0_2 || Setting::CONSUMER.contains(&self)
+        match self {
+            Setting::HeartbeatHold => level >= FeatureLevel::V0_3,
+            _ => level >= FeatureLevel::V0_2 || Setting::CONSUMER.contains(&self),
+        }
     }
     /// The name in configuration files and the API.
     pub fn name(self) -> &'static str {
@@ -94,6 +99,7 @@ impl Setting {
             Setting::StreamsOffsetInterval => "streams.task.offset.interval.ms",
             Setting::StreamsRecoveryLag => "streams.acceptable.recovery.lag",
             Setting::DisconnectTimeout => "consumer.disconnect.timeout.ms",
+            Setting::HeartbeatHold => "consumer.heartbeat.hold",
         }
     }
     /// The setting with this name.
@@ -116,6 +122,7 @@ impl Setting {
             Setting::StreamsStandbys => 0..=2,
             Setting::StreamsOffsetInterval => 15_000..=INT_MAX,
             Setting::DisconnectTimeout => 0..=1_800_000,
+            Setting::HeartbeatHold => 0..=1,
         }
     }
     pub(super) fn of(self, c: &mut GroupConfig) -> &mut u64 {
@@ -134,6 +141,7 @@ impl Setting {
             Setting::StreamsOffsetInterval => &mut c.streams.offset_interval_ms,
             Setting::StreamsRecoveryLag => &mut c.streams.recovery_lag,
             Setting::DisconnectTimeout => &mut c.disconnect_timeout.0,
+            Setting::HeartbeatHold => &mut c.heartbeat_hold.0,
         }
     }
 }
@@ -141,10 +149,7 @@ impl Setting {
 /// Reads the settings that the feature level has. Older levels have fewer variants.
 impl<'de> Deserialize<'de> for Setting {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        let known = match current_level() >= FeatureLevel::V0_2 {
-            true => VARIANTS,
-            false => &VARIANTS[..Setting::CONSUMER.len()],
-        };
+        let known = &VARIANTS[..Setting::all().filter(|s| s.is_known_at(current_level())).count()];
         d.deserialize_enum("Setting", known, SettingVisitor(known))
     }
 }

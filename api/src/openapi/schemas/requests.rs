@@ -174,8 +174,14 @@ pub const SETTINGS: Fields = &[
         "consumer.disconnect.timeout.ms",
         || setting(Setting::DisconnectTimeout),
         "A Kafka client whose connection has ended is removed if it does not return within this \
-         time; 0 turns it off. Classic members have at least half of their session where nobody \
-         has set it. Static members keep their partitions until their session ends.",
+         time; 0 turns it off. It applies to classic members only if it is set for the group. \
+         Static members keep their partitions until their session expires.",
+    ),
+    (
+        "consumer.heartbeat.hold",
+        || setting(Setting::HeartbeatHold),
+        "1: the response to a Kafka client's heartbeat may wait until the assignment changes, \
+         which speeds up rebalances. 0: it is sent at once.",
     ),
     (
         "streams.session.timeout.ms",
