@@ -46,10 +46,7 @@ impl Shard {
         let session = self.state.groups.get(group).and_then(|g| session_of(g, member));
         let Some((session_ms, is_stated)) = session else { return };
         let Some(session_ends) = l.session_ends(group, member) else { return };
-        let Some(after_ms) = self.metadata.disconnect_ms(group, is_stated.then_some(session_ms))
-        else {
-            return;
-        };
+        let Some(after_ms) = self.metadata.disconnect_ms(group, is_stated) else { return };
         let at = now.mono_ms + after_ms;
         if session_ends <= heard_at + session_ms && at < session_ends {
             let member = member.clone();

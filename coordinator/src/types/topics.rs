@@ -403,16 +403,11 @@ impl Metadata {
         }
     }
 
-    /// The time in which a dynamic Kafka member must return after its connection has ended. `stated_ms`:
-    /// the session timeout that a classic member has chosen. It chooses the interval of its heartbeats
-    /// too, which is at most a third of that, so the default allows for one.
-    pub fn disconnect_ms(&self, group: &GroupId, stated_ms: Option<u64>) -> Option<u64> {
-        let setting = self.config_of(group).disconnect_timeout.0;
-        let least = match stated_ms {
-            Some(session_ms) if !self.sets(group, Setting::DisconnectTimeout) => session_ms / 2,
-            _ => 0,
-        };
-        (setting > 0).then_some(setting.max(least))
+    /// The time in which a dynamic Kafka member must return after its connection has closed. A
+    /// classic member has chosen its session, and keeps it unless the group sets the timeout.
+    pub fn disconnect_ms(&self, group: &GroupId, is_classic: bool) -> Option<u64> {
+        let applies = !is_classic || self.sets(group, Setting::DisconnectTimeout);
+        Some(self.config_of(group).disconnect_timeout.0).filter(|ms| applies && *ms > 0)
     }
 }
 

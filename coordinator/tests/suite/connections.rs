@@ -97,8 +97,8 @@ fn static_members_and_http_members_need_no_connection() {
 
 /// Classic members choose their session and the interval of their heartbeats.
 #[test]
-fn a_classic_member_has_at_least_half_its_session() {
-    for (setting, ends_after_ms) in [(None, 20_000), (Some(2_000), 2_000)] {
+fn a_classic_member_keeps_its_session_unless_the_group_sets_the_timeout() {
+    for (setting, ends_after_ms) in [(None, 40_000), (Some(2_000), 2_000)] {
         let mut w = ShardHarness::new(&[("t", 4)]);
         w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
         let mut c = ClassicClient { session_ms: 40_000, ..ClassicClient::new("c") };
@@ -113,6 +113,7 @@ fn a_classic_member_has_at_least_half_its_session() {
         w.advance(1);
         assert!(!has_members(&w), "{setting:?}");
         let cause = format!("did not return within {ends_after_ms} ms");
-        assert!(w.history.values().any(|h| h.kind == "expired" && h.cause.ends_with(&cause)));
+        let names_it = w.history.values().any(|h| h.kind == "expired" && h.cause.ends_with(&cause));
+        assert_eq!(names_it, setting.is_some());
     }
 }
