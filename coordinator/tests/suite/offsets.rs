@@ -362,3 +362,16 @@ fn offsets_of_a_subscribed_topic_are_not_deleted() {
         Ok(Response::OffsetsDeleted { count: 1 })
     );
 }
+
+#[test]
+fn the_system_that_stores_offsets_decides_about_their_metadata_and_partitions() {
+    let limits = Limits { external_offsets: true, ..Limits::default() };
+    let mut w = ShardHarness::with_limits(&[("t", 1)], limits);
+    let mut a = KafkaMember::new("a", &["t"]);
+    w.join_kafka(&mut a);
+    let long = CommitOffset { metadata: "x".repeat(6_000), ..offset("t", 0, 0, 5) };
+    let offsets = vec![long, offset("not-followed-yet", 0, 0, 5)];
+    let (member, epoch) = ("a".into(), a.epoch);
+    let commit = KafkaCommit { version: 9, member, instance_id: None, epoch, offsets };
+    assert_eq!(results(w.request(Command::KafkaCommit(commit))), [Ok(()), Ok(())]);
+}
