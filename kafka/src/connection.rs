@@ -346,12 +346,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             api::HEARTBEAT | api::CONSUMER_GROUP_HEARTBEAT | api::STREAMS_GROUP_HEARTBEAT => {
                 self.await_heartbeat(response).await?
             }
-            _ => {
-                let began = Instant::now();
-                let response = response.await?;
-                self.heartbeats.note_response(began.elapsed());
-                response
-            }
+            _ => self.await_other(response).await?,
         };
         let response = self.add_upstream_configs(&header, body, response).await?;
         let response = self.hide(&header, body, response).await?;
@@ -377,6 +372,22 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         self.heartbeats.interrupt(next.is_err());
         let response = response.await;
         self.heartbeats.resume();
+        response
+    }
+
+    /// Waits for the response to another request, and notes what that shows about the client.
+    async fn await_other(&mut self, mut response: GroupFuture<'_>) -> Result<Vec<u8>, DecodeError> {
+        let began = Instant::now();
+        self.heartbeats.note_request(began);
+        let is_unknown = !self.heartbeats.is_pipelining();
+        let response = tokio::select! { biased;
+            Ok(_) = self.client.peek(1), if is_unknown => {
+                self.heartbeats.note_overlap();
+                response.await
+            }
+            response = &mut response => response,
+        };
+        self.heartbeats.note_response(began.elapsed());
         response
     }
 

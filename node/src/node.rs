@@ -18,7 +18,7 @@ use baton_coordinator::{
     command::{HistoryRecord, Request, Response},
     shard::{Shard, shard_of},
     types::ids::{GroupId, MemberId, Millis, Term},
-    types::state::ShardState,
+    types::state::{Group, ShardState},
     types::topics::{CounterFloors, MetaCommand, Metadata},
 };
 use baton_raft::{BoxFuture, GroupHandle};
@@ -179,8 +179,14 @@ impl Node {
     /// Whether the group has members that use one of Kafka's protocols, as applied on this node.
     /// False if this node does not have the data of the group.
     pub fn has_kafka_members(&self, group: &GroupId) -> bool {
+        self.read_group(group, Group::has_kafka_members).unwrap_or(false)
+    }
+
+    /// The result of `read` for a group as applied on this node. `None` if this node does not have
+    /// the group. The shard is locked meanwhile, so `read` must be quick.
+    pub fn read_group<T>(&self, group: &GroupId, read: impl FnOnce(&Group) -> T) -> Option<T> {
         let shared = &self.0.shards[usize::from(shard_of(group, self.0.config.shards))];
-        shared.shard().group(group).is_some_and(|group| group.has_kafka_members())
+        shared.shard().group(group).map(read)
     }
 
     /// The term in which this node leads the group, at a moment after this call. `None`: it does

@@ -111,14 +111,12 @@ impl NodeGroups {
         if self.node.is_led_elsewhere(&request.group_id.as_str().into()) {
             return HeartbeatResponse { error_code: NOT_COORDINATOR.code, ..Default::default() };
         }
-        let command = ClassicCommand::Heartbeat(ClassicHeartbeat {
-            member: member.clone(),
+        let heartbeat = ClassicHeartbeat {
+            member,
             instance_id: caller.instance(request.group_instance_id),
             generation: request.generation_id,
-        });
-        let (command, hold) = (Command::Classic(command), caller.heartbeats.hold_classic());
-        let result = self.send_heartbeat(caller, &request.group_id, command, hold).await;
-        caller.heartbeats.note(&request.group_id, &member, Some(Instant::now()));
+        };
+        let result = self.classic_heartbeat(caller, &request.group_id, heartbeat).await;
         let error_code = result.map_or_else(|e| error_code(&e), |_| NONE.code);
         HeartbeatResponse { error_code, ..Default::default() }
     }

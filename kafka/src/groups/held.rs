@@ -2,20 +2,25 @@
 //!
 //! Kafka's protocols have no long polls, but every client waits for the response to its heartbeat.
 //! The coordinator holds it until there is news, so that a member learns of a change at once and
-//! not with its next heartbeat. No client may give up while it waits: [`Heartbeats`] knows what the
-//! client of a connection does, and what it was told.
+//! not with its next heartbeat. No client may give up while it waits, and none of its calls may be
+//! delayed: [`Heartbeats`] knows what the client of a connection does, and what it was told.
 
+mod classic;
 mod departures;
 mod impatient;
+mod pipelining;
 
 pub use departures::Departures;
 pub use impatient::ImpatientMembers;
+
+use pipelining::Pipelining;
 
 use super::{
     lane::LaneError,
     service::{Caller, NodeGroups, REQUEST_TIMEOUT, request},
 };
 use baton_coordinator::{
+    classic::{ClassicCommand, ClassicHeartbeat},
     command::{Command, ConsumerHeartbeat, Response},
     types::{
         ids::{GroupId, MemberId, Millis},
@@ -34,10 +39,6 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// How long the heartbeat of a classic member is held. The protocol does not tell its interval, and
-/// franz-go waits for 10 s. A client with a shorter interval may send the next one, which ends this.
-/// librdkafka leaves it out instead, so this is just below a multiple of the usual intervals.
-const CLASSIC_HOLD_MS: Millis = 8_900;
 /// The longest interval between the heartbeats of a member that is held, as Kafka's default.
 const LONGEST_INTERVAL_MS: Millis = 5_000;
 /// The interval of librdkafka grows by this much with each heartbeat. No response is held for the
@@ -103,6 +104,10 @@ pub struct Heartbeats {
     has_ended: AtomicBool,
     /// The next heartbeat may have waited behind a slow request already.
     is_behind: AtomicBool,
+    /// The connection commits in transactions. franz-go then sends a heartbeat before it ends each
+    /// transaction, and waits for the response.
+    has_transactions: AtomicBool,
+    pipelining: Mutex<Pipelining>,
     last: Mutex<Option<Last>>,
     commits: Mutex<Commits>,
     /// When the members were heard last on this connection. A process has one in each group.
@@ -158,6 +163,9 @@ impl Heartbeats {
     /// waits for the response to a heartbeat.
     pub fn interrupt(&self, has_ended: bool) {
         self.has_ended.store(has_ended, Relaxed);
+        if !has_ended {
+            self.note_overlap();
+        }
         self.interrupted.send_replace(true);
     }
     /// The response is sent.
@@ -191,6 +199,21 @@ impl Heartbeats {
         members.iter().map(|((g, m), at)| (g.clone(), m.clone(), at.elapsed())).collect()
     }
 
+    /// Whether the client is known to send requests while others are unanswered.
+    pub fn is_pipelining(&self) -> bool {
+        locked(&self.pipelining).is_proven()
+    }
+    /// A request has arrived before the previous one was answered.
+    pub fn note_overlap(&self) {
+        locked(&self.pipelining).note_overlap();
+    }
+    /// A request other than a heartbeat has arrived.
+    pub fn note_request(&self, now: Instant) {
+        locked(&self.pipelining).note_request(now);
+    }
+    pub fn note_transaction(&self) {
+        self.has_transactions.store(true, Relaxed);
+    }
     pub fn note_commit(&self, now: Instant) {
         let mut commits = locked(&self.commits);
         let before = commits.last.replace(now);
@@ -208,15 +231,13 @@ impl Heartbeats {
         locked(&self.commits).last_busy.is_some_and(|at| at.elapsed() < BUSY_FOR)
     }
 
-    fn hold(&self, for_ms: Millis) -> Option<Hold> {
-        let is_over = self.interrupted.subscribe();
-        let is_possible = for_ms > 0 && self.habit() != Habit::Stops && !*is_over.borrow();
+    fn hold(&self, for_ms: Millis, now: Instant) -> Option<Hold> {
+        let (habit, is_over) = (self.habit(), self.interrupted.subscribe());
+        let harmless_ms = locked(&self.pipelining).longest_hold_ms(habit == Habit::GivesUp, now);
+        let for_ms = for_ms.min(harmless_ms);
+        let would_wait = habit == Habit::Stops || self.has_transactions.load(Relaxed);
+        let is_possible = for_ms > 0 && !would_wait && !*is_over.borrow();
         is_possible.then_some(Hold { for_ms, is_over })
-    }
-
-    /// How long the heartbeat of a classic member may be held.
-    pub fn hold_classic(&self) -> Option<Hold> {
-        self.hold(CLASSIC_HOLD_MS)
     }
 
     /// How long the heartbeat of a member of the consumer protocol may be held. One that comes
@@ -229,12 +250,13 @@ impl Heartbeats {
         if !reports && since_ms < last.told_ms * 4 / 5 {
             return None;
         }
-        self.hold(match self.habit() {
+        let for_ms = match self.habit() {
             Habit::GivesUp | Habit::Waits if is_behind => 0,
             Habit::GivesUp => shortened(last.told_ms),
             Habit::Waits => last.told_ms.saturating_sub(SOON_MS),
             Habit::Pauses | Habit::Stops => longest_ms,
-        })
+        };
+        self.hold(for_ms, now)
     }
 
     /// The interval for the response to a heartbeat that has arrived at `arrived` and could be held
@@ -260,7 +282,7 @@ impl Heartbeats {
             }
             (None, Habit::Pauses) if self.is_busy() => named_ms.min(SOON_MS),
             (_, Habit::Pauses) if was_held => AT_ONCE_MS,
-            (_, Habit::GivesUp) if arrived - calm_since >= CALM_AFTER => {
+            (_, Habit::GivesUp) if arrived - calm_since >= CALM_AFTER && self.is_pipelining() => {
                 (told_ms + GROWTH_MS).min(longest_ms)
             }
             // Not less after an early response: the next one may wait a second behind a commit.
@@ -292,10 +314,10 @@ impl NodeGroups {
         h: ConsumerHeartbeat,
     ) -> Result<Result<Response, RequestError>, LaneError> {
         let (epoch, arrived) = (h.epoch, Instant::now());
-        let longest_ms =
-            longest_interval_ms(&group.into(), h.streams.is_some(), &self.node.metadata());
+        let (id, metadata) = (GroupId::from(group), self.node.metadata());
+        let longest_ms = longest_interval_ms(&id, h.streams.is_some(), &metadata);
         let reports = h.owned.is_some() || h.streams.as_ref().is_some_and(|s| s.active.is_some());
-        let hold = match epoch > 0 {
+        let hold = match epoch > 0 && metadata.config_of(&id).heartbeat_hold.is_on() {
             true => caller.heartbeats.hold_consumer(reports, longest_ms, arrived),
             false => None,
         };
@@ -303,7 +325,7 @@ impl NodeGroups {
         let command = Command::ConsumerGroupHeartbeat(Box::new(h));
         let mut result = match epoch {
             0 => self.lanes.join(group, command).await?,
-            1.. if self.node.is_led_elsewhere(&group.into()) => return Err(LaneError::NotLeader),
+            1.. if self.node.is_led_elsewhere(&id) => return Err(LaneError::NotLeader),
             _ => self.send_heartbeat(caller, group, command, hold).await,
         };
         let heard = (epoch >= 0).then(Instant::now);
@@ -328,8 +350,28 @@ impl NodeGroups {
         Ok(result)
     }
 
+    /// Sends the heartbeat of a classic member, and holds the response if that is possible.
+    pub(super) async fn classic_heartbeat(
+        &self,
+        caller: &Caller,
+        group: &str,
+        h: ClassicHeartbeat,
+    ) -> Result<Response, RequestError> {
+        let member = (GroupId::from(group), h.member.clone());
+        let is_on = self.node.metadata().config_of(&member.0).heartbeat_hold.is_on();
+        let session_ms =
+            self.node.read_group(&member.0, |g| classic::session_if_it_leaves(g, &h.member));
+        let session_ms = session_ms.flatten().filter(|_| is_on);
+        let hold =
+            session_ms.and_then(|ms| caller.heartbeats.hold_classic(&member, ms, Instant::now()));
+        let command = Command::Classic(ClassicCommand::Heartbeat(h));
+        let result = self.send_heartbeat(caller, group, command, hold).await;
+        caller.heartbeats.note(group, &member.1, Some(Instant::now()));
+        result
+    }
+
     /// Sends any heartbeat, and holds the response if the client waits for it.
-    pub(super) async fn send_heartbeat(
+    async fn send_heartbeat(
         &self,
         caller: &Caller,
         group: &str,
@@ -349,6 +391,14 @@ impl NodeGroups {
             self.impatient_members.add(&member, Instant::now());
         } else if has_waited(held_ms, arrived) {
             self.impatient_members.remove(&member);
+            // A client answers an assignment or an error at once in any case.
+            let has_news = match &response {
+                Ok(Response::ConsumerGroupHeartbeat(view)) => view.has_news(view.epoch),
+                other => other.is_err(),
+            };
+            if !has_news {
+                locked(&caller.heartbeats.pipelining).note_full_hold(Instant::now());
+            }
         }
         response
     }

@@ -105,6 +105,7 @@ impl NodeGroups {
         caller: &Caller,
         mut request: TxnOffsetCommitRequest,
     ) -> TxnOffsetCommitResponse {
+        caller.heartbeats.note_transaction();
         let has_ids = caller.version >= TXN_OFFSETS_BY_ID;
         if has_ids {
             let names = self.names_of(request.topics.iter().map(|t| t.topic_id)).await;

@@ -31,6 +31,7 @@ fn a_client_gets_its_response_before_it_gives_up() {
 fn calm_for(ms: u64) -> Heartbeats {
     let heartbeats = Heartbeats::default();
     heartbeats.set_client("librdkafka", "");
+    heartbeats.note_overlap();
     heartbeats.next_interval(None, true, 1_000, 5_000, ago(ms));
     heartbeats
 }
@@ -100,7 +101,7 @@ fn members_are_held_only_if_their_client_is_known() {
     ] {
         let heartbeats = Heartbeats::default();
         heartbeats.set_client(name, client_id);
-        assert_eq!(heartbeats.hold_classic().is_some(), held, "{name}");
+        assert_eq!(classic_hold(&heartbeats, 45_000, 3_000).is_some(), held, "{name}");
     }
 }
 
@@ -118,4 +119,32 @@ fn a_member_that_commits_often_gets_a_short_interval() {
         heartbeats.note_commit(ago(0));
         assert_eq!([50, 1_000, 8_000].map(next), [50, 250, 2_000]);
     }
+}
+
+/// The hold of a classic member whose last response was sent `silent_ms` ago.
+fn classic_hold(heartbeats: &Heartbeats, session_ms: Millis, silent_ms: u64) -> Option<Millis> {
+    let (member, answered) = (("g".into(), "m".into()), Instant::now());
+    heartbeats.note("g", &member.1, Some(answered));
+    let now = answered + Duration::from_millis(silent_ms);
+    for_ms(heartbeats.hold_classic(&member, session_ms, now))
+}
+
+#[test]
+fn a_classic_member_gets_its_response_well_within_its_session() {
+    let heartbeats = Heartbeats::default();
+    heartbeats.set_client("apache-kafka-java", "");
+    let holds = [100, 3_000, 5_000, 8_000].map(|ms| classic_hold(&heartbeats, 9_000, ms));
+    assert_eq!(holds, [Some(2_900), Some(2_900), Some(1_000), None]);
+}
+
+#[test]
+fn librdkafka_is_held_briefly_until_it_has_sent_two_requests_at_once() {
+    let heartbeats = Heartbeats::default();
+    heartbeats.set_client("librdkafka", "");
+    assert_eq!(classic_hold(&heartbeats, 45_000, 3_000), Some(800));
+    heartbeats.next_interval(None, true, 1_000, 5_000, ago(40_000));
+    assert_eq!(after_hold(&heartbeats, 1_000), 1_000, "its interval does not grow either");
+    heartbeats.interrupt(false);
+    heartbeats.resume();
+    assert_eq!(classic_hold(&heartbeats, 45_000, 3_000), Some(2_900));
 }

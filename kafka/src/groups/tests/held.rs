@@ -1,6 +1,7 @@
 //! Heartbeats whose responses are held.
 
 use super::*;
+use baton_coordinator::types::setting::Setting;
 use prometheus_client::{encoding::text::encode, registry::Registry};
 use tokio::time::timeout;
 
@@ -107,4 +108,61 @@ async fn quotas_of_the_upstream_do_not_throttle_heartbeats() {
     assert_eq!(commit(&groups, "m", epoch, 1).await, 0);
     let response = Connection::open(&groups, epoch).await.hold_and_interrupt(false).await;
     assert_eq!((response.error_code, response.throttle_time_ms), (0, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_that_commits_in_transactions_is_not_held() {
+    let (groups, _upstream) = start().await;
+    let connection = Connection::open(&groups, join(&groups).await).await;
+    let commit = TxnOffsetCommitRequest { group_id: "g".into(), ..Default::default() };
+    call_on(&groups, &connection.heartbeats, None, 3, &commit).await;
+    assert_eq!(connection.send().await.error_code, 0);
+    assert_eq!(count_requests(&groups)[0], 0);
+}
+
+async fn turn_holding_off(groups: &NodeGroups) {
+    let settings = [(Setting::HeartbeatHold, Some(0))].into();
+    let change = MetaCommand::SetGroupConfig { group: "g".into(), settings };
+    groups.node.change_metadata(change).await.expect("a valid setting");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_setting_turns_holding_off() {
+    let (groups, _upstream) = start().await;
+    turn_holding_off(&groups).await;
+    let connection = Connection::open(&groups, join(&groups).await).await;
+    assert_eq!(connection.send().await.error_code, 0);
+    assert_eq!(count_requests(&groups)[0], 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn classic_members_are_held_only_if_they_leave_when_they_close() {
+    for (instance_id, strategy, is_on, long_polls) in [
+        (None, "range", true, 1),
+        (None, "range", false, 0),
+        (Some("pod-0".to_owned()), "range", true, 0),
+        (None, "stream", true, 0),
+    ] {
+        let (groups, _upstream) = start().await;
+        if !is_on {
+            turn_holding_off(&groups).await;
+        }
+        let heartbeats = Arc::new(Heartbeats::default());
+        heartbeats.set_client("apache-kafka-java", "");
+        let mut join = JoinGroupRequest { session_timeout_ms: 600_000, ..classic_join() };
+        (join.group_instance_id, join.protocols[0].name) = (instance_id.clone(), strategy.into());
+        let joined = call(&groups, if instance_id.is_some() { 5 } else { 3 }, &join).await;
+        let (group_id, generation_id) = (join.group_id, joined.generation_id);
+        let heartbeat = HeartbeatRequest {
+            group_id: group_id.clone(),
+            generation_id,
+            member_id: joined.member_id.clone(),
+            group_instance_id: instance_id,
+        };
+        let member_id = joined.member_id;
+        let sync = SyncGroupRequest { group_id, generation_id, member_id, ..Default::default() };
+        assert_eq!(call_on(&groups, &heartbeats, None, 3, &sync).await.error_code, 0);
+        assert_eq!(call_on(&groups, &heartbeats, None, 3, &heartbeat).await.error_code, 0);
+        assert_eq!(count_requests(&groups)[0], long_polls, "{heartbeat:?} {strategy} {is_on}");
+    }
 }
