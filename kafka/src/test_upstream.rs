@@ -153,7 +153,7 @@ impl FakeUpstream {
                     None => return Ok(()),
                 },
             };
-            while key == api::JOIN_GROUP && self.group().delays_join {
+            while self.group().delays(key) {
                 sleep(Duration::from_millis(10)).await;
             }
             let response = with_length(|out| {

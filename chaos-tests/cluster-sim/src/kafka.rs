@@ -1,5 +1,6 @@
 //! Kafka members whose offsets are stored in an upstream cluster: no commit of a former owner takes
-//! effect after the next owner has read the offset (`docs/safety.md`, rule 31).
+//! effect after the next owner has read the offset (`docs/safety.md`, rule 31). Commits that
+//! wait are merged, and none is acknowledged before the upstream has stored it.
 //!
 //! At first one client uses the address of the upstream, which then coordinates the group. Baton takes
 //! it over when this client has gone (rule 32).
@@ -65,6 +66,8 @@ pub struct KafkaRun {
     pub commits: u64,
     /// Commits that it has refused because of a later lock.
     pub refused: u64,
+    /// Requests with the commits of several members that it has carried out.
+    pub merged: u64,
     pub crashes: u64,
     /// Heartbeats that were held when their leader lost its lease.
     pub outdated_heartbeats: u64,
@@ -147,6 +150,7 @@ async fn run() -> KafkaRun {
         violation,
         commits: group.commits,
         refused: group.refused,
+        merged: group.merged,
         crashes,
         outdated_heartbeats,
     }

@@ -12,15 +12,17 @@ fn number(variable: &str, default: u64) -> u64 {
 #[test]
 fn no_commit_takes_effect_after_the_next_owner_has_read_the_offset() {
     let first = number("BATON_FIRST", 0);
-    let (mut refused, mut crashes, mut outdated) = (0, 0, 0);
+    let (mut refused, mut crashes, mut outdated, mut merged) = (0, 0, 0, 0);
     for seed in first..first + number("BATON_SEEDS", RUNS) {
         let run = run_kafka_seed(seed, 0);
         println!("seed {seed}: {run:?}");
         assert_eq!(run.violation, None, "seed {seed}");
         (refused, crashes) = (refused + run.refused, crashes + run.crashes);
         outdated += run.outdated_heartbeats;
+        merged += run.merged;
     }
     // Without them the runs test nothing.
     assert!(refused > 0 && crashes > 0, "{refused} refused commits, {crashes} crashes");
+    assert!(merged > 0, "no commits were merged");
     assert!(outdated > 0, "no heartbeat was held when its leader was cut off");
 }

@@ -344,6 +344,14 @@ impl NodeGroups {
             {
                 named_ms = named_ms.min(longest_ms);
             }
+            // librdkafka gives up on a heartbeat after one interval. The next one may wait for
+            // longer behind the first commit of the group.
+            if caller.heartbeats.habit() == Habit::GivesUp
+                && caller.heartbeats.is_pipelining()
+                && self.lanes.find(group).is_some_and(|lane| lane.awaits_first_lock())
+            {
+                named_ms = named_ms.max(longest_ms);
+            }
             view.heartbeat_interval_ms =
                 caller.heartbeats.next_interval(held_ms, has_news, named_ms, longest_ms, arrived);
         }

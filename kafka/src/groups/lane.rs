@@ -1,14 +1,19 @@
 //! The lane of one group: see [`lanes`](super::lanes).
 
+mod commits;
 mod first_lock;
 mod maintenance;
+mod patience;
 mod settings;
 mod upstream_members;
 
+pub use commits::Committed;
+pub use patience::ANSWER_TIMEOUT;
 pub use upstream_members::{CONSUMER_COMMIT, Coordinator, is_unknown};
 
 use super::{
     lock::{Lock, LockError, RETRIABLE, UpstreamGroup},
+    offsets::Completed,
     service::{error_code, request},
 };
 use crate::{
@@ -20,16 +25,17 @@ use baton_coordinator::{
     types::ids::{GroupId, Term},
 };
 use baton_node::{Node, RequestError};
+use commits::CommitQueue;
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
 };
 use thiserror::Error;
 use tokio::{
-    sync::{Mutex, MutexGuard, watch},
+    sync::{Mutex, OwnedMutexGuard, watch},
     time::sleep,
 };
 use upstream_members::UpstreamMembers;
@@ -37,8 +43,8 @@ use upstream_members::UpstreamMembers;
 /// How long a lane repeats a request that the upstream cannot serve yet.
 pub const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// Offset requests of one group that can wait.
-const WAITING_MAX: usize = 1_000;
+/// Reads and transactional commits of one group that can wait.
+const WAITING_MAX: usize = 10_000;
 /// How long a group without members stays locked.
 const UNLOCK_AFTER: Duration = Duration::from_secs(60);
 
@@ -109,8 +115,12 @@ pub struct Lane {
     node: Node,
     upstream: UpstreamGroup,
     group: GroupId,
-    state: Mutex<LaneState>,
+    /// Requests get their turns in the order in which they ask for this.
+    state: Arc<Mutex<LaneState>>,
     waiting: AtomicUsize,
+    commits: CommitQueue,
+    /// The upstream has failed or timed out since it last carried out a request of the group.
+    is_stalled: AtomicBool,
     pub members: UpstreamMembers,
     /// The term in which this node takes the first lock of the group, while the upstream shows the
     /// lock but has not granted it yet.
@@ -148,6 +158,14 @@ impl LaneState {
         }
     }
 
+    /// Fails unless the lock was taken in the term in which the coordinator accepted a request.
+    fn check_term(&mut self, term: Term) -> Result<(), Attempt> {
+        match self.lock.take_if(|lock| lock.term != term) {
+            Some(_) => Err(Attempt::Retry("the group has a new leader".into())),
+            None => Ok(()),
+        }
+    }
+
     /// The outcome of a request is unknown. What is still under way is refused once the lock is
     /// taken again.
     fn forget(&mut self) {
@@ -155,9 +173,8 @@ impl LaneState {
     }
 }
 
-/// One attempt to carry out an offset request.
-enum Attempt<T> {
-    Done(T),
+/// Why an attempt to carry out an offset request has not succeeded.
+enum Attempt {
     /// The upstream has not carried it out, and another attempt has no prospect.
     Failed(LaneError),
     /// The upstream has not carried it out.
@@ -189,8 +206,10 @@ impl Lane {
             node,
             upstream,
             group,
-            state: Mutex::new(LaneState::new()),
+            state: Arc::new(Mutex::new(LaneState::new())),
             waiting: AtomicUsize::new(0),
+            commits: CommitQueue::default(),
+            is_stalled: AtomicBool::new(false),
             members: UpstreamMembers::default(),
             first_lock: watch::Sender::new(None),
         }
@@ -231,8 +250,8 @@ impl Lane {
     }
 
     /// Waits for the turn. If the last request was given up, its outcome is unknown.
-    async fn state(&self) -> MutexGuard<'_, LaneState> {
-        let mut state = self.state.lock().await;
+    async fn state(&self) -> OwnedMutexGuard<LaneState> {
+        let mut state = self.state.clone().lock_owned().await;
         if state.is_sending {
             state.forget();
         }
@@ -292,43 +311,60 @@ impl Lane {
         Ok(())
     }
 
-    /// Repeats the request until its outcome is known, or until `limit` has passed.
-    pub async fn run<R: OffsetRequest>(
+    /// Reads offsets, or commits them in a transaction, when it is the turn of the request.
+    /// `retry_for`: `None` retries until the outcome is certain.
+    async fn run<R: OffsetRequest>(
         &self,
+        state: &mut LaneState,
         offsets: &R,
-        limit: Option<Duration>,
+        retry_for: Option<Duration>,
     ) -> Result<Answers<R>, LaneError> {
-        let _waiting = Waiting::enter(&self.waiting)?;
-        let mut state = self.state().await;
         let start = Instant::now();
         let mut is_uncertain = false;
         loop {
-            let reason = match self.attempt(&mut state, offsets).await {
-                Attempt::Done(answers) => return Ok(answers),
+            let reason = match self.attempt(state, offsets).await {
+                Ok(answers) => return Ok(answers),
                 // A client may end its transaction after an error, so the upstream must not carry
                 // out the request later.
-                Attempt::Failed(e) if is_uncertain && limit.is_none() => {
-                    if self.fence(&mut state).await {
+                Err(Attempt::Failed(e)) if is_uncertain && retry_for.is_none() => {
+                    if self.fence(state).await {
                         return Err(e);
                     }
                     e.to_string()
                 }
-                Attempt::Failed(e) => return Err(e),
-                Attempt::Retry(reason) => reason,
-                Attempt::Unknown(reason) => {
+                Err(Attempt::Failed(e)) => return Err(e),
+                Err(Attempt::Retry(reason)) => reason,
+                Err(Attempt::Unknown(reason)) => {
                     is_uncertain = true;
                     reason
                 }
             };
-            if start.elapsed() > RETRY_TIMEOUT {
-                let text = format!("offsets cannot be read or committed: {reason}");
-                warnings::report("offsets", self.group.as_str(), text);
-            }
-            if limit.is_some_and(|limit| start.elapsed() > limit) {
+            self.note_retry(start, &reason);
+            if retry_for.is_some_and(|limit| start.elapsed() > limit) {
                 return Err(LaneError::Unavailable(reason));
             }
             sleep(RETRY_INTERVAL).await;
         }
+    }
+
+    /// Reads offsets. If the caller gives up before its turn, nothing is sent.
+    pub async fn read<R: OffsetRequest>(
+        self: &Arc<Self>,
+        read: R,
+    ) -> Result<Answers<R>, LaneError> {
+        let _waiting = Waiting::enter(&self.waiting)?;
+        let (lane, mut state) = (self.clone(), self.state().await);
+        Completed::new(async move { lane.run(&mut state, &read, Some(RETRY_TIMEOUT)).await }).await
+    }
+
+    /// Commits offsets in a transaction. Returns when the outcome is certain: the client may end
+    /// the transaction then. Sends nothing after the caller has given up.
+    pub async fn commit_in_transaction<R: OffsetRequest>(
+        &self,
+        commit: &R,
+    ) -> Result<Answers<R>, LaneError> {
+        let _waiting = Waiting::enter(&self.waiting)?;
+        self.run(&mut *self.state().await, commit, None).await
     }
 
     /// Makes the upstream refuse what this node has sent, even if another node leads the group now.
@@ -343,54 +379,54 @@ impl Lane {
         &self,
         state: &mut LaneState,
         offsets: &R,
-    ) -> Attempt<Answers<R>> {
+    ) -> Result<Answers<R>, Attempt> {
         if self.members.coordinator() != Coordinator::Baton {
-            return self.pass_offsets(state, offsets).await;
+            return self.pass_offsets(state, offsets, || true).await;
         }
-        // Without members there is no commit to fence, and every client may commit.
-        if state.must_lock || self.node.has_kafka_members(&self.group) {
-            match self.ensure_locked(state).await {
-                Ok(()) => {}
-                Err(e @ (LaneError::Unavailable(_) | LaneError::Refused(_))) => {
-                    return Attempt::Retry(e.to_string());
-                }
-                Err(e) => return Attempt::Failed(e),
-            }
-        }
+        self.lock_if_needed(state).await?;
         let (term, accepted) = match self.accept(offsets.command()).await {
             Ok(accepted) => accepted,
-            Err(e) if self.is_for_upstream(&e).await => return Attempt::Retry(e.to_string()),
-            Err(e) => return Attempt::Failed(e),
+            Err(e) if self.is_for_upstream(&e).await => return Err(Attempt::Retry(e.to_string())),
+            Err(e) => return Err(Attempt::Failed(e)),
         };
-        if state.lock.as_ref().is_some_and(|lock| lock.term != term) {
-            state.lock = None;
-            return Attempt::Retry("the group has a new leader".into());
-        }
+        state.check_term(term)?;
         let lock = state.lock.as_ref().map(|l| (l, self.upstream.lock_name.as_str()));
         let Some(sent) = offsets.build(accepted.as_ref(), lock) else {
-            return Attempt::Done((accepted, None));
+            return Ok((accepted, None));
         };
-        let response = match self.send(state, &sent, offsets.version()).await {
-            Ok(response) => response,
-            Err(attempt) => return attempt,
-        };
-        let code = R::error(&response);
+        let response = self.send_if(state, &sent, offsets.version(), || true).await?;
+        self.check_code(state, R::error(&response))?;
+        Ok((accepted, Some(response)))
+    }
+
+    /// Without members there is no commit to fence, and every client may commit.
+    async fn lock_if_needed(&self, state: &mut LaneState) -> Result<(), Attempt> {
+        if !state.must_lock && !self.node.has_kafka_members(&self.group) {
+            return Ok(());
+        }
+        self.ensure_locked(state).await.map_err(|e| match e {
+            LaneError::Unavailable(_) | LaneError::Refused(_) => Attempt::Retry(e.to_string()),
+            e => Attempt::Failed(e),
+        })
+    }
+
+    /// Fails if the upstream's code concerns Baton's account, lock or coordinator, not the client.
+    fn check_code(&self, state: &mut LaneState, code: i16) -> Result<(), Attempt> {
         if let Some(right) = account::missing_right(code) {
             // Clients have their rights, and succeed once the account has this one.
             account::warn_of_missing(right, self.group.as_str());
-            return Attempt::Failed(LaneError::Unavailable(format!("Baton needs {right}")));
+            return Err(Attempt::Failed(LaneError::Unavailable(format!("Baton needs {right}"))));
         }
-        match code {
-            code if LOCK_LOST.contains(&code) => {
-                (state.lock, state.must_lock) = (None, true);
-                Attempt::Retry(format!("the upstream refuses the lock with code {code}"))
-            }
-            code if RETRIABLE.contains(&code) => {
-                state.coordinator = None;
-                Attempt::Retry(format!("the upstream's coordinator has code {code}"))
-            }
-            _ => Attempt::Done((accepted, Some(response))),
+        if LOCK_LOST.contains(&code) {
+            (state.lock, state.must_lock) = (None, true);
+            return Err(Attempt::Retry(format!("the upstream refuses the lock with code {code}")));
         }
+        if RETRIABLE.contains(&code) {
+            state.coordinator = None;
+            return Err(Attempt::Retry(format!("the upstream's coordinator has code {code}")));
+        }
+        self.is_stalled.store(false, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Lets the coordinator decide. Returns the term of the lease check that began after this call.
@@ -407,18 +443,18 @@ impl Lane {
         Ok((term, Some(response)))
     }
 
-    async fn send<R: Request, T>(
+    /// Sends a request, if it `is_wanted` when a connection is ready for it.
+    async fn send_if<R: Request>(
         &self,
         state: &mut LaneState,
         request: &R,
         version: i16,
-    ) -> Result<R::Response, Attempt<T>> {
-        let coordinator = match self.coordinator(state).await {
-            Ok(coordinator) => coordinator,
-            Err(e) => return Err(Attempt::Retry(e.to_string())),
-        };
+        is_wanted: impl Fn() -> bool,
+    ) -> Result<R::Response, Attempt> {
+        let address = self.coordinator(state).await.map_err(|e| Attempt::Retry(e.to_string()))?;
         state.is_sending = true;
-        let result = self.upstream.connections.request(&coordinator, request, version).await;
+        let connections = &self.upstream.connections;
+        let result = connections.request_if(&address, request, version, is_wanted).await;
         match result {
             Ok(response) => {
                 state.is_sending = false;

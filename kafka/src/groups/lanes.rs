@@ -8,14 +8,15 @@
 //!    had taken the lock over before.
 //! 3. The upstream carries the request out in the name of the lock.
 //!
+//! Commits that wait for their turn pass these steps together, as one request.
+//!
 //! A later leader takes the lock over before its first request, reads included. From then on the
 //! upstream refuses what this node still sends. If the outcome of a request is unknown, this node
 //! takes the lock again for the same reason.
 
 use super::{
-    lane::{Answers, Lane, LaneError, OffsetRequest, RETRY_TIMEOUT},
+    lane::{ANSWER_TIMEOUT, Answers, Lane, LaneError, OffsetRequest},
     lock::{LockError, UpstreamGroup},
-    offsets::Completed,
     service::request,
     unused::drop_unused_groups,
 };
@@ -40,8 +41,6 @@ use std::{
 };
 use tokio::time::{sleep, timeout};
 
-/// A client sends its heartbeats on the same connection, so an offset request must not hold it up.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for a description by the upstream.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(5);
 /// A join ends by the timers of the group, not by this limit.
@@ -156,41 +155,18 @@ impl Lanes {
         group: &str,
         read: R,
     ) -> Result<Answers<R>, LaneError> {
-        let lane = self.0.lane(group.into());
-        tokio::select! { biased;
-            () = lane.first_lock_shown() => {}
-            answers = self.run(group, read.clone()) => return answers,
-        }
-        match timeout(ANSWER_TIMEOUT, lane.read_early(&read)).await {
-            Ok(Ok(Some(answers))) => Ok(answers),
-            Ok(Ok(None)) => self.run(group, read).await,
-            Ok(Err(e)) => Err(e),
-            Err(_) => Err(LaneError::Unavailable("the upstream does not answer".into())),
-        }
-    }
-
-    /// Carries out an offset request. Answers within a second, even if it is still under way.
-    pub async fn run<R: OffsetRequest>(
-        &self,
-        group: &str,
-        offsets: R,
-    ) -> Result<Answers<R>, LaneError> {
-        let lane = self.0.lane(group.into());
-        let running = Completed::new(async move { lane.run(&offsets, Some(RETRY_TIMEOUT)).await });
-        match timeout(ANSWER_TIMEOUT, running).await {
-            Ok(result) => result,
-            Err(_) => Err(LaneError::Unavailable("the request is still under way".into())),
-        }
-    }
-
-    /// Carries out an offset request of a transaction. Returns when its outcome is certain: the
-    /// client may end the transaction then. Sends nothing after the caller has given up.
-    pub async fn run_in_transaction<R: OffsetRequest>(
-        &self,
-        group: &str,
-        offsets: R,
-    ) -> Result<Answers<R>, LaneError> {
-        self.0.lane(group.into()).run(&offsets, None).await
+        let lane = self.of(group);
+        let answers = async {
+            tokio::select! { biased;
+                () = lane.first_lock_shown() => {}
+                answers = lane.read(read.clone()) => return answers,
+            }
+            match lane.read_early(&read).await? {
+                Some(answers) => Ok(answers),
+                None => lane.read(read).await,
+            }
+        };
+        lane.in_time(answers).await?
     }
 
     /// Deletes the offsets of a group without members at the upstream. `existed`: Baton had the

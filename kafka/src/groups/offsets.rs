@@ -6,7 +6,7 @@ mod requests;
 
 use super::{
     describe::is_unknown,
-    lane::{LaneError, OffsetRequest},
+    lane::{Committed, LaneError, OffsetRequest},
     service::{Caller, NodeGroups},
 };
 use crate::{codec::messages::*, metadata::UNKNOWN_TOPIC_ID};
@@ -15,9 +15,9 @@ use baton_coordinator::{
     types::ids::Partition,
 };
 pub use completed::Completed;
-pub use requests::READ_VERSION;
-use requests::{Commit, Fetch, Refused, TxnCommit, refused};
-use std::{collections::BTreeMap, time::Instant};
+pub use requests::{COMMIT_VERSION, Commit, READ_VERSION};
+use requests::{Fetch, Refused, TxnCommit, refused};
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 /// The first versions in which topics have ids instead of names.
 const OFFSETS_BY_ID: i16 = 10;
@@ -32,7 +32,7 @@ const UNSTABLE_OFFSET_COMMIT: i16 = 88;
 #[derive(Default)]
 struct Results {
     refused: Refused,
-    stored: BTreeMap<Partition, i16>,
+    stored: Arc<BTreeMap<Partition, i16>>,
     /// For all other partitions.
     other: i16,
 }
@@ -66,21 +66,13 @@ impl NodeGroups {
         commit.request.topics.retain(|t| caller.topic_error(t.topic_id, &t.name).is_none());
         let result = async {
             caller.check(&request.group_id)?;
-            self.lanes.run(&request.group_id, commit).await
+            self.lanes.of(&request.group_id).commit(commit).await
         };
         let results = match result.await {
             Err(e) => Results::failed(e.code()),
-            Ok((accepted, response)) => {
-                let topics = response.iter().flat_map(|r| &r.topics);
-                let stored = topics.flat_map(|t| {
-                    let partitions = t.partitions.iter();
-                    partitions.map(|p| (Partition::new(&*t.name, p.partition_index), p.error_code))
-                });
-                Results {
-                    refused: refused(accepted.as_ref()),
-                    stored: stored.collect(),
-                    other: COORDINATOR_LOAD_IN_PROGRESS.code,
-                }
+            Ok(Committed { accepted, stored }) => {
+                let other = COORDINATOR_LOAD_IN_PROGRESS.code;
+                Results { refused: refused(accepted.as_ref()), stored, other }
             }
         };
         let topics = request.topics.into_iter().map(|t| OffsetCommitResponseTopic {
@@ -125,7 +117,7 @@ impl NodeGroups {
         let result = async {
             caller.check(&request.transactional_id)?;
             caller.check(&request.group_id)?;
-            self.lanes.run_in_transaction(&request.group_id, commit).await
+            self.lanes.of(&request.group_id).commit_in_transaction(&commit).await
         };
         let results = match result.await {
             Err(e) => Results::failed(code(e.code())),
@@ -140,7 +132,7 @@ impl NodeGroups {
                 // One refused partition keeps the others from being sent.
                 let other = refused.values().next().copied();
                 let other = other.unwrap_or(COORDINATOR_LOAD_IN_PROGRESS.code);
-                Results { refused, stored: stored.collect(), other }
+                Results { refused, stored: Arc::new(stored.collect()), other }
             }
         };
         let topics = request.topics.into_iter().map(|t| TxnOffsetCommitResponseTopic {

@@ -1,12 +1,13 @@
 //! Group requests to a real node, in front of a small upstream that stores offsets.
 
 mod brokers;
+mod commits;
 mod held;
 mod principals;
 mod streams;
 mod upstream_groups;
 
-use super::{Denied, GroupRequest, GroupService, Heartbeats, NodeGroups};
+use super::{Denied, GroupRequest, GroupService, Heartbeats, NodeGroups, lane::ANSWER_TIMEOUT};
 use crate::{
     codec::{Message, Request, RequestHeader, messages::*},
     test_upstream::{FakeUpstream, TOPIC},
@@ -21,10 +22,14 @@ use baton_raft::RaftConfig;
 use baton_storage::SimDisk;
 use std::{
     net::{IpAddr, Ipv4Addr},
+    pin::pin,
     sync::Arc,
     time::Duration,
 };
-use tokio::{net::TcpListener, time::sleep};
+use tokio::{
+    net::TcpListener,
+    time::{sleep, timeout},
+};
 
 async fn start() -> (NodeGroups, Arc<FakeUpstream>) {
     start_behind(&[]).await
@@ -204,10 +209,11 @@ async fn members_join_and_read_before_the_first_lock_is_granted() {
     let epoch = join(&groups).await;
     assert_eq!(fetch(&groups, epoch).await, (0, Some(5)));
     assert_eq!(fetch(&groups, epoch + 1).await, (STALE_MEMBER_EPOCH.code, None));
-    assert_eq!(commit(&groups, "m", epoch, 6).await, COORDINATOR_LOAD_IN_PROGRESS.code);
+    let mut first = pin!(commit(&groups, "m", epoch, 7));
+    assert!(timeout(2 * ANSWER_TIMEOUT, &mut first).await.is_err(), "the commit waits");
     assert_eq!(upstream.group().offsets, [(0, 5)].into(), "not before the lock is granted");
     upstream.group().delays_join = false;
-    assert_eq!(commit(&groups, "m", epoch, 7).await, 0);
+    assert_eq!(first.await, 0);
     assert_eq!(fetch(&groups, epoch).await, (0, Some(7)));
 }
 

@@ -1,7 +1,7 @@
 //! The group of the upstream: its members, offsets and settings.
 
 use super::{SECRET_GROUP, TOPIC};
-use crate::codec::messages::*;
+use crate::codec::{api, messages::*};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The group of all requests.
@@ -20,12 +20,24 @@ pub struct FakeGroup {
     /// Loses the connection at the next commit, and keeps the commit.
     pub delays_next_commit: bool,
     pub delayed: Option<OffsetCommitRequest>,
+    /// Does not answer commits while this is set.
+    pub delays_commits: bool,
+    /// How many commits it has received.
+    pub commits: u32,
+    /// Refuses commits with more partitions, as Kafka refuses an oversized record batch.
+    pub partitions_max: Option<usize>,
     pub throttle_time_ms: i32,
     /// Its settings, by their names.
     pub settings: BTreeMap<String, String>,
 }
 
 impl FakeGroup {
+    /// Whether the response to a request of this API has to wait.
+    pub(super) fn delays(&self, key: i16) -> bool {
+        key == api::JOIN_GROUP && self.delays_join
+            || key == api::OFFSET_COMMIT && self.delays_commits
+    }
+
     pub(super) fn join(&mut self, request: &JoinGroupRequest) -> JoinGroupResponse {
         let is_lock = request.group_instance_id.is_some();
         if self.session_max_ms.is_some_and(|max| request.session_timeout_ms > max) {
@@ -52,7 +64,10 @@ impl FakeGroup {
     }
 
     pub fn commit(&mut self, request: &OffsetCommitRequest) -> OffsetCommitResponse {
+        self.commits += 1;
+        let partitions = request.topics.iter().map(|t| t.partitions.len()).sum::<usize>();
         let error_code = match &self.holder {
+            _ if self.partitions_max.is_some_and(|max| partitions > max) => 28,
             _ if self.consumers.contains(&request.member_id) => 0,
             None => {
                 if request.member_id.is_empty() && self.consumers.is_empty() {

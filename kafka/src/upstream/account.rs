@@ -37,15 +37,19 @@ pub fn missing_right(code: i16) -> Option<&'static str> {
     }
 }
 
-/// The error code of a commit as a whole, from those of its partitions. The upstream checks the
-/// rights on topics first, so only the other partitions show whether the lock was accepted.
+/// Codes that concern a single partition of a commit: an unknown topic, oversized metadata, and a
+/// missing ACL.
+const OF_PARTITION: [i16; 3] = [3, 12, TOPIC_AUTHORIZATION_FAILED];
+
+/// The error code of a commit as a whole, from those of its partitions. The upstream checks topics
+/// first, so only the other partitions show whether the lock was accepted.
 pub fn commit_error(codes: impl Iterator<Item = i16>) -> i16 {
-    let (refused, other): (Vec<i16>, Vec<i16>) =
-        codes.partition(|code| *code == TOPIC_AUTHORIZATION_FAILED);
-    if !refused.is_empty() {
+    let (own, common): (Vec<i16>, Vec<i16>) = codes.partition(|code| OF_PARTITION.contains(code));
+    let refused = own.iter().find(|code| **code == TOPIC_AUTHORIZATION_FAILED);
+    if refused.is_some() {
         warn_of_missing(READ_TOPICS, "a commit");
     }
-    other.first().or(refused.first()).copied().unwrap_or_default()
+    common.first().or(refused).copied().unwrap_or_default()
 }
 
 /// The error code of a read of offsets, from that of the group and those of the partitions.
@@ -61,6 +65,7 @@ mod tests {
     #[test]
     fn a_lost_lock_shows_beside_a_refused_topic() {
         assert_eq!(commit_error([29, 82].into_iter()), 82);
+        assert_eq!(commit_error([3, 12, 82].into_iter()), 82);
         assert_eq!(commit_error([29, 0].into_iter()), 0);
         assert_eq!(commit_error([29, 29].into_iter()), 29);
         assert_eq!(commit_error([].into_iter()), 0);

@@ -105,11 +105,27 @@ impl Connections {
         request: &R,
         version: i16,
     ) -> Result<R::Response, RequestFailure> {
+        self.request_if(address, request, version, || true).await
+    }
+
+    /// Like [`request`](Self::request), if the request still `is_wanted` when a connection is ready.
+    pub async fn request_if<R: Request>(
+        &self,
+        address: &str,
+        request: &R,
+        version: i16,
+        is_wanted: impl Fn() -> bool,
+    ) -> Result<R::Response, RequestFailure> {
         let broker = self.broker(address);
         let Ok(Ok(_permit)) = timeout(REQUEST_TIMEOUT, broker.requests.acquire()).await else {
             return Err(RequestFailure::NotSent(format!("{address} answers too slowly")));
         };
-        self.send(&broker, REQUEST_TIMEOUT, CLIENT_ID, request, version).await
+        let client = self.connect(&broker).await?;
+        if !is_wanted() {
+            broker.keep(client);
+            return Err(RequestFailure::NotSent(format!("{address} was ready too late")));
+        }
+        self.send(&broker, client, REQUEST_TIMEOUT, CLIENT_ID, request, version).await
     }
 
     /// Sends a request that the broker may answer after `limit` only. It keeps no other request
@@ -133,24 +149,28 @@ impl Connections {
         request: &R,
         version: i16,
     ) -> Result<R::Response, RequestFailure> {
-        self.send(&self.broker(address), limit, client_id, request, version).await
+        let broker = self.broker(address);
+        let client = self.connect(&broker).await?;
+        self.send(&broker, client, limit, client_id, request, version).await
+    }
+
+    async fn connect(&self, broker: &Broker) -> Result<Client, RequestFailure> {
+        if let Some(client) = broker.take_idle() {
+            return Ok(client);
+        }
+        let connected = Client::connect(&broker.address, &self.config).await;
+        connected.map_err(|e| RequestFailure::NotSent(e.to_string()))
     }
 
     async fn send<R: Request>(
         &self,
         broker: &Broker,
+        mut client: Client,
         limit: Duration,
         client_id: &str,
         request: &R,
         version: i16,
     ) -> Result<R::Response, RequestFailure> {
-        let mut client = match broker.take_idle() {
-            Some(client) => client,
-            None => {
-                let connected = Client::connect(&broker.address, &self.config).await;
-                connected.map_err(|e| RequestFailure::NotSent(e.to_string()))?
-            }
-        };
         let reason = match timeout(limit, client.request_as(client_id, request, version)).await {
             Ok(Ok(response)) => {
                 self.config.addresses.note(&broker.address, true);

@@ -154,7 +154,14 @@ impl Member {
         let Some(response) = self.call(9, request).await else { return };
         let codes = response.topics.iter().flat_map(|t| &t.partitions).map(|p| p.error_code);
         match codes.max() {
-            Some(0) => self.cluster.record_progress(self.owned.keys().copied()),
+            Some(0) => {
+                let mut upstream = self.cluster.upstream.group();
+                for (partition, offset) in self.owned.iter().filter_map(|(p, o)| Some((*p, (*o)?)))
+                {
+                    upstream.record_acknowledgement(partition, offset, self.owner());
+                }
+                self.cluster.record_progress(self.owned.keys().copied());
+            }
             Some(STALE_MEMBER_EPOCH) => self.next_heartbeat = Instant::now(),
             _ => {}
         }

@@ -11,7 +11,7 @@ use madsim::{
     time::{Instant, sleep},
 };
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -71,6 +71,10 @@ pub struct UpstreamGroup {
     pub commits: u64,
     /// Commits of earlier locks.
     pub refused: u64,
+    /// Requests with the commits of several members.
+    pub merged: u64,
+    /// Each partition, offset and metadata that was ever stored.
+    history: BTreeSet<(i32, i64, String)>,
 }
 
 impl UpstreamGroup {
@@ -120,6 +124,9 @@ impl UpstreamGroup {
 
     fn commit(&mut self, request: &OffsetCommitRequest) -> OffsetCommitResponse {
         let error_code = self.check(&request.member_id, request.generation_id_or_member_epoch);
+        let partitions = request.topics.iter().flat_map(|t| &t.partitions);
+        let writers: BTreeSet<_> = partitions.map(|p| &p.committed_metadata).collect();
+        self.merged += u64::from(error_code == 0 && writers.len() > 1);
         let mut response = OffsetCommitResponse::default();
         for t in &request.topics {
             let mut partitions = Vec::new();
@@ -153,7 +160,18 @@ impl UpstreamGroup {
                  read the offset"
             ));
         }
+        self.history.insert((partition, offset, writer.to_metadata()));
         self.offsets.insert(partition, Stored { offset, writer });
+    }
+
+    /// A member was told that its commit has succeeded.
+    pub fn record_acknowledgement(&mut self, partition: i32, offset: i64, writer: Owner) {
+        if !self.history.contains(&(partition, offset, writer.to_metadata())) {
+            self.violation.get_or_insert(format!(
+                "offset {offset} of partition {partition} is acknowledged to {writer:?}, but not \
+                 stored"
+            ));
+        }
     }
 
     /// A member has received the offset of a partition that it owns, -1 for none.

@@ -3,7 +3,7 @@
 
 use super::{Answers, Lane, LaneError, LockError, OffsetRequest, RETRY_INTERVAL};
 use baton_coordinator::{command::kafka_errors::NONE, types::ids::Term};
-use std::{convert::Infallible, future::pending};
+use std::{convert::Infallible, future::pending, sync::atomic::Ordering::Relaxed};
 use tokio::{sync::watch, time::sleep};
 
 impl Lane {
@@ -24,8 +24,14 @@ impl Lane {
             );
             sleep(RETRY_INTERVAL).await;
         }
+        self.is_stalled.store(false, Relaxed);
         self.first_lock.send_replace(Some(term));
         pending().await
+    }
+
+    /// Whether the upstream delays the first lock of the group.
+    pub fn awaits_first_lock(&self) -> bool {
+        self.first_lock.borrow().is_some()
     }
 
     /// Returns while the upstream delays the first lock of the group.
@@ -40,7 +46,7 @@ impl Lane {
         &self,
         read: &R,
     ) -> Result<Option<Answers<R>>, LaneError> {
-        if self.first_lock.borrow().is_none() {
+        if !self.awaits_first_lock() {
             return Ok(None);
         }
         let (term, accepted) = self.accept(read.command()).await?;

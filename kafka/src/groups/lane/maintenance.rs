@@ -3,7 +3,14 @@
 use super::{Attempt, Coordinator, Lane, LaneError, LaneState, LockError, UNLOCK_AFTER};
 use crate::{codec::Request, upstream::account};
 use baton_coordinator::command::kafka_errors::*;
-use std::{sync::Arc, time::Instant};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::{Duration, Instant},
+};
+use tokio::time::timeout;
+
+/// How long maintenance waits for its turn between the commits of a busy group.
+const TURN_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl Lane {
     /// Carries out a request that the upstream refuses while the group is locked.
@@ -24,12 +31,12 @@ impl Lane {
                 return Err(LaneError::Rejected { code, message });
             }
             self.unlock(&mut state).await?;
-            let response = match self.send::<R, ()>(&mut state, request, version).await {
+            let response = match self.send_if(&mut state, request, version, || true).await {
                 Ok(response) => response,
                 Err(Attempt::Retry(reason) | Attempt::Unknown(reason)) => {
                     return Err(LaneError::Unavailable(reason));
                 }
-                Err(_) => return Err(LaneError::NotLeader),
+                Err(Attempt::Failed(error)) => return Err(error),
             };
             if account::missing_right(error(&response)) == Some(account::READ_GROUPS) {
                 account::warn_of_missing(account::DELETE_GROUPS, self.group.as_str());
@@ -62,11 +69,10 @@ impl Lane {
             }
             return;
         }
-        // A request that holds the lane maintains its lock.
-        let Ok(mut state) = self.state.try_lock() else { return };
-        if state.is_sending {
-            state.forget();
-        }
+        // A request that holds the lane for long maintains its lock. Other groups must not wait.
+        let is_slow = self.is_stalled.load(Relaxed) || self.awaits_first_lock();
+        let limit = if is_slow { Duration::ZERO } else { TURN_TIMEOUT };
+        let Ok(mut state) = timeout(limit, self.state()).await else { return };
         let term = self.node.leading_term(&self.group).await;
         if state.lock.as_ref().is_some_and(|lock| Some(lock.term) != term) {
             // The lock is left to the next leader.

@@ -173,20 +173,19 @@ impl Lane {
         &self,
         state: &mut LaneState,
         offsets: &R,
-    ) -> Attempt<Answers<R>> {
-        let Some(sent) = offsets.pass() else { return Attempt::Done((None, None)) };
-        let mut result = self.send(state, &sent, offsets.version()).await;
-        if matches!(&result, Ok(r) if R::error(r) == UNSUPPORTED_VERSION.code) {
-            result = self.send(state, &sent, CONSUMER_COMMIT).await;
+        is_wanted: impl Fn() -> bool,
+    ) -> Result<Answers<R>, Attempt> {
+        let Some(sent) = offsets.pass() else { return Ok((None, None)) };
+        let mut response = self.send_if(state, &sent, offsets.version(), &is_wanted).await?;
+        if R::error(&response) == UNSUPPORTED_VERSION.code {
+            response = self.send_if(state, &sent, CONSUMER_COMMIT, &is_wanted).await?;
         }
-        match result {
-            Ok(response) if RETRIABLE.contains(&R::error(&response)) => {
-                state.coordinator = None;
-                Attempt::Retry("the upstream's coordinator is not ready".into())
-            }
-            Ok(response) => Attempt::Done((None, Some(response))),
-            Err(attempt) => attempt,
+        if RETRIABLE.contains(&R::error(&response)) {
+            state.coordinator = None;
+            return Err(Attempt::Retry("the upstream's coordinator is not ready".into()));
         }
+        self.is_stalled.store(false, Relaxed);
+        Ok((None, Some(response)))
     }
 
     /// Looks whether Baton can take the group over.

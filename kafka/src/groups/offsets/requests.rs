@@ -51,6 +51,9 @@ impl Sender {
     }
 }
 
+/// The version of OffsetCommit at the upstream.
+pub const COMMIT_VERSION: i16 = 7;
+
 /// A commit, in the form of the client.
 #[derive(Clone)]
 pub struct Commit {
@@ -63,7 +66,7 @@ impl OffsetRequest for Commit {
     type Sent = OffsetCommitRequest;
 
     fn version(&self) -> i16 {
-        7
+        COMMIT_VERSION
     }
     fn command(&self) -> Option<Command> {
         let r = &self.request;

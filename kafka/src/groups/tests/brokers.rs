@@ -60,8 +60,10 @@ async fn groups_are_locked_with_the_sessions_that_the_upstream_allows() {
 #[tokio::test(flavor = "multi_thread")]
 async fn while_the_upstream_is_away_only_members_join_at_a_new_leader() {
     let (groups, upstream) = start().await;
-    let first = call(&groups, 3, &classic_join()).await;
-    let again = JoinGroupRequest { member_id: first.member_id.clone(), ..classic_join() };
+    let (session_timeout_ms, rebalance_timeout_ms) = (600_000, 600_000);
+    let join = JoinGroupRequest { session_timeout_ms, rebalance_timeout_ms, ..classic_join() };
+    let first = call(&groups, 3, &join).await;
+    let again = JoinGroupRequest { member_id: first.member_id.clone(), ..join };
     let stranger = JoinGroupRequest { member_id: "stranger".into(), ..classic_join() };
     upstream.is_hung.store(true, Relaxed);
     for away in [format!("127.0.0.1:{}", upstream.port), "127.0.0.1:1".into()] {

@@ -3,7 +3,6 @@
 use super::*;
 use baton_coordinator::types::setting::Setting;
 use prometheus_client::{encoding::text::encode, registry::Registry};
-use tokio::time::timeout;
 
 /// A connection of the only member, on which its heartbeats can be held for seconds.
 struct Connection<'a> {

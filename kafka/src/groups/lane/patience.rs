@@ -1,0 +1,47 @@
+//! How long a client waits for an offset request.
+//!
+//! Its heartbeats are on the same connection and wait too. So it waits as long as with Kafka's own
+//! coordinator while the upstream is merely slow, and only briefly once the upstream has failed.
+
+use super::{Lane, LaneError, RETRY_INTERVAL, RETRY_TIMEOUT};
+use crate::upstream::warnings;
+use std::{
+    pin::pin,
+    sync::atomic::Ordering::Relaxed,
+    time::{Duration, Instant},
+};
+use tokio::time::timeout;
+
+/// The time limit while the upstream fails.
+pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time limit otherwise, as Kafka's default of `offsets.commit.timeout.ms`.
+const SLOW_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Lane {
+    /// Waits for an answer. The time in which the upstream delays the first lock does not count.
+    pub async fn in_time<T>(&self, answer: impl Future<Output = T>) -> Result<T, LaneError> {
+        let (mut answer, mut since, mut step) = (pin!(answer), Instant::now(), ANSWER_TIMEOUT);
+        loop {
+            if let Ok(answer) = timeout(step, &mut answer).await {
+                return Ok(answer);
+            }
+            if self.is_stalled.load(Relaxed) || since.elapsed() >= SLOW_ANSWER_TIMEOUT {
+                self.is_stalled.store(true, Relaxed);
+                return Err(LaneError::Unavailable("the upstream does not answer in time".into()));
+            }
+            if self.awaits_first_lock() {
+                since = Instant::now();
+            }
+            step = RETRY_INTERVAL;
+        }
+    }
+
+    /// A request that got its turn at `start` has to be retried.
+    pub(super) fn note_retry(&self, start: Instant, reason: &str) {
+        self.is_stalled.store(true, Relaxed);
+        if start.elapsed() > RETRY_TIMEOUT {
+            let text = format!("offsets cannot be read or committed: {reason}");
+            warnings::report("offsets", self.group.as_str(), text);
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Commits that wait for the lane.
+
+use super::*;
+use futures_util::{future::join_all, poll};
+
+/// Commits the offset 100 + `partition`.
+async fn commit_to(groups: &NodeGroups, epoch: i32, partition: i32) -> i16 {
+    let mut request = commit_request("m", epoch, i64::from(100 + partition));
+    request.topics[0].partitions[0].partition_index = partition;
+    call(groups, 9, &request).await.topics[0].partitions[0].error_code
+}
+
+/// Sends commits with these epochs to the partitions from 1 on, while the upstream delays its answer
+/// to an earlier one. Returns their codes.
+async fn commit_behind_another(
+    groups: &NodeGroups,
+    upstream: &FakeUpstream,
+    epochs: &[i32],
+) -> Vec<i16> {
+    upstream.group().delays_commits = true;
+    let mut first = pin!(commit_to(groups, epochs[0], 0));
+    while upstream.group().commits == 0 {
+        assert!(timeout(Duration::from_millis(5), &mut first).await.is_err());
+    }
+    let others = epochs.iter().zip(1..).map(|(epoch, p)| commit_to(groups, *epoch, p));
+    let mut others = pin!(join_all(others));
+    assert!(poll!(&mut others).is_pending(), "none is acknowledged before it is stored");
+    upstream.group().delays_commits = false;
+    assert_eq!(first.await, 0);
+    others.await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiting_commits_are_checked_one_by_one_and_sent_together() {
+    let (groups, upstream) = start().await;
+    let epoch = join(&groups).await;
+    let codes = commit_behind_another(&groups, &upstream, &[epoch, epoch + 1, epoch]).await;
+    assert_eq!(codes, [0, STALE_MEMBER_EPOCH.code, 0]);
+    let group = upstream.group();
+    assert_eq!((group.commits, &group.offsets), (2, &[(0, 100), (1, 101), (3, 103)].into()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_merged_request_that_is_too_large_for_the_upstream_is_split() {
+    let (groups, upstream) = start().await;
+    let epoch = join(&groups).await;
+    upstream.group().partitions_max = Some(2);
+    assert_eq!(commit_behind_another(&groups, &upstream, &[epoch; 5]).await, [0; 5]);
+    assert_eq!(upstream.group().offsets.len(), 6);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_commit_that_fails_before_it_is_sent_is_never_sent() {
+    let (groups, upstream) = start().await;
+    let epoch = join(&groups).await;
+    upstream.group().delays_commits = true;
+    for partition in [0, 1] {
+        assert_eq!(commit_to(&groups, epoch, partition).await, COORDINATOR_LOAD_IN_PROGRESS.code);
+    }
+    upstream.group().delays_commits = false;
+    while commit_to(&groups, epoch, 2).await != 0 {}
+    assert_eq!(upstream.group().offsets, [(0, 100), (2, 102)].into());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_gets_its_turn_although_commits_always_wait() {
+    let (groups, upstream) = start().await;
+    let epoch = join(&groups).await;
+    let committers = join_all(
+        (0..20).map(async |partition| while commit_to(&groups, epoch, partition).await == 0 {}),
+    );
+    let read = async {
+        while upstream.group().commits < 10 {
+            sleep(Duration::from_millis(5)).await;
+        }
+        fetch(&groups, epoch).await
+    };
+    tokio::select! {
+        read = read => assert_eq!(read, (0, Some(100))),
+        _ = committers => panic!("commits are refused"),
+    }
+}
