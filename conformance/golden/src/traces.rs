@@ -56,7 +56,7 @@ fn replay_trace(trace: &Trace, report: &mut FileReport) {
         if let Err(why) = world.step(i, step) {
             return report.add(&format!("{}#{i}", trace.trace), Comparison::Unexplained(why));
         }
-        if world.follows_unused_id {
+        if world.follows_unused_id || world.returns_to_unassigned {
             break;
         }
     }

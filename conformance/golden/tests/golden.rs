@@ -17,7 +17,7 @@ const REPLAYED: [(&str, usize); 7] = [
     ("traces/walk-slips.jsonl", 28),
     ("traces/walk-late.jsonl", 27),
     ("traces/walk-classic.jsonl", 30),
-    ("traces/scripted.jsonl", 70),
+    ("traces/scripted.jsonl", 71),
     ("traces/walk-range.jsonl", 70),
     ("traces/walk-uniform.jsonl", 40),
     ("traces/walk-interval.jsonl", 10),
@@ -25,11 +25,11 @@ const REPLAYED: [(&str, usize); 7] = [
 /// The same for groups of Kafka Streams applications, with the number of single assignments.
 const STREAMS: [(&str, usize); 3] = [
     ("streams/assignor-streams.jsonl", 500),
-    ("streams/streams-scripted.jsonl", 53),
-    ("streams/streams-walk.jsonl", 100),
+    ("streams/streams-scripted.jsonl", 54),
+    ("streams/streams-walk.jsonl", 102),
 ];
 /// Maximum number of rules for traces.
-const RULES_MAX: usize = 11;
+const RULES_MAX: usize = 12;
 
 #[test]
 fn every_difference_from_kafka_is_explained_by_a_rule() {

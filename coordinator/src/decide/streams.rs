@@ -36,9 +36,7 @@ pub fn heartbeat(
     }
     validate(h, s)?;
     if h.epoch < 0 {
-        let known = draft.group().filter(|g| g.streams.is_some());
-        known.ok_or_else(|| unknown_member(&h.member))?;
-        return leave(draft, group, h);
+        return leave_application(draft, group, h, s);
     }
     let is_new = draft.group().is_none_or(|g| g.streams.is_none());
     let was_empty = draft.group().is_none_or(|g| g.members.is_empty());
@@ -60,7 +58,12 @@ pub fn heartbeat(
         draft.bump_epoch(if h.epoch == 0 { "joined" } else { "changed" }, cause, Some(&id));
     }
     update_session(draft, group, &id);
-    let mut memory = Memory::update(draft, &id, s, is_new, was_empty);
+    let mut memory = Memory::load(draft, is_new, was_empty);
+    if had.is_none() {
+        // An earlier member with this id may have reported some.
+        memory.now.offsets.remove(&id);
+    }
+    memory.update(draft, &id, s);
     memory.save(draft);
     match waits_for_members(draft, was_empty) {
         true => {}
@@ -87,6 +90,22 @@ pub fn heartbeat(
     };
     memory.save(draft);
     Ok(Response::ConsumerGroupHeartbeat(response))
+}
+
+/// An instance that shuts the application down usually leaves with the same heartbeat.
+fn leave_application(
+    draft: &mut Draft,
+    group: &GroupId,
+    h: &ConsumerHeartbeat,
+    s: &StreamsHeartbeat,
+) -> Result<Response, GroupError> {
+    let known = draft.group().filter(|g| g.streams.is_some());
+    known.ok_or_else(|| unknown_member(&h.member))?;
+    let response = leave(draft, group, h)?;
+    let mut memory = Memory::load(draft, false, false);
+    memory.update(draft, &h.member, s);
+    memory.save(draft);
+    Ok(response)
 }
 
 /// Checks that do not depend on the group.
@@ -360,18 +379,17 @@ pub struct Memory {
 }
 
 impl Memory {
-    fn update(
-        draft: &Draft,
-        id: &MemberId,
-        s: &StreamsHeartbeat,
-        is_new: bool,
-        was_empty: bool,
-    ) -> Memory {
+    fn load(draft: &Draft, is_new: bool, was_empty: bool) -> Memory {
         let saved = draft.context.timing.streams().cloned().unwrap_or_default();
         let mut now = if is_new { StreamsMemory::default() } else { saved.clone() };
         if was_empty {
             now.shutdown = None;
         }
+        Memory { now, saved, is_new }
+    }
+    /// Adds what a heartbeat reports.
+    fn update(&mut self, draft: &Draft, id: &MemberId, s: &StreamsHeartbeat) {
+        let now = &mut self.now;
         if s.shutdown {
             now.shutdown = Some(id.clone());
         }
@@ -388,7 +406,6 @@ impl Memory {
         if let Some(g) = draft.group() {
             now.offsets.retain(|m, _| g.members.contains_key(m));
         }
-        Memory { now, saved, is_new }
     }
     fn save(&mut self, draft: &mut Draft) {
         if self.now != self.saved {

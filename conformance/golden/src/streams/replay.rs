@@ -42,6 +42,8 @@ pub struct StreamsReplay {
     pub led_since: Option<u64>,
     /// Instance ids with which Kafka has refused a join.
     pub refused_instances: BTreeSet<String>,
+    /// The heartbeats before this step.
+    pub heartbeats: usize,
     /// Kafka's group and target after the last step.
     pub expected: Value,
     target: Value,
@@ -67,6 +69,7 @@ impl StreamsReplay {
             settings: trace.config.iter().filter_map(setting).collect(),
             led_since: None,
             refused_instances: BTreeSet::new(),
+            heartbeats: 0,
             expected: Value::Null,
             target: json!({}),
         };
@@ -201,6 +204,10 @@ impl StreamsReplay {
         let mut fired = step.fired.clone();
         fired.retain(|f| !has_no_tasks || !f.ends_with("initial-rebalance-timeout"));
         fired.sort();
+        if rules::has_first_target_on_time(self, &fired, &self.fired) {
+            return Ok(Some(Explained::Rest("first-target-on-time")));
+        }
+        self.heartbeats += usize::from(step.op == "shb");
         if fired != self.fired {
             return Err(difference("timers", &json!(self.fired), &json!(fired)));
         }

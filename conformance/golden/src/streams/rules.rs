@@ -109,6 +109,17 @@ pub fn explain(
     }
 }
 
+/// If a new group has had only one heartbeat when its initial delay ends, Kafka leaves the first
+/// target to the next one. `kafka` and `baton` are the timers that had an effect.
+pub fn has_first_target_on_time(
+    replay: &StreamsReplay,
+    kafka: &[String],
+    baton: &[String],
+) -> bool {
+    let others = baton.iter().filter(|timer| !timer.ends_with("initial-rebalance-timeout"));
+    replay.heartbeats == 1 && kafka != baton && others.eq(kafka)
+}
+
 /// A new leader does not know when the last target was computed. It computes the next one at once.
 fn interval_starts_again(replay: &StreamsReplay, step: &TraceStep, expected: &Value) -> bool {
     let interval_ms = replay.assignment_interval_ms();

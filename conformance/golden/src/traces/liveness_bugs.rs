@@ -6,14 +6,20 @@
 use super::{trace::TraceStep, trace_replay::TraceReplay};
 use baton_coordinator::{
     classic::{ClassicPhase, ClassicRecord, VolatileState},
+    consumer_protocol::ConsumerProtocolAssignment,
     records::{LogEntry, Record},
     types::{
         ids::*,
         state::{Group, STATIC_LEAVE_EPOCH},
+        topics::Metadata,
     },
 };
 use serde_json::Value;
+use std::collections::BTreeSet;
 
+/// The static member that computes the assignment restarts, and partitions have no owner. Kafka
+/// tells it to skip the assignment, so they keep none. Baton starts a rebalance.
+pub const UNASSIGNED_AT_RETURN: &str = "unassigned-at-return";
 /// A static member repeats its own join, as clients do when the response was lost. Kafka refuses it
 /// with an error that ends the client (apache/kafka#23542). Baton responds as to a dynamic member.
 pub const OWN_JOIN_REFUSED: &str = "own-join-refused";
@@ -86,6 +92,26 @@ pub fn replaces_unsynced_member(
     };
     c.phase == ClassicPhase::Stable
         && c.static_members.get(instance).is_some_and(|m| v.pending_sync.contains(m))
+}
+
+/// Whether the static member that computes the assignment returns to a stable group, in which the
+/// last partition of a subscribed topic has no owner.
+pub fn returns_to_unassigned_partitions(
+    group: Option<&Group>,
+    metadata: &Metadata,
+    instance: &InstanceId,
+) -> bool {
+    let Some(c) = group.and_then(|g| g.classic.as_deref()) else { return false };
+    let assignments =
+        c.members.values().filter_map(|m| ConsumerProtocolAssignment::decode(&m.assignment.0).ok());
+    let assigned: BTreeSet<Partition> = assignments.flat_map(|a| a.partitions).collect();
+    let lacks_owner = |p: &Partition| {
+        let last = metadata.topics.get(&p.topic).map_or(p.partition, |t| t.partitions - 1);
+        !assigned.contains(&Partition { topic: p.topic.clone(), partition: last })
+    };
+    c.phase == ClassicPhase::Stable
+        && c.static_members.get(instance) == c.assigning_member.as_ref()
+        && assigned.iter().any(lacks_owner)
 }
 
 /// Whether Kafka starts or ends a rebalance when this id leaves or expires, although no member uses

@@ -82,6 +82,8 @@ pub struct TraceReplay {
     pub members_max: usize,
     /// Kafka waited for an assigned id that is not in use, or rebalanced because of it.
     pub follows_unused_id: bool,
+    /// The member that computes the assignment has returned to partitions without an owner.
+    pub returns_to_unassigned: bool,
     /// The time limit of a join phase is passing.
     join_timed_out: bool,
     /// An error of a rule, reported by the next step.
@@ -107,6 +109,7 @@ impl TraceReplay {
         let mut w = TraceReplay {
             members_max: limits.members_max,
             follows_unused_id: false,
+            returns_to_unassigned: false,
             join_timed_out: false,
             shard: Shard::new(0, limits),
             meta: Metadata::default(),

@@ -18,6 +18,11 @@ impl TraceReplay {
             self.rules.explained_by(liveness_bugs::UNUSED_IDS);
             return Ok(());
         }
+        if self.returns_to_unassigned {
+            self.rules.explained_by(liveness_bugs::UNASSIGNED_AT_RETURN);
+            let rebalances = self.view()["state"] == "PreparingRebalance";
+            return rebalances.then_some(()).ok_or_else(|| "no rebalance has started".into());
+        }
         let (response, done) = self.collect_responses(i, step, refused)?;
         self.follow_kafka(step, computed_before);
         let heartbeat =
@@ -50,6 +55,12 @@ impl TraceReplay {
         if let ("join", "", Some(instance)) = (step.op.as_str(), step.text("m"), step.maybe("inst"))
         {
             let g = GroupId::from("g");
+            self.returns_to_unassigned = step.res.as_ref().is_some_and(|r| r["err"] == "NONE")
+                && liveness_bugs::returns_to_unassigned_partitions(
+                    self.shard.group(&g),
+                    &self.meta,
+                    &instance.into(),
+                );
             self.follows_unused_id |= liveness_bugs::replaces_unsynced_member(
                 self.shard.group(&g),
                 self.shard.classic_volatile_state(&g),
