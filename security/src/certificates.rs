@@ -191,6 +191,14 @@ pub fn explained(error: io::Error, trusts_nobody: bool) -> io::Error {
     io::Error::new(error.kind(), Explained { why, error })
 }
 
+/// Whether a handshake has failed because this side refuses the certificate of the other one.
+pub fn is_refused_certificate(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|inner| {
+        inner.is::<Explained>()
+            || matches!(inner.downcast_ref(), Some(rustls::Error::InvalidCertificate(_)))
+    })
+}
+
 #[derive(Debug)]
 struct Explained {
     why: &'static str,

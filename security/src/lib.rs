@@ -23,8 +23,9 @@ mod sasl;
 pub mod test_ca;
 mod text;
 mod tls;
+mod version_1;
 
-pub use certificates::Expiration;
+pub use certificates::{Expiration, is_refused_certificate};
 pub use principals::{
     AuthenticationError, Authenticator, Groups, Principal, Role, new_token, principal_hash,
     principal_line,

@@ -8,12 +8,14 @@ use crate::{
     certificates::{Expiration, NodeCertificate, explained},
     reload::Reloaded,
     text::decode_text,
+    version_1,
 };
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
     crypto::{CryptoProvider, ring},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
     server::{NoServerSessionStorage, WebPkiClientVerifier},
+    sign::{CertifiedKey, SingleCertAndKey},
 };
 use std::{
     any::Any,
@@ -281,12 +283,21 @@ fn client_config(
         .with_safe_default_protocol_versions()
         .map_err(|e| FileError(e.to_string()))?
         .with_root_certificates(roots);
-    match identity {
-        None => Ok(config.with_no_client_auth()),
-        Some(Identity { file, chain, key }) => config
-            .with_client_auth_cert(chain.clone(), key.clone_key())
-            .map_err(|e| unusable(file, &e)),
+    let Some(Identity { file, chain, key }) = identity else {
+        return Ok(config.with_no_client_auth());
+    };
+    let Some(public_key) = chain.first().and_then(version_1::public_key) else {
+        let config = config.with_client_auth_cert(chain.clone(), key.clone_key());
+        return config.map_err(|e| unusable(file, &e));
+    };
+    // rustls cannot read such a certificate, but can present it.
+    let key = provider().key_provider.load_private_key(key.clone_key());
+    let key = key.map_err(|e| unusable(file, &e))?;
+    if key.public_key().is_some_and(|own| own != public_key) {
+        return Err(unusable(file, &"the private key belongs to another certificate"));
     }
+    let identity = SingleCertAndKey::from(CertifiedKey::new(chain.clone(), key));
+    Ok(config.with_client_cert_resolver(Arc::new(identity)))
 }
 
 fn configs(files: &TlsFiles, contents: &[Vec<u8>]) -> Result<Configs, FileError> {
@@ -317,10 +328,13 @@ fn configs(files: &TlsFiles, contents: &[Vec<u8>]) -> Result<Configs, FileError>
     let Some(ca) = &files.ca else {
         return Ok(with(server(WebPkiClientVerifier::no_client_auth())?, None, None, None));
     };
-    let ends = Expiration::of_authorities(ca, &certificates(ca, &contents[2])?);
+    let authorities = certificates(ca, &contents[2])?;
+    let ends = Expiration::of_authorities(ca, &authorities);
     let roots = Arc::new(roots(ca, &contents[2])?);
     let verifier = || WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
-    let optional = verifier().allow_unauthenticated().build().map_err(|e| unusable(ca, &e))?;
+    let others = verifier().allow_unauthenticated().build().map_err(|e| unusable(ca, &e))?;
+    let algorithms = provider().signature_verification_algorithms;
+    let optional = Arc::new(version_1::Verifier { others, authorities, algorithms });
     let required = verifier().build().map_err(|e| unusable(ca, &e))?;
     let client = client_config(roots.clone(), Some(&identity))?;
     let peers = Some((server(required)?, Arc::new(client)));

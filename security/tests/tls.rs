@@ -1,13 +1,20 @@
 //! Handshakes that succeed, and those that must not.
 
 use baton_security::{
-    ClientTls, ClientTlsFiles, NodeTls,
+    ClientTls, ClientTlsFiles, NodeTls, TlsFiles, is_refused_certificate,
     test_ca::{CertifiedKey, TestCa},
+};
+use rustls::{
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
+    sign::SingleCertAndKey,
 };
 use std::{
     fs, io,
     path::{Path, PathBuf},
-    sync::atomic::{AtomicU32, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
@@ -141,4 +148,69 @@ async fn certificates_are_replaced_while_the_node_runs() {
     fs::write(dir.0.join("key.pem"), ca.issue(&["x"]).expect("a certificate").key).expect("write");
     node.reload();
     connect(&other, &node).await.0.expect("with the previous key");
+}
+
+/// A file that `openssl x509 -req` has created without extensions, its key or its CA.
+fn version_1(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/version_1").join(name)
+}
+
+/// A node that trusts the CA of [`version_1`]. Its own CA is in the directory.
+fn node_for_version_1(dir: &Dir) -> NodeTls {
+    let ca = TestCa::new().expect("a CA");
+    let files = ca.write(&dir.0, &ca.issue(&["localhost"]).expect("issued")).expect("written");
+    NodeTls::open(TlsFiles { ca: Some(version_1("ca.pem")), ..files }).expect("valid files")
+}
+
+#[tokio::test]
+async fn a_client_may_present_a_certificate_of_version_1() {
+    let dir = Dir::new();
+    let node = node_for_version_1(&dir);
+    let open = |key| {
+        let identity = Some((version_1("client.pem"), key));
+        ClientTls::open(ClientTlsFiles { ca: Some(dir.0.join("ca.pem")), identity })
+    };
+    assert!(open(dir.0.join("key.pem")).is_err(), "it is the key of another certificate");
+    let (client, (a, b)) = (open(version_1("client.key")).expect("valid files"), duplex(1 << 16));
+    let (_connected, accepted) = tokio::join!(client.connect(a, "localhost:1"), node.accept(b));
+    assert_eq!(accepted.expect("accepted").1, [""], "it has a certificate without a DNS name");
+}
+
+#[tokio::test]
+#[expect(deprecated, reason = "it is the provider that Baton uses")]
+async fn a_certificate_of_version_1_needs_its_ca_its_key_and_a_valid_date() {
+    let dir = Dir::new();
+    let node = node_for_version_1(&dir);
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(dir.0.join("ca.pem")).expect("PEM")).expect("a CA");
+    for version in rustls::ALL_VERSIONS {
+        for (name, key, refusal) in [
+            ("client.pem", version_1("client.key"), None),
+            ("client.pem", version_1("other.key"), Some("BadSignature")),
+            ("forged.pem", version_1("client.key"), Some("UnknownIssuer")),
+            ("expired.pem", version_1("client.key"), Some("Expired")),
+        ] {
+            let chain = vec![CertificateDer::from_pem_file(version_1(name)).expect("PEM")];
+            let key = PrivateKeyDer::from_pem_file(key).expect("PEM");
+            let key = provider.key_provider.load_private_key(key).expect("a key");
+            let identity = SingleCertAndKey::from(rustls::sign::CertifiedKey::new(chain, key));
+            let config = rustls::ClientConfig::builder_with_provider(provider.clone())
+                .with_protocol_versions(&[version])
+                .expect("supported")
+                .with_root_certificates(roots.clone())
+                .with_client_cert_resolver(Arc::new(identity));
+            let (a, b) = duplex(1 << 16);
+            let host = "localhost".try_into().expect("a host name");
+            let connect = tokio_rustls::TlsConnector::from(Arc::new(config)).connect(host, a);
+            let (_connected, accepted) = tokio::join!(connect, node.accept(b));
+            match (accepted, refusal) {
+                (Ok(_), None) => {}
+                (Err(error), Some(word)) if error.to_string().contains(word) => {
+                    assert!(is_refused_certificate(&error));
+                }
+                (other, _) => panic!("{name}, {version:?}: {:?}", other.map(drop)),
+            }
+        }
+    }
 }
