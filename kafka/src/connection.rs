@@ -6,12 +6,15 @@
 mod configs;
 mod hidden;
 mod internal_topics;
+mod old_versions;
+mod operations;
 mod passed;
 mod replicas;
 mod responses;
 mod rights;
 mod upstream_requests;
 
+pub use old_versions::WITH_OLD_VERSIONS;
 use responses::{Pending, respond};
 use rights::Rights;
 
@@ -130,6 +133,11 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin + Any>(
     end
 }
 
+/// The first fields of a request, which has at least four bytes.
+fn key_and_version(frame: &[u8]) -> (i16, i16) {
+    (i16::from_be_bytes([frame[0], frame[1]]), i16::from_be_bytes([frame[2], frame[3]]))
+}
+
 struct Requests<'a, R> {
     session: &'a Session<'a>,
     client: FrameReader<R>,
@@ -183,8 +191,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         }
         let known = if is_authenticated { 8 } else { length };
         let frame = &self.client.peek(4 + known).await?[4..];
-        let (key, version) =
-            (i16::from_be_bytes([frame[0], frame[1]]), i16::from_be_bytes([frame[2], frame[3]]));
+        let (key, version) = key_and_version(frame);
         let may_come_first =
             matches!(key, api::API_VERSIONS | api::SASL_HANDSHAKE | api::SASL_AUTHENTICATE);
         if !is_authenticated && !may_come_first {
@@ -203,7 +210,10 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
     ) -> Result<(), ConnectionError> {
         let gateway = self.session.gateway;
         if let Some(versions) = gateway.answered(key) {
-            if !versions.contains(&version) {
+            if old_versions::is_for_upstream(key, version) {
+                return self.pass(length, key, version, true).await;
+            }
+            if !versions.contains(&version) && (key, version) != (api::OFFSET_COMMIT, 1) {
                 return Err(DecodeError::Version(version).into());
             }
             return self.group_request().await;
@@ -311,9 +321,11 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
     }
 
     async fn group_request(&mut self) -> Result<(), ConnectionError> {
-        let frame = self.client.frame(HELD_FRAME_MAX).await?;
-        let (key, version) =
-            (i16::from_be_bytes([frame[0], frame[1]]), i16::from_be_bytes([frame[2], frame[3]]));
+        let mut frame = self.client.frame(HELD_FRAME_MAX).await?;
+        if key_and_version(&frame) == (api::OFFSET_COMMIT, 1) {
+            frame = old_versions::upgrade_commit(&frame)?;
+        }
+        let (key, version) = key_and_version(&frame);
         let first_flexible = first_flexible(key);
         let (header, body) = RequestHeader::read(&frame, first_flexible)?;
         if self.session.broker.is_none()
@@ -350,6 +362,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         };
         let response = self.add_upstream_configs(&header, body, response).await?;
         let response = self.hide(&header, body, response).await?;
+        let response = self.add_operations(&header, body, response).await?;
         let response = match key {
             api::STREAMS_GROUP_HEARTBEAT => {
                 self.find_streams_topics(version, body, response).await?

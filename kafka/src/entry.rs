@@ -11,7 +11,7 @@ use crate::{
     upstream::{NodeAddress, Upstream},
 };
 use baton_security::Credentials;
-use std::{borrow::Cow, fmt::Debug, sync::Arc};
+use std::{borrow::Cow, cmp::Reverse, fmt::Debug, sync::Arc};
 
 /// A domain whose names all lead to Baton, whichever node accepts the connection: `b17` is broker 17,
 /// `n1` is node 1, and every other name is any node.
@@ -117,18 +117,22 @@ impl From<Option<i32>> for Entry {
 impl EntryConfig {
     /// The node that a host name selects.
     pub fn node(&self, host: &str) -> Option<u64> {
-        self.domains.iter().find_map(|domain| match domain.place(host) {
-            Some(Place::Node(node)) => Some(node),
+        match self.place(host)? {
+            (_, Place::Node(node)) => Some(node),
             _ => None,
-        })
+        }
+    }
+
+    /// The longest domain that contains the host: one domain may be part of another.
+    fn place(&self, host: &str) -> Option<(&Domain, Place)> {
+        let places = self.domains.iter().filter_map(|domain| Some((domain, domain.place(host)?)));
+        places.min_by_key(|(domain, _)| Reverse(domain.name.len()))
     }
 
     /// The entry of a client that has asked for this name at the port of the node itself.
     /// `has_ports`: clients that ask for no name of a domain learn ports.
     pub fn by_name(&self, host: Option<&str>, has_ports: bool) -> Entry {
-        let found = host.and_then(|host| {
-            self.domains.iter().find_map(|domain| Some((domain, domain.place(host)?)))
-        });
+        let found = host.and_then(|host| self.place(host));
         let first = || self.domains.first().filter(|_| !has_ports).map(|d| (d, Place::Any));
         let Some((domain, place)) = found.or_else(first) else { return Entry::default() };
         let mut entry = Entry { domain: Some(domain.clone()), ..Default::default() };
@@ -239,6 +243,15 @@ mod tests {
         let without_nodes = "7=b7.outside.test:443 8=b8.outside.test:443";
         assert_eq!(learned(None, false, api::DESCRIBE_CLUSTER), without_nodes);
         assert!(learned(Some("localhost"), true, api::METADATA).starts_with("7=b:9100 "));
+    }
+
+    #[test]
+    fn the_longest_domain_wins() {
+        let (outer, inner) = (Domain::new("kafka.test", 443), Domain::new("in.kafka.test", 9092));
+        let config = EntryConfig { domains: vec![outer, inner.clone()], accounts: None };
+        let entry = config.by_name(Some("b7.in.kafka.test"), false);
+        assert_eq!((entry.domain, entry.broker), (Some(inner), Some(7)));
+        assert_eq!(config.node("n2.in.kafka.test"), Some(2));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use crate::{
     relay::Relay,
     upstream::{NodeAddress, Upstream, UpstreamConfig},
 };
-use baton_security::{Authenticator, NodeTls};
+use baton_security::{Authenticator, NodeTls, is_refused_certificate};
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
@@ -214,7 +214,13 @@ impl Gateway {
         if broker.is_none() && self.relay(&mut stream).await {
             return Ok(());
         }
-        let (stream, _) = tls.accept(stream).await?;
+        let (stream, _) =
+            tls.accept(stream).await.map_err(|e| match is_refused_certificate(&e) {
+                true => {
+                    ConnectionError::Refused(format!("the client's certificate is refused: {e}"))
+                }
+                false => e.into(),
+            })?;
         let (_, session) = stream.get_ref();
         let mut entry = match broker {
             Some(_) => Entry::from(broker),

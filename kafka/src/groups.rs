@@ -29,6 +29,7 @@ mod unused;
 
 pub use held::Heartbeats;
 pub use service::NodeGroups;
+pub(crate) use streams::topology_topics;
 
 use crate::codec::{
     DecodeError, RequestHeader,

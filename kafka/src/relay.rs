@@ -7,7 +7,8 @@
 use crate::gateway::Gateway;
 use baton_node::ClusterStatus;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -15,11 +16,18 @@ use tokio::net::TcpStream;
 
 /// The addresses at which the nodes reach the Kafka listeners of each other.
 #[derive(Debug, Default)]
-pub struct Relay(Mutex<BTreeMap<u64, String>>);
+pub struct Relay {
+    nodes: Mutex<BTreeMap<u64, String>>,
+    /// The source and destination of each open connection to one of them.
+    outgoing: Mutex<BTreeSet<(SocketAddr, SocketAddr)>>,
+}
 
 impl Relay {
     fn nodes(&self) -> MutexGuard<'_, BTreeMap<u64, String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+    fn outgoing(&self) -> MutexGuard<'_, BTreeSet<(SocketAddr, SocketAddr)>> {
+        self.outgoing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Replaces the addresses by those of the live nodes, which all use the same port.
@@ -29,6 +37,10 @@ impl Relay {
         *self.nodes() = alive.filter_map(|n| Some((n.id, address(&n.peer)?))).collect();
     }
 
+    #[cfg(test)]
+    pub fn connections(&self) -> usize {
+        self.outgoing().len()
+    }
     #[cfg(test)]
     pub fn set(&self, node: u64, address: String) {
         self.nodes().insert(node, address);
@@ -58,13 +70,38 @@ impl Gateway {
         let other = node.filter(|node| *node != self.config.node);
         let address = other.and_then(|node| self.relay.nodes().get(&node).cloned());
         let Some(address) = address else { return false };
+        let incoming = ends(client.peer_addr(), client.local_addr());
+        if incoming.is_some_and(|ends| self.relay.outgoing().contains(&ends)) {
+            if crate::upstream::warnings::is_due("relay") {
+                tracing::warn!(
+                    node = other,
+                    address,
+                    "the Kafka address of another node leads to this one: with --kafka-domain, each \
+                     node needs a host of its own in --peers, and --kafka the same port on all"
+                );
+            }
+            return false;
+        }
         let Ok(Ok(mut other)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await else {
             return false;
         };
         let _ = other.set_nodelay(true);
+        let Some(ends) = ends(other.local_addr(), other.peer_addr()) else { return false };
+        self.relay.outgoing().insert(ends);
         let _ = tokio::io::copy_bidirectional(client, &mut other).await;
+        self.relay.outgoing().remove(&ends);
         true
     }
+}
+
+/// The addresses of a connection, in the form that both of its sockets report.
+#[cfg(not(madsim))]
+fn ends(
+    source: std::io::Result<SocketAddr>,
+    destination: std::io::Result<SocketAddr>,
+) -> Option<(SocketAddr, SocketAddr)> {
+    let canonical = |a: SocketAddr| SocketAddr::new(a.ip().to_canonical(), a.port());
+    Some((canonical(source.ok()?), canonical(destination.ok()?)))
 }
 
 #[cfg(madsim)]

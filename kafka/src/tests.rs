@@ -48,6 +48,7 @@ impl GroupService for FakeGroups {
             (api::CONSUMER_GROUP_HEARTBEAT, 0..=1),
             (api::OFFSET_FETCH, 1..=10),
             (api::STREAMS_GROUP_HEARTBEAT, 0..=1),
+            (api::STREAMS_GROUP_DESCRIBE, 0..=0),
         ]
     }
     fn coordinator(&self, group: &str) -> Option<u64> {
@@ -89,10 +90,8 @@ impl GroupService for FakeGroups {
                 rights::offsets().encode(version, &mut body);
                 return Ok(body);
             }
-            if request.header.key == api::STREAMS_GROUP_HEARTBEAT {
-                let group = StreamsGroupHeartbeatRequest::decode(&request.body, version)?.group_id;
-                streams::heartbeat_response(&group).encode(version, &mut body);
-                return Ok(body);
+            if request.header.key >= api::STREAMS_GROUP_HEARTBEAT {
+                return streams::respond(&request);
             }
             ConsumerGroupHeartbeatRequest::decode(&request.body, version)?;
             let mut denied = request.denied.names.values().chain(request.denied.topics.values());
@@ -277,7 +276,8 @@ async fn api_versions_joins_the_upstream_and_baton() {
             (18, 0, 5),
             (42, 0, 2),
             (68, 0, 1),
-            (88, 0, 1)
+            (88, 0, 1),
+            (89, 0, 0)
         ]
     );
     assert_eq!(offered.finalized_features[0].name, "group.version");
@@ -304,7 +304,7 @@ async fn api_versions_joins_the_upstream_and_baton() {
     writer.write_all(&frame).await.expect("connected");
     let frame = FrameReader::new(reader).frame(FRAME_MAX).await.expect("answered");
     let answer = ApiVersionsResponse::decode(&frame[4..], 0).expect("version 0");
-    assert_eq!((answer.error_code, answer.api_keys.len()), (35, 12));
+    assert_eq!((answer.error_code, answer.api_keys.len()), (35, 13));
 }
 
 #[tokio::test]

@@ -14,6 +14,7 @@ use crate::{
             ShareAcknowledgeRequest, ShareFetchRequest, SyncGroupRequest, TxnOffsetCommitRequest,
         },
     },
+    connection::WITH_OLD_VERSIONS,
     groups::GroupService,
 };
 use std::{collections::BTreeMap, ops::RangeInclusive};
@@ -98,6 +99,12 @@ pub fn response(upstream: &ApiVersionsResponse, groups: &dyn GroupService) -> Ap
         false => answered.iter().any(|(key, _)| *key == api::CONSUMER_GROUP_HEARTBEAT),
     };
     for (key, versions) in answered.into_iter().filter(|(key, _)| !groups.hides(*key)) {
+        let versions = match keys.get(&key) {
+            Some(upstream) if WITH_OLD_VERSIONS.contains(&key) => {
+                *versions.start().min(upstream.start())..=*versions.end()
+            }
+            _ => versions,
+        };
         let versions = match keys.get(&key) {
             Some(upstream) if NEEDS_UPSTREAM.contains(&key) => common(&versions, upstream),
             None if NEEDS_UPSTREAM.contains(&key) => continue,

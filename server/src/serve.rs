@@ -307,6 +307,8 @@ pub fn limits(options: &Options) -> Limits {
     limits.classic.initial_rebalance_delay_ms = options.group_initial_rebalance_delay_ms;
     limits.classic.migration = options.group_migration_policy;
     limits.external_offsets = options.kafka.coordinates_groups();
+    // The gateway asks the upstream which session timeouts it allows.
+    (limits.classic.session_timeout_min_ms, limits.classic.session_timeout_max_ms) = (1, u64::MAX);
     limits
 }
 

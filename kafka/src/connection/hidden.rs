@@ -9,7 +9,8 @@ use crate::{
             ConsumerGroupHeartbeatResponse, DescribeShareGroupOffsetsResponse,
             FindCoordinatorRequest, ListGroupsResponse, MetadataRequest, OffsetFetchRequest,
             OffsetFetchResponse, ShareGroupDescribeResponse,
-            ShareGroupDescribeResponseDescribedGroup as ShareGroup,
+            ShareGroupDescribeResponseDescribedGroup as ShareGroup, StreamsGroupDescribeResponse,
+            StreamsGroupDescribeResponseDescribedGroup as StreamsGroup,
         },
     },
     find_coordinator::GROUP,
@@ -35,12 +36,32 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         if !self.session.restricts_clients() {
             return Ok(response);
         }
+        // A group that uses a hidden topic gets an error instead of its description.
+        macro_rules! hide_described {
+            ($response:ty, $topics:ident) => {{
+                let mut described = <$response>::decode(&response, version)?;
+                let used = described.groups.iter().flat_map($topics).cloned().collect();
+                let hidden = self.hidden_topics(used).await?;
+                for group in &mut described.groups {
+                    if $topics(group).any(|topic| hidden.contains(topic)) {
+                        group.group_id = std::mem::take(group).group_id;
+                        group.error_code = TOPIC_AUTHORIZATION_FAILED;
+                        let message = "the client may not describe a topic of the group";
+                        group.error_message = Some(message.into());
+                    }
+                }
+                Ok(encode(&described, version))
+            }};
+        }
         match header.key {
             api::LIST_GROUPS => self.hide_groups(version, response).await,
             api::OFFSET_FETCH => self.hide_offsets(version, request, response).await,
             api::CONSUMER_GROUP_HEARTBEAT => self.hide_assigned(version, response).await,
-            api::CONSUMER_GROUP_DESCRIBE => self.hide_members(version, response).await,
-            api::SHARE_GROUP_DESCRIBE => self.hide_share_members(version, response).await,
+            api::CONSUMER_GROUP_DESCRIBE => hide_described!(ConsumerGroupDescribeResponse, topics),
+            api::SHARE_GROUP_DESCRIBE => hide_described!(ShareGroupDescribeResponse, share_topics),
+            api::STREAMS_GROUP_DESCRIBE => {
+                hide_described!(StreamsGroupDescribeResponse, streams_topics)
+            }
             api::DESCRIBE_SHARE_GROUP_OFFSETS => self.hide_share_offsets(version, response).await,
             _ => Ok(response),
         }
@@ -140,49 +161,6 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         Ok(encode(&offsets, version))
     }
 
-    /// A group with partitions of such topics has an error instead of members.
-    async fn hide_members(
-        &mut self,
-        version: i16,
-        response: Vec<u8>,
-    ) -> Result<Vec<u8>, ConnectionError> {
-        let mut described = ConsumerGroupDescribeResponse::decode(&response, version)?;
-        let assigned = described.groups.iter().flat_map(topics).cloned().collect();
-        let hidden = self.hidden_topics(assigned).await?;
-        for group in &mut described.groups {
-            if topics(group).any(|topic| hidden.contains(topic)) {
-                *group = Group {
-                    group_id: std::mem::take(&mut group.group_id),
-                    error_code: TOPIC_AUTHORIZATION_FAILED,
-                    error_message: Some("the client may not describe a topic of the group".into()),
-                    ..Default::default()
-                };
-            }
-        }
-        Ok(encode(&described, version))
-    }
-
-    async fn hide_share_members(
-        &mut self,
-        version: i16,
-        response: Vec<u8>,
-    ) -> Result<Vec<u8>, ConnectionError> {
-        let mut described = ShareGroupDescribeResponse::decode(&response, version)?;
-        let assigned = described.groups.iter().flat_map(share_topics).cloned().collect();
-        let hidden = self.hidden_topics(assigned).await?;
-        for group in &mut described.groups {
-            if share_topics(group).any(|topic| hidden.contains(topic)) {
-                *group = ShareGroup {
-                    group_id: std::mem::take(&mut group.group_id),
-                    error_code: TOPIC_AUTHORIZATION_FAILED,
-                    error_message: Some("the client may not describe a topic of the group".into()),
-                    ..Default::default()
-                };
-            }
-        }
-        Ok(encode(&described, version))
-    }
-
     async fn hide_share_offsets(
         &mut self,
         version: i16,
@@ -214,6 +192,13 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         assignment.topic_partitions.retain(|t| !hidden.contains(&topic_key(t.topic_id, "")));
         Ok(encode(&heartbeat, version))
     }
+}
+
+fn streams_topics(group: &StreamsGroup) -> impl Iterator<Item = &String> {
+    group.topology.iter().flat_map(|t| t.subtopologies.iter().flatten()).flat_map(|s| {
+        let internal = s.repartition_source_topics.iter().chain(&s.state_changelog_topics);
+        s.source_topics.iter().chain(&s.repartition_sink_topics).chain(internal.map(|t| &t.name))
+    })
 }
 
 fn share_topics(group: &ShareGroup) -> impl Iterator<Item = &String> {

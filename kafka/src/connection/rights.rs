@@ -19,7 +19,7 @@ use crate::{
         },
     },
     frames::ConnectionError,
-    groups::{Denied, topic_key},
+    groups::{Denied, topic_key, topology_topics},
     metadata::{UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION},
     upstream::account::{
         GROUP_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED,
@@ -67,10 +67,8 @@ fn needed(key: i16, version: i16, body: &[u8]) -> Result<Vec<Needed>, DecodeErro
         | api::STREAMS_GROUP_DESCRIBE => (Right::Describe, Vec::<String>::read(&mut r)?),
         api::STREAMS_GROUP_HEARTBEAT => {
             let r = StreamsGroupHeartbeatRequest::decode(body, version)?;
-            let subtopologies = r.topology.into_iter().flat_map(|t| t.subtopologies);
-            let topics = subtopologies.flat_map(|s| s.source_topics);
-            let topics = topics.map(|name| (Right::DescribeTopic, name));
-            return Ok(topics.chain([(Right::Read, r.group_id)]).collect());
+            let topics = topology_topics(&r).map(|name| (Right::DescribeTopic, name.clone()));
+            return Ok(topics.chain([(Right::Read, r.group_id.clone())]).collect());
         }
         api::SHARE_GROUP_HEARTBEAT..=api::DELETE_SHARE_GROUP_OFFSETS => {
             return needed_for_share_group(key, version, body);

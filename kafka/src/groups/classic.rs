@@ -1,6 +1,8 @@
 //! The requests of the classic protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup.
 
 use super::{
+    lane::LaneError,
+    lock::RETRIABLE,
     member_ids::client_instance,
     service::{Caller, NodeGroups, UNEXPECTED, error_code},
 };
@@ -18,10 +20,10 @@ use baton_coordinator::{
     types::classic::Opaque,
 };
 use baton_node::RequestError;
-use std::time::Instant;
+use std::{ops::RangeInclusive, time::Instant};
 
-/// Kafka's INVALID_GROUP_ID.
-const INVALID_GROUP_ID: i16 = 24;
+/// Kafka's defaults of `group.min.session.timeout.ms` and `group.max.session.timeout.ms`.
+const DEFAULT_SESSIONS_MS: RangeInclusive<i32> = 6_000..=1_800_000;
 
 impl NodeGroups {
     pub(super) async fn join_group(
@@ -35,11 +37,13 @@ impl NodeGroups {
             member_id: member,
             ..Default::default()
         };
-        if group.is_empty() {
-            return refuse(INVALID_GROUP_ID, member);
-        }
         if let Err(e) = caller.check(&group) {
             return refuse(e.code(), member);
+        }
+        match self.allows_session(&request).await {
+            Ok(true) => {}
+            Ok(false) => return refuse(ClassicCode::InvalidSessionTimeout.number(), member),
+            Err(e) => return refuse(e.code(), member),
         }
         let command = ClassicCommand::Join(Box::new(join(caller, request)));
         let result = match self.lanes.join(&group, Command::Classic(command)).await {
@@ -56,6 +60,24 @@ impl NodeGroups {
                 };
                 refuse(error_code(&e), given.map_or(member, String::from))
             }
+        }
+    }
+
+    /// Whether the session timeout of a join is within Kafka's default limits or the upstream's.
+    /// Kafka checks it before the member id, so a join with an unknown id asks without side effects.
+    async fn allows_session(&self, join: &JoinGroupRequest) -> Result<bool, LaneError> {
+        // A member with an id has been checked, and may join again while the upstream is away.
+        if DEFAULT_SESSIONS_MS.contains(&join.session_timeout_ms) || !join.member_id.is_empty() {
+            return Ok(true);
+        }
+        let (member_id, group_instance_id) = ("baton-probe".into(), None);
+        let probe = JoinGroupRequest { member_id, group_instance_id, ..join.clone() };
+        let answer = self.lanes.ask_upstream(&join.group_id, &probe, 7..=7).await?;
+        match answer.map(|a| a.error_code) {
+            Some(code) if RETRIABLE.contains(&code) => {
+                Err(LaneError::Unavailable("the upstream's coordinator is not ready".into()))
+            }
+            code => Ok(code != Some(ClassicCode::InvalidSessionTimeout.number())),
         }
     }
 

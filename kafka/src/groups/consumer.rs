@@ -11,7 +11,7 @@ use crate::codec::messages::{
     ConsumerGroupHeartbeatResponseTopicPartitions as TopicPartitions,
 };
 use baton_coordinator::{
-    command::{ConsumerHeartbeat, ConsumerView, Response, kafka_errors::*},
+    command::{ConsumerHeartbeat, ConsumerView, Response},
     types::{
         ids::{MemberId, TopicName},
         state::ClientInfo,
@@ -30,9 +30,6 @@ impl NodeGroups {
             ..Default::default()
         };
         let (group, member_id) = (heartbeat.group_id.clone(), heartbeat.member_id.clone());
-        if group.is_empty() {
-            return refuse(INVALID_REQUEST.code, "the group id must not be empty".into());
-        }
         if let Err(e) = caller.check(&group) {
             return refuse(e.code(), e.to_string());
         }

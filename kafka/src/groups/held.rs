@@ -21,7 +21,7 @@ use super::{
 };
 use baton_coordinator::{
     classic::{ClassicCommand, ClassicHeartbeat},
-    command::{Command, ConsumerHeartbeat, Response},
+    command::{Command, ConsumerHeartbeat, Response, StreamsStatus},
     types::{
         ids::{GroupId, MemberId, Millis},
         setting::Setting,
@@ -317,7 +317,8 @@ impl NodeGroups {
         let (id, metadata) = (GroupId::from(group), self.node.metadata());
         let longest_ms = longest_interval_ms(&id, h.streams.is_some(), &metadata);
         let reports = h.owned.is_some() || h.streams.as_ref().is_some_and(|s| s.active.is_some());
-        let hold = match epoch > 0 && metadata.config_of(&id).heartbeat_hold.is_on() {
+        let may_hold = metadata.config_of(&id).heartbeat_hold.is_on();
+        let hold = match epoch > 0 && may_hold {
             true => caller.heartbeats.hold_consumer(reports, longest_ms, arrived),
             false => None,
         };
@@ -339,10 +340,17 @@ impl NodeGroups {
             let known_epoch = if has_waited(held_ms, arrived) { view.epoch } else { epoch };
             let (has_news, mut named_ms) = (view.has_news(known_epoch), view.heartbeat_interval_ms);
             // A client that lacks a source topic ends after two intervals, so it keeps the long one.
-            if view.streams.as_ref().is_some_and(|s| s.statuses.is_empty())
+            if let Some(streams) = &view.streams
                 && caller.heartbeats.habit() == Habit::Waits
             {
-                named_ms = named_ms.min(longest_ms);
+                named_ms = match &streams.statuses[..] {
+                    [] => named_ms.min(longest_ms),
+                    // The client logs this status with each response, and is held meanwhile.
+                    [only] if only.code == StreamsStatus::ASSIGNMENT_DELAYED && may_hold => {
+                        STREAMS_INTERVAL_MS.min(longest_ms)
+                    }
+                    _ => named_ms,
+                };
             }
             // librdkafka gives up on a heartbeat after one interval. The next one may wait for
             // longer behind the first commit of the group.

@@ -9,7 +9,7 @@ mod upstream_members;
 
 pub use commits::Committed;
 pub use patience::ANSWER_TIMEOUT;
-pub use upstream_members::{CONSUMER_COMMIT, Coordinator, is_unknown};
+pub use upstream_members::{CONSUMER_COMMIT, Coordinator, is_unknown, stays_upstream};
 
 use super::{
     lock::{Lock, LockError, RETRIABLE, UpstreamGroup},
@@ -205,12 +205,12 @@ impl Lane {
         Self {
             node,
             upstream,
+            members: UpstreamMembers::new(group.as_str()),
             group,
             state: Arc::new(Mutex::new(LaneState::new())),
             waiting: AtomicUsize::new(0),
             commits: CommitQueue::default(),
             is_stalled: AtomicBool::new(false),
-            members: UpstreamMembers::default(),
             first_lock: watch::Sender::new(None),
         }
     }
@@ -222,7 +222,7 @@ impl Lane {
 
     /// Whether nothing is lost with this lane.
     pub fn is_idle(&self) -> bool {
-        self.members.coordinator() == Coordinator::Baton
+        (self.members.coordinator() == Coordinator::Baton || stays_upstream(self.group.as_str()))
             && self.state.try_lock().is_ok_and(|s| s.lock.is_none() && !s.is_sending)
     }
 

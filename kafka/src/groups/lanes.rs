@@ -15,7 +15,7 @@
 //! takes the lock again for the same reason.
 
 use super::{
-    lane::{ANSWER_TIMEOUT, Answers, Lane, LaneError, OffsetRequest},
+    lane::{ANSWER_TIMEOUT, Answers, Lane, LaneError, OffsetRequest, stays_upstream},
     lock::{LockError, UpstreamGroup},
     service::request,
     unused::drop_unused_groups,
@@ -141,7 +141,10 @@ impl Lanes {
 
     /// The lane of the group, if it has one.
     pub fn find(&self, group: &str) -> Option<Arc<Lane>> {
-        locked(&self.0.lanes).get(&GroupId::from(group)).cloned()
+        match stays_upstream(group) {
+            true => Some(self.of(group)),
+            false => locked(&self.0.lanes).get(&GroupId::from(group)).cloned(),
+        }
     }
 
     /// The lane of the group.

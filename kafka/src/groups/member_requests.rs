@@ -7,6 +7,7 @@ use super::{
 use crate::codec::{DecodeError, Request, encode, messages::*};
 use baton_coordinator::command::kafka_errors::*;
 
+const INVALID_GROUP_ID: i16 = 24;
 const REBALANCE_IN_PROGRESS: i16 = 27;
 
 /// A request that a member sends for itself.
@@ -15,6 +16,8 @@ pub trait MemberRequest: Request<Response: Send> + Send + Sync {
     const UPSTREAM_VERSION: i16;
     /// The code that makes the member join again.
     const JOIN_AGAIN: i16 = REBALANCE_IN_PROGRESS;
+    /// The code for an empty group id.
+    const NO_GROUP_ID: i16 = INVALID_GROUP_ID;
     /// Lets Baton answer.
     fn answer(
         self,
@@ -56,6 +59,9 @@ impl NodeGroups {
         let version = caller.version;
         loop {
             let mut request = R::decode(body, version)?;
+            if request.group().is_empty() {
+                return Ok(encode(&request.refuse(R::NO_GROUP_ID), version));
+            }
             let lane = self.lanes.find(request.group());
             let passing = lane.filter(|l| l.members.coordinator() != Coordinator::Baton);
             if let Some(lane) = passing {
@@ -213,6 +219,7 @@ impl MemberRequest for LeaveGroupRequest {
 impl MemberRequest for ConsumerGroupHeartbeatRequest {
     const UPSTREAM_VERSION: i16 = 1;
     const JOIN_AGAIN: i16 = FENCED_MEMBER_EPOCH.code;
+    const NO_GROUP_ID: i16 = INVALID_REQUEST.code;
     async fn answer(self, groups: &NodeGroups, caller: &Caller) -> Self::Response {
         groups.consumer_group_heartbeat(caller, self).await
     }

@@ -3,7 +3,7 @@
 use super::{
     Denied, GroupFuture, GroupRequest, GroupService, TopicsFuture,
     held::{Departures, Heartbeats, ImpatientMembers},
-    lane::LaneError,
+    lane::{LaneError, stays_upstream},
     lanes::Lanes,
     lock::UpstreamGroup,
     member_ids::PrincipalTag,
@@ -16,7 +16,7 @@ use crate::{
 };
 use baton_coordinator::{
     command::{
-        Command, Request, Response,
+        Command, GroupError, Request, Response,
         kafka_errors::{INVALID_REQUEST, NOT_COORDINATOR},
     },
     types::{ids::GroupId, names::NAME_MAX},
@@ -108,6 +108,9 @@ impl NodeGroups {
         group: &str,
         command: Command,
     ) -> Result<Response, RequestError> {
+        if stays_upstream(group) {
+            return Err(RequestError::Group(GroupError::UnknownGroup { group: group.into() }));
+        }
         self.node.request(request(group.into(), command), REQUEST_TIMEOUT).await
     }
 

@@ -19,7 +19,9 @@ use baton_coordinator::{
         Command, ConsumerHeartbeat, GroupError, Response, StreamsDescription, StreamsHeartbeat,
         StreamsStatus, StreamsView, kafka_errors::*,
     },
-    types::{encoding::FeatureLevel, ids::Partition, streams::subtopology_of},
+    types::{
+        encoding::FeatureLevel, ids::Partition, names::check_topic_name, streams::subtopology_of,
+    },
 };
 use baton_node::RequestError;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +31,27 @@ mod heartbeat;
 
 /// Kafka's error code and its reason.
 type Refused = (i16, String);
+
+const STREAMS_INVALID_TOPOLOGY: i16 = 130;
+/// The topics of Kafka itself.
+const INTERNAL_TOPICS: [&str; 3] =
+    ["__consumer_offsets", "__transaction_state", "__share_group_state"];
+
+/// All topics of the topology in a heartbeat. The client must be allowed to describe them.
+pub fn topology_topics(heartbeat: &Heartbeat) -> impl Iterator<Item = &String> {
+    heartbeat.topology.iter().flat_map(|t| &t.subtopologies).flat_map(|s| {
+        let internal = s.repartition_source_topics.iter().chain(&s.state_changelog_topics);
+        s.source_topics.iter().chain(&s.repartition_sink_topics).chain(internal.map(|t| &t.name))
+    })
+}
+
+fn check_topology_topic(name: &str) -> Result<(), Refused> {
+    let checked = match INTERNAL_TOPICS.contains(&name) {
+        true => Err(format!("a topology cannot use {name}, an internal topic of Kafka")),
+        false => check_topic_name(name),
+    };
+    checked.map_err(|message| (STREAMS_INVALID_TOPOLOGY, message))
+}
 
 /// The partitions of these tasks by the id of their subtopology.
 fn by_subtopology(tasks: &BTreeSet<Partition>) -> BTreeMap<&str, Vec<i32>> {
@@ -70,6 +93,7 @@ impl NodeGroups {
             return Err((INVALID_REQUEST.code, "the group id must not be empty".into()));
         }
         caller.check(group).map_err(|e| (e.code(), e.to_string()))?;
+        topology_topics(&request).try_for_each(|name| check_topology_topic(name))?;
         if let Some(code) = caller.denied.topics.values().next() {
             return Err((*code, "the client may not describe a topic of the topology".into()));
         }

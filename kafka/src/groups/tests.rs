@@ -43,7 +43,7 @@ async fn start_behind(others: &[String]) -> (NodeGroups, Arc<FakeUpstream>) {
         free.local_addr().expect("bound").to_string()
     };
     let mut limits = Limits { external_offsets: true, ..Limits::default() };
-    limits.classic.initial_rebalance_delay_ms = 0;
+    (limits.classic.initial_rebalance_delay_ms, limits.classic.session_timeout_min_ms) = (0, 1);
     let config = NodeConfig {
         node: 1,
         peers: [(1, address.clone())].into(),

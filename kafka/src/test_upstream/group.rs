@@ -43,6 +43,9 @@ impl FakeGroup {
         if self.session_max_ms.is_some_and(|max| request.session_timeout_ms > max) {
             return JoinGroupResponse { error_code: 26, ..Default::default() };
         }
+        if !request.member_id.is_empty() && !self.consumers.contains(&request.member_id) {
+            return JoinGroupResponse { error_code: 25, ..Default::default() };
+        }
         if is_lock != self.consumers.is_empty() {
             return JoinGroupResponse { error_code: 23, ..Default::default() };
         }

@@ -160,3 +160,15 @@ async fn a_client_reaches_the_node_that_it_has_asked_for() {
     let mut client = s.connect("n2.kafka.test", true).await;
     assert!(client.request(&heartbeat, 1).await.is_err(), "the second node has no accounts");
 }
+
+/// Two nodes on one host have different ports, so the address of the other one is a node's own.
+#[tokio::test]
+async fn a_node_does_not_relay_to_itself_in_a_loop() {
+    let mut s = OnePort::start(Some(plain("baton", PASSWORD))).await;
+    let (gateway, port) = serve(s.config.clone(), &s.upstream).await;
+    s.port = port;
+    gateway.relay.set(2, format!("127.0.0.1:{port}"));
+    let mut client = s.connect("n2.kafka.test", true).await;
+    assert!(client.request(&ConsumerGroupHeartbeatRequest::default(), 1).await.is_ok());
+    assert_eq!(gateway.relay.connections(), 1);
+}

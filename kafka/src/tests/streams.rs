@@ -1,10 +1,10 @@
-//! The internal topics of Kafka Streams applications.
+//! The topics of Kafka Streams applications.
 
-use super::{connect, setup};
+use super::{connect, plain, setup};
 use crate::{
-    codec::messages::*,
-    groups::MissingTopics,
-    test_upstream::{FORBIDDEN, TOPIC},
+    codec::{DecodeError, Message, api, encode, messages::*},
+    groups::{GroupRequest, MissingTopics},
+    test_upstream::{FORBIDDEN, HIDDEN_TOPIC, PASSWORD, TOPIC},
     upstream::Client,
 };
 use baton_coordinator::command::StreamsStatus;
@@ -13,8 +13,33 @@ use std::sync::atomic::Ordering::Relaxed;
 /// An application that lacks internal topics.
 const APPLICATION: &str = "app";
 
+/// Each group is described with a changelog topic of its name.
+pub fn respond(request: &GroupRequest) -> Result<Vec<u8>, DecodeError> {
+    let version = request.header.version;
+    if request.header.key == api::STREAMS_GROUP_HEARTBEAT {
+        let group = StreamsGroupHeartbeatRequest::decode(&request.body, version)?.group_id;
+        let error_code = request.denied.topics.values().next().copied().unwrap_or(0);
+        let response = StreamsGroupHeartbeatResponse { error_code, ..heartbeat_response(&group) };
+        return Ok(encode(&response, version));
+    }
+    let describe = |group_id: String| {
+        let changelog =
+            StreamsGroupDescribeResponseTopicInfo { name: group_id.clone(), ..Default::default() };
+        let subtopology = StreamsGroupDescribeResponseSubtopology {
+            state_changelog_topics: vec![changelog],
+            ..Default::default()
+        };
+        let subtopologies = Some(vec![subtopology]);
+        let topology = Some(StreamsGroupDescribeResponseTopology { epoch: 0, subtopologies });
+        StreamsGroupDescribeResponseDescribedGroup { group_id, topology, ..Default::default() }
+    };
+    let asked = StreamsGroupDescribeRequest::decode(&request.body, version)?.group_ids;
+    let groups = asked.into_iter().map(describe).collect();
+    Ok(encode(&StreamsGroupDescribeResponse { groups, ..Default::default() }, version))
+}
+
 /// What a real node answers while topics are missing.
-pub fn heartbeat_response(group: &str) -> StreamsGroupHeartbeatResponse {
+fn heartbeat_response(group: &str) -> StreamsGroupHeartbeatResponse {
     let status_code = match group {
         APPLICATION => StreamsStatus::MISSING_INTERNAL_TOPICS,
         _ => StreamsStatus::MISSING_SOURCE_TOPICS,
@@ -71,4 +96,45 @@ async fn a_source_topic_is_missing_only_if_the_upstream_lacks_it() {
     let waits = StreamsStatus::MISSING_INTERNAL_TOPICS;
     assert_eq!(heartbeat(&mut client, TOPIC).await.0, waits);
     assert_eq!(heartbeat(&mut client, "typo").await.0, StreamsStatus::MISSING_SOURCE_TOPICS);
+}
+
+#[tokio::test]
+async fn a_client_must_be_allowed_to_describe_every_topic_of_the_topology() {
+    let s = setup(Some(plain("baton", PASSWORD))).await;
+    let mut client = connect(&s, Some(plain("ann", PASSWORD))).await.expect("accepted");
+    for (name, code) in [(TOPIC, 0), (HIDDEN_TOPIC, 29)] {
+        let changelog =
+            StreamsGroupHeartbeatRequestTopicInfo { name: name.into(), ..Default::default() };
+        let subtopologies = vec![StreamsGroupHeartbeatRequestSubtopology {
+            state_changelog_topics: vec![changelog],
+            ..Default::default()
+        }];
+        let topology = Some(StreamsGroupHeartbeatRequestTopology { epoch: 0, subtopologies });
+        let join = StreamsGroupHeartbeatRequest { topology, ..Default::default() };
+        assert_eq!(client.request(&join, 1).await.expect("answered").error_code, code);
+
+        let group_ids = vec![name.into()];
+        let describe = StreamsGroupDescribeRequest { group_ids, ..Default::default() };
+        let group = client.request(&describe, 0).await.expect("answered").groups.remove(0);
+        assert_eq!((&*group.group_id, group.error_code), (name, code));
+        assert_eq!(group.topology.is_some(), code == 0);
+    }
+}
+
+#[tokio::test]
+async fn a_description_has_the_authorized_operations_if_the_client_asks() {
+    let s = setup(None).await;
+    let mut client = connect(&s, None).await.expect("listening");
+    let read_delete_describe = 1 << 3 | 1 << 6 | 1 << 8;
+    for (include_authorized_operations, expected) in
+        [(false, i32::MIN), (true, read_delete_describe)]
+    {
+        let describe = StreamsGroupDescribeRequest {
+            group_ids: vec![TOPIC.into()],
+            include_authorized_operations,
+            ..Default::default()
+        };
+        let described = client.request(&describe, 0).await.expect("answered");
+        assert_eq!(described.groups[0].authorized_operations, expected);
+    }
 }

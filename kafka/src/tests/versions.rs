@@ -138,7 +138,7 @@ async fn share_groups_are_offered_if_the_upstream_has_them() {
     assert!(s.watcher.ask().await.is_some());
     let mut client = connect(&s, None).await.expect("listening");
     let offered = client.request(&ApiVersionsRequest::default(), 3).await.expect("answered");
-    let keys = offered.api_keys.iter().filter(|k| (76..88).contains(&k.api_key) || k.api_key > 88);
+    let keys = offered.api_keys.iter().filter(|k| (76..88).contains(&k.api_key) || k.api_key > 89);
     let keys: Vec<_> = keys.map(|k| (k.api_key, k.min_version, k.max_version)).collect();
     assert_eq!(keys, [(76, 1, 1), (78, 1, 2), (79, 1, 2), (90, 0, 1)]);
 }

@@ -8,10 +8,12 @@
 //! SCRAM-SHA-256:orders:password
 //! ```
 
+mod rules;
+
 use anyhow::{Result, anyhow};
 use baton_kafka::Accounts;
 use baton_security::{Credentials, decode_text};
-use regex::{Captures, Regex};
+use rules::{Rule, parse_rules};
 use std::{
     collections::BTreeMap,
     fmt,
@@ -50,6 +52,13 @@ impl ClientAccounts {
         let map = AccountMap::parse(&decode_text(&seen)).map_err(|e| unusable(&e))?;
         let current = RwLock::new(Current { seen, map });
         Ok(Self { file: file.into(), refuses_others, current })
+    }
+
+    /// The rules that may name other accounts than they did in Baton 0.2.
+    pub fn problems(&self) -> Vec<String> {
+        let map = &self.current.read().unwrap_or_else(PoisonError::into_inner).map;
+        let named = |why| format!("--kafka-accounts {}: {why}", self.file.display());
+        map.differences_from_0_2().into_iter().map(named).collect()
     }
 }
 
@@ -130,101 +139,15 @@ impl AccountMap {
         Ok(Self { rules, accounts })
     }
 
+    fn differences_from_0_2(&self) -> Vec<String> {
+        let accounts: Vec<&str> = self.accounts.keys().map(String::as_str).collect();
+        self.rules.iter().filter_map(|rule| rule.difference_from_0_2(&accounts)).collect()
+    }
+
     /// The name that the first matching rule makes of a subject.
     fn name(&self, subject: &str) -> Option<String> {
         self.rules.iter().find_map(|rule| rule.apply(subject))
     }
-}
-
-/// A rule of Kafka's `ssl.principal.mapping.rules`.
-enum Rule {
-    /// The subject is the name.
-    Default,
-    Replace {
-        pattern: Regex,
-        replacement: String,
-        case: fn(&str) -> String,
-    },
-}
-
-impl Rule {
-    fn apply(&self, subject: &str) -> Option<String> {
-        match self {
-            Rule::Default => Some(subject.into()),
-            Rule::Replace { pattern, replacement, case } => {
-                Some(case(&expand(replacement, &pattern.captures(subject)?)))
-            }
-        }
-    }
-}
-
-/// Reads rules that are separated by commas.
-fn parse_rules(text: &str) -> Result<Vec<Rule>, String> {
-    let (mut rules, mut rest) = (Vec::new(), text);
-    while !rest.is_empty() {
-        if let Some(after) = rest.strip_prefix("DEFAULT") {
-            rules.push(Rule::Default);
-            rest = after;
-        } else {
-            let parts = rest.strip_prefix("RULE:").and_then(until_slash);
-            let parts = parts.and_then(|(pattern, rest)| Some((pattern, until_slash(rest)?)));
-            let expected = || format!("{rest:?} is not of the form RULE:pattern/replacement/");
-            let (pattern, (replacement, after)) = parts.ok_or_else(expected)?;
-            let pattern = Regex::new(&format!("^(?:{pattern})$")).map_err(|e| e.to_string())?;
-            let (case, after): (fn(&str) -> String, _) = match after.chars().next() {
-                Some('L') => (str::to_lowercase, &after[1..]),
-                Some('U') => (str::to_uppercase, &after[1..]),
-                _ => (str::to_owned, after),
-            };
-            rules.push(Rule::Replace { pattern, replacement: replacement.into(), case });
-            rest = after;
-        }
-        let after = rest.trim_start();
-        rest = match after.strip_prefix(',') {
-            Some(next) => next.trim_start(),
-            None if after.is_empty() => after,
-            None => return Err(format!("a comma is missing before {after:?}")),
-        };
-    }
-    Ok(rules)
-}
-
-/// The text before and after the first slash without a backslash before it.
-fn until_slash(text: &str) -> Option<(&str, &str)> {
-    let mut is_escaped = false;
-    let slash = text.find(|c| {
-        let is_end = c == '/' && !is_escaped;
-        is_escaped = c == '\\' && !is_escaped;
-        is_end
-    })?;
-    Some((&text[..slash], &text[slash + 1..]))
-}
-
-/// Replaces `$1` and so on as Java does: a number ends where no group has a longer one.
-fn expand(replacement: &str, groups: &Captures) -> String {
-    let (mut out, mut chars) = (String::new(), replacement.chars().peekable());
-    while let Some(c) = chars.next() {
-        match (c, chars.peek().and_then(|c| c.to_digit(10))) {
-            ('\\', _) => out.extend(chars.next()),
-            ('$', Some(first)) => {
-                chars.next();
-                let mut group = first as usize;
-                while let Some(digit) = chars.peek().and_then(|c| c.to_digit(10))
-                    && group * 10 + (digit as usize) < groups.len()
-                {
-                    group = group * 10 + digit as usize;
-                    chars.next();
-                }
-                match groups.get(group) {
-                    Some(text) => out.push_str(text.as_str()),
-                    None if group >= groups.len() => out.push_str(&format!("${group}")),
-                    None => {}
-                }
-            }
-            _ => out.push(c),
-        }
-    }
-    out
 }
 
 /// The attributes that have a name in RFC 2253. Others appear with their number.
@@ -263,7 +186,7 @@ fn attribute(attribute: &AttributeTypeAndValue) -> Option<String> {
         let hex: String = bytes.map(|byte| format!("{byte:02x}")).collect();
         return Some(format!("{number}=#{hex}"));
     };
-    let value = attribute.as_str().ok()?;
+    let value = text(attribute.attr_value().header.tag().0, attribute.attr_value().data)?;
     let inner = value.trim_matches(' ');
     let blanks = |text: &str| "\\ ".repeat(text.len());
     let mut out =
@@ -278,6 +201,20 @@ fn attribute(attribute: &AttributeTypeAndValue) -> Option<String> {
         out.push_str(&blanks(&value[value.trim_end_matches(' ').len()..]));
     }
     Some(out)
+}
+
+/// Decodes an ASN.1 string with this tag.
+fn text(tag: u32, bytes: &[u8]) -> Option<String> {
+    const T61_STRING: u32 = 20;
+    const BMP_STRING: u32 = 30;
+    match tag {
+        T61_STRING => Some(bytes.iter().copied().map(char::from).collect()),
+        BMP_STRING => {
+            let units = bytes.as_chunks().0.iter().copied().map(u16::from_be_bytes);
+            char::decode_utf16(units).collect::<Result<_, _>>().ok()
+        }
+        _ => String::from_utf8(bytes.to_vec()).ok(),
+    }
 }
 
 #[cfg(test)]
@@ -308,6 +245,35 @@ mod tests {
         }
     }
 
+    /// The expected names are those of `SslPrincipalMapper` in Kafka 4.4.
+    #[test]
+    fn rules_have_the_meaning_of_java_and_changed_ones_are_reported() {
+        for (rule, expected, is_reported) in [
+            ("RULE:^CN=(?<name>[^,]+),.*$/x-${name}/", Some("x-orders"), false),
+            ("RULE:.*/guest/", Some("guestguest"), true),
+            ("RULE:^(?:.*)$/guest/", Some("guest"), false),
+            ("RULE:(.*)/$1/L", Some("cn=orders,ou=läden"), false),
+            ("RULE:CN=(.*?)(,.*)?/x-$1/", Some("x-orders,OU=Läden"), true),
+            ("RULE:CN=(.*?),.*/$1/", Some("orders"), false),
+            ("RULE:CN|CN=.*/x/", Some("x=orders,OU=Läden"), true),
+            (r"RULE:^CN=(\p{Alnum}+),.*$/x-$1/", Some("x-orders"), false),
+            (r"RULE:^CN=[\w-]+,OU=(\w+)$/$1/", None, false),
+        ] {
+            assert_eq!(name(rule, "CN=orders,OU=Läden").as_deref(), expected, "{rule}");
+            let map = AccountMap::parse(&format!("{rule}\nPLAIN:any:password")).expect("valid");
+            assert_eq!(map.differences_from_0_2().len(), usize::from(is_reported), "{rule}");
+        }
+        for file in ["RULE:^CN=(\\w+)$/$1/\nPLAIN:jörg:p", "RULE:^(?<n>.+)$/${n}/\nPLAIN:${n}:p"] {
+            assert_eq!(AccountMap::parse(file).expect("valid").differences_from_0_2().len(), 1);
+        }
+    }
+
+    #[test]
+    fn old_string_types_are_decoded() {
+        assert_eq!(text(20, b"orders_\xe4").as_deref(), Some("orders_ä"));
+        assert_eq!(text(30, b"\0o\x20\xac").as_deref(), Some("o€"));
+    }
+
     #[test]
     fn errors_name_the_line_and_no_password() {
         for (text, word) in [
@@ -315,6 +281,7 @@ mod tests {
             ("RULE:a/b/", "no account"),
             ("\nRULE:a/b", "line 2: \"RULE:a/b\" is not"),
             ("RULE:(/b/", "unclosed group"),
+            ("RULE:(?!a)b/b/", "cannot use look-around"),
             ("RULE:a/b/X", "a comma is missing"),
             ("shop:secret", "line 1: expected MECHANISM"),
             ("PLAIN:shop:secret\nPLAIN:shop:secret", "line 2: shop has two accounts"),

@@ -17,7 +17,7 @@ use crate::{
     codec::api,
     groups::{lock::MemberAtUpstream, member_requests::MemberRequest},
 };
-use baton_coordinator::command::kafka_errors::*;
+use baton_coordinator::{command::kafka_errors::*, types::names::check_id};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -38,6 +38,12 @@ pub const CONSUMER_COMMIT: i16 = 9;
 /// Whether a code of Kafka means that the group does not have the member.
 pub fn is_unknown(code: i16) -> bool {
     [ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID, GROUP_ID_NOT_FOUND].iter().any(|c| c.code == code)
+}
+
+/// Whether the upstream always coordinates this group. Kafka accepts ids that Baton cannot store:
+/// empty or very long ones, and those with control characters.
+pub fn stays_upstream(group: &str) -> bool {
+    check_id(group).is_err()
 }
 
 /// Who coordinates the members of a group.
@@ -61,6 +67,11 @@ pub struct UpstreamMembers {
 }
 
 impl UpstreamMembers {
+    pub fn new(group: &str) -> Self {
+        let coordinator =
+            if stays_upstream(group) { Coordinator::Upstream } else { Coordinator::Baton };
+        Self { coordinator: watch::Sender::new(coordinator), ..Self::default() }
+    }
     fn known(&self) -> MutexGuard<'_, BTreeMap<String, bool>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -191,6 +202,9 @@ impl Lane {
     /// Looks whether Baton can take the group over.
     pub(super) async fn maintain_upstream_members(self: &Arc<Self>) -> Result<(), LaneError> {
         let members = &self.members;
+        if stays_upstream(self.group.as_str()) {
+            return Ok(());
+        }
         if self.node.leading_term(&self.group).await.is_none() {
             members.coordinator.send_replace(Coordinator::Baton);
             return Err(LaneError::NotLeader);

@@ -133,3 +133,15 @@ async fn an_application_waits_until_the_members_of_another_protocol_have_left() 
     assert_eq!(call(&groups, 1, &leave).await.error_code, 0);
     assert_eq!(call(&groups, 1, &streams_heartbeat(0)).await.error_code, 0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topology_with_an_internal_or_invalid_topic_is_refused() {
+    let (groups, _upstream) = start().await;
+    for name in ["__consumer_offsets", "no spaces"] {
+        let mut topology = word_count();
+        topology.subtopologies[0].source_topics = vec![name.into()];
+        let join =
+            StreamsGroupHeartbeatRequest { topology: Some(topology), ..streams_heartbeat(0) };
+        assert_eq!(call(&groups, 0, &join).await.error_code, 130, "{name}");
+    }
+}

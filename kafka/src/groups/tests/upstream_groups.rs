@@ -1,7 +1,11 @@
 //! What the upstream knows of groups: offsets, settings, and members of share groups.
 
-use super::{call, commit, heartbeat, join, start};
-use crate::{codec::messages::*, groups::NodeGroups, test_upstream::TOPIC};
+use super::{call, classic_join, commit, commit_request, heartbeat, join, start};
+use crate::{
+    codec::{api, messages::*},
+    groups::NodeGroups,
+    test_upstream::TOPIC,
+};
 use baton_coordinator::types::config::Setting;
 
 async fn is_listed(groups: &NodeGroups) -> bool {
@@ -77,4 +81,36 @@ async fn the_upstream_coordinates_share_groups() {
     assert_eq!((response.error_code, response.member_epoch), (0, 7));
     assert_eq!(response.member_id.as_deref(), Some("s"));
     assert_eq!(upstream.group().joins, 0, "a lock would keep its members out");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_upstream_decides_about_sessions_outside_of_the_default_limits() {
+    let (groups, upstream) = start().await;
+    let join = |session_timeout_ms| JoinGroupRequest { session_timeout_ms, ..classic_join() };
+    upstream.group().session_max_ms = Some(60_000);
+    assert_eq!(call(&groups, 3, &join(2_000_000)).await.error_code, 26);
+    assert_eq!(call(&groups, 3, &join(3_000)).await.error_code, 0);
+    assert!(upstream.group().consumers.is_empty(), "asking has no side effect");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_upstream_keeps_a_group_whose_id_baton_cannot_store() {
+    let (groups, upstream) = start().await;
+    upstream.group().consumers.insert("direct".into());
+    upstream.offered.lock().expect("no panic").push((api::DESCRIBE_GROUPS, 0, 5));
+    let group_id = "g".repeat(260);
+    let join = JoinGroupRequest { group_id: group_id.clone(), ..classic_join() };
+    let joined = call(&groups, 5, &join).await;
+    assert_eq!((joined.error_code, &*joined.member_id), (0, "consumer-1"));
+    upstream.group().consumers.remove("direct");
+    groups.lanes.of(&group_id).maintain().await;
+    let member_id = joined.member_id;
+    let heartbeat =
+        HeartbeatRequest { group_id: group_id.clone(), member_id, ..Default::default() };
+    assert_eq!(call(&groups, 3, &heartbeat).await.error_code, 0, "it is not taken over");
+    let commit =
+        OffsetCommitRequest { group_id: group_id.clone(), ..commit_request("consumer-1", 1, 5) };
+    assert_eq!(call(&groups, 9, &commit).await.topics[0].partitions[0].error_code, 0);
+    let describe = DescribeGroupsRequest { groups: vec![group_id], ..Default::default() };
+    assert_eq!(call(&groups, 5, &describe).await.groups[0].members.len(), 1);
 }
