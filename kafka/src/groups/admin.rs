@@ -54,7 +54,8 @@ impl NodeGroups {
         request: DeleteGroupsRequest,
     ) -> DeleteGroupsResponse {
         let mut results = Vec::new();
-        for group_id in request.groups_names {
+        let mut seen = BTreeSet::new();
+        for group_id in request.groups_names.into_iter().filter(|id| seen.insert(id.clone())) {
             if let Err(e) = caller.check(&group_id) {
                 let (error_code, error_message) = (e.code(), Some(e.to_string()));
                 results.push(Deleted { group_id, error_code, error_message });

@@ -16,7 +16,7 @@ use baton_coordinator::{
         ClassicCode, ClassicCommand, ClassicHeartbeat, ClassicResponse, JoinGroup,
         JoinedGeneration, Leaver, SyncGroup,
     },
-    command::{Command, GroupError, Response, kafka_errors::*},
+    command::{Command, ConsumerHeartbeat, GroupError, Response, kafka_errors::*},
     types::classic::Opaque,
 };
 use baton_node::RequestError;
@@ -162,7 +162,7 @@ impl NodeGroups {
                 })
                 .collect()
         };
-        let command = Command::Classic(ClassicCommand::Leave(leavers));
+        let command = Command::Classic(ClassicCommand::Leave(leavers.clone()));
         let refuse =
             |error_code: i16| LeaveGroupResponse { error_code, ..LeaveGroupResponse::default() };
         if let Err(e) = caller.check(&request.group_id) {
@@ -171,11 +171,22 @@ impl NodeGroups {
         for id in &asked {
             caller.heartbeats.note(&request.group_id, &caller.member(id), None);
         }
-        let left = match self.request(&request.group_id, command).await {
+        let unknown = Err(ClassicCode::UnknownMemberId);
+        let mut left = match self.request(&request.group_id, command).await {
             Ok(Response::Classic(ClassicResponse::Left(left))) => left,
             Ok(_) => return refuse(UNEXPECTED),
+            Err(e) if error_code(&e) == UNKNOWN_MEMBER_ID.code => {
+                leavers.into_iter().map(|leaver| (leaver, unknown)).collect()
+            }
             Err(e) => return refuse(error_code(&e)),
         };
+        for (leaver, result) in left.iter_mut().filter(|(_, result)| *result == unknown) {
+            match self.remove_consumer(&request.group_id, leaver).await {
+                Ok(true) => *result = Ok(()),
+                Ok(false) => {}
+                Err(e) => return refuse(error_code(&e)),
+            }
+        }
         let code =
             |result: &Result<(), ClassicCode>| result.map_or_else(ClassicCode::number, |()| 0);
         if caller.version < 3 {
@@ -187,6 +198,26 @@ impl NodeGroups {
             group_instance_id: leaver.instance_id.as_ref().map(client_instance),
         });
         LeaveGroupResponse { members: members.collect(), ..Default::default() }
+    }
+
+    /// Admin clients also use LeaveGroup to remove a dynamic member of the consumer protocol.
+    /// Returns whether the leaver was one.
+    async fn remove_consumer(&self, group: &str, leaver: &Leaver) -> Result<bool, RequestError> {
+        let is_consumer = self.node.read_group(&group.into(), |g| {
+            g.members.get(&leaver.member).is_some_and(|m| !m.conforming() && m.streams.is_none())
+        });
+        if leaver.instance_id.is_some() || is_consumer != Some(true) {
+            return Ok(false);
+        }
+        let leave = ConsumerHeartbeat {
+            version: 1,
+            member: leaver.member.clone(),
+            made_id: leaver.member.clone(),
+            epoch: -1,
+            rebalance_timeout_ms: -1,
+            ..Default::default()
+        };
+        self.request(group, Command::ConsumerGroupHeartbeat(Box::new(leave))).await.map(|_| true)
     }
 }
 

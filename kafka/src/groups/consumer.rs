@@ -1,7 +1,7 @@
 //! ConsumerGroupHeartbeat: the heartbeats of the consumer protocol (KIP-848).
 
 use super::{
-    service::{Caller, NodeGroups, UNEXPECTED, error_code},
+    service::{Caller, NodeGroups, UNEXPECTED, error_code, shortened},
     topic_names::TopicNames,
 };
 use crate::codec::messages::{
@@ -14,6 +14,7 @@ use baton_coordinator::{
     command::{ConsumerHeartbeat, ConsumerView, Response},
     types::{
         ids::{MemberId, TopicName},
+        names::check_topic_name,
         state::ClientInfo,
     },
 };
@@ -67,11 +68,13 @@ fn command(caller: &Caller, h: Heartbeat) -> ConsumerHeartbeat {
         made_id,
         epoch: h.member_epoch,
         instance_id: caller.instance(h.instance_id),
-        rack: h.rack_id,
+        rack: h.rack_id.as_deref().map(shortened),
         rebalance_timeout_ms: h.rebalance_timeout_ms,
-        subscribed_topics: h
-            .subscribed_topic_names
-            .map(|names| names.into_iter().map(TopicName::from).collect()),
+        // Kafka accepts names that no topic can have.
+        subscribed_topics: h.subscribed_topic_names.map(|names| {
+            let possible = names.into_iter().filter(|name| check_topic_name(name).is_ok());
+            possible.map(TopicName::from).collect()
+        }),
         subscribed_regex: h.subscribed_topic_regex,
         assignor: h.server_assignor,
         owned: h.topic_partitions.map(|topics| {

@@ -7,6 +7,7 @@ use super::{
     lane::{Coordinator, LaneError},
     lock::RETRIABLE,
     member_ids::client_instance,
+    member_requests::INVALID_GROUP_ID,
     service::{Caller, NodeGroups, UNEXPECTED, error_code},
 };
 use crate::codec::messages::{
@@ -61,6 +62,7 @@ impl NodeGroups {
         let mut groups = Vec::new();
         for group_id in request.group_ids {
             let view = match self.view(caller, &group_id).await {
+                _ if group_id.is_empty() => Err((INVALID_GROUP_ID, "the group id is empty".into())),
                 Ok(view) if view.classic.is_none() => Ok(view),
                 Ok(_) => Err((
                     GROUP_ID_NOT_FOUND.code,
@@ -183,7 +185,7 @@ fn consumer_member(m: MemberView, metadata: &Metadata) -> ConsumerMember {
         client_id: m.details.client.id,
         client_host: m.details.client.host,
         subscribed_topic_names: names(&m.subscribed),
-        subscribed_topic_regex: m.regex,
+        subscribed_topic_regex: Some(m.regex.unwrap_or_default()),
         assignment: assignment(&m.assigned, metadata),
         target_assignment: assignment(&m.target, metadata),
         member_type: i8::from(!m.details.classic),

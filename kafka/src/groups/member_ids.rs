@@ -40,11 +40,12 @@ impl Caller {
         }
     }
 
-    /// The static member that a client means by this id.
+    /// The static member that a client means by this id. An empty id means none.
     pub fn instance(&self, id: Option<String>) -> Option<InstanceId> {
+        let id = id.filter(|id| !id.is_empty())?;
         Some(match &self.principal {
-            Some(PrincipalTag { text, .. }) => format!("{}{SEPARATOR}{text}", id?).into(),
-            None => id?.into(),
+            Some(PrincipalTag { text, .. }) => format!("{id}{SEPARATOR}{text}").into(),
+            None => id.into(),
         })
     }
 

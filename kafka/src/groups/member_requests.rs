@@ -7,7 +7,7 @@ use super::{
 use crate::codec::{DecodeError, Request, encode, messages::*};
 use baton_coordinator::command::kafka_errors::*;
 
-const INVALID_GROUP_ID: i16 = 24;
+pub const INVALID_GROUP_ID: i16 = 24;
 const REBALANCE_IN_PROGRESS: i16 = 27;
 
 /// A request that a member sends for itself.

@@ -9,7 +9,10 @@ use super::{
     lane::{Committed, LaneError, OffsetRequest},
     service::{Caller, NodeGroups},
 };
-use crate::{codec::messages::*, metadata::UNKNOWN_TOPIC_ID};
+use crate::{
+    codec::messages::*,
+    metadata::{UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION},
+};
 use baton_coordinator::{
     command::{Command, kafka_errors::*},
     types::ids::Partition,
@@ -38,9 +41,9 @@ struct Results {
 }
 impl Results {
     /// `topic` is empty if the client has sent an unknown id.
-    fn code(&self, topic: &str, partition: i32) -> i16 {
+    fn code(&self, topic: &str, partition: i32, has_ids: bool) -> i16 {
         if topic.is_empty() {
-            return UNKNOWN_TOPIC_ID;
+            return if has_ids { UNKNOWN_TOPIC_ID } else { UNKNOWN_TOPIC_OR_PARTITION };
         }
         let p = Partition::new(topic, partition);
         self.refused.get(&p).or(self.stored.get(&p)).copied().unwrap_or(self.other)
@@ -57,7 +60,9 @@ impl NodeGroups {
         mut request: OffsetCommitRequest,
     ) -> OffsetCommitResponse {
         caller.heartbeats.note_commit(Instant::now());
-        if caller.version >= OFFSETS_BY_ID {
+        request.topics.retain(|t| !t.partitions.is_empty());
+        let has_ids = caller.version >= OFFSETS_BY_ID;
+        if has_ids {
             let names = self.names_of(request.topics.iter().map(|t| t.topic_id)).await;
             request.topics.iter_mut().for_each(|t| t.name = names.name(t.topic_id));
         }
@@ -83,7 +88,7 @@ impl NodeGroups {
                     partition_index: p.partition_index,
                     error_code: caller
                         .topic_error(t.topic_id, &t.name)
-                        .unwrap_or_else(|| results.code(&t.name, p.partition_index)),
+                        .unwrap_or_else(|| results.code(&t.name, p.partition_index, has_ids)),
                 })
                 .collect(),
             name: t.name,
@@ -98,6 +103,7 @@ impl NodeGroups {
         mut request: TxnOffsetCommitRequest,
     ) -> TxnOffsetCommitResponse {
         caller.heartbeats.note_transaction();
+        request.topics.retain(|t| !t.partitions.is_empty());
         let has_ids = caller.version >= TXN_OFFSETS_BY_ID;
         if has_ids {
             let names = self.names_of(request.topics.iter().map(|t| t.topic_id)).await;
@@ -143,7 +149,7 @@ impl NodeGroups {
                     partition_index: p.partition_index,
                     error_code: caller
                         .topic_error(t.topic_id, &t.name)
-                        .unwrap_or_else(|| results.code(&t.name, p.partition_index)),
+                        .unwrap_or_else(|| results.code(&t.name, p.partition_index, has_ids)),
                 })
                 .collect(),
             name: t.name,
@@ -180,7 +186,7 @@ impl NodeGroups {
             let mut known = Vec::new();
             for t in topics {
                 let name = if has_ids { names.name(t.topic_id) } else { t.name };
-                match name.is_empty() {
+                match has_ids && name.is_empty() {
                     true => unknown.push(unknown_topic(t.topic_id, t.partition_indexes)),
                     false => known.push(OffsetFetchRequestTopic {
                         name,
@@ -241,7 +247,14 @@ impl NodeGroups {
         let (is_member, request) = (fetch.member.is_some(), fetch.request.clone());
         let result = async {
             caller.check(&group)?;
-            self.lanes.read(&group, fetch).await
+            match self.lanes.read(&group, fetch).await {
+                // Only the upstream has the group, if anyone has. There is no member to check.
+                Err(e) if e.code() == GROUP_ID_NOT_FOUND.code => {
+                    let anonymous = Fetch { request: request.clone(), member: None, epoch: -1 };
+                    self.lanes.read(&group, anonymous).await
+                }
+                read => read,
+            }
         };
         match result.await {
             Err(LaneError::NotLeader) if caller.is_at_broker && !is_member => {

@@ -232,10 +232,10 @@ impl GroupService for NodeGroups {
     }
 }
 
-/// The beginning of a client id, as long as Baton stores it. Kafka allows 32 KiB.
-fn shortened(client_id: &str) -> String {
+/// The beginning of a client id or a rack, as long as Baton stores it. Kafka allows 32 KiB.
+pub(super) fn shortened(name: &str) -> String {
     let fits = |(start, c): &(usize, char)| start + c.len_utf8() <= NAME_MAX;
-    client_id.char_indices().take_while(fits).map(|(_, c)| c).collect()
+    name.char_indices().take_while(fits).map(|(_, c)| c).collect()
 }
 
 pub(super) fn request(group: GroupId, command: Command) -> Request {

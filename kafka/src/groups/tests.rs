@@ -2,6 +2,7 @@
 
 mod brokers;
 mod commits;
+mod edges;
 mod held;
 mod principals;
 mod streams;
