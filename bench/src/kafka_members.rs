@@ -7,7 +7,7 @@ use baton_kafka::{
     codec::messages::{
         ApiVersionsRequest, ConsumerGroupHeartbeatRequest,
         ConsumerGroupHeartbeatRequestTopicPartitions as Partitions, ConsumerGroupHeartbeatResponse,
-        FindCoordinatorRequest, FindCoordinatorResponse,
+        DescribeGroupsRequest, FindCoordinatorRequest, FindCoordinatorResponse,
     },
     upstream::{Client, UpstreamConfig},
 };
@@ -258,6 +258,9 @@ impl Member {
                 ..Default::default()
             };
             client.request(&name, 3).await?;
+            // librdkafka shows that it allows two requests in flight when it reads its offsets.
+            let nothing = DescribeGroupsRequest::default();
+            client.pipeline(&[nothing.clone(), nothing], 5).await?;
             (self.client, self.connected) = (Some(client), Instant::now());
         }
         let (request, sent) = (self.request(), Instant::now());

@@ -84,14 +84,18 @@ impl Lanes {
         let locking = lane.clone();
         // A task, because the lock must be complete even if the client gives up.
         let locked = tokio::spawn(async move { locking.lock_for_member().await });
-        let locked = match timeout(ANSWER_TIMEOUT, locked).await {
-            Ok(Ok(result)) => result,
-            Ok(Err(e)) => Err(LaneError::Unavailable(e.to_string())),
-            Err(_) => Err(LaneError::Unavailable("the group is being locked".into())),
+        let is_member = || joins_again(&command) && self.0.node.has_kafka_members(&group.into());
+        let locked = match is_member() {
+            true => timeout(ANSWER_TIMEOUT, locked).await.ok(),
+            false => lane.in_time(locked).await.ok(),
+        };
+        let locked = match locked {
+            Some(Ok(result)) => result,
+            Some(Err(e)) => Err(LaneError::Unavailable(e.to_string())),
+            None => Err(LaneError::Unavailable("the group is being locked".into())),
         };
         match locked {
-            Err(LaneError::Unavailable(_))
-                if joins_again(&command) && self.0.node.has_kafka_members(&group.into()) => {}
+            Err(LaneError::Unavailable(_)) if is_member() => {}
             locked => locked?,
         }
         let joined = self.0.node.request_as_leader(request(group.into(), command), JOIN_TIMEOUT);

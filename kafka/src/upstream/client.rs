@@ -197,13 +197,27 @@ impl Client {
         self.request_as(CLIENT_ID, request, version).await
     }
 
-    /// Like [`request`](Self::request), with another client id.
-    pub async fn request_as<R: Request>(
+    /// Sends all requests at once, as a client that allows several in flight.
+    pub async fn pipeline<R: Request>(
         &mut self,
-        client_id: &str,
-        request: &R,
+        requests: &[R],
         version: i16,
-    ) -> Result<R::Response, ConnectionError> {
+    ) -> Result<Vec<R::Response>, ConnectionError> {
+        let mut correlation_id = self.correlation_id;
+        let frames = requests.iter().flat_map(|r| self.next_frame(CLIENT_ID, r, version));
+        let frames: Vec<u8> = frames.collect();
+        self.writer.write_all(&frames).await?;
+        self.writer.flush().await?;
+        let mut responses = Vec::new();
+        for _ in requests {
+            correlation_id = correlation_id.wrapping_add(1);
+            let frame = self.reader.frame(FRAME_MAX).await?;
+            responses.push(decode_response::<R>(&frame, version, correlation_id)?);
+        }
+        Ok(responses)
+    }
+
+    fn next_frame<R: Request>(&mut self, client_id: &str, request: &R, version: i16) -> Vec<u8> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let header = RequestHeader {
             key: R::KEY,
@@ -211,10 +225,20 @@ impl Client {
             correlation_id: self.correlation_id,
             client_id: Some(client_id.into()),
         };
-        let frame = with_length(|out| {
+        with_length(|out| {
             header.write(R::FIRST_FLEXIBLE, out);
             request.encode(version, out);
-        });
+        })
+    }
+
+    /// Like [`request`](Self::request), with another client id.
+    pub async fn request_as<R: Request>(
+        &mut self,
+        client_id: &str,
+        request: &R,
+        version: i16,
+    ) -> Result<R::Response, ConnectionError> {
+        let frame = self.next_frame(client_id, request, version);
         self.writer.write_all(&frame).await?;
         self.writer.flush().await?; // the simulated network sends only now
         let frame = self.reader.frame(FRAME_MAX).await?;
