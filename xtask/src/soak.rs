@@ -31,6 +31,9 @@ const PARTS: &[Part] = &[
     Part { name: "copy", what: "1 GiB of state over 20 Mbit/s to a new node", run: copy },
     Part { name: "state", what: "size of state/ after 30 minutes of commits", run: state },
     Part { name: "clients", what: "Kafka clients, also without connections", run: clients },
+    Part { name: "timing", what: "no Kafka client is slower through Baton", run: timing },
+    Part { name: "answers", what: "edge cases of group requests, as in Kafka", run: answers },
+    Part { name: "suites", what: "the tests of franz-go and kafka-go", run: suites },
     Part { name: "streams", what: "Kafka Streams on an old Kafka, under faults", run: streams },
     Part { name: "runbook", what: "failures that docs/runbook.md repairs", run: runbook::run },
     Part { name: "packages", what: "each package starts in a fresh root", run: install::check },
@@ -98,7 +101,23 @@ fn clients() -> Result<()> {
     run_package("baton-kafka-clients", &["disconnects".into()])
 }
 
+fn timing() -> Result<()> {
+    with_kafka_clients("timing")
+}
+
+fn answers() -> Result<()> {
+    with_kafka_clients("answers")
+}
+
+fn suites() -> Result<()> {
+    with_kafka_clients("suites")
+}
+
 fn streams() -> Result<()> {
+    with_kafka_clients("streams")
+}
+
+fn with_kafka_clients(command: &str) -> Result<()> {
     cargo("build -p baton-server")?;
-    run_package("baton-kafka-clients", &["streams".into()])
+    run_package("baton-kafka-clients", &[command.into()])
 }

@@ -11,7 +11,7 @@ import org.apache.kafka.streams.processor.api.Record;
 
 /**
  * An instance of a Kafka Streams application without state: see README.md. It prints the partitions
- * of the tasks that run. Arguments: BOOTSTRAP APPLICATION TOPIC.
+ * of the tasks that run. Arguments: PROTOCOL BOOTSTRAP APPLICATION TOPIC.
  */
 public class Tasks {
     private static final TreeSet<Integer> running = new TreeSet<>();
@@ -42,13 +42,13 @@ public class Tasks {
 
     public static void main(String[] args) {
         Properties config = new Properties();
-        config.put("bootstrap.servers", args[0]);
-        config.put("application.id", args[1]);
-        config.put("group.protocol", "streams");
+        config.put("bootstrap.servers", args[1]);
+        config.put("application.id", args[2]);
+        config.put("group.protocol", args[0]);
         config.put("default.key.serde", Serdes.String().getClass());
         config.put("default.value.serde", Serdes.String().getClass());
         StreamsBuilder builder = new StreamsBuilder();
-        builder.<String, String>stream(args[2]).process(Task::new);
+        builder.<String, String>stream(args[3]).process(Task::new);
         KafkaStreams streams = new KafkaStreams(builder.build(), config);
         System.out.println("subscribes " + System.currentTimeMillis());
         streams.start();

@@ -117,9 +117,12 @@ func main() {
 	if m.instance != "" {
 		m.session = 45 * time.Second
 	}
-	if args[0] == "franz-go" {
+	switch args[0] {
+	case "franz-go":
 		m.runFranz()
-	} else {
+	case "kafka-go":
+		m.runKafkaGo()
+	default:
 		m.runSarama()
 	}
 }
@@ -256,6 +259,9 @@ func (m *member) runSarama() {
 	config.Consumer.Group.Session.Timeout = m.session
 	config.Consumer.Group.Heartbeat.Interval = time.Second
 	config.Consumer.Group.InstanceId = m.instance
+	if os.Getenv("ONE_IN_FLIGHT") != "" {
+		config.Net.MaxOpenRequests = 1
+	}
 	subscribes()
 	client, err := sarama.NewConsumerGroup(m.bootstrap, m.group, config)
 	check("start", err)

@@ -13,6 +13,7 @@ commands = []
 assigned = set()
 # With this CA the clients use TLS.
 ca = os.environ.get("KAFKA_CA")
+one_in_flight = "ONE_IN_FLIGHT" in os.environ
 
 
 def say(*words):
@@ -71,6 +72,8 @@ class Librdkafka:
             config["session.timeout.ms"] = session_ms
         if instance:
             config["group.instance.id"] = instance
+        if one_in_flight:
+            config["max.in.flight"] = 1
         for line in os.environ.get("SETTINGS", "").splitlines():
             name, _, value = line.partition("=")
             config[name] = value
@@ -165,8 +168,9 @@ class KafkaPython:
 
         tls = {"security_protocol": "SSL", "ssl_cafile": ca} if ca else {}
         self.connection = {"bootstrap_servers": bootstrap, **tls}
+        limit = {"max_in_flight_requests_per_connection": 1} if one_in_flight else {}
         self.consumer = KafkaConsumer(
-            **{**settings(bootstrap, group, instance, session_ms), **tls},
+            **{**settings(bootstrap, group, instance, session_ms), **tls, **limit},
             partition_assignment_strategy=[RangePartitionAssignor],
         )
         subscribe(self.consumer, topic, listener(ConsumerRebalanceListener))

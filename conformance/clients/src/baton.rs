@@ -22,6 +22,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// A running cluster. Dropping it stops the nodes.
 pub struct Baton {
     cluster: ProcessCluster,
+    /// The Kafka port of the first node.
+    port: u16,
     /// The addresses for Kafka clients, separated by commas.
     pub addresses: String,
 }
@@ -54,7 +56,8 @@ impl Baton {
         Self::start_at(kafka, bins.unwrap_or(&own), port, &[])
     }
 
-    fn start_at(kafka: SocketAddr, bins: &Path, port: u16, env: &[(&str, &str)]) -> Self {
+    /// Starts the build in `bins` with further settings. The nodes use 303 ports from `port` on.
+    pub fn start_at(kafka: SocketAddr, bins: &Path, port: u16, env: &[(&str, &str)]) -> Self {
         let (mut hosts, addresses) = Host::with_kafka(bins, port, &kafka.to_string());
         for host in &mut hosts {
             host.env.extend(env.iter().map(|(name, value)| ((*name).into(), (*value).into())));
@@ -67,12 +70,12 @@ impl Baton {
             hosts,
             "127.0.0.1",
         );
-        Self { cluster, addresses: addresses.join(",") }
+        Self { cluster, port, addresses: addresses.join(",") }
     }
 
     /// The listener of the broker with the id 1 at the first node.
     pub fn broker_address(&self) -> String {
-        format!("127.0.0.1:{}", KAFKA_PORT + 2)
+        format!("127.0.0.1:{}", self.port + 2)
     }
 
     /// Kills each node in turn, and starts it again after `while_down`.

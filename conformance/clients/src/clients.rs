@@ -4,9 +4,9 @@ use crate::{
     admin::Admin,
     baton::Baton,
     kafka::Kafka,
-    languages::{BOTH, CLASSIC, CLIENTS, Client, Lack},
+    languages::{BOTH, CLASSIC, CLIENTS, Client},
     one_port,
-    scenarios::{Case, FROM_KAFKA, OTHER_PROTOCOL, SCENARIOS, Scenario, Target, Upstream},
+    scenarios::{Case, FROM_KAFKA, SCENARIOS, Scenario, Target, Upstream},
     secured, together, versions,
 };
 use anyhow::{Result, ensure};
@@ -18,8 +18,6 @@ const TOGETHER: &str = "together";
 const SECURED: &str = "secured";
 /// Runs only the clients through one port with TLS, or with `one-port:NAME` one of them.
 const ONE_PORT: &str = "one-port";
-/// Kafka uses this port and the next one.
-const PORT: u16 = 29_092;
 
 /// The options of a run.
 #[derive(Default)]
@@ -32,6 +30,8 @@ pub struct Options {
     pub client: String,
     /// Only scenarios with this step. Empty: all.
     pub step: String,
+    /// Kafka and Baton use 320 ports from this one on.
+    pub port: u16,
 }
 
 /// The outcome of a step.
@@ -82,11 +82,11 @@ impl Row {
 /// Runs all clients, and writes `docs/kafka-clients.md` if all of them went through Baton.
 pub fn run(options: &Options) -> Result<()> {
     if !options.direct && (options.client.is_empty() || options.client == SECURED) {
-        options.versions.iter().try_for_each(|version| secured::run(version, PORT))?;
+        options.versions.iter().try_for_each(|version| secured::run(version, options.port))?;
     }
     if let Some(client) = options.client.strip_prefix(ONE_PORT) {
         let client = client.trim_start_matches(':');
-        return options.versions.iter().try_for_each(|v| one_port::run(v, PORT, client));
+        return options.versions.iter().try_for_each(|v| one_port::run(v, options.port, client));
     }
     if options.client == SECURED { Ok(()) } else { run_clients(options) }
 }
@@ -95,10 +95,11 @@ fn run_clients(options: &Options) -> Result<()> {
     let (mut alone, mut together) = (Vec::new(), Vec::new());
     let mut is_complete = !options.direct && options.client.is_empty() && options.step.is_empty();
     for version in &options.versions {
-        let mut kafka = Kafka::start(version, PORT, &[])?;
+        let mut kafka = Kafka::start(version, options.port, &[])?;
         let upstream = kafka.address.to_string();
         let protocols = if version.starts_with('3') { CLASSIC } else { BOTH };
-        let mut baton = if options.direct { None } else { Some(Baton::start(kafka.address)) };
+        let start = || Baton::start_build(kafka.address, None, options.port + 8);
+        let mut baton = (!options.direct).then(start);
         if let Some(baton) = baton.as_ref().filter(|_| options.client != TOGETHER) {
             versions::compare(version, kafka.address, &baton.broker_address())?;
         }
@@ -166,15 +167,11 @@ fn run_scenario(
     admin: &Admin,
     row: &mut Row,
 ) -> Result<()> {
-    let lacks = |(protocols, step, _): &Lack| {
-        protocols.contains(&protocol) && scenario.steps.contains(step)
-    };
     let upstream = target.upstream.as_ref();
-    let is_impossible = client.lacks.iter().any(lacks)
+    let is_impossible = !scenario.is_possible(client, protocol)
         || scenario.steps.contains(&FROM_KAFKA)
             && !upstream.is_some_and(|u| u.protocols.contains(&protocol))
-        || scenario.steps.contains(&OTHER_PROTOCOL)
-            && !(client.protocols.len() == 2 && target.protocols.len() == 2);
+        || scenario.changes_protocol() && target.protocols.len() < 2;
     if is_impossible {
         row.outcomes.extend(scenario.steps.iter().map(|_| Outcome::NotRun));
         return Ok(());
@@ -206,8 +203,9 @@ const INTRODUCTION: &str = "\
 # Kafka clients that were tested
 
 Written by `cargo xtask clients`. Every client runs unchanged against three nodes of Baton in front
-of Apache Kafka. Cells are seconds on a busy machine, with the start of the clients. An empty cell
-was not run. [conformance/clients](../conformance/clients/README.md) describes the steps.
+of Apache Kafka. A dash means that the client or this version of Kafka lacks what the step needs.
+[conformance/clients](../conformance/clients/README.md) describes the steps, and
+[kafka.md](kafka.md#quick-rebalances) says which clients rebalance faster.
 ";
 const FAILURES: &str = "\
 ## Failures
@@ -247,11 +245,11 @@ fn table(title: &str, steps: &[&str], rows: &[Row]) -> String {
     for row in rows {
         text.push_str(&row.title);
         for outcome in &row.outcomes {
-            let _ = match outcome {
-                Outcome::Passed(time) => write!(text, " {:.1} |", time.as_secs_f32()),
-                Outcome::Failed(_) => write!(text, " **failed** |"),
-                Outcome::NotRun => write!(text, " |"),
-            };
+            text.push_str(match outcome {
+                Outcome::Passed(_) => " yes |",
+                Outcome::Failed(_) => " **no** |",
+                Outcome::NotRun => " – |",
+            });
         }
         text.push('\n');
     }

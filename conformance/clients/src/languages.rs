@@ -37,7 +37,7 @@ const CONSUMER: &[&str] = &["consumer"];
 pub const CLASSIC: &[&str] = &["classic"];
 
 /// All clients. The name is the argument of the member program.
-pub static CLIENTS: [Client; 8] = [
+pub static CLIENTS: [Client; 9] = [
     client("librdkafka", "2.16.2", BOTH, Language::Python, &[]),
     client("java", kafka::DEFAULT_VERSION, BOTH, Language::Java, &[]),
     client(
@@ -53,6 +53,17 @@ pub static CLIENTS: [Client; 8] = [
         CLASSIC,
         Language::Go,
         &[(CLASSIC, NEW_TOPIC, "has no regular expressions")],
+    ),
+    client(
+        "kafka-go",
+        "0.4.51",
+        CLASSIC,
+        Language::Go,
+        &[
+            (CLASSIC, STATIC_RESTART, "has no static members"),
+            (CLASSIC, NEW_TOPIC, "has no regular expressions"),
+            (CLASSIC, EXACTLY_ONCE, "has no transactional producer"),
+        ],
     ),
     client("kafka-python", "3.0.12", CLASSIC, Language::Python, &[]),
     client("aiokafka", "0.14.0", CLASSIC, Language::Python, &[]),
@@ -83,6 +94,10 @@ pub static CLIENTS: [Client; 8] = [
 /// An application without state. Its partitions are tasks.
 pub static KAFKA_STREAMS: Client =
     client("kafka-streams", kafka::DEFAULT_VERSION, &["streams"], Language::JavaStreams, &[]);
+
+/// The same application with the classic protocol.
+pub static KAFKA_STREAMS_CLASSIC: Client =
+    client("kafka-streams", kafka::DEFAULT_VERSION, CLASSIC, Language::JavaStreams, &[]);
 
 const fn client(
     name: &'static str,
@@ -138,7 +153,7 @@ impl Client {
             Language::JavaStreams => {
                 let jars = kafka::streams_jars()?.join("*");
                 let mut command = kafka::java(&[&jars, &streams_class("Tasks")?], "Tasks");
-                command.args([addresses, group, topic]);
+                command.args([protocol, addresses, group, topic]);
                 return Ok(command);
             }
             Language::Go => Command::new(go_program()?),
@@ -216,17 +231,26 @@ pub fn streams_class(name: &str) -> Result<PathBuf> {
     })
 }
 
+/// The path and version of a client's Go module.
+pub fn go_module(client: &str) -> String {
+    let owner = match client {
+        "franz-go" => "twmb",
+        "sarama" => "IBM",
+        _ => "segmentio",
+    };
+    format!("github.com/{owner}/{client}@v{}", version(client))
+}
+
 fn go_program() -> Result<PathBuf> {
-    let modules = [
-        format!("github.com/twmb/franz-go@v{}", version("franz-go")),
-        format!("github.com/IBM/sarama@v{}", version("sarama")),
-    ];
-    let source = fs::read_to_string(sources().join("member.go"))?;
-    let dir = installed("go", &format!("{modules:?}{source}"), |dir| {
+    let modules = ["franz-go", "sarama", "kafka-go"].map(go_module);
+    let files = ["member.go", "kafka_go.go"];
+    let texts = files.iter().map(|file| fs::read_to_string(sources().join(file)));
+    let texts = texts.collect::<Result<Vec<_>, _>>()?;
+    let dir = installed("go", &format!("{modules:?}{texts:?}"), |dir| {
         let go = |args: &[&str]| succeed(Command::new("go").current_dir(dir).args(args));
-        fs::write(dir.join("member.go"), &source)?;
+        files.iter().zip(&texts).try_for_each(|(file, text)| fs::write(dir.join(file), text))?;
         fs::write(dir.join("go.mod"), "module member\n")?;
-        go(&["get", &modules[0], &modules[1]])?;
+        go(&["get", &modules[0], &modules[1], &modules[2]])?;
         go(&["mod", "tidy"])?;
         go(&["build", "-o", "member", "."])
     })?;
@@ -246,8 +270,10 @@ fn node_script() -> Result<PathBuf> {
         succeed(npm.current_dir(dir).args(["install", "--no-audit", "--no-fund"]).args(&packages))
     })?;
     // Node looks for packages beside the script.
-    let script = dir.join("member.mjs");
-    fs::copy(sources().join("member.mjs"), &script)?;
+    let (script, source) = (dir.join("member.mjs"), fs::read(sources().join("member.mjs"))?);
+    if !fs::read(&script).is_ok_and(|copy| copy == source) {
+        fs::write(&script, source)?;
+    }
     Ok(script)
 }
 

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail};
 use baton_kafka_clients::{
     clients, disconnects, held,
     kafka::{self, Kafka},
-    rebalances, streams,
+    rebalances, streams, suites, timing, versions,
 };
 use std::{env, time::Duration};
 
@@ -14,7 +14,7 @@ usage: cargo xtask kafka [VERSION] [--port PORT] [SETTING=VALUE …]
 Starts Apache Kafka VERSION (default 4.4.0) on 127.0.0.1:PORT (default 9092) until Ctrl-C, and
 prints where its command-line tools are.
 
-       cargo xtask clients [VERSION …] [--client NAME] [--step NAME] [--direct]
+       cargo xtask clients [VERSION …] [--client NAME] [--step NAME] [--port PORT] [--direct]
 
 Runs Kafka clients against Baton in front of each VERSION of Kafka (default 4.4.0), and writes
 docs/kafka-clients.md. --client together runs the groups with several clients, --client secured
@@ -39,6 +39,19 @@ commit at this interval (librdkafka and Java). --pause-s is the time before each
 Runs all clients behind a proxy that fails, and kills each node of Baton. No member may lose
 partitions.
 
+       cargo run -p baton-kafka-clients -- timing [VERSION …] [--client NAME] [--step NAME]
+           [--port PORT]
+
+Runs each scenario directly at Kafka and through Baton, and fails if a call is slower through Baton.
+
+       cargo run -p baton-kafka-clients -- answers [--port PORT]
+
+Compares Baton's answers to group requests with Kafka's, for every version, flag and edge value.
+
+       cargo run -p baton-kafka-clients -- suites [--client NAME] [--port PORT]
+
+Runs the integration tests of franz-go and kafka-go, directly and through Baton.
+
        cargo run -p baton-kafka-clients -- held
 
 Runs clients that have to log in again, or give up, while their heartbeats are held.";
@@ -57,6 +70,17 @@ fn main() -> Result<()> {
         }
         Some((command, rest)) if command == "disconnects" => {
             disconnects::run(rest.first().map_or(kafka::DEFAULT_VERSION, String::as_str), 29_092)
+        }
+        Some((command, rest)) if command == "timing" => {
+            let clients::Options { versions, client, step, port, .. } = client_options(rest)?;
+            versions.iter().try_for_each(|version| timing::run(version, &client, &step, port))
+        }
+        Some((command, rest)) if command == "answers" => {
+            versions::compare_groups(client_options(rest)?.port)
+        }
+        Some((command, rest)) if command == "suites" => {
+            let options = client_options(rest)?;
+            suites::run(&options.client, options.port)
         }
         Some((command, [])) if command == "held" => held::run(29_092),
         _ => bail!("{USAGE}"),
@@ -84,12 +108,13 @@ fn run_kafka(args: &[String]) -> Result<()> {
 }
 
 fn client_options(args: &[String]) -> Result<clients::Options> {
-    let mut options = clients::Options::default();
+    let mut options = clients::Options { port: 29_092, ..Default::default() };
     let mut args = args.iter();
     while let Some(arg) = args.next() {
         match arg.as_str() {
             "--direct" => options.direct = true,
             "--client" => options.client = args.next().context(USAGE)?.clone(),
+            "--port" => options.port = args.next().context(USAGE)?.parse()?,
             "--step" => options.step = args.next().context(USAGE)?.clone(),
             version if !version.starts_with('-') => options.versions.push(version.into()),
             _ => bail!("{USAGE}"),

@@ -24,14 +24,22 @@ struct Ownership {
     until: u64,
 }
 
-/// What the members of a group have owned, for [`Owners::check`].
+/// What the members of a group have owned, for [`Owners::check`], and how long their calls took.
 #[derive(Clone, Default)]
-pub struct Owners(Rc<RefCell<Vec<Ownership>>>);
+pub struct Owners {
+    owned: Rc<RefCell<Vec<Ownership>>>,
+    calls: Rc<RefCell<Vec<(String, Duration)>>>,
+}
 
 impl Owners {
+    /// The commands that the members have executed, in order.
+    pub fn calls(&self) -> Vec<(String, Duration)> {
+        self.calls.borrow().clone()
+    }
+
     /// Fails if two members had the same partition at the same time. All members must be dropped.
     pub fn check(&self) -> Result<()> {
-        let mut owners = self.0.borrow_mut();
+        let mut owners = self.owned.borrow_mut();
         owners.sort_unstable();
         for pair in owners.windows(2) {
             if pair[0].partition == pair[1].partition && pair[1].from < pair[0].until {
@@ -136,7 +144,7 @@ impl Member {
     }
 
     fn set_assigned(&mut self, time: u64, partitions: BTreeSet<u64>) {
-        let mut owners = self.owners.0.borrow_mut();
+        let mut owners = self.owners.owned.borrow_mut();
         self.assigned.retain(|&partition, &mut from| {
             let is_kept = partitions.contains(&partition);
             if !is_kept {
@@ -181,7 +189,9 @@ impl Member {
 
     /// Executes a command and waits until it is done.
     pub fn execute(&mut self, command: &str) -> Result<()> {
+        let began = Instant::now();
         ensure!(self.attempt(command)?, "{command} has failed: {}", self.describe());
+        self.owners.calls.borrow_mut().push((command.into(), began.elapsed()));
         Ok(())
     }
 
@@ -211,13 +221,14 @@ impl Member {
     /// Leaves the group and ends the process. Returns when it gave up its partitions.
     pub fn close(mut self) -> Result<u64> {
         self.send("close")?;
-        let end = Instant::now() + TIMEOUT;
+        let began = Instant::now();
         while self.process.try_wait()?.is_none() {
-            if Instant::now() > end {
+            if began.elapsed() > TIMEOUT {
                 bail!("the client does not close: {}", self.describe());
             }
             thread::sleep(Duration::from_millis(10));
         }
+        self.owners.calls.borrow_mut().push(("close".into(), began.elapsed()));
         self.read_to_end();
         if !self.process.wait()?.success() {
             bail!("the client has failed: {}", self.describe());

@@ -2,7 +2,7 @@
 
 use crate::{
     admin::Admin,
-    languages::Client,
+    languages::{Client, Lack},
     member::{Member, Owners, read_records, wait_for_assignments, wait_for_partitions},
     tools,
 };
@@ -25,6 +25,21 @@ pub const FROM_KAFKA: &str = "from Kafka";
 pub struct Scenario {
     pub steps: &'static [&'static str],
     pub run: fn(&mut Case<'_>) -> Result<()>,
+}
+
+impl Scenario {
+    /// Whether it needs both protocols.
+    pub fn changes_protocol(&self) -> bool {
+        self.steps.contains(&OTHER_PROTOCOL)
+    }
+
+    /// Whether the client has all that it needs.
+    pub fn is_possible(&self, client: &Client, protocol: &str) -> bool {
+        let lacks = |(protocols, step, _): &Lack| {
+            protocols.contains(&protocol) && self.steps.contains(step)
+        };
+        !client.lacks.iter().any(lacks) && (!self.changes_protocol() || client.protocols.len() == 2)
+    }
 }
 
 pub static SCENARIOS: [Scenario; 6] = [
@@ -76,7 +91,7 @@ impl<'a> Case<'a> {
         target: &'a Target,
         admin: &'a Admin,
     ) -> Result<Self> {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis();
+        let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_nanos();
         let group = format!("{now}-{}-{protocol}", client.name);
         admin.execute(&format!("create {group} {PARTITIONS}"))?;
         let (owners, steps, began) = (Owners::default(), Vec::new(), Instant::now());
@@ -114,7 +129,7 @@ impl<'a> Case<'a> {
     }
 
     /// Lets the members read and commit new records, each of them once.
-    fn process_records(&mut self, members: &mut [Member], count: u64) -> Result<()> {
+    pub fn process_records(&mut self, members: &mut [Member], count: u64) -> Result<()> {
         let records = self.produce(count)?;
         read_records(members, records)?;
         self.commit(members)

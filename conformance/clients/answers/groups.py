@@ -1,0 +1,110 @@
+"""Groups in known states, and a valid request of each kind for them."""
+
+import socket
+import struct
+import time
+import uuid
+from dataclasses import dataclass
+
+import wire
+from wire import Message
+
+TOPIC = "edges"
+SUBSCRIPTION = struct.pack(">hih5si", 0, 1, 5, TOPIC.encode(), -1)
+ASSIGNMENT = struct.pack(">hii", 0, 0, -1)
+# The coordinator is loading, unavailable or elsewhere, or a transaction is just beginning.
+RETRIABLE = (14, 15, 16, 51)
+
+
+@dataclass
+class Cluster:
+    """Kafka, or Baton in front of it."""
+
+    address: tuple[str, int]
+    messages: dict[str, Message]
+    topic_id: int = 0
+
+    def call(self, api: str, version: int, body: Message) -> Message:
+        with socket.create_connection(self.address, 60) as connection:
+            return wire.call(connection, self.messages, api, version, body)
+
+
+class Group:
+    """A group that is `unknown`, `empty`, `classic` or `consumer`. The last three have an offset."""
+
+    def __init__(self, cluster: Cluster, state: str, name: str | None = None) -> None:
+        self.cluster, self.member, self.epoch = cluster, "", -1
+        self.name = f"g{uuid.uuid4().hex}" if name is None else name
+        self.producer: Message = {}
+        while (found := cluster.call("FindCoordinator", 2, {"Key": self.name}))["ErrorCode"]:
+            time.sleep(0.1)
+        self.connection = socket.create_connection((found["Host"], found["Port"]), 60)
+        if state == "classic":
+            joined = self.until_done("JoinGroup", 3)
+            self.member, self.epoch = joined["MemberId"], joined["GenerationId"]
+            self.until_done("SyncGroup", 3)
+        if state == "consumer":
+            self._join_as_consumer()
+        if state != "unknown":
+            self.until_done("OffsetCommit", 9)
+
+    def _join_as_consumer(self) -> None:
+        self.member, self.epoch = str(uuid.uuid4()), 0
+        while True:
+            response = self.until_done("ConsumerGroupHeartbeat", 1)
+            self.epoch = response["MemberEpoch"]
+            if (response["Assignment"] or {}).get("TopicPartitions"):
+                return
+            time.sleep(0.05)
+
+    def begin_transaction(self) -> None:
+        """Gives the group a producer whose transaction includes it."""
+        own = {"TransactionalId": f"t{uuid.uuid4().hex}", "TransactionTimeoutMs": 60_000}
+        self.cluster.call("FindCoordinator", 2, {"Key": own["TransactionalId"], "KeyType": 1})
+        for api in ("InitProducerId", "AddOffsetsToTxn"):
+            body = own | self.producer | {"GroupId": self.name}
+            while (response := self.cluster.call(api, 3, body))["ErrorCode"] in RETRIABLE:
+                time.sleep(0.1)
+            self.producer |= own | response
+
+    def call(self, api: str, version: int, body: Message) -> Message:
+        return wire.call(self.connection, self.cluster.messages, api, version, body)
+
+    def until_done(self, api: str, version: int) -> Message:
+        while True:
+            response = self.call(api, version, self.request(api))
+            result = response["Topics"][0]["Partitions"][0] if "Topics" in response else response
+            if result["ErrorCode"] not in RETRIABLE:
+                assert result["ErrorCode"] == 0, f"{api} has failed: {response}"
+                return response
+            time.sleep(0.1)
+
+    def request(self, api: str) -> Message:
+        """The fields of all versions. Each version takes those that it has."""
+        member = {"GroupId": self.name, "MemberId": self.member, "MemberEpoch": self.epoch}
+        member |= {"GenerationId": self.epoch, "GenerationIdOrMemberEpoch": self.epoch}
+        offset = {"PartitionIndex": 0, "CommittedOffset": 5, "CommittedMetadata": "m"}
+        topic = {"Name": TOPIC, "TopicId": self.cluster.topic_id}
+        topics = [topic | {"Partitions": [offset], "PartitionIndexes": [0]}]
+        reader = member | {"MemberId": self.member or None, "Topics": topics}
+        protocol = {"ProtocolType": "consumer", "ProtocolName": "range"}
+        timeouts = {"SessionTimeoutMs": 30_000, "RebalanceTimeoutMs": 30_000}
+        owned = [topic | {"Partitions": [0]}] if self.epoch > 0 else []
+        heartbeat = {"SubscribedTopicNames": [TOPIC], "TopicPartitions": owned}
+        heartbeat |= {"MemberId": self.member or "new", "MemberEpoch": max(self.epoch, 0)}
+        strategies = [{"Name": "range", "Metadata": SUBSCRIPTION}]
+        own: dict[str, Message] = {
+            "JoinGroup": protocol | timeouts | {"Protocols": strategies},
+            "SyncGroup": protocol | {"Assignments": [member | {"Assignment": ASSIGNMENT}]},
+            "LeaveGroup": {"Members": [member]},
+            "OffsetCommit": {"Topics": topics},
+            "TxnOffsetCommit": self.producer | {"Topics": topics},
+            "OffsetFetch": {"Topics": topics, "Groups": [reader]},
+            "OffsetDelete": {"Topics": topics},
+            "DescribeGroups": {"Groups": [self.name]},
+            "DeleteGroups": {"GroupsNames": [self.name]},
+            "FindCoordinator": {"Key": self.name, "CoordinatorKeys": [self.name]},
+            "ConsumerGroupHeartbeat": timeouts | heartbeat,
+            "ConsumerGroupDescribe": {"GroupIds": [self.name]},
+        }
+        return member | own.get(api, {})
