@@ -103,29 +103,34 @@ impl<'a> Tests<'a> {
         Ok(names)
     }
 
-    /// Returns those of the tests that pass. Each has a process of its own, because some panic.
+    /// Runs the tests to which these tests or subtests belong, each in a process of its own because
+    /// some panic. Returns what has passed: the subtests, or the test itself if it has none.
     fn run(&self, names: &BTreeSet<String>) -> Result<BTreeSet<String>> {
         let mut passed = BTreeSet::new();
-        for name in names {
+        for name in names.iter().map(|name| test_of(name)).collect::<BTreeSet<_>>() {
             let mut test = Command::new(self.dir.join("tests"));
             test.current_dir(&self.dir).envs(self.suite.env.iter().copied());
             test.env("KGO_SEEDS", self.address).args(["-test.v", "-test.timeout=3m"]);
-            let printed = output(test.arg(format!("-test.run=^{name}$")));
-            match printed {
-                Ok(text) if text.contains(&format!("--- PASS: {name} ")) => {
-                    passed.insert(name.clone());
-                }
-                Ok(_) => {} // it has skipped itself
-                Err(error) => {
-                    let port = self.address.rsplit(':').next().unwrap_or_default();
-                    let log = target_dir().join(format!("kafka/suites/{name}-{port}.log"));
-                    fs::write(&log, error.to_string())?;
-                    println!("{name} fails at {}: see {}", self.address, log.display());
-                }
+            let result = output(test.arg(format!("-test.run=^{name}$")));
+            let printed = result.as_ref().map_or_else(ToString::to_string, String::clone);
+            if result.is_err() {
+                let port = self.address.rsplit(':').next().unwrap_or_default();
+                let log = target_dir().join(format!("kafka/suites/{name}-{port}.log"));
+                fs::write(&log, &printed)?;
+                println!("{name} fails at {}: see {}", self.address, log.display());
             }
+            let lines = printed.lines().filter_map(|line| line.trim().strip_prefix("--- PASS: "));
+            let names = lines.filter_map(|rest| rest.split(' ').next());
+            let leaves = names.filter(|name| !printed.contains(&format!(": {name}/")));
+            passed.extend(leaves.map(String::from));
         }
         Ok(passed)
     }
+}
+
+/// The test to which a subtest belongs.
+fn test_of(name: &str) -> &str {
+    name.split('/').next().unwrap_or(name)
 }
 
 fn files(dir: &Path, suffix: &str) -> Result<Vec<PathBuf>> {
@@ -153,10 +158,8 @@ pub fn run(name: &str, port: u16) -> Result<()> {
         let tests = Tests::build(suite, baton.addresses.split(',').next().unwrap_or_default())?;
         let mut failed = &direct - &tests.run(&direct)?;
         let (client, directly, at_once) = (suite.client, direct.len(), direct.len() - failed.len());
-        println!(
-            "{client}: of {selection} tests {directly} pass directly, {at_once} through Baton"
-        );
-        failed.retain(|name| !suite.limits.contains(&name.as_str()));
+        println!("{client}: {directly} tests and subtests pass directly, {at_once} through Baton");
+        failed.retain(|name| !suite.limits.contains(&test_of(name)));
         for _ in 0..RETRIES {
             failed = &failed - &tests.run(&failed)?;
         }
