@@ -23,7 +23,7 @@ struct Suite {
     /// or take minutes.
     skipped: &'static [&'static str],
     env: &'static [(&'static str, &'static str)],
-    /// Tests that hit a limit in `docs/kafka.md`.
+    /// The beginnings of the names of tests and subtests that hit a limit in `docs/kafka.md`.
     limits: &'static [&'static str],
 }
 
@@ -45,10 +45,26 @@ const SUITES: [Suite; 2] = [
         client: "kafka-go",
         package: ".",
         files: &[],
-        skipped: &["SASL", "ACL", "TLS", "TestWriter", "CannotConnect", "DialerResolver"],
+        skipped: &[
+            "SASL",
+            "ACL",
+            "TLS",
+            "TestWriter",
+            "CannotConnect",
+            "DialerResolver",
+            "NetworkAddress",
+        ],
         env: &[("KAFKA_VERSION", DEFAULT_VERSION), ("KAFKA_SKIP_NETTEST", "1")],
-        // It expects exactly one broker in Metadata.
-        limits: &["TestDialer"],
+        // They expect exactly one broker: at the bootstrap address, and coordinating every group.
+        limits: &[
+            "TestDialer/",
+            "TestConn/test_list_brokers",
+            "TestConn/test_list_groups",
+            "TestConn/test_retrieve_controller",
+            "TestConn/the_connection_advertises_the_broker",
+            "TestConn/test_fetch_and_commit_offset",
+            "TestConn/test_heartbeat_once_group",
+        ],
     },
 ];
 
@@ -159,7 +175,7 @@ pub fn run(name: &str, port: u16) -> Result<()> {
         let mut failed = &direct - &tests.run(&direct)?;
         let (client, directly, at_once) = (suite.client, direct.len(), direct.len() - failed.len());
         println!("{client}: {directly} tests and subtests pass directly, {at_once} through Baton");
-        failed.retain(|name| !suite.limits.contains(&test_of(name)));
+        failed.retain(|name| !suite.limits.iter().any(|limit| name.starts_with(limit)));
         for _ in 0..RETRIES {
             failed = &failed - &tests.run(&failed)?;
         }
