@@ -1,6 +1,8 @@
 //! The requests of the classic protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup.
 
 use super::{
+    lane::LaneError,
+    lock::RETRIABLE,
     member_ids::client_instance,
     service::{Caller, NodeGroups, UNEXPECTED, error_code},
 };
@@ -14,14 +16,14 @@ use baton_coordinator::{
         ClassicCode, ClassicCommand, ClassicHeartbeat, ClassicResponse, JoinGroup,
         JoinedGeneration, Leaver, SyncGroup,
     },
-    command::{Command, GroupError, Response, kafka_errors::*},
+    command::{Command, ConsumerHeartbeat, GroupError, Response, kafka_errors::*},
     types::classic::Opaque,
 };
 use baton_node::RequestError;
-use std::time::Instant;
+use std::{ops::RangeInclusive, time::Instant};
 
-/// Kafka's INVALID_GROUP_ID.
-const INVALID_GROUP_ID: i16 = 24;
+/// Kafka's defaults of `group.min.session.timeout.ms` and `group.max.session.timeout.ms`.
+const DEFAULT_SESSIONS_MS: RangeInclusive<i32> = 6_000..=1_800_000;
 
 impl NodeGroups {
     pub(super) async fn join_group(
@@ -35,11 +37,13 @@ impl NodeGroups {
             member_id: member,
             ..Default::default()
         };
-        if group.is_empty() {
-            return refuse(INVALID_GROUP_ID, member);
-        }
         if let Err(e) = caller.check(&group) {
             return refuse(e.code(), member);
+        }
+        match self.allows_session(&request).await {
+            Ok(true) => {}
+            Ok(false) => return refuse(ClassicCode::InvalidSessionTimeout.number(), member),
+            Err(e) => return refuse(e.code(), member),
         }
         let command = ClassicCommand::Join(Box::new(join(caller, request)));
         let result = match self.lanes.join(&group, Command::Classic(command)).await {
@@ -56,6 +60,24 @@ impl NodeGroups {
                 };
                 refuse(error_code(&e), given.map_or(member, String::from))
             }
+        }
+    }
+
+    /// Whether the session timeout of a join is within Kafka's default limits or the upstream's.
+    /// Kafka checks it before the member id, so a join with an unknown id asks without side effects.
+    async fn allows_session(&self, join: &JoinGroupRequest) -> Result<bool, LaneError> {
+        // A member with an id has been checked, and may join again while the upstream is away.
+        if DEFAULT_SESSIONS_MS.contains(&join.session_timeout_ms) || !join.member_id.is_empty() {
+            return Ok(true);
+        }
+        let (member_id, group_instance_id) = ("baton-probe".into(), None);
+        let probe = JoinGroupRequest { member_id, group_instance_id, ..join.clone() };
+        let answer = self.lanes.ask_upstream(&join.group_id, &probe, 7..=7).await?;
+        match answer.map(|a| a.error_code) {
+            Some(code) if RETRIABLE.contains(&code) => {
+                Err(LaneError::Unavailable("the upstream's coordinator is not ready".into()))
+            }
+            code => Ok(code != Some(ClassicCode::InvalidSessionTimeout.number())),
         }
     }
 
@@ -111,14 +133,12 @@ impl NodeGroups {
         if self.node.is_led_elsewhere(&request.group_id.as_str().into()) {
             return HeartbeatResponse { error_code: NOT_COORDINATOR.code, ..Default::default() };
         }
-        let command = ClassicCommand::Heartbeat(ClassicHeartbeat {
-            member: member.clone(),
+        let heartbeat = ClassicHeartbeat {
+            member,
             instance_id: caller.instance(request.group_instance_id),
             generation: request.generation_id,
-        });
-        let (command, hold) = (Command::Classic(command), caller.heartbeats.hold_classic());
-        let result = self.send_heartbeat(caller, &request.group_id, command, hold).await;
-        caller.heartbeats.note(&request.group_id, &member, Some(Instant::now()));
+        };
+        let result = self.classic_heartbeat(caller, &request.group_id, heartbeat).await;
         let error_code = result.map_or_else(|e| error_code(&e), |_| NONE.code);
         HeartbeatResponse { error_code, ..Default::default() }
     }
@@ -142,7 +162,7 @@ impl NodeGroups {
                 })
                 .collect()
         };
-        let command = Command::Classic(ClassicCommand::Leave(leavers));
+        let command = Command::Classic(ClassicCommand::Leave(leavers.clone()));
         let refuse =
             |error_code: i16| LeaveGroupResponse { error_code, ..LeaveGroupResponse::default() };
         if let Err(e) = caller.check(&request.group_id) {
@@ -151,11 +171,22 @@ impl NodeGroups {
         for id in &asked {
             caller.heartbeats.note(&request.group_id, &caller.member(id), None);
         }
-        let left = match self.request(&request.group_id, command).await {
+        let unknown = Err(ClassicCode::UnknownMemberId);
+        let mut left = match self.request(&request.group_id, command).await {
             Ok(Response::Classic(ClassicResponse::Left(left))) => left,
             Ok(_) => return refuse(UNEXPECTED),
+            Err(e) if error_code(&e) == UNKNOWN_MEMBER_ID.code => {
+                leavers.into_iter().map(|leaver| (leaver, unknown)).collect()
+            }
             Err(e) => return refuse(error_code(&e)),
         };
+        for (leaver, result) in left.iter_mut().filter(|(_, result)| *result == unknown) {
+            match self.remove_consumer(&request.group_id, leaver).await {
+                Ok(true) => *result = Ok(()),
+                Ok(false) => {}
+                Err(e) => return refuse(error_code(&e)),
+            }
+        }
         let code =
             |result: &Result<(), ClassicCode>| result.map_or_else(ClassicCode::number, |()| 0);
         if caller.version < 3 {
@@ -167,6 +198,26 @@ impl NodeGroups {
             group_instance_id: leaver.instance_id.as_ref().map(client_instance),
         });
         LeaveGroupResponse { members: members.collect(), ..Default::default() }
+    }
+
+    /// Admin clients also use LeaveGroup to remove a dynamic member of the consumer protocol.
+    /// Returns whether the leaver was one.
+    async fn remove_consumer(&self, group: &str, leaver: &Leaver) -> Result<bool, RequestError> {
+        let is_consumer = self.node.read_group(&group.into(), |g| {
+            g.members.get(&leaver.member).is_some_and(|m| !m.conforming() && m.streams.is_none())
+        });
+        if leaver.instance_id.is_some() || is_consumer != Some(true) {
+            return Ok(false);
+        }
+        let leave = ConsumerHeartbeat {
+            version: 1,
+            member: leaver.member.clone(),
+            made_id: leaver.member.clone(),
+            epoch: -1,
+            rebalance_timeout_ms: -1,
+            ..Default::default()
+        };
+        self.request(group, Command::ConsumerGroupHeartbeat(Box::new(leave))).await.map(|_| true)
     }
 }
 

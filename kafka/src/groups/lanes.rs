@@ -8,14 +8,15 @@
 //!    had taken the lock over before.
 //! 3. The upstream carries the request out in the name of the lock.
 //!
+//! Commits that wait for their turn pass these steps together, as one request.
+//!
 //! A later leader takes the lock over before its first request, reads included. From then on the
 //! upstream refuses what this node still sends. If the outcome of a request is unknown, this node
 //! takes the lock again for the same reason.
 
 use super::{
-    lane::{Answers, Lane, LaneError, OffsetRequest, RETRY_TIMEOUT},
+    lane::{ANSWER_TIMEOUT, Answers, Lane, LaneError, OffsetRequest, stays_upstream},
     lock::{LockError, UpstreamGroup},
-    offsets::Completed,
     service::request,
     unused::drop_unused_groups,
 };
@@ -40,8 +41,6 @@ use std::{
 };
 use tokio::time::{sleep, timeout};
 
-/// A client sends its heartbeats on the same connection, so an offset request must not hold it up.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for a description by the upstream.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(5);
 /// A join ends by the timers of the group, not by this limit.
@@ -85,14 +84,18 @@ impl Lanes {
         let locking = lane.clone();
         // A task, because the lock must be complete even if the client gives up.
         let locked = tokio::spawn(async move { locking.lock_for_member().await });
-        let locked = match timeout(ANSWER_TIMEOUT, locked).await {
-            Ok(Ok(result)) => result,
-            Ok(Err(e)) => Err(LaneError::Unavailable(e.to_string())),
-            Err(_) => Err(LaneError::Unavailable("the group is being locked".into())),
+        let is_member = || joins_again(&command) && self.0.node.has_kafka_members(&group.into());
+        let locked = match is_member() {
+            true => timeout(ANSWER_TIMEOUT, locked).await.ok(),
+            false => lane.in_time(locked).await.ok(),
+        };
+        let locked = match locked {
+            Some(Ok(result)) => result,
+            Some(Err(e)) => Err(LaneError::Unavailable(e.to_string())),
+            None => Err(LaneError::Unavailable("the group is being locked".into())),
         };
         match locked {
-            Err(LaneError::Unavailable(_))
-                if joins_again(&command) && self.0.node.has_kafka_members(&group.into()) => {}
+            Err(LaneError::Unavailable(_)) if is_member() => {}
             locked => locked?,
         }
         let joined = self.0.node.request_as_leader(request(group.into(), command), JOIN_TIMEOUT);
@@ -142,7 +145,10 @@ impl Lanes {
 
     /// The lane of the group, if it has one.
     pub fn find(&self, group: &str) -> Option<Arc<Lane>> {
-        locked(&self.0.lanes).get(&GroupId::from(group)).cloned()
+        match stays_upstream(group) {
+            true => Some(self.of(group)),
+            false => locked(&self.0.lanes).get(&GroupId::from(group)).cloned(),
+        }
     }
 
     /// The lane of the group.
@@ -156,41 +162,18 @@ impl Lanes {
         group: &str,
         read: R,
     ) -> Result<Answers<R>, LaneError> {
-        let lane = self.0.lane(group.into());
-        tokio::select! { biased;
-            () = lane.first_lock_shown() => {}
-            answers = self.run(group, read.clone()) => return answers,
-        }
-        match timeout(ANSWER_TIMEOUT, lane.read_early(&read)).await {
-            Ok(Ok(Some(answers))) => Ok(answers),
-            Ok(Ok(None)) => self.run(group, read).await,
-            Ok(Err(e)) => Err(e),
-            Err(_) => Err(LaneError::Unavailable("the upstream does not answer".into())),
-        }
-    }
-
-    /// Carries out an offset request. Answers within a second, even if it is still under way.
-    pub async fn run<R: OffsetRequest>(
-        &self,
-        group: &str,
-        offsets: R,
-    ) -> Result<Answers<R>, LaneError> {
-        let lane = self.0.lane(group.into());
-        let running = Completed::new(async move { lane.run(&offsets, Some(RETRY_TIMEOUT)).await });
-        match timeout(ANSWER_TIMEOUT, running).await {
-            Ok(result) => result,
-            Err(_) => Err(LaneError::Unavailable("the request is still under way".into())),
-        }
-    }
-
-    /// Carries out an offset request of a transaction. Returns when its outcome is certain: the
-    /// client may end the transaction then. Sends nothing after the caller has given up.
-    pub async fn run_in_transaction<R: OffsetRequest>(
-        &self,
-        group: &str,
-        offsets: R,
-    ) -> Result<Answers<R>, LaneError> {
-        self.0.lane(group.into()).run(&offsets, None).await
+        let lane = self.of(group);
+        let answers = async {
+            tokio::select! { biased;
+                () = lane.first_lock_shown() => {}
+                answers = lane.read(read.clone()) => return answers,
+            }
+            match lane.read_early(&read).await? {
+                Some(answers) => Ok(answers),
+                None => lane.read(read).await,
+            }
+        };
+        lane.in_time(answers).await?
     }
 
     /// Deletes the offsets of a group without members at the upstream. `existed`: Baton had the

@@ -6,18 +6,21 @@ mod requests;
 
 use super::{
     describe::is_unknown,
-    lane::{LaneError, OffsetRequest},
+    lane::{Committed, LaneError, OffsetRequest},
     service::{Caller, NodeGroups},
 };
-use crate::{codec::messages::*, metadata::UNKNOWN_TOPIC_ID};
+use crate::{
+    codec::messages::*,
+    metadata::{UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION},
+};
 use baton_coordinator::{
     command::{Command, kafka_errors::*},
     types::ids::Partition,
 };
 pub use completed::Completed;
-pub use requests::READ_VERSION;
-use requests::{Commit, Fetch, Refused, TxnCommit, refused};
-use std::{collections::BTreeMap, time::Instant};
+pub use requests::{COMMIT_VERSION, Commit, READ_VERSION};
+use requests::{Fetch, Refused, TxnCommit, refused};
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 /// The first versions in which topics have ids instead of names.
 const OFFSETS_BY_ID: i16 = 10;
@@ -32,15 +35,15 @@ const UNSTABLE_OFFSET_COMMIT: i16 = 88;
 #[derive(Default)]
 struct Results {
     refused: Refused,
-    stored: BTreeMap<Partition, i16>,
+    stored: Arc<BTreeMap<Partition, i16>>,
     /// For all other partitions.
     other: i16,
 }
 impl Results {
     /// `topic` is empty if the client has sent an unknown id.
-    fn code(&self, topic: &str, partition: i32) -> i16 {
+    fn code(&self, topic: &str, partition: i32, has_ids: bool) -> i16 {
         if topic.is_empty() {
-            return UNKNOWN_TOPIC_ID;
+            return if has_ids { UNKNOWN_TOPIC_ID } else { UNKNOWN_TOPIC_OR_PARTITION };
         }
         let p = Partition::new(topic, partition);
         self.refused.get(&p).or(self.stored.get(&p)).copied().unwrap_or(self.other)
@@ -57,7 +60,9 @@ impl NodeGroups {
         mut request: OffsetCommitRequest,
     ) -> OffsetCommitResponse {
         caller.heartbeats.note_commit(Instant::now());
-        if caller.version >= OFFSETS_BY_ID {
+        request.topics.retain(|t| !t.partitions.is_empty());
+        let has_ids = caller.version >= OFFSETS_BY_ID;
+        if has_ids {
             let names = self.names_of(request.topics.iter().map(|t| t.topic_id)).await;
             request.topics.iter_mut().for_each(|t| t.name = names.name(t.topic_id));
         }
@@ -66,21 +71,13 @@ impl NodeGroups {
         commit.request.topics.retain(|t| caller.topic_error(t.topic_id, &t.name).is_none());
         let result = async {
             caller.check(&request.group_id)?;
-            self.lanes.run(&request.group_id, commit).await
+            self.lanes.of(&request.group_id).commit(commit).await
         };
         let results = match result.await {
             Err(e) => Results::failed(e.code()),
-            Ok((accepted, response)) => {
-                let topics = response.iter().flat_map(|r| &r.topics);
-                let stored = topics.flat_map(|t| {
-                    let partitions = t.partitions.iter();
-                    partitions.map(|p| (Partition::new(&*t.name, p.partition_index), p.error_code))
-                });
-                Results {
-                    refused: refused(accepted.as_ref()),
-                    stored: stored.collect(),
-                    other: COORDINATOR_LOAD_IN_PROGRESS.code,
-                }
+            Ok(Committed { accepted, stored }) => {
+                let other = COORDINATOR_LOAD_IN_PROGRESS.code;
+                Results { refused: refused(accepted.as_ref()), stored, other }
             }
         };
         let topics = request.topics.into_iter().map(|t| OffsetCommitResponseTopic {
@@ -91,7 +88,7 @@ impl NodeGroups {
                     partition_index: p.partition_index,
                     error_code: caller
                         .topic_error(t.topic_id, &t.name)
-                        .unwrap_or_else(|| results.code(&t.name, p.partition_index)),
+                        .unwrap_or_else(|| results.code(&t.name, p.partition_index, has_ids)),
                 })
                 .collect(),
             name: t.name,
@@ -105,6 +102,8 @@ impl NodeGroups {
         caller: &Caller,
         mut request: TxnOffsetCommitRequest,
     ) -> TxnOffsetCommitResponse {
+        caller.heartbeats.note_transaction();
+        request.topics.retain(|t| !t.partitions.is_empty());
         let has_ids = caller.version >= TXN_OFFSETS_BY_ID;
         if has_ids {
             let names = self.names_of(request.topics.iter().map(|t| t.topic_id)).await;
@@ -124,7 +123,7 @@ impl NodeGroups {
         let result = async {
             caller.check(&request.transactional_id)?;
             caller.check(&request.group_id)?;
-            self.lanes.run_in_transaction(&request.group_id, commit).await
+            self.lanes.of(&request.group_id).commit_in_transaction(&commit).await
         };
         let results = match result.await {
             Err(e) => Results::failed(code(e.code())),
@@ -139,7 +138,7 @@ impl NodeGroups {
                 // One refused partition keeps the others from being sent.
                 let other = refused.values().next().copied();
                 let other = other.unwrap_or(COORDINATOR_LOAD_IN_PROGRESS.code);
-                Results { refused, stored: stored.collect(), other }
+                Results { refused, stored: Arc::new(stored.collect()), other }
             }
         };
         let topics = request.topics.into_iter().map(|t| TxnOffsetCommitResponseTopic {
@@ -150,7 +149,7 @@ impl NodeGroups {
                     partition_index: p.partition_index,
                     error_code: caller
                         .topic_error(t.topic_id, &t.name)
-                        .unwrap_or_else(|| results.code(&t.name, p.partition_index)),
+                        .unwrap_or_else(|| results.code(&t.name, p.partition_index, has_ids)),
                 })
                 .collect(),
             name: t.name,
@@ -187,7 +186,7 @@ impl NodeGroups {
             let mut known = Vec::new();
             for t in topics {
                 let name = if has_ids { names.name(t.topic_id) } else { t.name };
-                match name.is_empty() {
+                match has_ids && name.is_empty() {
                     true => unknown.push(unknown_topic(t.topic_id, t.partition_indexes)),
                     false => known.push(OffsetFetchRequestTopic {
                         name,
@@ -248,7 +247,14 @@ impl NodeGroups {
         let (is_member, request) = (fetch.member.is_some(), fetch.request.clone());
         let result = async {
             caller.check(&group)?;
-            self.lanes.read(&group, fetch).await
+            match self.lanes.read(&group, fetch).await {
+                // Only the upstream has the group, if anyone has. There is no member to check.
+                Err(e) if e.code() == GROUP_ID_NOT_FOUND.code => {
+                    let anonymous = Fetch { request: request.clone(), member: None, epoch: -1 };
+                    self.lanes.read(&group, anonymous).await
+                }
+                read => read,
+            }
         };
         match result.await {
             Err(LaneError::NotLeader) if caller.is_at_broker && !is_member => {

@@ -17,7 +17,7 @@ use crate::{
     codec::api,
     groups::{lock::MemberAtUpstream, member_requests::MemberRequest},
 };
-use baton_coordinator::command::kafka_errors::*;
+use baton_coordinator::{command::kafka_errors::*, types::names::check_id};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -38,6 +38,12 @@ pub const CONSUMER_COMMIT: i16 = 9;
 /// Whether a code of Kafka means that the group does not have the member.
 pub fn is_unknown(code: i16) -> bool {
     [ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID, GROUP_ID_NOT_FOUND].iter().any(|c| c.code == code)
+}
+
+/// Whether the upstream always coordinates this group. Kafka accepts ids that Baton cannot store:
+/// empty or very long ones, and those with control characters.
+pub fn stays_upstream(group: &str) -> bool {
+    check_id(group).is_err()
 }
 
 /// Who coordinates the members of a group.
@@ -61,6 +67,11 @@ pub struct UpstreamMembers {
 }
 
 impl UpstreamMembers {
+    pub fn new(group: &str) -> Self {
+        let coordinator =
+            if stays_upstream(group) { Coordinator::Upstream } else { Coordinator::Baton };
+        Self { coordinator: watch::Sender::new(coordinator), ..Self::default() }
+    }
     fn known(&self) -> MutexGuard<'_, BTreeMap<String, bool>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -173,25 +184,27 @@ impl Lane {
         &self,
         state: &mut LaneState,
         offsets: &R,
-    ) -> Attempt<Answers<R>> {
-        let Some(sent) = offsets.pass() else { return Attempt::Done((None, None)) };
-        let mut result = self.send(state, &sent, offsets.version()).await;
-        if matches!(&result, Ok(r) if R::error(r) == UNSUPPORTED_VERSION.code) {
-            result = self.send(state, &sent, CONSUMER_COMMIT).await;
+        is_wanted: impl Fn() -> bool,
+    ) -> Result<Answers<R>, Attempt> {
+        let Some(sent) = offsets.pass() else { return Ok((None, None)) };
+        let mut response = self.send_if(state, &sent, offsets.version(), &is_wanted).await?;
+        if R::error(&response) == UNSUPPORTED_VERSION.code {
+            response = self.send_if(state, &sent, CONSUMER_COMMIT, &is_wanted).await?;
         }
-        match result {
-            Ok(response) if RETRIABLE.contains(&R::error(&response)) => {
-                state.coordinator = None;
-                Attempt::Retry("the upstream's coordinator is not ready".into())
-            }
-            Ok(response) => Attempt::Done((None, Some(response))),
-            Err(attempt) => attempt,
+        if RETRIABLE.contains(&R::error(&response)) {
+            state.coordinator = None;
+            return Err(Attempt::Retry("the upstream's coordinator is not ready".into()));
         }
+        self.is_stalled.store(false, Relaxed);
+        Ok((None, Some(response)))
     }
 
     /// Looks whether Baton can take the group over.
     pub(super) async fn maintain_upstream_members(self: &Arc<Self>) -> Result<(), LaneError> {
         let members = &self.members;
+        if stays_upstream(self.group.as_str()) {
+            return Ok(());
+        }
         if self.node.leading_term(&self.group).await.is_none() {
             members.coordinator.send_replace(Coordinator::Baton);
             return Err(LaneError::NotLeader);
