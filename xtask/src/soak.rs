@@ -18,8 +18,8 @@ struct Part {
     run: fn() -> Result<()>,
 }
 
-/// Commits whose data every later version reads: the first with feature level 1, and with level 3.
-const EARLIER: [&str; 2] = ["8b2d472", "2f46709"];
+/// Commits whose data every later version reads: feature levels 1, 3 and 4.
+const EARLIER: [&str; 3] = ["8b2d472", "2f46709", "ae72b757"];
 
 const PARTS: &[Part] = &[
     Part { name: "clusters", what: "400 simulated clusters", run: clusters },

@@ -22,7 +22,7 @@ export interface Settings {
   /** Read before each request. While it is unreadable, the last token is used. */
   tokenFile?: string | undefined;
 }
-/** Why a request has failed. The code is NO_ANSWER if no node of Baton has answered. */
+/** Why a request has failed. The code is NO_ANSWER if no Baton node has answered. */
 export interface Failure {
   code: string;
   message: string;
@@ -171,7 +171,7 @@ export class Client {
     }
   }
 
-  /** Rejects unless a node of Baton answers. */
+  /** Rejects unless a Baton node answers. */
   async #ask(index: number, request: Request): Promise<Answer> {
     const server = this.#servers[index];
     if (!server) throw new RangeError('no such server');

@@ -136,7 +136,7 @@ export async function fence(
   const { id, owns } = await lock(transaction, guard, idleTimeout);
   const open = await first(transaction, 'select txid_current_if_assigned()::text as id');
   if (open['id'] !== id) {
-    const text = 'fence needs an open transaction: outside of one, its lock protects nothing';
+    const text = 'fence needs an open transaction: outside one, its lock protects nothing';
     throw new BatonError('NOT_IN_TRANSACTION', text);
   }
   if (!owns) throw notOwner(guard);

@@ -51,7 +51,7 @@ class Client:
     ) -> Response:
         """Sends a request once, or copies of it to several servers if `hedged` is set.
 
-        Raises `NoAnswer` with the cause, also if a proxy has answered in Baton's place.
+        Raises `NoAnswer` with the cause, even if a proxy has answered in Baton's place.
         """
         first = self._turn
         servers = [

@@ -1,4 +1,4 @@
-//! Commits outside of transactions. Those that wait for the lane go to the upstream as one request,
+//! Commits outside transactions. Those that wait for the lane go to the upstream as one request,
 //! so a group's commit rate grows with its members.
 //!
 //! The coordinator accepts each commit by itself, and none is acknowledged before the upstream has
