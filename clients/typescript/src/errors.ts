@@ -43,6 +43,8 @@ export function invalidSetting(message: string, cause?: unknown): BatonError {
 export function adopt(error: Error, code: string): BatonError {
   mark(error, ERROR);
   Object.assign(error, { code });
+  // The mark satisfies `instanceof`, and BatonError has no private members or methods.
+  // eslint-disable-next-line @typescript-eslint/no-unsafe-class-instance-assignment
   return error as BatonError;
 }
 
