@@ -5,12 +5,16 @@ import os
 import pickle
 import secrets
 import shutil
+import signal
 
 import pytest
 
 from cluster import Server, needed
 from libraries import INSTALLERS, IS_SOAK, LIBRARIES
 from processes import Process
+
+# A background job ignores Ctrl-C, and the workers would inherit that.
+signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def pytest_generate_tests(metafunc):

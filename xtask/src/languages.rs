@@ -133,9 +133,9 @@ impl Kafka {
 
 impl Drop for Kafka {
     fn drop(&mut self) {
-        // As Ctrl-C, which also reaches the broker.
+        // The group includes the broker. SIGINT would not do: a background job ignores it.
         let group = format!("-{}", self.broker.id());
-        let _ = Command::new("kill").args(["-INT", "--", &group]).status();
+        let _ = Command::new("kill").args(["-TERM", "--", &group]).status();
         let _ = self.broker.wait();
     }
 }
