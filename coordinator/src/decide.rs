@@ -89,8 +89,8 @@ pub enum TimerCommand {
     /// Offsets or the whole group may have reached the end of their retention.
     Sweep,
     /// The connection of a Kafka member has ended, and nothing was heard of it for `after_ms`: its
-    /// session would still end at `session_ends`.
-    Disconnected { member: MemberId, session_ends: Millis, after_ms: u64 },
+    /// session still has the deadline and the number of renewals in `session`.
+    Disconnected { member: MemberId, session: (Millis, u64), after_ms: u64 },
 }
 
 /// Decides a request. Reads return their response without adding records.

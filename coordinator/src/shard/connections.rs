@@ -19,9 +19,11 @@ fn session_of(g: &Group, member: &MemberId) -> Option<(u64, bool)> {
 }
 
 impl LeaderState {
-    /// When the session of a member ends, unless it is heard again.
-    pub(super) fn session_ends(&self, group: &GroupId, member: &MemberId) -> Option<Millis> {
-        let deadline = |command| self.timers.deadline(&Timer::Command(group.clone(), command));
+    /// When the session of a member expires, and how often it was renewed. The deadline alone does
+    /// not show a heartbeat: after the timeout was lowered, a renewal can arrive at the same one.
+    pub(super) fn session(&self, group: &GroupId, member: &MemberId) -> Option<(Millis, u64)> {
+        let deadline =
+            |command| self.timers.deadline_and_renewals(&Timer::Command(group.clone(), command));
         let session = ClassicTimer::Session { member: member.clone() };
         deadline(TimerCommand::ExpireSession { member: member.clone() })
             .or_else(|| deadline(TimerCommand::Classic(session)))
@@ -45,12 +47,12 @@ impl Shard {
         }
         let session = self.state.groups.get(group).and_then(|g| session_of(g, member));
         let Some((session_ms, is_stated)) = session else { return };
-        let Some(session_ends) = l.session_ends(group, member) else { return };
+        let Some(session @ (session_ends, _)) = l.session(group, member) else { return };
         let Some(after_ms) = self.metadata.disconnect_ms(group, is_stated) else { return };
         let at = now.mono_ms + after_ms;
         if session_ends <= heard_at + session_ms && at < session_ends {
             let member = member.clone();
-            let command = TimerCommand::Disconnected { member, session_ends, after_ms };
+            let command = TimerCommand::Disconnected { member, session, after_ms };
             l.timers.arm(Timer::Command(group.clone(), command), at);
         }
     }

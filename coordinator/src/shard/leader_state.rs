@@ -276,8 +276,8 @@ impl LeaderState {
     /// Whether the command comes from a timer that was started again since it expired.
     pub(super) fn timer_was_renewed(&self, w: &QueuedCommand) -> bool {
         let CommandSource::Timer(t) = &w.source else { return false };
-        if let TimerCommand::Disconnected { member, session_ends, .. } = t {
-            return self.session_ends(&w.group, member) != Some(*session_ends);
+        if let TimerCommand::Disconnected { member, session, .. } = t {
+            return self.session(&w.group, member) != Some(*session);
         }
         matches!(t, TimerCommand::ExpireSession { .. } | TimerCommand::Classic(_))
             && self.timers.deadline(&Timer::Command(w.group.clone(), t.clone())).is_some()

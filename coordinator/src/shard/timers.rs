@@ -28,19 +28,23 @@ struct Armed {
     at: Millis,
     /// The place in the queue. Never later than `at`.
     queued: Millis,
+    /// How often it was armed again while it ran.
+    renewals: u64,
 }
 
 impl Timers {
     /// Starts or moves a timer.
     pub fn arm(&mut self, timer: Timer, at: Millis) {
         match self.deadlines.get_mut(&timer) {
-            Some(old) if old.queued <= at => return old.at = at,
+            Some(old) if old.queued <= at => {
+                return *old = Armed { at, queued: old.queued, renewals: old.renewals + 1 };
+            }
             Some(old) => {
                 self.queue.remove(&(old.queued, timer.clone()));
-                *old = Armed { at, queued: at };
+                *old = Armed { at, queued: at, renewals: old.renewals + 1 };
             }
             None => {
-                self.deadlines.insert(timer.clone(), Armed { at, queued: at });
+                self.deadlines.insert(timer.clone(), Armed { at, queued: at, renewals: 0 });
             }
         }
         self.queue.insert((at, timer));
@@ -64,6 +68,10 @@ impl Timers {
     /// The deadline of a timer.
     pub fn deadline(&self, timer: &Timer) -> Option<Millis> {
         self.deadlines.get(timer).map(|x| x.at)
+    }
+    /// The deadline of a timer, and how often it was renewed. A renewal can keep the deadline.
+    pub fn deadline_and_renewals(&self, timer: &Timer) -> Option<(Millis, u64)> {
+        self.deadlines.get(timer).map(|x| (x.at, x.renewals))
     }
     /// When to look for expired timers again: at the next deadline or earlier.
     pub fn next(&self) -> Option<Millis> {
@@ -104,7 +112,7 @@ impl Timers {
     /// Moves every deadline by `by` ms, because the driver was late.
     pub fn postpone(&mut self, by: Millis) {
         for x in self.deadlines.values_mut() {
-            *x = Armed { at: x.at + by, queued: x.at + by };
+            *x = Armed { at: x.at + by, queued: x.at + by, ..*x };
         }
         self.queue = self.deadlines.iter().map(|(t, x)| (x.at, t.clone())).collect();
     }

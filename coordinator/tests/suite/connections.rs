@@ -56,6 +56,20 @@ fn a_member_that_returns_keeps_its_session() {
 }
 
 #[test]
+fn a_member_that_returns_stays_although_its_session_has_the_same_deadline() {
+    let (mut w, mut a) = harness();
+    end_connection(&mut w, "a", 0);
+    w.set_config(Setting::SessionTimeout, Some(35_000));
+    for _ in 0..2 {
+        w.advance(5_000);
+        w.renew_kafka(&mut a);
+    }
+    assert_eq!(w.member("a").session_enforced_ms, 35_000);
+    w.advance(34_999);
+    assert!(has_members(&w));
+}
+
+#[test]
 fn a_new_leader_gives_each_member_its_whole_session() {
     let (mut w, _) = harness();
     end_connection(&mut w, "a", 0);
