@@ -112,7 +112,8 @@ def test_one_function_without_progress_costs_one_partition(server):
         with baton.Member(lambda tenant: None, **settings) as other:
             server.wait_until(lambda: 0 in {guard.partition for guard in other.guards})
             kept = {guard.partition: guard.token for guard in member.guards}
-            assert kept and kept.items() <= tokens.items()
+            # Of its share of three, it may have got one in exchange for partition 0.
+            assert len(kept.items() & tokens.items()) >= 2
         release.set()
 
 
