@@ -150,7 +150,15 @@ def read(address, group, user, protocol, topic="orders", count=6, password="secr
     errors = []
     settings = {"group_id": group, "group_protocol": protocol, "auto_offset_reset": "earliest"}
     settings = config(address, user, password, enable_auto_commit=False, **settings)
-    consumer = Consumer({**settings, "error_cb": lambda e: errors.append(e.name())})
+
+    def note(error):
+        # librdkafka can report a bootstrap connection that it closes itself as a failed login.
+        if "handle destroyed" not in error.str():
+            errors.append(error.name())
+        if error.name() == "_AUTHENTICATION" and password == "secret":
+            print(f"{address} {group}: {error.str()}", file=sys.stderr)
+
+    consumer = Consumer({**settings, "error_cb": note})
     try:
         consumer.subscribe([topic])
         values, end = [], time.monotonic() + 30
