@@ -129,7 +129,8 @@ async fn slow_readers_learn_that_they_missed_changes() {
         join.await.unwrap();
     }
     let first = next(&mut slow, |event| match event {
-        Event::Cluster(_) => None,
+        // On a busy machine the first members are reported as silent by now.
+        Event::Cluster(_) | Event::Group(_) => None,
         event => Some(event),
     });
     assert_eq!(first.await, Event::Reset);
