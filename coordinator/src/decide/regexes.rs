@@ -1,17 +1,25 @@
 //! Regular expressions of subscriptions, with the syntax and meaning of RE2. An expression matches
 //! whole topic names, in time linear in their length.
 //!
-//! Jobs resolve the expressions, not requests. The matched topics are part of the replicated state.
+//! Jobs compile and resolve the expressions: a request only parses them.
+//! The matched topics are part of the replicated state.
+
+mod ascii;
 
 use crate::types::{ids::TopicName, topics::Metadata};
 use regex::bytes::{Regex, RegexBuilder};
-use regex_syntax::ParserBuilder;
+use regex_syntax::{
+    ast::parse::ParserBuilder,
+    hir::{Class, Hir, HirKind, Look, translate::TranslatorBuilder},
+};
 use std::collections::BTreeSet;
 
 /// Maximum length of an expression, bytes. librdkafka joins all patterns of a consumer to one.
 pub const LENGTH_MAX: usize = 16 << 10;
-/// Maximum size of a compiled expression, bytes.
-const PROGRAM_MAX: usize = 2 << 20;
+/// Maximum number of states of a compiled expression.
+const STATES_MAX: u64 = 1 << 16;
+/// Enough bytes for that many states.
+const PROGRAM_MAX: usize = 32 << 20;
 /// Maximum depth of nested groups.
 const DEPTH_MAX: u32 = 64;
 /// The minimum time between two jobs that resolve the expressions of a group.
@@ -26,26 +34,59 @@ pub fn check_length(expression: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Compiles an expression. The error says what is wrong with it.
+/// Checks an expression without compiling it, in time linear in its length. The error says what is
+/// wrong with it.
+pub fn check(expression: &str) -> Result<(), String> {
+    parse(expression).map(drop)
+}
+
+/// Compiles an expression, with the errors of [`check`].
 pub fn compile(expression: &str) -> Result<Regex, String> {
-    check_length(expression)?;
-    // Parse the expression alone first. The group around it would make `a)(b` valid.
-    let body = translate(expression)?;
-    let describe = |e: String| {
-        e.lines().last().unwrap_or("invalid expression").trim_start_matches("error: ").to_string()
-    };
-    ParserBuilder::new()
-        .utf8(false)
-        .nest_limit(DEPTH_MAX)
-        .build()
-        .parse(&body)
-        .map_err(|e| describe(e.to_string()))?;
-    let whole = RegexBuilder::new(&format!(r"\A(?:{body})\z"))
+    let whole = Hir::concat(vec![Hir::look(Look::Start), parse(expression)?, Hir::look(Look::End)]);
+    RegexBuilder::new(&whole.to_string())
         .size_limit(PROGRAM_MAX)
-        .dfa_size_limit(PROGRAM_MAX)
-        .nest_limit(DEPTH_MAX)
-        .build();
-    whole.map_err(|e| describe(e.to_string()))
+        .nest_limit(4 * DEPTH_MAX)
+        .build()
+        .map_err(describe)
+}
+
+fn parse(expression: &str) -> Result<Hir, String> {
+    check_length(expression)?;
+    let text = translate(expression)?;
+    let mut ast =
+        ParserBuilder::new().nest_limit(DEPTH_MAX).build().parse(&text).map_err(describe)?;
+    ascii::restrict(&text, &mut ast).map_err(describe)?;
+    let mut translator = TranslatorBuilder::new().unicode(false).utf8(false).build();
+    let hir = translator.translate(&text, &ast).map_err(describe)?;
+    if states(&hir) > STATES_MAX {
+        return Err(format!(
+            "it needs more than {STATES_MAX} states: use smaller repetition counts"
+        ));
+    }
+    Ok(hir)
+}
+
+/// The last line of an error has its cause. The others repeat the expression.
+fn describe(error: impl ToString) -> String {
+    let text = error.to_string();
+    text.lines().last().unwrap_or("invalid expression").trim_start_matches("error: ").to_string()
+}
+
+/// About the number of states of the compiled expression.
+fn states(hir: &Hir) -> u64 {
+    match hir.kind() {
+        HirKind::Empty | HirKind::Look(_) | HirKind::Class(Class::Unicode(_)) => 1,
+        HirKind::Literal(literal) => literal.0.len() as u64,
+        HirKind::Class(Class::Bytes(class)) => 1 + class.ranges().len() as u64 / 4,
+        HirKind::Capture(capture) => states(&capture.sub).saturating_add(2),
+        HirKind::Repetition(r) => {
+            let copies = r.max.unwrap_or(r.min).max(1);
+            states(&r.sub).saturating_mul(copies.into()).saturating_add(1)
+        }
+        HirKind::Concat(parts) | HirKind::Alternation(parts) => {
+            parts.iter().map(states).fold(0, u64::saturating_add)
+        }
+    }
 }
 
 /// The topics whose whole name matches.
@@ -142,6 +183,39 @@ mod tests {
                 && matches("(?i)ORDERS", "orders")
                 && matches("(?P<x>a)b", "ab")
         );
+    }
+    #[test]
+    fn unicode_classes_match_their_ascii_characters() {
+        for (expression, yes, no) in [
+            (r"\p{L}+\pN", "ab1", "a-1"),
+            (r"\P{Lu}", "a", "A"),
+            (r"(?i)\p{Lu}", "a", "1"),
+            (r"[^\p{Ll}_]", "A", "a"),
+            (r"a\p{Greek}?", "a", "ab"),
+            (r"[b-é]|ü", "z", "a"),
+            (r"(?u)\w(?-u:\d)\b", "a1", "aa"),
+            (r"[\x00-\x{10FFFF}]", "-", ""),
+        ] {
+            assert!(matches(expression, yes) && !matches(expression, no), "{expression}");
+        }
+        assert!(check(r"\p{NoSuchClass}").is_err());
+    }
+    /// Folding the case of a Unicode class takes milliseconds, and an expression can have thousands.
+    #[test]
+    fn no_class_reaches_beyond_bytes() {
+        for class in [r"\p{Any}", r"[\w]", r"[\x00-\x{10FFFF}]", r"(?u:[[:^alpha:]])", r"[\P{L}]"] {
+            let hir = parse(&format!("(?i){}", class.repeat(900))).expect(class);
+            let HirKind::Concat(classes) = hir.kind() else { panic!("{class}: {hir:?}") };
+            let is_bytes = |c: &Hir| matches!(c.kind(), HirKind::Class(Class::Bytes(_)));
+            assert!(classes.iter().all(is_bytes), "{class}");
+        }
+    }
+    #[test]
+    fn the_largest_accepted_expressions_compile() {
+        for expression in ["(?:a{0,1000}){65}", "(?:(?:[ace]?|b*){100}){150}", r"(?:\w{1000}){32}"]
+        {
+            assert_eq!((check(expression), compile(expression).map(drop)), (Ok(()), Ok(())));
+        }
     }
     #[test]
     fn what_is_not_one_is_refused() {

@@ -45,11 +45,11 @@ pub fn update_member_metadata(
     now: &MemberMetadata,
 ) -> Result<Change, GroupError> {
     let regex = before.regex != now.regex;
-    // An expression that another member uses is valid. Compiling it for every member of a large
+    // An expression that another member uses is valid. Checking it for every member of a large
     // group would take long.
     let known = |r: &String| draft.group().is_some_and(|g| g.members_with_regex(r) > 0);
     if let (true, Some(r)) = (regex, now.regex.as_ref().filter(|r| !known(r))) {
-        regexes::compile(r).map_err(|detail| GroupError::InvalidRegex { detail })?;
+        regexes::check(r).map_err(|detail| GroupError::InvalidRegex { detail })?;
     }
     let names = before.subscribed != now.subscribed;
     if before != now {
