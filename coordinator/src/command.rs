@@ -13,7 +13,7 @@ pub use crate::types::{
     history::{HistoryRecord, Moved},
     state::{GroupState, MemberState, OwnerState},
 };
-pub use error::{Blockers, GroupError, NAMED_MAX, describe_missing};
+pub use error::{Blockers, GroupError, NAMED_MAX, STATE_LIMIT, describe_missing};
 pub use offsets::*;
 pub use plan::*;
 pub use request::*;

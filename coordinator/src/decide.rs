@@ -15,6 +15,7 @@
 //! | `removal` | leaves, expired sessions and rebalance timeouts, holds |
 //! | `subscription`, `regexes` | changed subscriptions, regular expressions |
 //! | `metadata`, `target` | changed topics and settings, new target assignments |
+//! | `withheld` | partitions that the state budget has no room for |
 //! | `drain` | members that hand their partitions over before they stop |
 //! | `statements` | members that stop, or give up single partitions |
 //! | `pause` | pauses of rebalancing |
@@ -46,6 +47,7 @@ pub mod streams;
 mod subscription;
 mod target;
 mod view;
+mod withheld;
 
 pub use admin::rebalance_request;
 pub use offsets::{check_kafka_join, commit_without_token};
@@ -57,6 +59,7 @@ pub use statements::GIVEN_UP_MS;
 pub use subscription::missing_topics_note;
 pub use target::changed_input;
 pub use view::{LeaderTimes, group_view, heartbeat_view};
+pub use withheld::group_to_assign;
 
 use crate::{
     command::*,

@@ -1,8 +1,16 @@
 //! The draft: a copy of one group on which the leader decides commands. Dropping it undoes them.
 
 use crate::{
-    command::*, records::*, replay, replay::Violation, types::config::Limits, types::ids::*,
-    types::state::*, types::streams::StreamsMemory, types::topics::Metadata,
+    budget::{Growth, Room},
+    command::*,
+    records::*,
+    replay,
+    replay::Violation,
+    types::config::Limits,
+    types::ids::*,
+    types::state::*,
+    types::streams::StreamsMemory,
+    types::topics::Metadata,
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -29,6 +37,8 @@ pub struct Context<'a> {
     /// The command has taken its first steps in earlier entries.
     pub continues: bool,
     pub timing: &'a dyn Timing,
+    /// How much the group may grow.
+    pub room: Room<'a>,
 }
 
 /// What the timers of a leader tell about one group. All times are in ms.
@@ -80,6 +90,8 @@ pub struct FinishedDraft {
     pub records: Vec<Record>,
     /// The token counter after the decision.
     pub last_token: u64,
+    /// The bytes that the records add to the group.
+    pub growth: u64,
 }
 
 /// The draft of one group, and the records that lead to it.
@@ -98,6 +110,8 @@ pub struct Draft<'a> {
     pub unfinished: bool,
     /// Timers of classic members that start or stop. They apply even if the request is refused.
     pub effects: Vec<ClassicEffect>,
+    /// What the records add to the group.
+    pub growth: Growth,
     /// A record contradicts the draft. The batch must be refused.
     violation: Option<Violation>,
 }
@@ -115,6 +129,7 @@ impl<'a> Draft<'a> {
             regexes_to_resolve: None,
             unfinished: false,
             effects: Vec::new(),
+            growth: Growth::default(),
             violation: None,
         }
     }
@@ -134,8 +149,10 @@ impl<'a> Draft<'a> {
     /// Adds a record and applies it to the drafted group.
     pub fn add_record(&mut self, record: Record) {
         if self.violation.is_none() {
+            let before = Growth::before(self.slot.as_deref(), &record, &self.context.room);
             self.violation =
                 replay::apply_record(&mut self.slot, &record, &mut self.last_token).err();
+            self.growth.add(before, self.slot.as_deref(), &record);
         }
         self.records.push(record);
     }
@@ -236,6 +253,7 @@ impl<'a> Draft<'a> {
                 group: self.slot,
                 records: self.records,
                 last_token: self.last_token,
+                growth: self.growth.bytes(),
             }),
         }
     }

@@ -54,7 +54,8 @@
 //! 9. [`classic`]: rebalances of Kafka's classic protocol.
 //! 10. [`shard`]: queue, timers, long polls, and the entry in flight.
 //!
-//! [`consumer_protocol`] decodes what classic clients embed in their requests.
+//! [`consumer_protocol`] decodes what classic clients embed in their requests. [`footprint`]
+//! estimates the memory that a group takes, and [`budget`] decides whether it may grow.
 //!
 //! # Where revocation is confirmed
 //!
@@ -69,11 +70,13 @@
 //! on every draft before its records are proposed.
 
 pub mod assign;
+pub mod budget;
 pub mod classic;
 pub mod command;
 pub mod consumer_protocol;
 pub mod decide;
 pub mod draft;
+pub mod footprint;
 pub mod invariants;
 pub mod reconcile;
 pub mod records;

@@ -21,6 +21,7 @@ mod group_timers;
 mod leader_state;
 mod leadership;
 mod long_polls;
+mod memory;
 mod replica;
 mod responses;
 mod timer_updates;
@@ -30,6 +31,7 @@ pub use crate::command::Ticket;
 pub use timers::{Timer, Timers};
 
 use crate::{
+    budget::Budget,
     classic::VolatileState,
     command::{classic::ClassicCommand, *},
     decide::{
@@ -122,6 +124,9 @@ pub struct Shard {
     id: u16,
     limits: Limits,
     state: ShardState,
+    /// The estimated size of `state`.
+    bytes: u64,
+    budget: Budget,
     metadata: Arc<Metadata>,
     /// Set while this node leads the shard.
     leader_state: Option<LeaderState>,
@@ -149,6 +154,8 @@ impl Shard {
             id,
             limits,
             state: ShardState::default(),
+            bytes: 0,
+            budget: Budget::UNLIMITED,
             metadata: Arc::<Metadata>::default(),
             leader_state: None,
             out: VecDeque::new(),
@@ -165,8 +172,9 @@ impl Shard {
         // Ready actions go first. Otherwise a long queue would be searched once per action.
         if self.out.is_empty() {
             self.follow_replayed_batches(now);
+            let budget = self.budget;
             if let Some(mut view) = self.leader_view() {
-                decide_queue::decide_queue(&mut view, now);
+                decide_queue::decide_queue(&mut view, budget, now);
             }
         }
         let action = self.out.pop_front();

@@ -70,7 +70,8 @@ const COORDINATOR_LAYERS: Layers = &[
     &["types"],
     &["command", "consumer_protocol", "invariants"],
     &["records"],
-    &["replay"],
+    &["footprint", "replay"],
+    &["budget"],
     &["draft"],
     &["reconcile", "assign"],
     &["decide"],
@@ -104,7 +105,7 @@ const CLI_LAYERS: Layers = &[
 ];
 
 const API_LAYERS: Layers = &[
-    &["backend", "certificates", "flush_on_write", "limits", "line", "stopping"],
+    &["backend", "certificates", "flush_on_write", "limits", "line", "pool", "stopping"],
     &["error", "node"],
     &["caller", "convert", "json", "metadata", "page"],
     &["extract", "group_request"],

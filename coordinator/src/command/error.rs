@@ -113,21 +113,30 @@ pub enum GroupError {
     UpgradeIncomplete,
 }
 
+/// The `limit` of `LimitReached` when the state budget is used up. Its `max` is in bytes.
+pub const STATE_LIMIT: &str = "state budget";
+
 impl GroupError {
     /// Whether the same request may succeed later.
     pub fn retriable(&self) -> bool {
-        matches!(
-            self,
-            Self::MemberIdInUse { .. }
-                | Self::NonEmptyGroup { .. }
-                | Self::GroupDraining { .. }
-                | Self::SubscribedToTopic { .. }
-                | Self::Quarantined { .. }
-                | Self::Loading { .. }
-                | Self::RebalancingPaused { .. }
-                | Self::UpgradeIncomplete
-                | Self::Unavailable { .. }
-        )
+        self.is_over_budget()
+            || matches!(
+                self,
+                Self::MemberIdInUse { .. }
+                    | Self::NonEmptyGroup { .. }
+                    | Self::GroupDraining { .. }
+                    | Self::SubscribedToTopic { .. }
+                    | Self::Quarantined { .. }
+                    | Self::Loading { .. }
+                    | Self::RebalancingPaused { .. }
+                    | Self::UpgradeIncomplete
+                    | Self::Unavailable { .. }
+            )
+    }
+
+    /// Whether the state budget has no room for the request.
+    pub fn is_over_budget(&self) -> bool {
+        matches!(self, Self::LimitReached { limit, .. } if limit == STATE_LIMIT)
     }
 }
 

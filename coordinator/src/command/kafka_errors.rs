@@ -70,6 +70,7 @@ impl GroupError {
             GroupError::Invalid { field, .. } if field == INVALID_TOPOLOGY => {
                 STREAMS_INVALID_TOPOLOGY
             }
+            GroupError::LimitReached { .. } if self.is_over_budget() => COORDINATOR_NOT_AVAILABLE,
             GroupError::Invalid { .. }
             | GroupError::StaleLeave
             | GroupError::LimitReached { .. }

@@ -49,7 +49,14 @@ pub enum Task {
         image: Arc<Metadata>,
     },
     /// Finds out what would move if the group changed.
-    Plan { group: Arc<Group>, default_assignor: String, changes: PlanChanges, image: Arc<Metadata> },
+    Plan {
+        group: Arc<Group>,
+        default_assignor: String,
+        changes: PlanChanges,
+        image: Arc<Metadata>,
+        /// The most partitions that the node has memory for.
+        partitions_max: u64,
+    },
 }
 /// A group has at most one job of each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -124,8 +131,8 @@ impl Job {
                 let view = group_view(&group, &g, &default_assignor, &times, &image);
                 Ok(JobOutput::Response(Ok(Response::Group(Box::new(view)))))
             }
-            Task::Plan { group: g, default_assignor, changes, image } => {
-                let planned = plan(&group, &g, &default_assignor, &image, &changes);
+            Task::Plan { group: g, default_assignor, changes, image, partitions_max } => {
+                let planned = plan(&group, &g, &default_assignor, &image, &changes, partitions_max);
                 Ok(JobOutput::Response(planned.map(|p| Response::Plan(Box::new(p)))))
             }
         };

@@ -9,6 +9,7 @@ use super::{
 use crate::{
     assign::AssignmentInput,
     command::*,
+    footprint,
     types::{
         ids::*,
         state::Group,
@@ -25,6 +26,7 @@ pub fn plan(
     default_assignor: &str,
     image: &Metadata,
     changes: &PlanChanges,
+    partitions_max: u64,
 ) -> Result<PlanView, GroupError> {
     if g.classic.is_some() {
         return Err(GroupError::ClassicGroup {
@@ -38,10 +40,18 @@ pub fn plan(
     if image.revision < g.metadata_revision {
         return Err(GroupError::Loading { have: image.revision, need: g.metadata_revision });
     }
+    let check_size = |topics: &BTreeMap<TopicName, TopicMetadata>| {
+        let max = partitions_max.max(footprint::partitions(g));
+        let fits = topics.values().map(|t| t.partitions as u64).sum::<u64>() <= max;
+        let limit = "partitions of a plan".into();
+        if fits { Ok(()) } else { Err(GroupError::LimitReached { limit, max }) }
+    };
     if let Some(s) = g.streams.as_deref() {
+        check_size(&g.topics)?;
         return plan_tasks(g, s, changes);
     }
     let topics = planned_topics(g, image, changes)?;
+    check_size(&topics)?;
     let mut planned = without_members(g, changes)?;
     let subscribed = planned.subscribed_topics();
     planned.topics = topics.clone();

@@ -454,8 +454,9 @@ pub fn next_tasks(g: &Group, s: &StreamsGroup, memory: Option<&StreamsMemory>) -
 
 /// Records the target of a streams group for the present group epoch.
 pub fn record_target(draft: &mut Draft) {
-    let Some((g, s)) = draft.group().and_then(|g| Some((g, g.streams.as_deref()?))) else { return };
-    let target = next_tasks(g, s, remembered(draft));
+    let Some(g) = super::withheld::group_to_assign(draft) else { return };
+    let Some(s) = g.streams.as_deref() else { return };
+    let target = next_tasks(&g, s, remembered(draft));
     let mut inputs = TargetInputs::default();
     let mut assignment = BTreeMap::new();
     for (id, (active, standby)) in target {

@@ -5,6 +5,7 @@ use super::{
     pause,
     statements::forget_given_up,
     streams,
+    withheld::{explain_withheld, group_to_assign},
 };
 use crate::{
     assign::{AssignmentInput, Assignor, assignor_named},
@@ -97,7 +98,8 @@ fn compute_target(draft: &mut Draft) {
         return;
     }
     if g.streams.is_some() {
-        return streams::record_target(draft);
+        streams::record_target(draft);
+        return explain_withheld(draft);
     }
     let limits = draft.context.limits;
     forget_given_up(draft, draft.context.time_ms);
@@ -106,13 +108,16 @@ fn compute_target(draft: &mut Draft) {
         draft.needs_target_job = true;
         return;
     }
-    let epoch = g.epoch;
-    match offload::try_assignor(
-        g.assignor(limits.default_assignor()),
-        &AssignmentInput::of(g, &g.topics, draft.context.metadata),
-    ) {
+    let Some(g) = group_to_assign(draft) else { return };
+    let input = AssignmentInput::of(&g, &g.topics, draft.context.metadata);
+    let (epoch, target) =
+        (g.epoch, offload::try_assignor(g.assignor(limits.default_assignor()), &input));
+    // While the group is shared, the next record would copy it.
+    drop(g);
+    match target {
         Ok((assignment, inputs)) => {
             draft.add_record(Record::Target { epoch, assignment, inputs });
+            explain_withheld(draft);
         }
         // The old target stays in force until the assignment interval has passed.
         Err(_) => draft.assignor_failed = true,
@@ -138,6 +143,11 @@ pub fn apply_computed_target(
     if epoch <= g.target_epoch || epoch > g.epoch || g.members.is_empty() || is_paused {
         return;
     }
+    // Other groups have taken the room since the job began. The next job leaves the partitions out.
+    let partitions = assignment.values().map(|set| set.len() as u64).sum();
+    if !draft.context.room.fits_partitions(g, partitions) {
+        return;
+    }
     let current_id = |m: &MemberId| {
         if g.members.contains_key(m) {
             return Some(m.clone());
@@ -150,5 +160,6 @@ pub fn apply_computed_target(
         .filter_map(|(m, partitions)| Some((current_id(m)?, partitions.clone())))
         .collect();
     draft.add_record(Record::Target { epoch, assignment, inputs: inputs.clone() });
+    explain_withheld(draft);
     bump_if_input_changed(draft);
 }

@@ -7,10 +7,12 @@
 
 use super::{entry_builder::*, leader_state::*, long_polls::*, responses::*, timers::Timer, *};
 use crate::{
+    budget::Room,
     classic::{Transition, VolatileState, join, leave, rebalance, sync},
     command::classic::*,
     decide::{TimerCommand, disconnected},
     draft::{ClassicEffect, ClassicTimer, Context, Draft, FinishedDraft, NoTimers},
+    footprint,
     types::classic::ClassicGroup,
 };
 
@@ -66,7 +68,9 @@ pub(super) fn decide(view: &mut LeaderView, builder: &mut EntryBuilder, w: &Queu
         reply(view.out, w.ticket, Err(GroupError::Quarantined { reason }));
         return true;
     }
-    if let Some(error) = builder.refusal(view.state, view.limits, w, group.as_deref()) {
+    let refusal = builder.refusal(view.state, view.limits, w, group.as_deref());
+    if let Some(error) = refusal.or_else(|| check_growth(view, builder, w, group.as_deref()).err())
+    {
         reply(view.out, w.ticket, Err(error));
         return true;
     }
@@ -80,7 +84,7 @@ pub(super) fn decide(view: &mut LeaderView, builder: &mut EntryBuilder, w: &Queu
     let mut volatile = view.leader.classic.remove(&w.group).unwrap_or_default();
     let (draft, mut effects) = run_transition(view, builder, w, group.clone(), &mut volatile);
     w.without_renewal(&mut effects);
-    let FinishedDraft { group: after, records, last_token } = match draft {
+    let FinishedDraft { group: after, records, last_token, growth } = match draft {
         Ok(draft) => draft,
         Err(why) => {
             let waiting = waiting_tickets(w, &volatile, effects);
@@ -98,11 +102,23 @@ pub(super) fn decide(view: &mut LeaderView, builder: &mut EntryBuilder, w: &Queu
     if !records.is_empty() {
         view.leader.refused.remove(&w.group);
         builder.last_token = last_token;
+        builder.spend(&w.group, growth);
         builder.add_records(view.state, &w.group, records);
         builder.drafts.insert(w.group.clone(), after);
     }
     apply_effects(view, builder, w, effects);
     true
+}
+
+/// Checks the state budget before the transition, which cannot be undone.
+fn check_growth(
+    view: &LeaderView,
+    builder: &EntryBuilder,
+    w: &QueuedCommand,
+    group: Option<&Group>,
+) -> Result<(), GroupError> {
+    let CommandSource::Request(Command::Classic(command)) = &w.source else { return Ok(()) };
+    builder.room(view.state, view.leader, &w.group).check(footprint::classic_growth(group, command))
 }
 
 /// Runs the transition on a draft of the group and checks the result.
@@ -127,6 +143,7 @@ fn run_transition(
         step_max: usize::MAX,
         continues: false,
         timing: &NoTimers,
+        room: Room::UNLIMITED,
     };
     let mut draft = Draft::of(group, builder.last_token, &context);
     let effects = dispatch(&w.group, &mut draft, volatile, w);

@@ -5,8 +5,10 @@ use super::{
     long_polls::respond_or_hold, responses::*, timer_updates::arm_assign, *,
 };
 use crate::{
+    budget::GROUP_PARTITIONS_MAX,
     decide,
     draft::{ClassicEffect, Context, Draft, FinishedDraft},
+    footprint::PARTITION_BYTES,
     records::ClassicRecord,
     replay::Violation,
 };
@@ -164,6 +166,7 @@ fn respond_in_job(
             default_assignor: view.limits.default_assignor().into(),
             changes: changes.clone(),
             image: view.metadata.clone(),
+            partitions_max: GROUP_PARTITIONS_MAX.min(builder.budget.limit / PARTITION_BYTES),
         },
         _ => view.description(&w.group, g, builder.now),
     };
@@ -178,7 +181,7 @@ fn decide_on_draft(
     slot: Option<Arc<Group>>,
 ) -> Outcome {
     let (id, now_ms, image) = (&a.command.group, builder.now.mono_ms, view.metadata);
-    let l = &mut *view.leader;
+    let (room, l) = (builder.room(view.state, view.leader, id), &mut *view.leader);
     let is_running = |kind: JobKind| {
         l.running_jobs.get(&(id.clone(), kind)).is_some_and(|job| now_ms < job.lost_at())
     };
@@ -207,6 +210,7 @@ fn decide_on_draft(
             streams: l.streams.get(id),
             now_ms,
         },
+        room,
     };
     let mut draft = Draft::of(slot, builder.last_token, &context);
     let result = decide_source(&mut draft, id, &a.command.source);
@@ -249,30 +253,45 @@ fn step_max(source: &CommandSource, limits: &Limits) -> usize {
     }
 }
 
-/// Returns the response to a request, and None for timers and jobs.
+/// Returns the response to a request, and None for timers and jobs. A request or the result of a job
+/// that does not fit into the state budget is refused.
 fn decide_source(
     draft: &mut Draft,
     id: &GroupId,
     source: &CommandSource,
 ) -> Option<Result<Response, GroupError>> {
-    match source {
-        CommandSource::Request(c) => return Some(decide::decide_request(draft, id, c)),
-        CommandSource::Timer(c) => decide::decide_timer(draft, id, c),
-        CommandSource::JobOutput(output) => decide::decide_job_output(draft, id, output),
+    let room = &draft.context.room;
+    let (response, fits) = match source {
+        CommandSource::Request(c) => match decide::decide_request(draft, id, c) {
+            Ok(response) => (Some(response), draft.growth.check_request(draft.group(), room)),
+            Err(error) => return Some(Err(error)),
+        },
+        CommandSource::Timer(c) => {
+            decide::decide_timer(draft, id, c);
+            (None, Ok(()))
+        }
+        CommandSource::JobOutput(output) => {
+            decide::decide_job_output(draft, id, output);
+            (None, draft.growth.check_job(room))
+        }
+    };
+    if fits.is_err() {
+        draft.effects.clear();
     }
-    None
+    fits.map(|()| response).transpose()
 }
 
 /// The jobs that the decision asks for. If the batch is lost, the result of a job finds another
 /// epoch and is dropped.
 fn requested_jobs(draft: &mut Draft, image: &Arc<Metadata>, is_assigning: bool) -> Vec<Task> {
-    let assign =
-        draft.share().filter(|_| draft.needs_target_job && !is_assigning).map(|g| Task::Assign {
-            assignor: g.assignor(draft.context.limits.default_assignor()).into(),
-            epoch: g.epoch,
-            group: g,
-            image: image.clone(),
-        });
+    let group =
+        (draft.needs_target_job && !is_assigning).then(|| decide::group_to_assign(draft)).flatten();
+    let assign = group.map(|g| Task::Assign {
+        assignor: g.assignor(draft.context.limits.default_assignor()).into(),
+        epoch: g.epoch,
+        group: g,
+        image: image.clone(),
+    });
     let resolve = draft
         .regexes_to_resolve
         .take()
@@ -324,7 +343,8 @@ fn add_to_entry(
     (response, effects, unfinished): (Option<Response>, Vec<ClassicEffect>, bool),
 ) {
     let (w, now_ms) = (a.command, builder.now.mono_ms);
-    let FinishedDraft { group, records, last_token } = draft;
+    let FinishedDraft { group, records, last_token, growth } = draft;
+    builder.spend(&w.group, growth);
     builder.remember(w, a.saved);
     builder.last_token = last_token;
     if records.iter().any(|r| matches!(r, Record::Target { .. })) {

@@ -13,7 +13,7 @@ const TIMER_YIELDS_MS: Millis = 5_000;
 ///
 /// Those that wait for the entry in flight are not looked at again before it is applied. Otherwise
 /// each new request would cost a pass through the whole queue.
-pub(super) fn decide_queue(view: &mut LeaderView, now: Now) {
+pub(super) fn decide_queue(view: &mut LeaderView, budget: Budget, now: Now) {
     view.leader.polled_at = now.mono_ms;
     let persist_time = view.leader.persist_time && view.leader.in_flight.is_none();
     let (deferred, blocked) = match view.leader.in_flight {
@@ -26,7 +26,7 @@ pub(super) fn decide_queue(view: &mut LeaderView, now: Now) {
         (view.leader.queue, view.leader.deferred) = (queue, (deferred, blocked));
         return;
     }
-    let mut builder = EntryBuilder::new(view.state, view.leader.shard_time(now), now);
+    let mut builder = EntryBuilder::new(view.state, view.leader.shard_time(now), budget, now);
     builder.blocked = blocked;
     let (mut waiting, mut waiting_timers) = (VecDeque::new(), VecDeque::new());
     while let Some(w) = view.leader.queue.pop_front() {

@@ -27,6 +27,9 @@ pub(super) struct EntryBuilder {
     pub(super) unfinished: VecDeque<Arc<QueuedCommand>>,
     /// The size of all records, in records of average size.
     pub(super) weight: usize,
+    /// The budget after the commands of this entry, and the bytes that they add to each group.
+    pub(super) budget: Budget,
+    pub(super) grown: BTreeMap<GroupId, u64>,
     /// Groups whose draft has not been checked since these commands changed it.
     unchecked: BTreeMap<GroupId, Unchecked>,
     /// Set once a draft broke an invariant. Every further command is then checked by itself.
@@ -70,7 +73,7 @@ impl SavedValues {
 }
 
 impl EntryBuilder {
-    pub(super) fn new(state: &ShardState, time_ms: u64, now: Now) -> Self {
+    pub(super) fn new(state: &ShardState, time_ms: u64, budget: Budget, now: Now) -> Self {
         Self {
             now,
             time_ms,
@@ -82,6 +85,8 @@ impl EntryBuilder {
             blocked: BTreeSet::new(),
             unfinished: VecDeque::new(),
             weight: 0,
+            budget,
+            grown: BTreeMap::new(),
             unchecked: BTreeMap::new(),
             check_each_command: false,
         }
@@ -224,6 +229,7 @@ impl EntryBuilder {
             replies: self.replies,
             decided_at: self.now.mono_ms,
             armed: self.armed,
+            growth: self.grown.values().sum(),
         };
         let entry = LogEntry {
             node: leader.node,

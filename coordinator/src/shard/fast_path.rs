@@ -3,6 +3,7 @@
 
 use super::{leader_state::LeaderState, responses::*, *};
 use crate::{
+    budget::Room,
     classic::{Transition, sync},
     command::classic::GenerationCommit,
     decide,
@@ -129,6 +130,7 @@ fn fast_context<'a>(
         step_max: limits.step_partitions,
         continues: false,
         timing: &NoTimers,
+        room: Room::UNLIMITED,
     }
 }
 

@@ -91,6 +91,8 @@ pub(super) struct InFlight {
     pub(super) decided_at: Millis,
     /// Timers of classic members that start when the entry is applied.
     pub(super) armed: Vec<(Timer, Millis)>,
+    /// The bytes that the entry adds to the state.
+    pub(super) growth: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -172,6 +174,8 @@ pub(super) struct LeaderState {
     pub(super) armed: Vec<(Timer, Millis, Millis)>,
     /// Groups whose batch in flight was not applied.
     pub(super) rejected: BTreeSet<GroupId>,
+    /// By how many bytes groups have grown since the state budget became tight.
+    pub(super) grown: BTreeMap<GroupId, i64>,
 }
 
 impl LeaderState {
@@ -207,6 +211,7 @@ impl LeaderState {
             streams: BTreeMap::new(),
             armed: Vec::new(),
             rejected: BTreeSet::new(),
+            grown: BTreeMap::new(),
         }
     }
     /// Drops the running jobs of a group, and their results in the queue. The group was deleted or

@@ -2,6 +2,7 @@
 
 use super::{leader_state::*, long_polls::respond_or_hold, timer_updates::*, *};
 use crate::{
+    footprint,
     replay::{BatchOutcome, HistoryChange},
     types::encoding::{self, FeatureLevel},
 };
@@ -10,8 +11,13 @@ impl Shard {
     /// Applies a committed entry. Every node calls this for every entry, in log order. The leader
     /// must call [`poll`](Shard::poll) afterwards.
     pub fn replay(&mut self, entry: &LogEntry) {
+        let group = |b: &Batch| self.state.groups.get(&b.group).cloned();
+        let before: Vec<Option<Arc<Group>>> = entry.batches.iter().map(group).collect();
         let outcomes =
             replay::apply_entry(&mut self.state, entry, self.limits.history_max, &mut self.history);
+        for (b, before) in entry.batches.iter().zip(before) {
+            self.count_bytes(b, before.as_deref());
+        }
         let batches: Vec<(&Batch, BatchOutcome)> = entry.batches.iter().zip(outcomes).collect();
         let changed = batches.iter().filter(|(_, outcome)| *outcome != BatchOutcome::Skipped);
         self.changed.extend(changed.map(|(b, _)| b.group.clone()));
@@ -116,6 +122,7 @@ impl Shard {
     /// Replaces the state by one that was read from a checkpoint. A leader steps down.
     pub fn replace_state(&mut self, state: ShardState) {
         self.step_down();
+        self.bytes = state.groups.values().map(|g| footprint::of_group(g)).sum();
         (self.state, self.changed, self.history) = (state, BTreeSet::new(), Vec::new());
     }
     /// The groups that changed since the last call, and the state without groups. Cheap, because

@@ -3,6 +3,7 @@
 mod assignor_choice;
 mod assignor_digests;
 mod assignors;
+mod budget;
 mod classic;
 mod client_assignors;
 mod common;

@@ -52,6 +52,8 @@ pub struct ShardHarness {
     pub jobs: Vec<Job>,
     /// If false, jobs do not run by themselves.
     pub auto_jobs: bool,
+    /// The state budget in bytes.
+    pub budget: u64,
     pub responses: Vec<(Ticket, Result<Response, GroupError>)>,
     /// The history records of all groups, as a node stores them.
     pub history: BTreeMap<(GroupId, u64), HistoryRecord>,
@@ -148,6 +150,7 @@ impl ShardHarness {
             committed: 0,
             jobs: Vec::new(),
             auto_jobs: true,
+            budget: u64::MAX,
             responses: Vec::new(),
             history: BTreeMap::new(),
         };
@@ -196,8 +199,13 @@ impl ShardHarness {
             self.poll_actions();
         }
     }
+    fn poll(&mut self) -> Option<Action> {
+        let free = self.budget.saturating_sub(self.shard.state_bytes());
+        self.shard.set_budget(baton_coordinator::budget::Budget { limit: self.budget, free });
+        self.shard.poll(self.now)
+    }
     fn poll_actions(&mut self) {
-        while let Some(a) = self.shard.poll(self.now) {
+        while let Some(a) = self.poll() {
             match a {
                 Action::Propose(e) => {
                     let bytes = e.encode(FeatureLevel::NEWEST);
@@ -218,6 +226,9 @@ impl ShardHarness {
             let e = self.log[self.committed].clone();
             self.committed += 1;
             self.shard.replay(&e);
+            let groups = self.shard.state().groups.values();
+            let bytes: u64 = groups.map(|g| baton_coordinator::footprint::of_group(g)).sum();
+            assert_eq!(self.shard.state_bytes(), bytes, "replay follows the size through {e:?}");
             for c in self.shard.take_history() {
                 match c {
                     HistoryChange::Added { group, number, record } => assert!(
@@ -225,7 +236,7 @@ impl ShardHarness {
                         "history numbers are unique"
                     ),
                     HistoryChange::Dropped { group, first, next } => {
-                        assert!(first < next);
+                        assert!(first <= next);
                         (first..next).for_each(|n| {
                             assert!(
                                 self.history.remove(&(group.clone(), n)).is_some(),

@@ -1,0 +1,267 @@
+//! Estimates the memory that replicated state takes, for the state budget (`safety.md` 39).
+//!
+//! The estimate of a group is a sum of parts, and each record changes few of them. So replay and
+//! drafts follow it at a cost that does not depend on the size of the group. It is never stored, and
+//! replay decides nothing by it.
+
+use crate::{
+    command::classic::ClassicCommand,
+    records::{ClassicRecord, Record, only_offsets},
+    types::{
+        classic::Opaque,
+        ids::*,
+        state::{Group, Member},
+        streams::Topology,
+        topics::{Layout, MetaCommand, Metadata},
+    },
+};
+use std::collections::BTreeSet;
+
+/// A partition in the target, in the owner map and with its member.
+pub const PARTITION_BYTES: u64 = 512;
+/// A member with its timers, without its texts.
+pub const MEMBER_BYTES: u64 = 1_024;
+const GROUP_BYTES: u64 = 2_048;
+const OFFSET_BYTES: u64 = 128;
+/// An entry of a map or a list, without its text.
+const ENTRY_BYTES: u64 = 64;
+/// A set of names that is not empty.
+const SET_BYTES: u64 = 256;
+
+/// The estimated size of a group in bytes.
+pub fn of_group(g: &Group) -> u64 {
+    let offsets: u64 = g.offsets.values().map(|o| of_offset(&o.metadata)).sum();
+    let regexes: u64 = g.regexes.keys().map(|r| Part::Regex(r).bytes(g)).sum();
+    counted(g) + of_members(g) + offsets + regexes + Part::Topics.bytes(g)
+}
+
+/// The part of [`of_group`] that the members take.
+pub fn of_members(g: &Group) -> u64 {
+    let classic = g.classic.iter().flat_map(|c| c.members.keys());
+    g.members.keys().chain(classic).map(|id| Part::Member(id).bytes(g)).sum()
+}
+
+/// The number of partitions that take memory: those in the target, or those with an owner.
+pub fn partitions(g: &Group) -> u64 {
+    g.target.values().map(|set| set.len()).sum::<usize>().max(g.owners.len()) as u64
+}
+
+/// The number of partitions of the subscribed topics.
+pub fn subscribed_partitions(g: &Group) -> u64 {
+    g.topics.values().map(|t| t.partitions as u64).sum()
+}
+
+/// By how many bytes the group has grown through these records.
+pub fn change(before: Option<&Group>, after: Option<&Group>, records: &[Record]) -> i64 {
+    let parts: BTreeSet<Part> = records.iter().flat_map(Part::changed_by).collect();
+    let only_offsets = only_offsets(records);
+    let size = |g: &Group| match parts.contains(&Part::All) {
+        true => of_group(g),
+        false => {
+            let counted = if only_offsets { 0 } else { counted(g) };
+            counted + parts.iter().map(|part| part.bytes(g)).sum::<u64>()
+        }
+    };
+    after.map_or(0, size) as i64 - before.map_or(0, size) as i64
+}
+
+/// The size of what a record changes in a group, without partitions.
+pub fn of_changed(g: Option<&Group>, record: &Record) -> u64 {
+    g.map_or(0, |g| Part::changed_by(record).map(|part| part.bytes(g)).sum())
+}
+
+/// By how many bytes a request grows a classic group. Such a request cannot be tried on a draft.
+pub fn classic_growth(g: Option<&Group>, command: &ClassicCommand) -> u64 {
+    let classic = g.and_then(|g| g.classic.as_deref());
+    match command {
+        ClassicCommand::Join(j) => {
+            let holder = j.instance_id.as_ref().and_then(|i| classic?.static_members.get(i));
+            let known = classic.and_then(|c| c.members.get(holder.unwrap_or(&j.member)));
+            let before = known.map_or(0, |m| MEMBER_BYTES + of_protocols(&m.protocols));
+            let new_group = if g.is_none() { GROUP_BYTES } else { 0 };
+            (new_group + MEMBER_BYTES + of_protocols(&j.protocols)).saturating_sub(before)
+        }
+        ClassicCommand::Sync(s) if !s.assignments.is_empty() => {
+            let members = classic.iter().flat_map(|c| c.members.values());
+            let before: usize = members.map(|m| m.assignment.0.len()).sum();
+            let after: usize = s.assignments.values().map(|a| a.0.len()).sum();
+            after.saturating_sub(before) as u64
+        }
+        _ => 0,
+    }
+}
+
+/// The estimated size of the metadata in bytes.
+pub fn of_metadata(image: &Metadata) -> u64 {
+    let topics: u64 = image.topics.keys().map(of_topic).sum();
+    let settings: u64 = image.group_configs.keys().map(of_settings).sum();
+    topics + settings + image.layouts.values().map(of_layout).sum::<u64>()
+}
+
+/// By how many bytes a command grows the metadata.
+pub fn metadata_growth(image: &Metadata, command: &MetaCommand) -> u64 {
+    let topic = |name: &TopicName| if image.topics.contains_key(name) { 0 } else { of_topic(name) };
+    let layout = |name: &TopicName, new: &Layout| {
+        of_layout(new).saturating_sub(image.layouts.get(name).map_or(0, of_layout))
+    };
+    match command {
+        MetaCommand::DeclareTopic { name, .. } => topic(name),
+        MetaCommand::SetLayout { name, layout: new } => layout(name, new),
+        MetaCommand::FollowTopic { name, others, .. } => {
+            let each = others.iter().map(|t| topic(&t.name) + layout(&t.name, &t.layout));
+            topic(name) + each.sum::<u64>()
+        }
+        MetaCommand::SetGroupConfig { group, settings } => {
+            let is_new = !image.group_configs.contains_key(group);
+            if is_new && settings.values().any(Option::is_some) { of_settings(group) } else { 0 }
+        }
+        MetaCommand::CreateCluster { .. }
+        | MetaCommand::RegisterDirectory { .. }
+        | MetaCommand::DeleteTopic { .. }
+        | MetaCommand::RaiseFeatureLevel { .. } => 0,
+    }
+}
+
+/// A part of a group. Only `All` overlaps with the others.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Part<'a> {
+    All,
+    Member(&'a MemberId),
+    Offset(&'a Partition),
+    Regex(&'a str),
+    Topics,
+}
+
+impl<'a> Part<'a> {
+    fn changed_by(record: &'a Record) -> impl Iterator<Item = Part<'a>> {
+        use ClassicRecord as C;
+        let one = |part| [Some(part), None];
+        let replaced =
+            |old, new| [Some(Part::Member(old)), Some(Part::Member(new)).filter(|_| old != new)];
+        let parts = match record {
+            Record::Created
+            | Record::Deleted
+            | Record::OffsetsRemoved { .. }
+            | Record::OffsetsExpired { .. } => one(Part::All),
+            Record::Joined(j) => one(Part::Member(&j.member)),
+            Record::MemberUpdated { member, .. } | Record::Removed { member, .. } => {
+                one(Part::Member(member))
+            }
+            Record::Replaced(r) => replaced(&r.old, &r.new),
+            Record::Offset(o) => one(Part::Offset(&o.partition)),
+            Record::Regex { regex, .. } => one(Part::Regex(regex)),
+            Record::Topics { .. } => one(Part::Topics),
+            Record::Classic(c) => match &**c {
+                C::Joined { member, .. }
+                | C::Removed { member, .. }
+                | C::MemberProtocolChanged { member, .. } => one(Part::Member(member)),
+                C::Replaced { old, new } => replaced(old, new),
+                C::Opened { .. }
+                | C::Closed
+                | C::Preparing
+                | C::Generation { .. }
+                | C::Upgraded { .. }
+                | C::Downgraded(_)
+                | C::Assigned { .. } => one(Part::All),
+            },
+            // These change only what `counted` covers.
+            Record::Session { .. }
+            | Record::Reconciled(_)
+            | Record::StaticMemberLeft { .. }
+            | Record::Instance { .. }
+            | Record::Regranted { .. }
+            | Record::HoldReleased { .. }
+            | Record::Epoch { .. }
+            | Record::RebalanceCompleted
+            | Record::Target { .. }
+            | Record::Config { .. }
+            | Record::History(_)
+            | Record::Quarantined { .. }
+            | Record::Repaired
+            | Record::Paused(_)
+            | Record::Resumed
+            | Record::PlaceTaken { .. }
+            | Record::Draining { .. } => [None, None],
+        };
+        parts.into_iter().flatten()
+    }
+
+    fn bytes(self, g: &Group) -> u64 {
+        match self {
+            Part::All => of_group(g),
+            Part::Member(id) => {
+                let classic = g.classic.as_deref().and_then(|c| c.members.get(id));
+                let classic = classic.map_or(0, |m| {
+                    MEMBER_BYTES + of_protocols(&m.protocols) + m.assignment.0.len() as u64
+                });
+                classic + g.members.get(id).map_or(0, |m| of_member(m))
+            }
+            Part::Offset(p) => g.offsets.get(p).map_or(0, |o| of_offset(&o.metadata)),
+            Part::Regex(regex) => {
+                g.regexes.get(regex).map_or(0, |r| of_text(regex) + of_names(&r.topics))
+            }
+            Part::Topics => {
+                let streams = g.streams.as_deref().map_or(0, |s| of_topology(&s.topology));
+                streams + g.topics.keys().map(of_topic).sum::<u64>()
+            }
+        }
+    }
+}
+
+/// What follows from the lengths of the group's maps.
+fn counted(g: &Group) -> u64 {
+    let former_members = (g.fenced.len() + g.departed.len()) as u64;
+    GROUP_BYTES + partitions(g) * PARTITION_BYTES + former_members * 2 * ENTRY_BYTES
+}
+
+fn of_member(m: &Member) -> u64 {
+    let classic = m.classic.as_deref().map_or(0, |c| of_protocols(&c.protocols));
+    let tags = m.streams.iter().flat_map(|s| &s.metadata.tags);
+    let tags: u64 = tags.map(|(key, value)| of_text(key) + of_text(value)).sum();
+    MEMBER_BYTES + of_names(&m.subscribed) + m.regex.as_deref().map_or(0, of_text) + classic + tags
+}
+
+/// Rounded down, so that a few more bytes of metadata are no growth.
+fn of_offset(metadata: &str) -> u64 {
+    OFFSET_BYTES + metadata.len() as u64 / ENTRY_BYTES * ENTRY_BYTES
+}
+
+fn of_topology(topology: &Topology) -> u64 {
+    let each = topology.subtopologies.iter().map(|(id, s)| {
+        let internal = s.repartition_sources.iter().chain(&s.changelogs).map(|(name, t)| {
+            let configs = t.configs.iter().map(|(key, value)| of_text(key) + of_text(value));
+            of_topic(name) + configs.sum::<u64>()
+        });
+        let sets = [&s.sources, &s.repartition_sinks].into_iter().chain(&s.copartitioned);
+        let sets = sets.map(|names| SET_BYTES + of_names(names));
+        of_text(id) + internal.chain(sets).sum::<u64>()
+    });
+    each.sum()
+}
+
+fn of_layout(layout: &Layout) -> u64 {
+    let zones =
+        |set: &BTreeSet<String>| SET_BYTES + set.iter().map(|zone| of_text(zone)).sum::<u64>();
+    layout.zones.iter().map(zones).sum::<u64>() + 4 * layout.weights.len() as u64
+}
+
+fn of_protocols(protocols: &[(String, Opaque)]) -> u64 {
+    protocols.iter().map(|(name, metadata)| of_text(name) + metadata.0.len() as u64).sum()
+}
+
+/// Several maps have an entry for each topic.
+fn of_topic(name: &TopicName) -> u64 {
+    2 * of_text(name.as_str())
+}
+
+fn of_settings(group: &GroupId) -> u64 {
+    SET_BYTES + of_text(group.as_str())
+}
+
+fn of_names(names: &BTreeSet<TopicName>) -> u64 {
+    names.iter().map(|name| of_text(name.as_str())).sum()
+}
+
+fn of_text(text: &str) -> u64 {
+    ENTRY_BYTES + text.len() as u64
+}

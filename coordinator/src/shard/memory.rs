@@ -1,0 +1,63 @@
+//! The size of a shard's state, and the room that its leader has for a group (`safety.md` 39).
+
+use super::{entry_builder::EntryBuilder, leader_state::LeaderState, *};
+use crate::{budget::Room, footprint};
+
+impl Shard {
+    /// The estimated size of the state in bytes, with what the entry in flight adds.
+    pub fn state_bytes(&self) -> u64 {
+        let in_flight = self.leader_state.as_ref().and_then(|l| l.in_flight.as_ref());
+        self.bytes + in_flight.map_or(0, |f| f.growth)
+    }
+
+    /// Sets the budget for the next decisions. Without this call it is unlimited.
+    pub fn set_budget(&mut self, budget: Budget) {
+        self.budget = budget;
+        if let Some(l) = self.leader_state.as_mut().filter(|_| !budget.is_tight()) {
+            l.grown.clear();
+        }
+    }
+
+    /// Follows a replayed batch. `before` is its group before the entry.
+    pub(super) fn count_bytes(&mut self, b: &Batch, before: Option<&Group>) {
+        let after = self.state.groups.get(&b.group).map(|g| &**g);
+        let change = match (before, after) {
+            (Some(_), Some(_)) => footprint::change(before, after, &b.records),
+            _ => footprint::change(before, after, &[Record::Created]),
+        };
+        self.bytes = self.bytes.saturating_add_signed(change);
+        let free = self.budget.free.saturating_sub(change.max(0) as u64);
+        let is_tight = Budget { free, ..self.budget }.is_tight();
+        let Some(l) = self.leader_state.as_mut().filter(|_| is_tight) else { return };
+        if before.and(after).is_none() {
+            l.grown.remove(&b.group);
+        } else if change != 0 {
+            *l.grown.entry(b.group.clone()).or_default() += change;
+        }
+    }
+}
+
+impl EntryBuilder {
+    /// What a group may use after the commands of this entry.
+    pub(super) fn room<'a>(
+        &self,
+        state: &'a ShardState,
+        leader: &LeaderState,
+        id: &GroupId,
+    ) -> Room<'a> {
+        let drafted = self.grown.get(id).copied().unwrap_or(0) as i64;
+        Room {
+            budget: self.budget,
+            group: state.groups.get(id).map(|g| &**g),
+            grown: leader.grown.get(id).copied().unwrap_or(0) + drafted,
+        }
+    }
+
+    /// Takes the growth of a group from the budget.
+    pub(super) fn spend(&mut self, id: &GroupId, bytes: u64) {
+        if bytes > 0 {
+            self.budget.free = self.budget.free.saturating_sub(bytes);
+            *self.grown.entry(id.clone()).or_default() += bytes;
+        }
+    }
+}
