@@ -48,8 +48,12 @@ pub trait Backend: Clone + Send + Sync + 'static {
         &self,
         change: NodeChange,
     ) -> impl Future<Output = Result<Result<NodeChangeStatus, String>, BackendError>> + Send;
-    /// Starts to transfer the leaderships of a node to others.
-    fn drain_node(&self, node: u64) -> impl Future<Output = Result<(), String>> + Send;
+    /// Starts or cancels the drain of a node. The inner error says why it is refused.
+    fn set_draining(
+        &self,
+        node: u64,
+        draining: bool,
+    ) -> impl Future<Output = Result<Result<(), String>, BackendError>> + Send;
     /// The cluster as this node sees it.
     fn cluster(&self) -> ClusterView;
     /// When no quorum answered for the group since the start of this node.

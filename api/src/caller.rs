@@ -1,6 +1,6 @@
 //! The sender of a request, as the handlers know it.
 
-use crate::error::ApiError;
+use crate::{error::ApiError, pool::Pool};
 use axum::{extract::FromRequestParts, http::request::Parts};
 use baton_api_types::{Whoami, code};
 use baton_coordinator::types::ids::Incarnation;
@@ -13,6 +13,8 @@ pub(crate) struct Connection {
     pub address: Option<SocketAddr>,
     /// The DNS names in its certificate.
     pub certificate_names: Arc<[String]>,
+    /// All connections of the server.
+    pub pool: Option<Arc<Pool>>,
 }
 
 /// The sender of a request.

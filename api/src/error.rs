@@ -6,7 +6,10 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use baton_api_types::{LEADER_HEADER, PROBLEM_JSON, Problem, code};
-use baton_coordinator::{command::GroupError as G, types::topics::MetaError as M};
+use baton_coordinator::{
+    command::{GroupError as G, STATE_LIMIT},
+    types::topics::MetaError as M,
+};
 
 /// Default time before a retry.
 const RETRY_MS: u64 = 200;
@@ -50,6 +53,7 @@ fn group_problem(e: &G) -> Problem {
         }
         G::UnsupportedAssignor { .. } => problem(code::UNSUPPORTED_ASSIGNOR),
         G::Invalid { .. } => problem(code::INVALID_FIELD),
+        G::LimitReached { limit, max } if limit == STATE_LIMIT => over_budget(*max),
         G::LimitReached { limit, .. } => {
             problem(code::LIMIT_REACHED).at_limit(limit).after(LIMIT_RETRY_MS)
         }
@@ -72,12 +76,18 @@ fn meta_problem(e: &M) -> Problem {
         M::UnknownTopic { .. } => problem(code::UNKNOWN_TOPIC),
         M::TopicCannotShrink { .. } => problem(code::TOPIC_CANNOT_SHRINK),
         M::Invalid { .. } => problem(code::INVALID_FIELD),
+        M::LimitReached { limit, max } if limit == STATE_LIMIT => over_budget(*max),
         M::LimitReached { limit, .. } => {
             problem(code::LIMIT_REACHED).at_limit(limit).after(LIMIT_RETRY_MS)
         }
         M::OtherDirectory { .. } => problem(code::NODE_ID_USED),
         M::ClusterExists => problem(code::CLUSTER_EXISTS),
     }
+}
+
+fn over_budget(bytes: u64) -> Problem {
+    let detail = format!("the request does not fit into the state budget of {} MiB", bytes >> 20);
+    Problem::new(code::STATE_BUDGET_EXCEEDED, detail).at_limit(STATE_LIMIT).after(LIMIT_RETRY_MS)
 }
 
 /// A problem document as the error of a handler, with the address of the leader if it is known. The

@@ -1,6 +1,10 @@
 //! Extractors for path, query and body of a request. Their errors name the invalid field.
 
-use crate::{error::ApiError, json::ObjectsOnly, limits::BODY_MAX};
+use crate::{
+    error::ApiError,
+    json::ObjectsOnly,
+    limits::{BODY_MAX, LARGE_BODY_MAX},
+};
 use axum::{
     body::{Body, Bytes},
     extract::{FromRequest, FromRequestParts, Path, Query, Request},
@@ -17,6 +21,7 @@ use std::{
     task::Poll,
     time::Duration,
 };
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Time limit for the arrival of a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -55,22 +60,40 @@ pub(crate) struct InBody<T>(pub T);
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for InBody<T> {
     type Rejection = ApiError;
     async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
-        parse(&bytes(request).await?).map(InBody)
+        parse(&bytes(request, BODY_MAX).await?).map(InBody)
     }
 }
 
-async fn bytes(request: Request<Body>) -> Result<Bytes, ApiError> {
+/// Bytes of bodies above [`BODY_MAX`] that a process works on at once. Further ones wait unread.
+static LARGE_BODIES: Semaphore = Semaphore::const_new(2 * LARGE_BODY_MAX);
+
+/// As [`InBody`], up to [`LARGE_BODY_MAX`]. The handler keeps the permit until it responds.
+pub(crate) struct InLargeBody<T>(pub T, pub Option<SemaphorePermit<'static>>);
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for InLargeBody<T> {
+    type Rejection = ApiError;
+    async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
+        let length = content_length(&request);
+        let permit = match length.filter(|n| (BODY_MAX + 1..=LARGE_BODY_MAX).contains(n)) {
+            Some(length) => LARGE_BODIES.acquire_many(length as u32).await.ok(),
+            None => None,
+        };
+        let max = if length.is_some() { LARGE_BODY_MAX } else { BODY_MAX };
+        Ok(InLargeBody(parse(&bytes(request, max).await?)?, permit))
+    }
+}
+
+fn content_length(request: &Request) -> Option<usize> {
+    request.headers().get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
+}
+
+async fn bytes(request: Request<Body>, max: usize) -> Result<Bytes, ApiError> {
     let too_large =
-        || ApiError::new(code::BODY_TOO_LARGE, format!("the body has more than {BODY_MAX} bytes"));
-    let content_length = request
-        .headers()
-        .get(header::CONTENT_LENGTH)
-        .and_then(|v| v.to_str().ok())
-        .and_then(|v| v.parse::<u64>().ok());
+        || ApiError::new(code::BODY_TOO_LARGE, format!("the body has more than {max} bytes"));
+    let content_length = content_length(&request);
     // With `Expect: 100-continue` the client has not sent the body yet.
     let body_is_delayed = request.headers().contains_key(header::EXPECT);
     let mut body = request.into_body();
-    if content_length.is_some_and(|n| n > BODY_MAX as u64) {
+    if content_length.is_some_and(|n| n > max) {
         if !body_is_delayed {
             discard_body(&mut body).await;
         }
@@ -79,7 +102,7 @@ async fn bytes(request: Request<Body>) -> Result<Bytes, ApiError> {
     // Most bodies arrive together with their headers. The first poll completes then, without a
     // timer.
     let received = {
-        let mut received = pin!(Limited::new(&mut body, BODY_MAX).collect());
+        let mut received = pin!(Limited::new(&mut body, max).collect());
         match poll_fn(|cx| Poll::Ready(received.as_mut().poll(cx))).await {
             Poll::Ready(result) => Ok(result),
             Poll::Pending => tokio::time::timeout(BODY_TIMEOUT, received).await,

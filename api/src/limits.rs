@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// Maximum size of a request body in bytes.
 pub const BODY_MAX: usize = 1 << 20;
+/// The same for a heartbeat or a layout with a `content-length`. They can list every partition.
+pub const LARGE_BODY_MAX: usize = 8 << 20;
 /// Maximum size of the request headers in bytes.
 pub const HEADERS_MAX: usize = 16 << 10;
 /// Number of items on a page of a list.

@@ -5,7 +5,7 @@ use crate::{
     caller::{Caller, Connection},
     convert,
     error::ApiError,
-    extract::{InBody, InPath, InQuery},
+    extract::{InLargeBody, InPath, InQuery},
     group_request::request_group_as,
     json::Json,
     limits::time_limits,
@@ -24,7 +24,7 @@ pub async fn heartbeat<B: Backend>(
     caller: Caller,
     InPath((group, member)): InPath<(String, String)>,
     InQuery(q): InQuery<MetaQuery>,
-    InBody(b): InBody<HeartbeatRequest>,
+    InLargeBody(b, _permit): InLargeBody<HeartbeatRequest>,
 ) -> Result<Json<HeartbeatResponse>, ApiError> {
     let capacity = b
         .capacity

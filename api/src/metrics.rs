@@ -1,6 +1,6 @@
 //! `/metrics`: the metrics of the node, of its HTTP requests and of its process.
 
-use crate::backend::Backend;
+use crate::{backend::Backend, caller::Connection, pool::Pool};
 use axum::{
     Extension,
     http::{StatusCode, header},
@@ -9,14 +9,23 @@ use axum::{
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric, prometheus_text},
-    metrics::{gauge::ConstGauge, info::Info},
+    metrics::{
+        counter::ConstCounter,
+        family::Family,
+        gauge::{ConstGauge, Gauge},
+        info::Info,
+    },
     registry::{Metric, Registry},
 };
 use std::{fmt, sync::Arc};
 
-pub async fn get(Extension(registry): Extension<Arc<Registry>>) -> Response {
-    let mut text = String::new();
-    match prometheus_text::encode(&mut text, &registry) {
+pub async fn get(
+    Extension(registry): Extension<Arc<Registry>>,
+    connection: Option<Extension<Connection>>,
+) -> Response {
+    let connections = connection.and_then(|c| c.0.pool).map(|pool| connection_metrics(&pool));
+    let (mut text, mut registries) = (String::new(), connections.iter().chain([&*registry]));
+    match registries.try_for_each(|registry| prometheus_text::encode(&mut text, registry)) {
         Ok(()) => ([(header::CONTENT_TYPE, prometheus_text::CONTENT_TYPE)], text).into_response(),
         Err(fmt::Error) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }
@@ -38,6 +47,24 @@ pub fn registry(node: &impl Backend, requests: impl Metric) -> Registry {
     registry.register_collector(Box::new(process::ProcessMetrics));
     registry.register_collector(Box::new(UpstreamProblems(node.clone())));
     node.register_metrics(&mut registry);
+    registry
+}
+
+fn connection_metrics(pool: &Pool) -> Registry {
+    let mut registry = Registry::default();
+    let (max, free) = (pool.max as u64, pool.free.available_permits() as u64);
+    let help = "Open HTTP connections of this node";
+    registry.register("baton_http_connections", help, ConstGauge::new(max - free));
+    let help = "Maximum number of HTTP connections of this node";
+    registry.register("baton_http_connections_max", help, ConstGauge::new(max));
+    let help = "Idle HTTP connections that this node has closed at its limit";
+    registry.register("baton_http_connections_evicted", help, ConstCounter::new(pool.evictions()));
+    let largest = Family::<[(&str, String); 1], Gauge>::default();
+    if let Some((address, count)) = pool.largest_user() {
+        largest.get_or_create(&[("client", address.to_string())]).set(count as i64);
+    }
+    let help = "Open HTTP connections of the client address that has the most";
+    registry.register("baton_http_largest_client_connections", help, largest);
     registry
 }
 

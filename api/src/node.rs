@@ -100,8 +100,12 @@ impl Backend for Node {
     ) -> Result<Result<NodeChangeStatus, String>, BackendError> {
         Ok(Node::change_nodes(self, change).await?)
     }
-    async fn drain_node(&self, node: u64) -> Result<(), String> {
-        Node::drain_node(self, node).await
+    async fn set_draining(
+        &self,
+        node: u64,
+        draining: bool,
+    ) -> Result<Result<(), String>, BackendError> {
+        Ok(Node::set_draining(self, node, draining).await?)
     }
 
     fn cluster(&self) -> api::ClusterView {
@@ -155,6 +159,8 @@ fn cluster(v: ClusterStatus) -> api::ClusterView {
         alive: n.alive,
         draining: n.draining,
         version: n.version,
+        stall: n.stall,
+        clock_offset_ms: n.clock_offset_ms,
     };
     api::ClusterView {
         cluster_id: if v.cluster_id == 0 { None } else { Some(api::hex128(v.cluster_id)) },

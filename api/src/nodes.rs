@@ -35,10 +35,7 @@ async fn change<B: Backend>(
     node: &B,
     change: NodeChange,
 ) -> Result<Json<NodeChangeResponse>, ApiError> {
-    let status = node
-        .change_nodes(change)
-        .await?
-        .map_err(|reason| ApiError::new(code::INVALID_REQUEST, reason))?;
+    let status = node.change_nodes(change).await?.map_err(refused)?;
     Ok(Json(NodeChangeResponse { done: status.done, detail: status.detail }))
 }
 
@@ -47,8 +44,19 @@ pub async fn drain<B: Backend>(
     State(node): State<B>,
     InPath(id): InPath<u64>,
 ) -> Result<StatusCode, ApiError> {
-    match node.drain_node(id).await {
-        Ok(()) => Ok(StatusCode::NO_CONTENT),
-        Err(reason) => Err(ApiError::new(code::UNAVAILABLE, reason)),
-    }
+    node.set_draining(id, true).await?.map_err(refused)?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Lets a drained node accept leaderships again.
+pub async fn cancel_drain<B: Backend>(
+    State(node): State<B>,
+    InPath(id): InPath<u64>,
+) -> Result<StatusCode, ApiError> {
+    node.set_draining(id, false).await?.map_err(refused)?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+fn refused(reason: String) -> ApiError {
+    ApiError::new(code::INVALID_REQUEST, reason)
 }

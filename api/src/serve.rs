@@ -6,13 +6,18 @@
 #[cfg(not(madsim))]
 mod reserved;
 
-use crate::{caller::Connection, stopping::Stopping};
+use crate::{
+    caller::Connection,
+    pool::{Pool, Slot},
+    stopping::Stopping,
+};
 use axum::{
     Extension, Router,
     http::{HeaderValue, header},
 };
 use baton_api_types::{PROBLEM_JSON, Problem, code};
 use baton_security::{NodeTls, Stream};
+use http_body_util::BodyExt;
 use hyper::service::{Service, service_fn};
 use hyper_util::{rt::TokioIo, service::TowerToHyperService};
 use std::{
@@ -27,11 +32,14 @@ use std::{
 use tokio::{
     io::AsyncWriteExt,
     net::{TcpListener, TcpStream},
-    sync::{OwnedSemaphorePermit, Semaphore},
+    sync::Semaphore,
 };
 
 /// Maximum number of open connections. Above it, a node still answers health checks.
 pub const CONNECTIONS_MAX: usize = 10_000;
+/// A connection that was used more recently is not closed for another client. A member sends its next
+/// long poll at once.
+const EVICT_AFTER: Duration = Duration::from_secs(1);
 /// Time limit for open requests when the server stops.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for the first byte of a client that must use TLS.
@@ -95,13 +103,14 @@ pub async fn serve_until(
     connections_max: usize,
     tls: Option<Arc<NodeTls>>,
 ) {
-    let slots = Arc::new(Semaphore::new(connections_max));
+    let pool = Pool::new(connections_max, EVICT_AFTER);
+    let slots = &pool.free;
     let stop = Stop::new();
     let mut leaving = pin!(leaving);
     let router = router.layer(Extension(Stopping(stop.graceful.clone())));
     #[cfg(not(madsim))]
     let mut reserved =
-        reserved::ReservedConnections::new(router.clone(), tls.clone(), connections_max);
+        reserved::ReservedConnections::new(router.clone(), tls.clone(), pool.clone());
     let mut shutdown = pin!(shutdown);
     loop {
         let accepted = tokio::select! { biased;
@@ -113,15 +122,12 @@ pub async fn serve_until(
             accepted = listener.accept() => accepted,
         };
         match accepted {
-            Ok((stream, _)) => match slots.clone().try_acquire_owned() {
-                Ok(slot) => {
-                    let keep_alive = KeepAlive::new(KEEP_ALIVE, slots.clone(), connections_max);
-                    spawn_client(stream, &tls, &router, &stop, keep_alive, slot);
-                }
+            Ok((stream, client)) => match pool.take(Some(client.ip()), 0).await {
+                Some(slot) => spawn_client(stream, &tls, &router, &stop, slot),
                 #[cfg(not(madsim))]
-                Err(_) => reserved.accept(stream, stop.clone()),
+                None => reserved.accept(stream, stop.clone()),
                 #[cfg(madsim)]
-                Err(_) => {
+                None => {
                     tokio::spawn(reject_connection(stream, connections_max));
                 }
             },
@@ -149,13 +155,25 @@ fn spawn_client(
     tls: &Option<Arc<NodeTls>>,
     router: &Router,
     stop: &Stop,
-    keep_alive: Arc<KeepAlive>,
-    slot: OwnedSemaphorePermit,
+    slot: Arc<Slot>,
 ) {
     let (router, tls, stop) = (router.clone(), tls.clone(), stop.clone());
     tokio::spawn(async move {
-        serve_client(stream, tls, router, stop, IDLE_LIMITS, keep_alive).await;
-        drop(slot);
+        let keep_alive = KeepAlive::new(KEEP_ALIVE, slot.pool.free.clone(), slot.pool.max);
+        let served = serve_client(stream, tls, router, stop, IDLE_LIMITS, keep_alive, Some(&slot));
+        let evicted = async {
+            // A request may have arrived since the pool chose this connection.
+            loop {
+                slot.evicted().await;
+                if !slot.is_busy() {
+                    return;
+                }
+            }
+        };
+        tokio::select! { biased;
+            () = served => {}
+            () = evicted => {}
+        }
     });
 }
 
@@ -212,7 +230,7 @@ async fn connection(
     limits: IdleLimits,
 ) {
     let keep_alive = KeepAlive::new(limits.timeout, Arc::new(Semaphore::new(0)), 0);
-    serve_client(stream, tls, router, stop, limits, keep_alive).await
+    serve_client(stream, tls, router, stop, limits, keep_alive, None).await
 }
 
 async fn serve_client(
@@ -222,6 +240,7 @@ async fn serve_client(
     stop: Stop,
     limits: IdleLimits,
     keep_alive: Arc<KeepAlive>,
+    slot: Option<&Arc<Slot>>,
 ) {
     let _ = stream.set_nodelay(true);
     // A client that reads nothing would otherwise keep its connection, and its stream of events.
@@ -232,11 +251,12 @@ async fn serve_client(
         let probes = socket2::TcpKeepalive::new().with_time(PROBE_INTERVAL);
         let _ = socket.set_tcp_keepalive(&probes.with_interval(PROBE_INTERVAL));
     }
-    let mut client = Connection { address: stream.peer_addr().ok(), ..Connection::default() };
+    let (address, pool) = (stream.peer_addr().ok(), slot.map(|slot| slot.pool.clone()));
+    let mut client = Connection { address, pool, ..Connection::default() };
     let Some(tls) = tls else {
         #[cfg(madsim)]
         let stream = crate::flush_on_write::FlushOnWrite::new(stream);
-        return serve_http(stream, client, router, stop, limits, keep_alive).await;
+        return serve_http(stream, client, router, stop, limits, keep_alive, slot).await;
     };
     let accepted = tokio::select! { biased;
         _ = stop.graceful.acquire() => return,
@@ -244,7 +264,7 @@ async fn serve_client(
     };
     if let Some((stream, names)) = accepted {
         client.certificate_names = names.into();
-        serve_http(stream, client, router, stop, limits, keep_alive).await;
+        serve_http(stream, client, router, stop, limits, keep_alive, slot).await;
     }
 }
 
@@ -273,6 +293,7 @@ async fn serve_http(
     stop: Stop,
     limits: IdleLimits,
     keep_alive: Arc<KeepAlive>,
+    slot: Option<&Arc<Slot>>,
 ) {
     let mut http = hyper::server::conn::http1::Builder::new();
     http.max_buf_size(HEAD_BUFFER);
@@ -286,7 +307,7 @@ async fn serve_http(
     let service = service_fn(|mut request: hyper::Request<hyper::body::Incoming>| {
         request.extensions_mut().insert(client.clone());
         keep_alive.has_served.store(true, Ordering::Relaxed);
-        let (response, stop) = (router.call(request), &stop);
+        let (busy, response, stop) = (slot.map(Slot::busy), router.call(request), &stop);
         async move {
             let mut response = response.await;
             if let Ok(response) = &mut response
@@ -295,7 +316,12 @@ async fn serve_http(
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(header::CONNECTION, close);
             }
-            response
+            // The connection is busy until its body is sent, which a stream of events never is.
+            let with_body = move |error| {
+                let _until_dropped = &busy;
+                error
+            };
+            response.map(|response| response.map(|body| body.map_err(with_body)))
         }
     });
     let mut conn = pin!(http.serve_connection(TokioIo::new(stream), service));

@@ -3,7 +3,7 @@
 use crate::{
     backend::{Backend, BackendError},
     error::ApiError,
-    extract::{InBody, InPath, InQuery},
+    extract::{InBody, InLargeBody, InPath, InQuery},
     json::Json,
     metadata::{WithRevision, change_metadata, with_revision},
     page::paginate,
@@ -64,7 +64,7 @@ pub async fn layout<B: Backend>(
 pub async fn put_layout<B: Backend>(
     State(node): State<B>,
     InPath(topic): InPath<String>,
-    InBody(b): InBody<TopicLayout>,
+    InLargeBody(b, _permit): InLargeBody<TopicLayout>,
 ) -> Result<WithRevision<Json<TopicLayout>>, ApiError> {
     let name = TopicName::from(topic);
     let layout = Layout {

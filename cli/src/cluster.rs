@@ -10,6 +10,9 @@ use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
+/// The same as in the alert BatonClockWrong.
+const CLOCK_OFFSET_MAX_MS: u64 = 5_000;
+
 pub fn show(api: &Api) -> Result<Exit, Failure> {
     let (response, cluster) = read(api)?;
     if api.json {
@@ -62,7 +65,7 @@ pub fn status(api: &Api) -> Result<Exit, Failure> {
 pub fn exit(cluster: &ClusterView) -> Exit {
     if lost_quorum(cluster).is_some() {
         Exit::NoQuorum
-    } else if is_removed(cluster) || cluster.nodes.iter().any(|n| !n.alive) {
+    } else if is_removed(cluster) || cluster.nodes.iter().any(|n| !n.alive || n.stall.is_some()) {
         Exit::Unhealthy
     } else {
         Exit::Success
@@ -127,6 +130,9 @@ fn spare_text(cluster: &ClusterView) -> String {
         _ if has_dead => {
             "Another node can fail: NO. Start the dead nodes, or run `baton node replace`.".into()
         }
+        _ if cluster.nodes.iter().any(|n| n.stall.is_some()) => {
+            "Another node can fail: NO. Repair the stalled nodes.".into()
+        }
         _ if cluster.nodes.len() < 3 => format!(
             "Another node can fail: NO. The cluster has {}, and three can lose one: run `baton \
              node add`.",
@@ -148,6 +154,17 @@ fn upgrade_text(cluster: &ClusterView) -> Option<String> {
     ))
 }
 
+/// Why a node is stalled, and by how much its clock is wrong.
+pub fn node_problems(n: &NodeView) -> impl Iterator<Item = String> {
+    let stall = n.stall.as_ref().map(|why| format!("Node {} is stalled: {why}.", n.node_id));
+    let clock = n.clock_offset_ms.filter(|ms| ms.unsigned_abs() > CLOCK_OFFSET_MAX_MS).map(|ms| {
+        let direction = if ms > 0 { "ahead of" } else { "behind" };
+        let seconds = ms.unsigned_abs() / 1_000;
+        format!("The clock of node {} is {seconds} s {direction} the others: set it.", n.node_id)
+    });
+    stall.into_iter().chain(clock)
+}
+
 /// What keeps groups from working outside Baton.
 fn problems_text(cluster: &ClusterView) -> Option<String> {
     let line = |p: &ClusterProblem| match &p.group {
@@ -167,6 +184,7 @@ fn describe(cluster: &ClusterView) -> String {
         [Some(spare_text(cluster)), upgrade_text(cluster)]
             .into_iter()
             .flatten()
+            .chain(cluster.nodes.iter().flat_map(node_problems))
             .collect::<Vec<_>>()
             .join("\n"),
         String::new(),
@@ -184,6 +202,7 @@ fn node_row(cluster: &ClusterView, n: &NodeView) -> Vec<String> {
     let state = match (n.alive, n.draining) {
         _ if !n.voter => "joining",
         (false, _) => "DEAD",
+        _ if n.stall.is_some() => "STALLED",
         (true, true) => "draining",
         (true, false) => "ok",
     };
@@ -277,6 +296,21 @@ mod tests {
         }
         c.node_id = 4;
         assert!(describe(&c).contains("Node 4 was REMOVED"));
+        assert_eq!(exit(&c), Exit::Unhealthy);
+    }
+
+    #[test]
+    fn stalls_and_wrong_clocks_are_named() {
+        let mut c = cluster([true; 3]);
+        c.nodes[0].clock_offset_ms = Some(-9_400);
+        c.nodes[1].clock_offset_ms = Some(900);
+        assert!(describe(&c).contains("The clock of node 1 is 9 s behind the others"));
+        assert!(!describe(&c).contains("clock of node 2"));
+        assert_eq!(exit(&c), Exit::Success);
+        c.nodes[2].stall = Some("its disk".into());
+        assert!(
+            describe(&c).contains("STALLED") && describe(&c).contains("3 is stalled: its disk")
+        );
         assert_eq!(exit(&c), Exit::Unhealthy);
     }
 

@@ -58,6 +58,9 @@ pub fn run(connection: &Connection, local: bool) -> Result<Exit, Failure> {
     if let Some(lost) = lost {
         print(&lost);
     }
+    for problem in view.iter().flat_map(|v| &v.nodes).flat_map(cluster::node_problems) {
+        print(&problem);
+    }
     let row = |c: Checked| {
         let id = c.node.map_or_else(String::new, |id| id.to_string());
         vec![id, c.address, c.reason.unwrap_or_else(|| "ready".into())]
@@ -159,10 +162,17 @@ impl Client {
                 *answer = second;
             }
         }
+        // A stalled node may be unable to answer, but it has told the others why.
+        let stall = |id| {
+            let node = view?.nodes.iter().find(|n| Some(n.node_id) == id)?;
+            node.stall.as_ref().map(|why| format!("stalled: {why}"))
+        };
         let checked = targets.into_iter().zip(answers).map(|(t, answer)| Checked {
             node: t.node,
             address: t.addresses[0].clone(),
-            reason: t.removed.or(answer.err().map(|e| Failure::from(e).message)),
+            reason: (t.removed).or(answer
+                .err()
+                .map(|e| stall(t.node).unwrap_or_else(|| Failure::from(e).message))),
         });
         Ok((checked.collect(), view.cloned()))
     }

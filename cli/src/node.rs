@@ -37,7 +37,8 @@ pub enum Command {
     },
     /// Remove a node for good and wait until the others have its share
     ///
-    /// Asks first if no other node could fail afterwards.
+    /// Asks first if no other node could fail afterwards, and is refused if no quorum would be left.
+    /// For a node that is still joining, it cancels `add` or `replace`.
     Remove {
         node: u64,
         /// Do not ask
@@ -45,7 +46,12 @@ pub enum Command {
         yes: bool,
     },
     /// Transfer the leaderships of a node to others, before its machine restarts
-    Drain { node: u64 },
+    Drain {
+        node: u64,
+        /// Let the node accept leaderships again
+        #[arg(long)]
+        cancel: bool,
+    },
 }
 
 pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
@@ -67,7 +73,13 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
             print(&format!("removed node {node}; stop its process and never start it again"));
             Ok(Exit::Success)
         }
-        Command::Drain { node } => {
+        Command::Drain { node, cancel: true } => {
+            require_member(&api.get("/v1/cluster")?, node)?;
+            api.send(Method::DELETE, &format!("/v1/nodes/{node}/drain"))?;
+            print(&format!("node {node} accepts leaderships again"));
+            Ok(Exit::Success)
+        }
+        Command::Drain { node, .. } => {
             require_member(&api.get("/v1/cluster")?, node)?;
             api.send(Method::POST, &format!("/v1/nodes/{node}/drain"))?;
             wait(|| {
@@ -75,7 +87,9 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
                 let led = cluster.shards.iter().filter(|s| s.leader == Some(node)).count();
                 Ok(NodeChangeResponse { done: led == 0, detail: format!("it leads {led} shards") })
             })?;
-            print(&format!("node {node} accepts no leadership until it restarts"));
+            print(&format!(
+                "node {node} accepts no leadership until it restarts or the drain is cancelled"
+            ));
             Ok(Exit::Success)
         }
     }
@@ -92,8 +106,13 @@ fn require_member(cluster: &ClusterView, node: u64) -> Result<(), Failure> {
 
 /// What the cluster loses with a node, if no other one could fail afterwards.
 fn removal_warning(cluster: &ClusterView, node: u64) -> Option<String> {
-    let rest: Vec<&NodeView> = cluster.nodes.iter().filter(|n| n.node_id != node).collect();
+    let rest: Vec<&NodeView> =
+        cluster.nodes.iter().filter(|n| n.node_id != node && n.voter).collect();
     let dead = rest.iter().filter(|n| !n.alive).count();
+    // A joining node has no vote to lose, and the server refuses a removal that leaves no quorum.
+    if cluster.nodes.iter().any(|n| n.node_id == node && !n.voter) || 2 * dead >= rest.len() {
+        return None;
+    }
     // The metadata has a copy on every node, a shard on three, in the worst case on those that are
     // dead.
     let spare = |copies: usize| (copies.saturating_sub(1) / 2).saturating_sub(dead);
@@ -209,6 +228,7 @@ mod tests {
             let node_of = |(id, alive): (u64, &bool)| NodeView {
                 node_id: id,
                 alive: *alive,
+                voter: true,
                 ..Default::default()
             };
             let nodes = (1..).zip(alive).map(node_of).collect();

@@ -3,7 +3,7 @@
 //! Safety does not depend on this module, because Raft executes every transfer.
 
 use crate::{
-    forward::{self, PeerRequest, PeerResponse},
+    forward::{self, NodeStatus, PeerRequest, PeerResponse},
     inner::{Inner, META},
     placement,
 };
@@ -20,12 +20,12 @@ const BALANCE_INTERVAL: Duration = Duration::from_millis(2_000);
 /// The time that nodes need to learn of a new leader.
 const TRANSFER_TIME: Duration = Duration::from_millis(300);
 const DRAIN_MS: u64 = 8_000;
-const PING_TIMEOUT: Duration = Duration::from_millis(300);
+pub const PING_TIMEOUT: Duration = Duration::from_millis(300);
 
 impl Inner {
     /// Whether other nodes must not transfer leaderships to this one.
     pub fn refuses_leaderships(&self) -> bool {
-        self.draining.load(Ordering::Acquire) || self.gives_way()
+        self.draining.load(Ordering::Acquire) || self.gives_way() || self.is_stalled()
     }
 
     /// Whether the disk of this node is full and others, which have space, should lead its groups.
@@ -64,19 +64,30 @@ pub async fn exchange_status(inner: Arc<Inner>) {
 }
 
 async fn exchange_status_with(inner: Arc<Inner>, node: NodeId) {
-    let ping = PeerRequest::Ping(inner.own_status());
-    match forward::call(&inner, node, &ping, STATUS_INTERVAL).await {
-        Ok(PeerResponse::Pong(status)) => inner.receive_status(node, status),
-        _ => inner.note_silence(node),
+    let status = inner.own_status();
+    if ping(&inner, node, status, STATUS_INTERVAL).await.is_none() {
+        inner.note_silence(node);
     }
+}
+
+/// Sends the status of this node to a peer, and returns that of the peer if it answers in time.
+pub async fn ping(
+    inner: &Inner,
+    node: NodeId,
+    own: NodeStatus,
+    timeout: Duration,
+) -> Option<NodeStatus> {
+    let sent = inner.now();
+    let response = forward::call(inner, node, &PeerRequest::Ping(own), timeout).await;
+    let Ok(PeerResponse::Pong(status)) = response else { return None };
+    inner.compare_clock(node, status.details.wall_us, sent);
+    inner.receive_status(node, status.clone());
+    Some(status)
 }
 
 /// Whether the node answers now and accepts leaderships.
 async fn accepts_leaderships(inner: &Inner, node: NodeId) -> bool {
-    matches!(
-        forward::call(inner, node, &PeerRequest::Ping(inner.own_status()), PING_TIMEOUT).await,
-        Ok(PeerResponse::Pong(status)) if !status.draining
-    )
+    ping(inner, node, inner.own_status(), PING_TIMEOUT).await.is_some_and(|status| !status.draining)
 }
 
 /// Distributes the leaderships evenly over the nodes, until this node stops.
@@ -121,12 +132,11 @@ fn led_groups(inner: &Inner) -> impl Iterator<Item = u16> {
 }
 
 /// Transfers all leaderships, including that of the meta group. Long polls end when this node steps
-/// down.
+/// down. The caller has marked the node as draining.
 pub async fn drain(inner: &Inner) {
-    inner.draining.store(true, Ordering::Release);
     let _one_at_a_time = inner.transferring.lock().await;
     let end = inner.now() + DRAIN_MS;
-    while inner.now() < end {
+    while inner.now() < end && inner.draining.load(Ordering::Acquire) {
         // This also reports the draining state, so that no node transfers a leadership back.
         let mut targets = Vec::new();
         for node in inner.other_nodes() {
@@ -134,30 +144,35 @@ pub async fn drain(inner: &Inner) {
                 targets.push(node);
             }
         }
-        let led: Vec<u16> = led_groups(inner).collect();
-        if led.is_empty() {
+        if led_groups(inner).next().is_none() {
             return;
         }
         if targets.is_empty() {
             tracing::warn!("no other node is available: this node keeps its leaderships");
             return;
         }
-        for (i, no) in led.into_iter().enumerate() {
-            let Some(group) = inner.group(no) else { continue };
-            let voters = group.voters();
-            let mut next = targets.iter().cycle().skip(i).take(targets.len());
-            if let Some(to) = next.find(|node| voters.contains(node)).copied()
-                && let Err(reason) = group.transfer_leadership_to(to).await
-            {
-                tracing::debug!(group = no, to, %reason, "leadership not transferred");
-            }
-        }
+        hand_over(inner, &targets).await;
         // A transfer usually takes a few ms.
         for _ in 0..20 {
             tokio::time::sleep(TRANSFER_TIME / 20).await;
             if led_groups(inner).next().is_none() {
                 return;
             }
+        }
+    }
+}
+
+/// Asks these nodes to take over the Raft groups that this node leads.
+pub async fn hand_over(inner: &Inner, targets: &[NodeId]) {
+    let led: Vec<u16> = led_groups(inner).collect();
+    for (i, no) in led.into_iter().enumerate() {
+        let Some(group) = inner.group(no) else { continue };
+        let voters = group.voters();
+        let mut next = targets.iter().cycle().skip(i).take(targets.len());
+        if let Some(to) = next.find(|node| voters.contains(node)).copied()
+            && let Err(reason) = group.transfer_leadership_to(to).await
+        {
+            tracing::debug!(group = no, to, %reason, "leadership not transferred");
         }
     }
 }

@@ -3,33 +3,42 @@
 //! Leases and sessions use a clock that includes suspended time, so that they have expired after a
 //! suspension.
 
+use crate::wall_clock::PeerClocks;
 use baton_coordinator::{shard::Now, types::ids::Millis};
 use std::{fmt, sync::Arc};
 
 /// A source of both clocks. Tests can replace it.
 #[derive(Clone, Default)]
-pub struct Clock(Option<Arc<dyn Fn() -> Now + Send + Sync>>);
+pub struct Clock {
+    custom: Option<Arc<dyn Fn() -> Now + Send + Sync>>,
+    pub(crate) peers: Arc<PeerClocks>,
+}
 
 impl Clock {
     /// The clocks of the operating system, or of the simulation.
     pub fn system() -> Clock {
-        Clock(None)
+        Clock::default()
     }
 
     /// A clock for tests, for example one that drifts. `mono_ms` must never decrease.
     pub fn custom(read: impl Fn() -> Now + Send + Sync + 'static) -> Clock {
-        Clock(Some(Arc::new(read)))
+        Clock { custom: Some(Arc::new(read)), ..Clock::default() }
     }
 
+    /// Both clocks. The wall clock is that of this machine as far as the other nodes agree.
     pub fn now(&self) -> Now {
-        self.0
-            .as_ref()
-            .map_or_else(|| Now { mono_ms: mono_ms(), wall_us: wall_us() }, |read| read())
+        self.peers.correct(self.own())
+    }
+
+    /// Both clocks of this machine.
+    pub(crate) fn own(&self) -> Now {
+        let system = || Now { mono_ms: mono_ms(), wall_us: wall_us() };
+        self.custom.as_ref().map_or_else(system, |read| read())
     }
 
     /// The clock of leases and sessions. Cheaper than [`now`](Clock::now), which reads both clocks.
     pub fn mono_ms(&self) -> Millis {
-        self.0.as_ref().map_or_else(mono_ms, |read| read().mono_ms)
+        self.custom.as_ref().map_or_else(mono_ms, |read| read().mono_ms)
     }
 }
 

@@ -27,6 +27,10 @@ pub struct NodeConfig {
     /// The number of shards, 1 to 256. It can never change.
     pub shards: u16,
     pub limits: Limits,
+    /// How many bytes of state this node accepts, see [`state_budget`](crate::state_budget).
+    pub state_budget: u64,
+    /// A node that has made no progress for this time is stalled.
+    pub stall_ms: u64,
     /// The topics follow those of a Kafka cluster, so users cannot change them here.
     pub topics_from_upstream: bool,
     /// The field `node` above replaces `raft.node`.
@@ -54,6 +58,8 @@ impl Default for NodeConfig {
             place_shards: true,
             shards: 8,
             limits: Limits::default(),
+            state_budget: crate::state_budget(8 << 30),
+            stall_ms: 4_000,
             topics_from_upstream: false,
             raft: RaftConfig::default(),
             directory: 0,

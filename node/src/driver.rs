@@ -9,6 +9,7 @@ mod leadership;
 mod lease_check;
 
 use crate::{
+    budget::NodeBudget,
     clock::Clock,
     state_machine::{SharedMetadata, SharedShard},
 };
@@ -142,6 +143,7 @@ pub struct ShardDriver {
     node: u64,
     shared: Arc<SharedShard>,
     meta: Arc<SharedMetadata>,
+    budget: Arc<NodeBudget>,
     /// The revision of the metadata that the shard has.
     metadata_revision: u64,
     /// The cluster exists. Before that the shard accepts only offsets from a backup.
@@ -196,6 +198,7 @@ impl ShardDriver {
         node: u64,
         shared: Arc<SharedShard>,
         meta: Arc<SharedMetadata>,
+        budget: Arc<NodeBudget>,
         group: GroupHandle,
         clock: Clock,
         requests: mpsc::Receiver<ShardMessage>,
@@ -205,6 +208,7 @@ impl ShardDriver {
             node,
             shared,
             meta,
+            budget,
             metadata_revision: 0,
             cluster_exists: false,
             group,

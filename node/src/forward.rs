@@ -21,7 +21,11 @@ use baton_coordinator::{
 };
 use baton_raft::{NodeId, PeerError};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 /// How long this node works on a forwarded request that states no limit.
 const DEFAULT_WAIT_MS: u64 = 60_000;
@@ -79,6 +83,19 @@ pub struct NodeDetails {
     pub version: Option<String>,
     /// See [`Node::set_problems`](crate::Node::set_problems).
     pub problems: Vec<ClusterProblem>,
+    /// Why the node makes no progress.
+    pub stall: Option<String>,
+    /// The wall clock of the node's machine, in µs.
+    pub wall_us: Option<u64>,
+    /// The bytes of its state budget that the node does not use.
+    pub free_bytes: Option<u64>,
+}
+
+impl NodeDetails {
+    /// Whether the node can store log entries now.
+    pub fn can_store(&self) -> bool {
+        !self.disk_full && self.stall.is_none()
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -104,6 +121,8 @@ pub enum PeerRequest {
     HasLeft {
         shard: u16,
     },
+    /// The receiver accepts leaderships again. Versions before 0.3 answer that they cannot read it.
+    CancelDrain,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -278,10 +297,13 @@ pub async fn handle_peer_request(inner: &Arc<Inner>, from: NodeId, body: Vec<u8>
             PeerResponse::NodesChanged(inner.change_nodes(&change).await)
         }
         PeerRequest::Drain => {
+            // Before the response, so that a cancellation cannot overtake it.
+            inner.draining.store(true, Ordering::Release);
             let this = inner.clone();
             inner.spawn(async move { balance::drain(&this).await });
             PeerResponse::Transferred(Ok(()))
         }
+        PeerRequest::CancelDrain => PeerResponse::Transferred(inner.cancel_own_drain()),
         PeerRequest::ReadShards(queries) => {
             PeerResponse::ShardsRead(inner.read_held_shards(&queries).await)
         }

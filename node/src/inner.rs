@@ -1,6 +1,7 @@
 //! The state that the parts of a node share.
 
 use crate::{
+    budget::NodeBudget,
     config::NodeConfig,
     forward::NodeStatus,
     outages::Outages,
@@ -43,6 +44,11 @@ pub struct Inner {
     /// The Raft groups of this node run.
     pub formed: AtomicBool,
     pub draining: AtomicBool,
+    /// The drain cannot be cancelled, because the process exits.
+    pub stopping: AtomicBool,
+    /// Why this node makes no progress.
+    pub stall: Mutex<Option<String>>,
+    pub budget: Arc<NodeBudget>,
     /// Held while this node transfers its leaderships.
     pub transferring: tokio::sync::Mutex<()>,
     /// Requests a status of all peers now.
@@ -59,17 +65,23 @@ pub struct Inner {
 }
 
 impl Inner {
-    pub fn new(config: NodeConfig) -> Arc<Inner> {
+    pub fn new(mut config: NodeConfig) -> Arc<Inner> {
+        // Several nodes of a process may have been given clones of one clock.
+        config.clock.peers = Arc::default();
         let shards: Vec<_> =
             (0..config.shards).map(|s| SharedShard::new(s, config.limits.clone())).collect();
+        let meta = SharedMetadata::new(shards.clone());
         Arc::new(Inner {
             started: config.clock.mono_ms(),
             raft: OnceLock::new(),
-            meta: SharedMetadata::new(shards.clone()),
+            budget: NodeBudget::new(config.state_budget, meta.clone(), shards.clone()),
+            meta,
             shards,
             peers: Mutex::default(),
             formed: AtomicBool::new(false),
             draining: AtomicBool::new(false),
+            stopping: AtomicBool::new(false),
+            stall: Mutex::default(),
             transferring: tokio::sync::Mutex::default(),
             status_wanted: Notify::new(),
             registered: AtomicBool::new(false),
@@ -127,6 +139,12 @@ impl Inner {
 
     /// The leader of Raft group `no`, as far as this node knows.
     pub fn leader(&self, no: u16) -> Option<NodeId> {
+        // With a stalled disk this node cannot store a vote, so it does not learn of new leaders.
+        if self.is_stalled()
+            && let Some(report) = self.peer_report(no)
+        {
+            return report.leader;
+        }
         if self.holds(no) { self.raft.get()?.leader(no) } else { self.report(no).leader }
     }
 

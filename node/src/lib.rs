@@ -29,15 +29,19 @@
 //! `replicas.rs` removes the data of shards that have moved to other nodes,
 //! and `shard_reads.rs` reads the shards that other nodes hold. `quorum.rs` notices the loss of a
 //! quorum, `client_load.rs` limits the clients that wait for a shard, and `upgrade.rs` raises the
-//! feature level of the cluster.
+//! feature level of the cluster. `drain.rs` starts and cancels drains, `stall.rs` notices that this
+//! node cannot work, `budget.rs` accounts for its memory, and `wall_clock.rs` compares its clock with
+//! those of its peers.
 
 mod addresses;
 mod balance;
 mod bootstrap;
+mod budget;
 mod changes;
 mod client_load;
 mod clock;
 mod config;
+mod drain;
 mod driver;
 mod errors;
 mod events;
@@ -56,6 +60,7 @@ mod quorum;
 mod replicas;
 mod routing;
 mod shard_reads;
+mod stall;
 mod start;
 mod state_machine;
 mod status;
@@ -63,7 +68,9 @@ mod step_time;
 #[cfg(all(test, not(madsim)))]
 mod stored_formats;
 mod upgrade;
+mod wall_clock;
 
+pub use budget::state_budget;
 pub use clock::Clock;
 pub use config::NodeConfig;
 pub use errors::{MetaRequestError, RequestError, StartError};

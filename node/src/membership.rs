@@ -7,10 +7,13 @@
 //! interrupted therefore continues by itself once the meta group has its new voters, and before that
 //! the same request continues it.
 //!
+//! A change is refused if it would leave no quorum of working nodes (`safety.md` 40).
+//!
 //! A new node receives a vote only after it has registered its data directory and has caught up, so
 //! a node id whose directory was lost never votes again (`safety.md` 22).
 
 use crate::{
+    drain::State,
     errors::MetaRequestError,
     forward::{self, PeerCallError, PeerRequest, PeerResponse},
     inner::{Inner, META},
@@ -29,7 +32,6 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time without an answer of a node until others get its votes. A restart takes less.
 const LOST_MS: Millis = 10_000;
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A change of the nodes of the cluster. With both fields a node replaces another.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,14 +82,6 @@ impl Inner {
         (META..=self.config.shards).filter(|no| self.leader(*no) == Some(node)).count()
     }
 
-    /// Asks a node to transfer its leaderships to others. It accepts none until it restarts.
-    pub async fn start_drain(&self, node: NodeId) -> Result<(), String> {
-        match forward::call(self, node, &PeerRequest::Drain, DRAIN_TIMEOUT).await {
-            Ok(_) => Ok(()),
-            Err(PeerCallError::NotExecuted(r) | PeerCallError::OutcomeUnknown(r)) => Err(r),
-        }
-    }
-
     /// One step of a change. The error says why the change is refused.
     pub async fn change_nodes(&self, change: &NodeChange) -> Result<NodeChangeStatus, String> {
         let meta = self.group(META).ok_or("this node is starting")?;
@@ -98,6 +92,11 @@ impl Inner {
             return pending("the leader of the meta group or its voters are changing".into());
         };
         let mut wanted = voters.clone();
+        wanted.extend(change.add.iter().map(|(node, _)| *node));
+        wanted.retain(|node| change.remove != Some(*node));
+        if wanted != voters || change.add.is_some() {
+            self.check_change(change, &voters, &wanted).await?;
+        }
         if let Some((node, address)) = &change.add {
             match meta.members().get(node) {
                 Some(known) if known != address => {
@@ -109,20 +108,20 @@ impl Inner {
             if !voters.contains(node) && catch_up(&meta, *node, address).await != Ok(true) {
                 return pending(format!("node {node} at {address} has not caught up yet"));
             }
-            wanted.insert(*node);
         }
-        if let Some(node) = change.remove {
-            wanted.remove(&node);
-        }
-        if wanted.is_empty() {
-            return Err("the last node of a cluster cannot be removed".into());
+        // Cancels the addition of a node that has no vote yet.
+        if let Some(node) = change.remove.filter(|node| !voters.contains(node))
+            && meta.members().contains_key(&node)
+            && let Err(reason) = in_time(meta.remove_learners([node].into())).await
+        {
+            return pending(reason);
         }
         // A removed node no longer learns the voters of the meta group, so it must lead no shard.
         if let Some(node) = change.remove.filter(|node| voters.contains(node))
             && (self.is_available(node) || self.led_by(node) > 0)
         {
             // A node that does not answer loses its leaderships anyway.
-            let _ = self.start_drain(node).await;
+            let _ = self.send_drain(node, true).await;
             return pending(format!("node {node} transfers its leaderships"));
         }
         if wanted != voters {
@@ -144,6 +143,43 @@ impl Inner {
         })
     }
 
+    /// Refuses a change after which no quorum of the nodes would work. A new node counts as working:
+    /// it gets its vote only when it has caught up.
+    async fn check_change(
+        &self,
+        change: &NodeChange,
+        voters: &Nodes,
+        wanted: &Nodes,
+    ) -> Result<(), String> {
+        if let Some((node, _)) = change.add.as_ref().filter(|(n, _)| change.remove == Some(*n)) {
+            return Err(format!("node {node} cannot replace itself: use a new node id"));
+        }
+        if wanted.is_empty() {
+            return Err("the last node of a cluster cannot be removed".into());
+        }
+        if wanted == voters {
+            return Ok(());
+        }
+        let states = self.node_states(&(voters & wanted)).await;
+        let down: Nodes =
+            states.iter().filter(|(_, s)| **s == State::Down).map(|(n, _)| *n).collect();
+        if wanted.len() - down.len() <= wanted.len() / 2 {
+            let (wanted, down) = (list(wanted), list(&down));
+            return Err(format!(
+                "nodes {wanted} would have no quorum, because these are down or cannot store \
+                 entries: {down}. Start, replace or remove them first"
+            ));
+        }
+        if wanted.is_subset(voters) && states.values().all(|s| *s != State::Available) {
+            return Err(format!(
+                "no other node could take over: nodes {} are draining or down. Run `baton node \
+                 drain NODE --cancel` first",
+                list(wanted)
+            ));
+        }
+        Ok(())
+    }
+
     /// The voters that each shard should have if the cluster has these nodes. Empty while this node
     /// does not know the voters of all shards.
     fn wanted_voters(&self, cluster: &Nodes) -> BTreeMap<u16, Nodes> {
@@ -162,7 +198,7 @@ impl Inner {
 }
 
 /// For example `1, 2, 4`.
-fn list(nodes: &Nodes) -> String {
+pub fn list(nodes: &Nodes) -> String {
     nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
 }
 

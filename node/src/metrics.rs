@@ -38,10 +38,15 @@ impl Collector for NodeMetrics {
     fn encode(&self, encoder: DescriptorEncoder) -> Result {
         let (inner, mut samples) = (&*self.0, Samples(encoder));
         add_node(&mut samples, inner)?;
+        add_health(&mut samples, inner)?;
         add_raft_groups(&mut samples, inner)?;
         if let Some(raft) = inner.raft.get() {
             add_log(&mut samples, raft)?;
             add_disk(&mut samples, inner)?;
+        }
+        // The rest needs the locks of the shards, which may never become free.
+        if inner.is_stalled() {
+            return Ok(());
         }
         add_shards(&mut samples, inner)?;
         GroupTotals::of(inner).add_to(&mut samples)?;
@@ -108,6 +113,29 @@ fn add_node(samples: &mut Samples, inner: &Inner) -> Result {
         "baton_metadata_revision",
         "Revision of topics and settings that this node has applied.",
         image.revision,
+    )
+}
+
+fn add_health(samples: &mut Samples, inner: &Inner) -> Result {
+    samples.gauge(
+        "baton_stalled_nodes",
+        "Nodes whose disk, shards or threads make no progress, as this node sees it.",
+        inner.cluster().nodes.iter().filter(|node| node.stall.is_some()).count(),
+    )?;
+    samples.gauge(
+        "baton_clock_offset_seconds",
+        "How far the wall clock of this node is ahead of that of the cluster.",
+        inner.clock_offset_ms(inner.config.node).unwrap_or(0) as f64 / 1e3,
+    )?;
+    samples.gauge(
+        "baton_state_bytes",
+        "Estimated memory of the groups, offsets and topics on this node.",
+        inner.budget.used(),
+    )?;
+    samples.gauge(
+        "baton_state_budget_bytes",
+        "State that this node accepts. Above it, requests that add state are refused.",
+        inner.config.state_budget,
     )
 }
 

@@ -23,7 +23,12 @@ use baton_coordinator::{
 };
 use baton_raft::{BoxFuture, GroupHandle};
 use prometheus_client::registry::Registry;
-use std::{io, ops::Range, sync::Arc, time::Duration};
+use std::{
+    io,
+    ops::Range,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 /// A running node. Cheap to clone.
 #[derive(Clone)]
@@ -214,10 +219,20 @@ impl Node {
         Box::pin(async move { self.0.request_node_change(change).await })
     }
 
-    /// Starts to transfer the leaderships of a node to others. It accepts none until it restarts.
-    /// The error says why that is not possible.
-    pub fn drain_node(&self, node: u64) -> BoxFuture<'_, Result<(), String>> {
-        Box::pin(async move { self.0.start_drain(node).await })
+    /// Starts to transfer the leaderships of a node to others, or with `draining` false lets it
+    /// accept leaderships again. The inner error says why it is refused.
+    pub fn set_draining(
+        &self,
+        node: u64,
+        draining: bool,
+    ) -> BoxFuture<'_, Result<Result<(), String>, MetaRequestError>> {
+        Box::pin(async move { self.0.set_draining(node, draining).await })
+    }
+
+    /// The Unix time in µs on which the nodes agree. After a start it waits for the clocks of the
+    /// peers, at most for 3 s.
+    pub async fn wall_us(&self) -> u64 {
+        self.0.agreed_wall_us().await
     }
 
     /// The HTTP address of the node that leads the group.
@@ -245,6 +260,8 @@ impl Node {
     /// Transfers all leaderships to other nodes, within 8 s. Call it before
     /// [`shutdown`](Node::shutdown), so that clients do not wait for elections.
     pub fn drain(&self) -> BoxFuture<'_, ()> {
+        self.0.stopping.store(true, Ordering::Release);
+        self.0.draining.store(true, Ordering::Release);
         Box::pin(async move { balance::drain(&self.0).await })
     }
 

@@ -54,6 +54,11 @@ impl Inner {
         if self.was_removed() {
             return Err(REMOVED.into());
         }
+        if let Some(stall) = self.stall()
+            && self.other_nodes().any(|node| self.is_available(node))
+        {
+            return Err(format!("this node is stalled: {stall}"));
+        }
         if self.draining.load(Ordering::Acquire) {
             return Err("this node is draining".into());
         }

@@ -83,7 +83,7 @@ impl Inner {
     }
 
     /// The report of the leader with the newest term, or of another node that holds the shard.
-    fn peer_report(&self, no: u16) -> Option<ShardReport> {
+    pub fn peer_report(&self, no: u16) -> Option<ShardReport> {
         let (now, peers) = (self.now(), lock(&self.peers));
         let reports = peers.iter().filter(|(_, peer)| peer.is_alive(now));
         let reports = reports.filter_map(|(node, peer)| {
@@ -101,8 +101,7 @@ impl Inner {
             let report = self.report(no);
             let is_ready = |node: &&NodeId| {
                 let ready = report.ready.as_ref();
-                ready.map_or_else(|| answers(node), |r| r.contains(node))
-                    && !self.has_full_disk(**node)
+                ready.map_or_else(|| answers(node), |r| r.contains(node)) && self.can_store(**node)
             };
             let ready = report.voters.iter().filter(is_ready).count();
             report.quorum.then_some(ready.saturating_sub(report.voters.len() / 2 + 1) as u64)
@@ -110,10 +109,12 @@ impl Inner {
         (META..=self.config.shards).map(spare).min()?
     }
 
-    /// A node with a full disk takes no entries, although it answers.
-    fn has_full_disk(&self, node: NodeId) -> bool {
-        let reported = || lock(&self.peers).get(&node).is_some_and(|p| p.status.details.disk_full);
-        if node == self.config.node { self.is_disk_full() } else { reported() }
+    /// A node that is stalled, or whose disk is full, takes no entries although it answers.
+    fn can_store(&self, node: NodeId) -> bool {
+        if node == self.config.node {
+            return !self.is_disk_full() && !self.is_stalled();
+        }
+        lock(&self.peers).get(&node).is_none_or(|p| p.status.details.can_store())
     }
 
     /// What this node reports to its peers, by Raft group.

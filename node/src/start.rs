@@ -10,7 +10,7 @@ use crate::{
     inner::{Inner, META},
     membership,
     node::Node,
-    quorum, replicas,
+    quorum, replicas, stall,
     state_machine::{MetaStateMachine, ShardStateMachine, SharedShard, lock},
     upgrade,
 };
@@ -90,6 +90,7 @@ fn run(
             return Err(e);
         }
         inner.formed.store(true, Ordering::Release);
+        inner.await_peer_clocks();
         inner.shards.iter().for_each(|shard| inner.start_driver(shard));
         inner.spawn(bootstrap::initialize_groups(inner.clone()));
         inner.spawn(bootstrap::register(inner.clone()));
@@ -100,6 +101,7 @@ fn run(
         inner.spawn(addresses::follow(inner.clone()));
         inner.spawn(membership::place_shards(inner.clone()));
         inner.spawn(replicas::remove_moved(inner.clone()));
+        lock(&inner.tasks).push(raft.spawn(Box::pin(stall::watch(inner.clone(), raft.clone()))));
         Ok(node)
     })
 }
@@ -204,6 +206,7 @@ impl Inner {
             self.config.node,
             shard.clone(),
             self.meta.clone(),
+            self.budget.clone(),
             group,
             self.config.clock.clone(),
             requests,

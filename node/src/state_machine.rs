@@ -57,6 +57,10 @@ pub struct SharedShard {
     pub latency: ShardLatency,
     pub longest_step: LongestStep,
     pub client_load: Arc<ClientLoad>,
+    /// The estimated size of the state, for readers without the lock.
+    pub bytes: AtomicU64,
+    /// Held while a job runs, for each kind of job.
+    pub job_turns: [tokio::sync::Mutex<()>; 3],
     /// The term in which the leader of the shard reports that this node has no vote in it, or 0.
     pub moved_in: AtomicU64,
     /// The queue of the driver. None until the node has started.
@@ -89,6 +93,8 @@ impl SharedShard {
             latency: ShardLatency::default(),
             longest_step: LongestStep::default(),
             client_load: Arc::default(),
+            bytes: AtomicU64::new(0),
+            job_turns: Default::default(),
             moved_in: AtomicU64::new(0),
             requests: Mutex::default(),
         })

@@ -113,6 +113,10 @@ pub struct ClusterNode {
     pub draining: bool,
     /// None until the node has reported it.
     pub version: Option<String>,
+    /// Why the node makes no progress.
+    pub stall: Option<String>,
+    /// How far its wall clock is ahead of that of the cluster, in ms. None if that is unknown.
+    pub clock_offset_ms: Option<i64>,
 }
 
 /// The Raft group of a shard as one node sees it.
@@ -148,6 +152,15 @@ impl Inner {
 
     /// The status that this node sends to its peers.
     pub fn own_status(&self) -> NodeStatus {
+        let mut status = self.brief_status();
+        if status.details.stall.is_none() {
+            status.details.silent_groups = self.own_silent_groups();
+        }
+        status
+    }
+
+    /// The status without what needs the lock of a shard.
+    pub fn brief_status(&self) -> NodeStatus {
         NodeStatus {
             http: self.config.http_advertise.clone(),
             phase: self.phase(),
@@ -159,10 +172,13 @@ impl Inner {
             details: NodeDetails {
                 peer_address: self.config.peers.get(&self.config.node).cloned().unwrap_or_default(),
                 disk_full: self.is_disk_full(),
-                silent_groups: self.own_silent_groups(),
+                silent_groups: BTreeMap::new(),
                 newest_level_since_ms: upgrade::newest_level_since_ms(self),
                 version: Some(upgrade::version()),
                 problems: lock(&self.problems).clone(),
+                stall: self.stall(),
+                wall_us: Some(self.config.clock.own().wall_us),
+                free_bytes: Some(self.budget.own_free()),
             },
         }
     }
@@ -184,6 +200,10 @@ impl Inner {
         let peer = PeerStatus { status, at, answers: silence.is_some_and(|ms| ms <= ANSWERS_MS) };
         self.follow_moves(from, &peer);
         lock(&self.peers).insert(from, peer);
+        self.follow_peer_budgets();
+        if !self.config.clock.peers.are_compared(self.now()) {
+            self.status_wanted.notify_one();
+        }
     }
 
     /// A peer has not answered the status of this node.
@@ -202,7 +222,7 @@ impl Inner {
     /// Whether a node is alive and accepts leaderships.
     pub fn is_available(&self, node: NodeId) -> bool {
         if node == self.config.node {
-            return !self.draining.load(Ordering::Acquire);
+            return !self.draining.load(Ordering::Acquire) && !self.is_stalled();
         }
         let now = self.now();
         lock(&self.peers).get(&node).is_some_and(|p| p.is_alive(now) && !p.status.draining)
@@ -340,12 +360,22 @@ impl Inner {
             } else {
                 peers.get(id).and_then(|p| p.status.details.version.clone())
             },
+            stall: if *id == this {
+                self.stall()
+            } else {
+                let alive = peers.get(id).filter(|p| p.is_alive(self.now()));
+                alive.and_then(|p| p.status.details.stall.clone())
+            },
+            clock_offset_ms: self.clock_offset_ms(*id),
         });
         let shards = (0..).zip(&self.shards).map(|(s, shared)| {
             let raft = self.raft_status(s + 1);
             ShardStatus {
                 shard: s,
-                serving: raft.quorum && shared.shard().leading_term().is_some(),
+                // The lock of a stalled shard may never become free.
+                serving: raft.quorum
+                    && !self.is_stalled()
+                    && shared.shard().leading_term().is_some(),
                 stopped: shared.stopped(),
                 // Raft reports an entry somewhat later than the shard.
                 applied: raft.applied.max(shared.applied()),

@@ -15,13 +15,17 @@ const LIMIT: Duration = Duration::from_millis(48);
 #[derive(Default)]
 pub struct LongestStep {
     us: AtomicU64,
+    begun: AtomicU64,
+    finished: AtomicU64,
 }
 
 impl LongestStep {
     /// Runs one step and measures it.
     pub fn measure<T>(&self, shard: u16, step: impl FnOnce() -> T) -> T {
         let began = thread_cpu_time();
+        self.begun.fetch_add(1, Relaxed);
         let result = step();
+        self.finished.fetch_add(1, Relaxed);
         let took = thread_cpu_time().saturating_sub(began);
         let us = took.as_micros() as u64;
         // Only a new maximum, so that a large group does not fill the log.
@@ -34,6 +38,12 @@ impl LongestStep {
             );
         }
         result
+    }
+
+    /// The number of finished steps, and whether one is running.
+    pub fn progress(&self) -> (u64, bool) {
+        let finished = self.finished.load(Relaxed);
+        (finished, self.begun.load(Relaxed) > finished)
     }
 
     pub fn seconds(&self) -> f64 {

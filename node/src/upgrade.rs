@@ -21,23 +21,23 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Until a new cluster has left the oldest level, so that its first requests find all features.
 const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// When this process may leave the formats of the earlier version.
-struct TimeToReturn {
-    newest_level_since_ms: u64,
-    hold: Duration,
-}
-
 /// Set by [`Node::allow_return`]. Without it the level rises as soon as all nodes support the next
 /// one.
-static TIME_TO_RETURN: OnceLock<TimeToReturn> = OnceLock::new();
+static HOLD: OnceLock<Duration> = OnceLock::new();
+/// Set by [`Node::set_upgrade_time`].
+static NEWEST_LEVEL_SINCE_MS: OnceLock<u64> = OnceLock::new();
 
 impl Node {
     /// Keeps the formats of an earlier version for the time `hold` after every node runs the new
-    /// one. `newest_level_since_ms` is the Unix time since which this process's node does, 0 for a
-    /// node that has never run an earlier one. Call this before the node starts; later calls have
-    /// no effect.
-    pub fn allow_return(newest_level_since_ms: u64, hold: Duration) {
-        let _ = TIME_TO_RETURN.set(TimeToReturn { newest_level_since_ms, hold });
+    /// one. Call this before the node starts; later calls have no effect.
+    pub fn allow_return(hold: Duration) {
+        let _ = HOLD.set(hold);
+    }
+
+    /// Sets the Unix time since which this process's node runs the new version, 0 for a node that has
+    /// never run an earlier one. The hold does not begin before this call.
+    pub fn set_upgrade_time(newest_level_since_ms: u64) {
+        let _ = NEWEST_LEVEL_SINCE_MS.set(newest_level_since_ms);
     }
 }
 
@@ -58,7 +58,7 @@ pub fn newest_level() -> FeatureLevel {
 
 /// Unix time since which this node runs a version with its newest feature level.
 pub fn newest_level_since_ms(_: &Inner) -> Option<u64> {
-    TIME_TO_RETURN.get().map(|t| t.newest_level_since_ms)
+    NEWEST_LEVEL_SINCE_MS.get().copied()
 }
 
 /// The next feature level, and the Unix time in ms at which it begins. None unless every node
@@ -66,7 +66,7 @@ pub fn newest_level_since_ms(_: &Inner) -> Option<u64> {
 pub fn next_level(inner: &Inner) -> Option<(FeatureLevel, u64)> {
     let now = inner.config.clock.now().wall_us / 1_000;
     let (level, since) = common_level(inner, now)?;
-    let hold = TIME_TO_RETURN.get().map_or(Duration::ZERO, |t| t.hold);
+    let hold = HOLD.get().copied().unwrap_or_default();
     let begins_at = since.saturating_add(hold.as_millis() as u64).max(now);
     (level > inner.meta.image().feature_level).then_some((level, begins_at))
 }

@@ -18,7 +18,8 @@ fn levels(node: &Node) -> (FeatureLevel, Option<(FeatureLevel, u64)>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn the_earlier_formats_stay_until_the_time_is_over_or_an_operator_ends_it() {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
-    Node::allow_return(since, HOLD);
+    Node::allow_return(HOLD);
+    Node::set_upgrade_time(since);
     let mut w = NodeHarness::start(3).await;
     let waiting =
         (FeatureLevel::OLDEST, Some((FeatureLevel::NEWEST, since + HOLD.as_millis() as u64)));

@@ -40,6 +40,8 @@ pub(crate) struct Shared {
     log_size: Mutex<LogSize>,
     leader_contact: Arc<LeaderContact>,
     elections_allowed: AtomicBool,
+    /// See [`GroupHandle::set_stalled`].
+    stalled: AtomicBool,
     /// See [`GroupHandle::transfer_count`].
     pub(crate) transfers: AtomicU64,
     /// Held for reading by each proposal until it is applied.
@@ -112,6 +114,7 @@ impl GroupHandle {
                 log_size: Mutex::default(),
                 leader_contact,
                 elections_allowed: AtomicBool::new(true),
+                stalled: AtomicBool::new(false),
                 transfers: AtomicU64::new(0),
                 proposals: tokio::sync::RwLock::new(()),
             }),
@@ -263,6 +266,7 @@ impl GroupHandle {
     /// its own.
     fn may_elect(&self) -> bool {
         let may = self.shared.elections_allowed.load(Ordering::SeqCst)
+            && !self.shared.stalled.load(Ordering::SeqCst)
             && !self.shared.store.lacks_removed_entries();
         self.shared.raft.runtime_config().elect(may);
         may
@@ -309,6 +313,12 @@ impl GroupHandle {
     /// Allows this node to lead the group again.
     pub fn enable_elections(&self) {
         self.allow_elections(true);
+    }
+
+    /// While the node is stalled it starts no elections, whatever else allows them.
+    pub fn set_stalled(&self, stalled: bool) {
+        self.shared.stalled.store(stalled, Ordering::SeqCst);
+        self.may_elect();
     }
 
     /// Transfers the leadership to the voter that has replied most recently.

@@ -272,6 +272,17 @@ impl RaftNode {
         self.shared.failure.wait().await
     }
 
+    /// Runs a task on the Raft thread, where it continues if all other tasks of the process are
+    /// stalled. It must never block.
+    pub fn spawn(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        self.shared.thread.executor.spawn(task)
+    }
+
+    /// Returns when the log writer has finished what it is writing now, or has stopped.
+    pub async fn log_writer_answers(&self) {
+        let _ = self.shared.writer.durable_positions().await;
+    }
+
     /// Whether the disk is full.
     pub fn is_disk_full(&self) -> bool {
         self.shared.writer.health().has_full_disk()

@@ -3,7 +3,7 @@
 //! `node.json` names its node and cluster; a lock on `LOCK` keeps a second process out. This module
 //! never repairs or deletes data: if something does not match, the error says what to do.
 
-use crate::upgrade::{Origin, newest_level_since_ms};
+use crate::upgrade::{Origin, UpgradeTime};
 use anyhow::{Context, Result, bail};
 use baton_coordinator::types::encoding::FeatureLevel;
 use serde::{Deserialize, Serialize};
@@ -132,8 +132,7 @@ pub struct DataDir {
     pub snapshots: PathBuf,
     /// The checkpoints. If they are lost, the node rebuilds them from snapshots and log.
     pub state: PathBuf,
-    /// Unix time since which the node runs a version with its newest feature level.
-    pub newest_level_since_ms: u64,
+    pub upgrade: UpgradeTime,
     _lock: Lock,
 }
 
@@ -217,7 +216,7 @@ impl DataDir {
             wal,
             snapshots,
             state: dir.join("state"),
-            newest_level_since_ms: newest_level_since_ms(dir, &lock, origin),
+            upgrade: UpgradeTime::read(dir, &lock, origin),
             _lock: lock,
         })
     }

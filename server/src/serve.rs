@@ -7,7 +7,7 @@ use crate::{
     check,
     config::{self, Peers, resolve},
     data_dir::DataDir,
-    kafka, log, restore,
+    kafka, log, resources, restore,
     security::{self, Security},
     settings::{self, Unit},
     signals::{self, NodeSignals},
@@ -16,7 +16,7 @@ use crate::{
 use anyhow::{Context, Error, Result, bail};
 use baton_coordinator::types::config::{Limits, MigrationPolicy};
 use baton_kafka::GatewayConfig;
-use baton_node::{Node, NodeConfig};
+use baton_node::{Node, NodeConfig, state_budget};
 use baton_raft::RaftConfig;
 use baton_storage::{RealDisk, SledLocation};
 use std::{
@@ -78,6 +78,9 @@ pub struct Options {
         value_parser = settings::number(Unit::Mebibytes, 1..=1_024)
     )]
     pub wal_segment_mib: u64,
+    /// Memory of this node in MiB; state may use an eighth [default: that of the container or machine]
+    #[arg(long, value_name = "N", value_parser = settings::number(Unit::Mebibytes, 256..=1 << 30))]
+    pub memory_mib: Option<u64>,
     /// Maximum number of members of a group
     #[arg(
         long,
@@ -162,7 +165,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
     let gateway =
         kafka::gateway_config(&options.kafka, id, &security)?.map(|g| g.with_data(&options.data));
     let data = DataDir::open(dir, id, options.wal_segment_mib << 20, options.join)?;
-    Node::allow_return(data.newest_level_since_ms, upgrade::HOLD);
+    Node::allow_return(upgrade::HOLD);
     let backup = restore::pending(dir);
     if backup.is_some() && (options.join || options.peers.keys().next() != Some(&id)) {
         bail!(
@@ -184,6 +187,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
     let (directory, segment_bytes) = (data.node.directory_id()?, data.node.wal_segment_bytes);
     let config = NodeConfig {
         limits: limits(&options),
+        state_budget: state_budget(options.memory_mib.map_or_else(resources::memory, |m| m << 20)),
         topics_from_upstream: gateway.is_some(),
         node: id,
         http_advertise: advertise,
@@ -329,7 +333,7 @@ async fn serve(
     let (wal, snapshots) = (open(&data.wal)?, open(&data.snapshots)?);
     let state = SledLocation(data.state.clone());
     listener.set_nonblocking(true)?;
-    let connections_max = connection_limit();
+    let connections_max = resources::connection_limit();
     // Health checks are answered during the start too, which can last until all peers answer.
     let (started, starting) = tokio::sync::oneshot::channel::<()>();
     let early_http = tokio::spawn(baton_api::serve_limited(
@@ -352,6 +356,7 @@ async fn serve(
     };
     tracing::info!(ms = began.elapsed().as_millis() as u64, "started");
     update_node_file(node.clone(), data);
+    tokio::spawn(data.upgrade.clone().begin_hold(node.clone()));
     if let Some(gateway) = gateway {
         kafka::start(gateway, coordinates_groups, node.clone());
     }
@@ -396,35 +401,6 @@ async fn stop(node: &Node, delay: Duration, quit: Sender<()>, http: JoinHandle<(
     // no data.
     let _ = tokio::time::timeout(Duration::from_secs(2), node.shutdown()).await;
     tracing::info!("stopped");
-}
-
-/// Open files of a node besides its HTTP connections: log, checkpoints, peers, health checks.
-const OTHER_FILES: u64 = 1_000;
-
-/// Raises the limit of open files as far as allowed. Returns the number of HTTP connections that it
-/// permits: without this limit, connections would take the files that the node needs.
-fn connection_limit() -> usize {
-    let mut files = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: both calls only access the struct, which lives longer.
-    let limit = unsafe {
-        if libc::getrlimit(libc::RLIMIT_NOFILE, &mut files) != 0 {
-            return baton_api::CONNECTIONS_MAX;
-        }
-        let raised = libc::rlimit { rlim_cur: files.rlim_max, ..files };
-        let is_raised = libc::setrlimit(libc::RLIMIT_NOFILE, &raised) == 0;
-        if is_raised { files.rlim_max } else { files.rlim_cur }
-    };
-    let connections = limit.saturating_sub(OTHER_FILES).max(limit / 4);
-    let connections = usize::try_from(connections).unwrap_or(usize::MAX);
-    if connections < baton_api::CONNECTIONS_MAX {
-        tracing::warn!(
-            open_files = limit,
-            connections,
-            "the limit of open files reduces the number of HTTP connections: raise it, for example \
-             with LimitNOFILE in the systemd unit"
-        );
-    }
-    connections.min(baton_api::CONNECTIONS_MAX)
 }
 
 /// Resolves at the first stop signal. Ends the process if it still runs `timeout` later.

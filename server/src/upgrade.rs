@@ -8,11 +8,12 @@
 
 use crate::data_dir::{self, Lock};
 use baton_coordinator::types::encoding::FeatureLevel;
+use baton_node::Node;
 use serde::{Deserialize, Serialize};
 use std::{
     fs,
-    path::Path,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    path::{Path, PathBuf},
+    time::Duration,
 };
 
 /// How long an upgrade can be taken back after the last node runs the new version.
@@ -41,30 +42,48 @@ pub enum Origin {
     Forming,
 }
 
-/// The Unix time in ms since which the node in `dir` runs a version with the newest feature level of
-/// this one. `lock` is the lock that this process holds.
-pub fn newest_level_since_ms(dir: &Path, lock: &Lock, origin: Origin) -> u64 {
-    let level = FeatureLevel::NEWEST.0;
-    let known = fs::read(dir.join(FILE_NAME))
-        .ok()
-        .and_then(|bytes| serde_json::from_slice::<UpgradeFile>(&bytes).ok())
-        .filter(|f| f.level == level && Some(f.lock_changed_ns) == lock.changed_before_ns);
-    let since_ms = match (known, origin) {
-        (Some(file), _) => file.since_ms,
-        (None, Origin::Forming) => 0,
-        (None, _) => now_ms(),
-    };
-    let file = UpgradeFile { level, since_ms, lock_changed_ns: lock.changed_ns };
-    let text = serde_json::to_string_pretty(&file).expect("numbers can be written as JSON");
-    // Without the file the time begins again at the next start, which harms nobody.
-    if let Err(e) = data_dir::write_new(&dir.join(FILE_NAME), text.as_bytes(), 0o644) {
-        tracing::warn!(error = %format!("{e:#}"), "cannot store since when this version runs");
-    }
-    since_ms
+/// Since when the node runs a version with the newest feature level of this one.
+#[derive(Clone, Debug)]
+pub struct UpgradeTime {
+    path: PathBuf,
+    lock_changed_ns: u64,
+    /// Unix time. None: since this start, whose time the node knows once it has compared its clock.
+    since_ms: Option<u64>,
 }
 
-fn now_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_millis() as u64)
+impl UpgradeTime {
+    /// `lock` is the lock that this process holds on `dir`.
+    pub fn read(dir: &Path, lock: &Lock, origin: Origin) -> UpgradeTime {
+        let (path, level) = (dir.join(FILE_NAME), FeatureLevel::NEWEST.0);
+        let known = fs::read(&path)
+            .ok()
+            .and_then(|bytes| serde_json::from_slice::<UpgradeFile>(&bytes).ok())
+            .filter(|f| f.level == level && Some(f.lock_changed_ns) == lock.changed_before_ns);
+        let since_ms = known.map(|f| f.since_ms).or((origin == Origin::Forming).then_some(0));
+        let time = UpgradeTime { path, lock_changed_ns: lock.changed_ns, since_ms };
+        since_ms.inspect(|since_ms| time.store(*since_ms));
+        time
+    }
+
+    /// Tells the node the time, and stores it if it is new.
+    pub async fn begin_hold(self, node: Node) {
+        if let Some(since_ms) = self.since_ms {
+            return Node::set_upgrade_time(since_ms);
+        }
+        let since_ms = node.wall_us().await / 1_000;
+        Node::set_upgrade_time(since_ms);
+        tokio::task::spawn_blocking(move || self.store(since_ms));
+    }
+
+    fn store(&self, since_ms: u64) {
+        let level = FeatureLevel::NEWEST.0;
+        let file = UpgradeFile { level, since_ms, lock_changed_ns: self.lock_changed_ns };
+        let text = serde_json::to_string_pretty(&file).expect("numbers can be written as JSON");
+        // Without the file the time begins again at the next start, which harms nobody.
+        if let Err(e) = data_dir::write_new(&self.path, text.as_bytes(), 0o644) {
+            tracing::warn!(error = %format!("{e:#}"), "cannot store since when this version runs");
+        }
+    }
 }
 
 #[cfg(test)]
@@ -75,9 +94,11 @@ mod tests {
     fn the_time_begins_again_only_after_another_version_has_run() {
         let dir = std::env::temp_dir().join(format!("baton-upgrade-{}", std::process::id()));
         let _ = fs::remove_dir_all(&dir);
-        let start = |origin| {
+        let mut now = 100..;
+        let mut start = |origin| {
             let lock = data_dir::lock(&dir, "a node").unwrap();
-            newest_level_since_ms(&dir, &lock, origin)
+            let time = UpgradeTime::read(&dir, &lock, origin);
+            time.since_ms.or_else(|| now.next().inspect(|now| time.store(*now))).unwrap()
         };
         let began = start(Origin::Existing);
         assert!(began > 0);

@@ -65,6 +65,7 @@ struct State {
     /// Number of syncs to fail.
     fail_syncs: u64,
     full: bool,
+    hanging: bool,
     epoch: u64,
 }
 
@@ -102,6 +103,10 @@ impl SimDisk {
     /// Makes writes that extend a file fail with `StorageFull`. Existing bytes can be overwritten.
     pub fn set_full(&self, full: bool) {
         self.lock().full = full;
+    }
+    /// Makes the syncs of files block their thread, as on a detached network volume.
+    pub fn set_hanging(&self, hanging: bool) {
+        self.lock().hanging = hanging;
     }
     /// Simulates a crash. `random(n)` returns a number in `0..n`. Older handles fail from now on.
     pub fn crash(&self, kind: Crash, random: &mut dyn FnMut(u64) -> u64) {
@@ -298,6 +303,9 @@ impl DiskFile for SimFile {
         end(dies)
     }
     fn sync_data(&self) -> io::Result<()> {
+        while self.disk.lock().hanging {
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
         let (mut s, dies) = self.disk.change()?;
         if let Err(e) = fail_sync(&mut s) {
             // As on Linux: the pages are marked clean although the disk does not have them.

@@ -1,4 +1,4 @@
-//! Limits on lengths, and names in documents that must exist.
+//! Limits on lengths, names in documents that must exist, and readers of the wall clock.
 
 use anyhow::{Context, Result, bail};
 use std::{fs, path::Path, process::Command};
@@ -9,6 +9,11 @@ const MARKDOWN_COLUMNS: usize = 100;
 
 /// Files and functions that may be longer. This list only shrinks.
 const EXCEPTIONS: &[&str] = &[];
+
+/// The code of a node that may read the wall clock of its machine. All other code takes the time on
+/// which the nodes agree (`safety.md` 16).
+const WALL_CLOCK_READERS: &[&str] = &["node/src/clock.rs", "raft/src/faults.rs"];
+const NODE_CRATES: &[&str] = &["api", "coordinator", "kafka", "node", "raft", "server", "storage"];
 
 /// Fails with every violation of the limits.
 pub fn check() -> Result<()> {
@@ -27,10 +32,18 @@ pub fn check() -> Result<()> {
             found.extend(missing_names(&text).into_iter().map(|what| format!("{name}: {what}")));
         } else {
             found.extend(long_code(name, &text));
+            if reads_wall_clock(name, &text) {
+                found.push(format!("{name}: use the node's clock instead of SystemTime"));
+            }
         }
     }
     found.retain(|violation| !EXCEPTIONS.iter().any(|e| violation.starts_with(e)));
     if found.is_empty() { Ok(()) } else { bail!("{}", found.join("\n")) }
+}
+
+fn reads_wall_clock(name: &str, text: &str) -> bool {
+    let is_of_node = NODE_CRATES.iter().any(|folder| name.starts_with(&format!("{folder}/src/")));
+    is_of_node && !WALL_CLOCK_READERS.contains(&name) && text.contains("SystemTime::now")
 }
 
 /// Lines of prose that are too wide. Tables, code and lines of one word are exempt.

@@ -323,6 +323,12 @@ const RESPONSES: &[(&str, Fields)] = &[
                 string,
                 "Version and commit; null if the responding node does not know it.",
             ),
+            ("stall!?", string, "Why the node makes no progress; null if it works."),
+            (
+                "clock_offset_ms!?",
+                || json!({"type": "integer"}),
+                "How far its wall clock is ahead of that of the cluster; null if that is unknown.",
+            ),
         ],
     ),
     (

@@ -2,7 +2,7 @@
 //! the cluster. So a node whose connections are all in use is not taken for a dead one.
 
 use super::{IdleLimits, Stop, connection, reject_connection, too_many_connections};
-use crate::error::ApiError;
+use crate::{caller::Connection, error::ApiError, pool::Pool};
 use axum::{
     Router,
     extract::{Request, State},
@@ -22,8 +22,8 @@ use std::{
 use tokio::{net::TcpStream, sync::oneshot};
 
 const PATHS: [&str; 4] = ["/healthz", "/readyz", "/metrics", "/v1/cluster"];
-/// Maximum number of these connections.
-const RESERVED_MAX: usize = 256;
+/// Their number is a quarter of the limit, because they need open files too, and within this range.
+const RESERVED: (usize, usize) = (16, 256);
 /// Time limit for the first byte of a request.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(1);
 const LIMITS: IdleLimits =
@@ -38,8 +38,9 @@ pub struct ReservedConnections {
 }
 
 impl ReservedConnections {
-    pub fn new(router: Router, tls: Option<Arc<NodeTls>>, connections_max: usize) -> Self {
-        let state = (connections_max, Arc::default());
+    pub fn new(router: Router, tls: Option<Arc<NodeTls>>, pool: Arc<Pool>) -> Self {
+        let connections_max = pool.max;
+        let state = (pool, Arc::default());
         let router = router.layer(middleware::from_fn_with_state(state, serve_one));
         Self { router, tls, connections_max, open: VecDeque::new() }
     }
@@ -48,7 +49,7 @@ impl ReservedConnections {
     /// closed: a health check sends its request at once, an idle client does not.
     pub fn accept(&mut self, stream: TcpStream, stop: Stop) {
         self.open.retain(|connection| !connection.is_closed());
-        if self.open.len() >= RESERVED_MAX {
+        if self.open.len() >= (self.connections_max / 4).clamp(RESERVED.0, RESERVED.1) {
             self.open.pop_front();
         }
         let (open, mut closed) = oneshot::channel();
@@ -78,18 +79,20 @@ impl ReservedConnections {
     }
 }
 
-/// Serves a health check and refuses any other request. The state is the maximum number of
-/// connections, and the number of refusals.
+/// Serves a health check and refuses any other request. The state is the other connections, and the
+/// number of refusals.
 async fn serve_one(
-    State((connections_max, refused)): State<(usize, Arc<AtomicU64>)>,
-    request: Request,
+    State((pool, refused)): State<(Arc<Pool>, Arc<AtomicU64>)>,
+    mut request: Request,
     next: Next,
 ) -> Response {
     let mut response = if PATHS.contains(&request.uri().path()) {
+        // For the metrics.
+        request.extensions_mut().get_or_insert_default::<Connection>().pool = Some(pool);
         next.run(request).await
     } else {
         let number = refused.fetch_add(1, Ordering::Relaxed);
-        ApiError::from(too_many_connections(connections_max, number)).into_response()
+        ApiError::from(too_many_connections(pool.max, number)).into_response()
     };
     response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     response

@@ -57,7 +57,8 @@ async fn idle_connection_is_kept_while_others_are_free() {
     let router = Router::new().route("/", axum::routing::get(|| async { "here" }));
     let slots = Arc::new(Semaphore::new(4));
     let keep_alive = KeepAlive::new(Duration::from_secs(3_600), slots.clone(), 4);
-    let server = tokio::spawn(serve_client(stream, None, router, Stop::new(), LIMITS, keep_alive));
+    let server =
+        tokio::spawn(serve_client(stream, None, router, Stop::new(), LIMITS, keep_alive, None));
     for _ in 0..2 {
         client.write_all(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
         read_response(&mut client).await;

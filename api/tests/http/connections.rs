@@ -4,11 +4,21 @@ use crate::fake::*;
 use baton_api::*;
 use baton_api_types::code;
 use baton_coordinator::command::*;
-use std::time::Duration;
+use std::{net::SocketAddr, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpListener, TcpStream},
+    net::{TcpListener, TcpSocket, TcpStream},
 };
+
+/// A connection on which the server waits for the body of a request.
+async fn open_request(at: SocketAddr) -> TcpStream {
+    let mut stream = TcpStream::connect(at).await.unwrap();
+    let head = "PUT /v1/topics/t HTTP/1.1\r\nhost: x\r\ncontent-length: 2\r\nconnection: close\r\n\
+                expect: 100-continue\r\n\r\n";
+    stream.write_all(head.as_bytes()).await.unwrap();
+    stream.read_exact(&mut [0; "HTTP/1.1 100 Continue\r\n\r\n".len()]).await.unwrap();
+    stream
+}
 
 #[tokio::test]
 async fn shutdown_completes_open_requests_and_frees_the_port() {
@@ -43,8 +53,7 @@ async fn connections_above_the_limit_get_a_problem_document() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let at = listener.local_addr().unwrap();
     tokio::spawn(serve_limited(listener, router(Fake::default()), std::future::pending(), 1, None));
-    let first = TcpStream::connect(at).await.unwrap();
-    tokio::time::sleep(Duration::from_millis(50)).await;
+    let first = open_request(at).await;
     let mut second = TcpStream::connect(at).await.unwrap();
     let mut text = String::new();
     second.read_to_string(&mut text).await.unwrap();
@@ -67,7 +76,7 @@ async fn connections_above_the_limit_get_a_problem_document() {
     panic!("the server does not accept a connection after another was closed");
 }
 
-/// More idle clients than the node accepts, and more than it reserves connections for.
+/// As many open requests as the node accepts, and more idle clients than it reserves connections for.
 #[tokio::test]
 async fn health_is_served_when_all_connections_are_in_use() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -79,9 +88,12 @@ async fn health_is_served_when_all_connections_are_in_use() {
         100,
         None,
     ));
-    let mut idle = Vec::new();
-    for _ in 0..800 {
-        idle.push(TcpStream::connect(at).await.unwrap());
+    let mut open = Vec::new();
+    for _ in 0..100 {
+        open.push(open_request(at).await);
+    }
+    for _ in 0..700 {
+        open.push(TcpStream::connect(at).await.unwrap());
     }
     for _ in 0..20 {
         for path in ["/healthz", "/readyz", "/metrics", "/v1/cluster"] {
@@ -96,4 +108,33 @@ async fn health_is_served_when_all_connections_are_in_use() {
         pauses.push(refused.problem(code::TOO_MANY_CONNECTIONS).retry_after_ms);
     }
     assert!(pauses[0] != pauses[1] && pauses[1] != pauses[2], "{pauses:?}");
+}
+
+#[tokio::test]
+async fn client_that_leaks_connections_loses_its_own() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let at = listener.local_addr().unwrap();
+    tokio::spawn(serve_limited(listener, router(Fake::default()), std::future::pending(), 9, None));
+    let (mut polls, mut leaked) = (Vec::new(), Vec::new());
+    for _ in 0..5 {
+        polls.push(open_request(at).await);
+    }
+    for _ in 0..4 {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.2:0".parse().unwrap()).unwrap();
+        leaked.push(socket.connect(at).await.unwrap());
+    }
+    while call(at, "GET", "/v1/topics", "").await.status != 200 {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    assert_eq!(leaked[0].read(&mut [0]).await.unwrap(), 0, "the oldest one is closed");
+    let metrics = call(at, "GET", "/metrics", "").await.body;
+    assert!(metrics.contains("baton_http_largest_client_connections{client=\"127.0.0.1\"}"));
+    assert!(metrics.contains("baton_http_connections_max 9"), "{metrics}");
+    for mut poll in polls {
+        let mut response = String::new();
+        poll.write_all(b"{}").await.unwrap();
+        poll.read_to_string(&mut response).await.unwrap();
+        assert!(response.starts_with("HTTP/1.1 40"), "an open request is answered: {response}");
+    }
 }

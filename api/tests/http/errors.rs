@@ -125,7 +125,8 @@ async fn too_large_requests_and_unknown_paths_get_a_problem_document() {
     let fake = Fake::default();
     let at = start(&fake).await;
     let large = format!("{{\"x\":\"{}\"}}", "a".repeat(BODY_MAX));
-    call(at, "POST", HEARTBEAT, &large).await.problem(code::BODY_TOO_LARGE);
+    call(at, "PUT", "/v1/topics/t", &large).await.problem(code::BODY_TOO_LARGE);
+    call(at, "POST", HEARTBEAT, &large).await.problem(code::INVALID_FIELD);
     let head = format!(
         "POST {HEARTBEAT} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\
          transfer-encoding: chunked\r\n\r\n"
@@ -135,7 +136,9 @@ async fn too_large_requests_and_unknown_paths_get_a_problem_document() {
         .problem(code::BODY_TOO_LARGE);
     // A body far above the limit gets a problem document too, not a reset connection.
     for _ in 0..20 {
-        call(at, "POST", HEARTBEAT, &"a".repeat(8 * BODY_MAX)).await.problem(code::BODY_TOO_LARGE);
+        call(at, "POST", HEARTBEAT, &"a".repeat(LARGE_BODY_MAX + 1))
+            .await
+            .problem(code::BODY_TOO_LARGE);
     }
     raw(
         at,

@@ -145,8 +145,8 @@ impl Backend for Fake {
             _ => Ok(NodeChangeStatus { done: true, detail: format!("{change:?}") }),
         })
     }
-    async fn drain_node(&self, node: u64) -> Result<(), String> {
-        if node == 1 { Ok(()) } else { Err(format!("node {node} is unreachable")) }
+    async fn set_draining(&self, node: u64, _: bool) -> Result<Result<(), String>, BackendError> {
+        Ok(if node == 1 { Ok(()) } else { Err(format!("node {node} is not in the cluster")) })
     }
     fn outages(&self, _: &GroupId) -> Vec<baton_api_types::Outage> {
         vec![baton_api_types::Outage { from_ms: 1_000, until_ms: Some(9_000) }]

@@ -79,6 +79,12 @@ pub struct NodeView {
     /// The version of the node and its commit; null while the responding node does not know it.
     #[serde(default)]
     pub version: Option<String>,
+    /// Why the node makes no progress; null if it works.
+    #[serde(default)]
+    pub stall: Option<String>,
+    /// How far its wall clock is ahead of that of the cluster; null if that is unknown.
+    #[serde(default)]
+    pub clock_offset_ms: Option<i64>,
 }
 
 fn yes() -> bool {

@@ -60,7 +60,7 @@ codes! {
         "Retry, and send the body immediately after the headers."
     BODY_TOO_LARGE 413 false
         "The body is too large"
-        "Split the request. The limit is 1 MiB."
+        "Split the request. The limit is 1 MiB, and 8 MiB for heartbeats and layouts."
     HEADERS_TOO_LARGE 431 false
         "The headers are too large"
         "Send at most 16 KiB of headers."
@@ -117,6 +117,9 @@ codes! {
     LIMIT_REACHED 429 false
         "A limit is reached"
         "Stay within the limit that the problem names."
+    STATE_BUDGET_EXCEEDED 429 true
+        "The cluster has no memory for more state"
+        "Delete groups, offsets or topics that are no longer needed, or give the nodes more memory."
     INTERNAL 500 false
         "Internal server error"
         "Report this error together with the log of the server."

@@ -6,7 +6,8 @@
 //! cluster, runs the steps, ends all faults and checks that every group settles. `harness` contains
 //! the nodes and the observations. `node_faults`, `disks`, `workload` and `scenarios` implement the
 //! steps; `baton_raft::faults` injects faults below the nodes. `kafka` is a simulation of its own:
-//! Kafka members whose offsets an upstream cluster stores.
+//! Kafka members whose offsets an upstream cluster stores. So is `node_commands`: every command of
+//! an operator about nodes.
 #![cfg(madsim)]
 
 mod checkers;
@@ -16,6 +17,7 @@ mod harness;
 mod history;
 mod kafka;
 mod members;
+mod node_commands;
 mod node_faults;
 mod plan;
 mod runner;
@@ -29,6 +31,7 @@ mod workload;
 pub use baton_checkers::{InvariantViolation, linear::Report};
 pub use events::{BATCH, REQUIRED_EVENTS};
 pub use kafka::{KafkaRun, run_kafka_seed};
+pub use node_commands::NodeCase;
 pub use plan::{DRIFT_PPM, Plan};
 pub use step::Step;
 

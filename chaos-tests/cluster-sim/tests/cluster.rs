@@ -120,3 +120,16 @@ fn runs_of_one_seed_are_equal() {
     }
     assert_eq!(digests.len(), 3, "different seeds have different runs");
 }
+
+/// Nodes differ only in what they lead, so the cases of five nodes with node 2 down stand for those
+/// with another one. `BATON_ALL_CASES=1` runs them all.
+#[test]
+fn node_commands_end_or_are_refused_and_leave_a_quorum() {
+    let all = std::env::var_os("BATON_ALL_CASES").is_some();
+    let cases = [1, 3, 5].into_iter().flat_map(cluster::NodeCase::all);
+    let cases = cases.filter(|case| all || case.nodes < 5 || case.down.is_none_or(|n| n == 2));
+    let failed = (first_seed()..).zip(cases).filter_map(|(seed, case)| {
+        case.run(seed).err().map(|why| format!("seed {seed}, {case:?}: {why}"))
+    });
+    assert_eq!(failed.collect::<Vec<_>>().join("\n"), "");
+}

@@ -22,7 +22,14 @@ impl ShardDriver {
         while !is_unfinished {
             let (action, more_ready, term) = {
                 let mut shard = self.shared.shard();
-                (shard.poll(now), shard.has_ready_action(), shard.leading_term())
+                // The restore of a backup is not limited: existing data always opens.
+                if self.cluster_exists && shard.leading_term().is_some() {
+                    self.shared.publish_bytes(&shard);
+                    shard.set_budget(self.budget.get());
+                }
+                let action = shard.poll(now);
+                self.shared.publish_bytes(&shard);
+                (action, shard.has_ready_action(), shard.leading_term())
             };
             is_idle &= action.is_none();
             match action {
@@ -92,6 +99,8 @@ impl ShardDriver {
                 kind: job.task.kind(),
                 result: Err("the job ended without a result".into()),
             };
+            // A job copies much of its group, so memory limits how many may run.
+            let _turn = shared.job_turns[failed.kind as usize].lock().await;
             let result = baton_raft::blocking(move || job.run()).await.unwrap_or(failed);
             shared.shard().complete_job(result, clock.now());
             shared.wake.notify_one();

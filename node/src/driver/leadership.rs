@@ -94,6 +94,7 @@ impl ShardDriver {
         if catch_up.is_err()
             || !is_leader
             || term != self.catch_up_term
+            || !self.clock.peers.are_compared(now.mono_ms)
             || self.shared.stopped().is_some()
         {
             self.catch_up_retry = now.mono_ms + 50;

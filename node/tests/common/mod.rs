@@ -34,6 +34,8 @@ impl Disks {
 pub struct NodeHarness {
     /// See [`NodeConfig::place_shards`].
     pub place_shards: bool,
+    /// Changes the configuration of each node.
+    pub configure: Box<dyn Fn(&mut NodeConfig) + Send + Sync>,
     pub peers: BTreeMap<u64, String>,
     pub disks: BTreeMap<u64, Disks>,
     pub nodes: BTreeMap<u64, Node>,
@@ -44,6 +46,7 @@ impl NodeHarness {
     pub fn stopped(n: u64) -> NodeHarness {
         NodeHarness {
             place_shards: true,
+            configure: Box::new(|_| {}),
             peers: free_addresses(n),
             disks: (1..=n).map(|id| (id, Disks::new())).collect(),
             nodes: BTreeMap::new(),
@@ -74,7 +77,7 @@ impl NodeHarness {
     }
 
     pub fn config(&self, id: u64) -> NodeConfig {
-        NodeConfig {
+        let mut config = NodeConfig {
             node: id,
             http_advertise: format!("http-{id}"),
             peers: self.peers.clone(),
@@ -88,7 +91,9 @@ impl NodeHarness {
                 ..RaftConfig::default()
             },
             ..NodeConfig::default()
-        }
+        };
+        (self.configure)(&mut config);
+        config
     }
 
     /// Starts a node on its disks. The node is not part of `nodes` yet.

@@ -1,11 +1,8 @@
 //! Full disks: what needs no disk goes on, and everything continues when there is room.
-#![cfg(not(madsim))]
 
-mod common;
-
+use crate::common::*;
 use baton_coordinator::{command::*, types::topics::MetaCommand};
 use baton_node::RequestError;
-use common::*;
 
 fn set_full(w: &NodeHarness, nodes: impl IntoIterator<Item = u64>, full: bool) {
     for id in nodes {

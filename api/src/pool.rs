@@ -1,0 +1,193 @@
+//! What the clients of a node share, connections or event streams, counted by client address.
+//!
+//! When all are in use, a new client gets an idle one of the address that has the most. So a client
+//! that leaks connections loses its own, and a load balancer keeps those with an open request.
+
+use std::{
+    collections::BTreeMap,
+    net::IpAddr,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+use tokio::{
+    sync::{Notify, OwnedSemaphorePermit, Semaphore},
+    time::Instant,
+};
+
+/// Time for the task of an evicted slot to give it up.
+const EVICTION_TIMEOUT: Duration = Duration::from_millis(200);
+/// In place of the time since which a slot is idle.
+const BUSY: u64 = u64::MAX;
+
+/// None: the address is not known.
+type Client = Option<IpAddr>;
+
+pub struct Pool {
+    pub max: usize,
+    pub free: Arc<Semaphore>,
+    /// A slot that was used more recently is never evicted.
+    idle_after: Duration,
+    began: Instant,
+    clients: Mutex<BTreeMap<Client, BTreeMap<u64, Arc<Use>>>>,
+    last_id: AtomicU64,
+    evictions: AtomicU64,
+}
+
+struct Use {
+    /// In ms since the pool began.
+    idle_since: AtomicU64,
+    evicted: Notify,
+}
+
+/// One of the slots of a pool, until it is dropped.
+pub struct Slot {
+    pub pool: Arc<Pool>,
+    key: (Client, u64),
+    used: Arc<Use>,
+    _permit: OwnedSemaphorePermit,
+}
+
+/// Keeps a slot from being evicted.
+pub struct Busy(Arc<Slot>);
+
+impl Pool {
+    pub fn new(max: usize, idle_after: Duration) -> Arc<Pool> {
+        let (clients, last_id, evictions) = Default::default();
+        let (free, began) = (Arc::new(Semaphore::new(max)), Instant::now());
+        Arc::new(Pool { max, free, idle_after, began, clients, last_id, evictions })
+    }
+
+    /// A free slot, or an idle one of a client that has at least `at_least`.
+    pub async fn take(self: &Arc<Self>, client: Client, at_least: usize) -> Option<Arc<Slot>> {
+        let permit = match self.free.clone().try_acquire_owned() {
+            Ok(permit) => permit,
+            Err(_) => {
+                self.evict(at_least)?;
+                let freed = self.free.clone().acquire_owned();
+                tokio::time::timeout(EVICTION_TIMEOUT, freed).await.ok()?.ok()?
+            }
+        };
+        let id = self.last_id.fetch_add(1, Relaxed);
+        let used = Arc::new(Use { idle_since: self.now().into(), evicted: Notify::new() });
+        self.clients().entry(client).or_default().insert(id, used.clone());
+        Some(Arc::new(Slot { pool: self.clone(), key: (client, id), used, _permit: permit }))
+    }
+
+    fn evict(&self, at_least: usize) -> Option<()> {
+        let idle_before = self.now().checked_sub(self.idle_after.as_millis() as u64)?;
+        let clients = self.clients();
+        let idle = clients.iter().filter(|(_, uses)| uses.len() >= at_least);
+        let idle = idle.filter_map(|(client, uses)| {
+            let oldest = uses.values().find(|u| u.idle_since.load(Relaxed) <= idle_before)?;
+            Some((uses.len(), client, oldest))
+        });
+        let (open, client, oldest) = idle.max_by_key(|(open, ..)| *open)?;
+        oldest.idle_since.store(BUSY, Relaxed);
+        oldest.evicted.notify_one();
+        let evictions = self.evictions.fetch_add(1, Relaxed) + 1;
+        // A client that goes on leaking must not fill the log.
+        if evictions.is_power_of_two() {
+            let client = client.map(|address| address.to_string());
+            let max = self.max;
+            tracing::warn!(
+                client,
+                open,
+                max,
+                evictions,
+                "at the limit, closing an idle connection"
+            );
+        }
+        Some(())
+    }
+
+    /// The number of slots that a client has.
+    pub fn count(&self, client: Client) -> usize {
+        self.clients().get(&client).map_or(0, BTreeMap::len)
+    }
+
+    /// The client with the most slots, and their number.
+    pub fn largest_user(&self) -> Option<(IpAddr, usize)> {
+        let clients = self.clients();
+        let counts = clients.iter().filter_map(|(client, uses)| Some(((*client)?, uses.len())));
+        counts.max_by_key(|(_, count)| *count)
+    }
+
+    pub fn evictions(&self) -> u64 {
+        self.evictions.load(Relaxed)
+    }
+
+    fn now(&self) -> u64 {
+        self.began.elapsed().as_millis() as u64
+    }
+
+    // The map is consistent after every statement, so a panic elsewhere does not corrupt it.
+    fn clients(&self) -> MutexGuard<'_, BTreeMap<Client, BTreeMap<u64, Arc<Use>>>> {
+        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Slot {
+    pub fn busy(self: &Arc<Self>) -> Busy {
+        self.used.idle_since.store(BUSY, Relaxed);
+        Busy(self.clone())
+    }
+
+    /// Whether a [`Busy`] exists, if the caller has the only other reference.
+    pub fn is_busy(self: &Arc<Self>) -> bool {
+        Arc::strong_count(self) > 1
+    }
+
+    /// Returns when another client needs the slot.
+    pub async fn evicted(&self) {
+        self.used.evicted.notified().await
+    }
+}
+
+impl Drop for Busy {
+    fn drop(&mut self) {
+        self.0.used.idle_since.store(self.0.pool.now(), Relaxed);
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        let ((client, id), mut clients) = (self.key, self.pool.clients());
+        let uses = clients.entry(client).or_default();
+        uses.remove(&id);
+        if uses.is_empty() {
+            clients.remove(&client);
+        }
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+
+    fn client(n: u8) -> Client {
+        Some([127, 0, 0, n].into())
+    }
+
+    #[tokio::test]
+    async fn idle_slots_of_the_largest_client_go_first_and_busy_ones_never() {
+        let (pool, mut polls) = (Pool::new(9, Duration::ZERO), Vec::new());
+        for _ in 0..5 {
+            polls.push(pool.take(client(1), 0).await.unwrap().busy());
+        }
+        for n in [2, 3, 3, 3] {
+            let slot = pool.take(client(n), 0).await.unwrap();
+            tokio::spawn(async move { slot.evicted().await });
+        }
+        assert!(pool.take(client(4), 4).await.is_none(), "no idle client has four");
+        polls.push(pool.take(client(4), 0).await.unwrap().busy());
+        assert_eq!([1, 2, 3, 4].map(|n| pool.count(client(n))), [5, 1, 2, 1]);
+        while let Some(slot) = pool.take(client(4), 0).await {
+            polls.push(slot.busy());
+        }
+        assert_eq!([1, 2, 3, 4].map(|n| pool.count(client(n))), [5, 0, 0, 4]);
+        assert_eq!((pool.largest_user(), pool.evictions()), (client(1).map(|c| (c, 5)), 4));
+    }
+}

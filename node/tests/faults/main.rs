@@ -1,0 +1,10 @@
+//! Faults of one machine that must not harm the cluster.
+#![cfg(not(madsim))]
+
+#[path = "../common/mod.rs"]
+mod common;
+
+mod clocks;
+mod full_disks;
+mod memory;
+mod stalls;

@@ -1,0 +1,52 @@
+//! The node with the least memory limits the state of the cluster.
+
+use crate::common::*;
+use baton_coordinator::{command::*, types::topics::*};
+use baton_node::{MetaRequestError, RequestError};
+use tokio::runtime::Handle;
+
+const BUDGET: u64 = 200_000;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn growth_is_refused_above_the_smallest_budget_until_state_is_deleted() {
+    let mut w = NodeHarness::stopped(3);
+    w.configure = Box::new(|config| config.state_budget = BUDGET << (8 * (3 - config.node)));
+    let w = w.start_stopped(&vec![Handle::current(); 3]).await;
+    declare(w.any(0), 10).await;
+    let commit = async |n: usize| {
+        let commit = request(&format!("g{n}"), admin_commit(10, 1, &"x".repeat(2_000)));
+        w.any(n).request(commit, WAIT).await
+    };
+    let groups = std::cell::Cell::new(0);
+    eventually("a commit is refused", async || match commit(groups.get()).await {
+        Err(RequestError::Group(e)) if e.is_over_budget() => Ok(()),
+        result => Err(groups.replace(groups.get() + usize::from(result.is_ok()))),
+    })
+    .await;
+    eventually("the metric shows it", async || {
+        let used = metric(&w.nodes[&3], "baton_state_bytes", "") as u64;
+        if used > BUDGET * 8 / 10 { Ok(()) } else { Err(used) }
+    })
+    .await;
+
+    let layout =
+        Layout { zones: vec![(0..16).map(|z| format!("{z:0249}")).collect(); 10], weights: vec![] };
+    let set_layout = MetaCommand::SetLayout { name: "orders".into(), layout };
+    let refused = async || match w.any(0).change_metadata(set_layout.clone()).await {
+        Err(MetaRequestError::Meta(MetaError::LimitReached { limit, .. })) => Ok(limit),
+        other => Err(other),
+    };
+    assert_eq!(eventually("a layout is refused", refused).await, STATE_LIMIT);
+
+    eventually("an overwriting commit", async || commit(0).await).await;
+    for n in 0..groups.get() {
+        let delete = request(&format!("g{n}"), Command::DeleteGroup { force: false });
+        eventually("a deletion", async || match w.any(n).request(delete.clone(), WAIT).await {
+            Ok(_) | Err(RequestError::Group(GroupError::UnknownGroup { .. })) => Ok(()),
+            Err(e) => Err(e),
+        })
+        .await;
+    }
+    eventually("a new group", async || commit(1_000).await).await;
+    w.stop_all().await;
+}
