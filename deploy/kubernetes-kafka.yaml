@@ -1,5 +1,6 @@
-# Kafka clients for the nodes of kubernetes.yaml: one port inside and one outside of the cluster. TLS
-# selects the broker by its host name (docs/kafka.md).
+# Kafka clients for the nodes of kubernetes.yaml: one port inside the cluster. TLS selects the broker by
+# its host name (docs/kafka.md). Every pod can reach the port, and clients need no password.
+# kubernetes-kafka-outside.yaml requires a login, and publishes the port.
 #
 # 1. Replace below: kafka.example.com by a domain of yours, the address of your Kafka cluster, and
 #    "default" in default.svc.cluster.local by the namespace. Each broker of Kafka needs a service with
@@ -9,11 +10,9 @@
 #      baton certificate node '*.kafka.example.com' kafka.example.com '*.default.svc.cluster.local'
 #      kubectl create secret tls baton-kafka --cert any.kafka.example.com.pem --key any.kafka.example.com.key
 # 3. kubectl apply -f deploy/kubernetes-kafka.yaml -f deploy/kubernetes.yaml
-#    If the nodes run already: kubectl rollout restart statefulset baton
-# 4. Let *.kafka.example.com and kafka.example.com lead to the external address of the service
-#    baton-kafka-outside.
+#    If the nodes run already: kubectl rollout restart statefulset baton && deploy/rollout.sh
 #
-# Clients connect to baton-kafka.default.svc.cluster.local:9092 inside, to kafka.example.com:9092 outside.
+# Clients connect to baton-kafka.default.svc.cluster.local:9092.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -25,17 +24,6 @@ data:
   BATON_KAFKA_DOMAIN: kafka.example.com:9092,default.svc.cluster.local:9092
   BATON_KAFKA_CERT: /etc/baton-kafka/tls.crt
   BATON_KAFKA_KEY: /etc/baton-kafka/tls.key
----
-apiVersion: v1
-kind: Service
-metadata:
-  name: baton-kafka-outside
-  labels: {app.kubernetes.io/name: baton}
-spec:
-  type: LoadBalancer
-  selector: {app.kubernetes.io/name: baton}
-  ports:
-    - {name: kafka, port: 9092, targetPort: kafka}
 ---
 apiVersion: v1
 kind: Service

@@ -3,7 +3,26 @@
 #   (umask 077; head -c 32 /dev/urandom | od -An -tx1 | tr -d ' \n' > secret)
 #   kubectl create secret generic baton-cluster --from-file=secret
 #   kubectl apply -f deploy/kubernetes.yaml
-# For Kafka clients, kubernetes-kafka.yaml adds one port inside and one outside of the cluster.
+# After a later change, apply the file again and run deploy/rollout.sh: pods do not restart by themselves.
+# Needs Kubernetes 1.27 or newer. For Kafka clients, kubernetes-kafka.yaml adds a port.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: baton-nodes
+  labels: {app.kubernetes.io/name: baton}
+data:
+  # The node that each pod runs. A pod that has lost its volume needs a new node id: see "A volume is
+  # lost on Kubernetes" in docs/runbook.md.
+  baton-1.toml: |
+    node-id = 1
+    peers = "1=baton-1.baton-nodes:7700,2=baton-2.baton-nodes:7700,3=baton-3.baton-nodes:7700"
+  baton-2.toml: |
+    node-id = 2
+    peers = "1=baton-1.baton-nodes:7700,2=baton-2.baton-nodes:7700,3=baton-3.baton-nodes:7700"
+  baton-3.toml: |
+    node-id = 3
+    peers = "1=baton-1.baton-nodes:7700,2=baton-2.baton-nodes:7700,3=baton-3.baton-nodes:7700"
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -35,6 +54,7 @@ metadata:
   name: baton
 spec:
   maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {app.kubernetes.io/name: baton}
 ---
@@ -46,11 +66,11 @@ metadata:
 spec:
   serviceName: baton-nodes
   replicas: 3
-  # Node ids start at 1. The ordinal is in the label pod-index, so no shell is needed to derive the id.
   ordinals: {start: 1}
   # A node becomes ready only with a quorum: started one after the other, the first would wait forever.
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate}
+  # A rolling update would restart a pod while another one is down. rollout.sh waits.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   # Deleted data must never come back under the same node id.
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   selector:
@@ -59,7 +79,7 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: baton}
     spec:
-      # A node stops within 10 s.
+      # A node stops within 10 s after BATON_STOP_DELAY_MS.
       terminationGracePeriodSeconds: 20
       enableServiceLinks: false
       automountServiceAccountToken: false
@@ -85,20 +105,18 @@ spec:
       containers:
         - name: baton
           image: baton:0.3.0
-          args: [serve]
+          args: [serve, "--config=/etc/baton-nodes/$(POD_NAME).toml"]
           # The settings for Kafka clients, if kubernetes-kafka.yaml has been applied.
           envFrom: [{configMapRef: {name: baton-kafka, optional: true}}]
           env:
-            - name: BATON_NODE_ID
-              valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: BATON_DATA, value: /var/lib/baton}
             - {name: BATON_HTTP, value: "0.0.0.0:7600"}
             - {name: BATON_PEER, value: "0.0.0.0:7700"}
             - {name: BATON_ADVERTISE, value: "$(POD_NAME).baton-nodes:7600"}
-            - name: BATON_PEERS
-              value: 1=baton-1.baton-nodes:7700,2=baton-2.baton-nodes:7700,3=baton-3.baton-nodes:7700
+            # Services still send requests to a pod for a moment after its SIGTERM.
+            - {name: BATON_STOP_DELAY_MS, value: "5000"}
             - {name: BATON_SECRET_FILE, value: /etc/baton/secret}
             # Only in a network that you trust. Otherwise use TLS and tokens (docs/security.md).
             - {name: BATON_INSECURE, value: "true"}
@@ -107,12 +125,14 @@ spec:
             - {name: http, containerPort: 7600}
             - {name: peer, containerPort: 7700}
             - {name: kafka, containerPort: 9092}
-          # /healthz does not depend on other nodes, so a lost quorum restarts nothing.
+          # /healthz does not depend on other nodes, so a lost quorum restarts nothing. With TLS, add
+          # `scheme: HTTPS` to all three probes.
           startupProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 1, failureThreshold: 60}
           livenessProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 10, timeoutSeconds: 3, failureThreshold: 6}
           readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, timeoutSeconds: 2}
           resources:
             requests: {cpu: 100m, memory: 256Mi}
+            # The state budget is an eighth of this limit.
             limits: {memory: 1Gi}
           securityContext:
             readOnlyRootFilesystem: true
@@ -121,10 +141,13 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/baton}
             - {name: cluster, mountPath: /etc/baton, readOnly: true}
+            - {name: nodes, mountPath: /etc/baton-nodes, readOnly: true}
             - {name: kafka, mountPath: /etc/baton-kafka, readOnly: true}
       volumes:
         - name: cluster
           secret: {secretName: baton-cluster, defaultMode: 0440}
+        - name: nodes
+          configMap: {name: baton-nodes}
         - name: kafka
           secret: {secretName: baton-kafka, defaultMode: 0440, optional: true}
   volumeClaimTemplates:

@@ -76,7 +76,9 @@ fn from_environment(arg: &Arg, text: String) -> Option<String> {
         _ if arg.get_value_delimiter().is_some() => settings::list(&text),
         _ => settings::tidy(&text),
     };
-    Some(text).filter(|t| !t.trim().is_empty())
+    // For a service named baton-kafka, Kubernetes sets BATON_KAFKA_PORT=tcp://….
+    let is_service = arg.get_id().as_str().ends_with("_port") && text.starts_with("tcp://");
+    Some(text).filter(|t| !t.trim().is_empty() && !is_service)
 }
 
 fn is_switch(arg: &Arg) -> bool {

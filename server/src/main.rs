@@ -11,6 +11,8 @@ mod demo;
 mod dev;
 mod kafka;
 mod log;
+mod resolver;
+mod resources;
 mod restore;
 mod security;
 mod serve;
@@ -74,6 +76,7 @@ enum Command {
 
 fn main() -> ExitCode {
     disable_huge_pages();
+    resolver::configure();
     tidy_environment();
     let argv: Vec<String> = std::env::args_os().map(|a| a.to_string_lossy().into_owned()).collect();
     let command = match command_line(&argv, &|n| std::env::var(n).ok()) {

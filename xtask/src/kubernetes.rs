@@ -1,110 +1,82 @@
-//! `cargo xtask soak kubernetes`: a real API server must accept the manifests in `deploy/`. No node
-//! runs there, so no pod starts.
+//! `cargo xtask soak kubernetes`: the manifests in `deploy/` on a real API server with the real
+//! controllers. No kubelet runs there, so no container starts: the test marks pods as ready itself.
 
-use crate::{
-    install::Network,
-    packages::run,
-    release::{TOOLS, conda},
-    skip,
-};
-use anyhow::{Context, Result, bail};
-use std::{
-    env,
-    fs::{self, File},
-    path::Path,
-    process::{Child, Command},
-    thread::sleep,
-    time::{Duration, Instant},
-};
+mod control_plane;
 
+use crate::skip;
+use anyhow::{Result, ensure};
+use control_plane::{ControlPlane, Server, wait_until};
+use std::{fs, process::Command, thread::sleep, time::Duration};
+
+/// Baton 0.2.0.
+const EARLIER: &str = "ae72b757";
 const MANIFESTS: [&str; 2] = ["deploy/kubernetes-kafka.yaml", "deploy/kubernetes.yaml"];
-/// Long enough for a busy machine.
-const READY_TIMEOUT: Duration = Duration::from_secs(300);
-const TOKEN: &str = "token-of-this-test";
-
-/// A server that ends with this value.
-struct Server(Child);
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
+const PODS: [&str; 3] = ["baton-1", "baton-2", "baton-3"];
 
 pub fn check() -> Result<()> {
     let is_root = Command::new("id").arg("-u").output().is_ok_and(|out| out.stdout == b"0\n");
     if !is_root || Command::new("micromamba").arg("--version").output().is_err() {
         return skip("the manifest for Kubernetes is not tested, that needs root and micromamba");
     }
-    let tools = env::current_dir()?.join(TOOLS).join("kubernetes");
-    if !tools.join("bin/kube-apiserver").exists() {
-        conda(&tools, &["kubernetes-server", "kubernetes-client", "etcd"].map(String::from))?;
+    let k = ControlPlane::start()?;
+    for manifest in MANIFESTS {
+        let text = Command::new("git").args(["show", &format!("{EARLIER}:{manifest}")]).output()?;
+        let file = k.data.join("earlier.yaml");
+        fs::write(&file, text.stdout)?;
+        k.kubectl(&["apply", "--filename", &file.to_string_lossy()])?;
     }
-    let data = env::temp_dir().join(format!("baton-kubernetes-{}", std::process::id()));
-    fs::create_dir(&data)?;
-    let result = apply(&tools.join("bin"), &data);
-    fs::remove_dir_all(&data)?;
-    result
+    PODS.into_iter().try_for_each(|pod| set_ready(&k, pod, true))?;
+    let volumes = k.get("pvc", "{.items[*].metadata.uid}")?;
+
+    for manifest in MANIFESTS.into_iter().chain(["deploy/kubernetes-kafka-outside.yaml"]) {
+        k.kubectl(&["apply", "--validate=strict", "--filename", manifest])?;
+    }
+    rollout_waits_for_a_pod_that_is_down(&k)?;
+    ensure!(k.get("pvc", "{.items[*].metadata.uid}")? == volumes, "the volumes were replaced");
+    load_balancer_selects_only_pods_with_a_login(&k)
 }
 
-fn apply(programs: &Path, data: &Path) -> Result<()> {
-    let network = Network::new()?;
-    let _servers = start(&network, programs, data)?;
-    let kubectl = |args: &[&str]| {
-        let mut command = network.command();
-        command.arg(programs.join("kubectl")).args(["--server=https://127.0.0.1:6443"]);
-        command.args(["--insecure-skip-tls-verify", "--kubeconfig=/dev/null"]);
-        command.arg(format!("--cache-dir={}", data.join("cache").display()));
-        command.arg(format!("--token={TOKEN}")).args(args);
-        command
+fn set_ready(k: &ControlPlane, pod: &str, ready: bool) -> Result<()> {
+    let ready = if ready { "True" } else { "False" };
+    let condition = format!(r#"{{"type":"Ready","status":"{ready}"}}"#);
+    let patch = format!(r#"{{"status":{{"phase":"Running","conditions":[{condition}]}}}}"#);
+    let command = ["patch", "pod", pod, "--subresource=status", "--patch", &patch];
+    wait_until(&format!("{pod} exists"), || k.kubectl(&command).is_ok())
+}
+
+fn rollout_waits_for_a_pod_that_is_down(k: &ControlPlane) -> Result<()> {
+    let uid = |pod: &str| k.get(&format!("pod/{pod}"), "{.metadata.uid}").ok();
+    let before = PODS.map(uid);
+    let restarted = || -> Vec<&str> {
+        let is_new = |(pod, before): &(&str, &Option<String>)| uid(pod) != **before;
+        PODS.into_iter().zip(&before).filter(is_new).map(|(pod, _)| pod).collect()
     };
-    let is_ready =
-        || kubectl(&["get", "namespace", "default"]).output().is_ok_and(|o| o.status.success());
-    let end = Instant::now() + READY_TIMEOUT;
-    while !is_ready() {
-        if Instant::now() > end {
-            bail!("the API server is not ready:\n{}", fs::read_to_string(data.join("api.log"))?);
-        }
-        sleep(Duration::from_millis(500));
+    set_ready(k, "baton-2", false)?;
+    let Server(script) = &mut k.script("deploy/rollout.sh")?;
+    for expected in [&["baton-2"][..], &["baton-1", "baton-2"], &PODS] {
+        wait_until(&format!("{expected:?} are restarted"), || restarted().len() >= expected.len())?;
+        // Several rounds of the script.
+        sleep(Duration::from_secs(8));
+        ensure!(restarted() == expected, "{:?} were restarted, not {expected:?}", restarted());
+        ensure!(script.try_wait()?.is_none(), "the rollout did not wait for a pod");
+        expected.iter().try_for_each(|pod| set_ready(k, pod, true))?;
     }
-    for manifest in MANIFESTS {
-        run(&mut kubectl(&["apply", "--validate=strict", "--filename", manifest]))?;
-    }
-    let out =
-        kubectl(&["get", "statefulset", "baton", "--output=jsonpath={.spec.replicas}"]).output()?;
-    if out.stdout != b"3" {
-        bail!("the API server does not have three nodes: {}", String::from_utf8_lossy(&out.stdout));
-    }
+    wait_until("the rollout ends", || script.try_wait().is_ok_and(|exit| exit.is_some()))?;
+    ensure!(script.wait()?.success(), "the rollout failed");
     Ok(())
 }
 
-/// Starts etcd and the API server in a network of their own.
-fn start(network: &Network, programs: &Path, data: &Path) -> Result<[Server; 2]> {
-    let path = |name: &str| data.join(name).to_string_lossy().into_owned();
-    let key = path("key");
-    run(Command::new("openssl").args(["genrsa", "-out", &key, "2048"]))?;
-    fs::write(data.join("tokens"), format!("{TOKEN},test,1,system:masters\n"))?;
-    let server = |program: &str, log: &str, args: &[String]| -> Result<Server> {
-        let log = File::create(data.join(log))?;
-        let mut command = network.command();
-        command.arg(programs.join(program)).args(args).stdout(log.try_clone()?).stderr(log);
-        Ok(Server(command.spawn().with_context(|| format!("{program} cannot be started"))?))
+fn load_balancer_selects_only_pods_with_a_login(k: &ControlPlane) -> Result<()> {
+    let public = k.get("services", r#"{.items[?(@.spec.type=="LoadBalancer")].spec.selector}"#)?;
+    let expected = r#"{"app.kubernetes.io/name":"baton","baton-kafka-login":"required"}"#;
+    ensure!(public == expected, "a load balancer selects {public}");
+    let has_login = || -> Result<[bool; 2]> {
+        let template = k.get("statefulset/baton", "{.spec.template}")?;
+        Ok(["baton-kafka-login", "BATON_UPSTREAM_USER"].map(|text| template.contains(text)))
     };
-    let etcd = server("etcd", "etcd.log", &[format!("--data-dir={}", path("etcd"))])?;
-    let options = [
-        "--etcd-servers=http://127.0.0.1:2379".into(),
-        "--bind-address=127.0.0.1".into(),
-        // Nothing connects to this address. The sandbox has only the loopback interface.
-        "--advertise-address=10.0.0.1".into(),
-        "--endpoint-reconciler-type=none".into(),
-        "--service-cluster-ip-range=10.0.0.0/24".into(),
-        "--service-account-issuer=https://baton.test".into(),
-        format!("--service-account-key-file={key}"),
-        format!("--service-account-signing-key-file={key}"),
-        format!("--token-auth-file={}", path("tokens")),
-        "--authorization-mode=RBAC".into(),
-        format!("--cert-dir={}", path("certificates")),
-    ];
-    Ok([server("kube-apiserver", "api.log", &options)?, etcd])
+    ensure!(has_login()? == [false; 2], "pods without a login are published");
+    k.kubectl(&["patch", "statefulset/baton", "--patch-file=deploy/kubernetes-kafka-login.yaml"])?;
+    k.kubectl(&["apply", "--filename", "deploy/kubernetes.yaml"])?;
+    ensure!(has_login()? == [true; 2], "the login is lost when the manifest is applied again");
+    Ok(())
 }

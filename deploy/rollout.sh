@@ -1,0 +1,46 @@
+#!/bin/sh
+# Restarts the outdated pods of kubernetes.yaml, one at a time. Arguments go to kubectl, for example
+# `--namespace NAME`. To restart all pods, run `kubectl rollout restart statefulset baton` first.
+#
+# Kubernetes' own rolling update deletes a pod even while another one is down, which costs the quorum.
+# This script evicts the pods instead, so the disruption budget applies. It is safe to interrupt it and
+# to run it again.
+set -eu
+
+get() { kubectl "$@" --output "jsonpath=$field"; }
+of_set() { field=$1; shift; get "$@" get statefulset baton; }
+
+until [ "$(of_set '{.status.observedGeneration}' "$@")" = "$(of_set '{.metadata.generation}' "$@")" ]
+do sleep 1; done
+namespace=$(of_set '{.metadata.namespace}' "$@")
+revision=$(of_set '{.status.updateRevision}' "$@")
+replicas=$(of_set '{.spec.replicas}' "$@")
+
+told=
+tell() { [ "$told" = "$1" ] || echo "$1"; told=$1; }
+
+while :; do
+    # A line for each pod: whether it is ready, its revision, its name, and since when it terminates.
+    field='{range .items[*]}ready={.status.conditions[?(@.type=="Ready")].status}'
+    field="$field {.metadata.labels.controller-revision-hash} {.metadata.name}"
+    field="$field {.metadata.deletionTimestamp}{\"\\n\"}{end}"
+    pods=$(get "$@" get pods --selector app.kubernetes.io/name=baton,controller-revision-hash)
+    ready=$(echo "$pods" | awk '$1 == "ready=True" && NF == 3' | wc -l)
+    # A pod that is not ready goes first: restarting it costs nothing, and may repair it.
+    next=$(echo "$pods" | awk -v new="$revision" 'NF == 3 && $2 != new' | LC_ALL=C sort | head -n 1)
+    pod=${next##* }
+    if [ -z "$pod" ] && [ "$ready" -ge "$replicas" ]; then
+        echo "all $replicas pods are up to date and ready"
+        exit 0
+    elif [ -z "$pod" ] || { [ "${next%% *}" = ready=True ] && [ "$ready" -lt "$replicas" ]; }; then
+        tell "waiting: $((ready)) of $replicas pods are ready"
+    elif refusal=$(
+        echo '{"apiVersion":"policy/v1","kind":"Eviction","metadata":{"name":"'"$pod"'"}}' |
+            kubectl "$@" create --raw "/api/v1/namespaces/$namespace/pods/$pod/eviction" -f - 2>&1
+    ); then
+        tell "restarting $pod"
+    else
+        tell "waiting to restart $pod: $refusal"
+    fi
+    sleep 1
+done
