@@ -13,6 +13,10 @@ tests:
       - {series: 'baton_quarantined_groups{instance="a"}', values: 0x60}
       - {series: 'baton_problem_groups{instance="a"}', values: 0x60}
       - {series: 'baton_upstream_problems{instance="a"}', values: 0x60}
+      - {series: 'baton_stalled_nodes{instance="a"}', values: 0x60}
+      - {series: 'baton_clock_offset_seconds{instance="a"}', values: -1x60}
+      - {series: 'baton_state_bytes{instance="a"}', values: 7x60}
+      - {series: 'baton_state_budget_bytes{instance="a"}', values: 10x60}
       # 40 days after the begin of the test.
       - {series: 'baton_certificate_expiration_timestamp_seconds{instance="a", file="a.pem"}', values: 3456000x60}
     promql_expr_test:
@@ -29,6 +33,12 @@ tests:
       - {series: 'baton_stopped_shards{instance="b"}', values: 1x60}
       - {series: 'baton_raft_has_quorum{instance="b", raft_group="shard-1"}', values: 0x60}
       - {series: 'baton_quarantined_groups{instance="b"}', values: 1x60}
+      - {series: 'baton_stalled_nodes{instance="b"}', values: 1x60}
+      - {series: 'baton_clock_offset_seconds{instance="b"}', values: -6x60}
+      - {series: 'baton_state_bytes{instance="b"}', values: 9x60}
+      - {series: 'baton_state_budget_bytes{instance="b"}', values: 10x60}
+      - {series: 'baton_http_connections{instance="b"}', values: 10x60}
+      - {series: 'baton_http_connections_max{instance="b"}', values: 10x60}
       # The leadership moves from one node to the other.
       - {series: 'baton_group_unowned_partitions{instance="b", group="billing"}', values: 3x4 stale}
       - {series: 'baton_group_unowned_partitions{instance="c", group="billing"}', values: _x5 3x60}
@@ -42,6 +52,10 @@ tests:
           - {labels: '{alertname="BatonNodeDown"}', value: 1}
           - {labels: '{alertname="BatonNoQuorum"}', value: 1}
           - {labels: '{alertname="BatonNodeNotReady"}', value: 1}
+          - {labels: '{alertname="BatonNodeStalled"}', value: 1}
+          - {labels: '{alertname="BatonStateNearBudget"}', value: 1}
+          - {labels: '{alertname="BatonConnectionsNearLimit"}', value: 1}
+          - {labels: '{alertname="BatonClockWrong"}', value: 1}
           - {labels: '{alertname="BatonDiskFull"}', value: 1}
           - {labels: '{alertname="BatonDiskNearlyFull"}', value: 1}
           - {labels: '{alertname="BatonShardStopped"}', value: 1}

@@ -28,6 +28,38 @@ groups:
           summary: "Baton node {{ $labels.instance }} runs but is not ready"
           action: "`baton health` has the reason."
           runbook_url: "docs/runbook.md#batonnodenotready"
+      - alert: BatonNodeStalled
+        expr: max(baton_stalled_nodes) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "A Baton node runs but makes no progress"
+          action: "`baton cluster` names the node and the reason."
+          runbook_url: "docs/runbook.md#batonnodestalled"
+      - alert: BatonStateNearBudget
+        expr: baton_state_bytes > 0.8 * baton_state_budget_bytes
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The state of Baton node {{ $labels.instance }} is near its budget"
+          action: "Delete groups that nobody uses, or give the nodes more memory."
+          runbook_url: "docs/runbook.md#batonstatenearbudget"
+      - alert: BatonConnectionsNearLimit
+        expr: baton_http_connections > 0.9 * baton_http_connections_max
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Baton node {{ $labels.instance }} is near its limit of connections"
+          action: "baton_http_largest_client_connections names the address with the most."
+          runbook_url: "docs/runbook.md#batonconnectionsnearlimit"
+      - alert: BatonClockWrong
+        expr: abs(baton_clock_offset_seconds) > 5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of Baton node {{ $labels.instance }} differs from the others"
+          action: "Set the clock of its machine. `baton cluster` shows the difference."
+          runbook_url: "docs/runbook.md#batonclockwrong"
       - alert: BatonDiskFull
         expr: baton_disk_full == 1
         labels: {severity: critical}

@@ -52,6 +52,8 @@ class Node:
         self.data = data
         self.options = options
         self.environment: dict[str, str] = {}
+        # A program that starts the node, with its arguments.
+        self.prefix: list[str] = []
         self.log = data.with_suffix(".log")
         self.process: subprocess.Popen[bytes] | None = None
 
@@ -65,7 +67,7 @@ class Node:
         words = [f"--{name}={value}" if value else f"--{name}" for name, value in settings.items()]
         with self.log.open("ab") as log:
             environment = clean_environment() | self.environment
-            command = [BATON, "serve", *words]
+            command = [*self.prefix, BATON, "serve", *words]
             self.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
 
     def end(self, how: signal.Signals = signal.SIGTERM) -> None:
@@ -74,7 +76,7 @@ class Node:
             self.process.wait(30)
             self.process = None
 
-    def call(self, path: str, method: str = "GET", body: object = None) -> str:
+    def call(self, path: str, method: str = "GET", body: object = None, timeout: int = 5) -> str:
         """What the node answers, also with an error. Nothing if it does not answer."""
         ca = self.options.get("tls-ca")
         context = ssl.create_default_context(cafile=ca) if ca else None
@@ -85,7 +87,7 @@ class Node:
             headers={"content-type": "application/json"},
         )
         try:
-            with urllib.request.urlopen(request, timeout=5, context=context) as response:
+            with urllib.request.urlopen(request, timeout=timeout, context=context) as response:
                 return str(response.read(), "utf-8")
         except urllib.error.HTTPError as error:
             return str(error.read(), "utf-8")

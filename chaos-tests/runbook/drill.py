@@ -17,11 +17,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import resources
 from cluster import BATON, PROGRAMS, ROOT, Cluster, Node, free_port, wait_until
 from page import SECTIONS, Operator
 
 Drill = Callable[[Operator], None]
-DRILLS: dict[str, tuple[str, Drill]] = {}
+DRILLS: dict[str, tuple[str, Drill]] = dict(resources.DRILLS)
 # No correct version causes the first two. `cargo xtask soak upgrade` takes upgrades back.
 LEFT_OUT = {"BatonShardStopped", "BatonGroupQuarantined", "An upgrade makes trouble", "Drills"}
 FAKETIME = sorted(Path("/usr/lib").glob("*/faketime/libfaketime.so.1"))
@@ -86,8 +87,7 @@ def not_ready(operator: Operator) -> None:
     operator.cluster.run("baton node drain 2")
     wait_until("the alert", lambda: node.metric("baton_ready") == [0])
     operator.run("baton health", "draining")
-    operator.instead_of("systemctl restart baton", node.end)
-    node.start()
+    operator.run("baton node drain NODE --cancel", "accepts leaderships again", NODE="2")
 
 
 @drill("BatonPartitionsUnowned")
@@ -140,7 +140,7 @@ def address_changed(operator: Operator) -> None:
     operator.run("baton cluster", new)
 
 
-@drill("A clock is wrong")
+@drill("BatonClockWrong")
 def wrong_clock(operator: Operator) -> None:
     cluster, node = operator.cluster, operator.cluster.nodes[1]
     node.environment = shifted_clock(40)
@@ -148,10 +148,9 @@ def wrong_clock(operator: Operator) -> None:
     node.start()
     cluster.wait_until_ready()
     cluster.wait_for_members(1)
-    command = "for node in ${BATON_SERVERS//,/ }; do curl -s -D - $node/healthz | grep date; done"
-    later = time.strftime("%b %Y", time.gmtime(time.time() + 40 * 24 * 3600))
-    printed = operator.run(command, later)
-    assert printed.count("date:") == 3, printed
+    wait_until("the alert", lambda: sum(node.metric("baton_clock_offset_seconds")) > 5)
+    printed = operator.run("baton cluster", "The clock of node 2 is 345")
+    assert "ahead of the others" in printed and printed.count("The clock") == 1, printed
     node.environment = {}
     node.end()
     operator.instead_of("timedatectl set-ntp true", node.start)

@@ -22,7 +22,7 @@ struct Part {
 const EARLIER: [&str; 3] = ["8b2d472", "2f46709", "ae72b757"];
 
 const PARTS: &[Part] = &[
-    Part { name: "clusters", what: "400 simulated clusters", run: clusters },
+    Part { name: "clusters", what: "400 simulated clusters, node commands", run: clusters },
     Part { name: "core", what: "20,000 runs of the core simulation", run: core },
     Part { name: "bugs", what: "every seeded bug is found", run: bugs::detect },
     Part { name: "upgrade", what: "upgrades from earlier versions under load", run: upgrades },
@@ -36,8 +36,13 @@ const PARTS: &[Part] = &[
     Part { name: "suites", what: "the tests of franz-go and kafka-go", run: suites },
     Part { name: "streams", what: "Kafka Streams on an old Kafka, under faults", run: streams },
     Part { name: "runbook", what: "failures that docs/runbook.md repairs", run: runbook::run },
+    Part { name: "memory", what: "no operation exhausts a node of 1 GiB", run: runbook::exhaust },
     Part { name: "packages", what: "each package starts in a fresh root", run: install::check },
-    Part { name: "kubernetes", what: "an API server accepts the manifest", run: kubernetes::check },
+    Part {
+        name: "kubernetes",
+        what: "upgrade and rollout of the manifests",
+        run: kubernetes::check,
+    },
     Part { name: "platforms", what: "macOS and Windows pass the compiler", run: platforms::check },
 ];
 
@@ -69,7 +74,9 @@ pub fn run(names: &[String]) -> Result<()> {
 fn clusters() -> Result<()> {
     let command =
         "run --quiet -p baton-cluster-sim --bin cluster-sim -- run --seeds 0..400 --jobs 2";
-    run_command(&mut simulated_command(command))
+    run_command(&mut simulated_command(command))?;
+    let command = "test -p baton-cluster-sim --test cluster node_commands";
+    run_command(simulated_command(command).env("BATON_ALL_CASES", "1"))
 }
 
 fn core() -> Result<()> {

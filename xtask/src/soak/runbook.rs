@@ -20,6 +20,12 @@ pub fn run() -> Result<()> {
     python(Command::new("python3").arg(format!("{FOLDER}/drill.py")))
 }
 
+/// `cargo xtask soak memory`
+pub fn exhaust() -> Result<()> {
+    cargo("build -p baton-server")?;
+    python(Command::new("python3").arg(format!("{FOLDER}/exhaust.py")))
+}
+
 fn python(command: &mut Command) -> Result<()> {
     println!("> {command:?}");
     let status = command.status().with_context(|| format!("{command:?} cannot be started"))?;
