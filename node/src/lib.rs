@@ -29,7 +29,7 @@
 //! `replicas.rs` removes the data of shards that have moved to other nodes,
 //! and `shard_reads.rs` reads the shards that other nodes hold. `quorum.rs` notices the loss of a
 //! quorum, `client_load.rs` limits the clients that wait for a shard, and `upgrade.rs` raises the
-//! feature level of the cluster.
+//! feature level of the cluster. `stopped.rs` reads the storage of stopped nodes.
 
 mod addresses;
 mod balance;
@@ -60,6 +60,7 @@ mod start;
 mod state_machine;
 mod status;
 mod step_time;
+mod stopped;
 #[cfg(all(test, not(madsim)))]
 mod stored_formats;
 mod upgrade;
@@ -73,4 +74,5 @@ pub use membership::{NodeChange, NodeChangeStatus};
 pub use node::Node;
 pub use outages::Outage;
 pub use status::{ClusterNode, ClusterProblem, ClusterStatus, GroupInfo, ShardStatus};
+pub use stopped::StoppedNodes;
 pub use upgrade::version;

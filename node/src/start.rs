@@ -127,15 +127,21 @@ struct Storage<D: Disk> {
     empty: bool,
 }
 
+/// What the log and the checkpoints of a node are labelled with.
+pub fn storage_ident(directory: u128, node: u64) -> [u8; 24] {
+    let mut ident = [0; 24];
+    ident[..16].copy_from_slice(&directory.to_be_bytes());
+    ident[16..].copy_from_slice(&node.to_be_bytes());
+    ident
+}
+
 fn open_storage<D: Disk>(
     config: &NodeConfig,
     wal_disk: D,
     snapshots: &D,
     state: &dyn KvLocation,
 ) -> Result<Storage<D>, StartError> {
-    let mut ident = [0; 24];
-    ident[..16].copy_from_slice(&config.directory.to_be_bytes());
-    ident[16..].copy_from_slice(&config.node.to_be_bytes());
+    let ident = storage_ident(config.directory, config.node);
     let (wal, logs) = Wal::open(wal_disk, WalOptions::new(config.segment_bytes, ident))
         .map_err(|e| StartError::Log(e.to_string()))?;
     let checkpoints = CheckpointStore::open(state, ident, META..=config.shards)

@@ -3,7 +3,7 @@
 
 mod common;
 
-use baton_node::{Node, NodeChange, NodeConfig};
+use baton_node::{Node, NodeChange, NodeConfig, StoppedNodes};
 use common::*;
 use tokio::runtime::Handle;
 
@@ -61,6 +61,19 @@ async fn shards_move_when_nodes_come_and_go() {
         eventually("every node knows the group", async || {
             let groups = node.list_groups().await.unwrap();
             if groups.len() == 1 && groups[0].members == 2 { Ok(()) } else { Err(groups) }
+        })
+        .await;
+    }
+
+    // A backup from one directory lacks the shards that have moved away, or have never been there.
+    for (id, node) in &w.nodes {
+        eventually("the shards of other nodes are missing", async || {
+            let (mut stopped, disks) = (StoppedNodes::default(), &w.disks[id]);
+            let (wal, snapshots) = (disks.wal.copy(), disks.snapshots.copy());
+            stopped.add((*id, disks.directory), 1 << 20, &wal, &snapshots)?;
+            let elsewhere: Vec<u16> = (0..4).filter(|s| !node.data_and_vote(*s).1).collect();
+            let missing = stopped.missing_shards(4);
+            if missing == elsewhere { Ok(()) } else { Err(format!("{missing:?}, {elsewhere:?}")) }
         })
         .await;
     }

@@ -5,7 +5,7 @@
 mod common;
 
 use baton_coordinator::{command::*, types::ids::*};
-use baton_node::{Node, NodeConfig, StartError};
+use baton_node::{Node, NodeConfig, StartError, StoppedNodes};
 use baton_storage::{Crash, Disk, KvLocation, RealDisk, SimDisk, SimKv, SledLocation};
 use common::*;
 use std::{
@@ -196,4 +196,56 @@ async fn damaged_checkpoint_is_set_aside_and_rebuilt() {
     assert!(replicated_state(&node).await == before, "the rebuilt checkpoint is valid");
     assert!(!dir.0.join(format!("state.damaged-{}", set_aside + 1)).exists());
     node.shutdown().await;
+}
+
+/// The state that a backup reads from the storage of these stopped nodes.
+fn read_stopped(w: &NodeHarness, ids: &[u64]) -> StoppedNodes {
+    let mut stopped = StoppedNodes::default();
+    for id in ids {
+        let Disks { wal, snapshots, directory, .. } = &w.disks[id];
+        stopped.add((*id, *directory), 1 << 20, wal, snapshots).unwrap();
+    }
+    stopped
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stopped_nodes_yield_the_newest_copy_of_each_shard() {
+    let mut w = NodeHarness::stopped(3);
+    let starts = [1, 2, 3].map(|id| {
+        let mut config = w.config(id);
+        config.raft.snapshot_every = 10;
+        let Disks { wal, snapshots, .. } = &w.disks[&id];
+        (id, tokio::spawn(Node::start(config, wal.clone(), snapshots.clone())))
+    });
+    for (id, start) in starts {
+        w.nodes.insert(id, start.await.unwrap().unwrap());
+    }
+    w.wait_until_ready().await;
+    declare(w.any(0), 1).await;
+    w.stop(3).await;
+    let shard = baton_coordinator::shard::shard_of(&"g".into(), 4);
+    for offset in 1..=35 {
+        ask_until_available(w.any(0), "g", admin_commit(1, offset, "")).await;
+    }
+    let snapshot = format!("snapshot-{:05}", shard + 1);
+    eventually("a snapshot", async || {
+        let files = w.disks[&1].snapshots.list().unwrap();
+        if files.contains(&snapshot) { Ok(()) } else { Err(files) }
+    })
+    .await;
+    // No later write tells the disks that this one is committed.
+    ask_until_available(w.any(0), "g", admin_commit(1, 4711, "")).await;
+    w.stop_all().await;
+
+    let offset = |ids: &[u64]| {
+        let state = read_stopped(&w, ids).take_shard(shard).ok()?;
+        Some(state.groups.get(&"g".into())?.offsets.values().next()?.offset)
+    };
+    assert_eq!(offset(&[3]), None);
+    for ids in [&[1][..], &[2], &[3, 1], &[2, 3]] {
+        assert_eq!(offset(ids), Some(4711), "{ids:?}");
+    }
+    let mut survivor = read_stopped(&w, &[1]);
+    assert_eq!(survivor.take_metadata().unwrap().topics.len(), 1);
+    assert!(survivor.missing_shards(4).is_empty());
 }

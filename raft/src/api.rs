@@ -9,6 +9,7 @@ use baton_security::NodeTls;
 
 use crate::checkpoint::{Changes, CheckpointReader};
 use crate::identity::{AcceptAnyPeer, IdentityVerifier};
+use crate::refusals::{ForgetRefusals, RefusalStore};
 
 /// Number of a Raft group. 0 is the meta group, shards start at 1.
 pub type GroupNo = u16;
@@ -54,6 +55,7 @@ pub struct RaftConfig {
     pub tls: Option<Arc<NodeTls>>,
     /// Verifies the cluster and data directory of peers.
     pub identity: Arc<dyn IdentityVerifier>,
+    pub refusals: Arc<dyn RefusalStore>,
     pub heartbeat_ms: u64,
     pub election_min_ms: u64,
     pub election_max_ms: u64,
@@ -83,6 +85,7 @@ impl Default for RaftConfig {
             secret: Vec::new(),
             tls: None,
             identity: Arc::new(AcceptAnyPeer),
+            refusals: Arc::new(ForgetRefusals),
             heartbeat_ms: 100,
             election_min_ms: 300,
             election_max_ms: 600,

@@ -12,10 +12,12 @@
 //! | `state_machine` | `RaftStateMachine` of openraft: applies entries, installs snapshots |
 //! | `checkpoint`, `checkpoint_store` | the stored state of one group; the store of all groups |
 //! | `snapshot` | the snapshot file of a group |
+//! | `stored_group` | reads a group from the files of a stopped node |
 //! | `log_retention` | requests snapshots, purges the log, reacts to a full disk |
 //! | `network`, `peer` | `RaftNetworkV2` of openraft; addresses, connections, frames, handshake |
 //! | `election`, `lease` | the order in which followers start elections; the leader lease |
 //! | `restore_guard`, `identity` | refuse peers with a restored or foreign data directory |
+//! | `refusals` | keeps refusals across restarts |
 //! | `runtime` | `AsyncRuntime` of openraft: tokio, or the simulator; the Raft thread |
 //! | `histogram` | durations, for metrics |
 //! | `failpoint`, `faults` | fault injection for simulations |
@@ -39,12 +41,14 @@ mod network;
 mod node;
 mod peer;
 mod quorum;
+mod refusals;
 mod restore_guard;
 mod runtime;
 mod snapshot;
 mod state_machine;
 #[cfg(all(test, not(madsim)))]
 mod stored_formats;
+mod stored_group;
 mod types;
 
 pub use api::{
@@ -57,7 +61,9 @@ pub use group::GroupHandle;
 pub use histogram::{Histogram, Observations};
 pub use identity::{AcceptAnyPeer, IdentityClaim, IdentityVerifier};
 pub use node::RaftNode;
+pub use refusals::{RefusalStore, RefusedPeer};
 pub use runtime::{BoxFuture, blocking};
+pub use stored_group::StoredGroup;
 
 /// Internals for tests. Not part of the interface.
 #[doc(hidden)]

@@ -155,7 +155,8 @@ impl RaftNode {
             .map_err(|e| RaftStartError::Listen(config.listen.clone(), e))?;
         let failure = Arc::<NodeFailure>::default();
         let writer = LogWriter::start(wal, config.pin_segments, failure.clone())?;
-        let restore_guard = RestoreGuard::new(checkpoints.ident(), writer.clone(), failure.clone());
+        let restore_guard = RestoreGuard::new(checkpoints.ident(), writer.clone(), failure.clone())
+            .with_store(config.refusals.clone());
         let identity = LocalIdentity::of(&config, restore_guard.clone());
         let node = RaftNode {
             shared: Arc::new(Shared {

@@ -5,7 +5,7 @@
 //! and a peer that has seen more from the same directory refuses the connection. A term never
 //! decreases, and a committed durable entry never disappears. Later entries prove nothing, because
 //! a new leader may truncate them. Peers keep the positions in memory, so at least one of them must
-//! have stayed up.
+//! have stayed up. After a refusal both sides keep it on disk.
 //!
 //! Statements may arrive out of order, over several connections. Only the statement of a handshake
 //! is verified, and only if no later one of the same process is known. All others only raise the
@@ -23,8 +23,12 @@ use crate::api::{GroupNo, NodeId};
 use crate::checkpoint::Ident;
 use crate::failure::NodeFailure;
 use crate::log_writer::LogWriter;
+use crate::refusals::{ForgetRefusals, RefusalStore, RefusedPeer};
 use crate::runtime::Rt;
 use crate::types::{decode, encode};
+
+/// Begins the reason that an old copy is sent, in every version.
+const OLD_COPY: &str = "the data directory was restored from an old copy";
 
 /// Durable position of one group's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +54,8 @@ struct PeerDirectory {
     /// The newest known statement.
     boot_id: u64,
     number: u64,
+    /// The positions at the last refusal, which are on disk.
+    refused_at: Option<BTreeMap<GroupNo, DurablePosition>>,
 }
 
 type Seen = BTreeMap<(NodeId, Ident), PeerDirectory>;
@@ -61,6 +67,7 @@ pub struct RestoreGuard {
     boot_id: u64,
     writer: LogWriter,
     seen: Arc<Mutex<Seen>>,
+    store: Arc<dyn RefusalStore>,
     failure: Arc<NodeFailure>,
 }
 
@@ -94,8 +101,19 @@ impl RestoreGuard {
             boot_id: Rt::thread_rng().next_u64(),
             writer,
             seen: Arc::default(),
+            store: Arc::new(ForgetRefusals),
             failure,
         }
+    }
+
+    /// Keeps refusals in `store`, and continues with those that it has.
+    pub fn with_store(self, store: Arc<dyn RefusalStore>) -> RestoreGuard {
+        let peers = store.refused_peers().into_iter().map(|peer| {
+            let RefusedPeer { node, directory, positions } = peer;
+            let refused_at = Some(positions.clone());
+            ((node, directory), PeerDirectory { positions, refused_at, ..PeerDirectory::default() })
+        });
+        RestoreGuard { seen: Arc::new(Mutex::new(peers.collect())), store, ..self }
     }
 
     /// Encodes the current durable positions of this node.
@@ -110,16 +128,17 @@ impl RestoreGuard {
         let statement: Statement =
             decode(statement).map_err(|e| format!("the statement cannot be decoded: {e}"))?;
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.entry((from, statement.directory)).or_default().check_statement(statement).map_err(
-            |what| {
-                tracing::error!(
-                    node = from,
-                    what,
-                    "peer refused: its data directory was restored from an old copy"
-                );
-                format!("the data directory was restored from an old copy: {what}")
-            },
-        )
+        let peer = seen.entry((from, statement.directory)).or_default();
+        let Err(what) = peer.check_statement(statement) else { return Ok(()) };
+        tracing::error!(
+            node = from,
+            what,
+            "peer refused: its data directory was restored from an old copy"
+        );
+        if peer.refused_at.replace(peer.positions.clone()).as_ref() != Some(&peer.positions) {
+            self.store_refused_peers(&seen);
+        }
+        Err(format!("{OLD_COPY}: {what}"))
     }
 
     /// Records a periodic statement of a peer.
@@ -133,10 +152,29 @@ impl RestoreGuard {
 
     /// Reports that a peer refused this node. The node must stop.
     pub fn report_refusal(&self, by: NodeId, reason: &str) {
+        if reason.starts_with(OLD_COPY) {
+            self.mark_refused(by, reason);
+        }
         self.failure.report_failure(format!(
             "node {by} refuses this node: {reason}. It must not vote again: remove it from the \
              cluster and add it again under a new node id with an empty directory"
         ));
+    }
+
+    /// Keeps every later process from starting on the data directory of this node.
+    pub fn mark_refused(&self, by: NodeId, reason: &str) {
+        if let Err(error) = self.store.mark_refused(&format!("node {by}: {reason}")) {
+            tracing::error!(%error, "cannot mark the data directory as refused: do not start it");
+        }
+    }
+
+    fn store_refused_peers(&self, seen: &Seen) {
+        let refused = seen.iter().filter_map(|(&(node, directory), peer)| {
+            Some(RefusedPeer { node, directory, positions: peer.refused_at.clone()? })
+        });
+        if let Err(error) = self.store.store_refused_peers(&refused.collect::<Vec<_>>()) {
+            tracing::error!(%error, "cannot store the refusal: a restart of this node forgets it");
+        }
     }
 }
 
@@ -169,7 +207,7 @@ impl PeerDirectory {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, not(madsim)))]
 mod tests {
     use super::*;
 
@@ -196,6 +234,53 @@ mod tests {
         );
         assert!(check_successor(&old, &BTreeMap::new()).is_err(), "an empty log");
         assert_eq!(check_successor(&BTreeMap::new(), &old), Ok(()));
+    }
+
+    #[derive(Debug, Default)]
+    struct Stored {
+        peers: Mutex<Vec<RefusedPeer>>,
+        mark: Mutex<Option<String>>,
+    }
+
+    impl RefusalStore for Stored {
+        fn refused_peers(&self) -> Vec<RefusedPeer> {
+            self.peers.lock().unwrap().clone()
+        }
+        fn store_refused_peers(&self, peers: &[RefusedPeer]) -> io::Result<()> {
+            *self.peers.lock().unwrap() = peers.to_vec();
+            Ok(())
+        }
+        fn mark_refused(&self, reason: &str) -> io::Result<()> {
+            *self.mark.lock().unwrap() = Some(reason.into());
+            Ok(())
+        }
+    }
+
+    #[tokio::test]
+    async fn refusal_survives_a_restart_and_spares_the_original_directory() {
+        use baton_storage::{SimDisk, wal::Wal, wal::WalOptions};
+        let stored = Arc::<Stored>::default();
+        let start = || {
+            let (wal, _) = Wal::open(SimDisk::new(), WalOptions::new(64 << 10, [1; 24])).unwrap();
+            let writer = LogWriter::start(wal, 4, Arc::default()).unwrap();
+            RestoreGuard::new([1; 24], writer, Arc::default()).with_store(stored.clone())
+        };
+        let statement = |boot_id, last| {
+            let position = DurablePosition { term: 2, last, last_committed: last };
+            let positions = BTreeMap::from([(1, position)]);
+            encode(&Statement { directory: [3; 24], boot_id, number: 1, positions }).unwrap()
+        };
+        let guard = start();
+        guard.verify_statement(3, &statement(1, 9)).unwrap();
+        let reason = guard.verify_statement(3, &statement(2, 5)).unwrap_err();
+        let restarted = start();
+        assert_eq!(restarted.verify_statement(3, &statement(3, 5)), Err(reason.clone()));
+        assert_eq!(restarted.verify_statement(3, &statement(4, 9)), Ok(()));
+
+        guard.report_refusal(2, &guard.verify_statement(3, b"").unwrap_err());
+        assert_eq!(*stored.mark.lock().unwrap(), None, "another version is no old copy");
+        guard.report_refusal(2, &reason);
+        assert_eq!(*stored.mark.lock().unwrap(), Some(format!("node 2: {reason}")));
     }
 
     #[test]

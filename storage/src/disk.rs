@@ -75,14 +75,7 @@ impl Disk for RealDisk {
         Ok(RealFile(fs::File::options().read(true).write(true).open(self.directory.join(name))?))
     }
     fn list(&self) -> io::Result<Vec<String>> {
-        let mut names = Vec::new();
-        for entry in fs::read_dir(&self.directory)? {
-            let entry = entry?;
-            if entry.file_type()?.is_file() {
-                names.push(entry.file_name().to_string_lossy().into_owned());
-            }
-        }
-        Ok(names)
+        list_files(&self.directory)
     }
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         fs::rename(self.directory.join(from), self.directory.join(to))
@@ -117,6 +110,18 @@ impl Disk for RealDisk {
         let allocated = unsafe { libc::fallocate(file.as_raw_fd(), 0, 0, length) } == 0;
         allocated || !is_full(io::Error::last_os_error())
     }
+}
+
+/// The names of the files in a directory.
+pub(crate) fn list_files(directory: &Path) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        if entry.file_type()?.is_file() {
+            names.push(entry.file_name().to_string_lossy().into_owned());
+        }
+    }
+    Ok(names)
 }
 
 /// Free bytes on the file system of `path`.

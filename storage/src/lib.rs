@@ -5,10 +5,12 @@
 
 mod disk;
 mod kv;
+mod read_only;
 mod replace;
 mod sim;
 pub mod wal;
 
 pub use disk::{Disk, DiskFile, RealDisk, RealFile};
 pub use kv::{Kv, KvLocation, KvOp, Pair, SimKv, SledKv, SledLocation, Visitor};
+pub use read_only::{ReadOnlyDisk, ReadOnlyFile};
 pub use sim::{Crash, SimDisk, SimFile};

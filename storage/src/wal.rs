@@ -58,6 +58,11 @@ pub enum OpenError {
     WrongIdent,
 }
 
+/// Reads the log of each Raft group as [`Wal::open`] does, but writes nothing.
+pub fn read<D: Disk>(disk: &D, options: &WalOptions) -> Result<BTreeMap<u16, GroupLog>, OpenError> {
+    Ok(recovery::scan(disk, options)?.map(|mut r| r.take_logs()).unwrap_or_default())
+}
+
 /// An open log.
 #[derive(Debug)]
 pub struct Wal<D: Disk> {
@@ -87,9 +92,10 @@ impl<D: Disk> Wal<D> {
                 format!("a segment of {size} bytes: it must be a multiple of 512, at least 4096"),
             )));
         }
-        let Some(r) = recovery::recover(&disk, &options)? else {
+        let Some(mut r) = recovery::recover(&disk, &options)? else {
             return Ok((Wal::create(disk, options)?, BTreeMap::new()));
         };
+        let logs = r.take_logs();
         let file = disk.open(&segment_name(r.current))?;
         let mut wal = Wal {
             disk,
@@ -116,22 +122,6 @@ impl<D: Disk> Wal<D> {
                 wal.write_base_records()?;
             }
         }
-        let mut bodies = r.bodies;
-        let logs = wal
-            .positions
-            .iter()
-            .map(|(g, p)| {
-                (
-                    *g,
-                    GroupLog {
-                        purged: p.purged,
-                        last: p.last,
-                        entries: bodies.remove(g).unwrap_or_default(),
-                        meta: p.meta.clone(),
-                    },
-                )
-            })
-            .collect();
         Ok((wal, logs))
     }
 

@@ -117,7 +117,11 @@ async fn announce(
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     };
-    own.addresses.receive_reply(to, &reply)?.map_err(|reason| own.report_superseded(to, reason))
+    own.addresses.receive_reply(to, &reply)?.map_err(|reason| {
+        // Each restart would raise the number of this process, until it displaced the later one.
+        own.restore_guard.mark_refused(to, &reason);
+        own.report_superseded(to, reason)
+    })
 }
 
 #[cfg(all(test, not(madsim)))]

@@ -18,6 +18,20 @@ pub(super) struct Recovered {
     pub current: u64,
     pub offset: usize,
     pub frame: u64,
+    /// The length of the torn frame at `offset`.
+    torn: usize,
+    tail: Option<Tail>,
+}
+
+impl Recovered {
+    /// Moves the entries out, into the log of each group.
+    pub fn take_logs(&mut self) -> BTreeMap<u16, GroupLog> {
+        let logs = self.positions.iter().map(|(g, p)| {
+            let entries = self.bodies.remove(g).unwrap_or_default();
+            (*g, GroupLog { purged: p.purged, last: p.last, entries, meta: p.meta.clone() })
+        });
+        logs.collect()
+    }
 }
 
 /// The last complete frame: segment, offset, bytes.
@@ -37,7 +51,18 @@ fn corrupt<T>(what: impl std::fmt::Display) -> Result<T, OpenError> {
     )))
 }
 
+/// Reads the log and repairs its end. None: there is no log.
 pub(super) fn recover<D: Disk>(disk: &D, o: &WalOptions) -> Result<Option<Recovered>, OpenError> {
+    if disk.list()?.iter().any(|name| name == super::spare::NAME) {
+        disk.remove(super::spare::NAME)?;
+    }
+    let Some(mut r) = scan(disk, o)? else { return Ok(None) };
+    repair_tail(disk, o, r.current, r.offset, r.torn, r.tail.take())?;
+    Ok(Some(r))
+}
+
+/// Reads the log without changing it.
+pub(super) fn scan<D: Disk>(disk: &D, o: &WalOptions) -> Result<Option<Recovered>, OpenError> {
     let size = o.segment_bytes as usize;
     let segments = segments_of(disk)?;
     let (Some(&first), Some(&last)) = (segments.first(), segments.last()) else { return Ok(None) };
@@ -93,8 +118,7 @@ pub(super) fn recover<D: Disk>(disk: &D, o: &WalOptions) -> Result<Option<Recove
             ));
         }
     }
-    let (current, offset, used) = end.unwrap_or((last, size - SECTOR, 0));
-    repair_tail(disk, o, current, offset, used, r.tail.take())?;
+    let (current, offset, torn) = end.unwrap_or((last, size - SECTOR, 0));
     Ok(Some(Recovered {
         positions: r.positions,
         bodies: r.bodies,
@@ -102,15 +126,15 @@ pub(super) fn recover<D: Disk>(disk: &D, o: &WalOptions) -> Result<Option<Recove
         current,
         offset,
         frame: r.next_frame.unwrap_or(1),
+        torn,
+        tail: r.tail,
     }))
 }
 
 fn segments_of<D: Disk>(disk: &D) -> Result<BTreeSet<u64>, OpenError> {
     let mut segments = BTreeSet::new();
     for name in disk.list()? {
-        if name == super::spare::NAME {
-            disk.remove(super::spare::NAME)?;
-        } else if let Some(n) = name.strip_suffix(".wal") {
+        if let Some(n) = name.strip_suffix(".wal") {
             segments.insert(u64::from_str_radix(n, 16).map_err(|_| {
                 OpenError::Corrupt(format!("{name} is not a segment name: move the file away"))
             })?);

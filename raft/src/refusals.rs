@@ -1,0 +1,49 @@
+//! What a node keeps on disk about refused data directories (`safety.md` 22).
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io;
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::{GroupNo, NodeId};
+use crate::checkpoint::Ident;
+use crate::restore_guard::DurablePosition;
+
+/// A peer whose data directory was refused as an old copy.
+///
+/// The original directory has the same id, so the positions identify the copy: it is behind them,
+/// and the original is not.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RefusedPeer {
+    pub(crate) node: NodeId,
+    pub(crate) directory: Ident,
+    pub(crate) positions: BTreeMap<GroupNo, DurablePosition>,
+}
+
+/// Keeps refusals across restarts. Writes are durable when they return. They happen during a
+/// handshake, once for each refusal.
+pub trait RefusalStore: fmt::Debug + Send + Sync {
+    /// The peers that were stored before this process started.
+    fn refused_peers(&self) -> Vec<RefusedPeer>;
+    /// Replaces the stored peers.
+    fn store_refused_peers(&self, peers: &[RefusedPeer]) -> io::Result<()>;
+    /// Marks the data directory of this node, so that no process starts on it again.
+    fn mark_refused(&self, reason: &str) -> io::Result<()>;
+}
+
+/// Stores nothing. For tests without a data directory.
+#[derive(Debug)]
+pub struct ForgetRefusals;
+
+impl RefusalStore for ForgetRefusals {
+    fn refused_peers(&self) -> Vec<RefusedPeer> {
+        Vec::new()
+    }
+    fn store_refused_peers(&self, _: &[RefusedPeer]) -> io::Result<()> {
+        Ok(())
+    }
+    fn mark_refused(&self, _: &str) -> io::Result<()> {
+        Ok(())
+    }
+}
