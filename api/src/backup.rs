@@ -3,14 +3,14 @@
 //! The records of a shard come from one copy of its state, which shares the groups with the shard.
 //! They are written while the client reads them, so a large response takes no memory.
 
-use crate::{backend::Backend, error::ApiError, extract::InQuery};
+use crate::{backend::Backend, error::ApiError, extract::InQuery, identity::not_created};
 use axum::{
     body::{Body, Bytes},
     extract::State,
     http::header,
     response::{IntoResponse, Response},
 };
-use baton_api_types::{BackupOffset, BackupQuery, BackupRecord, TopicLayout, hex128};
+use baton_api_types::{BackupCount, BackupOffset, BackupQuery, BackupRecord, TopicLayout, hex128};
 use baton_coordinator::types::{
     ids::{GroupId, Partition},
     state::{CommittedOffset, Group, ShardState},
@@ -25,22 +25,38 @@ pub async fn get<B: Backend>(
     State(node): State<B>,
     InQuery(q): InQuery<BackupQuery>,
 ) -> Result<Response, ApiError> {
-    let records: Box<dyn Iterator<Item = BackupRecord> + Send> = match q.shard {
+    let image = node.metadata();
+    if image.cluster_id == 0 {
+        return Err(not_created());
+    }
+    let mut records: Box<dyn Iterator<Item = BackupRecord> + Send> = match q.shard {
+        Some(shard) if shard >= image.shards => {
+            let detail = format!("{shard} is not in 0 to {}", image.shards - 1);
+            return Err(ApiError::invalid_field("shard", detail));
+        }
         Some(shard) => Box::new(shard_records(shard, node.shard_state(shard).await?)),
         None => Box::new(metadata_records(node.fresh_metadata().await?)),
     };
-    let lines = records.map(|record| Ok::<Bytes, Infallible>(line(&record)));
-    let body = Body::from_stream(futures_util::stream::iter(lines));
+    let (mut count, mut owes_count) = (0, q.count);
+    let lines = std::iter::from_fn(move || match records.next() {
+        Some(record) => {
+            count += 1;
+            Some(line(&record))
+        }
+        None => std::mem::take(&mut owes_count).then(|| line(&BackupCount { count })),
+    });
+    let body = Body::from_stream(futures_util::stream::iter(lines.map(Ok::<_, Infallible>)));
     Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response())
 }
 
-fn line(record: &BackupRecord) -> Bytes {
+fn line(record: &impl serde::Serialize) -> Bytes {
     let mut line = serde_json::to_vec(record).expect("a record can be written as JSON");
     line.push(b'\n');
     line.into()
 }
 
-fn metadata_records(image: Arc<Metadata>) -> impl Iterator<Item = BackupRecord> + Send {
+/// The topics, ordered by name, and then the settings.
+pub fn metadata_records(image: Arc<Metadata>) -> impl Iterator<Item = BackupRecord> + Send {
     let topics: Vec<_> = image.topics.keys().cloned().collect();
     let groups: Vec<_> = image.group_configs.keys().cloned().collect();
     let settings = image.clone();
@@ -66,7 +82,8 @@ fn topic_layout(l: &Layout) -> TopicLayout {
     }
 }
 
-fn shard_records(shard: u16, state: ShardState) -> impl Iterator<Item = BackupRecord> + Send {
+/// The counters of a shard, and then the offsets of its groups.
+pub fn shard_records(shard: u16, state: ShardState) -> impl Iterator<Item = BackupRecord> + Send {
     let groups = || state.groups.values();
     let totals = BackupRecord::Shard {
         shard,

@@ -3,7 +3,7 @@
 //!
 //! `router` builds the routes over a `Backend`, which is a node or a fake in tests. `serve` accepts
 //! connections. Every error is a problem document. Responses name the leader in the header
-//! `x-baton-leader` if it is known.
+//! `x-baton-leader` and the cluster in `x-baton-cluster`, if they are known.
 mod access;
 pub mod backend;
 mod backup;
@@ -18,6 +18,7 @@ mod extract;
 mod flush_on_write;
 mod group_request;
 mod groups;
+mod identity;
 mod json;
 mod limits;
 mod line;
@@ -39,6 +40,7 @@ mod topics;
 mod upgrade;
 
 pub use backend::{Backend, BackendError, Event, GroupItem, GroupList};
+pub use backup::{metadata_records, shard_records};
 pub use certificates::Certificates;
 pub use error::problem_of;
 pub use limits::{BODY_MAX, HEADERS_MAX, PAGE_MAX, TIMEOUT_MS, TIMEOUT_MS_MAX};

@@ -32,7 +32,9 @@ pub fn document() -> Value {
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
             "description": "Consumer groups over HTTP. Every node accepts every request. The \
                             header x-baton-leader names the node that leads the group; requests \
-                            sent there need no forwarding. In a request an absent field means the \
+                            sent there need no forwarding. The header x-baton-cluster names the \
+                            cluster; a request that carries it is refused by every other \
+                            cluster. In a request an absent field means the \
                             same as null."
         },
         "security": [{"token": []}, {"certificate": []}],

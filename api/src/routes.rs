@@ -6,6 +6,7 @@ use crate::{
     certificates::{CertificateMetrics, Certificates},
     dashboard,
     error::ApiError,
+    identity::ClusterId,
     limits::HEADERS_MAX,
     metrics, openapi,
     operations::{Operation, Shared},
@@ -59,7 +60,7 @@ fn router_with<B: Backend>(
     registry.register_collector(Box::new(CertificateMetrics(certificates)));
     let shared =
         Shared { registry: Arc::new(registry), document: ops::Document(openapi::document) };
-    let state = (node.clone(), authenticator, requests);
+    let state = (node.clone(), authenticator, requests, ClusterId::of(node.clone()));
     Operation::<B>::all()
         .fold(Router::new(), |router, o| router.route(o.path, o.route(&shared)))
         .merge(dashboard::routes())
@@ -89,13 +90,14 @@ async fn no_such_method(method: Method, uri: Uri) -> ApiError {
     ApiError::new(code::METHOD_NOT_ALLOWED, format!("{} does not support {method}", uri.path()))
 }
 
-/// Rejects requests with too large headers or without authorization, adds the leader to responses,
-/// and counts them.
+/// Rejects requests with too large headers or without authorization, adds the leader and the
+/// cluster to responses, and counts them.
 async fn around_request<B: Backend>(
-    State((node, authenticator, requests)): State<(
+    State((node, authenticator, requests, cluster)): State<(
         B,
         Option<Arc<Authenticator>>,
         Arc<HttpRequests>,
+        ClusterId<B>,
     )>,
     mut request: Request,
     next: Next,
@@ -111,6 +113,8 @@ async fn around_request<B: Backend>(
             format!("the headers have {size} bytes; the limit is {HEADERS_MAX}"),
         )
         .into_response()
+    } else if let Err(refused) = cluster.admit(&request) {
+        refused.into_response()
     } else {
         match access::authorize(authenticator.as_deref(), &mut request) {
             Ok(administration) => {
@@ -132,6 +136,7 @@ async fn around_request<B: Backend>(
     {
         response.headers_mut().insert(LEADER_HEADER, leader);
     }
+    cluster.add_to(&mut response);
     requests.count(labels, response.status());
     response
 }

@@ -94,7 +94,7 @@ const CLIENT_LAYERS: Layers = &[
 ];
 
 const CLI_LAYERS: Layers = &[
-    &["clock"],
+    &["backup_file", "clock"],
     &["output"],
     &["api", "rebalances"],
     &["group_list", "question", "words"],
@@ -106,7 +106,7 @@ const CLI_LAYERS: Layers = &[
 const API_LAYERS: Layers = &[
     &["backend", "certificates", "flush_on_write", "limits", "line", "stopping"],
     &["error", "node"],
-    &["caller", "convert", "json", "metadata", "page"],
+    &["caller", "convert", "identity", "json", "metadata", "page"],
     &["extract", "group_request"],
     // The handlers.
     &[

@@ -162,11 +162,19 @@ impl<B: Backend> Operation<B> {
             summary: "Get the records of a backup; the leader of the shard has them",
             body: None,
             response: JsonLines,
-            query: &[optional(
-                "shard",
-                Type::Count,
-                "The shard whose groups are returned. Without it, the topics and settings are.",
-            )],
+            query: &[
+                optional(
+                    "shard",
+                    Type::Count,
+                    "The shard whose groups are returned. Without it, the topics and settings are.",
+                ),
+                optional(
+                    "count",
+                    Type::Boolean,
+                    "End with the line {\"count\":N}, the number of records. A response that \
+                     lacks it is truncated.",
+                ),
+            ],
         },
         Operation {
             method: "get",

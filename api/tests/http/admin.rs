@@ -417,5 +417,17 @@ async fn a_backup_has_the_offsets_of_a_shard_and_the_topics() {
     assert!(matches!(&metadata[0], BackupRecord::Topic { partitions: 2_000, .. }));
     let BackupRecord::Settings { settings, .. } = &metadata[1] else { panic!("{metadata:?}") };
     assert_eq!(settings["consumer.session.timeout.ms"], 9_000);
-    call(at, "GET", "/v1/backup?shard=x", "").await.problem(code::INVALID_FIELD);
+    for wrong in ["x", "8", "999"] {
+        call(at, "GET", &format!("/v1/backup?shard={wrong}"), "")
+            .await
+            .problem(code::INVALID_FIELD);
+    }
+    for (query, count) in [("shard=3&", 3), ("", 2)] {
+        let last = async |query: &str| {
+            let body = call(at, "GET", &format!("/v1/backup?{query}"), "").await.body;
+            body.lines().rfind(|line| line.starts_with('{')).unwrap().to_string()
+        };
+        assert_eq!(last(&format!("{query}count=true")).await, format!("{{\"count\":{count}}}"));
+        assert!(!last(query).await.contains("count"), "`baton backup` 0.2 would copy it");
+    }
 }

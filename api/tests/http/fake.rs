@@ -18,6 +18,8 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
+pub const CLUSTER: u128 = 0xc1;
+
 /// Records each request and returns the prepared responses in order.
 #[derive(Clone, Default)]
 pub struct Fake(pub Arc<Mutex<Inner>>);
@@ -26,6 +28,8 @@ pub struct Inner {
     pub requests: Vec<(Request, Duration)>,
     responses: VecDeque<Result<Response, BackendError>>,
     metadata: Metadata,
+    /// The cluster does not exist yet, as during a restore.
+    pub is_forming: bool,
     /// Delays each response.
     pub delay: Option<Duration>,
     pub not_ready: bool,
@@ -63,7 +67,9 @@ impl Backend for Fake {
         self.0.lock().unwrap().metadata.apply(&command).map_err(BackendError::Meta)
     }
     fn metadata(&self) -> Arc<Metadata> {
-        Arc::new(self.0.lock().unwrap().metadata.clone())
+        let i = self.0.lock().unwrap();
+        let (cluster_id, shards) = if i.is_forming { (0, 0) } else { (CLUSTER, 8) };
+        Arc::new(Metadata { cluster_id, shards, ..i.metadata.clone() })
     }
     async fn fresh_metadata(&self) -> Result<Arc<Metadata>, BackendError> {
         Ok(self.metadata())

@@ -6,5 +6,6 @@ mod connections;
 mod errors;
 mod events;
 mod fake;
+mod identity;
 mod members;
 mod streams;

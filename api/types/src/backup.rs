@@ -34,7 +34,20 @@ pub enum BackupRecord {
     /// The settings of a group that differ from the defaults, by name.
     Settings { group: String, settings: BTreeMap<String, u64> },
     /// The last line, with the CRC-32C of all lines before it.
-    End { checksum: u32 },
+    End {
+        checksum: u32,
+        /// The list of topics is known to be whole, so offsets of other topics are obsolete.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        has_all_topics: bool,
+    },
+}
+
+/// The last line of a response of `GET /v1/backup?count=true`. A proxy can truncate a response
+/// without an error, and only this line reveals it. It is not part of the file.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct BackupCount {
+    /// The number of lines before this one.
+    pub count: u64,
 }
 
 /// A committed offset.
@@ -54,4 +67,8 @@ pub struct BackupOffset {
 pub struct BackupQuery {
     /// Without it, the response contains the topics and settings.
     pub shard: Option<u16>,
+    /// Ends the response with a [`BackupCount`]. It is optional because `baton backup` 0.2 copies
+    /// every line into its file.
+    #[serde(default)]
+    pub count: bool,
 }

@@ -114,6 +114,9 @@ codes! {
     CLUSTER_EXISTS 409 false
         "The cluster already exists"
         "Join the existing cluster."
+    WRONG_CLUSTER 409 true
+        "The node belongs to another cluster"
+        "Correct the addresses of the nodes, or the cluster id in BATON_CLUSTER."
     LIMIT_REACHED 429 false
         "A limit is reached"
         "Stay within the limit that the problem names."

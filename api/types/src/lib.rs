@@ -31,6 +31,10 @@ use serde::{Deserialize, Deserializer, Serialize};
 /// the next request there.
 pub const LEADER_HEADER: &str = "x-baton-leader";
 
+/// Header with the id of a cluster. A response names the node's cluster. A request may name the
+/// cluster that it is meant for, and nodes of other clusters refuse it.
+pub const CLUSTER_HEADER: &str = "x-baton-cluster";
+
 /// Partitions of one topic, in a response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicPartitions {

@@ -29,6 +29,8 @@ pub type Answer = Option<(i32, Arc<MetadataResponse>)>;
 /// Follows the topics until the sender is gone. Thousands of new topics take some time, so this has
 /// a task of its own.
 pub async fn follow(gateway: Arc<Gateway>, node: Node, mut answers: watch::Receiver<Answer>) {
+    // Until the cluster exists, only the restore of a backup changes topics (`safety.md` 16).
+    node.cluster_id().await;
     let mut follower = TopicFollower::default();
     while answers.changed().await.is_ok() {
         let Some((broker, answer)) = answers.borrow_and_update().clone() else { continue };
