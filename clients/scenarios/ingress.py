@@ -4,6 +4,8 @@ import http.client
 import http.server
 import threading
 
+CLUSTER = "x-baton-cluster"
+
 
 class Ingress(http.server.ThreadingHTTPServer):
     """Forwards requests below `prefix`. While `status` is set, it answers with a page instead."""
@@ -12,7 +14,7 @@ class Ingress(http.server.ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), Forward)
         self.node, self.prefix, self.status = node, prefix, None
         self.url = f"http://localhost:{self.server_port}{prefix}"
-        self.accepted = self.refused = 0
+        self.forwarded = self.accepted = self.refused = 0
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def __exit__(self, *_):
@@ -27,22 +29,28 @@ class Forward(http.server.BaseHTTPRequestHandler):
     def forward(self):
         ingress = self.server
         body = self.rfile.read(int(self.headers.get("content-length", 0)))
-        if ingress.status or not self.path.startswith(f"{ingress.prefix}/v1/"):
+        served = (f"{ingress.prefix}/v1/", f"{ingress.prefix}/healthz")
+        if ingress.status or not self.path.startswith(served):
             ingress.refused += 1
             self.answer(ingress.status or 404, "text/html", b"<h1>A page of the ingress</h1>")
             return
         node = http.client.HTTPConnection(ingress.node, timeout=20)
         path = self.path.removeprefix(ingress.prefix)
-        node.request(self.command, path, body, {"content-type": "application/json"})
+        headers = {name: self.headers[name] for name in [CLUSTER] if name in self.headers}
+        node.request(self.command, path, body, {"content-type": "application/json"} | headers)
         response = node.getresponse()
-        self.answer(response.status, response.getheader("content-type", ""), response.read())
+        kind, cluster = response.getheader("content-type", ""), response.getheader(CLUSTER)
+        self.answer(response.status, kind, response.read(), cluster)
         node.close()
+        ingress.forwarded += 1
         ingress.accepted += response.status == 200
 
     do_GET = do_PUT = do_POST = do_DELETE = forward
 
-    def answer(self, status, kind, body):
+    def answer(self, status, kind, body, cluster=None):
         self.send_response(status)
+        if cluster:
+            self.send_header(CLUSTER, cluster)
         self.send_header("content-type", kind)
         self.send_header("content-length", str(len(body)))
         self.send_header("connection", "close")

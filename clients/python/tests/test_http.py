@@ -15,12 +15,14 @@ OK = b"HTTP/1.1 200 OK\r\n"
 
 
 def serve(response):
-    """A server that answers one request in small pieces, or never."""
+    """A server that answers one request in small pieces, or never. It ignores a survey."""
     listener = socket.create_server(("127.0.0.1", 0))
 
     def answer():
-        with listener, listener.accept()[0] as connection:
-            connection.recv(65_536)
+        with listener:
+            while b"/healthz" in (connection := listener.accept()[0]).recv(65_536):
+                connection.close()
+        with connection:
             if response is None:
                 connection.recv(1)
                 return

@@ -52,6 +52,7 @@ def generator(tenant):
         {"token": "a", "token_file": __file__},
         {"token_file": "missing"},
         {"ca": "missing"},
+        {"cluster": "production"},
     ],
     ids=str,
 )

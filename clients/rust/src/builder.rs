@@ -19,6 +19,7 @@ pub(crate) struct Settings {
     pub nodes: Vec<String>,
     pub credentials: Credentials,
     pub token_file: Option<PathBuf>,
+    pub cluster: Option<String>,
     pub group: String,
     pub member_id: Option<String>,
     pub config: Config,
@@ -50,6 +51,7 @@ impl Settings {
             nodes,
             credentials: Credentials::default(),
             token_file: None,
+            cluster: None,
             group,
             member_id: None,
             config,
@@ -75,6 +77,12 @@ impl<L: Listener> Builder<L> {
     /// the token of the credentials.
     pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.settings.token_file = Some(path.into());
+        self
+    }
+    /// Uses only the cluster with this id, which `baton cluster` shows. The member then does not
+    /// follow to a restored or recreated cluster, which has another id.
+    pub fn cluster(mut self, id: impl Into<String>) -> Self {
+        self.settings.cluster = Some(id.into());
         self
     }
     /// The topics to subscribe to.

@@ -22,6 +22,10 @@ pub(crate) async fn send(
     };
     let request = Outgoing::new(Method::POST, &path, Some(body));
     let limit = Duration::from_millis(heartbeat.timeout_ms.saturating_add(heartbeat.body.wait_ms));
+    http.choose_cluster().await;
+    // A member joins only without a lease, and after it has stopped all partitions.
+    let moved = if heartbeat.body.member_epoch == 0 { http.follow_majority() } else { None };
+    moved.into_iter().chain(http.take_warnings()).for_each(|text| context.notice(text));
     let token = http.authorization();
     let response = if heartbeat.hedged {
         http.try_hedged(&request, limit).await

@@ -7,6 +7,7 @@ mod connect;
 mod download;
 mod exchange;
 mod failure;
+mod identity;
 mod nodes;
 mod retry_after;
 #[cfg(madsim)]
@@ -25,6 +26,7 @@ use failure::{Attempts, Next};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use http_body_util::Full;
 use hyper::{client::conn::http1::SendRequest, header::HeaderValue};
+use identity::Identity;
 use nodes::{AbandonedRequest, Address, NodeSelector};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -69,6 +71,7 @@ pub struct HttpClient {
     token: Option<Arc<Token>>,
     idle: Arc<Mutex<BTreeMap<Address, Vec<Sender>>>>,
     selector: Arc<Mutex<NodeSelector>>,
+    identity: Arc<Mutex<Identity>>,
 }
 /// How to treat a request that is dropped before its response.
 #[derive(Clone, Copy, PartialEq)]
@@ -91,7 +94,8 @@ impl HttpClient {
         if nodes.is_empty() {
             return Err(Error::Invalid("expected at least one node of the form host:port".into()));
         }
-        let nodes = nodes.iter().map(|n| Address::parse(n, has_tls)).collect::<Result<_, _>>()?;
+        let nodes = nodes.iter().map(|n| Address::parse(n, has_tls));
+        let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
         let tls = has_tls
             .then(|| {
                 let ca = credentials.ca.clone();
@@ -104,6 +108,7 @@ impl HttpClient {
             tls: tls.map(Arc::new),
             token: token.map(Arc::new),
             idle: Arc::default(),
+            identity: Arc::new(Mutex::new(Identity::new(&nodes))),
             selector: Arc::new(Mutex::new(NodeSelector::new(nodes))),
         })
     }
@@ -209,6 +214,7 @@ impl HttpClient {
         body: Option<Vec<u8>>,
         limit: Duration,
     ) -> Result<Reply, Error> {
+        self.choose_cluster().await;
         let request = Outgoing::new(method, path, body);
         let mut attempts = Attempts::new(self.selector().in_turn(), &request, limit);
         loop {

@@ -113,7 +113,10 @@ fn context(
     machine: &MemberStateMachine,
     give_ups: mpsc::UnboundedSender<GiveUp>,
 ) -> Result<MemberContext, Error> {
-    let mut http = HttpClient::new(s.nodes.clone(), &s.credentials)?;
+    let mut http = HttpClient::new(s.nodes.clone(), &s.credentials)?.staying();
+    if let Some(id) = &s.cluster {
+        http = http.with_cluster(id)?;
+    }
     if let Some(path) = &s.token_file {
         http = http.with_token_file(path.clone())?;
     }

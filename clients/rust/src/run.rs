@@ -52,13 +52,14 @@ where
 
 impl Member {
     /// Configures a member with long polls, and with the settings of the command line:
-    /// `BATON_SERVERS`, `BATON_CA`, and `BATON_TOKEN_FILE` or else `BATON_TOKEN`.
+    /// `BATON_SERVERS`, `BATON_CLUSTER`, `BATON_CA`, and `BATON_TOKEN_FILE` or else `BATON_TOKEN`.
     pub fn from_env(group: impl Into<String>) -> Builder<()> {
         let group = group.into();
         let list = setting("BATON_SERVERS").unwrap_or_else(|| "127.0.0.1:7600".into());
         let servers = list.split(',').map(str::trim).filter(|s| !s.is_empty());
         let (ca, token) = (setting("BATON_CA").map(Into::into), setting("BATON_TOKEN"));
-        let builder = Member::builder(servers, &group).long_poll(LONG_POLL);
+        let mut builder = Member::builder(servers, &group).long_poll(LONG_POLL);
+        builder.settings.cluster = setting("BATON_CLUSTER");
         let Some(file) = setting("BATON_TOKEN_FILE") else {
             return builder.credentials(Credentials { ca, token });
         };

@@ -296,3 +296,61 @@ async fn another_server_is_not_taken_for_a_node() {
         get(&client([address, node])).await.expect("the second address is a node");
     }
 }
+
+/// An address that leads to the cluster whose id consists of the digit in `cluster`. It logs the
+/// requests that it executes. The digit 0 stands for a node of version 0.2.
+async fn address_of(cluster: Arc<Mutex<char>>, log: Log) -> String {
+    serve_raw(move |r| {
+        let digit = *cluster.lock().unwrap();
+        let header = format!("x-baton-cluster: {}", digit.to_string().repeat(32));
+        if digit != '0' && r.headers.contains("x-baton-cluster") && !r.headers.contains(&header) {
+            return Some(problem("WRONG_CLUSTER").replacen(
+                "\r\n",
+                &format!("\r\n{header}\r\n"),
+                1,
+            ));
+        }
+        log.lock().unwrap().push(format!("{} {digit}", r.path));
+        Some(http(200, &if digit == '0' { String::new() } else { format!("{header}\r\n") }, TOPICS))
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_takes_the_cluster_of_most_addresses_and_only_a_command_never_leaves_it() {
+    let (log, clusters) = (Log::default(), [(); 3].map(|()| Arc::new(Mutex::new('0'))));
+    let mut nodes = Vec::new();
+    for cluster in &clusters {
+        nodes.push(address_of(cluster.clone(), log.clone()).await);
+    }
+    let lead_to = |digits: &str| {
+        clusters.iter().zip(digits.chars()).for_each(|(c, digit)| *c.lock().unwrap() = digit);
+    };
+    let served_by = async |http: &HttpClient| {
+        get(http).await.expect("a cluster serves it");
+        log.lock().unwrap().last().and_then(|line| line.chars().last())
+    };
+    for (digits, chosen, foreign) in [("aaa", 'a', 0), ("baa", 'a', 1), ("abc", 'a', 2)] {
+        lead_to(digits);
+        let http = client(nodes.clone());
+        assert_eq!(served_by(&http).await, Some(chosen), "{digits}");
+        assert_eq!((http.take_warnings().len(), http.take_warnings().len()), (foreign, 0));
+    }
+    lead_to("00b");
+    assert_eq!(served_by(&client(nodes.clone())).await, Some('0'), "most nodes run version 0.2");
+
+    lead_to("aaa");
+    let (library, command) = (client(nodes.clone()), client(nodes.clone()).staying());
+    let pinned = client(nodes.clone()).with_cluster(&"A".repeat(32)).unwrap();
+    for digits in ["aaa", "baa"] {
+        lead_to(digits);
+        for http in [&library, &command, &pinned] {
+            assert_eq!(served_by(http).await, Some('a'), "{digits}");
+        }
+    }
+    lead_to("bbb");
+    assert_eq!(get(&pinned).await.unwrap_err().code(), Some("WRONG_CLUSTER"));
+    assert!(command.call(Method::GET, "/v1/topics", None, LIMIT / 10).await.is_err());
+    assert_eq!(count(&log, "/v1/topics b"), 0);
+    assert_eq!(served_by(&library).await, Some('b'));
+}

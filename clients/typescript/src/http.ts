@@ -4,12 +4,15 @@ import * as http from 'node:http';
 import * as https from 'node:https';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, invalidSetting } from './errors.js';
+import { CLUSTER_HEADER, Identity } from './identity.js';
 import { Resolver } from './lookup.js';
 
 const DEFAULT_PORT = 7600;
 const BODY_MAX = 64 << 20;
 /** Send a copy of an urgent request to the next server after this time. */
 const HEDGE_MS = 150;
+/** How long the first request waits for the servers to name their clusters. */
+const SURVEY_MS = 500;
 /** The time limit of one attempt of a request that is retried, and the pause before the next. */
 export const ATTEMPT_MS = 1_500;
 export const RETRY_MS = 200;
@@ -21,6 +24,8 @@ export interface Settings {
   token?: string | undefined;
   /** Read before each request. While it is unreadable, the last token is used. */
   tokenFile?: string | undefined;
+  /** The id of the only cluster to use, in lower case. */
+  cluster?: string | undefined;
 }
 /** Why a request has failed. The code is NO_ANSWER if no Baton node has answered. */
 export interface Failure {
@@ -44,6 +49,7 @@ interface Request {
   method: string;
   path: string;
   content: string;
+  headers: Record<string, string>;
   signal: AbortSignal;
 }
 
@@ -92,6 +98,7 @@ export function noAnswer(message: string): { failure: Failure } {
  * address: a load balancer may stand in front of nodes that clients cannot reach.
  */
 export class Client {
+  readonly identity: Identity;
   readonly #servers: Server[];
   readonly #resolver = new Resolver();
   readonly #agents = {
@@ -105,6 +112,7 @@ export class Client {
 
   constructor(private readonly settings: Settings) {
     this.#servers = settings.servers.map((text) => parseServer(text, settings.ca !== undefined));
+    this.identity = new Identity(this.#servers.map(addressOf), settings.cluster);
     this.#token = settings.token;
     for (const { hostname } of this.#servers) void this.#resolver.refresh(hostname);
   }
@@ -117,6 +125,8 @@ export class Client {
     timeout: number,
     options: { hedged?: boolean; signal?: AbortSignal } = {},
   ): Promise<Answer> {
+    if (this.identity.needsSurvey) await this.#survey();
+    if (options.signal?.aborted) return noAnswer('the request was cancelled');
     const first = this.#turn;
     const end = new AbortController();
     const abort = (): void => {
@@ -127,7 +137,12 @@ export class Client {
     options.signal?.addEventListener('abort', abort);
     this.#readToken();
     const content = body === undefined ? '' : JSON.stringify(body);
-    const request = { method, path, content, signal: end.signal };
+    const { cluster } = this.identity;
+    const headers = {
+      ...(this.#token ? { authorization: `Bearer ${this.#token}` } : {}),
+      ...(cluster ? { [CLUSTER_HEADER]: cluster } : {}),
+    };
+    const request = { method, path, content, headers, signal: end.signal };
     const calls = this.#servers.slice(0, options.hedged ? undefined : 1).map(async (_, i) => {
       if (i > 0) await delay(i * HEDGE_MS, undefined, { signal: end.signal });
       return this.#ask((first + i) % this.#servers.length, request);
@@ -160,6 +175,23 @@ export class Client {
     this.#agents.https.destroy();
   }
 
+  /** Asks all servers for their cluster at the same time. */
+  async #survey(): Promise<void> {
+    const end = new AbortController();
+    const timer = setTimeout(() => {
+      end.abort();
+    }, SURVEY_MS);
+    const probe = { method: 'GET', path: '/healthz', content: '', headers: {}, signal: end.signal };
+    const ask = async (server: Server): Promise<[string, string | undefined][]> => {
+      const answer = await this.#exchange(server, probe).catch(() => undefined);
+      if (answer?.response.statusCode !== 200) return [];
+      return [[addressOf(server), clusterOf(answer.response)]];
+    };
+    const answers = await Promise.all(this.#servers.map(ask));
+    clearTimeout(timer);
+    this.identity.choose(new Map(answers.flat()));
+  }
+
   #readToken(): void {
     if (this.settings.tokenFile === undefined) return;
     try {
@@ -188,6 +220,12 @@ export class Client {
       const name = `${status} ${http.STATUS_CODES[status] ?? ''}`.trim();
       throw new Error(`HTTP ${name} from a proxy or another server, not from Baton`);
     }
+    try {
+      this.identity.check(addressOf(server), clusterOf(response), status < 300);
+    } catch (error) {
+      disconnect();
+      throw error;
+    }
     const leader = this.#servers.findIndex(
       ({ host, tls }) => host === response.headers['x-baton-leader'] && tls === server.tls,
     );
@@ -198,12 +236,12 @@ export class Client {
 
   async #exchange(
     { hostname, port, tls, prefix }: Server,
-    { method, path, content, signal }: Request,
+    { method, path, content, headers: given, signal }: Request,
   ): Promise<{ response: http.IncomingMessage; text: string; disconnect: () => void }> {
     const headers = {
       'content-type': 'application/json',
       'content-length': Buffer.byteLength(content),
-      ...(this.#token ? { authorization: `Bearer ${this.#token}` } : {}),
+      ...given,
     };
     const { lookup } = this.#resolver;
     const options = { hostname, port, method, path: prefix + path, signal, headers, lookup };
@@ -227,6 +265,14 @@ export class Client {
   #skip(index: number): void {
     if (this.#turn === index) this.#turn = (index + 1) % this.#servers.length;
   }
+}
+
+function addressOf({ host, prefix }: Server): string {
+  return host + prefix;
+}
+
+function clusterOf(response: http.IncomingMessage): string | undefined {
+  return response.headers[CLUSTER_HEADER]?.toString() || undefined;
 }
 
 /** Undefined if the response is not one of Baton, for example the error page of a proxy. */

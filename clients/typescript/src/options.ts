@@ -22,6 +22,8 @@ export interface Options {
   token?: string | undefined;
   /** A file with the API token, read before each request. Default: BATON_TOKEN_FILE. */
   tokenFile?: string | undefined;
+  /** Use only the cluster with this id, which `baton cluster` shows. Default: BATON_CLUSTER. */
+  cluster?: string | undefined;
   /** The name of this process in the group. Default: a random one. */
   memberId?: string | undefined;
   /** Makes the member static: its partitions wait for one session while it restarts. */
@@ -71,6 +73,7 @@ const RULES: Record<keyof Options, Rule> = {
   ca: TEXT,
   token: TEXT,
   tokenFile: TEXT,
+  cluster: TEXT,
   memberId: NAME,
   instanceId: NAME,
   rack: NAME,
@@ -113,7 +116,11 @@ export function httpSettings(options: Options): Settings {
   for (const server of servers) parseServer(server, false);
   const file = options.ca ?? variable('BATON_CA');
   const ca = file ? load(`the CA file ${file}`, () => readCertificates(file)) : undefined;
-  return { servers, ca, ...credentials(options) };
+  const cluster = (options.cluster?.trim() || variable('BATON_CLUSTER'))?.toLowerCase();
+  if (cluster !== undefined && !/^[0-9a-f]{32}$/.test(cluster)) {
+    throw invalidSetting('cluster must be the 32 hexadecimal digits that `baton cluster` shows');
+  }
+  return { servers, ca, cluster, ...credentials(options) };
 }
 
 /** @internal */

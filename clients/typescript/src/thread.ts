@@ -82,6 +82,8 @@ function step(): void {
 async function send(next: Heartbeat, signal: AbortSignal): Promise<void> {
   const limit = next.timeout_ms + Number(next.body['wait_ms']);
   const options = { hedged: next.hedged, signal };
+  // A member joins only without a lease, and after it has stopped all partitions.
+  if (next.body['member_epoch'] === 0) client.identity.followMajority();
   const answer = await client.request(
     'POST',
     `${memberPath()}/heartbeat`,
@@ -89,6 +91,7 @@ async function send(next: Heartbeat, signal: AbortSignal): Promise<void> {
     limit,
     options,
   );
+  for (const text of client.identity.takeWarnings()) post({ kind: 'log', level: 'warn', text });
   if (signal.aborted) return;
   machine.handleResponse(next.ticket, outcome(answer), now());
   step();

@@ -16,6 +16,7 @@ const INVALID = {
   ca: [path('missing'), path('../package.json')],
   token: ['two\nlines'],
   tokenFile: [path('missing')],
+  cluster: ['production', 7],
   memberId: [''],
   instanceId: ['x'.repeat(250)],
   rack: [1],

@@ -68,7 +68,9 @@ class Access:
         ca: File | None,
         token: str | None,
         token_file: File | None,
+        cluster: str | None = None,
     ) -> None:
+        self.cluster = _cluster_id(cluster or os.environ.get("BATON_CLUSTER", ""))
         if token and token_file:
             raise InvalidSetting("`token` and `token_file` are both set: use one of them")
         if not token and not token_file:
@@ -115,6 +117,15 @@ class Access:
 
     def _read_ca(self) -> ssl.SSLContext:
         return ssl.create_default_context(cafile=self._ca)
+
+
+def _cluster_id(text: object) -> str | None:
+    if not isinstance(text, str) or not re.fullmatch(r"([0-9a-fA-F]{32})?", text.strip()):
+        raise InvalidSetting(
+            f"{text!r} is not a cluster id: use the 32 hexadecimal digits that `baton cluster` "
+            "shows"
+        )
+    return text.strip().lower() or None
 
 
 def _checked(token: str) -> str:

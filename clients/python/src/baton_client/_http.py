@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import ssl
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -16,12 +17,15 @@ from . import _clock
 from ._access import Access, Server
 from ._connection import Connection, Resolver, connect
 from ._errors import NoAnswer
+from ._identity import HEADER, Identity
 from ._tasks import first_success
 
 BODY_MAX = 64 << 20
 LINE_MAX = 64 << 10
 # Send a copy of an urgent request to the next server after this time.
 HEDGE_SECONDS = 0.15
+# How long the first request waits for the servers to name their clusters.
+SURVEY_SECONDS = 0.5
 
 
 @dataclass(frozen=True)
@@ -43,6 +47,7 @@ class Client:
         self._access = access
         self._servers = access.servers
         self._resolvers = {s: Resolver(s.host, s.port) for s in set(self._servers)}
+        self.identity = Identity(self._servers, access.cluster)
         self._turn = 0
         self._kept: dict[Server, list[Connection]] = {server: [] for server in self._servers}
 
@@ -53,6 +58,8 @@ class Client:
 
         Raises `NoAnswer` with the cause, even if a proxy has answered in Baton's place.
         """
+        if self.identity.needs_survey:
+            await self._survey()
         first = self._turn
         servers = [
             self._servers[(first + i) % len(self._servers)]
@@ -81,6 +88,33 @@ class Client:
             while connections:
                 connections.pop().close()
 
+    async def _survey(self) -> None:
+        """Asks all servers for their cluster at the same time."""
+        answers: dict[Server, str | None] = {}
+
+        async def ask(server: Server) -> None:
+            connection = await self._connect(server)
+            try:
+                request = f"GET {server.prefix}/healthz HTTP/1.1\r\nhost: {server.netloc}\r\n\r\n"
+                await connection.write(request.encode("latin-1"))
+                with suppress(ValueError, IndexError):
+                    status, headers = await _read_head(connection)
+                    await _read_body(connection, status, headers)
+                    if status == 200:
+                        answers[server] = headers.get(HEADER)
+            finally:
+                connection.close()
+            raise OSError("so that `first_success` waits for the other servers")
+
+        with suppress(OSError):
+            attempts = [partial(ask, server) for server in self.identity.servers]
+            await first_success(attempts, 0, _clock.after(SURVEY_SECONDS))
+        self.identity.choose(answers)
+
+    async def _connect(self, server: Server) -> Connection:
+        tls = self._access.tls if server.tls else None
+        return await connect(self._resolvers[server], tls, server.host)
+
     async def _send(self, server: Server, method: str, path: str, content: bytes) -> Response:
         lines = [
             f"{method} {server.prefix}{path} HTTP/1.1",
@@ -90,6 +124,8 @@ class Client:
         ]
         if self._access.token:
             lines.append(f"authorization: Bearer {self._access.token}")
+        if self.identity.cluster:
+            lines.append(f"{HEADER}: {self.identity.cluster}")
         request = "\r\n".join([*lines, "", ""]).encode("latin-1") + content
         kept = self._kept[server]
         try:
@@ -100,9 +136,7 @@ class Client:
                     # The server has closed an idle connection. All requests of a member can be
                     # sent twice: the first copy decides.
                     continue
-            tls = self._access.tls if server.tls else None
-            connection = await connect(self._resolvers[server], tls, server.host)
-            return await self._exchange(server, connection, request)
+            return await self._exchange(server, await self._connect(server), request)
         except ssl.SSLCertVerificationError as error:
             self._access.reload_ca()
             raise NoAnswer(f"{server.netloc}: {error}. Check `ca` or BATON_CA") from error
@@ -118,6 +152,7 @@ class Client:
             body = {} if status == 204 else _json_object(text)
             if body is None or (status not in (200, 204) and "code" not in body):
                 raise OSError(f"status {status} from a proxy or another server, not from Baton")
+            self.identity.check(server, headers.get(HEADER), status < 300)
             reusable = "close" not in headers.get("connection", "").lower()
             self._follow_leader(server, status, headers.get("x-baton-leader"))
             return Response(status, body)

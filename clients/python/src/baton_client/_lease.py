@@ -243,6 +243,9 @@ class LeaseKeeper:
         number = heartbeat.ticket.number
         path = self._member_path(heartbeat.member_id) + "/heartbeat"
         seconds = (heartbeat.timeout_ms + heartbeat.ticket.wait_ms) / 1_000
+        # A member joins only without a lease, and after it has stopped all partitions.
+        if heartbeat.body["member_epoch"] == 0:
+            self._http.identity.follow_majority()
         try:
             response = await self._http.request(
                 "POST", path, heartbeat.body, seconds, heartbeat.hedged
@@ -255,6 +258,9 @@ class LeaseKeeper:
             self._report_failure(f"no answer from {error}")
             self._machine.handle_silence(number, _clock.now())
             return
+        finally:
+            for warning in self._http.identity.take_warnings():
+                self._say(logging.WARNING, printable(warning))
         if response.status == 200:
             self._report_success(response)
             self._machine.handle_response(number, response.body, _clock.now())

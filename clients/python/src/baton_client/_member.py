@@ -39,6 +39,8 @@ class Options(TypedDict, total=False):
     """The API token. Default: BATON_TOKEN."""
     token_file: File | None
     """A file with the API token, read again when it is refused. Default: BATON_TOKEN_FILE."""
+    cluster: str | None
+    """Use only the cluster with this id, which `baton cluster` shows. Default: BATON_CLUSTER."""
     member_id: str | None
     """The member's name in the group, unique among running processes. Default: random."""
     instance_id: str | None
@@ -81,6 +83,7 @@ class Member:
         ca: File | None = None,
         token: str | None = None,
         token_file: File | None = None,
+        cluster: str | None = None,
         member_id: str | None = None,
         instance_id: str | None = None,
         rack: str | None = None,
@@ -113,7 +116,7 @@ class Member:
             rack=rack,
             assignor=assignor,
         )
-        access = Access(servers, ca, token, token_file)
+        access = Access(servers, ca, token, token_file, cluster)
         self.group = group
         self._process = os.getpid()
         self._has_timed_out = False

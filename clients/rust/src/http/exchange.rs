@@ -123,6 +123,9 @@ impl HttpClient {
         if let Some(authorization) = self.authorization() {
             message.headers_mut().insert(AUTHORIZATION, authorization);
         }
+        if let Some(cluster) = self.cluster_header() {
+            message.headers_mut().insert(baton_api_types::CLUSTER_HEADER, cluster);
+        }
         // The connection is not in the idle list during the request. If the request is dropped,
         // the connection is closed and no later request reads its response.
         let mut idle = self.idle_connection(address, request).await;
@@ -138,6 +141,7 @@ impl HttpClient {
             let mut error = match sender.try_send_request(message).await {
                 Ok(response) => {
                     let (head, body) = response.into_parts();
+                    self.check_cluster(address, &head)?;
                     return Ok((sender, head, body));
                 }
                 Err(error) => error,

@@ -1,0 +1,75 @@
+"""Which cluster a member belongs to (docs/safety.md 38).
+
+An address can lead to another cluster, for example after it was reused. So a member chooses one
+cluster and names it in every request, and nodes of other clusters refuse these requests. Nodes of
+version 0.2 name no cluster, and are accepted.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+
+from ._access import Server
+
+HEADER = "x-baton-cluster"
+
+
+class Identity:
+    def __init__(self, servers: Sequence[Server], pinned: str | None) -> None:
+        self.cluster = pinned
+        self.servers = list(dict.fromkeys(servers))
+        # Whether to ask all servers for their cluster before the next request.
+        self.needs_survey = pinned is None and len(self.servers) > 1
+        self._is_pinned = pinned is not None
+        # The servers that have named another cluster since this one last served a request.
+        self._votes: dict[Server, str] = {}
+        # The other cluster that each server has named last.
+        self._foreign: dict[Server, str] = {}
+        self._warnings: list[str] = []
+
+    def choose(self, answers: Mapping[Server, str | None]) -> None:
+        """Takes the cluster that most servers name; in a tie, that of the earliest one."""
+        if answers and self.needs_survey:
+            self.needs_survey = False
+            named = Counter(answers[server] for server in self.servers if server in answers)
+            self.cluster = named.most_common(1)[0][0]
+        for server, cluster in answers.items():
+            if cluster and self.cluster and cluster != self.cluster:
+                self._record_foreign(server, cluster)
+
+    def check(self, server: Server, named: str | None, is_success: bool) -> None:
+        """Raises `OSError` for a response of another cluster, which has executed nothing."""
+        if named or is_success:
+            self.needs_survey = False
+        if not named:
+            return
+        self.cluster = self.cluster or named
+        if named != self.cluster:
+            self._record_foreign(server, named)
+            raise OSError(f"it {self._describe(named)}")
+        self._foreign.pop(server, None)
+        self._votes.pop(server, None)
+        if is_success:
+            self._votes.clear()
+
+    def follow_majority(self) -> None:
+        """Moves to a cluster that more than half of the servers name. Only without a lease."""
+        for cluster, count in Counter(self._votes.values()).most_common(1):
+            if 2 * count > len(self.servers) and not self._is_pinned:
+                self.cluster, self._votes, self._foreign = cluster, {}, {}
+                self._warnings.append(
+                    f"most addresses lead to cluster {cluster} now, so this member joins it"
+                )
+
+    def take_warnings(self) -> list[str]:
+        warnings, self._warnings = self._warnings, []
+        return warnings
+
+    def _record_foreign(self, server: Server, named: str) -> None:
+        if self._foreign.get(server) != named:
+            self._warnings.append(f"{server.netloc} {self._describe(named)}, so it is not used")
+        self._votes[server] = self._foreign[server] = named
+
+    def _describe(self, named: str) -> str:
+        return f"leads to cluster {named}, not to cluster {self.cluster}"

@@ -1,0 +1,91 @@
+// Which cluster a member belongs to (docs/safety.md 38).
+//
+// An address can lead to another cluster, for example after it was reused. So a member chooses one
+// cluster and names it in every request, and nodes of other clusters refuse these requests. Nodes
+// of version 0.2 name no cluster, and are accepted.
+
+export const CLUSTER_HEADER = 'x-baton-cluster';
+
+/** Servers are identified by their address. */
+export class Identity {
+  /** Whether to ask all servers for their cluster before the next request. */
+  needsSurvey: boolean;
+  readonly #size: number;
+  readonly #isPinned: boolean;
+  /** The servers that have named another cluster since this one last served a request. */
+  readonly #votes = new Map<string, string>();
+  /** The other cluster that each server has named last. */
+  readonly #foreign = new Map<string, string>();
+  readonly #warnings: string[] = [];
+
+  constructor(
+    servers: string[],
+    public cluster: string | undefined,
+  ) {
+    this.#size = new Set(servers).size;
+    this.#isPinned = cluster !== undefined;
+    this.needsSurvey = !this.#isPinned && this.#size > 1;
+  }
+
+  /** Takes the cluster that most servers name; in a tie, that of the earliest one. */
+  choose(answers: Map<string, string | undefined>): void {
+    if (answers.size > 0 && this.needsSurvey) {
+      this.needsSurvey = false;
+      [this.cluster] = mostCommon(answers);
+    }
+    for (const [server, named] of answers) {
+      if (named && this.cluster && named !== this.cluster) this.#recordForeign(server, named);
+    }
+  }
+
+  /** Throws for a response of another cluster, which has executed nothing. */
+  check(server: string, named: string | undefined, isSuccess: boolean): void {
+    if (named || isSuccess) this.needsSurvey = false;
+    if (!named) return;
+    this.cluster ??= named;
+    if (named !== this.cluster) {
+      this.#recordForeign(server, named);
+      throw new Error(`it ${this.#describe(named)}`);
+    }
+    this.#foreign.delete(server);
+    this.#votes.delete(server);
+    if (isSuccess) this.#votes.clear();
+  }
+
+  /** Moves to a cluster that more than half of the servers name. Only without a lease. */
+  followMajority(): void {
+    const [cluster, count] = mostCommon(this.#votes);
+    if (cluster === undefined || 2 * count <= this.#size || this.#isPinned) return;
+    this.cluster = cluster;
+    this.#votes.clear();
+    this.#foreign.clear();
+    this.#warnings.push(`most addresses lead to cluster ${cluster} now, so this member joins it`);
+  }
+
+  takeWarnings(): string[] {
+    return this.#warnings.splice(0);
+  }
+
+  #recordForeign(server: string, named: string): void {
+    if (this.#foreign.get(server) !== named) {
+      this.#warnings.push(`${server} ${this.#describe(named)}, so it is not used`);
+    }
+    this.#votes.set(server, named);
+    this.#foreign.set(server, named);
+  }
+
+  #describe(named: string): string {
+    return `leads to cluster ${named}, not to cluster ${this.cluster ?? ''}`;
+  }
+}
+
+/** The first of the most common values, and its count. */
+function mostCommon(answers: Map<string, string | undefined>): [string | undefined, number] {
+  const all = [...answers.values()];
+  let best: [string | undefined, number] = [undefined, 0];
+  for (const value of all) {
+    const count = all.filter((other) => other === value).length;
+    if (count > best[1]) best = [value, count];
+  }
+  return best;
+}
