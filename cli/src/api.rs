@@ -1,9 +1,9 @@
 //! Requests to the HTTP API, and the exit codes of their failures.
 
-use baton_api_types::{ClusterView, Page, Problem, code};
+use baton_api_types::{ClusterView, Page, Problem, code, parse_hex128};
 use baton_client::{
     Credentials, Error,
-    http::{HttpClient, Method, Reply, escape},
+    http::{Download, HttpClient, Method, Reply, escape},
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -11,6 +11,8 @@ use std::{path::PathBuf, time::Duration};
 
 /// Time for a request, including retries on other nodes.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest pause within a large response.
+const STALL: Duration = Duration::from_secs(60);
 
 /// Exit codes of the operator commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,6 +93,27 @@ pub struct Security {
     /// File with your token; BATON_TOKEN can contain the token itself
     #[arg(long, global = true, env = "BATON_TOKEN_FILE", value_name = "FILE")]
     pub token_file: Option<PathBuf>,
+    /// Use only the cluster with this id, which `baton cluster` shows
+    #[arg(long, global = true, env = "BATON_CLUSTER", value_name = "ID", value_parser = cluster_id)]
+    pub cluster: Option<String>,
+}
+
+fn cluster_id(text: &str) -> Result<String, &'static str> {
+    let id = parse_hex128(text).map(|_| text.to_string());
+    id.ok_or("expected the 32 hexadecimal digits that `baton cluster` shows")
+}
+
+/// A client that stays with one cluster: with `cluster`, or else with that of most addresses.
+pub fn http_client(
+    servers: Vec<String>,
+    credentials: &Credentials,
+    cluster: Option<&str>,
+) -> Result<HttpClient, Error> {
+    let http = HttpClient::new(servers, credentials)?.staying();
+    match cluster {
+        Some(id) => http.with_cluster(id),
+        None => Ok(http),
+    }
 }
 
 impl Security {
@@ -144,7 +167,7 @@ impl Api {
             .build()
             .map_err(|e| Failure::new(format!("cannot start the async runtime: {e}")))?;
         let credentials = c.security.credentials()?;
-        let http = HttpClient::new(servers.clone(), &credentials)?;
+        let http = http_client(servers.clone(), &credentials, c.security.cluster.as_deref())?;
         Ok(Api { http, credentials, runtime, servers, json: c.output == Format::Json })
     }
 
@@ -159,7 +182,16 @@ impl Api {
             .map(serde_json::to_vec)
             .transpose()
             .map_err(|e| Failure::new(format!("cannot write the request: {e}")))?;
-        Ok(self.runtime.block_on(self.http.call(method, path, body, TIMEOUT))?)
+        Ok(self.run(self.http.call(method, path, body, TIMEOUT))?)
+    }
+
+    /// Runs a request, and warns of addresses that lead to another cluster.
+    fn run<T>(&self, request: impl Future<Output = T>) -> T {
+        let result = self.runtime.block_on(request);
+        for warning in self.http.take_warnings() {
+            crate::output::print_error(&format!("warning: {warning}"));
+        }
+        result
     }
 
     /// The response to a GET request.
@@ -180,19 +212,32 @@ impl Api {
         }
     }
 
-    /// Passes the response to a GET request to `write` as it arrives.
-    pub fn download(
+    /// Starts a GET request with a response of any size.
+    pub fn download(&self, path: &str) -> Result<Download, Error> {
+        self.run(self.http.download(path, TIMEOUT))
+    }
+
+    /// Passes each line of a response to `each` as it arrives, with its line break if it has one.
+    pub fn read_lines(
         &self,
-        path: &str,
-        write: &mut dyn FnMut(&[u8]) -> Result<(), Failure>,
+        mut response: Download,
+        each: &mut dyn FnMut(&[u8]) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        self.runtime.block_on(async {
-            let mut download = self.http.download(path, TIMEOUT).await?;
-            while let Some(bytes) = download.next().await? {
-                write(&bytes)?;
+        let mut line = Vec::new();
+        let stalled = |_| Failure::new("the response has stalled; run the command again");
+        while let Some(bytes) = self
+            .run(async { tokio::time::timeout(STALL, response.next()).await })
+            .map_err(stalled)??
+        {
+            for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
+                line.extend_from_slice(piece);
+                if line.ends_with(b"\n") {
+                    each(&line)?;
+                    line.clear();
+                }
             }
-            Ok(())
-        })
+        }
+        if line.is_empty() { Ok(()) } else { each(&line) }
     }
 
     /// Sends a request without a response body.
@@ -214,7 +259,9 @@ impl Api {
         let is_given = self.servers.iter().any(|s| s == server);
         let has_tls = self.servers.iter().any(|s| s.starts_with("https://"));
         let scheme = if has_tls && !is_given { "https://" } else { "" };
-        let http = HttpClient::new(vec![format!("{scheme}{server}")], &self.credentials)?;
+        let (address, cluster) =
+            (format!("{scheme}{server}"), self.run(self.http.choose_cluster()));
+        let http = http_client(vec![address], &self.credentials, cluster.as_deref())?;
         match self.runtime.block_on(http.call(Method::GET, "/readyz", None, limit)) {
             Ok(_) => Ok(()),
             Err(e) if is_given || matches!(e, Error::Refused(_)) => Err(e.into()),
@@ -242,7 +289,7 @@ pub fn print_json(value: &impl Serialize) {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use baton_api_types::NodeView;
     use std::{
@@ -250,20 +297,28 @@ mod tests {
         net::TcpListener,
     };
 
-    /// A balancer in front of nodes that this machine cannot reach. Returns its address.
-    fn balancer(nodes: Vec<NodeView>) -> String {
+    /// Starts a server that responds to each path with a status and a body. Returns its address.
+    pub fn serve(respond: impl Fn(&str) -> (u16, String) + Send + 'static) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("it is bound").to_string();
-        let cluster = ClusterView { nodes, ..ClusterView::default() };
-        let body = serde_json::to_string(&cluster).expect("JSON");
-        let head = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length";
         std::thread::spawn(move || {
             for mut stream in listener.incoming().map_while(Result::ok) {
-                let _ = stream.read(&mut [0; 4096]);
-                let _ = write!(stream, "{head}: {}\r\n\r\n{body}", body.len());
+                let mut request = [0; 4096];
+                let _ = stream.read(&mut request);
+                let request = String::from_utf8_lossy(&request);
+                let (status, body) = respond(request.split(' ').nth(1).unwrap_or_default());
+                let head = format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length");
+                let _ =
+                    stream.write_all(format!("{head}: {}\r\n\r\n{body}", body.len()).as_bytes());
             }
         });
         address
+    }
+
+    /// A balancer in front of nodes that this machine cannot reach. Returns its address.
+    fn balancer(nodes: Vec<NodeView>) -> String {
+        let cluster = ClusterView { nodes, ..ClusterView::default() };
+        serve(move |_| (200, serde_json::to_string(&cluster).expect("JSON")))
     }
 
     #[test]

@@ -1,64 +1,155 @@
 //! `baton backup`: writes topics, settings and offsets of the cluster to a file.
 
-use crate::api::{Api, Exit, Failure};
-use crate::output::print;
-use baton_api_types::{BACKUP_FORMAT, BackupRecord, ClusterView};
-use std::{
-    fs::{self, File},
-    io::{self, BufWriter, Write},
-    path::{Path, PathBuf},
+#[cfg(test)]
+mod tests;
+
+use crate::{
+    api::{Api, Connection, Exit, Failure, Format, print_json},
+    backup_file::{self, Summary, Writer},
+    output::{print, print_error, printable},
 };
+use baton_api_types::{BackupCount, BackupRecord, ClusterView, code};
+use serde::de::IgnoredAny;
+use std::path::{Path, PathBuf};
 
-/// A file and the checksum of what was written to it.
-struct Output {
-    file: BufWriter<File>,
-    checksum: u32,
-    bytes: u64,
+/// The options of `baton backup`.
+#[derive(clap::Args, Debug)]
+#[command(override_usage = "baton backup [OPTIONS] <FILE>")]
+pub struct Options {
+    #[command(flatten)]
+    pub connection: Connection,
+    /// The file to create
+    #[arg(required_unless_present = "data")]
+    file: Option<PathBuf>,
+    /// Read the data directories of stopped nodes instead of a running cluster
+    #[arg(long, value_name = "DIR", num_args = 1..)]
+    data: Vec<PathBuf>,
 }
 
-impl Output {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.checksum = crc32c::crc32c_append(self.checksum, bytes);
-        self.bytes += bytes.len() as u64;
-        self.file.write_all(bytes)
+impl Options {
+    /// The file and the data directories. `--data` takes all words after it, so the file can be the
+    /// last of them.
+    pub fn paths(&self) -> (&Path, &[PathBuf]) {
+        match (&self.file, self.data.split_last()) {
+            (Some(file), _) => (file, &self.data),
+            (None, Some((file, directories))) => (file, directories),
+            (None, None) => unreachable!("clap requires one of them"),
+        }
     }
 
-    fn record(&mut self, record: &BackupRecord) -> io::Result<()> {
-        let mut line = serde_json::to_vec(record)?;
-        line.push(b'\n');
-        self.write(&line)
+    /// Whether the backup is made from data directories. The `baton` binary does that itself.
+    pub fn reads_directories(&self) -> bool {
+        !self.data.is_empty()
+    }
+
+    /// Prints the result.
+    pub fn report(&self, summary: &Summary) {
+        let file = self.paths().0;
+        let bytes = file.metadata().map_or(0, |m| m.len());
+        let (topics, groups) = (summary.topics.len(), summary.groups);
+        warn_of_deleted_topics(summary);
+        match self.connection.output {
+            Format::Json => print_json(&serde_json::json!({
+                "file": file.to_string_lossy(), "bytes": bytes, "topics": topics, "groups": groups,
+            })),
+            Format::Table => print(&format!(
+                "wrote {} ({bytes} bytes). Topics: {topics}. Groups with offsets: {groups}.",
+                file.display()
+            )),
+        }
     }
 }
 
-/// Writes the backup under a temporary name first, so that `path` is complete or absent.
-pub fn run(api: &Api, path: &Path) -> Result<Exit, Failure> {
-    let failed = |e: io::Error| Failure::new(format!("cannot write {}: {e}", path.display()));
-    if path.exists() {
-        return Err(Failure::new(format!(
-            "{} exists already; choose another name",
-            path.display()
-        )));
+/// Names the topics whose offsets a restore leaves out.
+pub fn warn_of_deleted_topics(summary: &Summary) {
+    let deleted = printable(&summary.deleted_topics().join(", "));
+    if !deleted.is_empty() {
+        print_error(&format!("warning: offsets of deleted topics are not restored: {deleted}"));
     }
+}
+
+impl From<backup_file::Error> for Failure {
+    fn from(e: backup_file::Error) -> Failure {
+        Failure::new(e.to_string())
+    }
+}
+
+pub fn run(options: &Options) -> Result<Exit, Failure> {
+    let api = Api::new(options.connection.clone())?;
+    let summary = download(&api, options.paths().0).map_err(|mut failure| {
+        if failure.exit == Exit::NoQuorum {
+            failure.message.insert_str(
+                0,
+                "the cluster does not serve a backup; if it has lost its quorum permanently, stop \
+                 the remaining nodes and add --data DIR: ",
+            );
+        }
+        failure
+    })?;
+    options.report(&summary);
+    Ok(Exit::Success)
+}
+
+fn download(api: &Api, path: &Path) -> Result<Summary, Failure> {
     let cluster: ClusterView = api.get("/v1/cluster")?;
     let Some(cluster_id) = cluster.cluster_id else {
         return Err(Failure::new("the cluster is forming; retry when `baton health` succeeds"));
     };
-    let temporary = PathBuf::from(format!("{}.part", path.display()));
-    let file = BufWriter::new(File::create(&temporary).map_err(failed)?);
-    let mut out = Output { file, checksum: 0, bytes: 0 };
-    let version = env!("CARGO_PKG_VERSION").to_string();
-    let first = BackupRecord::Backup { format: BACKUP_FORMAT, version, cluster_id };
-    out.record(&first).map_err(failed)?;
-    let shards = cluster.shards.iter().map(|s| format!("/v1/backup?shard={}", s.shard));
-    for part in shards.chain(["/v1/backup".to_string()]) {
-        api.download(&part, &mut |bytes| out.write(bytes).map_err(failed))?;
+    let mut file = Writer::create(path, cluster_id)?;
+    let mut are_counted = true;
+    for shard in &cluster.shards {
+        are_counted &= download_part(api, Some(shard.shard), &mut file)?.is_counted;
     }
-    let end = BackupRecord::End { checksum: out.checksum };
-    out.record(&end).map_err(failed)?;
-    let bytes = out.bytes;
-    let file = out.file.into_inner().map_err(|e| failed(e.into_error()))?;
-    file.sync_all().map_err(failed)?;
-    fs::rename(&temporary, path).map_err(failed)?;
-    print(&format!("wrote {} ({bytes} bytes)", path.display()));
-    Ok(Exit::Success)
+    let Part { is_counted, topics } = download_part(api, None, &mut file)?;
+    let has_all_topics = is_counted || api.get_all::<IgnoredAny>("/v1/topics", "")?.len() == topics;
+    let summary = file.finish(has_all_topics)?;
+    if !(are_counted && is_counted) {
+        print_error(
+            "warning: nodes of version 0.2 do not count their records, so a response that a proxy \
+             has truncated can go unnoticed",
+        );
+    }
+    Ok(summary)
+}
+
+/// A response that was copied to the file.
+struct Part {
+    /// The node has confirmed the number of records.
+    is_counted: bool,
+    topics: usize,
+}
+
+/// Copies the records of a shard, or else the topics and settings.
+fn download_part(api: &Api, shard: Option<u16>, file: &mut Writer) -> Result<Part, Failure> {
+    let (counted, plain) = match shard {
+        Some(n) => (format!("/v1/backup?shard={n}&count=true"), format!("/v1/backup?shard={n}")),
+        None => ("/v1/backup?count=true".into(), "/v1/backup".into()),
+    };
+    let (response, is_counted) = match api.download(&counted) {
+        // A node of version 0.2.
+        Err(e) if e.code() == Some(code::INVALID_FIELD) => (api.download(&plain)?, false),
+        response => (response?, true),
+    };
+    let incomplete = || {
+        let part = shard.map_or("the topics and settings".into(), |n| format!("shard {n}"));
+        Failure::new(format!(
+            "the response with {part} is incomplete, so no backup was written; run the command again"
+        ))
+    };
+    let (mut records, mut topics, mut count) = (0, 0, None);
+    api.read_lines(response, &mut |line| {
+        if count.is_some() || !line.ends_with(b"\n") {
+            return Err(incomplete());
+        }
+        if let Ok(record) = serde_json::from_slice::<BackupRecord>(line) {
+            topics += usize::from(matches!(record, BackupRecord::Topic { .. }));
+            records += 1;
+            return Ok(file.line(line)?);
+        }
+        count = Some(serde_json::from_slice::<BackupCount>(line).map_err(|_| incomplete())?.count);
+        Ok(())
+    })?;
+    // Every shard has at least the record with its counters.
+    let is_whole = if is_counted { count == Some(records) } else { shard.is_none() || records > 0 };
+    if is_whole { Ok(Part { is_counted, topics }) } else { Err(incomplete()) }
 }

@@ -1,15 +1,12 @@
 //! `baton health`: whether every node is ready, or one of them.
 
 use crate::{
-    api::{Connection, Exit, Failure, Format, print_json},
+    api::{Connection, Exit, Failure, Format, http_client, print_json},
     cluster,
     output::{count, print, table},
 };
 use baton_api_types::ClusterView;
-use baton_client::{
-    Credentials, Error,
-    http::{HttpClient, Method},
-};
+use baton_client::{Credentials, Error, http::Method};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{SocketAddr, ToSocketAddrs},
@@ -82,6 +79,8 @@ struct Client {
     servers: Vec<String>,
     /// The nodes advertise their addresses without a scheme.
     scheme: &'static str,
+    /// An address that leads to another cluster than this one counts as not ready.
+    cluster: Option<String>,
 }
 
 impl Client {
@@ -95,16 +94,19 @@ impl Client {
         let has_tls = servers.iter().any(|s| s.to_ascii_lowercase().starts_with("https://"));
         let credentials = connection.security.credentials()?;
         // Refuses invalid addresses before any request.
-        HttpClient::new(servers.clone(), &credentials)?;
+        let all =
+            http_client(servers.clone(), &credentials, connection.security.cluster.as_deref())?;
+        let cluster = runtime.block_on(all.choose_cluster());
         let scheme = if has_tls { "https://" } else { "" };
-        Ok(Client { credentials, runtime, servers, scheme })
+        Ok(Client { credentials, runtime, servers, scheme, cluster })
     }
 
     /// Sends one GET request to each address at the same time. The results are in the same order.
     fn ask(&self, path: &'static str, addresses: &[String]) -> Vec<Result<Vec<u8>, Error>> {
         self.runtime.block_on(async {
             let ask = |address: &String| {
-                let client = HttpClient::new(vec![address.clone()], &self.credentials);
+                let client =
+                    http_client(vec![address.clone()], &self.credentials, self.cluster.as_deref());
                 tokio::spawn(async move {
                     let reply = client?.call(Method::GET, path, None, TIMEOUT).await?;
                     Ok(reply.body.to_vec())

@@ -3,6 +3,7 @@
 
 mod api;
 mod backup;
+pub mod backup_file;
 mod clock;
 mod cluster;
 mod drain;
@@ -23,9 +24,8 @@ mod why;
 mod words;
 
 pub use api::{Api, Connection, Exit, Failure, Format, Security};
+pub use backup::{Options as BackupOptions, warn_of_deleted_topics};
 pub use output::{print, print_error};
-
-use std::path::PathBuf;
 
 /// The operator commands.
 #[derive(clap::Subcommand, Debug)]
@@ -90,11 +90,7 @@ pub enum Command {
     /// Write topics, settings and committed offsets to a file
     ///
     /// `baton restore` makes a new cluster from it.
-    Backup {
-        #[command(flatten)]
-        connection: Connection,
-        file: PathBuf,
-    },
+    Backup(backup::Options),
 }
 
 /// Runs a command. It prints its result to standard output.
@@ -113,6 +109,6 @@ fn execute(command: Command) -> Result<Exit, Failure> {
         Command::Topic { connection, command } => topic::run(&Api::new(connection)?, command),
         Command::Offsets { connection, command } => offsets::run(&Api::new(connection)?, command),
         Command::Upgrade { connection, command } => upgrade::run(&Api::new(connection)?, command),
-        Command::Backup { connection, file } => backup::run(&Api::new(connection)?, &file),
+        Command::Backup(options) => backup::run(&options),
     }
 }

@@ -225,8 +225,8 @@ pub fn check(Command::Check { config }: Command) -> Result<ExitCode> {
 /// Whether a variable looks like an option of a node, but is none.
 fn is_unknown(name: &str) -> bool {
     /// The log, the operator commands, and what Kubernetes sets for a service with the name baton.
-    const OTHERS: [&str; 7] =
-        ["LOG", "SERVERS", "CA", "TOKEN", "TOKEN_FILE", "PORT", "SERVICE_HOST"];
+    const OTHERS: [&str; 8] =
+        ["LOG", "SERVERS", "CLUSTER", "CA", "TOKEN", "TOKEN_FILE", "PORT", "SERVICE_HOST"];
     let Some(rest) = name.strip_prefix("BATON_") else { return false };
     let is_of_kubernetes = rest.contains("SERVICE_") || format!("{rest}_").contains("PORT_");
     !OTHERS.contains(&rest)

@@ -34,9 +34,8 @@ pub struct NodeFile {
 }
 
 impl NodeFile {
-    /// Reads `node.json` in `dir` and checks that it belongs to node `node_id`. Returns None if it
-    /// does not exist.
-    fn read(dir: &Path, node_id: u64) -> Result<Option<NodeFile>> {
+    /// Reads `node.json` in `dir`. Returns None if it does not exist.
+    fn read(dir: &Path) -> Result<Option<NodeFile>> {
         let path = dir.join("node.json");
         let bytes = match fs::read(&path) {
             Ok(bytes) => bytes,
@@ -59,15 +58,6 @@ impl NodeFile {
                 env!("CARGO_PKG_VERSION"),
                 FeatureLevel::OLDEST,
                 FeatureLevel::NEWEST
-            );
-        }
-        if node.node_id != node_id {
-            bail!(
-                "{} belongs to node {}, not to node {node_id}; start it with --node-id {}, or set \
-                 another directory with --data",
-                dir.display(),
-                node.node_id,
-                node.node_id
             );
         }
         Ok(Some(node))
@@ -196,7 +186,12 @@ impl DataDir {
     pub fn open(dir: &Path, node_id: u64, wal_segment_bytes: u64, join: bool) -> Result<DataDir> {
         let lock = lock(dir, "a node")?;
         let (wal, snapshots) = (dir.join("wal"), dir.join("snapshots"));
-        let (node, origin) = match NodeFile::read(dir, node_id)? {
+        let (node, origin) = match NodeFile::read(dir)? {
+            Some(NodeFile { node_id: owner, .. }) if owner != node_id => bail!(
+                "{} belongs to node {owner}, not to node {node_id}; start it with --node-id \
+                 {owner}, or set another directory with --data",
+                dir.display()
+            ),
             Some(node) => (node, Origin::Existing),
             None if wal.read_dir().is_ok_and(|mut d| d.next().is_some()) => bail!(
                 "{} has a log but no node.json; restore the file from a backup, or start with an \
@@ -220,6 +215,35 @@ impl DataDir {
             newest_level_since_ms: newest_level_since_ms(dir, &lock, origin),
             _lock: lock,
         })
+    }
+}
+
+/// The data directory of a stopped node, open for reading. No node can start on it meanwhile.
+pub struct StoppedDir {
+    pub node: NodeFile,
+    pub dir: PathBuf,
+    _lock: Option<File>,
+}
+
+impl StoppedDir {
+    /// Changes nothing in the directory, not even `LOCK`.
+    pub fn open(dir: &Path) -> Result<StoppedDir> {
+        let path = dir.join("LOCK");
+        let lock = match File::open(&path) {
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => None,
+            file => Some(file.with_context(|| format!("cannot open {}", path.display()))?),
+        };
+        // SAFETY: the descriptor is open while the file exists.
+        let is_held = |file: &File| unsafe {
+            libc::flock(file.as_raw_fd(), libc::LOCK_SH | libc::LOCK_NB) != 0
+        };
+        if lock.as_ref().is_some_and(is_held) {
+            bail!("{} is in use; stop its node first", dir.display());
+        }
+        let node = NodeFile::read(dir)?.with_context(|| {
+            format!("{} is not the data directory of a node: it has no node.json", dir.display())
+        })?;
+        Ok(StoppedDir { node, dir: dir.into(), _lock: lock })
     }
 }
 

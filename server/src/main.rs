@@ -3,6 +3,7 @@
 //! This crate reads options, locks data directories, handles signals and starts processes. It
 //! contains no protocol rules.
 
+mod backup;
 mod certificate;
 mod check;
 mod config;
@@ -11,6 +12,7 @@ mod demo;
 mod dev;
 mod kafka;
 mod log;
+mod refusals;
 mod restore;
 mod security;
 mod serve;
@@ -92,8 +94,14 @@ fn main() -> ExitCode {
 }
 
 /// The variables of the operator commands.
-const CLIENT_VARIABLES: [&str; 5] =
-    ["BATON_SERVERS", "BATON_CA", "BATON_TOKEN", "BATON_TOKEN_FILE", "BATON_PRINCIPALS"];
+const CLIENT_VARIABLES: [&str; 6] = [
+    "BATON_SERVERS",
+    "BATON_CLUSTER",
+    "BATON_CA",
+    "BATON_TOKEN",
+    "BATON_TOKEN_FILE",
+    "BATON_PRINCIPALS",
+];
 
 /// Removes what environment files of Docker and of editors add to values. A variable that is set to
 /// nothing counts as not set.
@@ -102,7 +110,7 @@ fn tidy_environment() {
         let Ok(text) = std::env::var(name) else { continue };
         let tidied = match name {
             "BATON_SERVERS" => settings::list(&text),
-            "BATON_TOKEN" => settings::tidy(&text),
+            "BATON_TOKEN" | "BATON_CLUSTER" => settings::tidy(&text),
             _ => settings::file(&text),
         };
         // SAFETY: this process has no other thread yet.
@@ -151,6 +159,9 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Certificate(command) => certificate::run(command),
         Command::Config(command) => config::check(command),
         Command::Restore(options) => restore::run(options),
+        Command::Operate(baton_cli::Command::Backup(options)) if options.reads_directories() => {
+            backup::run(&options)
+        }
         Command::Operate(command) => Ok(match baton_cli::run(command) {
             Ok(exit) => ExitCode::from(exit as u8),
             Err(failure) => {

@@ -4,9 +4,14 @@
 //! forms a new cluster with the other initial nodes, declares the topics and settings and commits
 //! the offsets. Only then it creates the cluster, and groups are served.
 
-use crate::print_line;
+use crate::{
+    data_dir::write_new,
+    print_line,
+    settings::{self, Unit},
+};
 use anyhow::{Context, Result, anyhow, bail};
-use baton_api_types::{BACKUP_FORMAT, BackupOffset, BackupRecord, TopicLayout, parse_hex128};
+use baton_api_types::{BackupOffset, BackupRecord, TopicLayout, parse_hex128};
+use baton_cli::backup_file::{self, Reader, Summary};
 use baton_coordinator::{
     command::{Command, Commit, CommitOffset, GroupError, Request, Response},
     types::{
@@ -21,7 +26,8 @@ use std::{
     collections::BTreeMap,
     fs::{self, File},
     future::Future,
-    io::{BufRead, BufReader},
+    io,
+    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     process::ExitCode,
     sync::Arc,
@@ -36,7 +42,18 @@ pub struct Options {
     /// Empty data directory of the node with the lowest id of the new cluster
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
+    /// Issue only fencing tokens above this one; use the highest that your fences have stored
+    #[arg(long, value_name = "N", value_parser = settings::number(Unit::None, 0..=TOKEN_FLOOR_MAX))]
+    token_floor: Option<u64>,
+    /// Leave out offsets whose topic a backup of version 0.2 lacks, instead of failing
+    #[arg(long)]
+    skip_missing_topics: bool,
 }
+
+/// Tokens must stay below 2^53, which is the limit of a JSON number.
+const TOKEN_FLOOR_MAX: u64 = 9_000_000_000_000_000;
+/// The value of `--token-floor` in a data directory, beside the backup.
+const FLOOR_FILE_NAME: &str = "restore.floor";
 
 /// The backup in a data directory, until the cluster is created.
 const FILE_NAME: &str = "restore.jsonl";
@@ -48,8 +65,13 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 pub fn run(options: Options) -> Result<ExitCode> {
-    let Options { file, data } = options;
+    let Options { file, data, token_floor, skip_missing_topics } = options;
     let summary = Summary::read(&file)?;
+    if let Some(doubt) = summary.doubt().filter(|_| !skip_missing_topics) {
+        bail!(
+            "{doubt}. Use another backup, or add --skip-missing-topics to leave such offsets out"
+        );
+    }
     fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
     if let Some(name) = first_content(&data)? {
         bail!(
@@ -57,20 +79,23 @@ pub fn run(options: Options) -> Result<ExitCode> {
             data.display()
         );
     }
+    // Before the backup, whose presence completes the command.
+    write_new(&data.join(FLOOR_FILE_NAME), token_floor.unwrap_or(0).to_string().as_bytes(), 0o644)?;
     let copy = data.join(FILE_NAME);
     copy_file(&file, &copy).with_context(|| format!("cannot write {}", copy.display()))?;
+    baton_cli::warn_of_deleted_topics(&summary);
     print_line(&format!(
         "{} is complete. Topics: {}. Groups with offsets: {}.\n\n\
          1. Make sure that no node of the lost cluster runs, and never start one again.\n\
          2. Start the node with the lowest id on {}, and the others on empty data directories.\n   \
             All need the same --peers, and no --join.\n\n\
          The cluster assigns partitions {} s after that start, when the leases of the lost one \
-         have ended.",
+         have expired.",
         file.display(),
-        summary.topics,
+        summary.topics.len(),
         summary.groups,
         data.display(),
-        summary.session.as_secs(),
+        longest_session(&summary).as_secs(),
     ));
     Ok(ExitCode::SUCCESS)
 }
@@ -79,12 +104,14 @@ pub fn run(options: Options) -> Result<ExitCode> {
 const OF_VOLUMES: [&str; 4] = ["lost+found", ".snapshot", ".snapshots", ".zfs"];
 
 /// The name of a file that makes a directory unsuitable. Those of a new volume do not, and neither
-/// does the incomplete copy of an earlier try.
+/// do the files of an earlier attempt that has failed.
 fn first_content(data: &Path) -> Result<Option<String>> {
     let read = || -> std::io::Result<Option<String>> {
         for entry in fs::read_dir(data)? {
             let name = entry?.file_name().to_string_lossy().into_owned();
-            if !OF_VOLUMES.contains(&&*name) && name != PARTIAL_FILE_NAME {
+            if !OF_VOLUMES.contains(&&*name)
+                && ![PARTIAL_FILE_NAME, FLOOR_FILE_NAME].contains(&&*name)
+            {
                 return Ok(Some(name));
             }
         }
@@ -97,9 +124,12 @@ fn first_content(data: &Path) -> Result<Option<String>> {
 fn copy_file(from: &Path, to: &Path) -> std::io::Result<()> {
     let temporary = to.with_file_name(PARTIAL_FILE_NAME);
     let copy = || {
-        fs::copy(from, &temporary)?;
-        File::open(&temporary)?.sync_all()?;
-        fs::rename(&temporary, to)
+        let mut options = File::options();
+        let mut file =
+            options.write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+        io::copy(&mut File::open(from)?, &mut file)?;
+        file.sync_all()?;
+        backup_file::rename(&temporary, to)
     };
     // It takes space that the disk may lack.
     copy().inspect_err(|_| drop(fs::remove_file(&temporary)))
@@ -110,97 +140,20 @@ pub fn pending(data: &Path) -> Option<PathBuf> {
     Some(data.join(FILE_NAME)).filter(|path| path.exists())
 }
 
-/// Reads a backup line by line and checks it.
-struct Reader {
-    path: PathBuf,
-    file: BufReader<File>,
-    checksum: u32,
-    line: u64,
+/// How long a member of the lost cluster may still use its partitions.
+fn longest_session(summary: &Summary) -> Duration {
+    // Members that joined after the backup have at least the default.
+    Duration::from_millis(summary.session_timeout_ms.max(GroupConfig::default().session_timeout_ms))
 }
 
-impl Reader {
-    fn open(path: &Path) -> Result<Reader> {
-        let file = File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
-        let mut reader =
-            Reader { path: path.into(), file: BufReader::new(file), checksum: 0, line: 0 };
-        match reader.next() {
-            Ok(Some(BackupRecord::Backup { format: BACKUP_FORMAT, .. })) => Ok(reader),
-            Ok(Some(BackupRecord::Backup { format, version, .. })) => bail!(
-                "{} has format {format} of baton {version}, and this version reads format \
-                 {BACKUP_FORMAT}; restore it with the version that wrote it",
-                path.display()
-            ),
-            _ => bail!("{} is not a backup of Baton, or it is damaged", path.display()),
-        }
-    }
-
-    /// The next record. None after the last one, if the checksum matches.
-    fn next(&mut self) -> Result<Option<BackupRecord>> {
-        let mut line = Vec::new();
-        self.file
-            .read_until(b'\n', &mut line)
-            .with_context(|| format!("cannot read {}", self.path.display()))?;
-        self.line += 1;
-        let damaged = |why: &str| {
-            anyhow!(
-                "{} is damaged: line {} {why}; use another backup",
-                self.path.display(),
-                self.line
-            )
-        };
-        if line.last() != Some(&b'\n') {
-            return Err(damaged("is incomplete"));
-        }
-        match serde_json::from_slice(&line) {
-            Ok(BackupRecord::End { checksum }) if checksum == self.checksum => Ok(None),
-            Ok(BackupRecord::End { .. }) => Err(damaged("has another checksum than the file")),
-            Ok(record) => {
-                self.checksum = crc32c::crc32c_append(self.checksum, &line);
-                Ok(Some(record))
-            }
-            Err(e) => Err(damaged(&format!("cannot be read ({e})"))),
-        }
-    }
-}
-
-/// What a backup contains.
-struct Summary {
-    topics: usize,
-    groups: usize,
-    last_token: u64,
-    group_epoch: i32,
-    /// How long a member of the lost cluster may still use its partitions.
-    session: Duration,
-}
-
-impl Summary {
-    /// Reads and checks the whole file.
-    fn read(path: &Path) -> Result<Summary> {
-        let mut reader = Reader::open(path)?;
-        let (mut topics, mut groups, mut last_group) = (0, 0, String::new());
-        let (mut tokens, mut epochs) = (0, 0);
-        // Members that joined after the backup have at least the default.
-        let mut session_ms = GroupConfig::default().session_timeout_ms;
-        while let Some(record) = reader.next()? {
-            match record {
-                BackupRecord::Shard { last_token, group_epoch, session_timeout_ms, .. } => {
-                    (tokens, epochs) = (last_token.max(tokens), group_epoch.max(epochs));
-                    session_ms = session_ms.max(session_timeout_ms);
-                }
-                BackupRecord::Offsets { group, .. } if group != last_group => {
-                    groups += 1;
-                    last_group = group;
-                }
-                BackupRecord::Topic { .. } => topics += 1,
-                BackupRecord::Settings { settings, .. } => {
-                    let changed = settings.get(Setting::SessionTimeout.name()).copied();
-                    session_ms = session_ms.max(changed.unwrap_or(0));
-                }
-                _ => {}
-            }
-        }
-        let session = Duration::from_millis(session_ms);
-        Ok(Summary { topics, groups, last_token: tokens, group_epoch: epochs, session })
+/// The token floor that is stored beside a backup. Version 0.2 stores none.
+fn token_floor(backup: &Path) -> Result<u64> {
+    let path = backup.with_file_name(FLOOR_FILE_NAME);
+    let read = || Ok::<_, anyhow::Error>(fs::read_to_string(&path)?.parse()?);
+    if path.exists() {
+        read().with_context(|| format!("cannot read {}", path.display()))
+    } else {
+        Ok(0)
     }
 }
 
@@ -225,20 +178,22 @@ async fn restore(node: &Node, path: &Path, started: Instant) -> Result<()> {
         tracing::info!(path = %path.display(), "restoring a backup");
         leave_oldest_level(node).await;
         let summary = Summary::read(path)?;
+        let last_token = summary.last_token.max(token_floor(path)?);
         restore_metadata(node, path).await?;
-        restore_offsets(node, path).await?;
-        let left = summary.session.saturating_sub(started.elapsed());
+        check_topics(&summary, &node.metadata())?;
+        restore_offsets(node, path, &summary).await?;
+        let left = longest_session(&summary).saturating_sub(started.elapsed());
         tracing::info!(
-            topics = summary.topics,
+            topics = summary.topics.len(),
             groups = summary.groups,
             wait_s = left.as_secs(),
-            "backup restored, waiting for the leases of the lost cluster to end"
+            "backup restored, waiting for the leases of the lost cluster to expire"
         );
         tokio::time::sleep(left).await;
         let wall_us = SystemTime::now().duration_since(UNIX_EPOCH)?.as_micros() as u64;
-        node.create_cluster(CounterFloors::above(summary.last_token, summary.group_epoch, wall_us))
-            .await;
+        node.create_cluster(CounterFloors::above(last_token, summary.group_epoch, wall_us)).await;
     }
+    let _ = fs::remove_file(path.with_file_name(FLOOR_FILE_NAME));
     fs::remove_file(path).with_context(|| format!("cannot remove {}", path.display()))
 }
 
@@ -287,7 +242,7 @@ impl Steps {
 
 async fn restore_metadata(node: &Node, path: &Path) -> Result<()> {
     let (mut reader, mut steps) = (Reader::open(path)?, Steps::default());
-    while let Some(record) = reader.next()? {
+    while let Some(record) = reader.next_record()? {
         let commands = match record {
             BackupRecord::Topic { topic, topic_id, partitions, layout } => {
                 topic_commands(&topic, &topic_id, partitions, layout)?
@@ -346,14 +301,26 @@ async fn change_metadata(node: &Node, commands: Vec<MetaCommand>) -> Result<()> 
     Ok(())
 }
 
-async fn restore_offsets(node: &Node, path: &Path) -> Result<()> {
+/// Fails unless every topic has the id that the backup has for it. Offsets belong to this id.
+fn check_topics(summary: &Summary, image: &Metadata) -> Result<()> {
+    for (name, (id, _)) in &summary.topics {
+        if image.topics.get(&TopicName::from(name.as_str())).map(|t| t.id) != parse_hex128(id) {
+            bail!(
+                "the topic {name} was changed during the restore, so its offsets would be lost; \
+                 restore into empty directories again, with this version on all nodes"
+            );
+        }
+    }
+    Ok(())
+}
+
+async fn restore_offsets(node: &Node, path: &Path, summary: &Summary) -> Result<()> {
     let (mut reader, mut steps) = (Reader::open(path)?, Steps::default());
     let image = node.metadata();
-    while let Some(record) = reader.next()? {
+    while let Some(record) = reader.next_record()? {
         let BackupRecord::Offsets { group, topic, topic_id, offsets } = record else { continue };
-        let known = image.topics.get(&TopicName::from(topic.as_str())).map(|t| t.id);
-        // The topic was deleted, perhaps also created again, while the backup was written.
-        if known != parse_hex128(&topic_id) {
+        // The topic was deleted before the backup ended. `baton restore` has named it.
+        if !summary.has_topic(&topic, &topic_id) {
             continue;
         }
         let offsets = offsets.into_iter().map(|o| commit_offset(&topic, o)).collect();
@@ -399,75 +366,4 @@ async fn commit(node: &Node, request: Request) -> Result<()> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn write_backup(path: &Path, format: u16) {
-        let mut text = Vec::new();
-        let add = |record: &BackupRecord, text: &mut Vec<u8>| {
-            text.extend(serde_json::to_vec(record).unwrap());
-            text.push(b'\n');
-        };
-        let (version, cluster_id) = ("9.9.9".to_string(), "0".repeat(32));
-        add(&BackupRecord::Backup { format, version, cluster_id }, &mut text);
-        let offset =
-            BackupOffset { partition: 3, offset: 41, metadata: String::new(), leader_epoch: None };
-        add(
-            &BackupRecord::Offsets {
-                group: "workers".into(),
-                topic: "orders".into(),
-                topic_id: "1".repeat(32),
-                offsets: vec![offset],
-            },
-            &mut text,
-        );
-        add(&BackupRecord::End { checksum: crc32c::crc32c(&text) }, &mut text);
-        fs::write(path, text).unwrap();
-    }
-
-    fn error_of(file: &Path, data: &Path) -> String {
-        let options = Options { file: file.into(), data: data.into() };
-        run(options).unwrap_err().to_string()
-    }
-
-    #[test]
-    fn only_a_complete_backup_is_restored_and_only_into_an_empty_directory() {
-        let dir = std::env::temp_dir().join(format!("baton-restore-{}", std::process::id()));
-        let _ = fs::remove_dir_all(&dir);
-        fs::create_dir_all(&dir).unwrap();
-        let (file, data) = (dir.join("backup"), dir.join("data"));
-
-        write_backup(&file, BACKUP_FORMAT + 1);
-        let newer = error_of(&file, &data);
-        assert!(newer.contains("format 2 of baton 9.9.9"), "{newer}");
-
-        write_backup(&file, BACKUP_FORMAT);
-        let good = fs::read_to_string(&file).unwrap();
-        let damages = [
-            (good.replace("41", "42"), "line 3 has another checksum"),
-            (good[..good.len() - 5].to_string(), "line 3 is incomplete"),
-            (good.lines().take(2).map(|l| format!("{l}\n")).collect(), "line 3 is incomplete"),
-            (good.replace("\"offset\":", "\"x\":"), "line 2 cannot be read"),
-            ("hello\n".to_string(), "is not a backup"),
-        ];
-        for (text, expected) in damages {
-            fs::write(&file, text).unwrap();
-            let error = error_of(&file, &data);
-            assert!(error.contains(expected), "{expected:?}: {error}");
-        }
-        assert!(!data.exists(), "a refused backup changes nothing");
-
-        fs::write(&file, &good).unwrap();
-        // A new volume, after a try that a full disk has interrupted.
-        fs::create_dir_all(data.join("lost+found")).unwrap();
-        fs::write(data.join("restore.part"), &good[..9]).unwrap();
-        let restore = || run(Options { file: file.clone(), data: data.clone() });
-        restore().unwrap();
-        assert_eq!(fs::read_to_string(pending(&data).unwrap()).unwrap(), good);
-        assert!(restore().unwrap_err().to_string().contains("is not empty"));
-        fs::remove_file(pending(&data).unwrap()).unwrap();
-        fs::create_dir(data.join("wal")).unwrap();
-        assert!(restore().unwrap_err().to_string().contains("contains wal"));
-        fs::remove_dir_all(&dir).unwrap();
-    }
-}
+mod tests;

@@ -7,7 +7,7 @@ use crate::{
     check,
     config::{self, Peers, resolve},
     data_dir::DataDir,
-    kafka, log, restore,
+    kafka, log, refusals, restore,
     security::{self, Security},
     settings::{self, Unit},
     signals::{self, NodeSignals},
@@ -178,6 +178,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
         node: id,
         listen: peer.clone(),
         secret,
+        refusals: refusals::open(dir, id)?,
         tls: security.tls.clone().filter(|tls| tls.covers_peers()),
         ..RaftConfig::default()
     };

@@ -61,7 +61,11 @@ pub fn run(options: Options) -> Result<ExitCode> {
         .build()
         .context("cannot start the async runtime")?;
     runtime.block_on(async {
-        let member = Member::builder(servers, group)
+        let mut builder = Member::builder(servers, group);
+        if let Some(id) = security.cluster {
+            builder = builder.cluster(id);
+        }
+        let member = builder
             .credentials(credentials)
             .member_id(id)
             .topics([topic])

@@ -207,3 +207,58 @@ fn a_quoted_data_directory_is_refused_unless_the_data_is_there() {
     });
     eventually("the start", &dir, || dir.log().contains("started").then_some(()));
 }
+
+/// The content and the time of the last change of every file below a directory.
+fn files(dir: &Path) -> Vec<(PathBuf, std::time::SystemTime, Vec<u8>)> {
+    let paths = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    let read = |path: PathBuf| match path.is_dir() {
+        true => files(&path),
+        false => {
+            let (changed, content) = (path.metadata().unwrap().modified(), fs::read(&path));
+            vec![(path, changed.unwrap(), content.unwrap())]
+        }
+    };
+    paths.flat_map(read).collect()
+}
+
+#[test]
+fn the_directory_of_a_killed_node_yields_the_same_backup_and_is_not_changed() {
+    let dir = Dir::new("backup");
+    let [http, peer] = addresses();
+    let peers = format!("1={peer}");
+    let env = [
+        ("BATON_NODE_ID", "1"),
+        ("BATON_DATA", "data"),
+        ("BATON_HTTP", &http),
+        ("BATON_PEERS", &peers),
+        ("BATON_WAL_SEGMENT_MIB", "1"),
+        ("BATON_SERVERS", &http),
+    ];
+    let node = Node::start(&dir, &env);
+    let run = |command: &str| dir.run(&command.split(' ').collect::<Vec<_>>(), &env);
+    eventually("a topic", &dir, || run("topic declare orders --partitions 2").0.then_some(()));
+    let client = HttpClient::new(vec![http.clone()], &Credentials::default()).unwrap();
+    let body = br#"{"offsets":[{"topic":"orders","partition":1,"offset":4711}]}"#.to_vec();
+    let commit =
+        client.call(Method::PUT, "/v1/groups/g/offsets", Some(body), Duration::from_secs(60));
+    tokio::runtime::Runtime::new().unwrap().block_on(commit).unwrap();
+    eventually("a backup", &dir, || run("backup online").0.then_some(()));
+    let (done, printed) = run("backup offline --data data");
+    assert!(!done && printed.contains("is in use"), "{printed}");
+    eventually("the cluster id", &dir, || {
+        fs::read_to_string(dir.path("data/node.json")).ok()?.contains("cluster").then_some(())
+    });
+    drop(node);
+
+    let before = files(&dir.0.join("data"));
+    let (done, printed) = run("backup --data data offline");
+    assert!(done && printed.contains("may lack the latest writes"), "{printed}");
+    assert!(files(&dir.0.join("data")) == before);
+    let [online, offline] = ["online", "offline"].map(|f| fs::read_to_string(dir.path(f)).unwrap());
+    assert!(online.contains("4711"), "{online}");
+    assert_eq!(online, offline);
+
+    fs::write(dir.path("data/REFUSED"), "").unwrap();
+    let (done, printed) = run("serve");
+    assert!(!done && printed.contains("refused at an earlier start"), "{printed}");
+}

@@ -45,7 +45,7 @@ impl SecureFiles {
     /// The options of an administrator.
     pub fn client(&self) -> baton_cli::Security {
         let (ca, token_file) = (self.0.join("ca.pem"), self.0.join("admin.token"));
-        baton_cli::Security { ca: Some(ca), token_file: Some(token_file) }
+        baton_cli::Security { ca: Some(ca), token_file: Some(token_file), cluster: None }
     }
 
     /// Commands to try, for a cluster whose first node has this address.

@@ -1,0 +1,96 @@
+//! What a backup contains, and whether its records fit together.
+
+use super::{Error, Reader};
+use baton_api_types::BackupRecord;
+use std::{collections::BTreeMap, path::Path};
+
+const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
+
+/// The result of reading a whole backup.
+#[derive(Debug, Default)]
+pub struct Summary {
+    /// The id and the number of partitions of each topic, by name.
+    pub topics: BTreeMap<String, (String, i32)>,
+    /// The number of groups with offsets.
+    pub groups: usize,
+    pub last_token: u64,
+    pub group_epoch: i32,
+    /// The longest session timeout of any group.
+    pub session_timeout_ms: u64,
+    /// The highest partition with an offset, by name and id of its topic.
+    used: BTreeMap<(String, String), i32>,
+    /// The list of topics is known to be whole.
+    has_all_topics: bool,
+}
+
+impl Summary {
+    /// Reads and checks the whole file.
+    pub fn read(path: &Path) -> Result<Summary, Error> {
+        let mut reader = Reader::open(path)?;
+        let (mut s, mut shards, mut last_group) = (Summary::default(), 0, String::new());
+        while let Some(record) = reader.next_record()? {
+            match record {
+                BackupRecord::Shard { shard, last_token, group_epoch, session_timeout_ms } => {
+                    if shard != shards {
+                        return Err(reader.damaged(&format!("has shard {shard}, not {shards}")));
+                    }
+                    shards += 1;
+                    s.last_token = s.last_token.max(last_token);
+                    s.group_epoch = s.group_epoch.max(group_epoch);
+                    s.session_timeout_ms = s.session_timeout_ms.max(session_timeout_ms);
+                }
+                BackupRecord::Offsets { group, topic, topic_id, offsets } => {
+                    s.groups += usize::from(group != last_group);
+                    last_group = group;
+                    let highest = s.used.entry((topic, topic_id)).or_default();
+                    *highest = offsets.iter().map(|o| o.partition).fold(*highest, i32::max);
+                }
+                BackupRecord::Topic { topic, topic_id, partitions, .. } => {
+                    let key = (topic, topic_id);
+                    if s.used.get(&key).is_some_and(|highest| *highest >= partitions) {
+                        return Err(
+                            reader.damaged("has a topic with fewer partitions than offsets")
+                        );
+                    }
+                    s.topics.insert(key.0, (key.1, partitions));
+                }
+                BackupRecord::Settings { settings, .. } => {
+                    let changed = settings.get(SESSION_TIMEOUT).copied();
+                    s.session_timeout_ms = s.session_timeout_ms.max(changed.unwrap_or(0));
+                    // Settings follow the last topic.
+                    s.has_all_topics = true;
+                }
+                BackupRecord::Backup { .. } | BackupRecord::End { .. } => {}
+            }
+        }
+        s.has_all_topics |= reader.has_all_topics;
+        Ok(s)
+    }
+
+    /// Whether the backup contains the topic with this id.
+    pub fn has_topic(&self, name: &str, id: &str) -> bool {
+        self.topics.get(name).is_some_and(|(known, _)| known == id)
+    }
+
+    /// The topics that have offsets, but are not in the backup. A shard keeps the offsets of a
+    /// deleted topic until its next sweep.
+    pub fn deleted_topics(&self) -> Vec<&str> {
+        let deleted = self.used.keys().filter(|(name, id)| !self.has_topic(name, id));
+        let mut names: Vec<&str> = deleted.map(|(name, _)| name.as_str()).collect();
+        names.dedup();
+        names
+    }
+
+    /// Why offsets may belong to a topic that is missing rather than deleted. Version 0.2 does not
+    /// notice a truncated list of topics. The list is ordered by name, so only its end is in doubt.
+    pub fn doubt(&self) -> Option<String> {
+        let last = self.topics.keys().next_back().map(String::as_str);
+        let name = self.deleted_topics().into_iter().find(|name| Some(*name) > last)?;
+        (!self.has_all_topics).then(|| {
+            format!(
+                "the backup has offsets of the topic {name:?}, but not the topic: either it had \
+                 just been deleted, or the list of topics is truncated"
+            )
+        })
+    }
+}
