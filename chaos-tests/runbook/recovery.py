@@ -1,0 +1,133 @@
+"""Drills for recovery from a survivor, for old copies of directories, and for mixed addresses."""
+
+import json
+import shutil
+import signal
+import time
+from collections.abc import Callable
+
+from cluster import BATON, Cluster, Node, wait_until
+from page import Operator
+
+OFFSETS = "/v1/groups/offsets/offsets"
+
+
+def commit(node: Node, offset: int) -> None:
+    body = {"offsets": [{"topic": "orders", "partition": 0, "offset": offset}]}
+    wait_until("a commit", lambda: '"code":null' in node.call(OFFSETS, "PUT", body))
+
+
+def start(cluster: Cluster) -> Cluster:
+    cluster.start().run("baton topic declare orders --partitions 12")
+    return cluster
+
+
+def files(node: Node) -> dict[str, tuple[int, bytes]]:
+    found = (path for path in node.data.rglob("*") if path.is_file())
+    return {str(path): (path.stat().st_mtime_ns, path.read_bytes()) for path in found}
+
+
+def one_survivor(operator: Operator) -> None:
+    cluster = start(operator.cluster)
+    new = Cluster(cluster.folder / "new")
+    survivor, *lost = cluster.nodes
+    try:
+        # With one node down, the survivor is part of every quorum.
+        lost[0].end(signal.SIGKILL)
+        commit(survivor, 4711)
+        lost[1].end(signal.SIGKILL)
+        command = "baton backup FILE --data DIR"
+        operator.run(command, "is in use", FILE="saved", DIR=str(survivor.data))
+        operator.instead_of("systemctl stop baton", survivor.end)
+        before = files(survivor)
+        operator.run(command, "may lack the latest writes", FILE="saved", DIR=str(survivor.data))
+        assert files(survivor) == before, "the backup has changed the directory"
+
+        floor, data = 8 * 10**15, str(new.nodes[0].data)
+        command = "baton restore FILE --data NEW --token-floor TOKEN"
+        operator.run(command, "is complete", FILE="saved", NEW=data, TOKEN=str(floor))
+        new.start()
+        wait_until("the offset", lambda: "4711" in new.nodes[0].call(OFFSETS))
+        new.worker("works")
+        new.wait_for_members(1)
+        owners = json.loads(new.nodes[0].call("/v1/groups/billing/assignment"))["partitions"]
+        assert min(owner["token"] for owner in owners) > floor, owners
+    finally:
+        new.end()
+        cluster.end()
+
+
+def start_until_exit(node: Node) -> str:
+    """Starts a node that has to exit. Returns the last line of its log."""
+    node.start()
+    process = node.process
+    assert process is not None
+    wait_until(f"node {node.number} exits", lambda: process.poll() is not None)
+    return node.log.read_text().splitlines()[-1]
+
+
+def refused_directory(operator: Operator) -> None:
+    cluster = start(operator.cluster)
+    first, second, node = cluster.nodes
+    original, copy = node.data, cluster.folder / "copy"
+    try:
+        node.end()
+        shutil.copytree(original, copy)
+        node.start()
+        cluster.wait_until_ready()
+        for offset in range(20):
+            commit(node, offset)
+        # Nodes tell each other once a second what is on their disks.
+        time.sleep(3)
+        node.end()
+        node.data = shutil.copytree(copy, cluster.folder / "restored")
+        assert "old copy" in start_until_exit(node)
+
+        # It stays refused without its peers, and they refuse a fresh copy after their restart.
+        first.end()
+        second.end()
+        assert "was refused at an earlier start" in start_until_exit(node)
+        operator.instead_of("journalctl -u baton --lines 20", node.log.read_text)
+        first.start()
+        second.start()
+        wait_until("a quorum", lambda: first.is_ready() and second.is_ready())
+        node.data = copy
+        assert "old copy" in start_until_exit(node)
+
+        node.data = original
+        operator.instead_of("systemctl start baton", node.start)
+        cluster.wait_until_ready()
+    finally:
+        cluster.end()
+
+
+def two_clusters(operator: Operator) -> None:
+    cluster = start(operator.cluster)
+    other = start(Cluster(cluster.folder / "other"))
+    stray = other.nodes[0].http
+    try:
+        servers = f"{stray},{cluster.servers}"
+        cluster.variables["BATON_SERVERS"] = servers
+        cluster.start_program(BATON, "worker", f"--servers={servers}", "--group=billing")
+        cluster.wait_for_members(1)
+        assert f"{stray} leads to cluster" in (cluster.folder / "programs.log").read_text()
+        assert not other.group()["members"]
+        operator.run("baton health", f"{stray} leads to cluster")
+        own = json.loads(cluster.nodes[0].call("/v1/cluster"))["cluster_id"]
+        printed = operator.run("baton cluster", f"cluster {own}, as seen by")
+        assert f"warning: {stray} leads to cluster" in printed
+
+        cluster.variables |= {"BATON_SERVERS": other.servers, "BATON_CLUSTER": own}
+        assert "not to cluster" in cluster.run("baton topic delete orders --yes")
+        assert "orders" in other.run("baton topic list")
+    finally:
+        other.end()
+        cluster.end()
+
+
+# Each one starts a cluster of its own.
+DRILLS: dict[str, Callable[[Operator], None]] = {
+    "Only a minority of the nodes is left": one_survivor,
+    "A data directory is refused": refused_directory,
+    "Addresses lead to two clusters": two_clusters,
+}
