@@ -7,6 +7,7 @@ use crate::{
     api::{Api, Connection, Exit, Failure, Format, print_json},
     backup_file::{self, Summary, Writer},
     output::{print, print_error, printable},
+    words,
 };
 use baton_api_types::{BackupCount, BackupRecord, ClusterView, code};
 use serde::de::IgnoredAny;
@@ -76,12 +77,12 @@ impl From<backup_file::Error> for Failure {
 
 pub fn run(options: &Options) -> Result<Exit, Failure> {
     let api = Api::new(options.connection.clone())?;
-    let summary = download(&api, options.paths().0).map_err(|mut failure| {
+    let summary = download(&api, options.paths().0).map_err(|failure| {
+        let mut failure = words::of_the_command_line(failure);
         if failure.exit == Exit::NoQuorum {
-            failure.message.insert_str(
-                0,
-                "the cluster does not serve a backup; if it has lost its quorum permanently, stop \
-                 the remaining nodes and add --data DIR: ",
+            failure.message = format!(
+                "{}. If the quorum is lost permanently, stop the remaining nodes and add --data DIR.",
+                failure.message.trim_end_matches('.')
             );
         }
         failure

@@ -21,18 +21,19 @@ def test_a_worker_follows_only_most_addresses_and_only_without_a_lease(server, o
         cluster.declare(name, 1)
     server.shorten_sessions(name)
     with Ingress(other.address) as a, Ingress(server.address) as b, Ingress(server.address) as c:
-        process = worker("probe", BATON_SERVERS=f"{a.url},{b.url},{c.url}")
+        process = worker("monthly", BATON_SERVERS=f"{a.url},{b.url},{c.url}")
         process.wait_for("start")
-        assert f"leads to cluster {cluster_id(other)}" in process.log
+        wait_until(lambda: f"leads to cluster {cluster_id(other)}" in process.log)
 
         # Its own cluster is lost, and one address of three is no majority.
         b.status = c.status = 502
-        wait_until(lambda: process.events("connected")[-1] == ["false"])
+        wait_until(lambda: "lost" in process.log)
         asked = a.forwarded
         wait_until(lambda: a.forwarded >= asked + 2)
         assert other.call("GET", f"/v1/groups/{name}") is None
+        starts = len(process.events("start"))
         b.status = c.status = None
-        wait_until(lambda: process.events("connected")[-1] == ["true"])
+        process.wait_for("start", starts + 1)
 
         # All addresses change at once, while the lease is valid.
         losses = process.log.count("lost")
@@ -49,5 +50,5 @@ def test_a_pinned_worker_uses_no_other_cluster(server, other, worker, name):
         wait_until(lambda: a.forwarded >= 2 and b.forwarded >= 1)
         b.node = server.address
         process.wait_for("use")
-        assert f"leads to cluster {cluster_id(other)}" in process.log
+        wait_until(lambda: f"leads to cluster {cluster_id(other)}" in process.log)
         assert other.call("GET", f"/v1/groups/{name}") is None

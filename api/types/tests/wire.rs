@@ -146,6 +146,7 @@ fn error_codes_are_unique_and_have_complete_texts() {
                         | code::GROUP_SUBSCRIBED_TO_TOPIC
                         | code::REBALANCING_PAUSED
                         | code::UPGRADE_INCOMPLETE
+                        | code::WRONG_CLUSTER
                 ),
             "{row:?}"
         );

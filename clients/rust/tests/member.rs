@@ -418,7 +418,10 @@ async fn a_member_with_a_lease_at_risk_does_not_wait_for_silent_nodes() {
     // When `up` is false, only the last node responds.
     let node = |name: &'static str, always: bool| {
         let (log, up) = (log.clone(), up.clone());
-        serve(move |_, _, _| {
+        serve(move |_, path, _| {
+            if !is_heartbeat(path) {
+                return no_content();
+            }
             if !always && !up.load(SeqCst) {
                 log.lock().unwrap().push(format!("{name} is silent"));
                 return None;

@@ -139,7 +139,7 @@ async fn a_given_address_that_fails_is_not_followed_again_soon() {
     for _ in 0..10 {
         get(&http).await.expect("the other address works");
     }
-    assert_eq!(*asked.lock().unwrap(), ["/v1/topics"]);
+    assert_eq!(*asked.lock().unwrap(), ["/healthz", "/v1/topics"]);
 }
 
 /// Ends TLS in front of `node`.
