@@ -90,15 +90,12 @@ async fn no_such_method(method: Method, uri: Uri) -> ApiError {
     ApiError::new(code::METHOD_NOT_ALLOWED, format!("{} does not support {method}", uri.path()))
 }
 
+type Around<B> = (B, Option<Arc<Authenticator>>, Arc<HttpRequests>, ClusterId<B>);
+
 /// Rejects requests with too large headers or without authorization, adds the leader and the
 /// cluster to responses, and counts them.
 async fn around_request<B: Backend>(
-    State((node, authenticator, requests, cluster)): State<(
-        B,
-        Option<Arc<Authenticator>>,
-        Arc<HttpRequests>,
-        ClusterId<B>,
-    )>,
+    State((node, authenticator, requests, cluster)): State<Around<B>>,
     mut request: Request,
     next: Next,
 ) -> Response {
