@@ -31,7 +31,7 @@
 //! quorum, `client_load.rs` limits the clients that wait for a shard, and `upgrade.rs` raises the
 //! feature level of the cluster. `drain.rs` starts and cancels drains, `stall.rs` notices that this
 //! node cannot work, `budget.rs` accounts for its memory, and `wall_clock.rs` compares its clock with
-//! those of its peers.
+//! those of its peers. `stopped.rs` reads the storage of stopped nodes.
 
 mod addresses;
 mod balance;
@@ -65,6 +65,7 @@ mod start;
 mod state_machine;
 mod status;
 mod step_time;
+mod stopped;
 #[cfg(all(test, not(madsim)))]
 mod stored_formats;
 mod upgrade;
@@ -80,4 +81,5 @@ pub use membership::{NodeChange, NodeChangeStatus};
 pub use node::Node;
 pub use outages::Outage;
 pub use status::{ClusterNode, ClusterProblem, ClusterStatus, GroupInfo, ShardStatus};
+pub use stopped::StoppedNodes;
 pub use upgrade::version;

@@ -7,7 +7,7 @@ use crate::{
     check,
     config::{self, Peers, resolve},
     data_dir::DataDir,
-    kafka, log, resources, restore,
+    kafka, log, refusals, resources, restore,
     security::{self, Security},
     settings::{self, Unit},
     signals::{self, NodeSignals},
@@ -181,6 +181,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
         node: id,
         listen: peer.clone(),
         secret,
+        refusals: refusals::open(dir, id)?,
         tls: security.tls.clone().filter(|tls| tls.covers_peers()),
         ..RaftConfig::default()
     };

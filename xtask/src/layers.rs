@@ -95,7 +95,7 @@ const CLIENT_LAYERS: Layers = &[
 ];
 
 const CLI_LAYERS: Layers = &[
-    &["clock"],
+    &["backup_file", "clock"],
     &["output"],
     &["api", "rebalances"],
     &["group_list", "question", "words"],
@@ -107,7 +107,7 @@ const CLI_LAYERS: Layers = &[
 const API_LAYERS: Layers = &[
     &["backend", "certificates", "flush_on_write", "limits", "line", "pool", "stopping"],
     &["error", "node"],
-    &["caller", "convert", "json", "metadata", "page"],
+    &["caller", "convert", "identity", "json", "metadata", "page"],
     &["extract", "group_request"],
     // The handlers.
     &[
