@@ -51,10 +51,9 @@ export async function send(path: string, init: RequestInit = {}): Promise<Respon
 
 export async function call<T>(method: string, path: string, body?: unknown): Promise<T> {
   const init: RequestInit = { method, signal: AbortSignal.timeout(TIMEOUT_MS) };
-  if (body !== undefined) {
-    init.body = JSON.stringify(body);
-    init.headers = { 'content-type': 'application/json' };
-  }
+  if (body !== undefined) init.body = JSON.stringify(body);
+  // A foreign page cannot send this header, so a node behind any proxy accepts the change.
+  if (method !== 'GET') init.headers = { 'content-type': 'application/json' };
   const response = await send(path, init);
   const date = Date.parse(response.headers.get('date') ?? '');
   // The header has whole seconds: smaller differences are not known.
