@@ -10,11 +10,12 @@ use crate::{
 };
 use axum::{
     extract::{MatchedPath, Request},
-    http::{Method, header},
+    http::{HeaderValue, Method, header},
 };
 use baton_api_types::code;
 use baton_coordinator::types::ids::GroupId;
-use baton_security::{AuthenticationError, Authenticator, Role};
+use baton_security::{AuthenticationError, Authenticator, Principal, Role};
+use std::sync::Arc;
 
 /// The role that a request needs. None: no authentication. `route` is the path with parameters, as
 /// the table of operations has it.
@@ -40,42 +41,82 @@ impl Administration {
     }
 }
 
+/// What a request was allowed with, so that it can be checked again.
+#[derive(Clone)]
+pub(crate) struct Permit {
+    authenticator: Arc<Authenticator>,
+    authorization: Option<HeaderValue>,
+    certificate_names: Arc<[String]>,
+    role: Role,
+    group: Option<GroupId>,
+}
+
+impl Permit {
+    fn authenticate(&self) -> Result<Arc<Principal>, ApiError> {
+        let token = self.authorization.as_ref().map(bearer_token).transpose();
+        let principal =
+            token.and_then(|token| self.authenticator.authenticate(token, &self.certificate_names));
+        principal.map_err(|e| ApiError::new(code::UNAUTHENTICATED, e.to_string()))
+    }
+
+    fn check(&self, principal: &Principal) -> Result<(), ApiError> {
+        let allowed = principal.check(self.role, self.group.as_ref().map(|g| g.as_str()));
+        allowed.map_err(|why| ApiError::new(code::FORBIDDEN, why))
+    }
+
+    /// Resolves when the principals have changed so that the request would be refused.
+    pub async fn revoked(self) -> ApiError {
+        self.authenticator.wait_for(|| self.authenticate().and_then(|p| self.check(&p)).err()).await
+    }
+}
+
+/// What follows from allowing a request.
+#[derive(Default)]
+pub(crate) struct Allowed {
+    pub administration: Option<Administration>,
+    /// Only for reads and heartbeats, which can stay open. Other requests finish: a refusal would
+    /// hide that they have had an effect.
+    pub permit: Option<Permit>,
+}
+
 /// Finds out who sends a request, and refuses it if the role does not allow it.
 pub(crate) fn authorize(
-    authenticator: Option<&Authenticator>,
+    authenticator: Option<Arc<Authenticator>>,
     request: &mut Request,
-) -> Result<Option<Administration>, ApiError> {
-    let route = request.extensions().get::<MatchedPath>();
+) -> Result<Allowed, ApiError> {
     let path = request.uri().path();
-    let Some(role) = needed_role(request.method(), route.map_or(path, |r| r.as_str())) else {
-        return Ok(None);
+    let route = request.extensions().get::<MatchedPath>().map_or(path, |r| r.as_str());
+    let Some(role) = needed_role(request.method(), route) else {
+        return Ok(Allowed::default());
     };
     if authenticator.is_none() && role != Role::Admin {
-        return Ok(None);
+        return Ok(Allowed::default());
     }
     let connection = request.extensions().get::<Connection>().cloned().unwrap_or_default();
-    let authenticate = |a: &Authenticator| {
-        let token = bearer_token(request).transpose()?;
-        a.authenticate(token, &connection.certificate_names)
-    };
-    let principal = authenticator.map(authenticate).transpose().map_err(unauthenticated)?;
+    let permit = authenticator.map(|authenticator| Permit {
+        authenticator,
+        authorization: request.headers().get(header::AUTHORIZATION).cloned(),
+        certificate_names: connection.certificate_names,
+        role,
+        group: group_in(path),
+    });
+    let principal = permit.as_ref().map(Permit::authenticate).transpose()?;
     let caller = Caller { principal, address: connection.address };
     let administration = (role == Role::Admin).then(|| {
         let target = request.uri().path_and_query().map_or(path, |p| p.as_str());
         Administration { caller: caller.clone(), action: format!("{} {target}", request.method()) }
     });
-    if let Some(principal) = &caller.principal {
-        let group = group_in(path);
-        if let Err(why) = principal.check(role, group.as_ref().map(|g| g.as_str())) {
-            let error = ApiError::new(code::FORBIDDEN, why);
-            if let Some(a) = administration {
-                a.finished(axum::http::StatusCode::FORBIDDEN);
-            }
-            return Err(error);
+    if let Some((permit, principal)) = permit.as_ref().zip(caller.principal.as_ref())
+        && let Err(error) = permit.check(principal)
+    {
+        if let Some(a) = administration {
+            a.finished(axum::http::StatusCode::FORBIDDEN);
         }
+        return Err(error);
     }
+    let can_stay_open = request.method() == Method::GET || route == operations::HEARTBEAT.path;
     request.extensions_mut().insert(caller);
-    Ok(administration)
+    Ok(Allowed { administration, permit: permit.filter(|_| can_stay_open) })
 }
 
 /// The group id in a path, if it has one.
@@ -85,15 +126,10 @@ pub(crate) fn group_in(path: &str) -> Option<GroupId> {
 }
 
 /// The token in the header `authorization: Bearer TOKEN`.
-fn bearer_token(request: &Request) -> Option<Result<&str, AuthenticationError>> {
-    let value = request.headers().get(header::AUTHORIZATION)?.to_str().ok();
-    let token =
-        value.and_then(|v| v.split_once(' ')).filter(|(s, _)| s.eq_ignore_ascii_case("bearer"));
-    Some(token.map(|(_, token)| token.trim()).ok_or(AuthenticationError::Token))
-}
-
-fn unauthenticated(e: AuthenticationError) -> ApiError {
-    ApiError::new(code::UNAUTHENTICATED, e.to_string())
+fn bearer_token(value: &HeaderValue) -> Result<&str, AuthenticationError> {
+    let parts = value.to_str().ok().and_then(|v| v.split_once(' '));
+    let token = parts.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+    token.map(|(_, token)| token.trim()).ok_or(AuthenticationError::Token)
 }
 
 #[cfg(test)]

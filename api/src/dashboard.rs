@@ -1,6 +1,6 @@
 //! The dashboard: the files of `dashboard/dist/`, which are part of the binary.
 
-use crate::{backend::Backend, error::ApiError};
+use crate::{backend::Backend, error::ApiError, origin::is_of_node};
 use axum::{
     Router,
     extract::{Path, State},
@@ -32,8 +32,7 @@ pub fn starting_routes() -> Router {
 /// works when its own node has stopped. Other origins get no access.
 pub fn cross_origin<B: Backend>(node: B) -> CorsLayer {
     let is_node = move |origin: &HeaderValue, _: &Parts| {
-        let origin = origin.to_str().ok().and_then(|o| o.split_once("://")).map(|o| o.1);
-        origin.is_some_and(|o| node_addresses(&node).iter().any(|a| is_same_server(a, o)))
+        origin.to_str().is_ok_and(|origin| is_of_node(origin, &node_addresses(&node)))
     };
     CorsLayer::new()
         .allow_origin(AllowOrigin::predicate(is_node))
@@ -42,19 +41,8 @@ pub fn cross_origin<B: Backend>(node: B) -> CorsLayer {
         .expose_headers([header::DATE])
 }
 
-fn node_addresses<B: Backend>(node: &B) -> Vec<String> {
+pub fn node_addresses<B: Backend>(node: &B) -> Vec<String> {
     node.cluster().nodes.into_iter().filter_map(|n| n.http).collect()
-}
-
-/// Compares two addresses `host:port`. All names of the loopback interface are the same.
-fn is_same_server(a: &str, b: &str) -> bool {
-    let loopback = |host| matches!(host, "localhost" | "127.0.0.1" | "[::1]");
-    match (a.rsplit_once(':'), b.rsplit_once(':')) {
-        (Some((host_a, port_a)), Some((host_b, port_b))) => {
-            port_a == port_b && (host_a == host_b || loopback(host_a) && loopback(host_b))
-        }
-        _ => false,
-    }
 }
 
 /// The page loads nothing from elsewhere and runs only its own script. It may read from `nodes`.

@@ -13,6 +13,23 @@ const RETRY_MS: u64 = 200;
 /// Time before a retry where an operator must act first.
 const LIMIT_RETRY_MS: u64 = 10_000;
 
+/// Maximum length of a detail, and of a field's name in it, in bytes. Both can quote the request.
+const DETAIL_MAX: usize = 2_000;
+const FIELD_MAX: usize = 120;
+
+/// Leaves out the middle of a long text: the end of an error says what was expected.
+fn shorten(text: &str, max: usize) -> String {
+    if text.len() <= max {
+        return text.into();
+    }
+    let (head, tail) = (max / 2, text.len() - max / 2);
+    format!(
+        "{}…{}",
+        &text[..text.floor_char_boundary(head)],
+        &text[text.ceil_char_boundary(tail)..]
+    )
+}
+
 /// Converts an error into a problem document.
 pub fn problem_of(error: &BackendError) -> Problem {
     match error {
@@ -91,7 +108,7 @@ impl ApiError {
     }
     /// A field of the request is invalid.
     pub fn invalid_field(name: &str, detail: impl std::fmt::Display) -> ApiError {
-        ApiError::new(code::INVALID_FIELD, format!("{name}: {detail}"))
+        ApiError::new(code::INVALID_FIELD, format!("{}: {detail}", shorten(name, FIELD_MAX)))
     }
     pub fn has_code(&self, code: &str) -> bool {
         self.0.0.code == code
@@ -117,7 +134,8 @@ impl From<BackendError> for ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let (problem, leader) = *self.0;
+        let (mut problem, leader) = *self.0;
+        problem.detail = shorten(&problem.detail, DETAIL_MAX);
         let status =
             StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let mut response = (status, to_line(&problem).unwrap_or_default()).into_response();

@@ -1,12 +1,17 @@
 //! Extractors for path, query and body of a request. Their errors name the invalid field.
 
-use crate::{error::ApiError, json::ObjectsOnly, limits::BODY_MAX};
+use crate::{
+    error::ApiError,
+    json::{ObjectsOnly, in_json_terms},
+    limits::BODY_MAX,
+};
 use axum::{
     body::{Body, Bytes},
     extract::{FromRequest, FromRequestParts, Path, Query, Request},
     http::{header, request::Parts},
 };
 use baton_api_types::code;
+use baton_security::decode_text;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use serde::de::DeserializeOwned;
 use serde_json::error::Category;
@@ -117,7 +122,9 @@ async fn discard_body(body: &mut Body) {
 }
 
 fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {
-    // Some editors begin each file with a byte order mark.
+    // The body may be a file from an editor that writes a byte order mark, or UTF-16.
+    let decoded = matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]).then(|| decode_text(bytes));
+    let bytes = decoded.as_ref().map_or(bytes, String::as_bytes);
     let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
     // Tracking the path of a field takes a tenth of the time of a heartbeat. Only the second
     // attempt does it, to name the field in the error.
@@ -131,13 +138,31 @@ fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {
     let value = serde_path_to_error::deserialize(ObjectsOnly(&mut json)).map_err(|e| {
         let (path, e) = (e.path().to_string(), e.into_inner());
         match (e.classify(), path.as_str()) {
-            (Category::Data, ".") => ApiError::new(code::INVALID_FIELD, e.to_string()),
-            (Category::Data, field) => ApiError::invalid_field(field, e),
-            (Category::Io | Category::Syntax | Category::Eof, _) => {
-                ApiError::new(code::INVALID_JSON, e.to_string())
-            }
+            (Category::Data, ".") => ApiError::new(code::INVALID_FIELD, in_json_terms(&e)),
+            (Category::Data, field) => ApiError::invalid_field(field, in_json_terms(&e)),
+            (Category::Io | Category::Syntax | Category::Eof, _) => not_json(bytes, &e),
         }
     })?;
-    json.end().map_err(|e| ApiError::new(code::INVALID_JSON, e.to_string()))?;
+    json.end().map_err(|e| not_json(bytes, &e))?;
     Ok(value)
+}
+
+/// Names the usual ways in which a body is not JSON.
+fn not_json(body: &[u8], error: &serde_json::Error) -> ApiError {
+    let body = body.trim_ascii();
+    let what = match body {
+        [] => "is empty, but this operation needs a JSON object".into(),
+        [0x1f, 0x8b, ..] => "is compressed; send it without gzip".into(),
+        [b'{', ..] if !body.contains(&b'"') && !error.is_eof() => {
+            "is not JSON: names and strings need double quotes, which a shell may have removed"
+                .into()
+        }
+        [b'{' | b'[', ..] if error.is_eof() => format!("ends before its JSON is complete: {error}"),
+        [b'{' | b'[', ..] => format!("is not valid JSON: {error}"),
+        [first, ..] if first.is_ascii_alphabetic() && body.contains(&b'=') => {
+            r#"looks like form data; send a JSON object such as {"name": "value"}"#.into()
+        }
+        _ => "is not a JSON object, which starts with {".into(),
+    };
+    ApiError::new(code::INVALID_JSON, format!("the body {what}"))
 }

@@ -28,6 +28,38 @@ impl<T: Serialize> IntoResponse for Json<T> {
     }
 }
 
+/// The text of an error about a value, with the types of JSON instead of those of Rust.
+pub(crate) fn in_json_terms(error: &serde_json::Error) -> String {
+    let text = error.to_string();
+    let text = text.rsplit_once(" at line ").map_or(&*text, |(text, _)| text);
+    let wrong = text.strip_prefix("invalid type: ").or(text.strip_prefix("invalid value: "));
+    let Some((found, expected)) = wrong.and_then(|rest| rest.rsplit_once(", expected ")) else {
+        return text.into();
+    };
+    let integer = |min: i128, max: i128| match found.starts_with("string") {
+        true => "an integer without quotes".into(),
+        false => format!("an integer from {min} to {max}"),
+    };
+    let expected = match expected {
+        "u16" => integer(0, u16::MAX.into()),
+        "u32" => integer(0, u32::MAX.into()),
+        "u64" | "usize" => integer(0, u64::MAX.into()),
+        "i32" => integer(i32::MIN.into(), i32::MAX.into()),
+        "i64" => integer(i64::MIN.into(), i64::MAX.into()),
+        "a boolean" => "true or false".into(),
+        "a sequence" => "an array".into(),
+        "a map" => "an object".into(),
+        other => other.to_string(),
+    };
+    let found = match found {
+        "sequence" => "an array".into(),
+        "map" => "an object".into(),
+        _ if found.starts_with("string") => format!("the {found}"),
+        _ => found.split('`').nth(1).unwrap_or(found).to_string(),
+    };
+    format!("expected {expected}, but found {found}")
+}
+
 /// A [`Deserializer`], or a part of one, that reads structs from objects only.
 pub(crate) struct ObjectsOnly<T>(pub T);
 

@@ -3,14 +3,15 @@
 use crate::{
     access::{self, group_in},
     backend::Backend,
-    certificates::{CertificateMetrics, Certificates},
     dashboard,
     error::ApiError,
     limits::HEADERS_MAX,
     metrics, openapi,
     operations::{Operation, Shared},
-    ops,
+    ops, origin,
+    readings::{ReadingMetrics, Readings, TakeReadings},
     requests::{HttpRequests, Labels},
+    revocation,
 };
 use axum::{
     Router,
@@ -21,9 +22,9 @@ use axum::{
     routing::get,
 };
 use baton_api_types::{LEADER_HEADER, Problem, code};
-use baton_node::Node;
+use baton_node::{Node, catch_panic};
 use baton_security::Authenticator;
-use std::sync::Arc;
+use std::{pin::pin, sync::Arc};
 
 /// Builds all routes over a node, without authentication.
 pub fn router<B: Backend>(node: B) -> Router {
@@ -35,28 +36,28 @@ pub fn authenticated_router<B: Backend>(
     node: B,
     authenticator: Option<Arc<Authenticator>>,
 ) -> Router {
-    router_with(node, authenticator, Arc::new(Vec::new))
+    router_with(node, authenticator, Arc::new(Readings::default))
 }
 
-/// As [`authenticated_router`]. The metrics show when the `certificates` end.
+/// As [`authenticated_router`]. The metrics include the `readings`.
 ///
 /// Not generic, so that it is compiled once.
 pub fn node_router(
     node: Node,
     authenticator: Option<Arc<Authenticator>>,
-    certificates: Certificates,
+    readings: TakeReadings,
 ) -> Router {
-    router_with(node, authenticator, certificates)
+    router_with(node, authenticator, readings)
 }
 
 fn router_with<B: Backend>(
     node: B,
     authenticator: Option<Arc<Authenticator>>,
-    certificates: Certificates,
+    readings: TakeReadings,
 ) -> Router {
     let requests = Arc::<HttpRequests>::default();
     let mut registry = metrics::registry(&node, requests.metric());
-    registry.register_collector(Box::new(CertificateMetrics(certificates)));
+    registry.register_collector(Box::new(ReadingMetrics(readings)));
     let shared =
         Shared { registry: Arc::new(registry), document: ops::Document(openapi::document) };
     let state = (node.clone(), authenticator, requests);
@@ -70,10 +71,12 @@ fn router_with<B: Backend>(
         .with_state(node)
 }
 
-/// Routes for a node that is still starting: it runs, but it is not ready.
-pub fn starting_router() -> Router {
-    let not_ready = || async {
-        let why = "the node is starting: it waits for its peers, or it replays its log";
+/// Routes for a node that is still starting: it runs, but it is not ready. `obstacle` returns what
+/// keeps it from starting, if that is known.
+pub fn starting_router(obstacle: Arc<dyn Fn() -> Option<String> + Send + Sync>) -> Router {
+    let not_ready = move || async move {
+        let usual = || "it waits for its peers, or it replays its log".into();
+        let why = format!("the node is starting: {}", obstacle().unwrap_or_else(usual));
         ApiError::from(Problem::new(code::NOT_READY, why).after(1_000))
     };
     Router::new()
@@ -97,7 +100,7 @@ async fn around_request<B: Backend>(
         Option<Arc<Authenticator>>,
         Arc<HttpRequests>,
     )>,
-    mut request: Request,
+    request: Request,
     next: Next,
 ) -> Response {
     let (group, labels) = (group_in(request.uri().path()), Labels::of(&request));
@@ -112,16 +115,7 @@ async fn around_request<B: Backend>(
         )
         .into_response()
     } else {
-        match access::authorize(authenticator.as_deref(), &mut request) {
-            Ok(administration) => {
-                let response = next.run(request).await;
-                if let Some(administration) = administration {
-                    administration.finished(response.status());
-                }
-                response
-            }
-            Err(refused) => refused.into_response(),
-        }
+        respond(&node, authenticator, request, next).await.into_response()
     };
     // An error response names the leader itself if it knows one. With status 503 the leader that
     // this node knows may be the one that did not respond.
@@ -134,4 +128,30 @@ async fn around_request<B: Backend>(
     }
     requests.count(labels, response.status());
     response
+}
+
+/// Runs the handler of a request that is allowed, for as long as it is.
+async fn respond<B: Backend>(
+    node: &B,
+    authenticator: Option<Arc<Authenticator>>,
+    mut request: Request,
+    next: Next,
+) -> Result<Response, ApiError> {
+    origin::check(&request, authenticator.is_some(), || dashboard::node_addresses(node))?;
+    let access::Allowed { administration, permit } =
+        access::authorize(authenticator, &mut request)?;
+    let handler = async {
+        catch_panic(pin!(next.run(request))).await.unwrap_or_else(|_| {
+            let detail = "the request has caused a panic, and its outcome is unknown";
+            ApiError::new(code::INTERNAL, detail).into_response()
+        })
+    };
+    let response = match permit {
+        Some(permit) => revocation::respond_until(handler, move || permit.clone().revoked()).await,
+        None => handler.await,
+    };
+    if let Some(administration) = administration {
+        administration.finished(response.status());
+    }
+    Ok(response)
 }

@@ -154,7 +154,9 @@ fn spawn_client(
 ) {
     let (router, tls, stop) = (router.clone(), tls.clone(), stop.clone());
     tokio::spawn(async move {
-        serve_client(stream, tls, router, stop, IDLE_LIMITS, keep_alive).await;
+        let client = pin!(serve_client(stream, tls, router, stop, IDLE_LIMITS, keep_alive));
+        // A panic, for example in the body of a response, closes only this connection.
+        let _ = baton_node::catch_panic(client).await;
         drop(slot);
     });
 }

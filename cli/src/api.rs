@@ -1,5 +1,9 @@
 //! Requests to the HTTP API, and the exit codes of their failures.
 
+use crate::{
+    servers,
+    text::{printable, printable_json},
+};
 use baton_api_types::{ClusterView, Page, Problem, code};
 use baton_client::{
     Credentials, Error,
@@ -17,6 +21,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub enum Exit {
     Success = 0,
     Failed = 1,
+    /// The arguments are wrong, whatever the state of the cluster.
+    Usage = 2,
     /// The cluster is not healthy, or the group is stuck.
     Unhealthy = 3,
     NotFound = 4,
@@ -41,6 +47,10 @@ impl Failure {
     pub fn new(message: impl Into<String>) -> Failure {
         Failure { exit: Exit::Failed, message: message.into() }
     }
+
+    pub fn usage(message: impl Into<String>) -> Failure {
+        Failure { exit: Exit::Usage, message: message.into() }
+    }
 }
 
 impl From<Error> for Failure {
@@ -61,7 +71,7 @@ impl From<Error> for Failure {
             Error::Refused(p) => format!("{}. {}", p.detail.trim_end_matches('.'), p.action),
             e => e.to_string(),
         };
-        Failure { exit, message }
+        Failure { exit, message: printable(&message) }
     }
 }
 
@@ -74,11 +84,12 @@ fn exit_of(p: &Problem) -> Exit {
 }
 
 /// How to format the result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
     /// For people
+    #[default]
     Table,
-    /// For programs: the response of the API
+    /// For programs: the response of the API, or what has changed
     Json,
 }
 
@@ -97,7 +108,7 @@ impl Security {
     /// Reads the token. It is no option, because other users can see those of a process.
     pub fn credentials(&self) -> Result<Credentials, Failure> {
         let token = match &self.token_file {
-            Some(file) => Some(std::fs::read_to_string(file).map_err(|e| {
+            Some(file) => Some(baton_client::read_text(file).map_err(|e| {
                 Failure::new(format!("cannot read the token in {}: {e}", file.display()))
             })?),
             None => std::env::var("BATON_TOKEN").ok().filter(|t| !t.is_empty()),
@@ -117,6 +128,7 @@ pub struct Connection {
         env = "BATON_SERVERS",
         value_name = "HOST:PORT,...",
         value_delimiter = ',',
+        value_parser = servers::address,
         default_value = "127.0.0.1:7600"
     )]
     pub servers: Vec<String>,
@@ -138,7 +150,8 @@ pub struct Api {
 
 impl Api {
     pub fn new(c: Connection) -> Result<Api, Failure> {
-        let servers: Vec<String> = c.servers.iter().map(|s| s.trim().to_string()).collect();
+        let servers = c.servers;
+        servers::check(&servers, c.security.ca.is_some()).map_err(Failure::usage)?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -238,7 +251,7 @@ pub fn parse<T: DeserializeOwned>(reply: &Reply) -> Result<T, Failure> {
 
 pub fn print_json(value: &impl Serialize) {
     let text = serde_json::to_string_pretty(value).expect("a response can be written as JSON");
-    crate::output::print(&text);
+    crate::output::print(&printable_json(&text));
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! `baton backup`: writes topics, settings and offsets of the cluster to a file.
 
 use crate::api::{Api, Exit, Failure};
-use crate::output::print;
+use crate::report::done;
 use baton_api_types::{BACKUP_FORMAT, BackupRecord, ClusterView};
 use std::{
     fs::{self, File},
@@ -59,6 +59,6 @@ pub fn run(api: &Api, path: &Path) -> Result<Exit, Failure> {
     let file = out.file.into_inner().map_err(|e| failed(e.into_error()))?;
     file.sync_all().map_err(failed)?;
     fs::rename(&temporary, path).map_err(failed)?;
-    print(&format!("wrote {} ({bytes} bytes)", path.display()));
-    Ok(Exit::Success)
+    let json = serde_json::json!({"file": path.display().to_string(), "bytes": bytes});
+    done(api, &json, &format!("wrote {} ({bytes} bytes)", path.display()))
 }

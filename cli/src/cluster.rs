@@ -4,6 +4,7 @@ use crate::{
     api::{Api, Exit, Failure, print_json},
     group_list,
     output::{count, print, ranges, table, time},
+    text::printable,
 };
 use baton_api_types::{ClusterProblem, ClusterView, NodeView, ShardView};
 use serde::Deserialize;
@@ -154,7 +155,7 @@ fn problems_text(cluster: &ClusterView) -> Option<String> {
         Some(group) => format!("  {group}: {}", p.text),
         None => format!("  {}", p.text),
     };
-    let lines: Vec<String> = cluster.problems.iter().map(line).collect();
+    let lines: Vec<String> = cluster.problems.iter().map(|p| printable(&line(p))).collect();
     (!lines.is_empty()).then(|| format!("Needs attention:\n{}", lines.join("\n")))
 }
 

@@ -3,10 +3,13 @@
 use crate::{
     api::{Api, Exit, Failure, parse},
     group_list::path,
-    output::{count, partitions, print},
+    output::{count, partitions},
+    report::{done, note},
+    text::suggest,
 };
 use baton_api_types::{DrainRequest, DrainResponse, GroupState, GroupView, MemberView};
 use baton_client::http::{Method, escape};
+use serde_json::json;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -19,8 +22,8 @@ pub fn member(api: &Api, group: &str, member: &str, wait: bool) -> Result<Exit, 
 
 pub fn cancel(api: &Api, group: &str, member: &str) -> Result<Exit, Failure> {
     api.send(Method::DELETE, &path(group, &format!("/members/{}/drain", escape(member))))?;
-    print(&format!("{member} can have partitions again"));
-    Ok(Exit::Success)
+    let json = json!({"group": group, "member_id": member, "draining": false});
+    done(api, &json, &format!("{member} can have partitions again"))
 }
 
 pub fn rack(api: &Api, group: &str, rack: String, wait: bool) -> Result<Exit, Failure> {
@@ -30,20 +33,18 @@ pub fn rack(api: &Api, group: &str, rack: String, wait: bool) -> Result<Exit, Fa
 }
 
 fn report(api: &Api, group: &str, members: &[String], wait: bool) -> Result<Exit, Failure> {
+    let (json, names) = (DrainResponse { members: members.to_vec() }, members.join(", "));
     if !wait {
-        print(&format!(
-            "draining {} of {group}; `baton group describe {group}` shows what they still own",
-            members.join(", ")
-        ));
-        return Ok(Exit::Success);
+        let describe = suggest("group describe", &[group]);
+        let text = format!("draining {names} of {group}; {describe} shows what they still own");
+        return done(api, &json, &text);
     }
     let mut last = String::new();
     loop {
         let g: GroupView = api.get(&path(group, ""))?;
         let owners = owners(&g, members);
         if owners.is_empty() {
-            print(&format!("{} can stop: no partition is left", members.join(", ")));
-            return Ok(Exit::Success);
+            return done(api, &json, &format!("{names} can stop: no partition is left"));
         }
         let owned: Vec<String> = owners
             .iter()
@@ -62,7 +63,7 @@ fn report(api: &Api, group: &str, members: &[String], wait: bool) -> Result<Exit
             )));
         }
         if owned != last {
-            print(&owned);
+            note(api, &owned);
             last = owned;
         }
         std::thread::sleep(POLL_INTERVAL);

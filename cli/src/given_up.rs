@@ -4,7 +4,8 @@ use crate::{
     api::{Api, Failure},
     clock::now_ms,
     group_list::path,
-    output::{count, duration, printable},
+    output::{count, duration},
+    text::{printable, suggest},
 };
 use baton_api_types::{GroupView, HistoryRecord, HistoryResponse};
 
@@ -36,12 +37,12 @@ pub fn describe(group: &str, records: &[HistoryRecord], now_ms: u64) -> Option<S
         }
         if of_member.len() > SHOWN_MAX {
             let more = count(of_member.len() - SHOWN_MAX, "earlier record");
-            lines.push(format!("  and {more} of this member: `baton group history {group}`"));
+            let history = suggest("group history", &[group]);
+            lines.push(format!("  and {more} of this member: {history}"));
         }
     }
-    lines.push(format!(
-        "  Once the cause is fixed, `baton group rebalance {group}` lets members have them again."
-    ));
+    let rebalance = suggest("group rebalance", &[group]);
+    lines.push(format!("  Once the cause is fixed, {rebalance} lets members have them again."));
     (!records.is_empty()).then(|| lines.join("\n"))
 }
 

@@ -6,19 +6,22 @@ use crate::{
     drain, given_up,
     group_list::{Filter, list, path, word},
     output::{
-        count, duration, partition_noun, partitions, print, printable, table, time, time_of_day,
-        try_print,
+        count, duration, partition_noun, partitions, print, print_json_line, print_raw, table,
+        time, time_of_day,
     },
     plan,
     question::confirm,
-    rebalances, why,
+    rebalances,
+    report::{declined, done},
+    text::{printable, suggest},
+    why,
 };
 use baton_api_types::{
     AssignmentResponse, GroupState, GroupType, GroupView, HistoryRecord, HistoryResponse,
     MemberView, OwnerState, OwnerView, PauseRequest, SubtopologyView, TopicPartitions,
 };
 use baton_client::http::{Method, escape};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use std::time::Duration;
 
 /// Time between two reads of `baton group watch`.
@@ -119,29 +122,30 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
         Command::Config { group, set, unset } => config(api, &group, &set, &unset),
         Command::Rebalance { group } => {
             api.send(Method::POST, &path(&group, "/rebalance"))?;
-            print(&format!("{group} gets a new assignment; `baton group watch {group}` shows it"));
-            Ok(Exit::Success)
+            let watch = suggest("group watch", &[&group]);
+            let text = format!("{group} gets a new assignment; {watch} shows it");
+            done(api, &json!({"group": group, "rebalancing": true}), &text)
         }
         Command::Pause { group, for_ms } => {
             api.call(Method::POST, &path(&group, "/pause"), Some(&PauseRequest { for_ms }))?;
-            print(&format!(
-                "rebalancing of {group} is paused for {}; `baton group resume {group}` ends it",
-                duration(for_ms)
-            ));
-            Ok(Exit::Success)
+            let (length, resume) = (duration(for_ms), suggest("group resume", &[&group]));
+            let text = format!("rebalancing of {group} is paused for {length}; {resume} ends it");
+            done(api, &json!({"group": group, "paused_for_ms": for_ms}), &text)
         }
         Command::Drain { group, rack, wait } => drain::rack(api, &group, rack, wait),
         Command::Resume { group } => {
             api.send(Method::POST, &path(&group, "/resume"))?;
-            print(&format!("{group} rebalances again; `baton group watch {group}` shows it"));
-            Ok(Exit::Success)
+            let watch = suggest("group watch", &[&group]);
+            let text = format!("{group} rebalances again; {watch} shows it");
+            done(api, &json!({"group": group, "paused_for_ms": null}), &text)
         }
         Command::Plan { group, changes } => plan::run(api, &group, changes),
         Command::Delete { group, force, yes } => delete(api, &group, force, yes),
         Command::Repair { group } => {
             api.send(Method::POST, &path(&group, "/repair"))?;
-            print(&format!("{group} is active again; `baton group history {group}` has the cause"));
-            Ok(Exit::Success)
+            let history = suggest("group history", &[&group]);
+            let text = format!("{group} is active again; {history} has the cause");
+            done(api, &json!({"group": group, "repaired": true}), &text)
         }
     }
 }
@@ -212,7 +216,7 @@ fn summary(g: &GroupView, owned: usize, total: usize) -> String {
             count(total, if g.streams.is_some() { "task" } else { "partition" })
         ),
         epoch,
-        g.protocol.clone().unwrap_or_else(|| g.assignor.clone()),
+        printable(g.protocol.as_ref().unwrap_or(&g.assignor)),
     ]
     .join("   ")
 }
@@ -284,7 +288,7 @@ fn past(api: &Api, group: &str, period_ms: u64) -> Result<Exit, Failure> {
     if all.is_empty() {
         print(&format!("{group} had no rebalance and no outage in this period"));
     }
-    all.iter().rev().for_each(|r| print(&r.to_string()));
+    all.iter().rev().for_each(|r| print(&printable(&r.to_string())));
     Ok(Exit::Success)
 }
 
@@ -299,12 +303,9 @@ fn watch(api: &Api, group: &str) -> Result<Exit, Failure> {
     found.records.drain(..shown);
     loop {
         for r in &found.records {
-            let line = if api.json {
-                serde_json::to_string(r).unwrap_or_default()
-            } else {
-                history_line(r)
-            };
-            if try_print(&line).is_err() {
+            let printed =
+                if api.json { print_json_line(r) } else { print_raw(&printable(&history_line(r))) };
+            if printed.is_err() {
                 return Ok(Exit::Success);
             }
         }
@@ -319,10 +320,10 @@ fn config(api: &Api, group: &str, set: &[String], unset: &[String]) -> Result<Ex
     for text in set {
         let (name, value) = text
             .split_once('=')
-            .ok_or_else(|| Failure::new(format!("--set {text}: expected NAME=VALUE")))?;
+            .ok_or_else(|| Failure::usage(format!("--set {text}: expected NAME=VALUE")))?;
         let value: u64 = value
             .parse()
-            .map_err(|_| Failure::new(format!("--set {text}: the value must be a number")))?;
+            .map_err(|_| Failure::usage(format!("--set {text}: the value must be a number")))?;
         patch.insert(name.into(), value.into());
     }
     patch.extend(unset.iter().map(|name| (name.clone(), Value::Null)));
@@ -345,12 +346,10 @@ fn delete(api: &Api, group: &str, force: bool, yes: bool) -> Result<Exit, Failur
     let g: GroupView = api.get(&path(group, ""))?;
     let question = format!("Delete {group} ({}) and its offsets?", word(g.state));
     if g.state == GroupState::Empty && !yes && !confirm(&question)? {
-        print("nothing was changed");
-        return Ok(Exit::Failed);
+        return declined(api);
     }
     api.send(Method::DELETE, &path(group, if force { "?force=true" } else { "" }))?;
-    print(&format!("deleted {group}"));
-    Ok(Exit::Success)
+    done(api, &json!({"group": group, "deleted": true}), &format!("deleted {group}"))
 }
 
 /// Parses `90s`, `30m`, `24h` or `7d` into milliseconds.

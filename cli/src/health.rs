@@ -90,9 +90,10 @@ impl Client {
             .enable_all()
             .build()
             .map_err(|e| Failure::new(format!("cannot start the async runtime: {e}")))?;
-        let servers: Vec<String> =
-            connection.servers.iter().map(|s| s.trim().to_string()).collect();
-        let has_tls = servers.iter().any(|s| s.to_ascii_lowercase().starts_with("https://"));
+        let servers = connection.servers.clone();
+        crate::servers::check(&servers, connection.security.ca.is_some())
+            .map_err(Failure::usage)?;
+        let has_tls = servers.iter().any(|s| s.starts_with("https://"));
         let credentials = connection.security.credentials()?;
         // Refuses invalid addresses before any request.
         HttpClient::new(servers.clone(), &credentials)?;
@@ -122,7 +123,7 @@ impl Client {
 
     fn check_local(&self) -> Result<Vec<Checked>, Failure> {
         let [address] = self.servers.as_slice() else {
-            return Err(Failure::new(
+            return Err(Failure::usage(
                 "--local checks one node: name its address with --servers HOST:PORT",
             ));
         };

@@ -17,13 +17,17 @@ mod output;
 mod plan;
 mod question;
 mod rebalances;
+mod report;
+pub mod servers;
+pub mod text;
 mod topic;
 mod upgrade;
 mod why;
 mod words;
 
 pub use api::{Api, Connection, Exit, Failure, Format, Security};
-pub use output::{print, print_error};
+pub use output::{print, print_error, print_note, print_raw};
+pub use report::Output;
 
 use std::path::PathBuf;
 

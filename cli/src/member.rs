@@ -4,9 +4,11 @@ use crate::{
     api::{Api, Exit, Failure},
     drain,
     group_list::path,
-    output::print,
+    report::done,
+    text::suggest,
 };
 use baton_client::http::{Method, escape};
+use serde_json::json;
 
 #[derive(clap::Subcommand, Debug)]
 pub enum Command {
@@ -36,10 +38,9 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
         Command::Remove { group, member } => {
             let member_path = format!("/members/{}?force=true", escape(&member));
             api.send(Method::DELETE, &path(&group, &member_path))?;
-            print(&format!(
-                "removed {member} from {group}; `baton group why {group}` shows what it holds"
-            ));
-            Ok(Exit::Success)
+            let why = suggest("group why", &[&group]);
+            let text = format!("removed {member} from {group}; {why} shows what it holds");
+            done(api, &json!({"group": group, "member_id": member, "removed": true}), &text)
         }
     }
 }

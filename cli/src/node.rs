@@ -3,11 +3,13 @@
 use crate::{
     api::{Api, Exit, Failure, parse},
     cluster,
-    output::{count, print},
+    output::count,
     question::warn,
+    report::{declined, done, note},
 };
 use baton_api_types::{ClusterView, NodeChangeResponse, NodeRequest, NodeView};
 use baton_client::http::Method;
+use serde_json::json;
 use std::time::Duration;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -59,24 +61,23 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
             if let Some(warning) = removal_warning(&cluster, node)
                 && !warn(&warning, &format!("Remove node {node}?"), yes)?
             {
-                print("nothing was changed");
-                return Ok(Exit::Failed);
+                return declined(api);
             }
             let path = format!("/v1/nodes/{node}");
-            wait(|| parse(&api.call(Method::DELETE, &path, None::<&()>)?))?;
-            print(&format!("removed node {node}; stop its process and never start it again"));
-            Ok(Exit::Success)
+            wait(api, || parse(&api.call(Method::DELETE, &path, None::<&()>)?))?;
+            let text = format!("removed node {node}; stop its process and never start it again");
+            done(api, &json!({"node_id": node, "removed": true}), &text)
         }
         Command::Drain { node } => {
             require_member(&api.get("/v1/cluster")?, node)?;
             api.send(Method::POST, &format!("/v1/nodes/{node}/drain"))?;
-            wait(|| {
+            wait(api, || {
                 let cluster: ClusterView = api.get("/v1/cluster")?;
                 let led = cluster.shards.iter().filter(|s| s.leader == Some(node)).count();
                 Ok(NodeChangeResponse { done: led == 0, detail: format!("it leads {led} shards") })
             })?;
-            print(&format!("node {node} accepts no leadership until it restarts"));
-            Ok(Exit::Success)
+            let text = format!("node {node} accepts no leadership until it restarts");
+            done(api, &json!({"node_id": node, "draining": true}), &text)
         }
     }
 }
@@ -118,21 +119,22 @@ fn add(api: &Api, peer: &str, replaces: Option<u64>) -> Result<Exit, Failure> {
     }
     let id = known.unwrap_or(cluster.next_node_id);
     if cluster.nodes.iter().all(|n| n.node_id != id || !n.alive) {
-        print(&format!(
-            "Start node {id} on its machine:\n\n  {}\n",
-            start_line(&cluster, id, peer, replaces)
-        ));
+        note(
+            api,
+            &format!(
+                "Start node {id} on its machine:\n\n  {}\n",
+                start_line(&cluster, id, peer, replaces)
+            ),
+        );
     }
     let request = NodeRequest { peer: peer.into(), replaces };
     let path = format!("/v1/nodes/{id}");
-    wait(|| parse(&api.call(Method::PUT, &path, Some(&request))?))?;
-    match replaces {
-        Some(old) => {
-            print(&format!("node {id} has replaced node {old}; never start node {old} again"))
-        }
-        None => print(&format!("node {id} is part of the cluster")),
-    }
-    Ok(Exit::Success)
+    wait(api, || parse(&api.call(Method::PUT, &path, Some(&request))?))?;
+    let text = match replaces {
+        Some(old) => format!("node {id} has replaced node {old}; never start node {old} again"),
+        None => format!("node {id} is part of the cluster"),
+    };
+    done(api, &json!({"node_id": id, "peer": peer, "replaces": replaces}), &text)
 }
 
 /// The id of the new node, if an interrupted command has added it already. It can have the address of
@@ -173,13 +175,13 @@ fn new_node_options(cluster: &ClusterView, id: u64, host: &str) -> String {
 }
 
 /// Repeats a request until the change is done, and prints each new state.
-fn wait(step: impl Fn() -> Result<NodeChangeResponse, Failure>) -> Result<(), Failure> {
+fn wait(api: &Api, step: impl Fn() -> Result<NodeChangeResponse, Failure>) -> Result<(), Failure> {
     let mut last = String::new();
     loop {
         match step() {
             Ok(status) => {
                 if status.detail != last {
-                    print(&status.detail);
+                    note(api, &status.detail);
                 }
                 if status.done {
                     return Ok(());
@@ -188,7 +190,7 @@ fn wait(step: impl Fn() -> Result<NodeChangeResponse, Failure>) -> Result<(), Fa
             }
             // The leader may be changing, because the removed node led the cluster.
             Err(e) if e.exit == Exit::NoQuorum && last != e.message => {
-                print(&e.message);
+                note(api, &e.message);
                 last = e.message;
             }
             Err(e) if e.exit == Exit::NoQuorum => {}

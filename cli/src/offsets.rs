@@ -4,6 +4,7 @@ use crate::{
     api::{Api, Exit, Failure, parse},
     output::{count, print, table, time},
     question::confirm,
+    report::{declined, done, note},
 };
 use baton_api_types::{
     CommitOffset, CommitRequest, CommitResponse, CommittedOffset, DeleteOffsetsResponse,
@@ -40,6 +41,9 @@ pub enum Command {
         group: String,
         #[arg(long)]
         topic: String,
+        /// Do not ask
+        #[arg(long)]
+        yes: bool,
     },
 }
 
@@ -49,14 +53,23 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
         Command::Reset { group, topic, to, partitions, yes } => {
             reset(api, &group, &topic, to, &partitions, yes)
         }
-        Command::Delete { group, topic } => {
-            let path = format!("/v1/groups/{}/offsets?topic={}", escape(&group), escape(&topic));
-            let done: DeleteOffsetsResponse =
-                parse(&api.call(Method::DELETE, &path, None::<&()>)?)?;
-            print(&format!("deleted {} of {topic}", count(done.count as usize, "offset")));
-            Ok(Exit::Success)
+        Command::Delete { group, topic, yes } => delete(api, &group, &topic, yes),
+    }
+}
+
+/// Shows what would be lost, asks, and deletes it.
+fn delete(api: &Api, group: &str, topic: &str, yes: bool) -> Result<Exit, Failure> {
+    let path = path(group, Some(topic));
+    if !yes {
+        let found = api.get::<OffsetsResponse>(&path)?.offsets;
+        let question = format!("Delete {} of {group}?", count(found.len(), "offset"));
+        note(api, &describe(group, found));
+        if !confirm(&question)? {
+            return declined(api);
         }
     }
+    let deleted: DeleteOffsetsResponse = parse(&api.call(Method::DELETE, &path, None::<&()>)?)?;
+    done(api, &deleted, &format!("deleted {} of {topic}", count(deleted.count as usize, "offset")))
 }
 
 fn path(group: &str, topic: Option<&str>) -> String {
@@ -69,18 +82,20 @@ fn list(api: &Api, group: &str, topic: Option<&str>) -> Result<Exit, Failure> {
         return api.print_json(&path(group, topic));
     }
     let found: OffsetsResponse = api.get(&path(group, topic))?;
+    print(&describe(group, found.offsets));
+    Ok(Exit::Success)
+}
+
+fn describe(group: &str, offsets: Vec<CommittedOffset>) -> String {
+    if offsets.is_empty() {
+        return format!("{group} has no committed offsets");
+    }
     let row = |o: CommittedOffset| {
         let at = time(o.committed_at_ms);
         vec![o.topic, o.partition.to_string(), o.offset.to_string(), at, o.metadata]
     };
-    let rows: Vec<Vec<String>> = found.offsets.into_iter().map(row).collect();
-    if rows.is_empty() {
-        print(&format!("{group} has no committed offsets"));
-    } else {
-        let header = ["TOPIC", "PARTITION", "CURRENT-OFFSET", "COMMITTED", "METADATA"];
-        print(&table(&header, &rows));
-    }
-    Ok(Exit::Success)
+    let header = ["TOPIC", "PARTITION", "CURRENT-OFFSET", "COMMITTED", "METADATA"];
+    table(&header, &offsets.into_iter().map(row).collect::<Vec<_>>())
 }
 
 /// Shows what would change, asks, and commits as an administrator.
@@ -108,10 +123,9 @@ fn reset(
             vec![topic.into(), p.to_string(), old, to.to_string()]
         })
         .collect();
-    print(&table(&["TOPIC", "PARTITION", "CURRENT-OFFSET", "NEW-OFFSET"], &rows));
+    note(api, &table(&["TOPIC", "PARTITION", "CURRENT-OFFSET", "NEW-OFFSET"], &rows));
     if !yes && !confirm(&format!("Set {} of {group}?", count(chosen.len(), "offset")))? {
-        print("nothing was changed");
-        return Ok(Exit::Failed);
+        return declined(api);
     }
     let offset = |p: &i32| CommitOffset {
         topic: topic.into(),
@@ -121,9 +135,9 @@ fn reset(
     };
     let request =
         CommitRequest { offsets: chosen.iter().map(offset).collect(), ..CommitRequest::default() };
-    let done: CommitResponse =
+    let response: CommitResponse =
         parse(&api.call(Method::PUT, &path(group, None), Some(&request))?)?;
-    let refused: Vec<String> = done
+    let refused: Vec<String> = response
         .results
         .iter()
         .filter_map(|r| Some(format!("{}:{} {}", r.topic, r.partition, r.code.as_ref()?)))
@@ -131,6 +145,5 @@ fn reset(
     if !refused.is_empty() {
         return Err(Failure::new(format!("some offsets were refused: {}", refused.join(", "))));
     }
-    print(&format!("set {}", count(chosen.len(), "offset")));
-    Ok(Exit::Success)
+    done(api, &response, &format!("set {}", count(chosen.len(), "offset")))
 }

@@ -1,29 +1,47 @@
 //! Tables and units for people.
 
-use crate::clock::now_ms;
+use crate::{
+    clock::now_ms,
+    text::{printable, printable_json, printable_lines},
+};
 use baton_api_types::{TopicPartitions, streams::subtopology_of};
 use std::io::Write;
 
 /// Prints to standard output and ignores errors: `baton group list | head` must not panic when
 /// `head` closes the pipe.
+///
+/// Nothing in the text controls the terminal. Its line ends stay, so a part that users choose freely
+/// must pass through [`printable`] first.
 pub fn print(text: &str) {
-    let _ = try_print(text);
+    let _ = print_raw(&printable_lines(text));
 }
 
-/// Prints to standard error, and ignores errors too.
+/// As [`print`], to standard error.
+pub fn print_note(text: &str) {
+    let _ = writeln!(std::io::stderr(), "{}", printable_lines(text));
+}
+
+/// As [`print_note`], with the name of the program.
 pub fn print_error(text: &str) {
-    let _ = writeln!(std::io::stderr(), "baton: {text}");
+    print_note(&format!("baton: {text}"));
 }
 
-/// Prints to standard output. Fails if nobody reads it any more: a command without an end stops then.
-pub fn try_print(text: &str) -> std::io::Result<()> {
+/// Prints a text as it is. Fails if nobody reads it any more: a command without an end stops then.
+pub fn print_raw(text: &str) -> std::io::Result<()> {
     let mut out = std::io::stdout().lock();
     writeln!(out, "{text}")?;
     out.flush()
 }
 
+/// Prints a value in one line, and fails as [`print_raw`] does.
+pub fn print_json_line(value: &impl serde::Serialize) -> std::io::Result<()> {
+    print_raw(&printable_json(&serde_json::to_string(value)?))
+}
+
 /// Rows with aligned columns under a header. Columns that are empty in every row are left out.
 pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
+    let rows: Vec<Vec<String>> =
+        rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
     let used: Vec<usize> =
         (0..header.len()).filter(|c| rows.iter().any(|r| !r[*c].is_empty())).collect();
     let width = |c: usize| {
@@ -37,16 +55,6 @@ pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let mut lines = vec![line(&|c| header[c].to_string())];
     lines.extend(rows.iter().map(|r| line(&|c| r[c].clone())));
     lines.join("\n")
-}
-
-/// Text from users, with escapes for what would control the terminal or reverse the line.
-pub fn printable(text: &str) -> String {
-    let escape = |c: char| match c {
-        '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => c.escape_default().to_string(),
-        _ if c.is_control() => c.escape_default().to_string(),
-        _ => c.to_string(),
-    };
-    text.chars().map(escape).collect()
 }
 
 /// `1 member`, `2 members`.

@@ -4,6 +4,7 @@ use crate::{
     api::{Api, Exit, Failure, parse},
     group_list::path,
     output::{count, partition_noun, partitions, print, table},
+    text::printable,
 };
 use baton_api_types::{
     GroupView, Moved, PlanRequest, PlanResponse, TopicPartitions, streams::subtopology_of,
@@ -78,7 +79,7 @@ fn describe(plan: &PlanResponse) -> String {
 fn describe_state(plan: &PlanResponse, g: &GroupView) -> String {
     let Some(s) = &g.streams else { return String::new() };
     if let Some(problem) = &s.problem {
-        return format!("\nThe application cannot work now: {problem}.");
+        return format!("\nThe application cannot work now: {}.", printable(problem));
     }
     let has_state = |m: &&Moved| {
         let id = subtopology_of(&m.topic);

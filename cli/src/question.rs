@@ -1,6 +1,6 @@
 //! Questions to the user before a change.
 
-use crate::{api::Failure, output::print_error};
+use crate::{api::Failure, output::print_error, text::printable};
 use std::io::{BufRead, IsTerminal, Write};
 
 /// Asks on the terminal. Without one the caller must pass `--yes`.
@@ -20,7 +20,8 @@ pub fn warn(warning: &str, question: &str, yes: bool) -> Result<bool, Failure> {
 }
 
 fn ask(question: &str) -> Result<bool, Failure> {
-    let _ = write!(std::io::stdout(), "{question} [y/N] ").and_then(|()| std::io::stdout().flush());
+    // Not to standard output, which may have to be JSON.
+    let _ = write!(std::io::stderr(), "{} [y/N] ", printable(question));
     let mut answer = String::new();
     std::io::stdin()
         .lock()

@@ -1,13 +1,15 @@
 //! `baton topic`.
 
 use crate::{
-    api::{Api, Exit, Failure},
+    api::{Api, Exit, Failure, parse},
     group_list,
     output::{print, table},
     question::warn,
+    report::{declined, done},
 };
 use baton_api_types::{GroupView, MemberView, TopicRequest, TopicView};
 use baton_client::http::{Method, escape};
+use serde_json::{Value, json};
 
 #[derive(clap::Subcommand, Debug)]
 pub enum Command {
@@ -33,26 +35,24 @@ pub enum Command {
 
 pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
     match command {
-        Command::List => return list(api),
+        Command::List => list(api),
         Command::Declare { topic, partitions } => {
             let path = format!("/v1/topics/{}", escape(&topic));
-            api.call(Method::PUT, &path, Some(&TopicRequest { partitions }))?;
-            print(&format!("{topic} has {partitions} partitions"));
+            let reply = api.call(Method::PUT, &path, Some(&TopicRequest { partitions }))?;
+            done(api, &parse::<Value>(&reply)?, &format!("{topic} has {partitions} partitions"))
         }
         Command::Delete { topic, yes } => {
             let users = users(api, &topic);
             if !users.is_empty() {
                 let warning = format!("members of {} use {topic}, and lose it", names(&users));
                 if !warn(&warning, &format!("Delete {topic}?"), yes)? {
-                    print("nothing was changed");
-                    return Ok(Exit::Failed);
+                    return declined(api);
                 }
             }
             api.send(Method::DELETE, &format!("/v1/topics/{}", escape(&topic)))?;
-            print(&format!("deleted {topic}"));
+            done(api, &json!({"topic": topic, "deleted": true}), &format!("deleted {topic}"))
         }
     }
-    Ok(Exit::Success)
 }
 
 /// The groups whose members subscribe to a topic, by name or by regular expression, as far as they

@@ -6,6 +6,7 @@ use crate::{
     given_up,
     group_list::{self, Filter, path},
     output::{count, duration, partition_names, partition_noun, print},
+    text::{printable, suggest},
 };
 use baton_api_types::{
     ClusterProblem, ClusterView, GroupState, GroupView, MemberType, MemberView, StuckView,
@@ -18,7 +19,7 @@ pub fn now(api: &Api, group: &str) -> Result<Exit, Failure> {
     let summary = group_list::read(api, &Filter::by_prefix(group))
         .ok()
         .and_then(|all| all.into_iter().find(|g| g.group == group));
-    let problem = summary.and_then(|g| g.problem);
+    let problem = summary.and_then(|g| g.problem).map(|problem| printable(&problem));
     if let Some(problem) = problem.as_ref().filter(|p| p.contains("has no quorum")) {
         let message = format!("{problem}. `baton cluster` says which nodes to start");
         return Err(Failure { exit: Exit::NoQuorum, message });
@@ -69,7 +70,9 @@ impl Outside {
     fn of(group: &str, problems: Vec<ClusterProblem>) -> Outside {
         let (all, other): (Vec<_>, Vec<_>) = problems.into_iter().partition(|p| p.group.is_none());
         let own = other.into_iter().filter(|p| p.group.as_deref() == Some(group));
-        let texts = |problems: Vec<ClusterProblem>| problems.into_iter().map(|p| p.text).collect();
+        let texts = |problems: Vec<ClusterProblem>| {
+            problems.into_iter().map(|p| printable(&p.text)).collect()
+        };
         Outside { of_group: texts(own.collect()), of_all: texts(all) }
     }
 
@@ -119,9 +122,9 @@ fn is_stuck(g: &GroupView) -> bool {
 pub fn explain(g: &GroupView) -> Option<String> {
     if let Some(reason) = &g.quarantined {
         return Some(format!(
-            "The group is quarantined, so nothing moves: {reason}\n  \
-             Run `baton group repair {}`.",
-            g.group
+            "The group is quarantined, so nothing moves: {}\n  Run {}.",
+            printable(reason),
+            suggest("group repair", &[&g.group])
         ));
     }
     let mut reasons: Vec<String> = pause(g).into_iter().collect();
@@ -131,7 +134,7 @@ pub fn explain(g: &GroupView) -> Option<String> {
     if reasons.is_empty() {
         reasons.extend(waiting_phase(g));
     }
-    let problem = g.streams.as_ref().and_then(|s| s.problem.as_ref());
+    let problem = g.streams.as_ref().and_then(|s| s.problem.as_deref()).map(printable);
     reasons.extend(match problem {
         Some(problem) => Some(format!("The Kafka Streams application cannot work: {problem}.")),
         None => missing_topics(g),
@@ -144,8 +147,8 @@ fn pause(g: &GroupView) -> Option<String> {
     let remaining = duration(g.paused_for_ms?);
     let mut text = format!(
         "Rebalancing is paused for {remaining} more. Until then a member that joins takes the place \
-         of one that left, and nothing else moves.\n  `baton group resume {}` ends the pause.",
-        g.group
+         of one that left, and nothing else moves.\n  {} ends the pause.",
+        suggest("group resume", &[&g.group])
     );
     let mut free = Delay::default();
     let mut left = BTreeSet::new();
@@ -225,12 +228,12 @@ fn revocations(g: &GroupView) -> Vec<String> {
             format!(
                 "Waiting for {member}: it has not released {}{}.\n  Revocation requested {} ago. \
                  Ends in at most {}, when {member} is removed.\n  Sooner: stop that process, or \
-                 run `baton member remove {} {member}`.",
+                 run {}.",
                 d.describe(),
                 d.next_owners(g, member),
                 duration(d.since_ms),
                 duration(d.at_most_ms),
-                g.group,
+                suggest("member remove", &[&g.group, member]),
             )
         })
         .collect()
@@ -269,7 +272,7 @@ fn missing_topics(g: &GroupView) -> Option<String> {
         format!(
             "Members subscribe to topics that do not exist: {}.\n  Correct the subscription, or \
              {remedy}.",
-            g.missing_topics.join(", ")
+            printable(&g.missing_topics.join(", "))
         )
     })
 }

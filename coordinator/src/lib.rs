@@ -75,6 +75,7 @@ pub mod consumer_protocol;
 pub mod decide;
 pub mod draft;
 pub mod invariants;
+pub mod panics;
 pub mod reconcile;
 pub mod records;
 pub mod replay;

@@ -82,8 +82,14 @@ impl Domain {
 pub trait Accounts: Debug + Send + Sync {
     /// `None`: the client authenticates itself. The error says why it may not connect.
     fn find(&self, certificate: Option<&[u8]>) -> Result<Option<Credentials>, String>;
-    /// Reads changed files again.
-    fn reload(&self);
+    /// Reads changed files again. Returns those whose change is refused.
+    fn reload(&self) -> Vec<std::path::PathBuf>;
+    /// Resolves, with the reason, when `find` no longer gives the client the account of this user.
+    fn revocation<'a>(
+        &'a self,
+        certificate: Option<&'a [u8]>,
+        user: Option<&'a str>,
+    ) -> std::pin::Pin<Box<dyn Future<Output = String> + Send + 'a>>;
 }
 
 /// What selects brokers and accounts besides ports. By default nothing does.

@@ -14,6 +14,7 @@ use std::{
     net::SocketAddr,
     ops::RangeInclusive,
     path::{Path, PathBuf},
+    pin::pin,
     sync::{
         Arc, PoisonError, RwLock,
         atomic::{AtomicUsize, Ordering},
@@ -176,7 +177,8 @@ impl Gateway {
             };
             let gateway = self.clone();
             tokio::spawn(async move {
-                gateway.serve(stream, peer, slot).await;
+                // A panic closes only this connection.
+                let _ = baton_node::catch_panic(pin!(gateway.serve(stream, peer, slot))).await;
                 drop(permit);
             });
         }
@@ -229,12 +231,22 @@ impl Gateway {
         if entry.broker.is_some_and(|id| self.upstream().address(id).is_none()) {
             return Ok(()); // The broker of this name no longer exists.
         }
-        if let Some(accounts) = &self.config.entry.accounts {
-            let certificate = session.peer_certificates().and_then(|chain| chain.first());
-            let found = accounts.find(certificate.map(|c| c.as_ref()));
-            entry.account = found.map_err(ConnectionError::Refused)?;
+        let certificate = session.peer_certificates().and_then(|c| Some(c.first()?.to_vec()));
+        let (accounts, certificate) = (&self.config.entry.accounts, certificate.as_deref());
+        if let Some(accounts) = accounts {
+            entry.account = accounts.find(certificate).map_err(ConnectionError::Refused)?;
         }
-        connection::serve(self, stream, peer.ip(), entry).await
+        let user = entry.account.as_ref().map(|account| account.user.clone());
+        let revoked = async {
+            match accounts {
+                Some(accounts) => accounts.revocation(certificate, user.as_deref()).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! { biased;
+            reason = revoked => Err(ConnectionError::Refused(reason)),
+            served = connection::serve(self, stream, peer.ip(), entry) => served,
+        }
     }
 }
 

@@ -62,6 +62,11 @@ impl Inner {
         {
             return Err(group.describe_full_disks());
         }
+        if !self.quorum_answers(META)
+            && let Some(refusals) = self.config.raft.refusals.describe()
+        {
+            return Err(refusals);
+        }
         if self.meta.image().cluster_id == 0 {
             return Err("the cluster is forming, or this node is replaying its log".into());
         }

@@ -10,10 +10,12 @@ use crate::{
     inner::{Inner, META},
     membership,
     node::Node,
+    panics::catch_panic,
     quorum, replicas,
     state_machine::{MetaStateMachine, ShardStateMachine, SharedShard, lock},
     upgrade,
 };
+use baton_coordinator::panics;
 use baton_raft::{BoxFuture, CheckpointStore, ForwardHandler, RaftConfig, RaftNode, StateMachine};
 use baton_storage::{
     Disk, KvLocation, SimKv,
@@ -138,7 +140,9 @@ fn open_storage<D: Disk>(
     ident[16..].copy_from_slice(&config.node.to_be_bytes());
     let (wal, logs) = Wal::open(wal_disk, WalOptions::new(config.segment_bytes, ident))
         .map_err(|e| StartError::Log(e.to_string()))?;
-    let checkpoints = CheckpointStore::open(state, ident, META..=config.shards)
+    // The store recovers from a panic of sled on damaged files, so the process must not exit.
+    let checkpoints = panics::catch(|| CheckpointStore::open(state, ident, META..=config.shards))
+        .map_err(|_| StartError::State("opening it panicked".into()))?
         .map_err(|e| StartError::State(e.to_string()))?;
     let empty = logs.values().all(|g| g.last == 0 && g.purged == 0 && g.meta.is_empty());
 
@@ -156,7 +160,10 @@ fn peer_request_handler(inner: &Arc<Inner>) -> ForwardHandler {
         let inner = weak.upgrade();
         Box::pin(async move {
             match inner {
-                Some(inner) => forward::handle_peer_request(&inner, from, body).await,
+                Some(inner) => {
+                    let request = std::pin::pin!(forward::handle_peer_request(&inner, from, body));
+                    catch_panic(request).await.unwrap_or_default()
+                }
                 None => Vec::new(),
             }
         })

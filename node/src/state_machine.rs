@@ -10,6 +10,7 @@ use crate::{
     latency::ShardLatency, step_time::LongestStep,
 };
 use baton_coordinator::{
+    panics,
     records::LogEntry,
     replay::HistoryChange,
     shard::Shard,
@@ -22,7 +23,6 @@ use baton_coordinator::{
 use baton_raft::{CheckpointReader, FrozenChanges, StateMachine};
 use std::{
     io,
-    panic::{AssertUnwindSafe, catch_unwind},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU16, AtomicU64, Ordering},
@@ -199,7 +199,7 @@ impl ShardStateMachine {
         }
         let mut shard = self.shared.shard();
         let before = shard.state().sequence;
-        let result = catch_unwind(AssertUnwindSafe(|| shard.replay(&entry)))
+        let result = panics::catch(|| shard.replay(&entry))
             .map_err(|_| "replaying it panicked: report this as a bug".to_string());
         // Under the lock of the shard, so that no response can refer to a record that is missing.
         let (history, sequence) = (shard.take_history(), shard.state().sequence);
@@ -222,7 +222,6 @@ impl ShardStateMachine {
         };
         lock(&self.shared.history).apply_changes(history);
         drop(shard);
-        // Without a lock, because the output may block.
         for change in reported {
             change.report(&self.shared);
         }

@@ -66,7 +66,7 @@ async fn start(node: u64, listen: String, directory: &Path) -> RaftNode {
     let config = RaftConfig {
         node,
         listen,
-        secret: b"copy".to_vec(),
+        secret: "copy".into(),
         checkpoint_ms: 500,
         snapshot_bytes: SNAPSHOT_BYTES,
         ..RaftConfig::default()

@@ -5,10 +5,11 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use baton_security::NodeTls;
+use baton_security::{ClusterSecret, NodeTls};
 
 use crate::checkpoint::{Changes, CheckpointReader};
 use crate::identity::{AcceptAnyPeer, IdentityVerifier};
+use crate::peer::Refusals;
 
 /// Number of a Raft group. 0 is the meta group, shards start at 1.
 pub type GroupNo = u16;
@@ -49,7 +50,9 @@ pub struct RaftConfig {
     /// return with another address. Empty: it announces none.
     pub advertise: String,
     /// Shared secret of the cluster. Peers without it are refused.
-    pub secret: Vec<u8>,
+    pub secret: ClusterSecret,
+    /// Where the node notes the peers that fail the handshake, also while it starts.
+    pub refusals: Refusals,
     /// Encrypts connections to peers, and refuses peers without a certificate of the CA.
     pub tls: Option<Arc<NodeTls>>,
     /// Verifies the cluster and data directory of peers.
@@ -80,7 +83,8 @@ impl Default for RaftConfig {
             node: 0,
             listen: "127.0.0.1:7400".into(),
             advertise: String::new(),
-            secret: Vec::new(),
+            secret: "".into(),
+            refusals: Refusals::default(),
             tls: None,
             identity: Arc::new(AcceptAnyPeer),
             heartbeat_ms: 100,

@@ -57,6 +57,7 @@ pub use group::GroupHandle;
 pub use histogram::{Histogram, Observations};
 pub use identity::{AcceptAnyPeer, IdentityClaim, IdentityVerifier};
 pub use node::RaftNode;
+pub use peer::Refusals;
 pub use runtime::{BoxFuture, blocking};
 
 /// Internals for tests. Not part of the interface.

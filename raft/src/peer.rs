@@ -9,6 +9,8 @@
 mod addresses;
 mod connect;
 mod handshake;
+mod refusals;
+mod revocable;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -30,6 +32,8 @@ use crate::runtime::Executor;
 pub use addresses::Addresses;
 pub use handshake::LocalIdentity;
 use handshake::{accept_handshake, exchange_statements};
+pub use refusals::Refusals;
+use revocable::Revocable;
 
 const MAX_FRAME: usize = 256 << 20;
 const HEADER: usize = 11;
@@ -391,9 +395,9 @@ async fn answer(
     let _ = stream.set_nodelay(true);
     let handshake = async {
         let mut stream = own.secure_incoming(stream).await?;
-        let from = accept_handshake(&mut stream, own).await?;
+        let (from, secret) = accept_handshake(&mut stream, own).await?;
         exchange_statements(&mut stream, &own.restore_guard, from).await?;
-        Ok::<_, io::Error>((stream, from))
+        Ok::<_, io::Error>((Revocable::wrap(stream, &own.secret, secret), from))
     };
     let (stream, from) =
         match timeout(HANDSHAKE, handshake).await.map_err(|_| io::ErrorKind::TimedOut)? {

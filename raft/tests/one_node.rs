@@ -23,7 +23,7 @@ fn config(listen: &str) -> RaftConfig {
     RaftConfig {
         node: 1,
         listen: listen.into(),
-        secret: b"s".to_vec(),
+        secret: "s".into(),
         guard_ms: 0,
         snapshot_every: 1_000_000,
         checkpoint_ms: 60_000,

@@ -127,7 +127,7 @@ impl SimulatedCluster {
         let config = RaftConfig {
             node: id,
             listen: address(id),
-            secret: b"s".to_vec(),
+            secret: "s".into(),
             snapshot_every: 50,
             checkpoint_ms: 300,
             guard_ms: if self.plan.has_guard() { default.guard_ms } else { 0 },

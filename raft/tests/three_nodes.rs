@@ -116,7 +116,7 @@ async fn leadership_is_transferred_on_request() {
 async fn peer_with_a_wrong_secret_is_refused() {
     let mut c = Cluster::new();
     c.start(1).await;
-    let config = RaftConfig { secret: b"another secret".to_vec(), ..c.config(2) };
+    let config = RaftConfig { secret: "another secret".into(), ..c.config(2) };
     let outsider = common::start(
         config,
         (SimDisk::new(), SimDisk::new(), SimKv::default()),

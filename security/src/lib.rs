@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `tls` | TLS of nodes and clients |
 //! | `principals` | the principals file: names, roles and hashes of tokens |
+//! | `secret` | the cluster secret, or several during a rotation |
 //! | `certificates` | why a certificate cannot work, and when it ends |
 //! | `text` | text files as editors on any system save them |
 //! | `reload` | files that are read again when they change |
@@ -19,6 +20,7 @@ mod certificates;
 mod principals;
 mod reload;
 mod sasl;
+mod secret;
 #[cfg(feature = "test-ca")]
 pub mod test_ca;
 mod text;
@@ -30,13 +32,15 @@ pub use principals::{
     AuthenticationError, Authenticator, Groups, Principal, Role, new_token, principal_hash,
     principal_line,
 };
+pub use reload::Reloaded;
 #[cfg(feature = "test-ca")]
 pub use sasl::scram_server_response;
 pub use sasl::{Credentials, Mechanism, Scram, ServerProof};
-pub use text::decode_text;
+pub use secret::{ClusterSecret, Secret};
+pub use text::{content_lines, decode_text, encode_like, read_text};
 pub use tls::{BoxStream, ClientTls, ClientTlsFiles, NodeTls, Stream, TlsFiles};
 
 /// A file cannot be used. The text names the file and the reason, and contains no secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct FileError(String);
+pub struct FileError(pub String);

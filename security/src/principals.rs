@@ -12,7 +12,12 @@
 //!
 //! A name may have several lines, so that a token can be replaced while both are valid.
 
-use crate::{FileError, reload::Reloaded, text::decode_text, tls::NO_DNS_NAME};
+use crate::{
+    FileError,
+    reload::Reloaded,
+    text::{content_lines, decode_text},
+    tls::NO_DNS_NAME,
+};
 use sha2::{Digest, Sha256};
 use std::{fmt, path::PathBuf, str::FromStr, sync::Arc};
 use subtle::ConstantTimeEq;
@@ -205,8 +210,14 @@ impl Authenticator {
         if self.principals.get().is_empty() { Err(no_principal(&name)) } else { Ok(()) }
     }
 
-    pub fn reload(&self) {
-        self.principals.reload();
+    /// Reads the file again. Returns it if its content is refused.
+    pub fn reload(&self) -> Vec<PathBuf> {
+        self.principals.reload()
+    }
+
+    /// Calls `find`, now and after each change of the principals, until it finds something.
+    pub async fn wait_for<R>(&self, find: impl Fn() -> Option<R>) -> R {
+        self.principals.wait_for(|_| find()).await
     }
 
     /// The principal of a token, or without a token of the DNS names in a client certificate.
@@ -282,15 +293,17 @@ pub fn principal_line(principal: &Principal, token: &str) -> String {
 }
 
 fn parse(text: &str) -> Result<Principals, String> {
-    let lines = text.lines().enumerate().map(|(i, line)| (i + 1, line.trim()));
-    lines
-        .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+    content_lines(text)
         .map(|(number, line)| parse_line(line).map_err(|e| format!("line {number}: {e}")))
         .collect()
 }
 
 fn parse_line(line: &str) -> Result<(Arc<Principal>, Credential), String> {
-    let fields: Vec<&str> = line.split_whitespace().collect();
+    let mut fields: Vec<&str> = line.split_whitespace().collect();
+    // A comment can only follow the credential, because a group prefix may start with `#`.
+    if fields.get(4).is_some_and(|field| field.starts_with('#')) {
+        fields.truncate(4);
+    }
     // The line is not part of the error, because it may contain a token by mistake.
     let [name, role, groups, credential] = fields[..] else {
         return Err("expected: name role groups credential".into());
@@ -348,7 +361,7 @@ mod tests {
         let token = new_token().expect("random bytes");
         let line = principal_line(&principal(Role::Admin, "*"), &token);
         assert!(!line.contains(&token));
-        let others = "bob read * certificate\nshop member shop- kafka\n";
+        let others = "bob read * certificate # until May\nshop member shop- kafka\n";
         std::fs::write(&path, format!("# comment\n\n{line}{others}")).expect("write");
         let file = Authenticator::open(path.clone()).expect("a valid file");
         let name = |token, certificate: &[&str]| {

@@ -6,22 +6,26 @@ use std::{
     path::PathBuf,
     sync::{Arc, Mutex, PoisonError, RwLock},
 };
+use tokio::sync::Notify;
 
 /// Makes a value from the contents of the files. It gets the value in use too, if there is one.
 type Parser<T> = dyn Fn(&[Vec<u8>], Option<&T>) -> Result<T, FileError> + Send + Sync;
+type Hash = [u8; 32];
 
+/// A value that follows its files.
 pub struct Reloaded<T> {
     files: Vec<PathBuf>,
     parse: Box<Parser<T>>,
     seen: Mutex<Seen>,
     current: RwLock<Arc<T>>,
+    changed: Notify,
 }
 
-/// What the last call has read.
+/// What earlier calls have read.
 struct Seen {
-    /// Hash of the contents, or of the error.
-    hash: [u8; 32],
-    /// Why the contents are not in use.
+    /// For each file, the hash of the content that is in use.
+    in_use: Vec<Hash>,
+    /// Why the last contents are not in use.
     refused: Option<FileError>,
 }
 
@@ -31,31 +35,49 @@ impl<T> Reloaded<T> {
         files: Vec<PathBuf>,
         parse: impl Fn(&[Vec<u8>], Option<&T>) -> Result<T, FileError> + Send + Sync + 'static,
     ) -> Result<Self, FileError> {
-        let contents = read(&files)?;
+        let contents = files.iter().map(read).collect::<Result<Vec<_>, _>>()?;
         let current = RwLock::new(Arc::new(parse(&contents, None)?));
-        let seen = Mutex::new(Seen { hash: hash(&Ok(contents)), refused: None });
-        Ok(Self { files, parse: Box::new(parse), seen, current })
+        let seen = Mutex::new(Seen { in_use: hashes(&contents), refused: None });
+        Ok(Self { files, parse: Box::new(parse), seen, current, changed: Notify::new() })
     }
 
     pub fn get(&self) -> Arc<T> {
         self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Reads the files again. If they cannot be used, the current value stays and the reason is
-    /// logged once. They may be usable later, as a certificate that begins tomorrow.
-    pub fn reload(&self) {
-        let contents = read(&self.files);
-        let hash = hash(&contents);
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        if seen.hash == hash && seen.refused.is_none() {
-            return;
+    /// Calls `find` with the value, now and after each change, until it finds something.
+    pub async fn wait_for<R>(&self, find: impl Fn(&T) -> Option<R>) -> R {
+        loop {
+            // Created first, so that no change is missed.
+            let changed = self.changed.notified();
+            if let Some(found) = find(&self.get()) {
+                return found;
+            }
+            changed.await;
         }
-        let current = self.get();
-        let refused = match contents.and_then(|c| (self.parse)(&c, Some(&current))) {
-            Ok(value) => {
+    }
+
+    /// Reads the files again. If they cannot be used, the current value stays, the reason is logged
+    /// once, and the changed files are returned. They may be usable later, as a certificate that
+    /// begins tomorrow.
+    pub fn reload(&self) -> Vec<PathBuf> {
+        let contents: Vec<_> = self.files.iter().map(read).collect();
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let changed: Vec<PathBuf> = (self.files.iter().zip(&contents).zip(&seen.in_use))
+            .filter(|((_, content), in_use)| !content.as_ref().is_ok_and(|c| hash(c) == **in_use))
+            .map(|((file, _), _)| file.clone())
+            .collect();
+        if changed.is_empty() && seen.refused.is_none() {
+            return changed;
+        }
+        let contents = contents.into_iter().collect::<Result<Vec<_>, _>>();
+        match contents.and_then(|c| Ok(((self.parse)(&c, Some(&self.get()))?, hashes(&c)))) {
+            Ok((value, in_use)) => {
                 *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(value);
+                *seen = Seen { in_use, refused: None };
+                self.changed.notify_waiters();
                 tracing::info!(files = ?self.files, "changed files are in use");
-                None
+                Vec::new()
             }
             Err(error) => {
                 if seen.refused.as_ref() != Some(&error) {
@@ -64,30 +86,21 @@ impl<T> Reloaded<T> {
                         "cannot use a changed file, the previous content stays in use"
                     );
                 }
-                Some(error)
-            }
-        };
-        *seen = Seen { hash, refused };
-    }
-}
-
-fn read(files: &[PathBuf]) -> Result<Vec<Vec<u8>>, FileError> {
-    let read = |file: &PathBuf| {
-        std::fs::read(file).map_err(|e| FileError(format!("cannot read {}: {e}", file.display())))
-    };
-    files.iter().map(read).collect()
-}
-
-fn hash(contents: &Result<Vec<Vec<u8>>, FileError>) -> [u8; 32] {
-    let mut hash = Sha256::new();
-    match contents {
-        Ok(contents) => {
-            for content in contents {
-                hash.update((content.len() as u64).to_be_bytes());
-                hash.update(content);
+                seen.refused = Some(error);
+                changed
             }
         }
-        Err(error) => hash.update(error.0.as_bytes()),
     }
-    hash.finalize().into()
+}
+
+fn read(file: &PathBuf) -> Result<Vec<u8>, FileError> {
+    std::fs::read(file).map_err(|e| FileError(format!("cannot read {}: {e}", file.display())))
+}
+
+fn hash(content: &[u8]) -> Hash {
+    Sha256::digest(content).into()
+}
+
+fn hashes(contents: &[Vec<u8>]) -> Vec<Hash> {
+    contents.iter().map(|content| hash(content)).collect()
 }

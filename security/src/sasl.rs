@@ -44,11 +44,11 @@ impl fmt::Debug for Credentials {
 
 impl FromStr for Credentials {
     type Err = &'static str;
-    /// Reads `MECHANISM:name:password`.
+    /// Reads `MECHANISM:name:password`. Lines that start with `#` are comments.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        // Some editors write a byte order mark.
-        let text = text.trim_start_matches('\u{feff}').trim_end();
-        let fields: Vec<&str> = text.splitn(3, ':').collect();
+        let lines: Vec<&str> = text.lines().filter(|l| !l.trim_start().starts_with('#')).collect();
+        let text = lines.join("\n");
+        let fields: Vec<&str> = text.trim_end().splitn(3, ':').collect();
         let mechanism = |name: &str| {
             Mechanism::ALL.into_iter().find(|m| m.name().eq_ignore_ascii_case(name.trim()))
         };
@@ -64,6 +64,21 @@ impl FromStr for Credentials {
 }
 
 impl Credentials {
+    /// Why the password may not be what the author of its file thinks. It is used as it is, because
+    /// a password can contain any character.
+    pub fn doubt(&self) -> Option<String> {
+        let has_comment = self.password.split_whitespace().skip(1).any(|w| w.starts_with('#'));
+        let why = if self.password.contains('\n') {
+            "continues in the next line; a comment line starts with #"
+        } else if has_comment {
+            "looks as if it ended in a comment, which counts as part of it; put a comment on a \
+             line of its own"
+        } else {
+            return None;
+        };
+        Some(format!("the password of {} {why}", self.user))
+    }
+
     /// The only message of PLAIN.
     pub fn plain(&self) -> Vec<u8> {
         format!("\0{}\0{}", self.user, self.password).into_bytes()
@@ -213,6 +228,20 @@ mod tests {
         for text in ["secret", "MD5:ann:secret", "PLAIN::secret"] {
             let error = text.parse::<Credentials>().expect_err(text);
             assert!(!error.contains("secret"), "{error}");
+        }
+    }
+
+    #[test]
+    fn only_a_line_of_its_own_is_a_comment() {
+        for (text, password, is_doubtful) in [
+            ("# of May\nPLAIN:ann:pencil\n\n  # replaced\n", "pencil", false),
+            ("PLAIN:ann:#pen#cil two", "#pen#cil two", false),
+            ("PLAIN:ann:pencil # of May\n", "pencil # of May", true),
+            ("PLAIN:ann:pencil\nof May\n", "pencil\nof May", true),
+        ] {
+            let parsed: Credentials = text.parse().expect(text);
+            assert_eq!((&*parsed.password, parsed.doubt().is_some()), (password, is_doubtful));
+            assert!(!parsed.doubt().unwrap_or_default().contains("pencil"));
         }
     }
 }

@@ -106,8 +106,9 @@ impl NodeTls {
         self.0.get().expirations.clone()
     }
 
-    pub fn reload(&self) {
-        self.0.reload();
+    /// Reads the files again. Returns those whose change is refused.
+    pub fn reload(&self) -> Vec<PathBuf> {
+        self.0.reload()
     }
 
     /// Whether connections between nodes use TLS.
@@ -201,8 +202,9 @@ impl ClientTls {
         Reloaded::open(paths, parse).map(Self)
     }
 
-    pub fn reload(&self) {
-        self.0.reload();
+    /// Reads the files again. Returns those whose change is refused.
+    pub fn reload(&self) -> Vec<PathBuf> {
+        self.0.reload()
     }
 
     /// When the certificate of the client ends, if it has one.

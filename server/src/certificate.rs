@@ -1,10 +1,13 @@
 //! `baton certificate`: makes the certificates of a cluster without a CA of its own.
 
-use crate::print_line;
 use anyhow::{Context, Result, bail};
-use baton_security::authority::{Authority, CertifiedKey, Holder};
+use baton_cli::Output;
+use baton_security::{
+    authority::{Authority, CertifiedKey, Holder},
+    read_text,
+};
 use std::{
-    fs::{self, DirBuilder, OpenOptions},
+    fs::{DirBuilder, OpenOptions},
     io::Write,
     os::unix::fs::{DirBuilderExt, OpenOptionsExt},
     path::{Path, PathBuf},
@@ -25,6 +28,8 @@ pub enum Command {
         /// Days until the certificate ends
         #[arg(long, value_name = "N", default_value = "3650", value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
+        #[command(flatten)]
+        output: Output,
     },
     /// Make the certificate of a node
     Node {
@@ -54,39 +59,40 @@ pub struct Files {
     /// Days until the certificate ends
     #[arg(long, value_name = "N", default_value = "365", value_parser = clap::value_parser!(u32).range(1..=36_500))]
     days: u32,
+    #[command(flatten)]
+    output: Output,
 }
 
 pub fn run(command: Command) -> Result<ExitCode> {
-    let next = match command {
-        Command::Ca { out, days } => {
+    let shown = |paths: [PathBuf; 2]| paths.map(|path| path.display().to_string());
+    let (output, text, [certificate, key]) = match command {
+        Command::Ca { out, days, output } => {
             create_authority(&out, "Baton CA", days)?;
-            format!(
-                "{} is for all nodes (--tls-ca) and clients (BATON_CA). Keep {} on a machine that \
-                 only administrators use: it signs the certificates of nodes and clients.",
-                out.join("ca.pem").display(),
-                out.join("ca.key").display()
-            )
+            let [certificate, key] = shown([out.join("ca.pem"), out.join("ca.key")]);
+            let text = format!(
+                "{certificate} is for all nodes (--tls-ca) and clients (BATON_CA). Keep {key} on a \
+                 machine that only administrators use: it signs the certificates of nodes and \
+                 clients."
+            );
+            (output, text, [certificate, key])
         }
         Command::Node { hosts, files } => {
             let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
-            let [certificate, key] = files.issue(Holder::Node, &hosts)?;
-            format!(
-                "For `baton serve`: --tls-cert {} --tls-key {}",
-                certificate.display(),
-                key.display()
-            )
+            let paths = shown(files.issue(Holder::Node, &hosts)?);
+            let [certificate, key] = paths.each_ref().map(|path| baton_cli::text::shell_word(path));
+            let text = format!("For `baton serve`: --tls-cert {certificate} --tls-key {key}");
+            (files.output, text, paths)
         }
         Command::Client { name, files } => {
-            let [certificate, key] = files.issue(Holder::Client, &[&name])?;
-            format!(
-                "{} and {} are for {name}. The principals file needs a line that ends in \
-                 `certificate`, for example: {name} read * certificate",
-                certificate.display(),
-                key.display()
-            )
+            let [certificate, key] = shown(files.issue(Holder::Client, &[&name])?);
+            let text = format!(
+                "{certificate} and {key} are for {name}. The principals file needs a line that \
+                 ends in `certificate`, for example: {name} read * certificate"
+            );
+            (files.output, text, [certificate, key])
         }
     };
-    print_line(&next);
+    output.print(&serde_json::json!({"certificate": certificate, "key": key}), &text);
     Ok(ExitCode::SUCCESS)
 }
 
@@ -117,7 +123,7 @@ impl Files {
         }
         let read = |name: &str| {
             let path = self.ca.join(name);
-            fs::read_to_string(&path).with_context(|| {
+            read_text(&path).with_context(|| {
                 format!(
                     "cannot read {}; make a CA with `baton certificate ca`, or name its directory \
                      with --ca",
@@ -177,19 +183,21 @@ fn write(out: &Path, name: &str, issued: &CertifiedKey) -> Result<[PathBuf; 2]> 
 mod tests {
     use super::*;
     use baton_security::{NodeTls, TlsFiles};
+    use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
     fn the_files_work_together_and_are_never_replaced() {
         let dir = std::env::temp_dir().join(format!("baton-certificate-{}", std::process::id()));
         let _ = fs::remove_dir_all(&dir);
-        let files = || Files { ca: dir.clone(), out: dir.join("new"), days: 30 };
+        let files =
+            || Files { ca: dir.clone(), out: dir.join("new"), days: 30, output: Output::default() };
         let node = |hosts: &[&str]| {
             let hosts = hosts.iter().map(|h| h.to_string()).collect();
             run(Command::Node { hosts, files: files() }).map_err(|e| format!("{e:#}"))
         };
         assert!(node(&["node1"]).unwrap_err().contains("baton certificate ca"));
-        let ca = || run(Command::Ca { out: dir.clone(), days: 3_650 });
+        let ca = || run(Command::Ca { out: dir.clone(), days: 3_650, output: Output::default() });
         ca().unwrap();
         node(&["node1", "10.0.0.1"]).unwrap();
         run(Command::Client { name: "ann".into(), files: files() }).unwrap();

@@ -1,11 +1,13 @@
-//! Settings that a node accepts, but that cannot work. `baton config check` refuses them, `baton
-//! serve` warns.
+//! Settings that a node accepts, but that cannot work or look like a mistake. `baton serve` warns of
+//! both, `baton config check` refuses the first kind.
 
 use crate::{
+    kafka,
     security::Security,
     serve::{Addresses, Options},
     settings::doubt,
 };
+use baton_security::ClusterSecret;
 
 /// What is wrong with settings that each have a valid form.
 pub fn problems(options: &Options, security: &Security, addresses: &Addresses) -> Vec<String> {
@@ -21,7 +23,6 @@ pub fn problems(options: &Options, security: &Security, addresses: &Addresses) -
     problems.extend(options.kafka.clients.rule_problems());
     let principals = security.authenticator.as_ref().map(|a| a.check());
     problems.extend(principals.and_then(Result::err).map(|e| e.to_string()));
-    problems.extend(secret(options));
     problems
 }
 
@@ -36,17 +37,19 @@ fn certificate(options: &Options, security: &Security, addresses: &Addresses) ->
     checked.err().map(|e| e.to_string())
 }
 
-/// The bytes of the secret must be equal on all nodes, so they are used as they are.
-fn secret(options: &Options) -> Option<String> {
-    let file = options.secret_file.as_ref()?;
-    let bytes = std::fs::read(file).ok()?;
-    let has_mark =
-        [&b"\xef\xbb\xbf"[..], b"\xff\xfe", b"\xfe\xff"].iter().any(|m| bytes.starts_with(m));
-    has_mark.then(|| {
-        format!(
-            "the secret in {} begins with a byte order mark, which counts as part of it: use a \
-             copy of the same file on all nodes, or save it without the mark on all nodes at once",
-            file.display()
-        )
-    })
+/// Secrets and passwords that may not be what their author thinks. They may also be right.
+pub fn warnings(options: &Options) -> Vec<String> {
+    let secret = options.secret_file.iter().filter_map(|file| {
+        let why = ClusterSecret::doubt(&std::fs::read(file).ok()?)?;
+        Some(format!("--secret-file {} {why}. Use the same bytes on all nodes", file.display()))
+    });
+    secret.chain(kafka::doubts(&options.kafka)).collect()
+}
+
+/// Prints the result of `baton config check` for settings without errors.
+pub fn report(source: &str, options: &Options, output: baton_cli::Output) {
+    let warnings = warnings(options);
+    let lines = warnings.iter().map(|warning| format!("warning: {warning}\n"));
+    let text = format!("{}{source}: no errors", lines.collect::<String>());
+    output.print(&serde_json::json!({"source": source, "warnings": warnings}), &text);
 }

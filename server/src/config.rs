@@ -3,9 +3,9 @@
 //!
 //! `baton config check` reports all errors of a file before a node starts with it.
 
-use crate::{log, print_line, serve, settings};
+use crate::{log, serve, settings};
 use anyhow::{Context, Result, anyhow, bail};
-use baton_security::decode_text;
+use baton_security::read_text;
 use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches};
 use std::{
     collections::BTreeMap,
@@ -28,6 +28,8 @@ pub enum Command {
         /// The file to check [default: the settings in the environment]
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
+        #[command(flatten)]
+        output: baton_cli::Output,
     },
 }
 
@@ -107,10 +109,9 @@ pub fn variables<O: Args>() -> Vec<String> {
 
 /// Reads option values from a file. The error lists all mistakes, not only the first.
 fn read(path: &Path) -> Result<Values> {
-    let bytes = std::fs::read(path)
+    let text = read_text(path)
         .with_context(|| format!("cannot read the configuration file {}", path.display()))?;
-    parse(&decode_text(&bytes))
-        .map_err(|errors| anyhow::anyhow!("{}: {}", path.display(), errors.join("; ")))
+    parse(&text).map_err(|errors| anyhow::anyhow!("{}: {}", path.display(), errors.join("; ")))
 }
 
 fn parse(text: &str) -> Result<Values, Vec<String>> {
@@ -195,7 +196,7 @@ fn first_line(e: &clap::Error) -> String {
 }
 
 /// Runs `baton config check`.
-pub fn check(Command::Check { config }: Command) -> Result<ExitCode> {
+pub fn check(Command::Check { config, output }: Command) -> Result<ExitCode> {
     let environment = |name: &str| std::env::var(name).ok();
     let (source, file, env): (String, Values, Environment) = match &config {
         Some(path) => (path.display().to_string(), read(path)?, &|_| None),
@@ -218,7 +219,7 @@ pub fn check(Command::Check { config }: Command) -> Result<ExitCode> {
         .and_then(|m| serve::Options::from_arg_matches(&m))
         .map_err(|e| anyhow!("{source}: {}", missing(&e)))?;
     serve::check(&options).with_context(|| format!("error in {source}"))?;
-    print_line(&format!("{source}: no errors"));
+    crate::check::report(&source, &options, output);
     Ok(ExitCode::SUCCESS)
 }
 

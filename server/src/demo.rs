@@ -137,7 +137,8 @@ fn watch_assignment(api: &Api) -> Result<()> {
                 String::new()
             };
             height = rows.len() + 1;
-            print_line(&format!("{replace}{title}\n{}", rows.join("\n")));
+            let table = baton_cli::text::printable_lines(&rows.join("\n"));
+            let _ = baton_cli::print_raw(&format!("{replace}{title}\n{table}"));
             printed = LINES_PRINTED.load(Ordering::Relaxed);
         } else {
             let rows: Vec<String> =

@@ -16,7 +16,7 @@ use baton_kafka::{
     upstream::{NodeAddress, SLOTS, UpstreamConfig},
 };
 use baton_node::Node;
-use baton_security::{ClientTls, ClientTlsFiles, Credentials, Expiration, decode_text};
+use baton_security::{ClientTls, ClientTlsFiles, Credentials, Expiration, read_text};
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
@@ -165,11 +165,22 @@ fn addresses_with_ports(node: u64, nodes: &Peers) -> Result<BTreeMap<u64, NodeAd
     Ok(nodes)
 }
 
-/// Reads changed files again.
-pub fn reload(gateway: &GatewayConfig) {
-    gateway.tls.iter().for_each(|tls| tls.reload());
-    gateway.upstream.tls.iter().for_each(|tls| tls.reload());
-    gateway.entry.accounts.iter().for_each(|accounts| accounts.reload());
+/// Reads changed files again. Returns those whose change is refused.
+pub fn reload(gateway: &GatewayConfig) -> Vec<PathBuf> {
+    let clients = gateway.tls.iter().flat_map(|tls| tls.reload());
+    let upstream = gateway.upstream.tls.iter().flat_map(|tls| tls.reload());
+    let accounts = gateway.entry.accounts.iter().flat_map(|accounts| accounts.reload());
+    clients.chain(upstream).chain(accounts).collect()
+}
+
+/// The passwords that look like a mistake.
+pub fn doubts(options: &Options) -> Vec<String> {
+    let own = options.upstream_security.upstream_user.iter().filter_map(|file| {
+        Some(format!("--upstream-user {}: {}", file.display(), credentials(file).ok()?.doubt()?))
+    });
+    let files = options.clients.kafka_accounts.iter();
+    let clients = files.filter_map(|file| accounts::ClientAccounts::open(file, false).ok());
+    own.chain(clients.flat_map(|accounts| accounts.doubts())).collect()
 }
 
 /// When the certificates for Kafka clients and for the upstream end.
@@ -187,9 +198,8 @@ fn node_address(text: &str) -> Result<NodeAddress> {
 /// Reads the account of Baton from a file.
 fn credentials(file: &Path) -> Result<Credentials> {
     let name = file.display();
-    let bytes =
-        std::fs::read(file).with_context(|| format!("cannot read --upstream-user {name}"))?;
-    decode_text(&bytes).parse().map_err(|e| anyhow!("--upstream-user {name}: {e}"))
+    let text = read_text(file).with_context(|| format!("cannot read --upstream-user {name}"))?;
+    text.parse().map_err(|e| anyhow!("--upstream-user {name}: {e}"))
 }
 
 /// Runs the gateway until the process ends.

@@ -1,7 +1,15 @@
 //! The log of a node on standard error, and its filter in `BATON_LOG`.
+//!
+//! Only the thread of the [`queue`] writes to standard error, so a stalled or closed output cannot
+//! stop the node. Each event is one line without control characters.
+
+mod queue;
 
 use crate::{serve::LogFormat, settings::tidy};
 use anyhow::Result;
+use baton_cli::text::{printable, printable_json, printable_lines};
+use queue::Queue;
+use std::{io, sync::OnceLock, time::Duration};
 use tracing_subscriber::EnvFilter;
 
 pub const VARIABLE: &str = "BATON_LOG";
@@ -12,6 +20,13 @@ const OPENRAFT: &str = "openraft=error";
 const CRATES: [&str; 10] =
     ["openraft", "sled", "tokio", "hyper", "rustls", "axum", "tower", "mio", "h2", "tokio_rustls"];
 
+/// Room for about 20,000 lines.
+const QUEUE_BYTES: usize = 4 << 20;
+/// How long a process that exits waits for its last lines.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+static QUEUE: OnceLock<Queue> = OnceLock::new();
+
 /// Starts the log. An unknown filter is replaced by the default, with a warning.
 pub fn start(format: LogFormat) -> Result<()> {
     let text = std::env::var(VARIABLE).unwrap_or_default();
@@ -19,8 +34,16 @@ pub fn start(format: LogFormat) -> Result<()> {
         Ok(filter) => (filter, None),
         Err(why) => (filter("").map_err(anyhow::Error::msg)?, Some(why)),
     };
+    let report =
+        |lines| tracing::warn!(lines, "log lines were dropped: the output did not take them");
+    std::thread::Builder::new()
+        .name("baton-log".into())
+        .spawn(move || QUEUE.wait().write_to(io::stderr(), report))?;
+    let queue = QUEUE.get_or_init(|| Queue::new(QUEUE_BYTES));
     let log = tracing_subscriber::fmt()
-        .with_writer(std::io::stderr)
+        .with_writer(move || EventWriter(queue, format))
+        // It would report them with `eprintln!`.
+        .log_internal_errors(false)
         .with_ansi(false)
         .with_env_filter(filter);
     match format {
@@ -31,6 +54,46 @@ pub fn start(format: LogFormat) -> Result<()> {
         tracing::warn!("{why}. The log has the level {DEFAULT}");
     }
     Ok(())
+}
+
+/// Gets each event in one call of `write`.
+struct EventWriter(&'static Queue, LogFormat);
+
+impl io::Write for EventWriter {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(event.strip_suffix(b"\n").unwrap_or(event));
+        let line = match self.1 {
+            LogFormat::Text => printable(&text),
+            LogFormat::Json => printable_json(&text),
+        };
+        self.0.push(line + "\n");
+        Ok(event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The number of lines that were lost since the start.
+pub fn dropped_lines() -> u64 {
+    QUEUE.get().map_or(0, Queue::dropped)
+}
+
+/// Waits for the lines in the queue, with a time limit. Call it before the process exits.
+pub fn flush() {
+    if let Some(queue) = QUEUE.get() {
+        queue.flush(FLUSH_TIMEOUT);
+    }
+}
+
+/// Says on standard error why the process exits, after the lines of the log and whatever its filter.
+pub fn write_last(reason: &str) {
+    match QUEUE.get() {
+        Some(queue) => queue.push_last(format!("baton: {}\n", printable_lines(reason))),
+        None => baton_cli::print_error(reason),
+    }
+    flush();
 }
 
 /// Reads a filter: a level, and levels of single modules. The error names what is unknown.
@@ -125,6 +188,28 @@ mod tests {
         }
         for bad in ["loud", "info,loud", "baton_node=loud"] {
             assert!(filter(bad).unwrap_err().contains("unknown level \"loud\""), "{bad}");
+        }
+    }
+
+    /// These macros block on a full pipe and panic on a closed one.
+    #[test]
+    fn no_crate_of_a_node_prints_by_itself() {
+        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let manifest = include_str!("../Cargo.toml");
+        let crates = manifest.lines().filter_map(|line| line.strip_prefix("baton-"));
+        let names = crates.filter_map(|rest| rest.split(['.', ' ']).next()).chain(["server"]);
+        let folder = |name: &str| name.replace("api-", "api/").replace("client", "clients/rust");
+        let mut paths: Vec<_> = names.map(|name| root.join(folder(name)).join("src")).collect();
+        let prints = regex::Regex::new(r"^[^/`]*\b(e?print(ln)?|dbg)!\(").expect("valid");
+        while let Some(path) = paths.pop() {
+            if path.is_dir() {
+                let entries = path.read_dir().expect("a folder");
+                paths.extend(entries.map(|entry| entry.expect("an entry").path()));
+                continue;
+            }
+            let text = std::fs::read_to_string(&path).expect("a file");
+            let found = text.lines().find(|line| line.contains("!(") && prints.is_match(line));
+            assert_eq!(found, None, "{}: use tracing", path.display());
         }
     }
 }

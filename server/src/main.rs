@@ -11,6 +11,7 @@ mod demo;
 mod dev;
 mod kafka;
 mod log;
+mod panics;
 mod restore;
 mod security;
 mod serve;
@@ -81,14 +82,20 @@ fn main() -> ExitCode {
         // Prints help, the version or what is wrong, and exits with 0 or 2.
         Ok(Err(e)) => e.exit(),
         Err(e) => {
-            eprintln!("baton: {e:#}");
+            baton_cli::print_error(&format!("{e:#}"));
             return ExitCode::from(2);
         }
     };
-    run(command).unwrap_or_else(|e| {
-        eprintln!("baton: {e:#}");
-        ExitCode::FAILURE
-    })
+    match run(command) {
+        Ok(code) => {
+            log::flush();
+            code
+        }
+        Err(e) => {
+            log::write_last(&format!("{e:#}"));
+            ExitCode::from(e.downcast_ref().map_or(1, |f: &baton_cli::Failure| f.exit as u8))
+        }
+    }
 }
 
 /// The variables of the operator commands.
@@ -151,18 +158,12 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Certificate(command) => certificate::run(command),
         Command::Config(command) => config::check(command),
         Command::Restore(options) => restore::run(options),
-        Command::Operate(command) => Ok(match baton_cli::run(command) {
-            Ok(exit) => ExitCode::from(exit as u8),
-            Err(failure) => {
-                baton_cli::print_error(&failure.message);
-                ExitCode::from(failure.exit as u8)
-            }
-        }),
+        Command::Operate(command) => Ok(ExitCode::from(baton_cli::run(command)? as u8)),
         Command::Completion { shell } => {
             // Not directly to standard output: it panics when `head` closes the pipe.
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "baton", &mut script);
-            baton_cli::print(String::from_utf8_lossy(&script).trim_end());
+            let _ = baton_cli::print_raw(String::from_utf8_lossy(&script).trim_end());
             Ok(ExitCode::SUCCESS)
         }
         Command::Manual { folder } => {

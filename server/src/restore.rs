@@ -4,7 +4,6 @@
 //! forms a new cluster with the other initial nodes, declares the topics and settings and commits
 //! the offsets. Only then it creates the cluster, and groups are served.
 
-use crate::print_line;
 use anyhow::{Context, Result, anyhow, bail};
 use baton_api_types::{BACKUP_FORMAT, BackupOffset, BackupRecord, TopicLayout, parse_hex128};
 use baton_coordinator::{
@@ -36,6 +35,8 @@ pub struct Options {
     /// Empty data directory of the node with the lowest id of the new cluster
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
+    #[command(flatten)]
+    output: baton_cli::Output,
 }
 
 /// The backup in a data directory, until the cluster is created.
@@ -48,7 +49,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 pub fn run(options: Options) -> Result<ExitCode> {
-    let Options { file, data } = options;
+    let Options { file, data, output } = options;
     let summary = Summary::read(&file)?;
     fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
     if let Some(name) = first_content(&data)? {
@@ -59,19 +60,23 @@ pub fn run(options: Options) -> Result<ExitCode> {
     }
     let copy = data.join(FILE_NAME);
     copy_file(&file, &copy).with_context(|| format!("cannot write {}", copy.display()))?;
-    print_line(&format!(
-        "{} is complete. Topics: {}. Groups with offsets: {}.\n\n\
+    let json = serde_json::json!({"topics": summary.topics, "groups": summary.groups});
+    output.print(
+        &json,
+        &format!(
+            "{} is complete. Topics: {}. Groups with offsets: {}.\n\n\
          1. Make sure that no node of the lost cluster runs, and never start one again.\n\
          2. Start the node with the lowest id on {}, and the others on empty data directories.\n   \
             All need the same --peers, and no --join.\n\n\
          The cluster assigns partitions {} s after that start, when the leases of the lost one \
          have ended.",
-        file.display(),
-        summary.topics,
-        summary.groups,
-        data.display(),
-        summary.session.as_secs(),
-    ));
+            file.display(),
+            summary.topics,
+            summary.groups,
+            data.display(),
+            summary.session.as_secs(),
+        ),
+    );
     Ok(ExitCode::SUCCESS)
 }
 
@@ -426,7 +431,7 @@ mod tests {
     }
 
     fn error_of(file: &Path, data: &Path) -> String {
-        let options = Options { file: file.into(), data: data.into() };
+        let options = Options { file: file.into(), data: data.into(), output: <_>::default() };
         run(options).unwrap_err().to_string()
     }
 
@@ -461,7 +466,8 @@ mod tests {
         // A new volume, after a try that a full disk has interrupted.
         fs::create_dir_all(data.join("lost+found")).unwrap();
         fs::write(data.join("restore.part"), &good[..9]).unwrap();
-        let restore = || run(Options { file: file.clone(), data: data.clone() });
+        let restore =
+            || run(Options { file: file.clone(), data: data.clone(), output: <_>::default() });
         restore().unwrap();
         assert_eq!(fs::read_to_string(pending(&data).unwrap()).unwrap(), good);
         assert!(restore().unwrap_err().to_string().contains("is not empty"));

@@ -1,12 +1,13 @@
 //! The options for TLS and authentication, and `baton token`.
 
-use crate::{kafka, print_line};
+use crate::{kafka, log};
 use anyhow::{Context, Result, anyhow, bail};
-use baton_api::Certificates;
+use baton_api::{Readings, TakeReadings};
+use baton_cli::Output;
 use baton_kafka::GatewayConfig;
 use baton_security::{
-    Authenticator, Expiration, Groups, NodeTls, Principal, Role, TlsFiles, new_token,
-    principal_line,
+    Authenticator, ClusterSecret, Expiration, Groups, NodeTls, Principal, Role, TlsFiles,
+    decode_text, encode_like, new_token, principal_line,
 };
 use std::{
     fs::OpenOptions,
@@ -14,7 +15,7 @@ use std::{
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     process::ExitCode,
-    sync::{Arc, mpsc::Receiver},
+    sync::{Arc, Mutex, PoisonError, mpsc::Receiver},
     time::Duration,
 };
 
@@ -75,49 +76,61 @@ impl Security {
         self.tls.as_ref().is_some_and(|tls| tls.covers_peers())
     }
 
-    /// When the certificates of this node end, also those of the gateway.
-    pub fn expirations(&self, gateway: Option<GatewayConfig>) -> Certificates {
-        let tls = self.tls.clone();
-        Arc::new(move || {
-            let mut all: Vec<_> = tls.iter().flat_map(|tls| tls.expirations()).collect();
-            for certificate in gateway.iter().flat_map(kafka::expirations) {
-                // The gateway may use the certificate of the node.
-                if !all.contains(&certificate) {
-                    all.push(certificate);
-                }
+    /// When the certificates of this node expire, also those of the gateway.
+    fn expirations(&self, gateway: Option<&GatewayConfig>) -> Vec<Expiration> {
+        let mut all: Vec<_> = self.tls.iter().flat_map(|tls| tls.expirations()).collect();
+        for certificate in gateway.into_iter().flat_map(kafka::expirations) {
+            // The gateway may use the certificate of the node.
+            if !all.contains(&certificate) {
+                all.push(certificate);
             }
-            all
-        })
+        }
+        all
     }
 
-    /// Reads changed files again, until the process ends, also those of the gateway. A message from
-    /// `reload` does so at once. Warns of certificates that end soon.
+    /// Reads changed files again. Returns those whose change is refused.
+    fn reload(&self, secret: &ClusterSecret, gateway: Option<&GatewayConfig>) -> Vec<PathBuf> {
+        let mut refused = secret.reload();
+        refused.extend(self.tls.iter().flat_map(|tls| tls.reload()));
+        refused.extend(self.authenticator.iter().flat_map(|principals| principals.reload()));
+        refused.extend(gateway.into_iter().flat_map(kafka::reload));
+        refused.sort();
+        refused.dedup();
+        refused
+    }
+
+    /// Reads changed files again until the process exits, and at once after a message from `hangup`.
+    /// Warns of certificates that expire soon. Returns the source of the metrics about both.
     pub fn watch_files(
         &self,
+        secret: ClusterSecret,
         gateway: Option<GatewayConfig>,
-        certificates: Certificates,
-        reload: Receiver<()>,
-    ) {
-        let Security { tls, authenticator, .. } = self.clone();
+        hangup: Receiver<()>,
+    ) -> TakeReadings {
+        let shared = Arc::new((self.clone(), gateway, Mutex::new(Vec::new())));
+        let watched = shared.clone();
         std::thread::spawn(move || {
-            let mut warned = Vec::new();
+            let ((security, gateway, refused), mut warned) = (&*watched, Vec::new());
             loop {
-                warn_of_ends(&certificates(), &mut warned);
-                if let Ok(()) = reload.recv_timeout(RELOAD_INTERVAL) {
+                warn_of_ends(&security.expirations(gateway.as_ref()), &mut warned);
+                if let Ok(()) = hangup.recv_timeout(RELOAD_INTERVAL) {
                     tracing::info!(
-                        "SIGHUP: certificates, keys and principals are read again; other settings \
-                         need a restart"
+                        "SIGHUP: certificates, keys, principals and the cluster secret are read \
+                         again; other settings need a restart"
                     );
                 }
-                if let Some(tls) = &tls {
-                    tls.reload();
-                }
-                if let Some(authenticator) = &authenticator {
-                    authenticator.reload();
-                }
-                gateway.iter().for_each(kafka::reload);
+                let files = security.reload(&secret, gateway.as_ref());
+                *refused.lock().unwrap_or_else(PoisonError::into_inner) = files;
             }
         });
+        Arc::new(move || {
+            let (security, gateway, refused) = &*shared;
+            Readings {
+                certificates: security.expirations(gateway.as_ref()),
+                refused_files: refused.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+                dropped_log_lines: log::dropped_lines(),
+            }
+        })
     }
 }
 
@@ -158,20 +171,23 @@ pub struct NewToken {
     /// The file that the nodes read with --principals
     #[arg(long, env = "BATON_PRINCIPALS", value_name = "FILE")]
     file: PathBuf,
+    #[command(flatten)]
+    output: Output,
 }
 
 pub fn token(TokenCommand::Create(new): TokenCommand) -> Result<ExitCode> {
     let principal = Principal::new(&new.name, new.role, new.groups).map_err(anyhow::Error::msg)?;
     let token = create_token(&principal, &new.file)?;
-    eprintln!(
+    baton_cli::print_note(&format!(
         "{} has the role {}. The nodes accept this token within {} s of a change of {}. It is not \
          shown again.",
         principal.name,
         principal.role,
         RELOAD_INTERVAL.as_secs(),
         new.file.display()
-    );
-    print_line(&token);
+    ));
+    let (name, role) = (principal.name, principal.role.name());
+    new.output.print(&serde_json::json!({"principal": name, "role": role, "token": token}), &token);
     Ok(ExitCode::SUCCESS)
 }
 
@@ -181,11 +197,11 @@ pub fn create_token(principal: &Principal, file: &Path) -> Result<String> {
     let add = || -> std::io::Result<()> {
         let mut file =
             OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(file)?;
-        let mut text = String::new();
-        file.read_to_string(&mut text)?;
-        let line = principal_line(principal, &token);
+        let mut content = Vec::new();
+        file.read_to_end(&mut content)?;
+        let (text, line) = (decode_text(&content), principal_line(principal, &token));
         let separator = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
-        file.write_all(format!("{separator}{line}").as_bytes())?;
+        file.write_all(&encode_like(&content, &format!("{separator}{line}")))?;
         file.sync_all()
     };
     add().with_context(|| format!("cannot change {}", file.display()))?;

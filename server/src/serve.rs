@@ -7,7 +7,7 @@ use crate::{
     check,
     config::{self, Peers, resolve},
     data_dir::DataDir,
-    kafka, log, restore,
+    kafka, log, panics, restore,
     security::{self, Security},
     settings::{self, Unit},
     signals::{self, NodeSignals},
@@ -18,6 +18,7 @@ use baton_coordinator::types::config::{Limits, MigrationPolicy};
 use baton_kafka::GatewayConfig;
 use baton_node::{Node, NodeConfig};
 use baton_raft::RaftConfig;
+use baton_security::ClusterSecret;
 use baton_storage::{RealDisk, SledLocation};
 use std::{
     net::TcpListener,
@@ -59,7 +60,7 @@ pub struct Options {
     /// All initial nodes including this one; the same on every node
     #[arg(long, value_name = "ID=HOST:PORT,...", value_parser = config::peers)]
     pub peers: Peers,
-    /// Cluster secret, the same on every node; optional on loopback
+    /// Cluster secret, the same on every node; read again when it changes; optional on loopback
     #[arg(long, value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
     /// Number of shards of a new cluster; cannot be changed later
@@ -143,11 +144,12 @@ fn policy(text: &str) -> Result<MigrationPolicy, String> {
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 const STOP_TIMEOUT: Duration = Duration::from_secs(9);
 /// Used without `--secret-file`, which only nodes on loopback may omit.
-const LOOPBACK_SECRET: &[u8] = b"baton on loopback";
+const LOOPBACK_SECRET: &str = "baton on loopback";
 
 pub fn run(options: Options) -> Result<ExitCode> {
     let signals = signals::node_signals()?;
     log::start(options.log_format)?;
+    panics::set_hook();
 
     let (id, http) = (options.node_id, &options.http);
     let (dir, warning) =
@@ -155,7 +157,8 @@ pub fn run(options: Options) -> Result<ExitCode> {
     let dir = &dir;
     let security = Security::open(&options.security)?;
     let addresses = addresses(&options, &security)?;
-    for problem in warning.into_iter().chain(check::problems(&options, &security, &addresses)) {
+    let problems = check::problems(&options, &security, &addresses);
+    for problem in warning.into_iter().chain(problems).chain(check::warnings(&options)) {
         tracing::warn!("{problem}");
     }
     let Addresses { peer, advertise, secret } = addresses;
@@ -210,6 +213,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
     let stop_delay = Duration::from_millis(options.stop_delay_ms);
     let stop = Stop { signals, delay: stop_delay };
     let result = runtime.block_on(serve(config, &data, backup, listener, security, gateway, stop));
+    panics::note_stop();
     runtime.shutdown_timeout(Duration::from_millis(500));
     result
 }
@@ -225,7 +229,7 @@ struct Stop {
 pub struct Addresses {
     pub peer: String,
     pub advertise: String,
-    secret: Vec<u8>,
+    secret: ClusterSecret,
 }
 
 /// Finds the errors of options that fit each by itself, but not together.
@@ -281,22 +285,16 @@ fn require_loopback(option: &str, address: &str, remedy: &str) -> Result<()> {
     Ok(())
 }
 
-fn secret(options: &Options) -> Result<Vec<u8>> {
+fn secret(options: &Options) -> Result<ClusterSecret> {
     let Some(file) = &options.secret_file else {
         let on_loopback =
             |p| resolve("peers", p).is_ok_and(|a| a.iter().all(|a| a.ip().is_loopback()));
         if !options.peers.values().all(|p| on_loopback(p)) {
             bail!("--secret-file is missing; nodes on several machines need the same secret");
         }
-        return Ok(LOOPBACK_SECRET.to_vec());
+        return Ok(LOOPBACK_SECRET.into());
     };
-    let bytes = std::fs::read(file)
-        .with_context(|| format!("cannot read the secret {}", file.display()))?;
-    let secret = bytes.trim_ascii();
-    if secret.len() < 16 {
-        bail!("the secret in {} is too short; use at least 16 bytes", file.display());
-    }
-    Ok(secret.to_vec())
+    ClusterSecret::open(file.clone()).context("--secret-file")
 }
 
 /// Limits of all groups. They must be equal on all nodes, because the current leader applies them.
@@ -331,18 +329,19 @@ async fn serve(
     listener.set_nonblocking(true)?;
     let connections_max = connection_limit();
     // Health checks are answered during the start too, which can last until all peers answer.
+    let refusals = config.raft.refusals.clone();
     let (started, starting) = tokio::sync::oneshot::channel::<()>();
     let early_http = tokio::spawn(baton_api::serve_limited(
         tokio::net::TcpListener::from_std(listener.try_clone()?)?,
-        baton_api::starting_router(),
+        baton_api::starting_router(std::sync::Arc::new(move || refusals.describe())),
         async move {
             let _ = starting.await;
         },
         connections_max,
         security.tls.clone(),
     ));
-    let certificates = security.expirations(gateway.clone());
-    security.watch_files(gateway.clone(), certificates.clone(), signals.reload);
+    let readings =
+        security.watch_files(config.raft.secret.clone(), gateway.clone(), signals.reload);
     let began = Instant::now();
     let node = tokio::select! { biased;
         _ = &mut stopped => return Ok(ExitCode::SUCCESS),
@@ -361,7 +360,7 @@ async fn serve(
     let (quit, quitting) = tokio::sync::oneshot::channel::<()>();
     let http = tokio::spawn(baton_api::serve_until(
         tokio::net::TcpListener::from_std(listener)?,
-        baton_api::node_router(node.clone(), security.authenticator, certificates),
+        baton_api::node_router(node.clone(), security.authenticator, readings),
         async move {
             let _ = leaving.await;
         },
@@ -436,10 +435,12 @@ fn exit_on_signal(
     std::thread::spawn(move || {
         let Ok(signal) = stop.recv() else { return };
         tracing::info!(signal, "stopping");
+        panics::note_stop();
         let _ = tx.send(());
         std::thread::sleep(timeout);
         // Every acknowledged change is in the log on disk, so this loses nothing.
         tracing::warn!("shutdown timed out, exiting now");
+        log::flush();
         std::process::exit(0);
     });
     stopped

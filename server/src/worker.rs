@@ -3,9 +3,11 @@
 //! It is for trying out rebalances. `clients/rust/examples/worker.rs` is the template for a real
 //! worker.
 
-use crate::{print_line, signals};
+use crate::signals;
 use anyhow::{Context, Result};
+use baton_cli::{Failure, Output, servers, text::printable};
 use baton_client::{Event, Guard, Listener, Member, Partition};
+use serde_json::json;
 use std::{process::ExitCode, time::Duration};
 
 #[derive(clap::Args, Debug)]
@@ -15,6 +17,7 @@ pub struct Options {
         long,
         value_name = "HOST:PORT,...",
         value_delimiter = ',',
+        value_parser = servers::address,
         default_value = "127.0.0.1:7600,127.0.0.1:7601,127.0.0.1:7602"
     )]
     servers: Vec<String>,
@@ -29,30 +32,42 @@ pub struct Options {
     /// Prefix of the member id, which ends in the process id
     #[arg(long, default_value = "worker")]
     name: String,
+    #[command(flatten)]
+    output: Output,
 }
 
-struct PrintPartitions;
+struct PrintPartitions(Output);
+
+impl PrintPartitions {
+    fn print(&self, event: &str, p: &Partition, token: Option<u64>) {
+        let json =
+            json!({"event": event, "topic": p.topic, "partition": p.partition, "token": token});
+        let token = token.map(|token| format!(" token {token}")).unwrap_or_default();
+        self.0.print_event(&json, &format!("{event:<8} {p}{token}"));
+    }
+}
+
 impl Listener for PrintPartitions {
     async fn on_assigned(&self, granted: &[Guard]) {
-        for g in granted {
-            print_line(&format!("assigned {} token {}", g.partition(), g.token()));
-        }
+        granted.iter().for_each(|g| self.print("assigned", g.partition(), Some(g.token())));
     }
     async fn on_revoked(&self, revoked: &[Guard]) {
-        for g in revoked {
-            print_line(&format!("revoked  {}", g.partition()));
-        }
+        revoked.iter().for_each(|g| self.print("revoked", g.partition(), None));
     }
     async fn on_lost(&self, lost: &[Partition]) {
-        for p in lost {
-            print_line(&format!("lost     {p}"));
-        }
+        lost.iter().for_each(|p| self.print("lost", p, None));
     }
+}
+
+fn print_event(output: Output, event: &str, text: &str) {
+    let line = format!("{event:<8} {}", printable(text));
+    output.print_event(&json!({"event": event, "text": text}), &line);
 }
 
 pub fn run(options: Options) -> Result<ExitCode> {
     let stop = signals::stop_signals()?;
-    let Options { servers, security, group, topic, name } = options;
+    let Options { servers, security, group, topic, name, output } = options;
+    servers::check(&servers, security.ca.is_some()).map_err(Failure::usage)?;
     let credentials = security.credentials()?;
     let id = format!("{name}-{}", std::process::id());
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -66,14 +81,15 @@ pub fn run(options: Options) -> Result<ExitCode> {
             .member_id(id)
             .topics([topic])
             .long_poll(Duration::from_secs(2))
-            .listener(PrintPartitions)
-            .on_event(|event| match event {
-                Event::Notice { text, .. } => print_line(&format!("notice   {text}")),
-                Event::Refused { code, .. } => print_line(&format!("refused  {code}")),
+            .listener(PrintPartitions(output))
+            .on_event(move |event| match event {
+                Event::Notice { text, .. } => print_event(output, "notice", text),
+                Event::Refused { code, .. } => print_event(output, "refused", code),
                 _ => {}
             })
             .spawn()
-            .await?;
+            .await
+            .map_err(Failure::from)?;
         let (tx, stopped) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || {
             let _ = stop.recv();

@@ -67,7 +67,7 @@ const MODULES: &[(&str, Layers)] = &[
 ];
 
 const COORDINATOR_LAYERS: Layers = &[
-    &["types"],
+    &["panics", "types"],
     &["command", "consumer_protocol", "invariants"],
     &["records"],
     &["replay"],
@@ -94,20 +94,20 @@ const CLIENT_LAYERS: Layers = &[
 ];
 
 const CLI_LAYERS: Layers = &[
-    &["clock"],
+    &["clock", "servers", "text"],
     &["output"],
     &["api", "rebalances"],
-    &["group_list", "question", "words"],
+    &["group_list", "question", "report", "words"],
     &["given_up"],
     &["backup", "cluster", "drain", "offsets", "plan", "topic", "upgrade", "why"],
     &["group", "health", "member", "node"],
 ];
 
 const API_LAYERS: Layers = &[
-    &["backend", "certificates", "flush_on_write", "limits", "line", "stopping"],
+    &["backend", "flush_on_write", "limits", "line", "readings", "stopping"],
     &["error", "node"],
     &["caller", "convert", "json", "metadata", "page"],
-    &["extract", "group_request"],
+    &["extract", "group_request", "origin", "revocation"],
     // The handlers.
     &[
         "backup",

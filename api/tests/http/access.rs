@@ -1,6 +1,9 @@
 //! Authentication and roles.
 
-use crate::fake::*;
+use crate::{
+    events::{open, read_until},
+    fake::*,
+};
 use baton_api::*;
 use baton_api_types::{code, hex128};
 use baton_coordinator::{command::*, types::ids::*};
@@ -163,4 +166,61 @@ async fn another_principal_has_another_incarnation() {
         seen.push(joined);
     }
     assert!(seen[0] != seen[1] && !seen.contains(&Incarnation(7)));
+}
+
+#[tokio::test]
+async fn what_stays_open_ends_when_its_principal_loses_the_right() {
+    let (path, token) = (temporary_path(), new_token().unwrap());
+    let line = |role, groups: &str| {
+        principal_line(&Principal::new("ann", role, groups.parse().unwrap()).unwrap(), &token)
+    };
+    std::fs::write(&path, line(Role::Admin, "*")).unwrap();
+    let authenticator = Arc::new(Authenticator::open(path.clone()).unwrap());
+    let change = |text: &str| {
+        std::fs::write(&path, text).unwrap();
+        assert!(authenticator.reload().is_empty());
+    };
+    let fake = Fake::default();
+    fake.0.lock().unwrap().delay = Some(std::time::Duration::from_secs(3_600));
+    let at = start_router(authenticated_router(fake, Some(authenticator.clone()))).await;
+    let header = format!("authorization: Bearer {token}\r\n");
+    let mut events = open(at, "/v1/events?group=g", &header).await;
+    read_until(&mut events, "keep-alive").await;
+
+    // The server asks for the body only after it has allowed the request.
+    let (mut poll, body) = (TcpStream::connect(at).await.unwrap(), heartbeat().to_string());
+    let head = format!("host: x\r\nexpect: 100-continue\r\ncontent-length: {}", body.len());
+    let request = format!("POST {HEARTBEAT} HTTP/1.1\r\n{header}{head}\r\n\r\n");
+    poll.write_all(request.as_bytes()).await.unwrap();
+    read_until(&mut poll, "100 Continue").await;
+    poll.write_all(body.as_bytes()).await.unwrap();
+    change(&line(Role::Member, "other"));
+    read_until(&mut poll, code::FORBIDDEN).await;
+
+    // A member may still read.
+    let mut rest = Vec::new();
+    let quiet = std::time::Duration::from_millis(50);
+    assert!(tokio::time::timeout(quiet, events.read_to_end(&mut rest)).await.is_err());
+    change("bob admin * certificate");
+    let _ = tokio::time::timeout(quiet * 1_000, events.read_to_end(&mut rest)).await.unwrap();
+    assert!(!rest.ends_with(b"0\r\n\r\n"), "the response breaks off");
+    std::fs::remove_file(path).unwrap();
+}
+
+#[tokio::test]
+async fn no_operation_that_changes_something_serves_a_foreign_page() {
+    let fake = Fake::default();
+    let at = start(&fake).await;
+    let document = openapi_document();
+    for (path, methods) in document["paths"].as_object().unwrap() {
+        let path = path.replace(['{', '}'], "");
+        let methods = methods.as_object().unwrap().keys().map(|method| method.to_uppercase());
+        for method in methods.filter(|m| m != "GET" && m != "PARAMETERS") {
+            let refused = call_with(at, &method, &path, "origin: http://a.example\r\n", "{}").await;
+            refused.problem(code::FOREIGN_ORIGIN);
+        }
+    }
+    assert!(fake.0.lock().unwrap().requests.is_empty());
+    let own = call_with(at, "POST", "/v1/nodes/1/drain", "origin: http://x\r\n", "").await;
+    assert!(own.status < 300, "{}", own.body);
 }

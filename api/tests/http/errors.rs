@@ -257,3 +257,40 @@ fn every_error_of_the_coordinator_has_a_code() {
         Some(7)
     );
 }
+
+#[tokio::test]
+async fn errors_about_a_body_speak_of_json_and_stay_short() {
+    let at = start(&Fake::default()).await;
+    let huge = "é".repeat(250_000);
+    for (body, expected) in [
+        ("", "the body is empty"),
+        ("partitions=12", "the body looks like form data"),
+        ("<topic/>", "the body is not a JSON object"),
+        ("{partitions: 12}", "need double quotes"),
+        (r#"{"partitions": 12"#, "the body ends before"),
+        (r#"{"partitions": 12,}"#, "the body is not valid JSON: trailing comma"),
+        (r#"{"partitions": "12"}"#, r#"an integer without quotes, but found the string "12""#),
+        (r#"{"partitions": 1.5}"#, "to 2147483647, but found 1.5"),
+        (r#"{"partitions": [1]}"#, "but found an array"),
+        (&format!(r#"{{"partitions": "{huge}"}}"#), "partitions: expected an integer"),
+        (&format!(r#"{{"{huge}": 1}}"#), "expected `partitions`"),
+    ] {
+        let reply = call(at, "PUT", "/v1/topics/t", body).await;
+        assert!(reply.status == 400 && reply.body.len() < 3_000, "{expected}");
+        assert!(reply.json()["detail"].as_str().unwrap().contains(expected), "{}", reply.body);
+    }
+}
+
+#[tokio::test]
+async fn a_panic_fails_only_its_request() {
+    let fake = Fake::default();
+    let at = start(&fake).await;
+    // Every call of the fake that needs its state panics while the lock is poisoned.
+    let _ = baton_coordinator::panics::catch(|| {
+        let _state = fake.0.lock();
+        panic!("a bug");
+    });
+    call(at, "GET", "/v1/topics", "").await.problem(code::INTERNAL);
+    fake.0.clear_poison();
+    assert_eq!(call(at, "GET", "/v1/topics", "").await.status, 200);
+}

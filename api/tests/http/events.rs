@@ -9,7 +9,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-async fn open(at: std::net::SocketAddr, path: &str, header: &str) -> TcpStream {
+pub async fn open(at: std::net::SocketAddr, path: &str, header: &str) -> TcpStream {
     let mut stream = TcpStream::connect(at).await.unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\n{header}\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
@@ -17,7 +17,7 @@ async fn open(at: std::net::SocketAddr, path: &str, header: &str) -> TcpStream {
 }
 
 /// Reads until the text contains `end`.
-async fn read_until(stream: &mut TcpStream, end: &str) -> String {
+pub async fn read_until(stream: &mut TcpStream, end: &str) -> String {
     let mut text = String::new();
     while !text.contains(end) {
         let mut bytes = [0; 4096];

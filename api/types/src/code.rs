@@ -49,6 +49,10 @@ codes! {
     FORBIDDEN 403 false
         "The principal may not do this"
         "Use the token of a principal with the role that the detail names."
+    FOREIGN_ORIGIN 403 false
+        "A foreign web page may not change anything"
+        "Open the dashboard at the address of a node. Behind a proxy, use HTTPS or let the proxy \
+         pass the Host header on. A program must not send the Origin header."
     NOT_FOUND 404 false
         "The path does not exist"
         "See /openapi.json for the paths."

@@ -386,7 +386,7 @@ async fn run_node(id: u64, cluster: Arc<Cluster>) {
     let usual = RaftConfig::default();
     let raft = RaftConfig {
         listen: cluster.peer(id),
-        secret: b"secret".to_vec(),
+        secret: "secret".into(),
         snapshot_every: snapshot_every.unwrap_or(cluster.plan.snapshot_every),
         guard_ms: cluster.plan.guard_ms,
         checkpoint_ms: checkpoint_ms.unwrap_or(usual.checkpoint_ms),
@@ -427,7 +427,7 @@ async fn run_node(id: u64, cluster: Arc<Cluster>) {
         Ok(l) => l,
         Err(e) => return cluster.record_violation("live", format!("node {id} cannot listen: {e}")),
     };
-    let router = baton_api::node_router(node, None, Arc::new(Vec::new));
+    let router = baton_api::node_router(node, None, Arc::new(baton_api::Readings::default));
     baton_api::serve(listener, router, pending()).await;
 }
 

@@ -168,11 +168,7 @@ impl KafkaCluster {
             peers: NODES.map(|n| (n, peer(n))).collect(),
             shards: 1,
             limits: Limits { external_offsets: true, ..Limits::default() },
-            raft: RaftConfig {
-                listen: peer(id),
-                secret: b"secret".to_vec(),
-                ..RaftConfig::default()
-            },
+            raft: RaftConfig { listen: peer(id), secret: "secret".into(), ..RaftConfig::default() },
             directory: u128::from(id),
             segment_bytes: 1 << 16,
             ..NodeConfig::default()

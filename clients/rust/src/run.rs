@@ -12,7 +12,7 @@ use crate::{
     log::Log,
     member::Member,
 };
-use std::{env, fs, future::Future, time::Duration};
+use std::{env, future::Future, time::Duration};
 use tokio::select;
 
 const LONG_POLL: Duration = Duration::from_secs(2);
@@ -62,7 +62,9 @@ impl Member {
         let Some(file) = setting("BATON_TOKEN_FILE") else {
             return builder.credentials(Credentials { ca, token });
         };
-        let differs = |t: String| fs::read_to_string(&file).is_ok_and(|f| f.trim() != t.trim());
+        let differs = |t: String| {
+            baton_security::read_text(file.as_ref()).is_ok_and(|f| f.trim() != t.trim())
+        };
         if token.is_some_and(differs) {
             Log::new(&group, true).warn("BATON_TOKEN is ignored, because BATON_TOKEN_FILE is set");
         }

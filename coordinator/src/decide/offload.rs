@@ -20,7 +20,6 @@ use crate::{
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
-    panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
 };
 
@@ -143,5 +142,5 @@ pub fn try_assignor(
         let shared = |(m, partitions): (_, BTreeSet<_>)| (m, partitions.into_iter().collect());
         (assignment.into_iter().map(shared).collect(), inputs)
     };
-    catch_unwind(AssertUnwindSafe(run)).map_err(|_| format!("the assignor {assignor} failed"))
+    crate::panics::catch(run).map_err(|_| format!("the assignor {assignor} failed"))
 }

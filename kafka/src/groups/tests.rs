@@ -51,7 +51,7 @@ async fn start_behind(others: &[String]) -> (NodeGroups, Arc<FakeUpstream>) {
         shards: 1,
         directory: Node::random_id(),
         segment_bytes: 1 << 20,
-        raft: RaftConfig { listen: address, secret: b"secret".to_vec(), ..RaftConfig::default() },
+        raft: RaftConfig { listen: address, secret: "secret".into(), ..RaftConfig::default() },
         limits,
         ..NodeConfig::default()
     };

@@ -11,21 +11,31 @@ use crate::{
     upstream::{Client, UpstreamConfig},
 };
 use baton_security::{ClientTls, ClientTlsFiles, Credentials, NodeTls, test_ca::TestCa};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use futures_util::future::BoxFuture;
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{
     net::{TcpListener, TcpStream},
+    sync::Notify,
     time::sleep,
 };
 
-/// Every certificate belongs to this account.
+/// Every certificate belongs to this account, until the test notifies of its revocation.
 #[derive(Debug)]
-struct OneAccount(Credentials);
+struct OneAccount(Credentials, Notify);
 
 impl Accounts for OneAccount {
     fn find(&self, certificate: Option<&[u8]>) -> Result<Option<Credentials>, String> {
         Ok(certificate.map(|_| self.0.clone()))
     }
-    fn reload(&self) {}
+    fn reload(&self) -> Vec<PathBuf> {
+        Vec::new()
+    }
+    fn revocation<'a>(&'a self, _: Option<&[u8]>, user: Option<&'a str>) -> BoxFuture<'a, String> {
+        Box::pin(async move {
+            self.1.notified().await;
+            user.expect("a bug for clients without an account").into()
+        })
+    }
 }
 
 /// A gateway with one port, in front of an upstream with TLS.
@@ -34,6 +44,7 @@ struct OnePort {
     port: u16,
     dir: Dir,
     config: GatewayConfig,
+    accounts: Arc<OneAccount>,
 }
 
 /// Starts another gateway for the same upstream. Returns its port.
@@ -55,18 +66,18 @@ impl OnePort {
         let files = ca.write(&dir.0, &issued).expect("written");
         let config = UpstreamConfig { credentials, ..trusting(&dir.0) };
         let upstream = setup_with(config, Some(broker(&ca, &issued)), None).await;
-        let accounts = Arc::new(OneAccount(plain("shop", PASSWORD)));
+        let accounts = Arc::new(OneAccount(plain("shop", PASSWORD), Notify::new()));
         let config = GatewayConfig {
             nodes: BTreeMap::new(),
             entry: EntryConfig {
                 domains: vec![Domain::new("kafka.test", 9092)],
-                accounts: Some(accounts),
+                accounts: Some(accounts.clone()),
             },
             tls: Some(Arc::new(NodeTls::open(files).expect("valid files"))),
             ..upstream.gateway.config.clone()
         };
         let (_, port) = serve(config.clone(), &upstream).await;
-        Self { upstream, port, dir, config }
+        Self { upstream, port, dir, config, accounts }
     }
 
     /// Connects a client that asks for this host name.
@@ -171,4 +182,22 @@ async fn a_node_does_not_relay_to_itself_in_a_loop() {
     let mut client = s.connect("n2.kafka.test", true).await;
     assert!(client.request(&ConsumerGroupHeartbeatRequest::default(), 1).await.is_ok());
     assert_eq!(gateway.relay.connections(), 1);
+}
+
+#[tokio::test]
+async fn a_revoked_account_and_a_panic_close_only_their_connections() {
+    thread_local!(static WAS_CAUGHT: std::cell::Cell<bool> = const { std::cell::Cell::new(false) });
+    let default = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        WAS_CAUGHT.set(baton_coordinator::panics::is_caught());
+        default(panic);
+    }));
+    let (s, versions) = (OnePort::start(None).await, ApiVersionsRequest::default());
+    for has_account in [true, false, true] {
+        let mut client = s.connect("n1.kafka.test", has_account).await;
+        client.request(&versions, 3).await.expect("answered");
+        s.accounts.1.notify_waiters();
+        assert!(client.request(&versions, 3).await.is_err());
+        assert_eq!(WAS_CAUGHT.take(), !has_account);
+    }
 }

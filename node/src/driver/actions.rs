@@ -92,7 +92,8 @@ impl ShardDriver {
                 kind: job.task.kind(),
                 result: Err("the job ended without a result".into()),
             };
-            let result = baton_raft::blocking(move || job.run()).await.unwrap_or(failed);
+            let run = move || baton_coordinator::panics::catch(|| job.run()).ok();
+            let result = baton_raft::blocking(run).await.ok().flatten().unwrap_or(failed);
             shared.shard().complete_job(result, clock.now());
             shared.wake.notify_one();
         });

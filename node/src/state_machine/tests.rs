@@ -95,6 +95,25 @@ async fn shard_stops_at_an_unsupported_entry_and_keeps_the_rest() {
     );
 }
 
+/// The panic is an overflow, which only a debug build checks.
+#[cfg(debug_assertions)]
+#[test]
+fn a_panic_in_replay_stops_only_its_shard_and_is_no_reason_to_exit() {
+    thread_local!(static WAS_CAUGHT: std::cell::Cell<bool> = const { std::cell::Cell::new(false) });
+    let default = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        WAS_CAUGHT.set(panics::is_caught());
+        default(panic);
+    }));
+    let ((broken, mut machine), (sound, mut other)) = (shard(), shard());
+    broken.shard().replace_state(ShardState { sequence: u64::MAX, ..ShardState::default() });
+    machine.apply(1, 3, &created("a", u64::MAX, 3));
+    other.apply(1, 3, &created("b", 0, 3));
+    assert!(WAS_CAUGHT.get());
+    assert!(broken.stopped().is_some_and(|reason| reason.contains("panicked")));
+    assert_eq!((groups(&sound), sound.stopped()), (vec!["b".to_string()], None));
+}
+
 #[test]
 fn damaged_checkpoint_is_refused() {
     let (_, mut machine) = shard();

@@ -84,7 +84,7 @@ impl NodeHarness {
             segment_bytes: 1 << 20,
             raft: RaftConfig {
                 listen: self.peers[&id].clone(),
-                secret: b"secret".to_vec(),
+                secret: "secret".into(),
                 ..RaftConfig::default()
             },
             ..NodeConfig::default()

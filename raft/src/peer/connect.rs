@@ -6,13 +6,15 @@ use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
-use baton_security::BoxStream;
+use baton_security::{BoxStream, Secret};
 use bytes::BytesMut;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use super::handshake::{LocalIdentity, connect_handshake, exchange_statements};
+use super::handshake::{LocalIdentity, ProofRefused, connect_handshake, exchange_statements};
+use super::refusals::is_refusal;
+use super::revocable::Revocable;
 use super::{ANNOUNCE, HANDSHAKE, put_frame, take_frame, write_out};
 use crate::api::NodeId;
 use crate::types::encode;
@@ -24,23 +26,44 @@ const NEXT_ADDRESS: Duration = Duration::from_millis(100);
 /// Connects to a node at the first of its addresses where it answers.
 pub async fn connect(own: &LocalIdentity, to: NodeId) -> io::Result<BoxStream> {
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "no address is known");
-    let mut reasons = Vec::new();
+    let (mut reasons, mut refusal) = (Vec::new(), None);
     for address in own.addresses.candidates(to) {
         match connect_to(&address, own, to).await {
             Ok(stream) => {
                 own.addresses.note_reached(to, &address);
+                own.refusals.note(to, None);
                 return Ok(stream);
             }
             Err(e) => {
+                refusal = refusal.or_else(|| is_refusal(&e).then(|| e.to_string()));
                 reasons.push(format!("{address}: {e}"));
                 failure = io::Error::new(e.kind(), reasons.join("; "));
             }
         }
     }
+    own.refusals.note(to, refusal);
     Err(failure)
 }
 
+/// Tries one secret after the other, each on a new connection.
 async fn connect_to(address: &str, own: &LocalIdentity, to: NodeId) -> io::Result<BoxStream> {
+    let secrets = own.secret.all();
+    let (last, others) = secrets.split_last().expect("a node has a secret");
+    for secret in others {
+        match connect_with(secret, address, own, to).await {
+            Err(e) if e.get_ref().is_some_and(|e| e.is::<ProofRefused>()) => {}
+            result => return result,
+        }
+    }
+    connect_with(last, address, own, to).await
+}
+
+async fn connect_with(
+    secret: &Secret,
+    address: &str,
+    own: &LocalIdentity,
+    to: NodeId,
+) -> io::Result<BoxStream> {
     let timed_out =
         |what: &str| io::Error::new(io::ErrorKind::TimedOut, format!("{what} timed out"));
     let opened = async {
@@ -53,9 +76,9 @@ async fn connect_to(address: &str, own: &LocalIdentity, to: NodeId) -> io::Resul
     let _ = stream.set_nodelay(true);
     let handshake = async {
         let mut stream = own.secure_outgoing(stream, address).await?;
-        connect_handshake(&mut stream, own, to).await?;
+        connect_handshake(&mut stream, own, to, secret).await?;
         exchange_statements(&mut stream, &own.restore_guard, to).await?;
-        Ok::<_, io::Error>(stream)
+        Ok::<_, io::Error>(Revocable::wrap(stream, &own.secret, secret.clone()))
     };
     let mut stream = timeout(HANDSHAKE, handshake).await.map_err(|_| timed_out("handshake"))??;
     let announced = timeout(CONNECT, announce(&mut stream, own, to, address));

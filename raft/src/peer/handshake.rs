@@ -1,12 +1,15 @@
 //! Handshake of a peer connection. Both sides prove that they know the cluster secret (HMAC over
 //! nonces, node ids and claims), verify the other's cluster and data directory (`identity`), and
 //! compare its durable positions with earlier ones (`restore_guard`).
+//!
+//! The connecting side proves one secret. The accepting side answers with the same one, if it is
+//! among its own, and closes the connection otherwise.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use baton_security::{BoxStream, NodeTls};
+use baton_security::{BoxStream, ClusterSecret, NodeTls, Secret};
 use hmac::{Hmac, Mac};
 use openraft::AsyncRuntime;
 use rand_core::Rng;
@@ -21,6 +24,7 @@ use crate::restore_guard::RestoreGuard;
 use crate::runtime::Rt;
 
 use super::addresses::Addresses;
+use super::refusals::Refusals;
 
 /// Version of the handshake, the frames and all message bodies. Nodes with different versions
 /// refuse each other.
@@ -40,9 +44,14 @@ fn nonce() -> [u8; 16] {
     bytes
 }
 
-fn refused(why: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::PermissionDenied, why.into())
+fn refused(why: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::PermissionDenied, why)
 }
+
+/// The peer has closed the connection after the proof. It may accept another secret.
+#[derive(Debug, thiserror::Error)]
+#[error("the peer refused: different secret, protocol version or node id")]
+pub(super) struct ProofRefused;
 
 fn tls_failed(e: io::Error) -> io::Error {
     io::Error::new(e.kind(), format!("TLS failed: {e}"))
@@ -52,7 +61,8 @@ fn tls_failed(e: io::Error) -> io::Error {
 #[derive(Clone)]
 pub struct LocalIdentity {
     pub(super) node: NodeId,
-    secret: Arc<[u8]>,
+    pub(super) secret: ClusterSecret,
+    pub(super) refusals: Refusals,
     pub(super) tls: Option<Arc<NodeTls>>,
     identity: Arc<dyn IdentityVerifier>,
     pub(super) restore_guard: RestoreGuard,
@@ -65,7 +75,8 @@ impl LocalIdentity {
     pub fn of(config: &RaftConfig, restore_guard: RestoreGuard) -> LocalIdentity {
         LocalIdentity {
             node: config.node,
-            secret: config.secret.clone().into(),
+            secret: config.secret.clone(),
+            refusals: config.refusals.clone(),
             tls: config.tls.clone(),
             identity: config.identity.clone(),
             restore_guard,
@@ -133,6 +144,7 @@ pub(super) async fn connect_handshake(
     s: &mut (impl AsyncRead + AsyncWrite + Unpin),
     own: &LocalIdentity,
     to: NodeId,
+    secret: &[u8],
 ) -> io::Result<()> {
     let mut hello = [0u8; 24];
     s.read_exact(&mut hello).await?;
@@ -149,23 +161,19 @@ pub(super) async fn connect_handshake(
         &peer,
         &mine,
         &claim,
-        &hmac(&own.secret, &[b"connect", theirs, &mine, &from, &peer, &claim])
-            .finalize()
-            .into_bytes(),
+        &hmac(secret, &[b"connect", theirs, &mine, &from, &peer, &claim]).finalize().into_bytes(),
     ] {
         message.extend_from_slice(part);
     }
     s.write_all(&message).await?;
     s.flush().await?;
     let mut answer = [0u8; IdentityClaim::BYTES + 2];
-    s.read_exact(&mut answer)
-        .await
-        .map_err(|_| refused("the peer refused: different secret, protocol version or node id"))?;
+    s.read_exact(&mut answer).await.map_err(|_| refused(ProofRefused))?;
     let mut reason = vec![0u8; usize::from(answer[IdentityClaim::BYTES + 1])];
     s.read_exact(&mut reason).await?;
     let mut proof = [0u8; 32];
     s.read_exact(&mut proof).await?;
-    if hmac(&own.secret, &[b"accept", theirs, &mine, &from, &peer, &answer, &reason])
+    if hmac(secret, &[b"accept", theirs, &mine, &from, &peer, &answer, &reason])
         .verify_slice(&proof)
         .is_err()
     {
@@ -182,11 +190,11 @@ pub(super) async fn connect_handshake(
     Ok(())
 }
 
-/// The accepting side. Returns the node id of the peer.
+/// The accepting side. Returns the node id of the peer, and the secret that it has proven.
 pub(super) async fn accept_handshake(
     s: &mut (impl AsyncRead + AsyncWrite + Unpin),
     own: &LocalIdentity,
-) -> io::Result<NodeId> {
+) -> io::Result<(NodeId, Secret)> {
     let mine = nonce();
     let mut hello = MAGIC.to_vec();
     hello.extend_from_slice(&mine);
@@ -207,12 +215,12 @@ pub(super) async fn accept_handshake(
     if magic != MAGIC {
         return Err(refused("different protocol version"));
     }
-    if hmac(&own.secret, &[b"connect", &mine, theirs, from, to, claim])
-        .verify_slice(&proof)
-        .is_err()
-    {
+    let is_proven = |secret: &&Secret| {
+        hmac(secret, &[b"connect", &mine, theirs, from, to, claim]).verify_slice(&proof).is_ok()
+    };
+    let Some(secret) = own.secret.all().iter().find(is_proven).cloned() else {
         return Err(refused("wrong cluster secret"));
-    }
+    };
     let number = |b: &[u8]| b.iter().fold(0u64, |n, x| n << 8 | u64::from(*x));
     if number(to) != own.node {
         return Err(refused("the peer addressed another node"));
@@ -226,11 +234,11 @@ pub(super) async fn accept_handshake(
     answer.extend_from_slice(&[u8::from(verdict.is_err()), reason.len() as u8]);
     answer.extend_from_slice(reason);
     let proof =
-        hmac(&own.secret, &[b"accept", &mine, theirs, from, to, &answer]).finalize().into_bytes();
+        hmac(&secret, &[b"accept", &mine, theirs, from, to, &answer]).finalize().into_bytes();
     answer.extend_from_slice(&proof);
     s.write_all(&answer).await?;
     s.flush().await?;
-    verdict.map(|()| peer).map_err(|r| refused(format!("node {peer}: {r}")))
+    verdict.map(|()| (peer, secret)).map_err(|r| refused(format!("node {peer}: {r}")))
 }
 
 // ---- durable positions

@@ -1,3 +1,5 @@
+mod rotation;
+
 use super::handshake::connect_handshake;
 use super::*;
 use crate::identity::{IdentityClaim, IdentityVerifier};
@@ -37,7 +39,7 @@ struct TestNode {
     writer: LogWriter,
     failure: Arc<NodeFailure>,
 }
-fn test_node(node: NodeId, secret: &[u8], directory: u128) -> TestNode {
+fn test_node(node: NodeId, secret: &str, directory: u128) -> TestNode {
     let (wal, _) = Wal::open(SimDisk::new(), WalOptions::new(64 << 10, [7; 24])).unwrap();
     let failure = Arc::<NodeFailure>::default();
     let writer = LogWriter::start(wal, 4, failure.clone()).unwrap();
@@ -50,7 +52,7 @@ fn test_node(node: NodeId, secret: &[u8], directory: u128) -> TestNode {
     });
     let config = RaftConfig {
         node,
-        secret: secret.to_vec(),
+        secret: secret.into(),
         identity: verifier.clone(),
         ..RaftConfig::default()
     };
@@ -69,12 +71,12 @@ async fn handshake(
 ) -> (Result<(), String>, Result<NodeId, String>) {
     let (mut x, mut y) = duplex(4096);
     let connecting = async {
-        let r = connect_handshake(&mut x, &a.own, to).await;
+        let r = connect_handshake(&mut x, &a.own, to, &a.own.secret.all()[0]).await;
         drop(x);
         r
     };
     let accepting = async {
-        let r = accept_handshake(&mut y, &b.own).await;
+        let r = accept_handshake(&mut y, &b.own).await.map(|(peer, _)| peer);
         drop(y);
         r
     };
@@ -85,8 +87,8 @@ async fn handshake(
 #[tokio::test]
 async fn nodes_of_one_cluster_accept_each_other() {
     let (a, b) = (
-        test_node(0x0102_0304_0506_0708, b"secret", 1),
-        test_node(0xf0f1_0000_0000_0300, b"secret", 2),
+        test_node(0x0102_0304_0506_0708, "secret", 1),
+        test_node(0xf0f1_0000_0000_0300, "secret", 2),
     );
     assert_eq!(handshake(&a, &b, 0xf0f1_0000_0000_0300).await, (Ok(()), Ok(0x0102_0304_0506_0708)));
     assert_eq!(handshake(&b, &a, 0x0102_0304_0506_0708).await, (Ok(()), Ok(0xf0f1_0000_0000_0300)));
@@ -98,8 +100,8 @@ async fn nodes_of_one_cluster_accept_each_other() {
 
 #[tokio::test]
 async fn foreign_nodes_are_refused_with_a_reason() {
-    let (a, b) = (test_node(1, b"secret", 1), test_node(2, b"secret", 2));
-    let (connected, accepted) = handshake(&test_node(1, b"other", 1), &b, 2).await;
+    let (a, b) = (test_node(1, "secret", 1), test_node(2, "secret", 2));
+    let (connected, accepted) = handshake(&test_node(1, "other", 1), &b, 2).await;
     assert!(
         connected.unwrap_err().contains("the peer refused")
             && accepted.unwrap_err().contains("wrong cluster secret")
@@ -108,7 +110,7 @@ async fn foreign_nodes_are_refused_with_a_reason() {
     assert!(connected.is_err() && accepted.unwrap_err().contains("addressed another node"));
 
     // The accepting side refuses a directory, and then the connecting side does.
-    let old = test_node(1, b"secret", 13);
+    let old = test_node(1, "secret", 13);
     let (connected, accepted) = handshake(&old, &b, 2).await;
     assert_eq!(
         (connected, accepted),
@@ -118,17 +120,17 @@ async fn foreign_nodes_are_refused_with_a_reason() {
         )
     );
     assert_eq!(*old.verifier.events.lock().unwrap(), ["2 refused: directory 13 is gone"]);
-    let (connected, accepted) = handshake(&a, &test_node(2, b"secret", 13), 2).await;
+    let (connected, accepted) = handshake(&a, &test_node(2, "secret", 13), 2).await;
     assert_eq!((connected, accepted), (Err("directory 13 is gone".into()), Ok(1)));
     assert!(a.verifier.events.lock().unwrap().is_empty(), "node 2 was not accepted");
 
     // A long reason is truncated.
-    let mut long = test_node(2, b"secret", 2);
+    let mut long = test_node(2, "secret", 2);
     long.verifier =
         Arc::new(TestVerifier { directory: 2, reason: "x".repeat(300), ..TestVerifier::default() });
     let config = RaftConfig {
         node: 2,
-        secret: b"secret".to_vec(),
+        secret: "secret".into(),
         identity: long.verifier.clone(),
         ..RaftConfig::default()
     };
@@ -141,7 +143,7 @@ async fn foreign_nodes_are_refused_with_a_reason() {
 
 #[tokio::test]
 async fn wrong_proof_and_other_protocol_version_are_refused() {
-    let a = test_node(1, b"secret", 1);
+    let a = test_node(1, "secret", 1);
     for (version, why) in [
         (&b"BATPEER2"[..], "another protocol version"),
         (b"BATPEER3", "does not know the cluster secret"),
@@ -157,7 +159,7 @@ async fn wrong_proof_and_other_protocol_version_are_refused() {
             }
         };
         let connecting = async {
-            let r = connect_handshake(&mut x, &a.own, 2).await;
+            let r = connect_handshake(&mut x, &a.own, 2, b"secret").await;
             drop(x);
             r
         };
@@ -179,7 +181,7 @@ async fn wrong_proof_and_other_protocol_version_are_refused() {
 
 #[test]
 fn repeated_refusal_is_logged_every_ten_seconds() {
-    let own = test_node(1, b"secret", 1).own;
+    let own = test_node(1, "secret", 1).own;
     assert!(
         own.should_log_refusal("one")
             && !own.should_log_refusal("one")
@@ -207,7 +209,7 @@ async fn exchange_positions(
 
 #[tokio::test]
 async fn restored_directory_is_refused_by_its_peers() {
-    let (a, b) = (test_node(1, b"secret", 1), test_node(2, b"secret", 2));
+    let (a, b) = (test_node(1, "secret", 1), test_node(2, "secret", 2));
     let (tx, rx) = oneshot::channel();
     let body = crate::types::encode(&crate::types::Vote::new(7, 1)).unwrap();
     a.writer
@@ -219,7 +221,7 @@ async fn restored_directory_is_refused_by_its_peers() {
         .unwrap();
     rx.await.unwrap().unwrap();
     assert_eq!(exchange_positions(&a, &b).await, (Ok(()), Ok(())));
-    let restored = test_node(1, b"secret", 1);
+    let restored = test_node(1, "secret", 1);
     let (mine, theirs) = exchange_positions(&restored, &b).await;
     assert_eq!(mine, Err("the peer refuses the data directory of this node".into()));
     assert_eq!(theirs, Err("the data directory of the peer was restored from an old copy".into()));
@@ -330,7 +332,7 @@ fn with_tls(node: &mut TestNode, ca: &TestCa) {
 #[tokio::test]
 async fn with_tls_a_peer_needs_a_certificate_besides_the_secret() {
     let (ca, closing) = (TestCa::new().unwrap(), Arc::default());
-    let (mut a, mut b) = (test_node(1, b"secret", 1), test_node(2, b"secret", 2));
+    let (mut a, mut b) = (test_node(1, "secret", 1), test_node(2, "secret", 2));
     with_tls(&mut b, &ca);
     let (address, task) = serve_peer(&b, &closing).await;
     let addresses = BTreeMap::from([(2, address)]);
@@ -350,7 +352,7 @@ async fn with_tls_a_peer_needs_a_certificate_besides_the_secret() {
 
 #[tokio::test]
 async fn replies_match_their_requests() {
-    let (a, b, closing) = (test_node(1, b"secret", 1), test_node(2, b"secret", 2), Arc::default());
+    let (a, b, closing) = (test_node(1, "secret", 1), test_node(2, "secret", 2), Arc::default());
     let (address, task) = serve_peer(&b, &closing).await;
     let peers = Peers::new(
         a.own.clone(),
@@ -389,7 +391,7 @@ async fn replies_match_their_requests() {
     );
     assert!(began.elapsed() < Duration::from_secs(3));
     // The peer moves to another address. New requests must go there.
-    let (elsewhere, second) = serve_peer(&test_node(2, b"secret", 3), &closing).await;
+    let (elsewhere, second) = serve_peer(&test_node(2, "secret", 3), &closing).await;
     task.abort();
     peers.addresses().store(2, &elsewhere);
     assert!(call(&peers, b"quick", 5_000).await.is_ok());
@@ -400,7 +402,7 @@ async fn replies_match_their_requests() {
 
 #[tokio::test]
 async fn slow_peer_keeps_its_connection_and_silent_peer_loses_it() {
-    let (a, b, closing) = (test_node(1, b"secret", 1), test_node(2, b"secret", 2), Arc::default());
+    let (a, b, closing) = (test_node(1, "secret", 1), test_node(2, "secret", 2), Arc::default());
     let (address, task) = serve_peer(&b, &closing).await;
     let peers = Peers::new(a.own.clone(), BTreeMap::from([(2, address)]), Executor::current());
     let began = Instant::now();
@@ -440,7 +442,7 @@ async fn slow_peer_keeps_its_connection_and_silent_peer_loses_it() {
 #[tokio::test]
 async fn stopping_node_does_not_reply() {
     let (a, b, closing) =
-        (test_node(1, b"secret", 1), test_node(2, b"secret", 2), Arc::new(AtomicBool::new(false)));
+        (test_node(1, "secret", 1), test_node(2, "secret", 2), Arc::new(AtomicBool::new(false)));
     let (address, task) = serve_peer(&b, &closing).await;
     let peers = Peers::new(a.own.clone(), BTreeMap::from([(2, address)]), Executor::current());
     assert!(call(&peers, b"quick", 5_000).await.is_ok());
@@ -455,7 +457,7 @@ async fn stopping_node_does_not_reply() {
 /// The caller gives up before the connection is open.
 #[tokio::test]
 async fn abandoned_requests_are_not_sent() {
-    let (a, b) = (test_node(1, b"secret", 1), test_node(2, b"secret", 2));
+    let (a, b) = (test_node(1, "secret", 1), test_node(2, "secret", 2));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let peers = Peers::new(
         a.own.clone(),

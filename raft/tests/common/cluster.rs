@@ -34,7 +34,7 @@ impl Cluster {
         RaftConfig {
             node: id,
             listen: self.addresses[&id].clone(),
-            secret: b"test secret".to_vec(),
+            secret: "test secret".into(),
             election_min_ms: 500,
             election_max_ms: 1000,
             lease_age_ms: 800,

@@ -12,13 +12,13 @@ mod rules;
 
 use anyhow::{Result, anyhow};
 use baton_kafka::Accounts;
-use baton_security::{Credentials, decode_text};
+use baton_raft::BoxFuture;
+use baton_security::{Credentials, FileError, Reloaded, content_lines, decode_text};
 use rules::{Rule, parse_rules};
 use std::{
     collections::BTreeMap,
     fmt,
     path::{Path, PathBuf},
-    sync::{PoisonError, RwLock},
 };
 use x509_parser::{
     certificate::X509Certificate,
@@ -30,13 +30,7 @@ pub struct ClientAccounts {
     file: PathBuf,
     /// Clients without an account may not authenticate themselves.
     refuses_others: bool,
-    current: RwLock<Current>,
-}
-
-struct Current {
-    /// What the file contained last, valid or not.
-    seen: Vec<u8>,
-    map: AccountMap,
+    map: Reloaded<AccountMap>,
 }
 
 impl fmt::Debug for ClientAccounts {
@@ -47,27 +41,38 @@ impl fmt::Debug for ClientAccounts {
 
 impl ClientAccounts {
     pub fn open(file: &Path, refuses_others: bool) -> Result<Self> {
-        let unusable = |e: &dyn fmt::Display| anyhow!("--kafka-accounts {}: {e}", file.display());
-        let seen = std::fs::read(file).map_err(|e| unusable(&e))?;
-        let map = AccountMap::parse(&decode_text(&seen)).map_err(|e| unusable(&e))?;
-        let current = RwLock::new(Current { seen, map });
-        Ok(Self { file: file.into(), refuses_others, current })
+        let name = file.display().to_string();
+        let parse = move |contents: &[Vec<u8>], _: Option<&AccountMap>| {
+            let map = AccountMap::parse(&decode_text(&contents[0]));
+            map.map_err(|e| FileError(format!("{name}: {e}")))
+        };
+        let map = Reloaded::open(vec![file.into()], parse);
+        let map = map.map_err(|e| anyhow!("--kafka-accounts: {e}"))?;
+        Ok(Self { file: file.into(), refuses_others, map })
     }
 
     /// The rules that may name other accounts than they did in Baton 0.2.
     pub fn problems(&self) -> Vec<String> {
-        let map = &self.current.read().unwrap_or_else(PoisonError::into_inner).map;
-        let named = |why| format!("--kafka-accounts {}: {why}", self.file.display());
-        map.differences_from_0_2().into_iter().map(named).collect()
+        self.map.get().differences_from_0_2().into_iter().map(|why| self.named(&why)).collect()
+    }
+
+    /// The passwords that look like a mistake.
+    pub fn doubts(&self) -> Vec<String> {
+        let map = self.map.get();
+        map.accounts.values().filter_map(Credentials::doubt).map(|why| self.named(&why)).collect()
+    }
+
+    fn named(&self, why: &str) -> String {
+        format!("--kafka-accounts {}: {why}", self.file.display())
     }
 }
 
 impl Accounts for ClientAccounts {
     fn find(&self, certificate: Option<&[u8]>) -> Result<Option<Credentials>, String> {
         let subject = certificate.map(subject);
-        let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
-        let name = subject.iter().flatten().find_map(|subject| current.map.name(subject));
-        let account = name.as_ref().and_then(|name| current.map.accounts.get(name));
+        let map = self.map.get();
+        let name = subject.iter().flatten().find_map(|subject| map.name(subject));
+        let account = name.as_ref().and_then(|name| map.accounts.get(name));
         if account.is_some() || !self.refuses_others {
             return Ok(account.cloned());
         }
@@ -82,23 +87,20 @@ impl Accounts for ClientAccounts {
         Err(format!("{why}: see {}", self.file.display()))
     }
 
-    fn reload(&self) {
-        let seen = std::fs::read(&self.file).unwrap_or_default();
-        let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
-        if seen == current.seen {
-            return;
-        }
-        let file = self.file.display();
-        match AccountMap::parse(&decode_text(&seen)) {
-            Ok(map) => {
-                current.map = map;
-                tracing::info!(%file, "the accounts of Kafka clients have changed");
-            }
-            Err(error) => {
-                tracing::warn!(%file, error, "the file is not valid, the previous accounts remain");
-            }
-        }
-        current.seen = seen;
+    fn reload(&self) -> Vec<PathBuf> {
+        self.map.reload()
+    }
+
+    fn revocation<'a>(
+        &'a self,
+        certificate: Option<&'a [u8]>,
+        user: Option<&'a str>,
+    ) -> BoxFuture<'a, String> {
+        Box::pin(self.map.wait_for(move |_| match self.find(certificate) {
+            Ok(account) if account.as_ref().map(|a| a.user.as_str()) == user => None,
+            Ok(_) => Some(self.named("the account of the client has changed")),
+            Err(why) => Some(why),
+        }))
     }
 }
 
@@ -112,12 +114,8 @@ impl AccountMap {
     /// The error does not contain passwords.
     fn parse(text: &str) -> Result<Self, String> {
         let (mut rules, mut accounts) = (Vec::new(), BTreeMap::new());
-        for (number, line) in (1..).zip(text.lines()) {
-            let line = line.trim();
+        for (number, line) in content_lines(text) {
             let error = |e: &dyn fmt::Display| format!("line {number}: {e}");
-            if line.is_empty() || line.starts_with('#') {
-                continue;
-            }
             if line.starts_with("RULE:") || line.starts_with("DEFAULT") {
                 rules.extend(parse_rules(line).map_err(|e| error(&e))?);
                 continue;
@@ -320,11 +318,17 @@ mod tests {
                 found.map(|account| account.map(|account| account.password))
             };
             assert_eq!(password(), Ok(Some("first".into())));
+            let mut revocation = accounts.revocation(Some(&certificate), Some("shop"));
+            let mut context = std::task::Context::from_waker(std::task::Waker::noop());
             write("PLAIN:shop");
-            accounts.reload();
+            assert_eq!(accounts.reload(), [file.as_path()]);
             assert_eq!(password(), Ok(Some("first".into())));
+            write("RULE:^CN=(.*?),.*$/shop/\nPLAIN:shop:rotated");
+            accounts.reload();
+            assert!(revocation.as_mut().poll(&mut context).is_pending());
             write("RULE:^CN=(.*?),.*$/shop/\nPLAIN:other:second");
             accounts.reload();
+            assert!(revocation.as_mut().poll(&mut context).is_ready());
             assert_eq!(password().is_err(), refuses_others);
             assert_eq!(accounts.find(None).is_err(), refuses_others);
         }

@@ -49,7 +49,7 @@ impl Token {
 }
 
 fn read(path: &Path) -> Result<HeaderValue, Error> {
-    let text = std::fs::read_to_string(path).map_err(|e| e.to_string());
+    let text = baton_security::read_text(path).map_err(|e| e.to_string());
     text.and_then(|text| header(&text).map_err(|e| e.to_string()))
         .map_err(|e| Error::Invalid(format!("{} cannot be read: {e}", path.display())))
 }

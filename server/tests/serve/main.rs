@@ -1,9 +1,14 @@
 //! A node with real files, as an operator sets it up.
 
+mod commands;
+mod files;
+mod text;
+
 use baton_client::{
     Credentials,
     http::{HttpClient, Method},
 };
+use serde_json::{Value, json};
 use std::{
     fs::{self, File},
     net::TcpListener,
@@ -63,6 +68,25 @@ impl Node {
         Node(command.stdout(Stdio::null()).stderr(log).spawn().unwrap())
     }
 
+    /// A small node that shares the log with the others of the test.
+    fn with_options(dir: &Dir, options: &str) -> Node {
+        let log = File::options().append(true).create(true).open(dir.0.join("log")).unwrap();
+        let mut command = dir.baton(&["serve", "--shards=1", "--wal-segment-mib=1"], &[]);
+        Node(command.args(options.split_whitespace()).stderr(log).spawn().unwrap())
+    }
+
+    /// A cluster of one node that is ready, and its address.
+    fn single(dir: &Dir) -> (Node, String) {
+        let [http, peer] = addresses();
+        let options = format!("--node-id 1 --data d1 --http {http} --peers 1={peer}");
+        let (node, client) = (Node::with_options(dir, &options), Client::plain(&http));
+        eventually("the newest features", dir, || {
+            client.call(Method::GET, "/readyz").ok()?;
+            client.call(Method::POST, "/v1/upgrade/finish").ok()
+        });
+        (node, http)
+    }
+
     fn signal(&self, signal: i32) {
         // SAFETY: the process is a child that nobody has waited for.
         unsafe { libc::kill(self.0.id() as i32, signal) };
@@ -103,8 +127,18 @@ impl Client {
         Client(tokio::runtime::Runtime::new().unwrap(), http)
     }
 
+    fn plain(address: &str) -> Client {
+        let http = HttpClient::new(vec![address.into()], &Credentials::default()).unwrap();
+        Client(tokio::runtime::Runtime::new().unwrap(), http)
+    }
+
     fn call(&self, method: Method, path: &str) -> Result<String, String> {
-        let reply = self.0.block_on(self.1.call(method, path, None, Duration::from_secs(5)));
+        self.send(method, path, &Value::Null)
+    }
+
+    fn send(&self, method: Method, path: &str, body: &Value) -> Result<String, String> {
+        let body = (!body.is_null()).then(|| body.to_string().into_bytes());
+        let reply = self.0.block_on(self.1.call(method, path, body, Duration::from_secs(5)));
         reply.map(|r| String::from_utf8_lossy(&r.body).into_owned()).map_err(|e| e.to_string())
     }
 }
@@ -165,6 +199,10 @@ fn a_protected_node_survives_what_happens_to_its_files() {
     node.signal(libc::SIGHUP);
     eventually("a warning", &dir, || dir.log().contains("contains no principal").then_some(()));
     client.call(Method::GET, "/v1/whoami").unwrap();
+    eventually("the metric", &dir, || {
+        let metrics = client.call(Method::GET, "/metrics").ok()?;
+        metrics.contains("baton_file_refused{file=\"principals\"} 1").then_some(())
+    });
 
     node.signal(libc::SIGTERM);
     let status = node.0.wait().unwrap();
@@ -206,4 +244,43 @@ fn a_quoted_data_directory_is_refused_unless_the_data_is_there() {
         dir.log().contains("The data of this node is there").then_some(())
     });
     eventually("the start", &dir, || dir.log().contains("started").then_some(()));
+}
+
+#[test]
+fn a_node_works_and_stops_while_its_log_is_stalled_or_closed() {
+    for is_closed in [false, true] {
+        let (dir, [http, peer]) = (Dir::new("log"), addresses());
+        let options =
+            format!("serve --node-id 1 --data d --shards 1 --http {http} --peers 1={peer}");
+        let mut command = dir.baton(&Vec::from_iter(options.split(' ')), &[]);
+        let mut node = Node(command.stderr(Stdio::piped()).spawn().unwrap());
+        node.0.stderr.take_if(|_| is_closed);
+        let client = Client::plain(&http);
+        eventually("the node is ready", &dir, || client.call(Method::GET, "/readyz").ok());
+        // The audit log has the path of each request.
+        let path = format!("/{}", "x".repeat(15_000));
+        eventually("dropped lines", &dir, || {
+            (0..100).for_each(|_| drop(client.call(Method::POST, &path)));
+            let metrics = client.call(Method::GET, "/metrics").ok()?;
+            (!metrics.contains("baton_log_dropped_lines_total 0")).then_some(())
+        });
+        client.send(Method::PUT, "/v1/topics/t", &json!({"partitions": 1})).unwrap();
+        node.signal(libc::SIGTERM);
+        assert!(eventually("the exit", &dir, || node.0.try_wait().unwrap()).success());
+    }
+}
+
+#[test]
+fn a_node_with_another_secret_says_that_it_is_refused() {
+    let (dir, [first, second]) = (Dir::new("refused"), [addresses(), addresses()]);
+    let start = |id: u64, http: &str| {
+        fs::write(dir.0.join(format!("s{id}")), format!("the secret of node {id}")).unwrap();
+        let own = format!("--node-id {id} --data d{id} --http {http} --secret-file s{id}");
+        Node::with_options(&dir, &format!("{own} --peers 1={},2={}", first[1], second[1]))
+    };
+    let _nodes = [start(1, &first[0]), start(2, &second[0])];
+    eventually("the reason", &dir, || {
+        let (_, printed) = dir.run(&["health", "--local", "--servers", &first[0]], &[]);
+        printed.contains("refused (node 2: the peer refused").then_some(())
+    });
 }

@@ -1,0 +1,155 @@
+//! Refuses changes that a foreign web page asks a browser to send.
+//!
+//! A browser sends such a request with its client certificate, and from a machine that a node
+//! without tokens trusts. It adds `Origin` to every request that is not a GET, and for HTTPS and
+//! localhost also `Sec-Fetch-Site`. A page can forge neither, and other programs send neither.
+
+use crate::{caller::Connection, error::ApiError};
+use axum::{
+    extract::Request,
+    http::{Method, Version, header},
+};
+use baton_api_types::code;
+use std::net::IpAddr;
+
+/// `nodes` returns the HTTP addresses of all nodes, whose dashboards may use each other's API.
+pub(crate) fn check(
+    request: &Request,
+    has_tokens: bool,
+    nodes: impl FnOnce() -> Vec<String>,
+) -> Result<(), ApiError> {
+    if matches!(*request.method(), Method::GET | Method::HEAD) {
+        return Ok(());
+    }
+    let (origin, site) = (value(request, "origin"), value(request, "sec-fetch-site"));
+    if origin.is_none() && site.is_none() {
+        return Ok(());
+    }
+    let (origin, nodes) = (origin.unwrap_or("null"), nodes());
+    let is_own = is_of_node(origin, &nodes)
+        || (has_tokens || !is_rebound(request, &nodes))
+            && match site {
+                Some(site) => matches!(site, "same-origin" | "none"),
+                None => is_same_host(request, origin) || is_vetted_for_proxy(request),
+            };
+    if is_own {
+        return Ok(());
+    }
+    let detail =
+        format!("a page of {origin} has sent the request, and it is not Baton's dashboard");
+    Err(ApiError::new(code::FOREIGN_ORIGIN, detail))
+}
+
+/// Whether a node has served the page. All names of the loopback interface are the same.
+pub(crate) fn is_of_node(origin: &str, nodes: &[String]) -> bool {
+    let Some((_, origin)) = origin.split_once("://") else { return false };
+    let is_loopback = |host| matches!(host, "localhost" | "127.0.0.1" | "[::1]");
+    let (host, port) = split(origin);
+    nodes.iter().map(|node| split(node)).any(|(node_host, node_port)| {
+        port == node_port && (host == node_host || is_loopback(host) && is_loopback(node_host))
+    })
+}
+
+/// DNS rebinding: the page's own domain resolves to loopback, so the browser takes the node for the
+/// page's server. A proxy on this machine has another port than the node.
+fn is_rebound(request: &Request, nodes: &[String]) -> bool {
+    let client = request.extensions().get::<Connection>().and_then(|c| c.address);
+    let (host, port) = split(value(request, "host").unwrap_or_default());
+    let is_domain =
+        host.contains('.') && !host.ends_with(".localhost") && host.parse::<IpAddr>().is_err();
+    client.is_some_and(|client| client.ip().to_canonical().is_loopback())
+        && is_domain
+        && nodes.iter().any(|node| split(node).1 == port)
+}
+
+/// Whether the browser has sent the request to the page's own server. Some proxies drop the port.
+fn is_same_host(request: &Request, origin: &str) -> bool {
+    let Some((_, origin)) = origin.split_once("://") else { return false };
+    let hosts = ["host", "x-forwarded-host"].into_iter().filter_map(|name| value(request, name));
+    hosts
+        .flat_map(|list| list.split(','))
+        .map(str::trim)
+        .any(|host| host.eq_ignore_ascii_case(origin) || host.eq_ignore_ascii_case(split(origin).0))
+}
+
+/// A proxy may replace `Host` without a trace, as nginx does by default. Then a request counts if a
+/// foreign page would have needed a CORS preflight for it, which the node denies.
+fn is_vetted_for_proxy(request: &Request) -> bool {
+    let has = |name: &&str| request.headers().contains_key(*name);
+    let is_proxied = request.version() == Version::HTTP_10
+        || ["via", "forwarded", "x-forwarded-for", "x-real-ip"].iter().any(has);
+    let needs_preflight = request.method() != Method::POST
+        || value(request, "authorization").is_some_and(|v| v.starts_with("Bearer "))
+        || value(request, header::CONTENT_TYPE.as_str()) == Some("application/json");
+    is_proxied && needs_preflight
+}
+
+/// A header that is not ASCII counts as empty, not as absent.
+fn value<'a>(request: &'a Request, name: &str) -> Option<&'a str> {
+    request.headers().get(name).map(|value| value.to_str().unwrap_or_default())
+}
+
+/// The host and the port of `host`, `host:port` or `[host]:port`.
+fn split(address: &str) -> (&str, Option<&str>) {
+    match address.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')) {
+        Some((host, port)) => (host, Some(port)),
+        None => (address, None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use axum::body::Body;
+
+    /// A POST from this machine to a cluster on ports 7600 and 7601.
+    fn is_allowed(headers: &str, has_tokens: bool) -> bool {
+        let address = Some(([127, 0, 0, 1], 50_000).into());
+        let mut request =
+            Request::post("/").extension(Connection { address, ..Default::default() });
+        for header in headers.split(" | ") {
+            request = match header.split_once(": ") {
+                Some((name, value)) => request.header(name, value),
+                None => request.version(Version::HTTP_10),
+            };
+        }
+        let nodes = || vec!["127.0.0.1:7600".into(), "127.0.0.1:7601".into()];
+        check(&request.body(Body::empty()).expect("valid"), has_tokens, nodes).is_ok()
+    }
+
+    #[test]
+    fn programs_and_the_dashboard_are_allowed() {
+        for headers in [
+            "host: host.docker.internal:7600",
+            "host: localhost:7600 | origin: http://localhost:7601 | sec-fetch-site: same-site",
+            "host: [::1]:8000 | origin: http://[::1]:8000",
+            "host: 10.0.0.1:7600 | origin: http://10.0.0.1:7600",
+            "host: laptop:7600 | origin: http://laptop:7600",
+            "host: 127.0.0.1:7600 | origin: https://b.example | sec-fetch-site: same-origin",
+            "host: b.example | origin: http://b.example:8080",
+            "host: 127.0.0.1:7600 | origin: http://b.example | x-forwarded-host: b.example",
+            "HTTP/1.0 | host: up | origin: http://b.example | content-type: application/json",
+            "via: 1.1 p | host: up | origin: http://b.example | authorization: Bearer t",
+        ] {
+            assert!(is_allowed(headers, false), "{headers}");
+        }
+    }
+
+    #[test]
+    fn foreign_pages_are_refused() {
+        for headers in [
+            "host: 127.0.0.1:7600 | origin: http://127.0.0.1:3000",
+            "host: 127.0.0.1:7600 | origin: null",
+            "host: 127.0.0.1:7600 | sec-fetch-site: cross-site",
+            "host: b.example | origin: http://b.example | sec-fetch-site: cross-site",
+            "host: b.example | origin: https://wiki.example | sec-fetch-site: same-site",
+            "host: up | origin: http://a.example | content-type: application/json",
+            "HTTP/1.0 | host: up | origin: http://a.example | content-type: text/plain",
+            "HTTP/1.0 | host: up | origin: http://a.example | authorization: Basic YTpi",
+        ] {
+            assert!(!is_allowed(headers, false) && !is_allowed(headers, true), "{headers}");
+        }
+        let rebound = "host: a.example:7600 | origin: http://a.example:7600 | x-real-ip: 1";
+        assert!(!is_allowed(rebound, false) && is_allowed(rebound, true));
+    }
+}

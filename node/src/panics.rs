@@ -1,0 +1,19 @@
+//! Keeps the panic of a request from exiting the process.
+
+use baton_coordinator::panics::{Panicked, catch};
+use std::{
+    future::{Future, poll_fn},
+    pin::Pin,
+    task::Poll,
+};
+
+/// Runs a request or a connection, and turns its panic into an error. Tasks that it spawns are not
+/// covered. The future is pinned by the caller, so that its state is not stored twice.
+pub fn catch_panic<F: Future + ?Sized>(
+    mut work: Pin<&mut F>,
+) -> impl Future<Output = Result<F::Output, Panicked>> {
+    poll_fn(move |context| match catch(|| work.as_mut().poll(context)) {
+        Ok(progress) => progress.map(Ok),
+        Err(panicked) => Poll::Ready(Err(panicked)),
+    })
+}

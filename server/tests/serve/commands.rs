@@ -1,0 +1,185 @@
+//! Every subcommand honours `-o json` and the documented exit codes.
+
+use super::*;
+use std::{
+    collections::BTreeSet,
+    io::{BufRead, BufReader},
+};
+
+/// These have no result: they run until they are stopped and log, or they write a script.
+const WITHOUT_RESULT: [&str; 3] = ["serve", "dev", "completion"];
+
+/// The subcommands that have none of their own, from the manual pages that clap writes.
+fn subcommands(dir: &Dir) -> BTreeSet<String> {
+    assert!(dir.run(&["manual", "man"], &[]).0);
+    let name = |page: fs::DirEntry| {
+        let name = page.file_name().into_string().ok()?;
+        Some(name.strip_prefix("baton-")?.strip_suffix(".1")?.replace('-', " "))
+    };
+    let all: Vec<String> =
+        dir.0.join("man").read_dir().unwrap().flatten().filter_map(name).collect();
+    let is_leaf = |name: &&String| !all.iter().any(|other| other.starts_with(&format!("{name} ")));
+    all.iter().filter(is_leaf).cloned().collect()
+}
+
+struct Sweep<'a> {
+    dir: &'a Dir,
+    /// With the scheme in capitals, which is valid in a URL.
+    servers: String,
+    left: BTreeSet<String>,
+}
+
+impl Sweep<'_> {
+    fn command(&mut self, line: &str) -> Command {
+        self.left.retain(|name| !format!("{line} ").starts_with(&format!("{name} ")));
+        let words: Vec<&str> = line.split(' ').chain(["-o", "json"]).collect();
+        self.dir.baton(&words, &[("BATON_SERVERS", &self.servers)])
+    }
+
+    /// A command prints one JSON value if it succeeds, and only to standard error if it fails.
+    fn run(&mut self, line: &str, code: i32) {
+        let Output { status, stdout, stderr } = self.command(line).output().unwrap();
+        let (stdout, stderr) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
+        assert_eq!(status.code(), Some(code), "{line}: {stdout}{stderr}");
+        match code {
+            0 => drop(json_of(line, &stdout)),
+            _ => assert!(stdout.is_empty() && !stderr.is_empty(), "{line}: {stdout}"),
+        }
+    }
+
+    /// Starts a command without an end, and reads its first line.
+    fn start(&mut self, line: &str) -> Node {
+        let mut process = Node(self.command(line).stdout(Stdio::piped()).spawn().unwrap());
+        let mut first = String::new();
+        BufReader::new(process.0.stdout.as_mut().unwrap()).read_line(&mut first).unwrap();
+        json_of(line, &first);
+        process
+    }
+
+    /// Runs a command that adds a node, and starts the node as the command says.
+    fn add_node(&mut self, line: &str, id: u64) -> Node {
+        let [http, peer] = addresses();
+        let mut command = self.command(&format!("{line} {peer}"));
+        let mut adding = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut advice =
+            BufReader::new(adding.stderr.as_mut().unwrap()).lines().map_while(Result::ok);
+        let start = advice.find(|line| line.contains("baton serve")).expect("a command");
+        let peers = start.split(' ').skip_while(|word| *word != "--peers").nth(1).unwrap();
+        let options = format!("--node-id {id} --data d{id} --http {http} --peers {peers} --join");
+        let node = Node::with_options(self.dir, &options);
+        let output = adding.wait_with_output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        json_of(line, &String::from_utf8_lossy(&output.stdout));
+        node
+    }
+}
+
+fn json_of(line: &str, printed: &str) -> Value {
+    serde_json::from_str(printed).unwrap_or_else(|e| panic!("{line}: {e}: {printed:?}"))
+}
+
+/// Commands with their exit codes, in an order in which they work. `g` has the member MEMBER.
+const COMMANDS: &[(&str, i32)] = &[
+    ("health", 0),
+    ("cluster", 0),
+    ("status", 0),
+    ("node list", 0),
+    ("topic list", 0),
+    ("group list", 0),
+    ("group describe g", 0),
+    ("group why g --since 1h", 0),
+    ("group history g", 0),
+    ("group config g --set offsets.retention.minutes=60", 0),
+    ("group config g --set offsets.retention.minutes", 2),
+    ("group plan g", 0),
+    ("group rebalance g", 0),
+    ("group pause g --for 1m", 0),
+    ("group resume g", 0),
+    ("group repair g", 1),
+    ("group drain g --rack r", 0),
+    ("member drain g MEMBER", 0),
+    ("member drain g MEMBER --cancel", 0),
+    ("member remove g MEMBER", 0),
+    ("offsets reset idle --topic t --to 1", 1),
+    ("offsets reset idle --topic t --to 1 --yes", 0),
+    ("offsets list idle", 0),
+    ("group why idle", 0),
+    ("backup saved", 0),
+    ("restore saved --data restored", 0),
+    ("offsets delete idle --topic t", 1),
+    ("offsets delete idle --topic t --yes", 0),
+    ("group delete idle", 1),
+    ("group delete idle --yes", 0),
+    ("topic delete t --yes", 0),
+    ("upgrade finish", 0),
+    ("token create ann --role read --file principals", 0),
+    ("certificate ca", 0),
+    ("certificate node localhost", 0),
+    ("certificate client ann", 0),
+    ("config check --config node.toml", 0),
+    ("config check --config missing.toml", 1),
+    ("health --servers http://127.0.0.1:1,https://127.0.0.1:1", 2),
+    ("status --servers http://127.0.0.1:1,https://127.0.0.1:1", 2),
+];
+
+/// Commands that name something that does not exist.
+const NOT_FOUND: &[&str] = &[
+    "group describe x",
+    "group why x",
+    "group history x",
+    "group watch x",
+    "group plan x",
+    "group rebalance x",
+    "group pause x --for 1m",
+    "group resume x",
+    "group repair x",
+    "group drain x --rack r",
+    "group delete x --yes",
+    "member drain g x",
+    "member remove g x",
+    "offsets list x",
+    "offsets reset g --topic x --to 1 --yes",
+    "offsets delete x --topic t --yes",
+    "topic delete x",
+    "node drain 9",
+    "node remove 9 --yes",
+    "node replace 9 127.0.0.1:1",
+];
+
+#[test]
+fn every_subcommand_prints_json_and_has_the_documented_exit_codes() {
+    let dir = Dir::new("commands");
+    let (_node, http) = Node::single(&dir);
+    let mut s = Sweep { dir: &dir, servers: format!("HTTP://{http}"), left: subcommands(&dir) };
+    fs::write(dir.0.join("node.toml"), "node-id = 1\ndata = 'd'\npeers = '1=127.0.0.1:1'").unwrap();
+    s.run("topic declare t --partitions 2", 0);
+    drop(s.start("worker --group other --topic t"));
+    let join = json!({"member_epoch": 0, "incarnation": "1".repeat(32), "rack": "r",
+        "subscribed_topics": ["t"]});
+    Client::plain(&http)
+        .send(Method::POST, "/v1/groups/g/members/MEMBER/heartbeat", &join)
+        .unwrap();
+    drop(s.start("group watch g"));
+    NOT_FOUND.iter().for_each(|line| s.run(line, 4));
+    COMMANDS.iter().for_each(|(line, code)| s.run(line, *code));
+
+    let _others = [s.add_node("node add", 2), s.add_node("node replace 2", 3)];
+    s.run("node drain 3", 0);
+    s.run("node remove 3 --yes", 0);
+    assert_eq!(s.left, WITHOUT_RESULT.map(String::from).into(), "add these to the test");
+}
+
+#[test]
+fn wrong_usage_exits_with_2() {
+    let dir = Dir::new("usage");
+    for name in subcommands(&dir) {
+        let run = |wrong: &str| {
+            let words: Vec<&str> = name.split(' ').chain([wrong]).collect();
+            let output = dir.baton(&words, &[]).output().unwrap();
+            assert_eq!(output.status.code(), Some(2), "{name} {wrong}");
+            String::from_utf8(output.stderr).unwrap()
+        };
+        let error = run("--servers=ftp://127.0.0.1:1");
+        assert!(error.contains("expected HOST:PORT") || error.contains("unexpected"), "{error}");
+    }
+}
