@@ -11,6 +11,7 @@ tests:
       - {series: 'baton_stopped_shards{instance="a"}', values: 0x60}
       - {series: 'baton_raft_has_quorum{instance="a", raft_group="meta"}', values: 1x60}
       - {series: 'baton_quarantined_groups{instance="a"}', values: 0x60}
+      - {series: 'baton_log_dropped_lines_total{instance="a"}', values: 7x60}
       - {series: 'baton_problem_groups{instance="a"}', values: 0x60}
       - {series: 'baton_upstream_problems{instance="a"}', values: 0x60}
       # 40 days after the begin of the test.
@@ -32,6 +33,8 @@ tests:
       # The leadership moves from one node to the other.
       - {series: 'baton_group_unowned_partitions{instance="b", group="billing"}', values: 3x4 stale}
       - {series: 'baton_group_unowned_partitions{instance="c", group="billing"}', values: _x5 3x60}
+      - {series: 'baton_file_refused{instance="b", file="ca.pem"}', values: 1x60}
+      - {series: 'baton_log_dropped_lines_total{instance="b"}', values: 0+1x60}
       - {series: 'baton_problem_groups{instance="b"}', values: 1x60}
       - {series: 'baton_upstream_problems{instance="b"}', values: 1x60}
       - {series: 'baton_certificate_expiration_timestamp_seconds{instance="b", file="b.pem"}', values: 864000x60}
@@ -48,6 +51,8 @@ tests:
           - {labels: '{alertname="BatonGroupQuarantined"}', value: 1}
           - {labels: '{alertname="BatonPartitionsUnowned"}', value: 1}
           - {labels: '{alertname="BatonGroupNeedsAttention"}', value: 1}
+          - {labels: '{alertname="BatonFileRefused"}', value: 1}
+          - {labels: '{alertname="BatonLogLinesDropped"}', value: 1}
           - {labels: '{alertname="BatonUpstreamProblem"}', value: 1}
           - {labels: '{alertname="BatonCertificateEnds"}', value: 1}
     alert_rule_test:

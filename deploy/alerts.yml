@@ -81,6 +81,22 @@ groups:
           summary: "The disk of Baton node {{ $labels.instance }} is nearly full"
           action: "Free some space, or enlarge the disk."
           runbook_url: "docs/runbook.md#batondisknearlyfull"
+      - alert: BatonFileRefused
+        expr: baton_file_refused > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Baton node {{ $labels.instance }} does not use the changed file {{ $labels.file }}"
+          action: "Correct the file before the node restarts. The node's log has the reason."
+          runbook_url: "docs/runbook.md#batonfilerefused"
+      - alert: BatonLogLinesDropped
+        expr: increase(baton_log_dropped_lines_total[10m]) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Baton node {{ $labels.instance }} drops log lines"
+          action: "Restart the program that reads the node's standard error."
+          runbook_url: "docs/runbook.md#batonloglinesdropped"
       - alert: BatonCertificateEnds
         expr: baton_certificate_expiration_timestamp_seconds - time() < 30 * 86400
         for: 1m

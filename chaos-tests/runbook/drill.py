@@ -17,11 +17,13 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import credentials
+import process
 from cluster import BATON, PROGRAMS, ROOT, Cluster, Node, free_port, wait_until
 from page import SECTIONS, Operator
 
 Drill = Callable[[Operator], None]
-DRILLS: dict[str, tuple[str, Drill]] = {}
+DRILLS: dict[str, tuple[str, Drill]] = credentials.DRILLS | process.DRILLS
 # No correct version causes the first two. `cargo xtask soak upgrade` takes upgrades back.
 LEFT_OUT = {"BatonShardStopped", "BatonGroupQuarantined", "An upgrade makes trouble", "Drills"}
 FAKETIME = sorted(Path("/usr/lib").glob("*/faketime/libfaketime.so.1"))
