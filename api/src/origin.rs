@@ -5,10 +5,7 @@
 //! localhost also `Sec-Fetch-Site`. A page can forge neither, and other programs send neither.
 
 use crate::{caller::Connection, error::ApiError};
-use axum::{
-    extract::Request,
-    http::{Method, Version, header},
-};
+use axum::{extract::Request, http::Method};
 use baton_api_types::code;
 use std::net::IpAddr;
 
@@ -30,7 +27,7 @@ pub(crate) fn check(
         || (has_tokens || !is_rebound(request, &nodes))
             && match site {
                 Some(site) => matches!(site, "same-origin" | "none"),
-                None => is_same_host(request, origin) || is_vetted_for_proxy(request),
+                None => is_same_origin(request, origin),
             };
     if is_own {
         return Ok(());
@@ -62,26 +59,11 @@ fn is_rebound(request: &Request, nodes: &[String]) -> bool {
         && nodes.iter().any(|node| split(node).1 == port)
 }
 
-/// Whether the browser has sent the request to the page's own server. Some proxies drop the port.
-fn is_same_host(request: &Request, origin: &str) -> bool {
-    let Some((_, origin)) = origin.split_once("://") else { return false };
-    let hosts = ["host", "x-forwarded-host"].into_iter().filter_map(|name| value(request, name));
-    hosts
-        .flat_map(|list| list.split(','))
-        .map(str::trim)
-        .any(|host| host.eq_ignore_ascii_case(origin) || host.eq_ignore_ascii_case(split(origin).0))
-}
-
-/// A proxy may replace `Host` without a trace, as nginx does by default. Then a request counts if a
-/// foreign page would have needed a CORS preflight for it, which the node denies.
-fn is_vetted_for_proxy(request: &Request) -> bool {
-    let has = |name: &&str| request.headers().contains_key(*name);
-    let is_proxied = request.version() == Version::HTTP_10
-        || ["via", "forwarded", "x-forwarded-for", "x-real-ip"].iter().any(has);
-    let needs_preflight = request.method() != Method::POST
-        || value(request, "authorization").is_some_and(|v| v.starts_with("Bearer "))
-        || value(request, header::CONTENT_TYPE.as_str()) == Some("application/json");
-    is_proxied && needs_preflight
+/// Whether the browser has sent the request to the page's own server. A proxy may replace `Host`,
+/// so the dashboard adds a header. Another origin would need a CORS preflight for it, which fails.
+fn is_same_origin(request: &Request, origin: &str) -> bool {
+    let (page, host) = (origin.split_once("://").map(|(_, page)| page), value(request, "host"));
+    page.is_some() && page == host || value(request, "x-requested-with") == Some("baton-dashboard")
 }
 
 /// A header that is not ASCII counts as empty, not as absent.
@@ -107,11 +89,8 @@ mod tests {
         let address = Some(([127, 0, 0, 1], 50_000).into());
         let mut request =
             Request::post("/").extension(Connection { address, ..Default::default() });
-        for header in headers.split(" | ") {
-            request = match header.split_once(": ") {
-                Some((name, value)) => request.header(name, value),
-                None => request.version(Version::HTTP_10),
-            };
+        for (name, value) in headers.split(" | ").filter_map(|header| header.split_once(": ")) {
+            request = request.header(name, value);
         }
         let nodes = || vec!["127.0.0.1:7600".into(), "127.0.0.1:7601".into()];
         check(&request.body(Body::empty()).expect("valid"), has_tokens, nodes).is_ok()
@@ -126,10 +105,7 @@ mod tests {
             "host: 10.0.0.1:7600 | origin: http://10.0.0.1:7600",
             "host: laptop:7600 | origin: http://laptop:7600",
             "host: 127.0.0.1:7600 | origin: https://b.example | sec-fetch-site: same-origin",
-            "host: b.example | origin: http://b.example:8080",
-            "host: 127.0.0.1:7600 | origin: http://b.example | x-forwarded-host: b.example",
-            "HTTP/1.0 | host: up | origin: http://b.example | content-type: application/json",
-            "via: 1.1 p | host: up | origin: http://b.example | authorization: Bearer t",
+            "host: 127.0.0.1:7600 | origin: http://b.example | x-requested-with: baton-dashboard",
         ] {
             assert!(is_allowed(headers, false), "{headers}");
         }
@@ -144,12 +120,12 @@ mod tests {
             "host: b.example | origin: http://b.example | sec-fetch-site: cross-site",
             "host: b.example | origin: https://wiki.example | sec-fetch-site: same-site",
             "host: up | origin: http://a.example | content-type: application/json",
-            "HTTP/1.0 | host: up | origin: http://a.example | content-type: text/plain",
-            "HTTP/1.0 | host: up | origin: http://a.example | authorization: Basic YTpi",
+            "host: b.example | origin: http://b.example:8080",
         ] {
             assert!(!is_allowed(headers, false) && !is_allowed(headers, true), "{headers}");
         }
-        let rebound = "host: a.example:7600 | origin: http://a.example:7600 | x-real-ip: 1";
+        let rebound = "host: a.example:7600 | origin: http://a.example:7600 | \
+                       x-requested-with: baton-dashboard";
         assert!(!is_allowed(rebound, false) && is_allowed(rebound, true));
     }
 }

@@ -6,6 +6,7 @@ use crate::{
     output::count,
     question::warn,
     report::{declined, done, note},
+    text::shell_word,
 };
 use baton_api_types::{ClusterView, NodeChangeResponse, NodeRequest, NodeView};
 use baton_client::http::Method;
@@ -155,9 +156,10 @@ fn start_line(cluster: &ClusterView, id: u64, peer: &str, replaces: Option<u64>)
     let host = peer.rsplit_once(':').map_or(peer, |(host, _)| host);
     let shards = cluster.shards.len();
     format!(
-        "baton serve --node-id {id} --join --peers {} --shards {shards} --http {host}:7600 \\\n    \
+        "baton serve --node-id {id} --join --peers {} --shards {shards} --http {} \\\n    \
          --data DIR --secret-file FILE{}",
-        peers.join(","),
+        shell_word(&peers.join(",")),
+        shell_word(&format!("{host}:7600")),
         new_node_options(cluster, id, host)
     )
 }

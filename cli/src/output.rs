@@ -10,7 +10,7 @@ use std::io::Write;
 /// Prints to standard output and ignores errors: `baton group list | head` must not panic when
 /// `head` closes the pipe.
 ///
-/// Nothing in the text controls the terminal. Its line ends stay, so a part that users choose freely
+/// Nothing in the text controls the terminal. Its line ends stay, so a part that users choose
 /// must pass through [`printable`] first.
 pub fn print(text: &str) {
     let _ = print_raw(&printable_lines(text));

@@ -41,7 +41,9 @@ pub fn printable_json(json: &str) -> String {
 
 /// The text as one word of a shell command.
 pub fn shell_word(text: &str) -> String {
-    if !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "-_.,:/@+".contains(c)) {
+    let is_plain = |c: char| c.is_alphanumeric() || "-_.,:/@+=".contains(c);
+    // zsh expands a word that starts with `=`.
+    if !text.is_empty() && !text.starts_with('=') && text.chars().all(is_plain) {
         return text.into();
     }
     if !text.chars().any(is_harmful) {

@@ -40,6 +40,8 @@ export async function send(path: string, init: RequestInit = {}): Promise<Respon
   const headers = new Headers(init.headers);
   if (token.value) headers.set('authorization', `Bearer ${token.value}`);
   const url = new URL(path, server.value);
+  // A foreign page cannot send this header, so a node behind any proxy accepts changes with it.
+  if (url.origin === location.origin) headers.set('x-requested-with', 'baton-dashboard');
   const response = await fetch(url, { ...init, headers, cache: 'no-store' });
   if (response.ok) return response;
   const problem: Problem = await response.json().catch(() => ({}));
@@ -51,9 +53,10 @@ export async function send(path: string, init: RequestInit = {}): Promise<Respon
 
 export async function call<T>(method: string, path: string, body?: unknown): Promise<T> {
   const init: RequestInit = { method, signal: AbortSignal.timeout(TIMEOUT_MS) };
-  if (body !== undefined) init.body = JSON.stringify(body);
-  // A foreign page cannot send this header, so a node behind any proxy accepts the change.
-  if (method !== 'GET') init.headers = { 'content-type': 'application/json' };
+  if (body !== undefined) {
+    init.body = JSON.stringify(body);
+    init.headers = { 'content-type': 'application/json' };
+  }
   const response = await send(path, init);
   const date = Date.parse(response.headers.get('date') ?? '');
   // The header has whole seconds: smaller differences are not known.

@@ -10,12 +10,11 @@ use crate::{
     inner::{Inner, META},
     membership,
     node::Node,
-    panics::catch_panic,
+    panics::{self, catch_panic},
     quorum, replicas,
     state_machine::{MetaStateMachine, ShardStateMachine, SharedShard, lock},
     upgrade,
 };
-use baton_coordinator::panics;
 use baton_raft::{BoxFuture, CheckpointStore, ForwardHandler, RaftConfig, RaftNode, StateMachine};
 use baton_storage::{
     Disk, KvLocation, SimKv,

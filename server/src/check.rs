@@ -1,5 +1,5 @@
-//! Settings that a node accepts, but that cannot work or look like a mistake. `baton serve` warns of
-//! both, `baton config check` refuses the first kind.
+//! Settings that a node accepts, but that cannot work or look like a mistake. `baton serve` warns
+//! of both, `baton config check` refuses the first kind.
 
 use crate::{
     kafka,

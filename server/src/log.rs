@@ -87,7 +87,7 @@ pub fn flush() {
     }
 }
 
-/// Says on standard error why the process exits, after the lines of the log and whatever its filter.
+/// Says on standard error why the process exits, after the queued lines and whatever the filter.
 pub fn write_last(reason: &str) {
     match QUEUE.get() {
         Some(queue) => queue.push_last(format!("baton: {}\n", printable_lines(reason))),

@@ -30,7 +30,7 @@ fn handle(panic: &PanicHookInfo) {
     let at = panic.location().map_or_else(String::new, ToString::to_string);
     let backtrace = Some(Backtrace::capture()).filter(|b| b.status() == BacktraceStatus::Captured);
     let (thread, backtrace) = (std::thread::current(), backtrace.map(|b| b.to_string()));
-    tracing::error!(thread = thread.name(), at, backtrace, "panic: {text}");
+    tracing::error!(thread = thread.name(), at, backtrace, "panicked: {text}");
     if is_caught() || IS_STOPPING.load(Ordering::Relaxed) {
         return;
     }
@@ -81,7 +81,7 @@ mod tests {
             copy.arg("only_the_panic_of_a_request").env(PLACE, place).env_remove(log::VARIABLE);
             let output = copy.output().expect("it starts");
             let log = String::from_utf8_lossy(&output.stderr);
-            assert!(log.contains(r"panic: a bug\nwith two lines"), "{place}: {log}");
+            assert!(log.contains(r"panicked: a bug\nwith two lines"), "{place}: {log}");
             let exits = place != "request";
             assert_eq!(log.contains("exiting after a panic"), exits, "{place}: {log}");
             assert_eq!(output.status.code(), Some(exits.into()), "{place}: {log}");

@@ -99,7 +99,7 @@ impl Security {
         refused
     }
 
-    /// Reads changed files again until the process exits, and at once after a message from `hangup`.
+    /// Reads changed files again until the process exits, and at once after SIGHUP (`hangup`).
     /// Warns of certificates that expire soon. Returns the source of the metrics about both.
     pub fn watch_files(
         &self,

@@ -92,7 +92,7 @@ impl ShardDriver {
                 kind: job.task.kind(),
                 result: Err("the job ended without a result".into()),
             };
-            let run = move || baton_coordinator::panics::catch(|| job.run()).ok();
+            let run = move || crate::panics::catch(|| job.run()).ok();
             let result = baton_raft::blocking(run).await.ok().flatten().unwrap_or(failed);
             shared.shard().complete_job(result, clock.now());
             shared.wake.notify_one();

@@ -173,13 +173,10 @@ fn every_subcommand_prints_json_and_has_the_documented_exit_codes() {
 fn wrong_usage_exits_with_2() {
     let dir = Dir::new("usage");
     for name in subcommands(&dir) {
-        let run = |wrong: &str| {
-            let words: Vec<&str> = name.split(' ').chain([wrong]).collect();
-            let output = dir.baton(&words, &[]).output().unwrap();
-            assert_eq!(output.status.code(), Some(2), "{name} {wrong}");
-            String::from_utf8(output.stderr).unwrap()
-        };
-        let error = run("--servers=ftp://127.0.0.1:1");
+        let words: Vec<&str> = name.split(' ').chain(["--servers=ftp://127.0.0.1:1"]).collect();
+        let output = dir.baton(&words, &[]).output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{name}: {error}");
         assert!(error.contains("expected HOST:PORT") || error.contains("unexpected"), "{error}");
     }
 }

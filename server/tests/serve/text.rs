@@ -45,7 +45,7 @@ fn valid_body(path: &str) -> Value {
         Some("heartbeat") => json!({
             "member_epoch": 0, "incarnation": "1".repeat(32), "subscribed_topics": ["t"],
         }),
-        Some("offsets") => json!({"offsets": [{"topic": "t", "partition": 0, "offset": 1}]}),
+        Some("offsets") => json!({"offsets": [{"topic": "many", "partition": 0, "offset": 1}]}),
         Some("pause") => json!({"for_ms": 60_000}),
         Some("{topic}") => json!({"partitions": 1}),
         _ => json!({}),
@@ -81,8 +81,10 @@ fn send_everywhere(client: &Client, document: &Value, text: &str) {
                 };
                 requests.push((name.into(), path, valid.clone()));
             }
-            for (field, path, body) in requests {
+            for (field, path, mut body) in requests {
                 sent += 1;
+                // No commit replaces the metadata of another one.
+                body.pointer_mut("/offsets/0/partition").into_iter().for_each(|p| *p = sent.into());
                 let verb = method.to_uppercase().parse().unwrap();
                 let error = client.send(verb, &fill(&path, sent), &body).err().unwrap_or_default();
                 assert!(error.len() < 3_000, "{method} {template} {field}: {} bytes", error.len());
@@ -120,6 +122,7 @@ fn text_from_users_is_harmless_in_commands_and_the_log() {
     let client = Client::plain(&http);
     let document: Value = client.call(Method::GET, "/openapi.json").unwrap().parse().unwrap();
     client.send(Method::PUT, "/v1/topics/t", &json!({"partitions": 1})).unwrap();
+    client.send(Method::PUT, "/v1/topics/many", &json!({"partitions": 1_000})).unwrap();
     give_up(&client, &dir, &HOSTILE.concat());
     for text in [&"x".repeat(100_000), HOSTILE[1], HOSTILE[0]] {
         send_everywhere(&client, &document, text);
