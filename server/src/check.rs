@@ -9,6 +9,11 @@ use crate::{
 };
 use baton_security::ClusterSecret;
 
+/// Problems and warnings, for the log of a node that starts.
+pub fn findings(options: &Options, security: &Security, addresses: &Addresses) -> Vec<String> {
+    [problems(options, security, addresses), warnings(options)].concat()
+}
+
 /// What is wrong with settings that each have a valid form.
 pub fn problems(options: &Options, security: &Security, addresses: &Addresses) -> Vec<String> {
     let own = [&options.http, &addresses.advertise, &addresses.peer];
@@ -38,7 +43,7 @@ fn certificate(options: &Options, security: &Security, addresses: &Addresses) ->
 }
 
 /// Secrets and passwords that may not be what their author thinks. They may also be right.
-pub fn warnings(options: &Options) -> Vec<String> {
+fn warnings(options: &Options) -> Vec<String> {
     let secret = options.secret_file.iter().filter_map(|file| {
         let why = ClusterSecret::doubt(&std::fs::read(file).ok()?)?;
         Some(format!("--secret-file {} {why}. Use the same bytes on all nodes", file.display()))

@@ -152,7 +152,10 @@ fn command_line(
 fn run(command: Command) -> Result<ExitCode> {
     match command {
         Command::Dev(options) => dev::run(options),
-        Command::Serve(options) => serve::run(*options),
+        Command::Serve(options) => {
+            panics::set_hook();
+            serve::run(*options)
+        }
         Command::Worker(options) => worker::run(options),
         Command::Token(command) => security::token(command),
         Command::Certificate(command) => certificate::run(command),

@@ -149,7 +149,6 @@ const LOOPBACK_SECRET: &str = "baton on loopback";
 pub fn run(options: Options) -> Result<ExitCode> {
     let signals = signals::node_signals()?;
     log::start(options.log_format)?;
-    panics::set_hook();
 
     let (id, http) = (options.node_id, &options.http);
     let (dir, warning) =
@@ -157,8 +156,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
     let dir = &dir;
     let security = Security::open(&options.security)?;
     let addresses = addresses(&options, &security)?;
-    let problems = check::problems(&options, &security, &addresses);
-    for problem in warning.into_iter().chain(problems).chain(check::warnings(&options)) {
+    for problem in warning.into_iter().chain(check::findings(&options, &security, &addresses)) {
         tracing::warn!("{problem}");
     }
     let Addresses { peer, advertise, secret } = addresses;

@@ -63,7 +63,7 @@ fn send_everywhere(client: &Client, document: &Value, text: &str) {
         for (method, operation) in methods.as_object().unwrap().iter().filter(|m| !is_left_out(m.0))
         {
             let fill = |path: &str, sent: usize| {
-                let group = if path.contains("{member}") { "busy" } else { "idle" };
+                let group = if template.contains("{member}") { "busy" } else { "idle" };
                 let path = path.replace("{group}", group).replace("{member}", &format!("m{sent}"));
                 path.replace("{topic}", "u").replace("{id}", "9")
             };
