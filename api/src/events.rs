@@ -2,9 +2,11 @@
 
 use crate::{
     backend::{Backend, Event},
+    caller::Connection,
     convert,
     error::ApiError,
     extract::InQuery,
+    pool::Pool,
     stopping::Stopping,
 };
 use axum::{
@@ -16,18 +18,17 @@ use axum::{
 use baton_api_types::{ChangeEvent, EventsQuery, GroupDeletedEvent, Problem, code};
 use baton_coordinator::types::ids::GroupId;
 use futures_util::StreamExt;
-use std::{future::pending, sync::Arc};
-use tokio::sync::Semaphore;
+use std::{future::pending, sync::Arc, time::Duration};
 
 /// Maximum number of open streams of a node.
 const STREAMS_MAX: usize = 256;
 
 /// Limits the open streams.
 #[derive(Clone)]
-pub struct Slots(Arc<Semaphore>);
+pub struct Slots(Arc<Pool>);
 impl Default for Slots {
     fn default() -> Slots {
-        Slots(Arc::new(Semaphore::new(STREAMS_MAX)))
+        Slots(Pool::new(STREAMS_MAX, Duration::ZERO))
     }
 }
 
@@ -37,27 +38,33 @@ pub async fn stream<B: Backend>(
     State(node): State<B>,
     Extension(slots): Extension<Slots>,
     stopping: Option<Extension<Stopping>>,
+    connection: Option<Extension<Connection>>,
     headers: HeaderMap,
     InQuery(q): InQuery<EventsQuery>,
 ) -> Result<impl IntoResponse, ApiError> {
-    let slot = slots.0.try_acquire_owned().map_err(|_| {
+    // A stream that is closed for another client continues elsewhere, at its last event.
+    let client = connection.and_then(|c| c.0.address).map(|address| address.ip());
+    let slot = slots.0.take(client, slots.0.count(client) + 2).await.ok_or_else(|| {
         let detail = format!("the node serves {STREAMS_MAX} event streams, its limit");
         Problem::new(code::TOO_MANY_CONNECTIONS, detail).at_limit("event streams").after(5_000)
     })?;
     let last_id = headers.get("last-event-id").and_then(|id| id.to_str().ok());
     let since = last_id.map(String::from).or(q.since).filter(|id| !id.is_empty());
-    let events = node.events(q.group.map(GroupId::from), since).map(move |(event, position)| {
-        let _open = &slot;
-        to_sse(event).map(|event| event.id(position))
-    });
+    let events = node
+        .events(q.group.map(GroupId::from), since)
+        .map(|(event, position)| to_sse(event).map(|event| event.id(position)));
     let stopped = async move {
         match stopping {
             Some(Extension(stopping)) => stopping.wait().await,
             None => pending().await,
         }
     };
+    let evicted = Box::pin(async move { slot.evicted().await });
     // Proxies that know this header do not collect the events.
-    Ok(([("x-accel-buffering", "no")], Sse::new(events.take_until(Box::pin(stopped)))))
+    Ok((
+        [("x-accel-buffering", "no")],
+        Sse::new(events.take_until(Box::pin(stopped)).take_until(evicted)),
+    ))
 }
 
 fn to_sse(event: Event) -> Result<sse::Event, axum::Error> {

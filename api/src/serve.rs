@@ -160,7 +160,8 @@ fn spawn_client(
     let (router, tls, stop) = (router.clone(), tls.clone(), stop.clone());
     tokio::spawn(async move {
         let keep_alive = KeepAlive::new(KEEP_ALIVE, slot.pool.free.clone(), slot.pool.max);
-        let served = serve_client(stream, tls, router, stop, IDLE_LIMITS, keep_alive, Some(&slot));
+        let served =
+            pin!(serve_client(stream, tls, router, stop, IDLE_LIMITS, keep_alive, Some(&slot)));
         let evicted = async {
             // A request may have arrived since the pool chose this connection.
             loop {
@@ -171,7 +172,8 @@ fn spawn_client(
             }
         };
         tokio::select! { biased;
-            () = served => {}
+            // A panic, for example in the body of a response, closes only this connection.
+            _ = baton_node::catch_panic(served) => {}
             () = evicted => {}
         }
     });

@@ -17,13 +17,15 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import credentials
+import process
 import recovery
 import resources
 from cluster import BATON, PROGRAMS, ROOT, Cluster, Node, free_port, wait_until
 from page import SECTIONS, Operator
 
 Drill = Callable[[Operator], None]
-DRILLS: dict[str, tuple[str, Drill]] = dict(resources.DRILLS)
+DRILLS: dict[str, tuple[str, Drill]] = credentials.DRILLS | process.DRILLS | resources.DRILLS
 DRILLS |= {section: ("new", function) for section, function in recovery.DRILLS.items()}
 # No correct version causes the first two. `cargo xtask soak upgrade` takes upgrades back.
 LEFT_OUT = {"BatonShardStopped", "BatonGroupQuarantined", "An upgrade makes trouble", "Drills"}

@@ -6,7 +6,8 @@ mod tests;
 use crate::{
     api::{Api, Connection, Exit, Failure, Format, print_json},
     backup_file::{self, Summary, Writer},
-    output::{print, print_error, printable},
+    output::{print, print_error},
+    text::printable,
     words,
 };
 use baton_api_types::{BackupCount, BackupRecord, ClusterView, code};

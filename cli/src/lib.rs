@@ -18,6 +18,9 @@ mod output;
 mod plan;
 mod question;
 mod rebalances;
+mod report;
+pub mod servers;
+pub mod text;
 mod topic;
 mod upgrade;
 mod why;
@@ -25,7 +28,8 @@ mod words;
 
 pub use api::{Api, Connection, Exit, Failure, Format, Security};
 pub use backup::{Options as BackupOptions, warn_of_deleted_topics};
-pub use output::{print, print_error};
+pub use output::{print, print_error, print_note, print_raw};
+pub use report::Output;
 
 /// The operator commands.
 #[derive(clap::Subcommand, Debug)]

@@ -78,6 +78,7 @@ pub mod decide;
 pub mod draft;
 pub mod footprint;
 pub mod invariants;
+pub mod panics;
 pub mod reconcile;
 pub mod records;
 pub mod replay;

@@ -40,6 +40,8 @@ export async function send(path: string, init: RequestInit = {}): Promise<Respon
   const headers = new Headers(init.headers);
   if (token.value) headers.set('authorization', `Bearer ${token.value}`);
   const url = new URL(path, server.value);
+  // A foreign page cannot send this header, so a node behind any proxy accepts changes with it.
+  if (url.origin === location.origin) headers.set('x-requested-with', 'baton-dashboard');
   const response = await fetch(url, { ...init, headers, cache: 'no-store' });
   if (response.ok) return response;
   const problem: Problem = await response.json().catch(() => ({}));

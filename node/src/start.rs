@@ -10,6 +10,7 @@ use crate::{
     inner::{Inner, META},
     membership,
     node::Node,
+    panics::{self, catch_panic},
     quorum, replicas, stall,
     state_machine::{MetaStateMachine, ShardStateMachine, SharedShard, lock},
     upgrade,
@@ -146,7 +147,9 @@ fn open_storage<D: Disk>(
     let ident = storage_ident(config.directory, config.node);
     let (wal, logs) = Wal::open(wal_disk, WalOptions::new(config.segment_bytes, ident))
         .map_err(|e| StartError::Log(e.to_string()))?;
-    let checkpoints = CheckpointStore::open(state, ident, META..=config.shards)
+    // The store recovers from a panic of sled on damaged files, so the process must not exit.
+    let checkpoints = panics::catch(|| CheckpointStore::open(state, ident, META..=config.shards))
+        .map_err(|_| StartError::State("opening it panicked".into()))?
         .map_err(|e| StartError::State(e.to_string()))?;
     let empty = logs.values().all(|g| g.last == 0 && g.purged == 0 && g.meta.is_empty());
 
@@ -164,7 +167,10 @@ fn peer_request_handler(inner: &Arc<Inner>) -> ForwardHandler {
         let inner = weak.upgrade();
         Box::pin(async move {
             match inner {
-                Some(inner) => forward::handle_peer_request(&inner, from, body).await,
+                Some(inner) => {
+                    let request = std::pin::pin!(forward::handle_peer_request(&inner, from, body));
+                    catch_panic(request).await.unwrap_or_default()
+                }
                 None => Vec::new(),
             }
         })

@@ -156,7 +156,7 @@ impl RaftNode {
         let failure = Arc::<NodeFailure>::default();
         let writer = LogWriter::start(wal, config.pin_segments, failure.clone())?;
         let restore_guard = RestoreGuard::new(checkpoints.ident(), writer.clone(), failure.clone())
-            .with_store(config.refusals.clone());
+            .with_store(config.refusal_store.clone());
         let identity = LocalIdentity::of(&config, restore_guard.clone());
         let node = RaftNode {
             shared: Arc::new(Shared {

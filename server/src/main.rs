@@ -12,6 +12,7 @@ mod demo;
 mod dev;
 mod kafka;
 mod log;
+mod panics;
 mod refusals;
 mod resolver;
 mod resources;
@@ -86,14 +87,20 @@ fn main() -> ExitCode {
         // Prints help, the version or what is wrong, and exits with 0 or 2.
         Ok(Err(e)) => e.exit(),
         Err(e) => {
-            eprintln!("baton: {e:#}");
+            baton_cli::print_error(&format!("{e:#}"));
             return ExitCode::from(2);
         }
     };
-    run(command).unwrap_or_else(|e| {
-        eprintln!("baton: {e:#}");
-        ExitCode::FAILURE
-    })
+    match run(command) {
+        Ok(code) => {
+            log::flush();
+            code
+        }
+        Err(e) => {
+            log::write_last(&format!("{e:#}"));
+            ExitCode::from(e.downcast_ref().map_or(1, |f: &baton_cli::Failure| f.exit as u8))
+        }
+    }
 }
 
 /// The variables of the operator commands.
@@ -156,7 +163,10 @@ fn command_line(
 fn run(command: Command) -> Result<ExitCode> {
     match command {
         Command::Dev(options) => dev::run(options),
-        Command::Serve(options) => serve::run(*options),
+        Command::Serve(options) => {
+            panics::set_hook();
+            serve::run(*options)
+        }
         Command::Worker(options) => worker::run(options),
         Command::Token(command) => security::token(command),
         Command::Certificate(command) => certificate::run(command),
@@ -165,18 +175,12 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Operate(baton_cli::Command::Backup(options)) if options.reads_directories() => {
             backup::run(&options)
         }
-        Command::Operate(command) => Ok(match baton_cli::run(command) {
-            Ok(exit) => ExitCode::from(exit as u8),
-            Err(failure) => {
-                baton_cli::print_error(&failure.message);
-                ExitCode::from(failure.exit as u8)
-            }
-        }),
+        Command::Operate(command) => Ok(ExitCode::from(baton_cli::run(command)? as u8)),
         Command::Completion { shell } => {
             // Not directly to standard output: it panics when `head` closes the pipe.
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "baton", &mut script);
-            baton_cli::print(String::from_utf8_lossy(&script).trim_end());
+            let _ = baton_cli::print_raw(String::from_utf8_lossy(&script).trim_end());
             Ok(ExitCode::SUCCESS)
         }
         Command::Manual { folder } => {

@@ -6,7 +6,6 @@
 
 use crate::{
     data_dir::write_new,
-    print_line,
     settings::{self, Unit},
 };
 use anyhow::{Context, Result, anyhow, bail};
@@ -31,7 +30,7 @@ use std::{
     path::{Path, PathBuf},
     process::ExitCode,
     sync::Arc,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 use tokio::task::JoinSet;
 
@@ -48,6 +47,8 @@ pub struct Options {
     /// Leave out offsets whose topic a backup of version 0.2 lacks, instead of failing
     #[arg(long)]
     skip_missing_topics: bool,
+    #[command(flatten)]
+    output: baton_cli::Output,
 }
 
 /// Tokens must stay below 2^53, which is the limit of a JSON number.
@@ -65,7 +66,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 pub fn run(options: Options) -> Result<ExitCode> {
-    let Options { file, data, token_floor, skip_missing_topics } = options;
+    let Options { file, data, token_floor, skip_missing_topics, output } = options;
     let summary = Summary::read(&file)?;
     if let Some(doubt) = summary.doubt().filter(|_| !skip_missing_topics) {
         bail!(
@@ -84,19 +85,23 @@ pub fn run(options: Options) -> Result<ExitCode> {
     let copy = data.join(FILE_NAME);
     copy_file(&file, &copy).with_context(|| format!("cannot write {}", copy.display()))?;
     baton_cli::warn_of_deleted_topics(&summary);
-    print_line(&format!(
-        "{} is complete. Topics: {}. Groups with offsets: {}.\n\n\
+    let json = serde_json::json!({"topics": summary.topics.len(), "groups": summary.groups});
+    output.print(
+        &json,
+        &format!(
+            "{} is complete. Topics: {}. Groups with offsets: {}.\n\n\
          1. Make sure that no node of the lost cluster runs, and never start one again.\n\
          2. Start the node with the lowest id on {}, and the others on empty data directories.\n   \
             All need the same --peers, and no --join.\n\n\
          The cluster assigns partitions {} s after that start, when the leases of the lost one \
          have expired.",
-        file.display(),
-        summary.topics.len(),
-        summary.groups,
-        data.display(),
-        longest_session(&summary).as_secs(),
-    ));
+            file.display(),
+            summary.topics.len(),
+            summary.groups,
+            data.display(),
+            longest_session(&summary).as_secs(),
+        ),
+    );
     Ok(ExitCode::SUCCESS)
 }
 
@@ -190,7 +195,7 @@ async fn restore(node: &Node, path: &Path, started: Instant) -> Result<()> {
             "backup restored, waiting for the leases of the lost cluster to expire"
         );
         tokio::time::sleep(left).await;
-        let wall_us = SystemTime::now().duration_since(UNIX_EPOCH)?.as_micros() as u64;
+        let wall_us = node.wall_us().await;
         node.create_cluster(CounterFloors::above(last_token, summary.group_epoch, wall_us)).await;
     }
     let _ = fs::remove_file(path.with_file_name(FLOOR_FILE_NAME));

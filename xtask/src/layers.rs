@@ -67,7 +67,7 @@ const MODULES: &[(&str, Layers)] = &[
 ];
 
 const COORDINATOR_LAYERS: Layers = &[
-    &["types"],
+    &["panics", "types"],
     &["command", "consumer_protocol", "invariants"],
     &["records"],
     &["footprint", "replay"],
@@ -95,20 +95,20 @@ const CLIENT_LAYERS: Layers = &[
 ];
 
 const CLI_LAYERS: Layers = &[
-    &["backup_file", "clock"],
+    &["backup_file", "clock", "servers", "text"],
     &["output"],
     &["api", "rebalances"],
-    &["group_list", "question", "words"],
+    &["group_list", "question", "report", "words"],
     &["given_up"],
     &["backup", "cluster", "drain", "offsets", "plan", "topic", "upgrade", "why"],
     &["group", "health", "member", "node"],
 ];
 
 const API_LAYERS: Layers = &[
-    &["backend", "certificates", "flush_on_write", "limits", "line", "pool", "stopping"],
+    &["backend", "flush_on_write", "limits", "line", "pool", "readings", "stopping"],
     &["error", "node"],
     &["caller", "convert", "identity", "json", "metadata", "page"],
-    &["extract", "group_request"],
+    &["extract", "group_request", "origin", "revocation"],
     // The handlers.
     &[
         "backup",

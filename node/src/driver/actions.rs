@@ -101,7 +101,8 @@ impl ShardDriver {
             };
             // A job copies much of its group, so memory limits how many may run.
             let _turn = shared.job_turns[failed.kind as usize].lock().await;
-            let result = baton_raft::blocking(move || job.run()).await.unwrap_or(failed);
+            let run = move || crate::panics::catch(|| job.run()).ok();
+            let result = baton_raft::blocking(run).await.ok().flatten().unwrap_or(failed);
             shared.shard().complete_job(result, clock.now());
             shared.wake.notify_one();
         });

@@ -22,7 +22,13 @@ impl Folder {
     fn options(&self, text: &str) -> Options {
         let file = self.0.join("backup");
         fs::write(&file, text).unwrap();
-        Options { file, data: self.data(), token_floor: None, skip_missing_topics: false }
+        Options {
+            file,
+            data: self.data(),
+            token_floor: None,
+            skip_missing_topics: false,
+            output: <_>::default(),
+        }
     }
 
     fn error_of(&self, text: &str) -> String {
