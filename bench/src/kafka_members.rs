@@ -185,7 +185,7 @@ impl Group {
                 continue;
             };
             let find = FindCoordinatorRequest { key: self.name.clone(), ..Default::default() };
-            let Ok(found) = client.request(&find, 2).await else { continue };
+            let Ok(found) = client.request(&find, 3).await else { continue };
             if found.error_code != 0 {
                 bail!("{address} names no coordinator: code {}", found.error_code);
             }

@@ -44,6 +44,9 @@ pub enum DecodeError {
     Varint,
     #[error("version {0} is not supported")]
     Version(i16),
+    /// Not a fault of the message, but it closes the connection like one.
+    #[error("the leader of the group has not answered a forwarded request")]
+    Unanswered,
 }
 
 /// The body of a request or response.

@@ -3,6 +3,7 @@
 //! Two futures share it. [`Requests`] reads requests: it answers them, or passes them to the
 //! upstream. [`respond`] sends the responses in the order of the requests.
 
+mod anonymous;
 mod configs;
 mod hidden;
 mod internal_topics;
@@ -75,6 +76,7 @@ struct Session<'a> {
     broker: Option<i32>,
     entry: Entry,
     authentication: Mutex<Authentication>,
+    heartbeats: Arc<Heartbeats>,
     /// The socket of a client without TLS.
     socket: Option<RawFd>,
     /// The upstream has closed the connection of this client.
@@ -108,6 +110,7 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin + Any>(
         broker,
         entry,
         authentication,
+        heartbeats: Arc::default(),
         socket,
         upstream_has_ended: AtomicBool::new(false),
         ends_with_upstream: AtomicBool::new(broker.is_some()),
@@ -115,20 +118,14 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin + Any>(
     let (reader, writer) = tokio::io::split(stream);
     let (pending, queue) = channel(PENDING_MAX);
     let client = FrameReader::new(reader);
-    let mut requests = Requests {
-        session: &session,
-        client,
-        pending,
-        upstream: None,
-        rights: Rights::new(),
-        heartbeats: Arc::default(),
-    };
+    let mut requests =
+        Requests { session: &session, client, pending, upstream: None, rights: Rights::new() };
     let end = tokio::select! { biased;
         end = requests.run() => end,
         end = respond(&session, queue, writer) => end,
     };
     if requests.client.has_ended {
-        gateway.groups.connection_ended(&requests.heartbeats);
+        gateway.groups.connection_ended(&session.heartbeats, broker);
     }
     end
 }
@@ -145,7 +142,6 @@ struct Requests<'a, R> {
     /// Opened by the first request that is passed.
     upstream: Option<WriteHalf<BoxStream>>,
     rights: Rights,
-    heartbeats: Arc<Heartbeats>,
 }
 
 impl<R: AsyncRead + Unpin> Requests<'_, R> {
@@ -316,7 +312,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         let upstream = gateway.upstream();
         let mut response = metadata::respond(&request, &upstream, may_list_all)
             .ok_or_else(|| io::Error::other("the upstream is unreachable"))?;
-        response.brokers = self.session.entry.brokers(api::METADATA, &upstream).into_owned();
+        response.brokers = self.session.brokers(header.key, header.version, &upstream).into_owned();
         self.answer(&header, &response).await
     }
 
@@ -351,7 +347,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             broker: self.session.broker,
             upstream_groups,
             denied,
-            heartbeats: self.heartbeats.clone(),
+            heartbeats: self.session.heartbeats.clone(),
         };
         let response = gateway.groups.respond(request);
         let response = match key {
@@ -361,6 +357,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             _ => self.await_other(response).await?,
         };
         let response = self.add_upstream_configs(&header, body, response).await?;
+        let response = self.list_at_brokers(&header, response).await?;
         let response = self.hide(&header, body, response).await?;
         let response = self.add_operations(&header, body, response).await?;
         let response = match key {
@@ -382,25 +379,25 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             next = self.client.peek(1) => next.map(|_| ()),
             response = &mut response => return response,
         };
-        self.heartbeats.interrupt(next.is_err());
+        self.session.heartbeats.interrupt(next.is_err());
         let response = response.await;
-        self.heartbeats.resume();
+        self.session.heartbeats.resume();
         response
     }
 
     /// Waits for the response to another request, and notes what that shows about the client.
     async fn await_other(&mut self, mut response: GroupFuture<'_>) -> Result<Vec<u8>, DecodeError> {
         let began = Instant::now();
-        self.heartbeats.note_request(began);
-        let is_unknown = !self.heartbeats.is_pipelining();
+        self.session.heartbeats.note_request(began);
+        let is_unknown = !self.session.heartbeats.is_pipelining();
         let response = tokio::select! { biased;
             Ok(_) = self.client.peek(1), if is_unknown => {
-                self.heartbeats.note_overlap();
+                self.session.heartbeats.note_overlap();
                 response.await
             }
             response = &mut response => response,
         };
-        self.heartbeats.note_response(began.elapsed());
+        self.session.heartbeats.note_response(began.elapsed());
         response
     }
 
@@ -417,7 +414,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             && let Ok(request) = ApiVersionsRequest::decode(body, header.version)
         {
             let client_id = header.client_id.as_deref().unwrap_or_default();
-            self.heartbeats.set_client(&request.client_software_name, client_id);
+            self.session.heartbeats.set_client(&request.client_software_name, client_id);
         }
         let (gateway, broker) = (self.session.gateway, self.session.broker);
         let upstream = gateway.upstream();
@@ -436,8 +433,14 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         let gateway = self.session.gateway;
         let denied = self.denied_coordinators(&request, header.version, body).await?;
         let upstream = gateway.upstream();
-        let brokers = self.session.entry.brokers(api::FIND_COORDINATOR, &upstream);
-        match find_coordinator::respond(&request, header.version, gateway, &brokers, &denied) {
+        let brokers = self.session.brokers(header.key, header.version, &upstream);
+        let hides_nodes = self.session.hides_nodes(header.key, header.version);
+        let ids = brokers.iter().map(|b| b.node_id).collect();
+        let id_of = |group: &str| match gateway.groups.coordinator(group)? {
+            _ if hides_nodes => find_coordinator::coordinating_broker(group, &ids),
+            node => Some(upstream.id_of_node(node)),
+        };
+        match find_coordinator::respond(&request, header.version, id_of, &brokers, &denied) {
             Some(response) => self.answer(&header, &response).await,
             None => self.pass_held(&frame, Pending::Passed(header.key, header.version)).await,
         }

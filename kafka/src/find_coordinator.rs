@@ -1,31 +1,38 @@
-//! FindCoordinator for groups: the Baton node that leads the group's shard.
+//! FindCoordinator for groups: the Baton node that leads the group's shard, or a broker for
+//! clients that know no nodes.
 
 use crate::{
     codec::messages::{
         FindCoordinatorRequest, FindCoordinatorResponse,
         FindCoordinatorResponseCoordinator as Coordinator, MetadataResponseBroker,
     },
-    gateway::Gateway,
     groups::Denied,
 };
+use baton_coordinator::shard::shard_of;
+use std::collections::BTreeSet;
 
 /// The key type of groups.
 pub const GROUP: i8 = 0;
 pub const COORDINATOR_NOT_AVAILABLE: i16 = 15;
 
+/// The broker that coordinates a group for clients that know no nodes. All nodes name the same one.
+pub fn coordinating_broker(group: &str, brokers: &BTreeSet<i32>) -> Option<i32> {
+    let count = u16::try_from(brokers.len()).unwrap_or(u16::MAX);
+    brokers.iter().nth(shard_of(&group.into(), count).into()).copied()
+}
+
 /// The response, or `None` if the upstream has to answer. `brokers` are the addresses that the client
-/// may learn, and `denied` has groups that it may not describe.
+/// may learn, and `denied` has groups that it may not describe. `id_of` finds a coordinator.
 pub fn respond(
     request: &FindCoordinatorRequest,
     version: i16,
-    gateway: &Gateway,
+    id_of: impl Fn(&str) -> Option<i32>,
     brokers: &[MetadataResponseBroker],
     denied: &Denied,
 ) -> Option<FindCoordinatorResponse> {
     if request.key_type != GROUP {
         return None;
     }
-    let upstream = gateway.upstream();
     let unavailable = |group: &String, error_code, message: &str| Coordinator {
         key: group.clone(),
         node_id: -1,
@@ -38,8 +45,7 @@ pub fn respond(
         if let Some(code) = denied.names.get(group) {
             return unavailable(group, *code, "the client may not describe this group");
         }
-        let id = gateway.groups.coordinator(group).map(|node| upstream.id_of_node(node));
-        let broker = id.and_then(|id| brokers.iter().find(|b| b.node_id == id));
+        let broker = id_of(group).and_then(|id| brokers.iter().find(|b| b.node_id == id));
         match broker {
             Some(broker) => Coordinator {
                 key: group.clone(),

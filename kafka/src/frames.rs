@@ -35,7 +35,10 @@ impl From<ErrorKind> for ConnectionError {
 }
 impl From<DecodeError> for ConnectionError {
     fn from(e: DecodeError) -> Self {
-        Self::Refused(format!("invalid message: {e}"))
+        match e {
+            DecodeError::Unanswered => io::Error::other(e).into(),
+            e => Self::Refused(format!("invalid message: {e}")),
+        }
     }
 }
 

@@ -11,6 +11,7 @@ mod classic;
 mod configs;
 mod consumer;
 mod describe;
+mod forwarded;
 mod held;
 mod lane;
 mod lanes;
@@ -60,8 +61,19 @@ pub trait GroupService: Send + Sync + 'static {
     /// Returns the body of the response, without its header. An error closes the connection.
     fn respond(&self, request: GroupRequest) -> GroupFuture<'_>;
 
-    /// The client has closed the connection on which it has sent these heartbeats.
-    fn connection_ended(&self, _heartbeats: &Heartbeats) {}
+    /// The client has closed the connection on which it has sent these heartbeats. `_broker` is
+    /// as in [`GroupRequest`].
+    fn connection_ended(&self, _heartbeats: &Heartbeats, _broker: Option<i32>) {}
+
+    /// Whether the listener of a broker answers for groups that other nodes coordinate.
+    fn forwards(&self) -> bool {
+        false
+    }
+
+    /// The groups of all nodes. `None`: they cannot be listed now.
+    fn all_groups(&self) -> ListFuture<'_> {
+        Box::pin(std::future::ready(None))
+    }
 
     /// Whether clients must not know yet that the API is answered.
     fn hides(&self, _key: i16) -> bool {
@@ -76,6 +88,9 @@ pub trait GroupService: Send + Sync + 'static {
 
 /// The future of [`GroupService::respond`].
 pub type GroupFuture<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, DecodeError>> + Send + 'a>>;
+
+/// The future of [`GroupService::all_groups`].
+pub type ListFuture<'a> = Pin<Box<dyn Future<Output = Option<Vec<ListedGroup>>> + Send + 'a>>;
 
 /// The future of [`GroupService::missing_topics`].
 pub type TopicsFuture<'a> = Pin<Box<dyn Future<Output = MissingTopics> + Send + 'a>>;

@@ -104,6 +104,8 @@ pub enum PeerRequest {
     HasLeft {
         shard: u16,
     },
+    /// A message for the receiver's Kafka gateway. From feature level 5 on.
+    Gateway(Vec<u8>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -120,6 +122,7 @@ pub enum PeerResponse {
     ShardsRead(BTreeMap<u16, ShardAnswer>),
     /// The term of the leader, if the sender has left the shard.
     HasLeft(Option<Term>),
+    Gateway(Vec<u8>),
 }
 
 /// Why a call to a peer failed.
@@ -288,6 +291,7 @@ pub async fn handle_peer_request(inner: &Arc<Inner>, from: NodeId, body: Vec<u8>
         PeerRequest::HasLeft { shard } => {
             PeerResponse::HasLeft(inner.term_without(shard, from).await)
         }
+        PeerRequest::Gateway(message) => inner.answer_gateway_call(message).await,
     };
     encode(level, &response)
 }

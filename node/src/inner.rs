@@ -3,6 +3,7 @@
 use crate::{
     config::NodeConfig,
     forward::NodeStatus,
+    gateway_calls::GatewayHandler,
     outages::Outages,
     placement::Nodes,
     state_machine::{SharedMetadata, SharedShard, lock},
@@ -54,6 +55,7 @@ pub struct Inner {
     pub failure: Mutex<Option<String>>,
     pub failed: Notify,
     pub outages: Mutex<Outages>,
+    pub gateway: OnceLock<GatewayHandler>,
     /// See [`Node::set_problems`](crate::Node::set_problems).
     pub problems: Mutex<Vec<ClusterProblem>>,
 }
@@ -77,6 +79,7 @@ impl Inner {
             failure: Mutex::default(),
             failed: Notify::new(),
             outages: Mutex::default(),
+            gateway: OnceLock::new(),
             problems: Mutex::default(),
             config,
         })

@@ -42,6 +42,7 @@ mod driver;
 mod errors;
 mod events;
 mod forward;
+mod gateway_calls;
 mod history;
 mod identity;
 mod inner;
@@ -64,6 +65,7 @@ mod step_time;
 mod stored_formats;
 mod upgrade;
 
+pub use baton_raft::PeerError;
 pub use clock::Clock;
 pub use config::NodeConfig;
 pub use errors::{MetaRequestError, RequestError, StartError};

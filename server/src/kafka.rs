@@ -198,7 +198,10 @@ pub fn start(config: GatewayConfig, coordinates_groups: bool, node: Node) {
         let groups: Arc<dyn GroupService> = match coordinates_groups {
             true => {
                 let cluster_id = node.cluster_id().await;
-                Arc::new(NodeGroups::new(node.clone(), cluster_id, config.upstream.clone()))
+                let upstream = config.upstream.clone();
+                let groups = Arc::new(NodeGroups::new(node.clone(), cluster_id, upstream));
+                groups.serve_other_nodes();
+                groups
             }
             false => Arc::new(UpstreamGroups),
         };

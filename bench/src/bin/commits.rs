@@ -52,7 +52,7 @@ impl Committer {
     async fn try_join(bootstrap: &str, group: &str) -> Result<Self> {
         let mut client = Client::connect(bootstrap, &UpstreamConfig::default()).await?;
         let find = FindCoordinatorRequest { key: group.into(), ..Default::default() };
-        let found = client.request(&find, 2).await?;
+        let found = client.request(&find, 3).await?;
         if found.error_code != 0 {
             bail!("no coordinator: code {}", found.error_code);
         }

@@ -86,7 +86,7 @@ pub async fn respond<W: AsyncWrite + Unpin>(
                     continue;
                 }
                 let known = session.gateway.upstream();
-                let brokers = session.entry.brokers(key, &known);
+                let brokers = session.brokers(key, version, &known);
                 pass_response((key, version), &brokers, from, &mut client).await?;
                 if matches!(key, api::CREATE_TOPICS | api::DELETE_TOPICS | api::CREATE_PARTITIONS) {
                     session.gateway.topics_changed.notify_one();

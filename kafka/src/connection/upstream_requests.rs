@@ -58,7 +58,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         request.types_filter = if newest < 5 { Vec::new() } else { types.clone() };
         let mut groups = self.ask(&request, newest.min(5)).await?.groups;
         if newest < 5 {
-            groups.iter_mut().for_each(|g| g.group_type = "Classic".into());
+            groups.iter_mut().for_each(|g| g.group_type = "classic".into());
             groups.retain(|_| {
                 types.is_empty() || types.iter().any(|t| t.eq_ignore_ascii_case("classic"))
             });

@@ -75,11 +75,11 @@ impl NodeGroups {
     }
 }
 
-fn listed(group: GroupInfo) -> ListedGroup {
+pub(super) fn listed(group: GroupInfo) -> ListedGroup {
     let group_type = match group.protocol_type.as_deref() {
-        _ if group.classic => "Classic",
+        _ if group.classic => "classic",
         Some(STREAMS_PROTOCOL_TYPE) => STREAMS_PROTOCOL_TYPE,
-        _ => "Consumer",
+        _ => "consumer",
     };
     let protocol_type = match group.protocol_type {
         None if !group.classic => CONSUMER_PROTOCOL_TYPE.into(),

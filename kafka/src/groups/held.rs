@@ -99,6 +99,7 @@ impl Habit {
 #[derive(Debug, Default)]
 pub struct Heartbeats {
     habit: Mutex<Habit>,
+    has_name: AtomicBool,
     /// Another request has arrived, or the connection has ended: no response is held any more.
     interrupted: watch::Sender<bool>,
     has_ended: AtomicBool,
@@ -154,6 +155,11 @@ impl Heartbeats {
     /// The client has named itself.
     pub fn set_client(&self, name: &str, client_id: &str) {
         *locked(&self.habit) = Habit::of(name, client_id);
+        self.has_name.store(!name.is_empty(), Relaxed);
+    }
+    /// Whether nothing tells which client this is. Its heartbeats are never held.
+    pub fn is_anonymous(&self) -> bool {
+        !self.has_name.load(Relaxed) && self.habit() == Habit::Stops
     }
     fn habit(&self) -> Habit {
         *locked(&self.habit)

@@ -1,7 +1,8 @@
 //! Answers group requests through a node of Baton.
 
 use super::{
-    Denied, GroupFuture, GroupRequest, GroupService, TopicsFuture,
+    Denied, GroupFuture, GroupRequest, GroupService, ListFuture, TopicsFuture,
+    admin::listed,
     held::{Departures, Heartbeats, ImpatientMembers},
     lane::{LaneError, stays_upstream},
     lanes::Lanes,
@@ -123,7 +124,7 @@ impl NodeGroups {
         self.node.request(request(group.into(), command), REBALANCE_TIMEOUT).await
     }
 
-    async fn answer(&self, request: GroupRequest) -> Result<Vec<u8>, DecodeError> {
+    pub(super) async fn answer(&self, request: GroupRequest) -> Result<Vec<u8>, DecodeError> {
         let GroupRequest { header, body, broker, upstream_groups, .. } = request;
         let version = header.version;
         let caller = Caller {
@@ -211,14 +212,30 @@ impl GroupService for NodeGroups {
         self.node.leader(&group.into())
     }
 
-    fn connection_ended(&self, heartbeats: &Heartbeats) {
+    fn connection_ended(&self, heartbeats: &Heartbeats, broker: Option<i32>) {
         for (group, member, silent_for) in heartbeats.members() {
+            if broker.is_some() {
+                self.forward_end(&group, &member, silent_for);
+            }
             self.node.connection_ended(group, member, silent_for);
         }
     }
 
     fn respond(&self, request: GroupRequest) -> GroupFuture<'_> {
-        Box::pin(self.answer(request))
+        match request.broker {
+            Some(_) => Box::pin(self.answer_at_broker(request)),
+            None => Box::pin(self.answer(request)),
+        }
+    }
+
+    fn forwards(&self) -> bool {
+        self.node.has_gateway_calls()
+    }
+
+    fn all_groups(&self) -> ListFuture<'_> {
+        Box::pin(async {
+            Some(self.node.list_groups().await.ok()?.into_iter().map(listed).collect())
+        })
     }
 
     fn hides(&self, key: i16) -> bool {

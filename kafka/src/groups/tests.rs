@@ -1,5 +1,6 @@
 //! Group requests to a real node, in front of a small upstream that stores offsets.
 
+mod anonymous;
 mod brokers;
 mod commits;
 mod edges;
@@ -21,7 +22,9 @@ use baton_coordinator::{
 use baton_node::{Node, NodeConfig};
 use baton_raft::RaftConfig;
 use baton_storage::SimDisk;
+use futures_util::future::try_join_all;
 use std::{
+    collections::BTreeMap,
     net::{IpAddr, Ipv4Addr},
     pin::pin,
     sync::Arc,
@@ -38,35 +41,51 @@ async fn start() -> (NodeGroups, Arc<FakeUpstream>) {
 
 /// `--upstream` names these addresses too, before that of the upstream.
 async fn start_behind(others: &[String]) -> (NodeGroups, Arc<FakeUpstream>) {
+    let (mut groups, upstream) = start_nodes(1, others).await;
+    (groups.remove(0), upstream)
+}
+
+async fn start_nodes(count: u64, others: &[String]) -> (Vec<NodeGroups>, Arc<FakeUpstream>) {
     let (upstream, _) = FakeUpstream::start(None).await;
-    let address = {
-        let free = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        free.local_addr().expect("bound").to_string()
-    };
+    let mut free = Vec::new();
+    for node in 1..=count {
+        free.push((node, TcpListener::bind("127.0.0.1:0").await.expect("a free port")));
+    }
+    let address = |listener: TcpListener| listener.local_addr().expect("bound").to_string();
+    let peers: BTreeMap<_, _> = free.into_iter().map(|(node, l)| (node, address(l))).collect();
     let mut limits = Limits { external_offsets: true, ..Limits::default() };
     (limits.classic.initial_rebalance_delay_ms, limits.classic.session_timeout_min_ms) = (0, 1);
-    let config = NodeConfig {
-        node: 1,
-        peers: [(1, address.clone())].into(),
-        shards: 1,
-        directory: Node::random_id(),
-        segment_bytes: 1 << 20,
-        raft: RaftConfig { listen: address, secret: b"secret".to_vec(), ..RaftConfig::default() },
-        limits,
-        ..NodeConfig::default()
-    };
-    let node = Node::start(config, SimDisk::new(), SimDisk::new()).await.expect("started");
-    while node.ready().is_err() || node.leading_term(&"g".into()).await.is_none() {
-        sleep(Duration::from_millis(20)).await;
+    let started = peers.iter().map(|(node, address)| {
+        let (listen, secret) = (address.clone(), b"secret".to_vec());
+        let config = NodeConfig {
+            node: *node,
+            peers: peers.clone(),
+            shards: 1,
+            directory: Node::random_id(),
+            segment_bytes: 1 << 20,
+            raft: RaftConfig { listen, secret, ..RaftConfig::default() },
+            limits: limits.clone(),
+            ..NodeConfig::default()
+        };
+        Node::start(config, SimDisk::new(), SimDisk::new())
+    });
+    let nodes = try_join_all(started).await.expect("started");
+    let group = "g".into();
+    for node in &nodes {
+        while node.ready().is_err()
+            || !node.is_led_elsewhere(&group) && node.leading_term(&group).await.is_none()
+        {
+            sleep(Duration::from_millis(20)).await;
+        }
+        node.feature_level_above(1).await;
     }
-    node.feature_level_above(1).await;
     let id = Node::random_id();
     let follow =
         MetaCommand::FollowTopic { name: TOPIC.into(), partitions: 2, id, others: Vec::new() };
-    node.change_metadata(follow).await.expect("followed");
+    nodes[0].change_metadata(follow).await.expect("followed");
     let bootstrap = [others, &[format!("127.0.0.1:{}", upstream.port)]].concat();
     let config = UpstreamConfig { bootstrap, ..Default::default() };
-    (NodeGroups::new(node, 1, config), upstream)
+    (nodes.into_iter().map(|node| NodeGroups::new(node, 1, config.clone())).collect(), upstream)
 }
 
 async fn call<R: Request>(groups: &NodeGroups, version: i16, request: &R) -> R::Response {
@@ -339,7 +358,7 @@ async fn a_classic_member_joins_syncs_commits_and_leaves() {
     assert_eq!((&*described.group_state, &*described.protocol_data), ("Stable", "range"));
     assert_eq!(described.members[0].client_id, "test");
     let listed = call(&groups, 5, &ListGroupsRequest::default()).await.groups;
-    assert_eq!((&*listed[0].group_id, &*listed[0].group_type), ("g", "Classic"));
+    assert_eq!((&*listed[0].group_id, &*listed[0].group_type), ("g", "classic"));
 
     let leave = LeaveGroupRequest { group_id: "g".into(), member_id, ..Default::default() };
     assert_eq!(call(&groups, 1, &leave).await.error_code, 0);

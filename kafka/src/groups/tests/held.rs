@@ -91,7 +91,7 @@ async fn a_member_that_closes_its_connections_returns_and_is_not_held() {
     for _ in 0..2 {
         let connection = Connection::open(&groups, epoch).await;
         connection.hold_and_interrupt(true).await;
-        groups.connection_ended(&connection.heartbeats);
+        groups.connection_ended(&connection.heartbeats, None);
     }
     assert_eq!(count_requests(&groups)[0], 2, "the leader holds neither of them");
     let response = Connection::open(&groups, epoch).await.send().await;

@@ -1,0 +1,71 @@
+//! Clients that see only the brokers of the upstream, and no nodes of Baton.
+//!
+//! Most clients accept only a listed broker as coordinator, so Metadata lists the nodes. That harms
+//! some: kafkajs sends heartbeats for each broker without partitions, even while its handler hangs.
+//! Such clients do not name themselves (KIP-511), and use versions from before Kafka 2.4. Baton
+//! never holds their heartbeats, so they lose nothing if a broker is their coordinator and its
+//! listener forwards their requests.
+//!
+//! Each connection decides by itself, because nothing shows which ones belong to one client.
+
+use super::{Requests, Session};
+use crate::{
+    codec::{Message, RequestHeader, api, encode, messages::*},
+    find_coordinator::{COORDINATOR_NOT_AVAILABLE, coordinating_broker},
+    frames::ConnectionError,
+    upstream::Upstream,
+};
+use std::borrow::Cow;
+use tokio::io::AsyncRead;
+
+impl Session<'_> {
+    /// Whether the response to this request is for a client that knows no nodes.
+    pub(super) fn hides_nodes(&self, key: i16, version: i16) -> bool {
+        matches!(key, api::METADATA | api::FIND_COORDINATOR | api::LIST_GROUPS)
+            && version < first_flexible(key)
+            && self.heartbeats.is_anonymous()
+            && self.gateway.groups.forwards()
+    }
+
+    /// The brokers that the client may learn from the response to this request.
+    pub(super) fn brokers<'a>(
+        &self,
+        key: i16,
+        version: i16,
+        upstream: &'a Upstream,
+    ) -> Cow<'a, [MetadataResponseBroker]> {
+        let key = if self.hides_nodes(key, version) { api::DESCRIBE_CLUSTER } else { key };
+        self.entry.brokers(key, upstream)
+    }
+}
+
+impl<R: AsyncRead + Unpin> Requests<'_, R> {
+    /// Moves Baton's groups from the lists of the nodes to those of the coordinating brokers.
+    pub(super) async fn list_at_brokers(
+        &mut self,
+        header: &RequestHeader,
+        response: Vec<u8>,
+    ) -> Result<Vec<u8>, ConnectionError> {
+        let (session, version) = (self.session, header.version);
+        if header.key != api::LIST_GROUPS || !session.hides_nodes(header.key, version) {
+            return Ok(response);
+        }
+        let Some(broker) = session.broker else {
+            return Ok(encode(&ListGroupsResponse::default(), version));
+        };
+        let mut list = ListGroupsResponse::decode(&response, version)?;
+        match session.gateway.groups.all_groups().await {
+            Some(groups) => {
+                let upstream = session.gateway.upstream();
+                let brokers = session.brokers(header.key, version, &upstream);
+                let ids = brokers.iter().map(|b| b.node_id).collect();
+                let groups = groups.into_iter();
+                list.groups.extend(
+                    groups.filter(|g| coordinating_broker(&g.group_id, &ids) == Some(broker)),
+                );
+            }
+            None => list.error_code = COORDINATOR_NOT_AVAILABLE,
+        }
+        Ok(encode(&list, version))
+    }
+}
