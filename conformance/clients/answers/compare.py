@@ -19,9 +19,10 @@ import wire
 from groups import RETRIABLE, TOPIC, Cluster, Group
 from wire import Message
 
-STATES = ["unknown", "empty", "classic", "consumer"]
+STATES = ["unknown", "empty", "classic", "consumer", "streams", "share", "configured"]
 # The states in which the fields of a request get their edge values.
 APIS = {
+    "ListGroups": ["classic", "consumer"],
     "FindCoordinator": ["unknown"],
     "JoinGroup": ["unknown"],
     "SyncGroup": ["classic"],
@@ -35,16 +36,30 @@ APIS = {
     "DescribeGroups": ["classic"],
     "ConsumerGroupDescribe": ["consumer"],
     "DeleteGroups": ["empty"],
+    "DescribeConfigs": ["configured"],
+    "AlterConfigs": ["unknown"],
+    "IncrementalAlterConfigs": ["unknown"],
+    "ListConfigResources": ["configured"],
+    "ShareGroupHeartbeat": ["unknown", "share"],
+    "ShareGroupDescribe": ["share"],
+    "DescribeShareGroupOffsets": ["share"],
+    "AlterShareGroupOffsets": ["unknown"],
+    "DeleteShareGroupOffsets": ["share"],
+    "StreamsGroupHeartbeat": ["unknown", "streams"],
+    "StreamsGroupDescribe": ["streams"],
 }
+# Its function `versions` lists the requests that Baton answers itself.
+SERVICE = Path(__file__).parents[3] / "kafka/src/groups/service.rs"
 GROUP_FIELDS = {"GroupId", "Groups", "GroupIds", "GroupsNames"}
 # Addresses, texts for people, and numbers that each coordinator chooses for itself.
-IGNORED = {"ErrorMessage", "Host", "Port", "NodeId", "HeartbeatIntervalMs"}
+IGNORED = {"ErrorMessage", "StatusDetail", "Host", "Port", "NodeId", "HeartbeatIntervalMs"}
 IGNORED |= {"MemberEpoch", "GroupEpoch", "AssignmentEpoch"}
 LONG = "long"
 EDGES: dict[str, list[Any]] = {
     "bool": [True, False],
     "int8": [-1, 127],
     "int16": [-1],
+    "uint16": [0, 2**16 - 1],
     "int32": [-2, -1, 0, 2**31 - 1],
     "int64": [-2, -1, 0, 2**63 - 1],
     "uuid": [0, 99],
@@ -61,6 +76,7 @@ class Case(NamedTuple):
     state: str
     path: FieldPath = ()
     value: Any = None
+    is_anonymous: bool = False
 
     def title(self) -> str:
         field = ".".join(step for step in self.path if isinstance(step, str))
@@ -83,7 +99,8 @@ def edges(parent: Message, version: int) -> Iterator[tuple[FieldPath, Any]]:
         values = [[], TWICE] if kind.startswith("[]") else EDGES.get(kind, [])
         yield from (((name,), value) for value in values)
         if "fields" in field:
-            yield from (((name, 0, *path), value) for path, value in edges(field, version))
+            item = (name, 0) if kind.startswith("[]") else (name,)
+            yield from (((*item, *path), value) for path, value in edges(field, version))
         elif kind.startswith("[]"):
             yield from (((name, 0), value) for value in EDGES[kind[2:]])
 
@@ -93,6 +110,7 @@ def cases(messages: dict[str, Message], apis: list[str]) -> Iterator[Case]:
         request = messages[f"{api}Request"]
         for version in wire.versions(request["validVersions"]):
             yield from (Case(api, version, state) for state in STATES)
+            yield from (Case(api, version, state, is_anonymous=True) for state in APIS[api])
             for state in APIS[api]:
                 yield from (Case(api, version, state, *edge) for edge in edges(request, version))
 
@@ -102,17 +120,19 @@ def other_name(value: str, group: str) -> str:
     return value and f"{value}-{group}".ljust(300 if value == LONG else 0, "x")
 
 
-def changed(request: Message, case: Case, group: str) -> Message:
-    """The request with the edge value."""
+def changed(request: Message, case: Case, group: str) -> Message | None:
+    """The request with the edge value. `None`: it lacks the list or struct with this field."""
     request = parent = copy.deepcopy(request)
     for step in case.path[:-1]:
         if isinstance(step, int) and not parent:
-            return request
+            return None
         parent = parent[step] if isinstance(step, int) else parent.setdefault(step, [])
+        if parent is None:
+            return None
     for last in case.path[-1:]:
         value = case.value
         if value == TWICE:
-            value = 2 * parent.get(last, [])
+            value = 2 * (parent.get(last) or [])
         elif isinstance(value, str):
             value = other_name(value, group)
         parent[slice(0, 1) if last == 0 else last] = [value] if last == 0 else value
@@ -134,10 +154,13 @@ def comparable(value: Any) -> Any:
 
 
 def answer(cluster: Cluster, case: Case, patience_s: int) -> Any:
-    group = Group(cluster, case.state)
+    group = Group(cluster, case.state, is_anonymous=case.is_anonymous)
     if case.api == "TxnOffsetCommit":
         group.begin_transaction()
     request = changed(group.request(case.api), case, group.name)
+    if request is None:
+        group.connection.close()
+        return None
     if case.changes_group_id():
         # The request goes to the coordinator of the other group.
         group.connection.close()
@@ -146,40 +169,52 @@ def answer(cluster: Cluster, case: Case, patience_s: int) -> Any:
     with group.connection as connection:
         connection.settimeout(patience_s)
         try:
-            return comparable(group.call(case.api, case.version, request))
+            if case.api == "ListGroups":
+                return comparable(group.listed(case.version, request))
+            response = group.call(case.api, case.version, request)
+            if resources := response.get("ConfigResources"):
+                resources[:] = [r for r in resources if r["ResourceName"] == group.name]
+            return comparable(response)
         except TimeoutError:
             return "waits"
         except OSError:
             return "closed"
 
 
-def difference(kafka: Any, baton: Any, path: str = "") -> str:
-    """The first field that differs. Empty if there is none."""
+def differences(kafka: Any, baton: Any, path: str = "response") -> Iterator[str]:
+    """The fields that differ. Beside different error codes, no other field counts."""
     if isinstance(kafka, dict) and isinstance(baton, dict):
-        names = sorted(kafka | baton, key=lambda name: name != "ErrorCode")
-        found = (difference(kafka.get(name, 0), baton.get(name, 0), name) for name in names)
+        has_same_code = kafka.get("ErrorCode", 0) == baton.get("ErrorCode", 0)
+        for name in kafka | baton if has_same_code else ["ErrorCode"]:
+            yield from differences(kafka.get(name, 0), baton.get(name, 0), name)
     elif isinstance(kafka, list) and isinstance(baton, list) and len(kafka) == len(baton):
-        found = (difference(k, b, path) for k, b in zip(kafka, baton, strict=True))
-    else:
+        for items in zip(kafka, baton, strict=True):
+            yield from differences(*items, path)
+    elif kafka != baton:
         short = [
             len(v) if isinstance(v, list) else "answers" if isinstance(v, dict) else v
             for v in (kafka, baton)
         ]
-        return "" if kafka == baton else f"{path or 'response'} {short[0]!r:.30}/{short[1]!r:.30}"
-    return next(filter(None, found), "")
+        yield f"{path} {short[0]!r:.30}/{short[1]!r:.30}"
 
 
-def compare(kafka: Cluster, baton: Cluster, case: Case) -> str:
+def compare(kafka: Cluster, baton: Cluster, case: Case) -> set[str]:
     """Retries with more patience what a busy machine can cause."""
     for patience_s in (2, 5, 10):
-        found = difference(answer(kafka, case, patience_s), answer(baton, case, patience_s))
-        if not re.search(r"\b(waits|" + "|".join(map(str, RETRIABLE)) + r")\b", found):
+        expected = answer(kafka, case, patience_s)
+        if expected is None:
+            return set()
+        found = set(differences(expected, answer(baton, case, patience_s)))
+        if not re.search(r"\b(waits|" + "|".join(map(str, RETRIABLE)) + r")\b", str(found)):
             break
     return found
 
 
 def main(kafka_address: str, baton_address: str, jar: str, *apis: str) -> bool:
     messages = wire.load(jar)
+    answered = re.findall(r"\(api::(\w+), ", SERVICE.read_text())
+    missing = {name.title().replace("_", "") for name in answered} - set(APIS)
+    assert answered and not missing, f"Baton answers requests that are not compared: {missing}"
     addresses = (address.rsplit(":", 1) for address in (kafka_address, baton_address))
     kafka, baton = (Cluster((host, int(port)), messages) for host, port in addresses)
     topic = {"Name": TOPIC, "NumPartitions": 1, "ReplicationFactor": 1}
@@ -199,13 +234,13 @@ def main(kafka_address: str, baton_address: str, jar: str, *apis: str) -> bool:
     lines = Path(__file__).with_name("known.txt").read_text().splitlines()
     known = [re.compile(line) for line in lines if line and not line.startswith("#")]
     unexplained = defaultdict(list)
-    for case, result in zip(others + shared, results, strict=True):
-        line = f"{case.title()}: {result}"
-        if result and not any(pattern.fullmatch(line) for pattern in known):
-            unexplained[line].append(case.version)
+    for case, found in zip(others + shared, results, strict=True):
+        for line in (f"{case.title()}: {difference}" for difference in sorted(found)):
+            if not any(pattern.fullmatch(line) for pattern in known):
+                unexplained[line].append(case.version)
     for line, versions in unexplained.items():
         print(line, "in versions", *versions)
-    different, failed = sum(map(bool, results)), sum(map(len, unexplained.values()))
+    different, failed = sum(map(len, results)), sum(map(len, unexplained.values()))
     print(f"{len(every)} cases: {different - failed} known differences, {failed} others")
     return not unexplained
 

@@ -14,6 +14,14 @@ SUBSCRIPTION = struct.pack(">hih5si", 0, 1, 5, TOPIC.encode(), -1)
 ASSIGNMENT = struct.pack(">hii", 0, 0, -1)
 # The coordinator is loading, unavailable or elsewhere, or a transaction is just beginning.
 RETRIABLE = (14, 15, 16, 51)
+GROUP_RESOURCE = 32
+SETTING = {"Name": "consumer.session.timeout.ms", "Value": "50000"}
+# The heartbeat of each kind of group, and the field of its response that has the assignment.
+HEARTBEATS = {
+    "consumer": ("ConsumerGroupHeartbeat", "Assignment"),
+    "share": ("ShareGroupHeartbeat", "Assignment"),
+    "streams": ("StreamsGroupHeartbeat", "ActiveTasks"),
+}
 
 
 @dataclass
@@ -30,32 +38,64 @@ class Cluster:
 
 
 class Group:
-    """A group that is `unknown`, `empty`, `classic` or `consumer`. The last three have an offset."""
+    """A group that is `unknown`, `configured`, `empty`, `classic`, `consumer`, `streams` or `share`.
 
-    def __init__(self, cluster: Cluster, state: str, name: str | None = None) -> None:
+    Those from `empty` to `streams` have an offset. An anonymous client uses a broker as coordinator.
+    """
+
+    def __init__(
+        self, cluster: Cluster, state: str, name: str | None = None, is_anonymous: bool = False
+    ) -> None:
         self.cluster, self.member, self.epoch = cluster, "", -1
         self.name = f"g{uuid.uuid4().hex}" if name is None else name
         self.producer: Message = {}
-        while (found := cluster.call("FindCoordinator", 2, {"Key": self.name}))["ErrorCode"]:
+        version = 2 if is_anonymous else 3
+        while (found := cluster.call("FindCoordinator", version, {"Key": self.name}))["ErrorCode"]:
             time.sleep(0.1)
         self.connection = socket.create_connection((found["Host"], found["Port"]), 60)
         if state == "classic":
             joined = self.until_done("JoinGroup", 3)
             self.member, self.epoch = joined["MemberId"], joined["GenerationId"]
             self.until_done("SyncGroup", 3)
-        if state == "consumer":
-            self._join_as_consumer()
-        if state != "unknown":
+        if state == "streams":
+            for delay in ("initial.rebalance.delay", "assignment.interval"):
+                self._configure({"Name": f"streams.{delay}.ms", "Value": "0"})
+        if state in HEARTBEATS:
+            self._join(*HEARTBEATS[state])
+        if state == "configured":
+            self._configure(SETTING)
+        if state not in ("unknown", "configured", "share"):
             self.until_done("OffsetCommit", 9)
 
-    def _join_as_consumer(self) -> None:
+    def _join(self, api: str, field: str) -> None:
         self.member, self.epoch = str(uuid.uuid4()), 0
         while True:
-            response = self.until_done("ConsumerGroupHeartbeat", 1)
+            response = self.until_done(api, 1)
             self.epoch = response["MemberEpoch"]
-            if (response["Assignment"] or {}).get("TopicPartitions"):
+            if response[field] and response[field] != {"TopicPartitions": []}:
                 return
             time.sleep(0.05)
+
+    def _configure(self, setting: Message) -> None:
+        request = self._about(setting)
+        self.call("IncrementalAlterConfigs", 1, request)
+        while repr(setting["Value"]) not in repr(self.call("DescribeConfigs", 4, request)):
+            time.sleep(0.05)
+
+    def _about(self, setting: Message) -> Message:
+        """A request that changes or describes a setting of the group."""
+        resource = {"ResourceType": GROUP_RESOURCE, "ResourceName": self.name}
+        resource |= {"ConfigurationKeys": [setting["Name"]], "Configs": [setting]}
+        return {"Resources": [resource]}
+
+    def listed(self, version: int, request: Message) -> Message:
+        """This group in the lists of all brokers, which a client of the same age knows."""
+        metadata = self.cluster.call("Metadata", 8 if version < 3 else 12, {"Topics": []})
+        addresses = ((broker["Host"], broker["Port"]) for broker in metadata["Brokers"])
+        brokers = (Cluster(address, self.cluster.messages) for address in addresses)
+        lists = [broker.call("ListGroups", version, request) for broker in brokers]
+        groups = [g for one in lists for g in one["Groups"] if g["GroupId"] == self.name]
+        return {"ErrorCode": max(one["ErrorCode"] for one in lists), "Groups": groups}
 
     def begin_transaction(self) -> None:
         """Gives the group a producer whose transaction includes it."""
@@ -92,6 +132,7 @@ class Group:
         owned = [topic | {"Partitions": [0]}] if self.epoch > 0 else []
         heartbeat = {"SubscribedTopicNames": [TOPIC], "TopicPartitions": owned}
         heartbeat |= {"MemberId": self.member or "new", "MemberEpoch": max(self.epoch, 0)}
+        share_topic = {"TopicName": TOPIC, "Partitions": [0]}
         strategies = [{"Name": "range", "Metadata": SUBSCRIPTION}]
         own: dict[str, Message] = {
             "JoinGroup": protocol | timeouts | {"Protocols": strategies},
@@ -105,6 +146,28 @@ class Group:
             "DeleteGroups": {"GroupsNames": [self.name]},
             "FindCoordinator": {"Key": self.name, "CoordinatorKeys": [self.name]},
             "ConsumerGroupHeartbeat": timeouts | heartbeat,
-            "ConsumerGroupDescribe": {"GroupIds": [self.name]},
+            "ShareGroupHeartbeat": heartbeat,
+            "StreamsGroupHeartbeat": timeouts | heartbeat | self._streams_heartbeat(),
+            "DescribeShareGroupOffsets": {"Groups": [member | {"Topics": [share_topic]}]},
+            "AlterShareGroupOffsets": {"Topics": [share_topic | {"Partitions": [offset]}]},
+            "DeleteShareGroupOffsets": {"Topics": [share_topic]},
+            "ListConfigResources": {"ResourceTypes": [GROUP_RESOURCE]},
         }
-        return member | own.get(api, {})
+        return member | {"GroupIds": [self.name]} | self._about(SETTING) | own.get(api, {})
+
+    def _streams_heartbeat(self) -> Message:
+        tasks = [{"SubtopologyId": "0", "Partitions": [0]}] if self.epoch > 0 else []
+        offsets = [{"SubtopologyId": "0", "Partition": 0, "Offset": 5}]
+        subtopology = {"SubtopologyId": "0", "SourceTopics": [TOPIC]}
+        subtopology |= {"CopartitionGroups": [{"SourceTopics": [0]}]}
+        return {
+            "Topology": None if self.epoch > 0 else {"Subtopologies": [subtopology]},
+            "ActiveTasks": tasks,
+            "StandbyTasks": [],
+            "WarmupTasks": [],
+            "ProcessId": "process",
+            "UserEndpoint": {"Host": "host", "Port": 1},
+            "ClientTags": [{"Key": "key", "Value": "value"}],
+            "TaskOffsets": offsets,
+            "TaskEndOffsets": offsets,
+        }

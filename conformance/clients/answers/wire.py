@@ -72,6 +72,8 @@ class Codec:
         if kind in SIZES:
             return int(value).to_bytes(SIZES[kind], "big", signed=value < 0)
         if kind[0].isupper():
+            if kind == field["type"] and "nullableVersions" in field:
+                return b"\xff" if value is None else b"\1" + self.write_struct(field, value)
             return self.write_struct(field, value)
         content = value.encode() if isinstance(value, str) else value
         length = -1 if value is None else len(content)

@@ -39,10 +39,10 @@ impl NodeGroups {
     ) -> DescribeConfigsResponse {
         let metadata = self.node.metadata();
         let results = request.resources.into_iter().map(|r| {
-            if let Err(e) = caller.check(&r.resource_name) {
+            if let Err((error_code, message)) = check_group(caller, &r.resource_name) {
                 return DescribeConfigsResponseDescribeConfigsResult {
-                    error_code: e.code(),
-                    error_message: Some(e.to_string()),
+                    error_code,
+                    error_message: Some(message),
                     resource_type: r.resource_type,
                     resource_name: r.resource_name,
                     ..Default::default()
@@ -55,8 +55,8 @@ impl NodeGroups {
                 ..metadata.config_of(&group)
             };
             let is_asked = |s: &Setting| match &r.configuration_keys {
-                Some(keys) => keys.iter().any(|key| key == s.name()),
-                None => true,
+                Some(keys) if !keys.is_empty() => keys.iter().any(|key| key == s.name()),
+                _ => true,
             };
             let configs = self.settings().filter(is_asked).map(|s| {
                 let is_changed = changed.is_some_and(|c| c.contains_key(&s));
@@ -88,7 +88,7 @@ impl NodeGroups {
         let mut responses = Vec::new();
         for r in request.resources {
             let settings = r.configs.iter().map(|c| match c.config_operation {
-                SET => self.setting(&c.name, c.value.as_deref()),
+                SET => self.new_value(&c.name, c.value.as_deref()),
                 DELETE => self.setting(&c.name, None),
                 _ => Err((INVALID_REQUEST.code, format!("{} is not a list", c.name))),
             });
@@ -114,7 +114,7 @@ impl NodeGroups {
         let mut responses = Vec::new();
         for r in request.resources {
             let others = self.settings().map(|s| Ok((s, None)));
-            let named = r.configs.iter().map(|c| self.setting(&c.name, c.value.as_deref()));
+            let named = r.configs.iter().map(|c| self.new_value(&c.name, c.value.as_deref()));
             let (error_code, error_message) = self
                 .alter_group(
                     caller,
@@ -141,7 +141,7 @@ impl NodeGroups {
         validate_only: bool,
     ) -> (i16, Option<String>) {
         let change = async {
-            caller.check(group).map_err(|e| (e.code(), e.to_string()))?;
+            check_group(caller, group)?;
             let command = MetaCommand::SetGroupConfig { group: group.into(), settings: settings? };
             if validate_only {
                 let mut copy = (*self.node.metadata()).clone();
@@ -180,6 +180,15 @@ impl NodeGroups {
         Setting::all().filter(move |s| s.is_known_at(level))
     }
 
+    fn new_value(
+        &self,
+        name: &str,
+        value: Option<&str>,
+    ) -> Result<(Setting, Option<u64>), Refused> {
+        let message = || format!("{name} has no value: delete a setting to reset it");
+        self.setting(name, Some(value.ok_or_else(|| (INVALID_REQUEST.code, message()))?))
+    }
+
     /// `value`: `None` resets the setting to its default.
     fn setting(&self, name: &str, value: Option<&str>) -> Result<(Setting, Option<u64>), Refused> {
         let known = self.settings().find(|s| s.name() == name).ok_or_else(|| {
@@ -199,6 +208,14 @@ impl NodeGroups {
             v.trim().parse().map_err(|_| (INVALID_CONFIG, format!("{name}: {v} is not a number")))
         });
         Ok((known, value.transpose()?))
+    }
+}
+
+fn check_group(caller: &Caller, group: &str) -> Result<(), Refused> {
+    caller.check(group).map_err(|e| (e.code(), e.to_string()))?;
+    match group.is_empty() {
+        true => Err((INVALID_REQUEST.code, "the group id is empty".into())),
+        false => Ok(()),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::{
     MissingTopics,
+    member_requests::INVALID_GROUP_ID,
     service::{Caller, NodeGroups, UNEXPECTED, error_code},
 };
 use crate::{
@@ -127,6 +128,9 @@ impl NodeGroups {
         let mut groups = Vec::new();
         for group_id in request.group_ids {
             let described = match caller.check(&group_id) {
+                Ok(()) if group_id.is_empty() => {
+                    Err((INVALID_GROUP_ID, "the group id is empty".into()))
+                }
                 Ok(()) => self.streams_view(&group_id).await,
                 Err(e) => Err((e.code(), e.to_string())),
             };

@@ -14,6 +14,7 @@ use crate::codec::messages::{
     StreamsGroupHeartbeatResponseStatus as Status, StreamsGroupHeartbeatResponseTaskIds as TaskIds,
     StreamsGroupHeartbeatResponseTopicPartition as TopicPartition,
 };
+use crate::groups::service::shortened;
 use baton_coordinator::{
     command::{ConsumerHeartbeat, ConsumerView, EndpointView, StreamsHeartbeat, kafka_errors::*},
     types::{ids::*, state::ClientInfo, streams::*},
@@ -61,7 +62,7 @@ pub fn command(
         member,
         epoch: h.member_epoch,
         instance_id: caller.instance(h.instance_id),
-        rack: h.rack_id,
+        rack: h.rack_id.as_deref().map(shortened),
         rebalance_timeout_ms: h.rebalance_timeout_ms,
         client: ClientInfo { id: caller.client_id.clone(), host: caller.host.clone() },
         streams: Some(Box::new(streams)),
