@@ -73,9 +73,9 @@ impl Baton {
         Self { cluster, port, addresses: addresses.join(",") }
     }
 
-    /// The listener of the broker with the id 1 at the first node.
+    /// The address that clients learn for the broker with the id 1, which is at the second node.
     pub fn broker_address(&self) -> String {
-        format!("127.0.0.1:{}", self.port + 2)
+        format!("127.0.0.1:{}", self.port + 101 + 2)
     }
 
     /// Kills each node in turn, and starts it again after `while_down`.

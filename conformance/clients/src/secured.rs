@@ -81,7 +81,7 @@ pub fn run(version: &str, port: u16) -> Result<()> {
             kafka_address = &with_tls;
         }
         let env: Vec<_> = env.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        let baton = Baton::start_with(kafka.address, &env);
+        let baton = Baton::start_at(kafka.address, &target_dir().join("debug"), port + 8, &env);
         let args = [&["compare", kafka_address, &baton.addresses], protocols].concat();
         execute(&args, login, &certificates)?;
         baton.delete_files();

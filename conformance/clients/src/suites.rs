@@ -23,6 +23,8 @@ struct Suite {
     /// or take minutes.
     skipped: &'static [&'static str],
     env: &'static [(&'static str, &'static str)],
+    /// The tests expect broker 1 at their address, so they use its address at Baton.
+    is_at_broker: bool,
     /// The beginnings of the names of tests and subtests that hit a limit in `docs/kafka.md`.
     limits: &'static [&'static str],
 }
@@ -38,6 +40,7 @@ const SUITES: [Suite; 2] = [
             ("KGO_TEST_RECORDS", "1000"),
             ("KGO_TEST_MAX_TOPIC_PARTS", "7"),
         ],
+        is_at_broker: false,
         // It expects partitions of an internal topic.
         limits: &["Test848RegexBrokerResolves"],
     },
@@ -55,16 +58,8 @@ const SUITES: [Suite; 2] = [
             "NetworkAddress",
         ],
         env: &[("KAFKA_VERSION", DEFAULT_VERSION), ("KAFKA_SKIP_NETTEST", "1")],
-        // They expect exactly one broker: at the bootstrap address, and coordinating every group.
-        limits: &[
-            "TestDialer/",
-            "TestConn/test_list_brokers",
-            "TestConn/test_list_groups",
-            "TestConn/test_retrieve_controller",
-            "TestConn/the_connection_advertises_the_broker",
-            "TestConn/test_fetch_and_commit_offset",
-            "TestConn/test_heartbeat_once_group",
-        ],
+        is_at_broker: true,
+        limits: &[],
     },
 ];
 
@@ -171,7 +166,9 @@ pub fn run(name: &str, port: u16) -> Result<()> {
         ensure!(direct.len() > selection / 2, "only {} tests pass at Kafka", direct.len());
         let kafka = Kafka::start(DEFAULT_VERSION, port, &[])?;
         let baton = Baton::start_build(kafka.address, None, port + 8);
-        let tests = Tests::build(suite, baton.addresses.split(',').next().unwrap_or_default())?;
+        let (broker, node) = (baton.broker_address(), baton.addresses.split(',').next());
+        let address = node.filter(|_| !suite.is_at_broker).unwrap_or(&broker);
+        let tests = Tests::build(suite, address)?;
         let mut failed = &direct - &tests.run(&direct)?;
         let (client, directly, at_once) = (suite.client, direct.len(), direct.len() - failed.len());
         println!("{client}: {directly} tests and subtests pass directly, {at_once} through Baton");
