@@ -64,6 +64,9 @@ RIGHTS = {
 # Ways to log in with a password. The other users have SCRAM-SHA-256.
 MECHANISMS = {"admin": "PLAIN", "no-topic": "PLAIN", "owner": "SCRAM-SHA-512"}
 
+# Only a failure waits this long. On a busy machine, all logins together take more than 30 s.
+PATIENCE_S = 120
+
 LOGIN = os.environ.get("LOGIN", "password")
 FILES = os.environ.get("CERTIFICATES")
 
@@ -161,7 +164,7 @@ def read(address, group, user, protocol, topic="orders", count=6, password="secr
     consumer = Consumer({**settings, "error_cb": note})
     try:
         consumer.subscribe([topic])
-        values, end = [], time.monotonic() + 30
+        values, end = [], time.monotonic() + PATIENCE_S
         while len(values) < count:
             message = consumer.poll(0.1)
             if message and message.error():
@@ -183,13 +186,13 @@ def read(address, group, user, protocol, topic="orders", count=6, password="secr
 
 def copy(address, user, transaction, consumer, values):
     producer = Producer(config(address, user, transactional_id=transaction))
-    producer.init_transactions(30)
+    producer.init_transactions(PATIENCE_S)
     producer.begin_transaction()
     for value in values:
         producer.produce("copy", value)
     offsets = consumer.position(consumer.assignment())
-    producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), 30)
-    producer.commit_transaction(30)
+    producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), PATIENCE_S)
+    producer.commit_transaction(PATIENCE_S)
 
 
 def offsets(address, user, group, topics):
