@@ -121,6 +121,8 @@ pub enum PeerRequest {
     HasLeft {
         shard: u16,
     },
+    /// A message for the receiver's Kafka gateway. From feature level 5 on.
+    Gateway(Vec<u8>),
     /// The receiver accepts leaderships again. Versions before 0.3 answer that they cannot read it.
     CancelDrain,
 }
@@ -139,6 +141,7 @@ pub enum PeerResponse {
     ShardsRead(BTreeMap<u16, ShardAnswer>),
     /// The term of the leader, if the sender has left the shard.
     HasLeft(Option<Term>),
+    Gateway(Vec<u8>),
 }
 
 /// Why a call to a peer failed.
@@ -310,6 +313,7 @@ pub async fn handle_peer_request(inner: &Arc<Inner>, from: NodeId, body: Vec<u8>
         PeerRequest::HasLeft { shard } => {
             PeerResponse::HasLeft(inner.term_without(shard, from).await)
         }
+        PeerRequest::Gateway(message) => inner.answer_gateway_call(message).await,
     };
     encode(level, &response)
 }

@@ -46,6 +46,7 @@ mod driver;
 mod errors;
 mod events;
 mod forward;
+mod gateway_calls;
 mod history;
 mod identity;
 mod inner;
@@ -72,6 +73,7 @@ mod stored_formats;
 mod upgrade;
 mod wall_clock;
 
+pub use baton_raft::PeerError;
 pub use budget::state_budget;
 pub use clock::Clock;
 pub use config::NodeConfig;
