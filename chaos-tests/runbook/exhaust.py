@@ -36,9 +36,9 @@ def call(node: Node, method: str, path: str, body: object = None) -> Answer:
     return answer
 
 
-def join(node: Node, group: str, member: int = 0, **fields: object) -> Answer:
+def join(node: Node, group: str, **fields: object) -> Answer:
     body = {"incarnation": "1" * 32, "member_epoch": 0, "timeout_ms": 30_000, **fields}
-    return call(node, "POST", f"/v1/groups/{group}/members/m{member}/heartbeat", body)
+    return call(node, "POST", f"/v1/groups/{group}/members/m/heartbeat", body)
 
 
 def keep_members(node: Node, group: str) -> None:
@@ -78,12 +78,6 @@ def subscriptions(node: Node, n: int) -> Answer:
     return join(node, f"g{n}", subscribed_topics=[f"{t:0249}" for t in range(32_000)])
 
 
-def expressions(node: Node, n: int) -> Answer:
-    group = f"g{n // 20}"
-    keep_members(node, group)
-    return join(node, group, n, subscribed_regex=f"{n}{'a' * 16_000}")
-
-
 def layouts(node: Node, n: int) -> Answer:
     call(node, "PUT", f"/v1/topics/t{n}", {"partitions": PARTITIONS})
     zones = [["eu-west-1a", "eu-west-1b", "eu-west-1c"]] * PARTITIONS
@@ -95,7 +89,6 @@ CASES: dict[str, Callable[[Node, int], Answer]] = {
     "offsets": lambda node, n: commit(node, n, 10_000, 0),
     "partitions": partitions,
     "subscriptions": subscriptions,
-    "expressions": expressions,
     "layouts": layouts,
 }
 

@@ -3,6 +3,7 @@
 use crate::{
     budget::{Growth, Room},
     command::*,
+    panics,
     records::*,
     replay,
     replay::Violation,
@@ -244,6 +245,18 @@ impl<'a> Draft<'a> {
     }
     fn write(&mut self, h: HistoryRecord) {
         self.add_record(Record::History(Box::new(h)));
+    }
+    /// Runs a decision. If it panics, the draft is refused like one that breaks an invariant: a client
+    /// that retries must not make every leader exit (`safety.md` 25).
+    pub fn try_decide<T: Default>(&mut self, decide: impl FnOnce(&mut Self) -> T) -> T {
+        panics::catch(|| decide(self)).unwrap_or_else(|_| {
+            self.violation = Some(Violation::Broken { what: "the decision panicked".into() });
+            T::default()
+        })
+    }
+    /// Whether the decision has changed the draft, or has left it broken.
+    pub fn is_changed(&self) -> bool {
+        !self.records.is_empty() || self.violation.is_some()
     }
     /// The result of the draft, or the violation because of which it must be refused.
     pub fn finish(self) -> Result<FinishedDraft, Violation> {

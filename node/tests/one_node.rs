@@ -249,10 +249,9 @@ async fn data_directory_of_another_cluster_is_refused() {
     let mut w = NodeHarness::start(3).await;
     w.stop(3).await;
     let mut other = NodeHarness {
-        place_shards: true,
         peers: [(3, w.peers[&3].clone())].into(),
         disks: [(3, Disks::new())].into(),
-        nodes: Default::default(),
+        ..NodeHarness::stopped(0)
     };
     let node = other.start_node(3).await.unwrap();
     eventually("the node forms a cluster of its own", async || node.ready()).await;

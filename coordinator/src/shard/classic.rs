@@ -146,7 +146,7 @@ fn run_transition(
         room: Room::UNLIMITED,
     };
     let mut draft = Draft::of(group, builder.last_token, &context);
-    let effects = dispatch(&w.group, &mut draft, volatile, w);
+    let effects = draft.try_decide(|draft| dispatch(&w.group, draft, volatile, w));
     (draft.finish().map_err(|v| v.to_string()).and_then(check_invariants), effects)
 }
 

@@ -213,7 +213,7 @@ fn decide_on_draft(
         room,
     };
     let mut draft = Draft::of(slot, builder.last_token, &context);
-    let result = decide_source(&mut draft, id, &a.command.source);
+    let result = draft.try_decide(|draft| decide_source(draft, id, &a.command.source));
     let has_old_metadata = image.revision < a.recorded_revision;
     if has_old_metadata && matches!(result, Some(Ok(_))) && draft.records.iter().any(needs_metadata)
     {
@@ -221,7 +221,7 @@ fn decide_on_draft(
     }
     let mut effects = std::mem::take(&mut draft.effects);
     a.command.without_renewal(&mut effects);
-    let has_records = !draft.records.is_empty();
+    let has_records = draft.is_changed();
     if let Some(Err(error)) = result {
         let group = draft.finish().ok().and_then(|d| d.group);
         return Outcome::Refused { error, effects, wrote: has_records, group };

@@ -256,3 +256,19 @@ fn lost_batch_keeps_the_jobs_of_other_groups() {
         "the result is applied"
     );
 }
+
+/// The token counter overflows, which panics only in a debug build.
+#[test]
+#[cfg(debug_assertions)]
+fn panic_in_a_decision_fails_only_its_request() {
+    let mut w = ShardHarness::new(&[("t", 4)]);
+    let wall_us = std::mem::replace(&mut w.now.wall_us, u64::MAX);
+    w.queue(1, "g", Command::Heartbeat(HttpMember::new("a", &["t"]).join_request()));
+    w.queue(2, "other", admin_commit("t", 0, 7));
+    w.run();
+    let refusal = w.response(Ticket(1)).unwrap().unwrap_err();
+    assert!(refusal.retriable() && refusal.to_string().contains("panicked"), "{refusal}");
+    w.response(Ticket(2)).unwrap().expect("the commit of another group");
+    w.now.wall_us = wall_us;
+    w.join(&mut HttpMember::new("a", &["t"]));
+}
