@@ -159,7 +159,12 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             match timeout(limit, self.next_request()).await {
                 Ok(next) => {
                     match next? {
-                        Some((length, key, version)) => self.handle(length, key, version).await?,
+                        Some((length, key, version)) => {
+                            if is_first {
+                                self.note_client_id(length).await?;
+                            }
+                            self.handle(length, key, version).await?;
+                        }
                         None => self.sasl_token().await?,
                     }
                     is_first = false;

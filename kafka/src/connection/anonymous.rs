@@ -40,6 +40,18 @@ impl Session<'_> {
 }
 
 impl<R: AsyncRead + Unpin> Requests<'_, R> {
+    /// Reads the client id of the first request, which has `length` bytes. aiokafka is known by its
+    /// client id, and sends no ApiVersions request on some connections.
+    pub(super) async fn note_client_id(&mut self, length: usize) -> Result<(), ConnectionError> {
+        let start = &self.client.peek(4 + length.min(1 << 10)).await?[4..];
+        if let Ok((RequestHeader { client_id: Some(id), .. }, _)) =
+            RequestHeader::read(start, i16::MAX)
+        {
+            self.session.heartbeats.set_client("", &id);
+        }
+        Ok(())
+    }
+
     /// Moves Baton's groups from the lists of the nodes to those of the coordinating brokers.
     pub(super) async fn list_at_brokers(
         &mut self,

@@ -155,7 +155,9 @@ impl Heartbeats {
     /// The client has named itself.
     pub fn set_client(&self, name: &str, client_id: &str) {
         *locked(&self.habit) = Habit::of(name, client_id);
-        self.has_name.store(!name.is_empty(), Relaxed);
+        // Older versions of Sarama send the name after other requests, or never. All connections of
+        // a client must count the same.
+        self.has_name.store(!matches!(name, "" | "sarama"), Relaxed);
     }
     /// Whether nothing tells which client this is. Its heartbeats are never held.
     pub fn is_anonymous(&self) -> bool {

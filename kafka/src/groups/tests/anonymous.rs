@@ -3,16 +3,21 @@
 use super::{classic_join, commit_request, start_nodes};
 use crate::{
     Gateway, GatewayConfig,
-    codec::messages::*,
+    codec::{Message, RequestHeader, api, messages::*},
     connection,
     entry::EntryConfig,
+    frames::{FrameReader, with_length},
     test_upstream::FakeUpstream,
     upstream::{Client, NodeAddress, UpstreamConfig, Watcher},
 };
 use baton_coordinator::types::{config::Setting, topics::MetaCommand};
 use baton_node::Node;
 use std::{sync::Arc, time::Duration};
-use tokio::{net::TcpListener, time::sleep};
+use tokio::{
+    io::{AsyncWriteExt, duplex},
+    net::TcpListener,
+    time::sleep,
+};
 
 struct Setup {
     gateway: Arc<Gateway>,
@@ -85,7 +90,8 @@ async fn a_broker_coordinates_and_lists_the_groups_of_anonymous_clients() {
     for (name, versions, expected) in [
         ("", [8, 2, 2], (1, false, 1)),
         ("", [9, 3, 3], (3, true, 0)),
-        ("sarama", [8, 2, 2], (3, true, 0)),
+        ("sarama", [8, 2, 2], (1, false, 1)),
+        ("librdkafka", [8, 2, 2], (3, true, 0)),
     ] {
         let mut client = s.connect(Some(1)).await;
         let name = ApiVersionsRequest {
@@ -106,6 +112,25 @@ async fn a_broker_coordinates_and_lists_the_groups_of_anonymous_clients() {
         );
         assert_eq!((found.error_code, seen), (0, expected), "{name:?} {versions:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn aiokafka_sees_the_nodes_without_an_api_versions_request() {
+    let s = Setup::start().await;
+    let (mut client, served) = duplex(1 << 16);
+    let client_id = Some("aiokafka-0.12.0".into());
+    let header = RequestHeader { key: api::METADATA, version: 1, correlation_id: 1, client_id };
+    let request = with_length(|out| {
+        header.write(i16::MAX, out);
+        MetadataRequest::default().encode(1, out);
+    });
+    client.write_all(&request).await.expect("sent");
+    let mut client = FrameReader::new(client);
+    let response = tokio::select! { biased;
+        end = connection::serve(&s.gateway, served, [127, 0, 0, 1].into(), None) => panic!("{end:?}"),
+        response = client.frame(1 << 16) => response.expect("answered"),
+    };
+    assert_eq!(MetadataResponse::decode(&response[4..], 1).expect("valid").brokers.len(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]
