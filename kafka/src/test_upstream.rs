@@ -220,13 +220,7 @@ impl FakeUpstream {
             api::DESCRIBE_CONFIGS if !group.settings.is_empty() => {
                 encode(group.describe_settings(), version)
             }
-            api::SHARE_GROUP_HEARTBEAT => {
-                let member_id = Some(ShareGroupHeartbeatRequest::decode(body, version)?.member_id);
-                let member_epoch = 7;
-                let response =
-                    ShareGroupHeartbeatResponse { member_id, member_epoch, ..Default::default() };
-                encode(response, version)
-            }
+            api::SHARE_GROUP_HEARTBEAT => encode(share(Message::decode(body, version)?), version),
             api::CREATE_TOPICS if self.offered.lock().expect("no panic").is_empty() => {
                 encode(self.create_topics(Message::decode(body, version)?), version)
             }
@@ -288,6 +282,11 @@ pub fn records(bytes: i32) -> FetchResponse {
 fn is_old(key: i16, version: i16) -> bool {
     (key == api::PRODUCE && !ProduceRequest::VERSIONS.contains(&version))
         || (key == api::FETCH && !FetchRequest::VERSIONS.contains(&version))
+}
+
+fn share(request: ShareGroupHeartbeatRequest) -> ShareGroupHeartbeatResponse {
+    let member_id = Some(request.member_id);
+    ShareGroupHeartbeatResponse { member_id, member_epoch: 7, ..Default::default() }
 }
 
 fn versions(offered: &[(i16, i16, i16)]) -> ApiVersionsResponse {
