@@ -176,8 +176,14 @@ class KafkaPython:
         subscribe(self.consumer, topic, listener(ConsumerRebalanceListener))
 
     async def poll(self):
-        # After a rebalance that takes longer than this, the client has no partitions.
-        records = self.consumer.poll(timeout_ms=1000)
+        from kafka.errors import KafkaConnectionError
+
+        try:
+            # After a rebalance that takes longer than this, the client has no partitions.
+            records = self.consumer.poll(timeout_ms=1000)
+        except KafkaConnectionError:
+            # The client has asked a dead server for its coordinator, and then for Metadata.
+            return []
         return [r.value for batch in records.values() for r in batch]
 
     async def commit(self):

@@ -222,6 +222,8 @@ const NOTES: &str = "\
   has joined again, `commitOffsets` fails, or does nothing and reports no error.
 - kafka-python: a member has no partitions after a rebalance that takes longer than the timeout of
   `poll`. This happens directly on Kafka too.
+- kafka-python: `poll` can raise `KafkaConnectionError` if a node or broker is down while the client
+  looks for its coordinator. Call `poll` again.
 - sarama: `Commit` reports no error if another node has become the coordinator. The next `Commit`
   sends the offsets again. If the coordinator is killed, sarama ends its session and joins again.
 - sarama and kafkajs: while a heartbeat is unanswered, sarama sends no commit and kafkajs processes
