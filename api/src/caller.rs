@@ -1,9 +1,10 @@
 //! The sender of a request, as the handlers know it.
 
-use crate::{error::ApiError, pool::Pool};
+use crate::error::ApiError;
 use axum::{extract::FromRequestParts, http::request::Parts};
 use baton_api_types::{Whoami, code};
 use baton_coordinator::types::ids::Incarnation;
+use baton_node::Pool;
 use baton_security::{Principal, Role};
 use std::{convert::Infallible, net::SocketAddr, sync::Arc};
 

@@ -6,7 +6,6 @@ use crate::{
     convert,
     error::ApiError,
     extract::InQuery,
-    pool::Pool,
     stopping::Stopping,
 };
 use axum::{
@@ -17,6 +16,7 @@ use axum::{
 };
 use baton_api_types::{ChangeEvent, EventsQuery, GroupDeletedEvent, Problem, code};
 use baton_coordinator::types::ids::GroupId;
+use baton_node::Pool;
 use futures_util::StreamExt;
 use std::{future::pending, sync::Arc, time::Duration};
 

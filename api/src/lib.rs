@@ -32,7 +32,6 @@ mod operations;
 mod ops;
 mod origin;
 mod page;
-mod pool;
 mod readings;
 mod requests;
 mod revocation;

@@ -1,11 +1,12 @@
 //! `/metrics`: the metrics of the node, of its HTTP requests and of its process.
 
-use crate::{backend::Backend, caller::Connection, pool::Pool};
+use crate::{backend::Backend, caller::Connection};
 use axum::{
     Extension,
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
+use baton_node::Pool;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric, prometheus_text},

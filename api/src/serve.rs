@@ -6,16 +6,13 @@
 #[cfg(not(madsim))]
 mod reserved;
 
-use crate::{
-    caller::Connection,
-    pool::{Pool, Slot},
-    stopping::Stopping,
-};
+use crate::{caller::Connection, stopping::Stopping};
 use axum::{
     Extension, Router,
     http::{HeaderValue, header},
 };
 use baton_api_types::{PROBLEM_JSON, Problem, code};
+use baton_node::{Pool, Slot};
 use baton_security::{NodeTls, Stream};
 use http_body_util::BodyExt;
 use hyper::service::{Service, service_fn};
@@ -162,19 +159,10 @@ fn spawn_client(
         let keep_alive = KeepAlive::new(KEEP_ALIVE, slot.pool.free.clone(), slot.pool.max);
         let served =
             pin!(serve_client(stream, tls, router, stop, IDLE_LIMITS, keep_alive, Some(&slot)));
-        let evicted = async {
-            // A request may have arrived since the pool chose this connection.
-            loop {
-                slot.evicted().await;
-                if !slot.is_busy() {
-                    return;
-                }
-            }
-        };
         tokio::select! { biased;
             // A panic, for example in the body of a response, closes only this connection.
             _ = baton_node::catch_panic(served) => {}
-            () = evicted => {}
+            () = slot.evicted() => {}
         }
     });
 }

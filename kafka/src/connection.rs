@@ -158,6 +158,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             };
             match timeout(limit, self.next_request()).await {
                 Ok(next) => {
+                    let _busy = self.session.entry.busy();
                     match next? {
                         Some((length, key, version)) => {
                             if is_first {

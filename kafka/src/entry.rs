@@ -10,6 +10,7 @@ use crate::{
     },
     upstream::{NodeAddress, Upstream},
 };
+use baton_node::{Busy, Slot};
 use baton_security::Credentials;
 use std::{borrow::Cow, cmp::Reverse, fmt::Debug, sync::Arc};
 
@@ -111,6 +112,8 @@ pub struct Entry {
     domain: Option<Domain>,
     /// The account that belongs to the certificate of the client.
     pub account: Option<Credentials>,
+    /// Its place among the connections of the gateway.
+    place: Option<Arc<Slot>>,
 }
 
 impl From<Option<i32>> for Entry {
@@ -152,6 +155,15 @@ impl EntryConfig {
 }
 
 impl Entry {
+    pub fn at(self, place: Arc<Slot>) -> Self {
+        Self { place: Some(place), ..self }
+    }
+
+    /// Keeps the connection from being closed for another client.
+    pub fn busy(&self) -> Option<Busy> {
+        self.place.as_ref().map(Slot::busy)
+    }
+
     /// The brokers that the client may learn from a response to a request of this API.
     pub fn brokers<'a>(
         &self,

@@ -8,6 +8,7 @@ use crate::{
     relay::Relay,
     upstream::{NodeAddress, Upstream, UpstreamConfig},
 };
+use baton_node::{Pool, Slot};
 use baton_security::{Authenticator, NodeTls, is_refused_certificate};
 use std::{
     collections::BTreeMap,
@@ -23,11 +24,14 @@ use std::{
 };
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::{Notify, Semaphore},
+    sync::Notify,
 };
 
 /// Maximum number of connections of Kafka clients to one node.
-const CONNECTIONS_MAX: usize = 20_000;
+pub const CONNECTIONS_MAX: usize = 20_000;
+/// A connection that was used more recently is not closed for another client. Members send heartbeats
+/// more often.
+const EVICT_AFTER: Duration = Duration::from_secs(30);
 
 /// The options of the gateway.
 #[derive(Clone, Debug)]
@@ -48,6 +52,8 @@ pub struct GatewayConfig {
     pub tls: Option<Arc<NodeTls>>,
     /// The roles of clients. `None`: only the upstream restricts them.
     pub authenticator: Option<Arc<Authenticator>>,
+    /// At most [`CONNECTIONS_MAX`], and fewer if the process may not open enough files.
+    pub connections_max: usize,
 }
 
 impl GatewayConfig {
@@ -86,7 +92,7 @@ pub struct Gateway {
     upstream: RwLock<Arc<Upstream>>,
     /// Notified when a client has created or deleted topics.
     pub topics_changed: Notify,
-    connections: Arc<Semaphore>,
+    connections: Arc<Pool>,
     pub relay: Relay,
     /// Distributes the clients of the node itself over the brokers.
     turn: AtomicUsize,
@@ -95,13 +101,13 @@ pub struct Gateway {
 impl Gateway {
     pub fn new(config: GatewayConfig, groups: Arc<dyn GroupService>) -> Arc<Self> {
         Arc::new(Self {
+            connections: Pool::new(config.connections_max, EVICT_AFTER),
             config,
             answered: groups.versions().into_iter().collect(),
             groups,
             upstream: RwLock::default(),
             topics_changed: Notify::new(),
             relay: Relay::default(),
-            connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             turn: AtomicUsize::new(0),
         })
     }
@@ -164,27 +170,35 @@ impl Gateway {
                     continue;
                 }
             };
-            let Ok(permit) = self.connections.clone().try_acquire_owned() else {
-                tracing::warn!(%peer, max = CONNECTIONS_MAX, "too many Kafka connections, closed");
+            let Some(place) = self.connections.take(Some(peer.ip()), 0).await else {
+                let max = self.connections.max;
+                tracing::warn!(%peer, max, "too many Kafka connections, closed");
                 crate::upstream::warnings::show(
                     "connections",
                     None,
-                    format!(
-                        "a node has {CONNECTIONS_MAX} Kafka connections and refuses more: add nodes"
-                    ),
+                    format!("a node has {max} Kafka connections and refuses more: add nodes"),
                 );
                 continue;
             };
             let gateway = self.clone();
             tokio::spawn(async move {
-                // A panic closes only this connection.
-                let _ = baton_node::catch_panic(pin!(gateway.serve(stream, peer, slot))).await;
-                drop(permit);
+                let served = pin!(gateway.serve(stream, peer, slot, place.clone()));
+                tokio::select! { biased;
+                    // A panic closes only this connection.
+                    _ = baton_node::catch_panic(served) => {}
+                    () = place.evicted() => {}
+                }
             });
         }
     }
 
-    async fn serve(&self, stream: TcpStream, peer: SocketAddr, slot: Option<u16>) {
+    async fn serve(
+        &self,
+        stream: TcpStream,
+        peer: SocketAddr,
+        slot: Option<u16>,
+        place: Arc<Slot>,
+    ) {
         let broker = slot.map(|slot| self.upstream().broker_at(slot));
         // The broker of this port no longer exists.
         if broker == Some(None) || stream.set_nodelay(true).is_err() {
@@ -192,8 +206,8 @@ impl Gateway {
         }
         let broker = broker.flatten();
         let served = match &self.config.tls {
-            None => connection::serve(self, stream, peer.ip(), broker).await,
-            Some(tls) => self.serve_tls(tls, stream, peer, broker).await,
+            None => connection::serve(self, stream, peer.ip(), Entry::from(broker).at(place)).await,
+            Some(tls) => self.serve_tls(tls, stream, peer, broker, place).await,
         };
         match served {
             Ok(()) => {}
@@ -212,10 +226,14 @@ impl Gateway {
         mut stream: TcpStream,
         peer: SocketAddr,
         broker: Option<i32>,
+        place: Arc<Slot>,
     ) -> Result<(), ConnectionError> {
+        // Only the node at the end of a relayed connection can tell whether it is idle.
+        let relaying = place.busy();
         if broker.is_none() && self.relay(&mut stream).await {
             return Ok(());
         }
+        drop(relaying);
         let (stream, _) =
             tls.accept(stream).await.map_err(|e| match is_refused_certificate(&e) {
                 true => {
@@ -245,7 +263,7 @@ impl Gateway {
         };
         tokio::select! { biased;
             reason = revoked => Err(ConnectionError::Refused(reason)),
-            served = connection::serve(self, stream, peer.ip(), entry) => served,
+            served = connection::serve(self, stream, peer.ip(), entry.at(place)) => served,
         }
     }
 }

@@ -37,4 +37,4 @@ pub mod upstream;
 mod versions;
 
 pub use entry::{Accounts, Domain, EntryConfig};
-pub use gateway::{Gateway, GatewayConfig};
+pub use gateway::{CONNECTIONS_MAX, Gateway, GatewayConfig};

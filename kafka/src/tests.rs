@@ -140,6 +140,7 @@ async fn setup_with(
     let listen = listener.local_addr().expect("bound");
     let nodes = BTreeMap::from([(1, NodeAddress { host: "baton".into(), port: 9000 })]);
     let config = GatewayConfig {
+        connections_max: crate::CONNECTIONS_MAX,
         node: 1,
         listen,
         nodes,

@@ -2,33 +2,41 @@
 
 use std::{fs, path::Path};
 
-/// Open files of a node besides its HTTP connections: log, checkpoints, peers, health checks.
+/// Open files of a node besides its clients' connections: log, checkpoints, peers, health checks.
 const OTHER_FILES: u64 = 1_000;
+/// With fewer connections, the limit of open files is worth a warning.
+const FEW_CONNECTIONS: usize = 4_000;
 
-/// Raises the limit of open files as far as allowed. Returns the number of HTTP connections that it
-/// permits: without this limit, connections would take the files that the node needs.
-pub fn connection_limit() -> usize {
-    let mut files = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+/// Raises the limit of open files as far as allowed. Returns the numbers of HTTP and of Kafka
+/// connections that it permits: without them, connections would take the files that the log needs.
+pub fn connection_limits(has_gateway: bool) -> (usize, usize) {
+    let mut files = libc::rlimit { rlim_cur: u64::MAX, rlim_max: u64::MAX };
     // SAFETY: both calls only access the struct, which lives longer.
-    let limit = unsafe {
-        if libc::getrlimit(libc::RLIMIT_NOFILE, &mut files) != 0 {
-            return baton_api::CONNECTIONS_MAX;
-        }
+    let open_files = unsafe {
+        libc::getrlimit(libc::RLIMIT_NOFILE, &mut files);
         let raised = libc::rlimit { rlim_cur: files.rlim_max, ..files };
         let is_raised = libc::setrlimit(libc::RLIMIT_NOFILE, &raised) == 0;
         if is_raised { files.rlim_max } else { files.rlim_cur }
     };
-    let connections = limit.saturating_sub(OTHER_FILES).max(limit / 4);
-    let connections = usize::try_from(connections).unwrap_or(usize::MAX);
-    if connections < baton_api::CONNECTIONS_MAX {
+    let (http, kafka) = share_files(open_files, has_gateway);
+    if http < FEW_CONNECTIONS {
         tracing::warn!(
-            open_files = limit,
-            connections,
-            "the limit of open files reduces the number of HTTP connections: raise it, for example \
-             with LimitNOFILE in the systemd unit"
+            open_files,
+            connections = http,
+            kafka_connections = has_gateway.then_some(kafka),
+            "the limit of open files reduces the number of connections: raise it, for example with \
+             LimitNOFILE in the systemd unit"
         );
     }
-    connections.min(baton_api::CONNECTIONS_MAX)
+    (http, kafka)
+}
+
+fn share_files(open_files: u64, has_gateway: bool) -> (usize, usize) {
+    let files = open_files.saturating_sub(OTHER_FILES).max(open_files / 4);
+    let files = usize::try_from(files).unwrap_or(usize::MAX);
+    let http = baton_api::CONNECTIONS_MAX.min(if has_gateway { files / 4 } else { files });
+    // A Kafka client has a second connection, to the upstream.
+    (http, baton_kafka::CONNECTIONS_MAX.min((files - http) / 2))
 }
 
 /// The memory of the machine in bytes, or the lower limit of the container or systemd unit.
@@ -62,6 +70,13 @@ fn cgroup_limit(root: &Path, groups: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn connections_leave_files_for_the_log() {
+        assert_eq!(share_files(65_536, true), (10_000, 20_000));
+        assert_eq!(share_files(4_096, true), (774, 1_161));
+        assert_eq!([4_096, 256].map(|files| share_files(files, false).0), [3_096, 64]);
+    }
 
     #[test]
     fn the_lowest_limit_of_the_control_groups_counts() {

@@ -330,7 +330,8 @@ async fn serve(
     let (wal, snapshots) = (open(&data.wal)?, open(&data.snapshots)?);
     let state = SledLocation(data.state.clone());
     listener.set_nonblocking(true)?;
-    let connections_max = resources::connection_limit();
+    let (connections_max, kafka_max) = resources::connection_limits(gateway.is_some());
+    let gateway = gateway.map(|gateway| GatewayConfig { connections_max: kafka_max, ..gateway });
     // Health checks are answered during the start too, which can last until all peers answer.
     let refusals = config.raft.refusals.clone();
     let (started, starting) = tokio::sync::oneshot::channel::<()>();

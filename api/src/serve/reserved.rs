@@ -2,7 +2,7 @@
 //! the cluster. So a node whose connections are all in use is not taken for a dead one.
 
 use super::{IdleLimits, Stop, connection, reject_connection, too_many_connections};
-use crate::{caller::Connection, error::ApiError, pool::Pool};
+use crate::{caller::Connection, error::ApiError};
 use axum::{
     Router,
     extract::{Request, State},
@@ -10,6 +10,7 @@ use axum::{
     middleware::{self, Next},
     response::{IntoResponse, Response},
 };
+use baton_node::Pool;
 use baton_security::NodeTls;
 use std::{
     collections::VecDeque,

@@ -288,6 +288,8 @@ async fn errors_about_a_body_speak_of_json_and_stay_short() {
 async fn a_panic_fails_only_its_request() {
     let fake = Fake::default();
     let at = start(&fake).await;
+    // The server remembers the id of the cluster.
+    call(at, "GET", "/v1/topics", "").await;
     // Every call of the fake that needs its state panics while the lock is poisoned.
     let _ = baton_coordinator::panics::catch(|| {
         let _state = fake.0.lock();

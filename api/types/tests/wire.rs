@@ -140,6 +140,7 @@ fn error_codes_are_unique_and_have_complete_texts() {
                 || matches!(
                     row.code,
                     code::REQUEST_TIMEOUT
+                        | code::STATE_BUDGET_EXCEEDED
                         | code::MEMBER_ID_IN_USE
                         | code::GROUP_DRAINING
                         | code::NON_EMPTY_GROUP

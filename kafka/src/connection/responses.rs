@@ -60,6 +60,7 @@ pub async fn respond<W: AsyncWrite + Unpin>(
                 pending
             }
         };
+        let _busy = session.entry.busy();
         match pending {
             Pending::Ready(frame) => ready.extend_from_slice(&frame),
             Pending::Upstream(reader) => upstream = Some(reader),

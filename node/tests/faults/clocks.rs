@@ -29,6 +29,7 @@ async fn leader_with_a_wrong_clock_uses_that_of_the_others() {
     let w = w.start_stopped(&vec![Handle::current(); 3]).await;
     declare(w.any(0), 6).await;
     for node in w.nodes.values() {
+        node.feature_level_above(1).await;
         let known = async || {
             node.cluster().nodes.iter().try_for_each(|n| n.clock_offset_ms.map(drop).ok_or(n.id))
         };

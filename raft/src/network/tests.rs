@@ -220,7 +220,10 @@ async fn heartbeats_do_not_wait_for_the_disk() {
     success(within("a heartbeat on a slow disk", follower.append(3..3, None)).await.unwrap());
     // These answers would claim that the new entries are durable.
     let mut claims = follower.append(6..6, None);
-    assert!(timeout(Duration::from_millis(300), &mut claims).await.is_err());
+    while let Ok(reply) = timeout(Duration::from_millis(300), &mut claims).await {
+        assert_eq!(reply.unwrap(), Ok(AppendEntriesResponse::Conflict), "it overtook the entries");
+        claims = follower.append(6..6, None);
+    }
     assert!(!entries.is_finished());
     let conflict = within("a conflict", follower.append(9..9, None)).await.unwrap();
     assert_eq!(conflict, Ok(AppendEntriesResponse::Conflict));

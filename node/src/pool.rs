@@ -25,6 +25,7 @@ const BUSY: u64 = u64::MAX;
 /// None: the address is not known.
 type Client = Option<IpAddr>;
 
+#[derive(Debug)]
 pub struct Pool {
     pub max: usize,
     pub free: Arc<Semaphore>,
@@ -36,13 +37,17 @@ pub struct Pool {
     evictions: AtomicU64,
 }
 
+#[derive(Debug)]
 struct Use {
     /// In ms since the pool began.
     idle_since: AtomicU64,
+    /// The number of [`Busy`] values.
+    requests: AtomicU64,
     evicted: Notify,
 }
 
 /// One of the slots of a pool, until it is dropped.
+#[derive(Debug)]
 pub struct Slot {
     pub pool: Arc<Pool>,
     key: (Client, u64),
@@ -71,7 +76,11 @@ impl Pool {
             }
         };
         let id = self.last_id.fetch_add(1, Relaxed);
-        let used = Arc::new(Use { idle_since: self.now().into(), evicted: Notify::new() });
+        let used = Arc::new(Use {
+            idle_since: self.now().into(),
+            requests: 0.into(),
+            evicted: Notify::new(),
+        });
         self.clients().entry(client).or_default().insert(id, used.clone());
         Some(Arc::new(Slot { pool: self.clone(), key: (client, id), used, _permit: permit }))
     }
@@ -131,24 +140,28 @@ impl Pool {
 
 impl Slot {
     pub fn busy(self: &Arc<Self>) -> Busy {
+        self.used.requests.fetch_add(1, Relaxed);
         self.used.idle_since.store(BUSY, Relaxed);
         Busy(self.clone())
     }
 
-    /// Whether a [`Busy`] exists, if the caller has the only other reference.
-    pub fn is_busy(self: &Arc<Self>) -> bool {
-        Arc::strong_count(self) > 1
-    }
-
-    /// Returns when another client needs the slot.
+    /// Returns when another client needs the slot, and it is not busy.
     pub async fn evicted(&self) {
-        self.used.evicted.notified().await
+        // A request may have arrived since the pool chose this slot.
+        loop {
+            self.used.evicted.notified().await;
+            if self.used.requests.load(Relaxed) == 0 {
+                return;
+            }
+        }
     }
 }
 
 impl Drop for Busy {
     fn drop(&mut self) {
-        self.0.used.idle_since.store(self.0.pool.now(), Relaxed);
+        if self.0.used.requests.fetch_sub(1, Relaxed) == 1 {
+            self.0.used.idle_since.store(self.0.pool.now(), Relaxed);
+        }
     }
 }
 
