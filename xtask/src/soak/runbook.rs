@@ -44,7 +44,9 @@ mod tests {
     /// The drills check this too, but only `cargo xtask soak` runs them.
     #[test]
     fn the_drills_name_each_section_of_the_runbook() {
-        let (drills, page) = (read("chaos-tests/runbook/drill.py"), read("docs/runbook.md"));
+        let modules = ["drill", "credentials", "process", "recovery", "resources"];
+        let drills = modules.map(|name| read(&format!("{}/{name}.py", super::FOLDER))).concat();
+        let page = read("docs/runbook.md");
         for section in page.lines().filter_map(|line| line.strip_prefix("## ")) {
             assert!(drills.contains(&format!("{section:?}")), "{section} has no drill");
         }
