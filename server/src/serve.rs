@@ -204,14 +204,8 @@ pub fn run(options: Options) -> Result<ExitCode> {
         new_node_options: options.new_node_options,
         ..NodeConfig::default()
     };
-    tracing::info!(
-        node = id,
-        data = %dir.display(),
-        directory = %data.node.directory,
-        http,
-        peer,
-        "starting"
-    );
+    let directory = &data.node.directory;
+    tracing::info!(node = id, data = %dir.display(), %directory, http, peer, "starting");
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let stop_delay = Duration::from_millis(options.stop_delay_ms);
     let stop = Stop { signals, delay: stop_delay };
@@ -334,13 +328,11 @@ async fn serve(
     let gateway = gateway.map(|gateway| GatewayConfig { connections_max: kafka_max, ..gateway });
     // Health checks are answered during the start too, which can last until all peers answer.
     let refusals = config.raft.refusals.clone();
-    let (started, starting) = tokio::sync::oneshot::channel::<()>();
+    let (started, starting) = trigger();
     let early_http = tokio::spawn(baton_api::serve_limited(
         tokio::net::TcpListener::from_std(listener.try_clone()?)?,
         baton_api::starting_router(std::sync::Arc::new(move || refusals.describe())),
-        async move {
-            let _ = starting.await;
-        },
+        starting,
         connections_max,
         security.tls.clone(),
     ));
@@ -361,17 +353,12 @@ async fn serve(
     }
     drop(started);
     let _ = early_http.await;
-    let (leave, leaving) = tokio::sync::oneshot::channel::<()>();
-    let (quit, quitting) = tokio::sync::oneshot::channel::<()>();
+    let ((leave, leaving), (quit, quitting)) = (trigger(), trigger());
     let http = tokio::spawn(baton_api::serve_until(
         tokio::net::TcpListener::from_std(listener)?,
         baton_api::node_router(node.clone(), security.authenticator, readings),
-        async move {
-            let _ = leaving.await;
-        },
-        async move {
-            let _ = quitting.await;
-        },
+        leaving,
+        quitting,
         connections_max,
         security.tls,
     ));
@@ -384,6 +371,12 @@ async fn serve(
     let _ = leave.send(());
     stop(&node, delay, quit, http).await;
     Ok(ExitCode::SUCCESS)
+}
+
+/// The future resolves when the sender sends or is dropped.
+fn trigger() -> (Sender<()>, impl Future<Output = ()>) {
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    (sender, async move { _ = receiver.await })
 }
 
 /// Hands the leaderships over and stops. A message to `quit` closes the port of the HTTP server.

@@ -172,3 +172,44 @@ fn group_has_a_limit_of_partitions() {
     let plan = w.request(Command::Plan(PlanChanges::default())).unwrap_err();
     assert_eq!(plan.to_string(), "partitions of a plan is limited to 1000000");
 }
+
+/// Members come and go while the topic grows and the budget changes at random.
+#[test]
+fn refusals_and_withheld_partitions_never_cause_a_second_owner() {
+    let (mut refused, mut withholdings) = (0, 0);
+    for seed in 0..20 {
+        let (mut rng, mut partitions) = (Rng(seed), 4);
+        let limits = if seed % 2 == 0 { Limits::default() } else { offload_all() };
+        let mut w = limited(&[("t", partitions)], limits);
+        let mut members: Vec<HttpMember> = Vec::new();
+        for step in 0..60 {
+            let chosen = rng.below(members.len().max(1) as u64) as usize;
+            match rng.below(8) {
+                0 => w.budget = rng.range(0, 60_000),
+                1 => {
+                    partitions += rng.range(1, 20) as i32;
+                    w.declare("t", partitions);
+                }
+                2 if !members.is_empty() => {
+                    w.request(members.remove(chosen).leave_request()).expect("a leave");
+                }
+                3 | 4 => {
+                    let mut new = HttpMember::new(&format!("m{step}"), &["t"]);
+                    match w.heartbeat(new.join_request()) {
+                        Ok(view) => new.apply(&view),
+                        Err(error) if error.is_over_budget() => refused += 1,
+                        Err(error) => panic!("seed {seed}: {error}"),
+                    }
+                    members.extend(Some(new).filter(|new| new.epoch > 0));
+                }
+                _ => members.iter_mut().skip(chosen).for_each(|m| _ = w.renew(m)),
+            }
+            w.advance(100);
+            let owned: Vec<&Partition> = members.iter().flat_map(|m| &m.owned).collect();
+            assert_eq!(owned.len(), BTreeSet::from_iter(&owned).len(), "seed {seed}");
+        }
+        assert_eq!(w.shard.stats().refused_batches, 0, "seed {seed}");
+        withholdings += withheld(&w).len();
+    }
+    assert!(refused > 0 && withholdings > 0, "{refused} refusals, {withholdings} withholdings");
+}
