@@ -94,7 +94,8 @@ pub fn run(options: Options) -> Result<ExitCode> {
          2. Start the node with the lowest id on {}, and the others on empty data directories.\n   \
             All need the same --peers, and no --join.\n\n\
          The cluster assigns partitions {} s after that start, when the leases of the lost one \
-         have expired.",
+         have expired. If a session timeout was raised above that after the backup, wait for the \
+         difference before step 2.",
             file.display(),
             summary.topics.len(),
             summary.groups,
@@ -196,6 +197,13 @@ async fn restore(node: &Node, path: &Path, started: Instant) -> Result<()> {
         );
         tokio::time::sleep(left).await;
         let wall_us = node.wall_us().await;
+        if CounterFloors::is_ahead(last_token, wall_us) {
+            tracing::warn!(
+                last_token,
+                "tokens are more than 30 days ahead of the clock; every restore of this cluster \
+                 needs --token-floor, or tokens may repeat"
+            );
+        }
         node.create_cluster(CounterFloors::above(last_token, summary.group_epoch, wall_us)).await;
     }
     let _ = fs::remove_file(path.with_file_name(FLOOR_FILE_NAME));

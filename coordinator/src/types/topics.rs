@@ -49,13 +49,21 @@ impl CounterFloors {
     const EPOCH_GAP: Epoch = 1_000_000;
 
     /// Floors above everything that the lost cluster has issued, also after the backup. A token is
-    /// the wall clock of its leader in µs, or follows the one before it. So it can exceed both the
-    /// last token of the backup and the time of the restore only by a wrong clock.
+    /// the wall clock of its leader in µs, or follows the one before it.
+    ///
+    /// The floor follows the clock alone where it can. Then each restore starts above all earlier
+    /// ones, whichever backup they used.
     pub fn above(last_token: u64, last_epoch: Epoch, wall_us: u64) -> CounterFloors {
+        let base = if Self::is_ahead(last_token, wall_us) { last_token } else { wall_us };
         CounterFloors {
-            token: last_token.max(wall_us) + Self::TOKEN_GAP,
+            token: base + Self::TOKEN_GAP,
             group_epoch: last_epoch.saturating_add(Self::EPOCH_GAP),
         }
+    }
+
+    /// Whether a token is further ahead of the clock than an earlier restore explains.
+    pub fn is_ahead(token: u64, wall_us: u64) -> bool {
+        token >= wall_us + Self::TOKEN_GAP
     }
 }
 

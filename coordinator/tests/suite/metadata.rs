@@ -251,3 +251,22 @@ fn a_restored_cluster_continues_above_the_counters_of_the_lost_one() {
     assert_eq!(tokens.len(), 4);
     assert!(tokens.iter().all(|t| *t > token + 1_000), "{tokens:?} after {token}");
 }
+
+#[test]
+fn each_restore_starts_above_all_earlier_ones_whichever_backup_it_uses() {
+    const MINUTE: u64 = 60_000_000;
+    const START: u64 = 1_800_000_000_000_000;
+    // Each digit of `choices` selects one of the backups that exist by then.
+    for mut choices in 0..120 {
+        let (mut backups, mut highest) = (vec![START], START);
+        for restore in 1..=5 {
+            let backup = backups[choices % restore];
+            choices /= restore;
+            let floor = CounterFloors::above(backup, 1, START + restore as u64 * MINUTE).token;
+            assert!(floor > highest, "restore {restore} of {backup}: {floor} after {highest}");
+            backups.push(floor + 1_000);
+            highest = floor + 1_000_000;
+        }
+    }
+    assert!(CounterFloors::above(START, 1, 0).token > START + 1_000 * MINUTE, "a clock at 1970");
+}
