@@ -18,17 +18,23 @@ use baton_api_types::{ChangeEvent, EventsQuery, GroupDeletedEvent, Problem, code
 use baton_coordinator::types::ids::GroupId;
 use baton_node::Pool;
 use futures_util::StreamExt;
-use std::{future::pending, sync::Arc, time::Duration};
+use std::{
+    future::pending,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 /// Maximum number of open streams of a node.
 const STREAMS_MAX: usize = 256;
 
 /// Limits the open streams.
-#[derive(Clone)]
-pub struct Slots(Arc<Pool>);
-impl Default for Slots {
-    fn default() -> Slots {
-        Slots(Pool::new(STREAMS_MAX, Duration::ZERO))
+#[derive(Clone, Default)]
+pub struct Slots(Arc<OnceLock<Arc<Pool>>>);
+impl Slots {
+    /// A stream is never idle, so streams get at most a quarter of the node's connections.
+    fn pool(&self, connections: Option<&Pool>) -> &Arc<Pool> {
+        let max = connections.map_or(STREAMS_MAX, |pool| (pool.max / 4).clamp(1, STREAMS_MAX));
+        self.0.get_or_init(|| Pool::new(max, Duration::ZERO))
     }
 }
 
@@ -42,10 +48,12 @@ pub async fn stream<B: Backend>(
     headers: HeaderMap,
     InQuery(q): InQuery<EventsQuery>,
 ) -> Result<impl IntoResponse, ApiError> {
+    let Extension(connection) = connection.unwrap_or_default();
+    let pool = slots.pool(connection.pool.as_deref());
     // A stream that is closed for another client continues elsewhere, at its last event.
-    let client = connection.and_then(|c| c.0.address).map(|address| address.ip());
-    let slot = slots.0.take(client, slots.0.count(client) + 2).await.ok_or_else(|| {
-        let detail = format!("the node serves {STREAMS_MAX} event streams, its limit");
+    let client = connection.address.map(|address| address.ip());
+    let slot = pool.take(client, pool.count(client) + 2).await.ok_or_else(|| {
+        let detail = format!("the node serves {} event streams, its limit", pool.max);
         Problem::new(code::TOO_MANY_CONNECTIONS, detail).at_limit("event streams").after(5_000)
     })?;
     let last_id = headers.get("last-event-id").and_then(|id| id.to_str().ok());

@@ -81,3 +81,24 @@ async fn streams_are_limited_and_end_at_shutdown() {
     next.read_to_end(&mut rest).await.unwrap();
     assert!(rest.ends_with(b"0\r\n\r\n"), "the stream ends, it is not cut off: {rest:?}");
 }
+
+#[tokio::test]
+async fn a_client_that_leaks_streams_locks_nobody_out() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let at = listener.local_addr().unwrap();
+    tokio::spawn(serve_limited(listener, router(Fake::default()), std::future::pending(), 8, None));
+    let mut leaked = Vec::new();
+    for expected in ["event: change", "event: change", "serves 2 event streams"] {
+        let mut stream = open(at, "/v1/events?group=g", "").await;
+        read_until(&mut stream, expected).await;
+        leaked.push(stream);
+    }
+    assert_eq!(call(at, "GET", "/v1/topics", "").await.status, 200);
+
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.2:0".parse().unwrap()).unwrap();
+    let mut other = socket.connect(at).await.unwrap();
+    other.write_all(b"GET /v1/events?group=g HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
+    read_until(&mut other, "event: change").await;
+    read_until(&mut leaked[0], "\r\n0\r\n\r\n").await;
+}
