@@ -120,6 +120,12 @@ impl Inner {
         if let Some(node) = change.remove.filter(|node| voters.contains(node))
             && (self.is_available(node) || self.led_by(node) > 0)
         {
+            // If only the new node can take over, it needs its vote first.
+            let has_successor = voters.iter().any(|v| *v != node && self.is_available(*v));
+            if !has_successor && !wanted.is_subset(&voters) {
+                let added = in_time(meta.set_voters(&voters | &wanted)).await;
+                return pending(added.err().unwrap_or("the new node has its vote".into()));
+            }
             // A node that does not answer loses its leaderships anyway.
             let _ = self.send_drain(node, true).await;
             return pending(format!("node {node} transfers its leaderships"));
