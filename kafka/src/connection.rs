@@ -159,12 +159,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             match timeout(limit, self.next_request()).await {
                 Ok(next) => {
                     match next? {
-                        Some((length, key, version)) => {
-                            if is_first {
-                                self.note_client_id(length).await?;
-                            }
-                            self.handle(length, key, version).await?;
-                        }
+                        Some((length, key, version)) => self.handle(length, key, version).await?,
                         None => self.sasl_token().await?,
                     }
                     is_first = false;
@@ -210,6 +205,9 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         version: i16,
     ) -> Result<(), ConnectionError> {
         let gateway = self.session.gateway;
+        if self.session.hides_nodes(key, version) {
+            self.note_client_id(length).await?;
+        }
         if let Some(versions) = gateway.answered(key) {
             if old_versions::is_for_upstream(key, version) {
                 return self.pass(length, key, version, true).await;

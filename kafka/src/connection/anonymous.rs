@@ -40,7 +40,7 @@ impl Session<'_> {
 }
 
 impl<R: AsyncRead + Unpin> Requests<'_, R> {
-    /// Reads the client id of the first request, which has `length` bytes. aiokafka is known by its
+    /// Reads the client id of the next request, which has `length` bytes. aiokafka is known by its
     /// client id, and sends no ApiVersions request on some connections.
     pub(super) async fn note_client_id(&mut self, length: usize) -> Result<(), ConnectionError> {
         let start = &self.client.peek(4 + length.min(1 << 10)).await?[4..];
