@@ -1,6 +1,6 @@
 //! A process with one member of a group. `README.md` describes what it reads and prints.
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
@@ -190,7 +190,12 @@ impl Member {
     /// Executes a command and waits until it is done.
     pub fn execute(&mut self, command: &str) -> Result<()> {
         let began = Instant::now();
-        ensure!(self.attempt(command)?, "{command} has failed: {}", self.describe());
+        if !self.attempt(command)? {
+            // The reason arrives through another pipe, so it can be later.
+            thread::sleep(Duration::from_millis(500));
+            self.update()?;
+            bail!("{command} has failed: {}", self.describe());
+        }
         self.owners.calls.borrow_mut().push((command.into(), began.elapsed()));
         Ok(())
     }
