@@ -63,9 +63,10 @@ const SUITES: [Suite; 2] = [
     },
 ];
 
-/// These subtests of kafka-go panic in a helper of theirs, with Kafka too. That would end the other
-/// subtests, which run in parallel.
-const PANICKING: &str = "TestReaderConsumerGroup/(commits_on_close|verify_offset_committed)";
+/// These subtests of kafka-go fail with Kafka too. The last one expects two readers to get equal
+/// shares of three partitions. The others panic, which would end the subtests that run in parallel.
+const BROKEN: &str =
+    "TestReaderConsumerGroup/(commits_on_close|verify_offset_committed|group_rebalance$)";
 
 /// How often a test that fails only through Baton is run again. Some are flaky with Kafka too.
 const RETRIES: usize = 3;
@@ -126,7 +127,7 @@ impl<'a> Tests<'a> {
             let mut test = Command::new(self.dir.join("tests"));
             test.current_dir(&self.dir).envs(self.suite.env.iter().copied());
             test.env("KGO_SEEDS", self.address).args(["-test.v", "-test.timeout=3m"]);
-            test.args(["-test.skip", PANICKING]);
+            test.args(["-test.skip", BROKEN]);
             let result = output(test.arg(format!("-test.run=^{name}$")));
             let printed = result.as_ref().map_or_else(ToString::to_string, String::clone);
             if result.is_err() {
