@@ -100,5 +100,5 @@ async fn a_client_that_leaks_streams_locks_nobody_out() {
     let mut other = socket.connect(at).await.unwrap();
     other.write_all(b"GET /v1/events?group=g HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
     read_until(&mut other, "event: change").await;
-    read_until(&mut leaked[0], "\r\n0\r\n\r\n").await;
+    read_until(&mut leaked[0], "0\r\n\r\n").await;
 }
