@@ -30,7 +30,7 @@ def call(node: Node, method: str, path: str, body: object = None) -> Answer:
         nonlocal answer
         assert node.process and node.process.poll() is None, "the node has exited"
         answer = json.loads(node.call(path, method, body, 60) or '{"code": "UNAVAILABLE"}')
-        return answer.get("code") != "UNAVAILABLE"
+        return bool(answer.get("code") != "UNAVAILABLE")
 
     wait_until(f"{method} {path}", is_answered)
     return answer
