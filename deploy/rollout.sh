@@ -27,7 +27,8 @@ while :; do
     pods=$(get "$@" get pods --selector app.kubernetes.io/name=baton,controller-revision-hash)
     ready=$(echo "$pods" | awk '$1 == "ready=True" && NF == 3' | wc -l)
     # A pod that is not ready goes first: restarting it costs nothing, and may repair it.
-    next=$(echo "$pods" | awk -v new="$revision" 'NF == 3 && $2 != new' | LC_ALL=C sort | head -n 1)
+    next=$(echo "$pods" | awk -v new="$revision" 'NF == 3 && $2 != new { print $1, $3 }' |
+        LC_ALL=C sort | head -n 1)
     pod=${next##* }
     if [ -z "$pod" ] && [ "$ready" -ge "$replicas" ]; then
         echo "all $replicas pods are up to date and ready"
