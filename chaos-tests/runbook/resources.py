@@ -29,6 +29,8 @@ def stalled(operator: Operator) -> None:
     subprocess.run(compiler, input=HANGING_DISK.encode(), check=True)
     node.environment = {"LD_PRELOAD": str(library), "HANG": str(hang)}
     cluster.start()
+    # A node whose disk hangs accepts no new connection of a peer.
+    wait_until("all are connected", lambda: "can fail: yes" in cluster.run("baton cluster"))
     hang.touch()
     cluster.run("baton topic declare orders --partitions 12")
     wait_until("the alert", lambda: cluster.nodes[0].metric("baton_stalled_nodes") == [1])
@@ -75,7 +77,7 @@ def near_connection_limit(operator: Operator) -> None:
     wait_until("the alert", lambda: sum(node.metric("baton_http_connections")) > 90)
     command = "curl -s NODE/metrics | grep baton_http_largest_client"
     operator.run(command, 'client="127.0.0.2"', NODE=node.http)
-    wait_until("others get in", lambda: '"topics"' in node.call("/v1/topics"))
+    wait_until("others get in", lambda: '"items"' in node.call("/v1/topics"))
     for connection in leaked:
         connection.close()
     cluster.end()
