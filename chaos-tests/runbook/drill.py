@@ -333,7 +333,7 @@ def certificate_ends(operator: Operator) -> None:
         wait_until("the end of the alert", lambda: days_left() > 30)
 
 
-@drill("A certificate has ended", "new")
+@drill("A certificate has expired", "new")
 def certificate_has_ended(operator: Operator) -> None:
     cluster = operator.cluster
     with with_tls(cluster, shifted_clock(-2)) as install:

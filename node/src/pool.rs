@@ -97,7 +97,7 @@ impl Pool {
         oldest.idle_since.store(BUSY, Relaxed);
         oldest.evicted.notify_one();
         let evictions = self.evictions.fetch_add(1, Relaxed) + 1;
-        // A client that goes on leaking must not fill the log.
+        // A client that keeps leaking must not fill the log.
         if evictions.is_power_of_two() {
             let client = client.map(|address| address.to_string());
             let max = self.max;

@@ -1,4 +1,4 @@
-//! Clients that see only the brokers of the upstream, and no nodes of Baton.
+//! Clients that see only the brokers of the upstream, and no Baton nodes.
 //!
 //! Most clients accept only a listed broker as coordinator, so Metadata lists the nodes. That harms
 //! some: kafkajs sends heartbeats for each broker without partitions, even while its handler hangs.
