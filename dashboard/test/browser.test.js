@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { assertNoProblems, openPage, startBrowser } from './browser.js';
-import { Member, createTopic, forEach, sleep, startCluster } from './cluster.js';
+import { Member, createTopic, forEach, request, sleep, startCluster } from './cluster.js';
 
 const WAIT = { timeout: 60_000 };
 let browser, cluster, url;
@@ -170,6 +170,11 @@ test('1,000 groups and a group of 200 members need few elements', async () => {
     Array.from({ length: 1_000 }, (_, i) => `group-${i}`),
     (name) => join(name, 'w', 'small'),
   );
+  // A busy machine delays heartbeats. The members must not count as silent then.
+  await request(url, 'PATCH', '/v1/groups/large/config', {
+    'consumer.heartbeat.interval.ms': 15_000,
+    'consumer.session.timeout.ms': 120_000,
+  });
   const members = Array.from(
     { length: 200 },
     (_, i) => new Member(url, 'large', `worker-${i}`, ['events']),
