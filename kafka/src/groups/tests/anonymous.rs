@@ -146,5 +146,7 @@ async fn the_leader_learns_that_a_member_has_closed_its_connection_to_another_no
             sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(120), removed).await.expect("before its session ends");
+    tokio::time::timeout(Duration::from_secs(120), removed)
+        .await
+        .expect("before its session expires");
 }
