@@ -6,7 +6,11 @@ use crate::{
     decide::rebalance_request,
     draft::{ClassicEffect, ClassicTimer},
     records::ClassicRecord,
-    types::{classic::*, history::list_members, ids::*},
+    types::{
+        classic::*,
+        history::{self, list_members},
+        ids::*,
+    },
 };
 
 /// Starts a join phase, or ends the current one if all members have joined.
@@ -199,9 +203,7 @@ pub fn session_timed_out(t: &mut Transition, member: &MemberId, cause: Option<St
     if is_waiting && !t.volatile.new_members.contains(member) {
         return;
     }
-    let cause = cause.unwrap_or_else(|| {
-        format!("{member} sent no heartbeat for its session of {} ms", m.session_timeout_ms)
-    });
+    let cause = cause.unwrap_or_else(|| history::session_expired(member, m.session_timeout_ms));
     t.add_history("expired", cause.clone(), Some(member));
     remove(t, member, ClassicCode::UnknownMemberId);
     match t.phase() {

@@ -21,6 +21,7 @@ pub fn pause(draft: &mut Draft, group: &GroupId, for_ms: u64) -> Result<Response
     if !(1..=PAUSE_MAX_MS).contains(&for_ms) {
         return Err(GroupError::Invalid {
             field: "for_ms".into(),
+            // The command line of Baton 0.2 parses this sentence.
             detail: format!("{for_ms} is not in 1 to {PAUSE_MAX_MS}"),
         });
     }

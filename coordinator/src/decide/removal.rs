@@ -15,7 +15,7 @@ use crate::{
     command::*,
     draft::Draft,
     records::Record,
-    types::{ids::*, shared::Shared, state::*},
+    types::{history::session_expired, ids::*, shared::Shared, state::*},
 };
 use std::cmp::Ordering;
 
@@ -151,8 +151,7 @@ pub fn remove(
 /// The member's session has expired, and with it its lease: it has stopped.
 pub fn expire_session(draft: &mut Draft, group: &GroupId, member: &MemberId) {
     let Some(m) = draft.group().and_then(|g| g.members.get(member)) else { return };
-    let cause =
-        format!("{member} sent no heartbeat for its session of {} ms", m.session_enforced_ms);
+    let cause = session_expired(member, m.session_enforced_ms);
     let removal = Removal::stopped(m);
     remove_and_rebalance(draft, group, member, removal, "expired", cause);
 }

@@ -21,6 +21,25 @@ pub struct HistoryRecord {
     pub took_ms: Option<u64>,
 }
 
+/// Separates the member from the length of its session in the cause of an expired session.
+///
+/// The sentence is a stored format, so its wording is fixed: the length is stored nowhere else.
+/// The command line and the dashboard of Baton 0.2 parse it too.
+const SILENT_FOR: &str = " sent no heartbeat for its session of ";
+
+/// The cause of the record for a member whose session has expired.
+pub fn session_expired(member: &MemberId, session_ms: u64) -> String {
+    format!("{member}{SILENT_FOR}{session_ms} ms")
+}
+
+impl HistoryRecord {
+    /// How long the member was silent, if the record says that its session has expired.
+    pub fn silent_ms(&self) -> Option<u64> {
+        let (_, length) = self.cause.rsplit_once(SILENT_FOR).filter(|_| self.kind == "expired")?;
+        length.strip_suffix(" ms")?.parse().ok()
+    }
+}
+
 /// Lists members in the cause of a history record. Names at most ten of them.
 pub fn list_members(members: &[MemberId]) -> String {
     const NAMED_MAX: usize = 10;
@@ -48,4 +67,31 @@ pub struct HistoryMark {
     /// When a record last named each member, in wall-clock ms. Shows since when a member blocks a
     /// rebalance.
     pub named: BTreeMap<MemberId, u64>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn silent_ms(kind: &str, cause: &str) -> Option<u64> {
+        let (kind, cause, moved) = (kind.into(), cause.into(), Vec::new());
+        HistoryRecord { revision: 1, at_ms: 1, kind, cause, member: None, moved, took_ms: None }
+            .silent_ms()
+    }
+
+    #[test]
+    fn expired_session_keeps_the_wording_that_every_version_stores() {
+        let stored = "ann sent no heartbeat for its session of 15000 ms";
+        assert_eq!(session_expired(&"ann".into(), 15_000), stored);
+        assert_eq!(silent_ms("expired", stored), Some(15_000));
+    }
+
+    #[test]
+    fn text_of_a_user_is_not_taken_for_the_length_of_a_session() {
+        let id = session_expired(&"ann".into(), 1);
+        assert_eq!(silent_ms("expired", &session_expired(&id.as_str().into(), 7)), Some(7));
+        let lost = format!("the connection of {id} ended, and it did not return within 5 ms");
+        assert_eq!(silent_ms("expired", &lost), None);
+        assert_eq!(silent_ms("removed", &format!("root removed {id}")), None);
+    }
 }
