@@ -50,7 +50,8 @@ const MESSAGE_END: u8 = 8;
 const SNAPSHOT_PART: u8 = 9;
 const SNAPSHOT_END: u8 = 10;
 
-/// How every version refuses a kind that it does not know.
+/// How every version refuses a kind that it does not know. A refusal carries only a text, and
+/// nodes of Baton 0.2 compare it with this one, so it serves as a code and must not change.
 const UNKNOWN_KIND: &str = "unknown message kind";
 
 const POSITIONS_INTERVAL: Duration = Duration::from_millis(1000);

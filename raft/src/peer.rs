@@ -37,6 +37,8 @@ use revocable::Revocable;
 
 const MAX_FRAME: usize = 256 << 20;
 const HEADER: usize = 11;
+/// A larger message is not sent.
+pub(crate) const MAX_BODY: usize = MAX_FRAME - HEADER;
 const HANDSHAKE: Duration = Duration::from_millis(1000);
 /// Silence after which a ping is sent, if replies are pending.
 const PING_AFTER: Duration = Duration::from_millis(300);
@@ -123,7 +125,7 @@ struct Peer {
 
 impl Peer {
     async fn call(&self, group: GroupNo, kind: u8, body: Vec<u8>) -> Result<Vec<u8>, PeerError> {
-        if body.len() > MAX_FRAME - HEADER {
+        if body.len() > MAX_BODY {
             return Err(PeerError::NotSent("the message is too large".into()));
         }
         let (reply, answer) = oneshot::channel();

@@ -27,7 +27,8 @@ use crate::refusals::{ForgetRefusals, RefusalStore, RefusedPeer};
 use crate::runtime::Rt;
 use crate::types::{decode, encode};
 
-/// Begins the reason that an old copy is sent, in every version.
+/// Begins the reason with which every version refuses an old copy. A refusal carries only a text,
+/// so this prefix serves as a code and must not change.
 const OLD_COPY: &str = "the data directory was restored from an old copy";
 
 /// Durable position of one group's log.
@@ -234,6 +235,11 @@ mod tests {
         );
         assert!(check_successor(&old, &BTreeMap::new()).is_err(), "an empty log");
         assert_eq!(check_successor(&BTreeMap::new(), &old), Ok(()));
+    }
+
+    #[test]
+    fn refusal_of_an_old_copy_keeps_the_wording_that_every_version_sends() {
+        assert_eq!(OLD_COPY, "the data directory was restored from an old copy");
     }
 
     #[derive(Debug, Default)]

@@ -10,7 +10,8 @@ use tokio::time::Instant;
 
 use super::parts::{Content, Part};
 use super::{Failure, PeerClient, SNAPSHOT, SNAPSHOT_END, SNAPSHOT_PART, UNKNOWN_KIND};
-use crate::api::{GroupNo, NodeId, PeerError};
+use crate::api::{GroupNo, NodeId};
+use crate::peer::MAX_BODY;
 use crate::runtime::Rt;
 use crate::snapshot::{SnapshotData, StoredSnapshot};
 use crate::types::{Payload, Snapshot, TypeConfig, Vote, encode};
@@ -188,14 +189,12 @@ impl PeerClient {
         let body = body.await.flatten().map_err(unreachable)?;
         let (mib, timeout) =
             (mib(body.len() as u64), WHOLE_TIMEOUT + Duration::from_micros(body.len() as u64));
+        let advice = match body.len() > MAX_BODY {
+            true => "; start the new version on this node, which takes it in parts",
+            false => "",
+        };
         let sent = self.call(SNAPSHOT, body, true, timeout).await;
         sent.map_err(|failure| {
-            let advice = match &failure {
-                Failure::Lost(PeerError::NotSent(why)) if why.contains("too large") => {
-                    "; start the new version on this node, which takes it in parts"
-                }
-                _ => "",
-            };
             let (group, node) = (self.group, self.to);
             tracing::warn!(
                 group,

@@ -420,3 +420,8 @@ async fn peers_of_earlier_versions_get_whole_messages() {
         follower.node.shutdown().await;
     }
 }
+
+#[test]
+fn refusal_of_an_unknown_kind_keeps_the_wording_that_every_version_compares() {
+    assert_eq!(UNKNOWN_KIND, "unknown message kind");
+}
