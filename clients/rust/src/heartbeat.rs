@@ -3,7 +3,6 @@
 use crate::{
     admin::read,
     context::MemberContext,
-    error::Error,
     http::{Failure, Outgoing, Reply, RequestKind},
     machine::{HeartbeatOutcome, OutgoingHeartbeat},
 };
@@ -46,8 +45,10 @@ pub(crate) async fn send(
             context.log.failure(&problem.code, &format!("{problem}{file}"));
             HeartbeatOutcome::Refused(problem)
         }
-        Err(Failure { error, retry_after, .. }) => {
-            log_error(&context, &error);
+        Err(Failure { error, retry_after, silent_host, .. }) => {
+            let text = error.to_string();
+            // Timeouts of different lengths have the same cause.
+            context.log.failure(silent_host.as_ref().unwrap_or(&text), &text);
             // A proxy can limit the rate of requests.
             retry_after.map_or(HeartbeatOutcome::NoAnswer, |pause| {
                 let problem = Problem::new(code::UNAVAILABLE, error.to_string());
@@ -64,15 +65,9 @@ fn accepted(context: &MemberContext, reply: &Reply) -> HeartbeatOutcome {
             HeartbeatOutcome::Accepted(Box::new(response))
         }
         Err(error) => {
-            log_error(context, &error);
+            let text = error.to_string();
+            context.log.failure(&text, &text);
             HeartbeatOutcome::NoAnswer
         }
     }
-}
-
-fn log_error(context: &MemberContext, error: &Error) {
-    let text = error.to_string();
-    // Timeouts of different lengths have the same cause.
-    let key = text.strip_suffix(" ms").map_or(&*text, |t| t.trim_end_matches(char::is_numeric));
-    context.log.failure(key, &text);
 }

@@ -194,5 +194,6 @@ pub(super) async fn read_reply(
 
 pub(super) fn timed_out(address: &Address, timeout: Duration, is_sent: bool) -> Failure {
     let e = format!("no response in {} ms", timeout.as_millis());
-    if is_sent { Failure::lost(address, e) } else { Failure::not_sent(address, e) }
+    let failure = if is_sent { Failure::lost(address, e) } else { Failure::not_sent(address, e) };
+    Failure { silent_host: Some(address.host.clone()), ..failure }
 }

@@ -52,13 +52,21 @@ pub(crate) struct Failure {
     pub is_lasting: bool,
     /// How long the sender of the response asks to wait.
     pub retry_after: Option<Duration>,
+    /// The host that has not responded in time.
+    pub silent_host: Option<String>,
 }
 
 impl Failure {
     /// No node has received the request.
     pub fn not_sent(address: &Address, e: impl Display) -> Failure {
         let error = Error::Unreachable(format!("{}: {e}", address.host));
-        Failure { error, is_uncertain: false, is_lasting: false, retry_after: None }
+        Failure {
+            error,
+            is_uncertain: false,
+            is_lasting: false,
+            retry_after: None,
+            silent_host: None,
+        }
     }
     /// The request was sent, and the response did not arrive.
     pub fn lost(address: &Address, e: impl Display) -> Failure {
@@ -71,7 +79,13 @@ impl Failure {
         }
     }
     pub fn lasting(error: Error) -> Failure {
-        Failure { error, is_uncertain: false, is_lasting: true, retry_after: None }
+        Failure {
+            error,
+            is_uncertain: false,
+            is_lasting: true,
+            retry_after: None,
+            silent_host: None,
+        }
     }
 
     /// If a response does not come from a node, but from a proxy or another server: what it says
