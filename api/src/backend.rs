@@ -116,4 +116,6 @@ pub struct GroupItem {
     pub unowned: Option<u64>,
     /// Why the group needs attention, and for how many ms, if that is known.
     pub problem: Option<(String, Option<u64>)>,
+    /// The problem is that the group's shard has no quorum.
+    pub lacks_quorum: bool,
 }

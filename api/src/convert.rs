@@ -102,6 +102,7 @@ pub fn group_summary(g: GroupItem) -> api::GroupSummary {
         partitions: g.partitions,
         unowned_partitions: g.unowned,
         problem,
+        problem_code: g.lacks_quorum.then_some(api::GroupProblemCode::NoQuorum),
         problem_since_ms: problem_since_ms.flatten(),
         protocol_type: g.protocol_type,
     }
@@ -311,6 +312,7 @@ fn moved(m: core::Moved) -> api::Moved {
 
 pub fn history(r: core::HistoryRecord) -> api::HistoryRecord {
     api::HistoryRecord {
+        silent_ms: r.silent_ms(),
         revision: r.revision,
         at_ms: r.at_ms,
         kind: r.kind,

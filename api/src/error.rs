@@ -5,7 +5,7 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use baton_api_types::{LEADER_HEADER, PROBLEM_JSON, Problem, code};
+use baton_api_types::{LEADER_HEADER, OutOfRange, PROBLEM_JSON, Problem, code};
 use baton_coordinator::{
     command::{GroupError as G, STATE_LIMIT},
     types::topics::MetaError as M,
@@ -16,9 +16,11 @@ const RETRY_MS: u64 = 200;
 /// Time before a retry where an operator must act first.
 const LIMIT_RETRY_MS: u64 = 10_000;
 
-/// Maximum length of a detail, and of a field's name in it, in bytes. Both can quote the request.
+/// Maximum length in bytes of a detail, of a field's name, and of the reason that repeats a part of
+/// the detail. All can quote the request.
 const DETAIL_MAX: usize = 2_000;
 const FIELD_MAX: usize = 120;
+const REASON_MAX: usize = 300;
 
 /// Leaves out the middle of a long text: the end of an error says what was expected.
 fn shorten(text: &str, max: usize) -> String {
@@ -69,7 +71,7 @@ fn group_problem(e: &G) -> Problem {
             problem(code::GROUP_SUBSCRIBED_TO_TOPIC).after(blockers.remaining_ms.max(RETRY_MS))
         }
         G::UnsupportedAssignor { .. } => problem(code::UNSUPPORTED_ASSIGNOR),
-        G::Invalid { .. } => problem(code::INVALID_FIELD),
+        G::Invalid { field, detail } => Problem::invalid_field(field, detail),
         G::LimitReached { limit, max } if limit == STATE_LIMIT => over_budget(*max),
         G::LimitReached { limit, .. } => {
             problem(code::LIMIT_REACHED).at_limit(limit).after(LIMIT_RETRY_MS)
@@ -92,7 +94,7 @@ fn meta_problem(e: &M) -> Problem {
     match e {
         M::UnknownTopic { .. } => problem(code::UNKNOWN_TOPIC),
         M::TopicCannotShrink { .. } => problem(code::TOPIC_CANNOT_SHRINK),
-        M::Invalid { .. } => problem(code::INVALID_FIELD),
+        M::Invalid { field, detail } => Problem::invalid_field(field, detail),
         M::LimitReached { limit, max } if limit == STATE_LIMIT => over_budget(*max),
         M::LimitReached { limit, .. } => {
             problem(code::LIMIT_REACHED).at_limit(limit).after(LIMIT_RETRY_MS)
@@ -118,7 +120,14 @@ impl ApiError {
     }
     /// A field of the request is invalid.
     pub fn invalid_field(name: &str, detail: impl std::fmt::Display) -> ApiError {
-        ApiError::new(code::INVALID_FIELD, format!("{}: {detail}", shorten(name, FIELD_MAX)))
+        Problem::invalid_field(shorten(name, FIELD_MAX), detail.to_string()).into()
+    }
+    /// Adds the range of a field, if the error rejects this field.
+    pub fn with_range(mut self, field: &str, range: OutOfRange) -> ApiError {
+        if let Some(invalid) = self.0.0.invalid.as_mut().filter(|i| i.field == field) {
+            invalid.range = Some(range);
+        }
+        self
     }
     pub fn has_code(&self, code: &str) -> bool {
         self.0.0.code == code
@@ -146,6 +155,9 @@ impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let (mut problem, leader) = *self.0;
         problem.detail = shorten(&problem.detail, DETAIL_MAX);
+        if let Some(invalid) = &mut problem.invalid {
+            invalid.reason = shorten(&invalid.reason, REASON_MAX);
+        }
         let status =
             StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let mut response = (status, to_line(&problem).unwrap_or_default()).into_response();

@@ -14,6 +14,7 @@ use crate::{
 };
 use axum::{extract::State, http::StatusCode};
 use baton_api_types::*;
+use baton_coordinator::types::pause::PAUSE_MAX_MS;
 use baton_coordinator::{
     command::{Command, Drain, GroupView as View, Response},
     types::ids::{GroupId, MemberId},
@@ -123,7 +124,9 @@ pub async fn pause<B: Backend>(
     InPath(group): InPath<String>,
     InBody(PauseRequest { for_ms }): InBody<PauseRequest>,
 ) -> Result<Json<PauseResponse>, ApiError> {
-    match request_group_as(&caller, &node, group, Command::Pause { for_ms }).await? {
+    let response = request_group_as(&caller, &node, group, Command::Pause { for_ms }).await;
+    let range = OutOfRange { value: for_ms, min: 1, max: PAUSE_MAX_MS };
+    match response.map_err(|e| e.with_range("for_ms", range))? {
         Response::Paused { remaining_ms } => {
             Ok(Json(PauseResponse { paused_for_ms: remaining_ms }))
         }

@@ -147,6 +147,7 @@ fn item(g: baton_node::GroupInfo) -> GroupItem {
         partitions: g.partitions,
         unowned: g.unowned,
         problem: g.problem,
+        lacks_quorum: g.lacks_quorum,
     }
 }
 
@@ -181,7 +182,8 @@ fn cluster(v: ClusterStatus) -> api::ClusterView {
 }
 
 fn problem(p: baton_node::ClusterProblem) -> api::ClusterProblem {
-    api::ClusterProblem { group: p.group.map(String::from), text: p.text }
+    let topics = p.topics.into_iter().map(String::from).collect();
+    api::ClusterProblem { group: p.group.map(String::from), text: p.text, topics }
 }
 
 fn shard(s: ShardStatus) -> api::ShardView {

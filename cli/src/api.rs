@@ -3,6 +3,7 @@
 use crate::{
     servers,
     text::{printable, printable_json},
+    words,
 };
 use baton_api_types::{ClusterView, Page, Problem, code, parse_hex128};
 use baton_client::{
@@ -53,10 +54,9 @@ impl Failure {
     pub fn usage(message: impl Into<String>) -> Failure {
         Failure { exit: Exit::Usage, message: message.into() }
     }
-}
 
-impl From<Error> for Failure {
-    fn from(e: Error) -> Failure {
+    /// Keeps the field names and the advice of the API, which fit a worker.
+    pub fn of_worker(e: Error) -> Failure {
         let exit = match &e {
             Error::Refused(p) => exit_of(p),
             Error::Unreachable(_) => Exit::NoQuorum,
@@ -74,6 +74,17 @@ impl From<Error> for Failure {
             e => e.to_string(),
         };
         Failure { exit, message: printable(&message) }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(e: Error) -> Failure {
+        if let Error::Refused(p) = &e
+            && let Some(message) = words::of_the_command_line(p)
+        {
+            return Failure { exit: exit_of(p), message: printable(&message) };
+        }
+        Failure::of_worker(e)
     }
 }
 

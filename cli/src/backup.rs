@@ -8,7 +8,6 @@ use crate::{
     backup_file::{self, Summary, Writer},
     output::{print, print_error},
     text::printable,
-    words,
 };
 use baton_api_types::{BackupCount, BackupRecord, ClusterView, code};
 use serde::de::IgnoredAny;
@@ -78,8 +77,7 @@ impl From<backup_file::Error> for Failure {
 
 pub fn run(options: &Options) -> Result<Exit, Failure> {
     let api = Api::new(options.connection.clone())?;
-    let summary = download(&api, options.paths().0).map_err(|failure| {
-        let mut failure = words::of_the_command_line(failure);
+    let summary = download(&api, options.paths().0).map_err(|mut failure| {
         if failure.exit == Exit::NoQuorum {
             failure.message = format!(
                 "{}. If the quorum is lost permanently, stop the remaining nodes and add --data DIR.",

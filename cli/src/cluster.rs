@@ -322,6 +322,7 @@ mod tests {
         let problem = |group: Option<&str>, text: &str| ClusterProblem {
             group: group.map(String::from),
             text: text.into(),
+            topics: Vec::new(),
         };
         c.problems = vec![problem(None, "quotas are low"), problem(Some("billing"), "not locked")];
         let text = "Needs attention:\n  quotas are low\n  billing: not locked";

@@ -60,6 +60,7 @@ mod tests {
             member_id: Some(member.into()),
             moved: Vec::new(),
             took_ms: None,
+            silent_ms: None,
         };
         let mut records = vec![record("b", 0)];
         records.extend((1..=7).map(|n| record("a", n)));

@@ -99,10 +99,6 @@ pub enum Command {
 
 /// Runs a command. It prints its result to standard output.
 pub fn run(command: Command) -> Result<Exit, Failure> {
-    execute(command).map_err(words::of_the_command_line)
-}
-
-fn execute(command: Command) -> Result<Exit, Failure> {
     match command {
         Command::Health { connection, local } => health::run(&connection, local),
         Command::Cluster(c) => cluster::show(&Api::new(c)?),

@@ -32,11 +32,14 @@ pub struct Rebalance {
     /// What moved: `task` in a Kafka Streams application.
     #[serde(skip)]
     pub noun: Option<&'static str>,
+    /// Nothing moved, because the nodes had no quorum.
+    #[serde(skip)]
+    pub is_outage: bool,
 }
 
 impl fmt::Display for Rebalance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.moved == 0 && self.causes == [NO_QUORUM] {
+        if self.is_outage {
             let time = time(self.since_ms);
             return match self.took_ms {
                 Some(ms) => write!(f, "{time}  {NO_QUORUM} for {}", duration(ms)),
@@ -69,7 +72,14 @@ impl fmt::Display for Rebalance {
 pub fn outage(o: &Outage) -> Rebalance {
     let took_ms = o.until_ms.map(|until| until.saturating_sub(o.from_ms));
     let causes = vec![NO_QUORUM.into()];
-    Rebalance { at_ms: o.from_ms, since_ms: o.from_ms, causes, took_ms, ..Rebalance::default() }
+    Rebalance {
+        at_ms: o.from_ms,
+        since_ms: o.from_ms,
+        causes,
+        took_ms,
+        is_outage: true,
+        ..Rebalance::default()
+    }
 }
 
 /// The rebalances in these records, oldest first.
@@ -110,13 +120,9 @@ pub fn of(records: &[HistoryRecord]) -> Vec<Rebalance> {
 }
 
 /// When the partitions of a removed member stood still: since its last heartbeat, if it was silent
-/// for a whole session. The cause names the length of the session.
+/// for a whole session.
 fn last_sign_of_life(r: &HistoryRecord) -> u64 {
-    let length = r.cause.split_once("for its session of ").and_then(|(_, rest)| {
-        let (ms, _) = rest.split_once(" ms")?;
-        ms.parse::<u64>().ok()
-    });
-    r.at_ms.saturating_sub(length.unwrap_or(0))
+    r.at_ms.saturating_sub(r.silent_ms.unwrap_or(0))
 }
 
 /// Who owned each partition, as far as the records tell.
@@ -188,6 +194,7 @@ mod tests {
             member_id: None,
             moved: moved.collect(),
             took_ms: (kind == "stable").then_some(40),
+            silent_ms: None,
         }
     }
 
@@ -212,6 +219,7 @@ mod tests {
                 longest_pause_ms: 15,
                 took_ms: Some(40),
                 noun: Some("partition"),
+                is_outage: false,
             }
         );
         assert_eq!((found[1].at_ms, found[1].took_ms), (9_000, None));
@@ -233,7 +241,7 @@ mod tests {
     fn an_outage_begins_with_the_last_sign_of_life() {
         let expired = HistoryRecord {
             member_id: Some("ann".into()),
-            cause: "ann sent no heartbeat for its session of 15000 ms".into(),
+            silent_ms: Some(15_000),
             ..record(40_000, "expired", &[])
         };
         let moved = record(40_020, "moved", &[(None, Some("ben"))]);

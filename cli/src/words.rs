@@ -1,7 +1,7 @@
 //! Says what the API answers in the words of the command line.
 
-use crate::{api::Failure, output::duration};
-use baton_api_types::code;
+use crate::output::duration;
+use baton_api_types::{InvalidField, Problem, code};
 
 /// Fields of requests, and how a user of the command line gives them.
 const FIELDS: &[(&str, &str)] = &[
@@ -32,37 +32,26 @@ const ACTIONS: &[(&str, &str)] = &[
     (code::UNAVAILABLE, "Run the command again. `baton health` says what is wrong."),
 ];
 
-pub fn of_the_command_line(mut failure: Failure) -> Failure {
-    for (code, words) in ACTIONS {
-        let Some(row) = code::row(code) else { continue };
-        if let Some(detail) = failure.message.strip_suffix(row.action) {
-            failure.message = format!("{}{words}", with_options(detail));
-            break;
-        }
-    }
-    failure
+/// What happened and what to do; None if the API's own words fit.
+pub fn of_the_command_line(problem: &Problem) -> Option<String> {
+    let (_, advice) = ACTIONS.iter().find(|(code, _)| *code == problem.code)?;
+    let detail = problem.invalid.as_deref().and_then(with_option);
+    let detail = detail.as_deref().unwrap_or(&problem.detail);
+    Some(format!("{}. {advice}", detail.trim_end_matches('.')))
 }
 
-/// Replaces a field at the beginning of a text, and writes its times as people do.
-fn with_options(detail: &str) -> String {
-    let Some((field, rest)) = detail.split_once(": ") else { return detail.into() };
-    let Some((_, option)) = FIELDS.iter().find(|(name, _)| *name == field) else {
-        return detail.into();
-    };
-    let range = rest.split_once(" is not in ").filter(|_| field.ends_with("_ms"));
-    let limits = range.and_then(|(given, range)| {
-        let (least, most) = range.trim_end_matches(['.', ' ']).split_once(" to ")?;
-        Some((given.parse::<u64>().ok()?, least.parse::<u64>().ok()?, most.parse::<u64>().ok()?))
-    });
-    match limits {
-        Some((given, least, _)) if given < least => {
-            format!("{option} is too short: use at least {}. ", duration(least))
+/// Names the option instead of the field, and writes its times as people do.
+fn with_option(invalid: &InvalidField) -> Option<String> {
+    let (field, option) = FIELDS.iter().find(|(field, _)| *field == invalid.field)?;
+    Some(match invalid.range.filter(|_| field.ends_with("_ms")) {
+        Some(r) if r.value < r.min => {
+            format!("{option} is too short: use at least {}", duration(r.min))
         }
-        Some((given, _, most)) => {
-            format!("{option} {} is too long: use at most {}. ", as_typed(given), duration(most))
+        Some(r) => {
+            format!("{option} {} is too long: use at most {}", as_typed(r.value), duration(r.max))
         }
-        None => format!("{option}: {rest}"),
-    }
+        None => format!("{option}: {}", invalid.reason),
+    })
 }
 
 /// A period as a user gives it: `48h`.
@@ -75,34 +64,46 @@ fn as_typed(ms: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use baton_api_types::Problem;
+    use baton_api_types::OutOfRange;
 
-    fn words(code: &str, detail: &str) -> String {
-        let refused = baton_client::Error::Refused(Box::new(Problem::new(code, detail)));
-        of_the_command_line(refused.into()).message
+    fn words(problem: Problem) -> String {
+        of_the_command_line(&problem).expect("the code has advice")
+    }
+
+    fn pause(value: u64) -> Problem {
+        let mut problem = Problem::invalid_field("for_ms", "in any words");
+        let range = OutOfRange { value, min: 1, max: 86_400_000 };
+        problem.invalid.as_mut().expect("it has a field").range = Some(range);
+        Problem { action: "Any advice.".into(), ..problem }
     }
 
     #[test]
     fn fields_and_advice_are_those_of_the_command_line() {
         assert_eq!(
-            words(code::INVALID_FIELD, "for_ms: 172800000 is not in 1 to 86400000"),
+            words(pause(172_800_000)),
             "--for 48h is too long: use at most 24 h. Correct it, or add --help."
         );
         assert_eq!(
-            words(code::INVALID_FIELD, "for_ms: 0 is not in 1 to 86400000"),
+            words(pause(0)),
             "--for is too short: use at least 1 ms. Correct it, or add --help."
         );
         assert_eq!(
-            words(code::INVALID_FIELD, "partitions: 99999999 is not in 1 to 1000000"),
+            words(Problem::invalid_field("partitions", "99999999 is not in 1 to 1000000")),
             "--partitions: 99999999 is not in 1 to 1000000. Correct it, or add --help."
         );
         assert_eq!(
-            words(code::UNKNOWN_TOPIC, "topic t does not exist"),
+            words(Problem::new(code::UNKNOWN_TOPIC, "topic t does not exist")),
             "topic t does not exist. `baton topic list` has all names, and `baton topic declare` \
              creates one."
         );
-        // Texts of other versions stay as they are.
-        assert_eq!(of_the_command_line(Failure::new("for_ms: wrong")).message, "for_ms: wrong");
+    }
+
+    #[test]
+    fn detail_of_an_older_node_stays_as_it_is() {
+        assert_eq!(
+            words(Problem::new(code::INVALID_FIELD, "for_ms: 0 is not in 1 to 86400000")),
+            "for_ms: 0 is not in 1 to 86400000. Correct it, or add --help."
+        );
     }
 
     #[test]

@@ -68,9 +68,8 @@ export function silentMembers(view: GroupView): Set<string> {
   return new Set(view.stuck_because.filter(keeps).map((s) => s.member_id));
 }
 
-/** How long a member was silent before its session ended. The cause names the session. */
-const silenceOf = (removal: HistoryRecord, sessionMs: number) =>
-  Number(/ for its session of (\d+) ms/.exec(removal.cause)?.[1] ?? sessionMs);
+/** How long a member was silent before its session expired. Older nodes do not tell. */
+const silenceOf = (removal: HistoryRecord, sessionMs: number) => removal.silent_ms ?? sessionMs;
 
 class Builder {
   readonly lanes = new Map<string, Lane>();

@@ -121,6 +121,7 @@ export interface HistoryRecord {
   member_id: string | null;
   moved: Moved[];
   took_ms: number | null;
+  silent_ms?: number | null;
 }
 
 export interface NodeView {

@@ -57,11 +57,10 @@ test('a partition is revoked, released and assigned', () => {
   assert.deepEqual([...pauses(lanes[1], 9_000)], [{ from: 5_100, to: 5_200 }]);
 });
 
-test('the cause of a removal tells how long the member was silent', () => {
-  const cause = 'ann sent no heartbeat for its session of 45000 ms';
+test('the record of a removal tells how long the member was silent', () => {
   const records = [
     record(1_000, 'moved', 'ann', [[0, null, 'ann']]),
-    { ...record(100_000, 'expired', 'ann'), cause },
+    { ...record(100_000, 'expired', 'ann'), silent_ms: 45_000 },
   ];
   const [lane] = buildLanes(group(), [owner(0, null, 'free')], records, SESSION, 100_500);
   assert.deepEqual(segments(lane), [

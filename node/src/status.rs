@@ -13,8 +13,8 @@ use baton_coordinator::{
     decide::{GroupProblem, OverviewTimes, Silence, group_overview},
     shard::shard_of,
     types::{
-        encoding::FeatureLevel,
-        ids::{GroupId, Millis},
+        encoding::{FeatureLevel, since_v0_3},
+        ids::{GroupId, Millis, TopicName},
         state::Group,
         streams::STREAMS_PROTOCOL_TYPE,
     },
@@ -60,6 +60,9 @@ pub struct GroupInfo {
     pub unowned: Option<u64>,
     /// Why the group needs attention, and for how many ms, if that is known.
     pub problem: Option<(String, Option<Millis>)>,
+    /// The problem is that the group's shard has no quorum.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_quorum: bool,
 }
 
 /// What keeps groups from working outside Baton, for example at the upstream Kafka cluster.
@@ -69,6 +72,9 @@ pub struct ClusterProblem {
     pub group: Option<GroupId>,
     /// What happened and what to do.
     pub text: String,
+    /// Subscribed topics that the text explains: they exist, but the group gets nothing of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub topics: Vec<TopicName>,
 }
 
 /// The cluster as one node sees it.
@@ -284,6 +290,7 @@ impl Inner {
         let describe = |(id, g): (GroupId, Arc<Group>)| {
             let mut overview = group_overview(&g, &image, times).with_silence(silent.get(&id));
             if !has_quorum {
+                // `baton group why` of Baton 0.2 takes its exit code from "has no quorum".
                 let text = format!("shard {} has no quorum: the group cannot change", shared.id);
                 overview.problem = Some(GroupProblem { text, for_ms: None });
             }
@@ -305,6 +312,7 @@ impl Inner {
                 partitions: overview.partitions,
                 unowned: overview.unowned,
                 problem: overview.problem.map(|p| (p.text, p.for_ms)),
+                lacks_quorum: !has_quorum,
             }
         };
         groups.into_iter().map(describe).collect()

@@ -285,10 +285,20 @@ async fn wait_for_quorum(w: &NodeHarness, expected: bool) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_without_a_quorum_are_not_ready() {
     let mut w = NodeHarness::start(3).await;
+    declare(w.any(3), 1).await;
+    rebalance(&w, &mut [Member::new("m1")]).await;
+    eventually("node 3 has the group", async || {
+        let groups = w.nodes[&3].list_groups().await.unwrap_or_default();
+        if groups.iter().any(|g| !g.lacks_quorum) { Ok(()) } else { Err(format!("{groups:?}")) }
+    })
+    .await;
     w.stop(1).await;
     wait_for_quorum(&w, true).await;
     w.stop(2).await;
     wait_for_quorum(&w, false).await;
+    let group = w.nodes[&3].list_groups().await.unwrap().remove(0);
+    // The command line of Baton 0.2 looks for these words.
+    assert!(group.lacks_quorum && group.problem.unwrap().0.contains("has no quorum"));
     eventually("the reason names the nodes", async || {
         let reason = w.nodes[&3].ready().unwrap_err();
         if reason.contains("no quorum") && reason.contains("(1, 2)") { Ok(()) } else { Err(reason) }

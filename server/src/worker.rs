@@ -93,7 +93,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
             })
             .spawn()
             .await
-            .map_err(Failure::from)?;
+            .map_err(Failure::of_worker)?;
         let (tx, stopped) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || {
             let _ = stop.recv();

@@ -97,8 +97,9 @@ const CLIENT_LAYERS: Layers = &[
 const CLI_LAYERS: Layers = &[
     &["backup_file", "clock", "servers", "text"],
     &["output"],
+    &["words"],
     &["api", "rebalances"],
-    &["group_list", "question", "report", "words"],
+    &["group_list", "question", "report"],
     &["given_up"],
     &["backup", "cluster", "drain", "offsets", "plan", "topic", "upgrade", "why"],
     &["group", "health", "member", "node"],

@@ -184,8 +184,8 @@ async fn groups_are_listed_and_described_and_their_history_is_filtered() {
     let record = |revision, member: &str, p| HistoryRecord {
         revision,
         at_ms: 1,
-        kind: "joined".into(),
-        cause: "why".into(),
+        kind: "expired".into(),
+        cause: format!("{member} sent no heartbeat for its session of 15000 ms"),
         member: Some(member.into()),
         took_ms: None,
         moved: vec![Moved {
@@ -213,6 +213,8 @@ async fn groups_are_listed_and_described_and_their_history_is_filtered() {
     let protocol = |i: usize| (&all["items"][i]["type"], &all["items"][i]["protocol_type"]);
     assert_eq!(protocol(1), (&json!("consumer"), &Value::Null));
     assert_eq!(protocol(2), (&json!("consumer"), &json!("streams")));
+    let code = |i: usize| &all["items"][i]["problem_code"];
+    assert_eq!((code(0), code(1)), (&json!("NO_QUORUM"), &Value::Null));
     assert_eq!(names(all), ["a", "b", "c1"]);
     assert_eq!(
         names(call(at, "GET", "/v1/groups?state=stable&type=consumer&page=b", "").await.json()),
@@ -235,6 +237,7 @@ async fn groups_are_listed_and_described_and_their_history_is_filtered() {
     );
     let v = call(at, "GET", "/v1/groups/g/history?since=5&member=m&partition=t:0", "").await.json();
     assert_eq!((v["records"].as_array().unwrap().len(), &v["next"]), (1, &json!(7)));
+    assert_eq!(v["records"][0]["silent_ms"], 15_000);
     assert_eq!(fake.last_request().0.command, Command::History { since: 5 });
     assert_eq!(call(at, "DELETE", "/v1/groups/g?force=true", "").await.status, 204);
     assert_eq!(fake.last_request().0.command, Command::DeleteGroup { force: true });

@@ -105,6 +105,7 @@ impl Backend for Fake {
             partitions: Some(6),
             unowned: Some(1),
             problem: Some(("no member gets 1 partition".into(), None)),
+            lacks_quorum: name == "a",
         };
         Ok(GroupList {
             groups: vec![

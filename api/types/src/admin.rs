@@ -104,12 +104,26 @@ pub struct GroupSummary {
     /// Why the group needs attention; null if it needs none.
     #[serde(default)]
     pub problem: Option<String>,
+    /// The kind of the problem, for programs; absent if it has no code.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem_code: Option<GroupProblemCode>,
     /// For how long; null if that is unknown.
     #[serde(default)]
     pub problem_since_ms: Option<u64>,
     /// As in [`GroupView`].
     #[serde(default)]
     pub protocol_type: Option<String>,
+}
+
+/// Why a group needs attention. Later versions may add codes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum GroupProblemCode {
+    /// The group's shard has no quorum, so the group cannot change.
+    NoQuorum,
+    /// A code that this version does not know.
+    #[serde(other)]
+    Other,
 }
 
 /// Response of `GET /v1/groups/{group}`.
@@ -320,6 +334,9 @@ pub struct HistoryRecord {
     pub member_id: Option<String>,
     pub moved: Vec<Moved>,
     pub took_ms: Option<u64>,
+    /// Set if the member's session expired: the time from its last heartbeat until `at_ms`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silent_ms: Option<u64>,
 }
 
 /// A partition whose owner changed.

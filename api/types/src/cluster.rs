@@ -45,6 +45,9 @@ pub struct ClusterProblem {
     pub group: Option<String>,
     /// What happened and what to do.
     pub text: String,
+    /// The group's `missing_topics` that the text explains: they exist in the Kafka cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub topics: Vec<String>,
 }
 
 /// A feature level that every node supports, and that the cluster does not use yet.

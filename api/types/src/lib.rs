@@ -22,7 +22,7 @@ pub use events::*;
 pub use maintenance::*;
 pub use member::*;
 pub use offsets::*;
-pub use problem::{PROBLEM_JSON, Problem};
+pub use problem::{InvalidField, OutOfRange, PROBLEM_JSON, Problem};
 pub use streams::{StreamsView, SubtopologyView};
 
 use serde::{Deserialize, Deserializer, Serialize};

@@ -27,6 +27,32 @@ pub struct Problem {
     /// The limit that was reached.
     #[serde(default)]
     pub limit: Option<String>,
+    /// The parts of `detail`, if the code is INVALID_FIELD and the node can tell the field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub invalid: Option<Box<InvalidField>>,
+}
+
+/// A field of a request that the node has rejected.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InvalidField {
+    /// Name or path of the field, for example `offsets[0].topic`.
+    pub field: String,
+    /// What is wrong with its value.
+    pub reason: String,
+    /// Set if the length of a pause is out of range.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub range: Option<OutOfRange>,
+}
+
+/// A number that is not in its range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutOfRange {
+    /// The number in the request.
+    pub value: u64,
+    /// The smallest valid number.
+    pub min: u64,
+    /// The largest valid number.
+    pub max: u64,
 }
 
 impl Problem {
@@ -46,7 +72,15 @@ impl Problem {
             retriable: row.retriable,
             retry_after_ms: None,
             limit: None,
+            invalid: None,
         }
+    }
+    /// Creates a problem with the code INVALID_FIELD.
+    pub fn invalid_field(field: impl Into<String>, reason: impl Into<String>) -> Problem {
+        let invalid = InvalidField { field: field.into(), reason: reason.into(), range: None };
+        // The command line of Baton 0.2 splits the detail at ": ".
+        let detail = format!("{}: {}", invalid.field, invalid.reason);
+        Problem { invalid: Some(Box::new(invalid)), ..Problem::new(code::INVALID_FIELD, detail) }
     }
     /// Sets the minimum time before a retry.
     pub fn after(mut self, ms: u64) -> Problem {

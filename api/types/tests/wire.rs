@@ -176,3 +176,43 @@ fn error_codes_are_unique_and_have_complete_texts() {
     }
     assert_eq!(Problem::new("NO_SUCH_CODE", "").code, code::INTERNAL);
 }
+
+/// That command line replaces these actions with its own advice.
+#[test]
+fn actions_keep_the_wording_that_the_command_line_of_0_2_recognizes() {
+    for (code, action) in [
+        (code::INVALID_FIELD, "Correct the field that the detail names."),
+        (
+            code::UNKNOWN_GROUP,
+            "Check the group id. The first join or commit creates a group. If Kafka clients use \
+             it, Kafka coordinates it until all of them use the address of Baton.",
+        ),
+        (code::UNKNOWN_TOPIC, "Create the topic with PUT /v1/topics/{topic}."),
+        (
+            code::NON_EMPTY_GROUP,
+            "Stop all members of the group. Those that no longer run are gone after \
+             retry_after_ms.",
+        ),
+        (
+            code::GROUP_DRAINING,
+            "Retry after retry_after_ms. If those members are certainly dead, delete with \
+             force=true.",
+        ),
+        (
+            code::GROUP_SUBSCRIBED_TO_TOPIC,
+            "Stop the members that the detail names. Those that no longer run are gone after \
+             retry_after_ms.",
+        ),
+        (
+            code::REBALANCING_PAUSED,
+            "Wait for retry_after_ms, or send POST /v1/groups/{group}/resume.",
+        ),
+        (
+            code::GROUP_QUARANTINED,
+            "Run `baton group repair GROUP`, or send POST /v1/groups/{group}/repair.",
+        ),
+        (code::UNAVAILABLE, "Retry after retry_after_ms. The outcome of this request is unknown."),
+    ] {
+        assert_eq!(code::row(code).unwrap().action, action);
+    }
+}

@@ -36,8 +36,8 @@ pub async fn watch(gateway: Arc<Gateway>, node: Node) {
             if missing.is_empty() {
                 continue;
             }
-            if let Some(text) = explain(&missing, &upstream.metadata, &known) {
-                warnings::report("missing topics", group.group.as_str(), text);
+            if let Some((text, topics)) = explain(&missing, &upstream.metadata, &known) {
+                warnings::report_topics("missing topics", group.group.as_str(), text, topics);
             }
         }
     }
@@ -74,17 +74,21 @@ async fn missing_topics(node: &Node, group: &GroupId) -> BTreeSet<TopicName> {
     }
 }
 
-/// Why members get no partitions of topics that exist at the upstream. `None`: none of them does, or
-/// Baton will follow them soon.
+/// Why members get no partitions of topics that exist at the upstream, and the topics that this text
+/// names. `None`: none of them exists, or Baton will follow them soon.
+///
+/// `baton group why` of Baton 0.2 looks for the names of the topics in the text.
 fn explain(
     missing: &BTreeSet<TopicName>,
     upstream: &MetadataResponse,
     known: &Metadata,
-) -> Option<String> {
-    let list = |internal: bool| {
+) -> Option<(String, Vec<TopicName>)> {
+    let mut named = Vec::new();
+    let mut list = |internal: bool| {
         let topics = upstream.topics.iter().filter(|t| t.is_internal == internal);
         let names = topics.filter_map(|t| t.name.as_deref());
         let names: Vec<&str> = names.filter(|n| missing.contains(&TopicName::from(*n))).collect();
+        named.extend(names.iter().take(NAMED_MAX).map(|name| TopicName::from(*name)));
         let listed = names.iter().take(NAMED_MAX).copied().collect::<Vec<_>>().join(", ");
         match names.len().saturating_sub(NAMED_MAX) {
             0 => Some(listed).filter(|listed| !listed.is_empty()),
@@ -98,7 +102,7 @@ fn explain(
         )
     });
     let is_full = known.topics.len() >= known.topics_max();
-    let left_out = list(false).filter(|_| is_full).map(|names| {
+    let left_out = is_full.then(|| list(false)).flatten().map(|names| {
         format!(
             "members read nothing of {names}: the Kafka cluster has more topics than the {} that \
              Baton follows. Delete unused topics, or set group.protocol=classic for \
@@ -107,7 +111,7 @@ fn explain(
         )
     });
     let all: Vec<String> = internal.into_iter().chain(left_out).collect();
-    (!all.is_empty()).then(|| all.join("; "))
+    (!all.is_empty()).then(|| (all.join("; "), named))
 }
 
 #[cfg(test)]
@@ -129,7 +133,8 @@ mod tests {
         let missing = BTreeSet::from(["typo", "late", "__consumer_offsets"].map(TopicName::from));
         let late = BTreeSet::from(["typo", "late"].map(TopicName::from));
         assert_eq!(explain(&late, &upstream, &known), None, "late will be followed");
-        let text = explain(&missing, &upstream, &known).expect("one topic is internal");
+        let (text, topics) = explain(&missing, &upstream, &known).expect("one topic is internal");
+        assert_eq!(topics, [TopicName::from("__consumer_offsets")]);
         assert!(text.contains("nothing of __consumer_offsets: Baton"), "{text}");
 
         assert_eq!(left_out(&upstream, &known), 0);
@@ -139,7 +144,8 @@ mod tests {
             known.apply(&follow).expect("there is room");
         }
         assert_eq!(left_out(&upstream, &known), 1);
-        let text = explain(&late, &upstream, &known).expect("there is no room for late");
+        let (text, topics) = explain(&late, &upstream, &known).expect("there is no room for late");
+        assert_eq!(topics, [TopicName::from("late")]);
         assert!(text.contains("nothing of late: the Kafka cluster has more topics"), "{text}");
     }
 }

@@ -3,7 +3,8 @@
 //! A state that lasts is logged again at intervals, not at each request.
 
 use super::locked;
-use baton_coordinator::types::ids::GroupId;
+use baton_coordinator::types::ids::{GroupId, TopicName};
+use baton_node::ClusterProblem;
 use std::{
     collections::BTreeMap,
     sync::Mutex,
@@ -38,15 +39,26 @@ pub fn is_due(kind: &'static str) -> bool {
 /// Shows a problem until it [ends](end), or is not seen again. `group`: `None` if it concerns
 /// several groups.
 pub fn show(kind: &'static str, group: Option<&str>, text: impl Into<String>) {
-    locked(&PROBLEMS).0.insert((kind, group.map(GroupId::from)), (Instant::now(), text.into()));
+    let problem = ClusterProblem { group: group.map(GroupId::from), ..of_all(text) };
+    locked(&PROBLEMS).insert(kind, Instant::now(), problem);
+}
+
+fn of_all(text: impl Into<String>) -> ClusterProblem {
+    ClusterProblem { text: text.into(), ..ClusterProblem::default() }
 }
 
 /// Shows a problem of one group, and logs it if that is due.
 pub fn report(kind: &'static str, group: &str, text: String) {
+    report_topics(kind, group, text, Vec::new());
+}
+
+/// As [`report`], for a text that explains why the group gets no partitions of these topics.
+pub fn report_topics(kind: &'static str, group: &str, text: String, topics: Vec<TopicName>) {
     if is_due(kind) {
         tracing::warn!(group, "{text}");
     }
-    show(kind, Some(group), text);
+    let problem = ClusterProblem { group: Some(group.into()), text, topics };
+    locked(&PROBLEMS).insert(kind, Instant::now(), problem);
 }
 
 /// A problem of several groups has ended.
@@ -54,9 +66,8 @@ pub fn end(kind: &'static str) {
     locked(&PROBLEMS).0.remove(&(kind, None));
 }
 
-/// What keeps groups from working now: the group, or `None` if it concerns several, and a text that
-/// says what to do.
-pub fn shown() -> Vec<(Option<GroupId>, String)> {
+/// What keeps groups from working now.
+pub fn shown() -> Vec<ClusterProblem> {
     // All nodes of a simulation are one process.
     match cfg!(madsim) {
         true => Vec::new(),
@@ -64,19 +75,23 @@ pub fn shown() -> Vec<(Option<GroupId>, String)> {
     }
 }
 
-/// When each problem was last seen, and its text.
-struct Problems(BTreeMap<(&'static str, Option<GroupId>), (Instant, String)>);
+/// When each problem was last seen.
+struct Problems(BTreeMap<(&'static str, Option<GroupId>), (Instant, ClusterProblem)>);
 
 impl Problems {
-    fn shown(&mut self, now: Instant) -> Vec<(Option<GroupId>, String)> {
+    fn insert(&mut self, kind: &'static str, seen: Instant, problem: ClusterProblem) {
+        self.0.insert((kind, problem.group.clone()), (seen, problem));
+    }
+
+    fn shown(&mut self, now: Instant) -> Vec<ClusterProblem> {
         self.0.retain(|(_, group), (seen, _)| {
             now < *seen + if group.is_some() { GROUP_SHOWN } else { SHOWN }
         });
-        let all = self.0.iter().map(|((_, group), (_, text))| (group.clone(), text.clone()));
-        let (of_groups, mut shown): (Vec<_>, Vec<_>) = all.partition(|(group, _)| group.is_some());
+        let all = self.0.values().map(|(_, problem)| problem.clone());
+        let (of_groups, mut shown): (Vec<_>, Vec<_>) = all.partition(|p| p.group.is_some());
         if let Some(more) = of_groups.len().checked_sub(SHOWN_MAX).filter(|more| *more > 0) {
             let text = format!("{more} more groups have problems with the upstream: see the log");
-            shown.push((None, text));
+            shown.push(of_all(text));
         }
         shown.extend(of_groups.into_iter().take(SHOWN_MAX));
         shown
@@ -87,26 +102,31 @@ impl Problems {
 mod tests {
     use super::*;
 
+    fn refused(group: &str) -> ClusterProblem {
+        ClusterProblem { group: Some(group.into()), ..of_all("refused") }
+    }
+
     #[test]
     fn a_problem_is_shown_while_it_lasts() {
         let (mut problems, start) = (Problems(BTreeMap::new()), Instant::now());
         let after = |seconds| start + Duration::from_secs(seconds);
-        problems.0.insert(("quotas", None), (start, "slow".into()));
-        problems.0.insert(("lock", Some("billing".into())), (after(60), "refused".into()));
-        let both = [(None, "slow".to_owned()), (Some("billing".into()), "refused".to_owned())];
+        problems.insert("quotas", start, of_all("slow"));
+        problems.insert("lock", after(60), refused("billing"));
+        let both = [of_all("slow"), refused("billing")];
         assert_eq!(problems.shown(after(80)), both);
-        problems.0.insert(("lock", Some("billing".into())), (after(85), "refused".into()));
+        problems.insert("lock", after(85), refused("billing"));
         assert_eq!(problems.shown(after(100)), both[1..]);
         assert_eq!(problems.shown(after(130)), []);
     }
 
     #[test]
     fn many_groups_with_one_cause_are_counted() {
-        let group =
-            |n: usize| (("lock", Some(format!("g{n}").into())), (Instant::now(), "x".into()));
-        let mut problems = Problems((0..SHOWN_MAX + 5).map(group).collect());
+        let mut problems = Problems(BTreeMap::new());
+        for n in 0..SHOWN_MAX + 5 {
+            problems.insert("lock", Instant::now(), refused(&format!("g{n}")));
+        }
         let shown = problems.shown(Instant::now());
         assert_eq!(shown.len(), SHOWN_MAX + 1);
-        assert!(shown[0].1.starts_with("5 more groups"), "{}", shown[0].1);
+        assert!(shown[0].text.starts_with("5 more groups"), "{}", shown[0].text);
     }
 }

@@ -17,7 +17,7 @@ use crate::{
     versions::{missing_for_groups, supports},
 };
 use baton_coordinator::types::encoding::FeatureLevel;
-use baton_node::{ClusterProblem, Node};
+use baton_node::Node;
 use futures_util::future::BoxFuture;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -73,8 +73,7 @@ async fn follow_nodes(gateway: Arc<Gateway>, node: Node) {
         gateway.relay.follow(&cluster, gateway.config.listen.port());
         let alive = cluster.nodes.iter().filter(|n| n.alive && !n.draining);
         gateway.set_live_nodes(&gateway.config.addresses_of(alive.map(|n| n.id)));
-        let problem = |(group, text)| ClusterProblem { group, text };
-        node.set_problems(warnings::shown().into_iter().map(problem).collect());
+        node.set_problems(warnings::shown());
         sleep(INTERVAL).await;
     }
 }

@@ -1,0 +1,146 @@
+use super::*;
+use serde_json::json;
+
+fn group(change: serde_json::Value) -> GroupView {
+    let mut g = json!({
+        "group": "billing", "type": "consumer", "state": "stable", "group_epoch": 4,
+        "target_epoch": 4, "assignor": "uniform", "holds": [], "stuck_because": [],
+        "members": [{
+            "member_id": "eve", "instance_id": null, "incarnation": "", "member_epoch": 4,
+            "member_state": "stable", "assigned": [], "pending_revocation": [],
+            "target": [{ "topic": "orders", "partitions": [0, 1] }],
+            "session_remaining_ms": 1000,
+        }],
+    });
+    g.as_object_mut().unwrap().extend(change.as_object().unwrap().clone());
+    serde_json::from_value(g).unwrap()
+}
+
+#[test]
+fn the_blocking_member_is_named_with_its_partitions_and_the_latest_end() {
+    let stuck = |partition| {
+        json!({
+            "member_id": "worker-7", "topic": "orders", "partition": partition,
+            "since_ms": 4_200, "at_most_ms": 41_000,
+        })
+    };
+    let text = explain(&group(json!({ "stuck_because": [stuck(0), stuck(1)] }))).unwrap();
+    for part in ["worker-7", "2 partitions (orders 0-1) for eve", "4.2 s ago", "41.0 s"] {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+}
+
+#[test]
+fn silent_member_explains_a_stable_group() {
+    let assigned = json!([{ "topic": "orders", "partitions": [0, 1] }]);
+    let stuck = |partition| {
+        json!({
+            "member_id": "eve", "topic": "orders", "partition": partition,
+            "since_ms": 5_200, "at_most_ms": 9_800,
+        })
+    };
+    let mut g = group(json!({ "stuck_because": [stuck(0), stuck(1)] }));
+    g.members[0].assigned = serde_json::from_value(assigned).unwrap();
+    assert_eq!(
+        explain(&g).unwrap(),
+        "eve sends no heartbeats: 2 partitions (orders 0-1) stand still.\n  The last one came \
+         5.2 s ago. If it stays silent, it is removed in 9.8 s, and other members get its \
+         partitions."
+    );
+    assert!(is_stuck(&g));
+}
+
+#[test]
+fn problems_of_the_upstream_explain_a_group() {
+    let problem = |group: Option<&str>, text: &str| ClusterProblem {
+        group: group.map(String::from),
+        text: text.into(),
+        topics: Vec::new(),
+    };
+    let problems = vec![
+        problem(None, "quotas are low"),
+        ClusterProblem {
+            topics: vec!["late".into()],
+            ..problem(Some("billing"), "members read nothing of late")
+        },
+        problem(Some("other"), "not locked"),
+    ];
+    let outside = Outside::of("billing", problems);
+    let mut g = group(json!({ "missing_topics": ["late"] }));
+    g.members[0].kind = MemberType::Classic;
+    outside.remove_explained(&mut g);
+    assert_eq!(
+        outside.add_to(&g, explain(&g)).as_deref(),
+        Some("members read nothing of late\nThe Kafka cluster: quotas are low")
+    );
+    // A topic whose name only occurs in the text is still missing.
+    g.missing_topics = vec!["read".into()];
+    outside.remove_explained(&mut g);
+    assert_eq!(g.missing_topics, ["read"]);
+    g.members[0].kind = MemberType::Http;
+    assert_eq!(Outside::of("a", Vec::new()).add_to(&g, None), None);
+}
+
+#[test]
+fn exit_code_follows_the_code_of_the_problem_and_not_its_text() {
+    let exit = |problem: &'static str, code: Option<&'static str>| {
+        let servers = vec![crate::api::tests::serve(move |path| {
+            let summary = json!({
+                "group": "billing", "type": "consumer", "state": "stable", "members": 1,
+                "revision": 1, "problem": problem, "problem_code": code,
+            });
+            let body = match path.split('?').next() {
+                Some("/v1/groups") => json!({ "items": [summary] }),
+                Some("/v1/cluster") => json!(ClusterView::default()),
+                Some("/v1/groups/billing") => json!(group(json!({}))),
+                _ => json!({ "records": [], "next": 0 }),
+            };
+            (200, body.to_string())
+        })];
+        let (security, output) = Default::default();
+        let api = Api::new(crate::api::Connection { servers, security, output }).unwrap();
+        now(&api, "billing").unwrap_or_else(|failure| failure.exit)
+    };
+    assert_eq!(exit("any words", Some("NO_QUORUM")), Exit::NoQuorum);
+    assert_eq!(exit("member `has no quorum` is silent", None), Exit::Unhealthy);
+    assert_eq!(exit("any words", Some("OF_A_LATER_VERSION")), Exit::Unhealthy);
+}
+
+#[test]
+fn a_held_partition_is_explained_once() {
+    let hold =
+        json!({ "topic": "orders", "partition": 1, "member_id": "old", "remaining_ms": 900 });
+    let stuck = json!({
+        "member_id": "old", "topic": "orders", "partition": 1, "since_ms": 1, "at_most_ms": 900,
+    });
+    let text = explain(&group(json!({ "holds": [hold], "stuck_because": [stuck] }))).unwrap();
+    assert!(text.starts_with("old was removed") && !text.contains("Waiting for"), "{text}");
+}
+
+#[test]
+fn held_partitions_and_quarantine_are_explained_and_stable_groups_need_nothing() {
+    let hold =
+        json!({ "topic": "orders", "partition": 1, "member_id": "old", "remaining_ms": 900 });
+    let text = explain(&group(json!({ "holds": [hold] }))).unwrap();
+    assert!(text.contains("old was removed") && text.contains("900 ms"), "{text}");
+    let free = json!({
+        "member_id": "old", "topic": "orders", "partition": 1, "since_ms": 1, "at_most_ms": 9,
+    });
+    let paused = group(json!({ "paused_for_ms": 600_000, "stuck_because": [free] }));
+    let text = explain(&paused).unwrap();
+    for part in ["paused for 10 min", "1 partition (orders 1) of 1 member that left"] {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+    assert!(!text.contains("has not released") && is_stuck(&paused), "{text}");
+    // A new member waits for the end of the pause.
+    let paused = group(json!({ "paused_for_ms": 600_000, "state": "assigning" }));
+    assert!(explain(&paused).is_some() && !is_stuck(&paused));
+    let text = explain(&group(json!({ "quarantined": "a fault" }))).unwrap();
+    assert!(text.contains("baton group repair billing"), "{text}");
+    let mut g = group(json!({ "missing_topics": ["ordres"] }));
+    let text = explain(&g).unwrap();
+    assert!(text.contains("do not exist: ordres") && text.contains("topic declare"), "{text}");
+    g.members[0].kind = MemberType::Consumer;
+    assert!(explain(&g).unwrap().contains("in the Kafka cluster"));
+    assert_eq!(explain(&group(json!({}))), None);
+}
