@@ -1,5 +1,6 @@
 //! The OpenAPI document of the HTTP API. A test compares it with the routes that the server has.
 
+mod constraints;
 mod schemas;
 
 use crate::operations::{
@@ -7,7 +8,7 @@ use crate::operations::{
     Content::{Empty, Events, Json, JsonLines, Text},
     Operation, Type,
 };
-use schemas::{boolean, count, id128, reference, string};
+use constraints::{ID_PATTERN, reference};
 use serde_json::{Map, Value, json};
 
 const EVENTS: &str = "An endless stream. Each event has a name, JSON data and an id.\n\n\
@@ -77,9 +78,7 @@ pub fn document() -> Value {
 
 fn describe<B>(o: &Operation<B>) -> Value {
     let in_path = o.path.split('/').filter_map(|p| p.strip_prefix('{')?.strip_suffix('}'));
-    let mut parameters: Vec<Value> = in_path
-        .map(|name| json!({"name": name, "in": "path", "required": true, "schema": string()}))
-        .collect();
+    let mut parameters: Vec<Value> = in_path.map(path_parameter).collect();
     parameters.extend(o.query.iter().map(|q| {
         json!({
             "name": q.name,
@@ -140,6 +139,23 @@ fn describe<B>(o: &Operation<B>) -> Value {
     operation
 }
 
+fn path_parameter(name: &str) -> Value {
+    let description = match name {
+        "group" => "Id of the group.",
+        "member" => "Id of the member.",
+        "topic" => "Name of the topic.",
+        "id" => "Id of the node.",
+        _ => "",
+    };
+    json!({
+        "name": name,
+        "in": "path",
+        "required": true,
+        "description": description,
+        "schema": string()
+    })
+}
+
 /// For example `get_groups_group`.
 fn id<B>(o: &Operation<B>) -> String {
     let words: Vec<&str> =
@@ -151,8 +167,16 @@ fn type_of(parameter: &Type) -> Value {
     match parameter {
         Type::Text => string(),
         Type::Count => count(),
-        Type::Boolean => boolean(),
-        Type::Id => id128(),
+        Type::Boolean => json!({"type": "boolean"}),
+        Type::Id => json!({"type": "string", "pattern": ID_PATTERN}),
         Type::Schema(name) => reference(name),
     }
+}
+
+fn string() -> Value {
+    json!({"type": "string"})
+}
+
+fn count() -> Value {
+    json!({"type": "integer", "format": "int64", "minimum": 0})
 }

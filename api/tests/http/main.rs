@@ -8,4 +8,5 @@ mod events;
 mod fake;
 mod identity;
 mod members;
+mod openapi;
 mod streams;

@@ -7,8 +7,10 @@ use serde::{Deserialize, Serialize};
 
 /// Body of `PUT /v1/topics/{topic}`, which creates a topic or adds partitions to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TopicRequest {
+    /// 1 to 100,000. A topic cannot lose partitions.
     pub partitions: i32,
 }
 
@@ -16,28 +18,35 @@ pub struct TopicRequest {
 /// `rack-aware` and `weighted` use. The lists may be shorter than the topic; the other partitions
 /// have no zones and weight 1.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TopicLayout {
-    /// For each partition the zones that are close to it.
+    /// For each partition the zones that are close to it, at most 16. Used by the assignor
+    /// rack-aware.
     #[serde(default, deserialize_with = "null_as_default")]
     pub zones: Vec<Vec<String>>,
-    /// The weight of each partition, 1 to 1,000,000.
+    /// The weight of each partition. Used by the assignor weighted.
     #[serde(default, deserialize_with = "null_as_default")]
     pub weights: Vec<u32>,
 }
 
 /// A topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TopicView {
+    /// Name of the topic.
     pub topic: String,
-    /// 32 hexadecimal digits.
+    /// 32 hexadecimal digits; a topic that is deleted and created again has a new id.
     pub topic_id: String,
+    /// Number of partitions.
     pub partitions: i32,
 }
 
 /// One page of a list.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Page<T> {
+    /// The items of this page, ordered by name.
     pub items: Vec<T>,
     /// Value of `page` for the next page; null on the last page.
     pub next: Option<String>,
@@ -64,6 +73,7 @@ pub struct ListQuery {
 
 /// The state of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum GroupState {
     Empty,
@@ -78,6 +88,7 @@ pub enum GroupState {
 /// The protocol of a group. Those of Kafka Streams applications are `consumer`, and their
 /// `protocol_type` is `streams`: older clients know no other value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum GroupType {
     Consumer,
@@ -86,12 +97,18 @@ pub enum GroupType {
 
 /// A group in a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupSummary {
+    /// Id of the group.
     pub group: String,
+    /// Whether the coordinator (`consumer`) or a member (`classic`) computes the assignment.
     #[serde(rename = "type")]
     pub kind: GroupType,
+    /// Whether the group is empty, rebalancing or stable.
     pub state: GroupState,
+    /// Number of members.
     pub members: u64,
+    /// Increases with every change of the group.
     pub revision: u64,
     /// Number of partitions of the subscribed topics; null if it is unknown, because the members
     /// are Kafka clients but no consumers.
@@ -107,40 +124,54 @@ pub struct GroupSummary {
     /// The kind of the problem, for programs; absent if it has no code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem_code: Option<GroupProblemCode>,
-    /// For how long; null if that is unknown.
+    /// How long the problem has lasted; null if that is unknown.
     #[serde(default)]
     pub problem_since_ms: Option<u64>,
-    /// As in [`GroupView`].
+    /// The protocol type that the members of a classic group send, for example `consumer`. It is
+    /// `streams` for a Kafka Streams application, whose `type` is `consumer` and whose partitions
+    /// are tasks.
     #[serde(default)]
     pub protocol_type: Option<String>,
 }
 
 /// Why a group needs attention. Later versions may add codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum GroupProblemCode {
     /// The group's shard has no quorum, so the group cannot change.
     NoQuorum,
     /// A code that this version does not know.
     #[serde(other)]
+    #[cfg_attr(feature = "schema", schemars(skip))]
     Other,
 }
 
 /// Response of `GET /v1/groups/{group}`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupView {
+    /// Id of the group.
     pub group: String,
+    /// Whether the coordinator (`consumer`) or a member (`classic`) computes the assignment.
     #[serde(rename = "type")]
     pub kind: GroupType,
+    /// Whether the group is empty, rebalancing or stable.
     pub state: GroupState,
+    /// Increases with every change of members or subscriptions.
     pub group_epoch: i32,
+    /// The group epoch that the target assignment was computed for.
     pub target_epoch: i32,
+    /// The assignor that computes the target assignment.
     pub assignor: String,
+    /// The current members.
     pub members: Vec<MemberView>,
     /// Subscribed topics that do not exist.
     #[serde(default)]
     pub missing_topics: Vec<String>,
+    /// Partitions that removed members may still use.
     pub holds: Vec<HoldView>,
+    /// Members that delay the rebalance, or send no heartbeats.
     pub stuck_because: Vec<StuckView>,
     /// Why the group is quarantined; null if it is not.
     #[serde(default)]
@@ -151,10 +182,12 @@ pub struct GroupView {
     /// Generation of a classic group; null in a consumer group.
     #[serde(default)]
     pub generation: Option<i32>,
-    /// What the members of a classic group say, for example `consumer`; `streams` for a Kafka
-    /// Streams application with the protocol of this name, whose partitions are tasks.
+    /// The protocol type that the members of a classic group send, for example `consumer`. It is
+    /// `streams` for a Kafka Streams application, whose `type` is `consumer` and whose partitions
+    /// are tasks.
     #[serde(default)]
     pub protocol_type: Option<String>,
+    /// The assignment strategy that the members of a classic group share.
     #[serde(default)]
     pub protocol: Option<String>,
     /// The topology of a Kafka Streams application; null in other groups.
@@ -164,27 +197,40 @@ pub struct GroupView {
 
 /// A member of a described group.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MemberView {
+    /// Id of the member.
     pub member_id: String,
+    /// Id of a static member; null for other members.
     pub instance_id: Option<String>,
-    /// 32 hexadecimal digits.
+    /// Identifies the process, in 32 hexadecimal digits. With authentication it differs from the
+    /// incarnation that the member sends.
     pub incarnation: String,
+    /// The epoch that the member has reached; in a classic group, the generation.
     pub member_epoch: i32,
+    /// Whether the member has reached its target, or what it waits for.
     pub member_state: MemberState,
+    /// Partitions that the member owns and may keep using.
     pub assigned: Vec<TopicPartitions>,
+    /// Partitions that the member has not released yet.
     pub pending_revocation: Vec<TopicPartitions>,
+    /// Partitions that the member owns after the rebalance.
     pub target: Vec<TopicPartitions>,
     /// The topics that the member subscribes to by name.
     #[serde(default)]
     pub subscribed_topics: Vec<String>,
+    /// Also subscribes to topics whose whole name matches.
     #[serde(default)]
     pub subscribed_regex: Option<String>,
+    /// Zone of the member.
     #[serde(default)]
     pub rack: Option<String>,
     /// The member hands its partitions over to others until its process ends.
     #[serde(default)]
     pub draining: bool,
+    /// The member is removed after this time without a heartbeat.
     pub session_remaining_ms: u64,
+    /// The protocol of the member: Baton's, or one of Kafka's.
     #[serde(rename = "type", default)]
     pub kind: MemberType,
     /// The name that a Kafka client gives itself.
@@ -193,7 +239,7 @@ pub struct MemberView {
     /// The address that the member joined from; null if it is unknown.
     #[serde(default)]
     pub host: Option<String>,
-    /// Unix time of the last join; null if it is unknown.
+    /// Unix time of the last join in milliseconds; null if unknown.
     #[serde(default)]
     pub joined_at_ms: Option<u64>,
     /// Time since the last heartbeat, or since the leader took over if that was later.
@@ -206,6 +252,7 @@ pub struct MemberView {
 
 /// The protocol of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(inline))]
 #[serde(rename_all = "snake_case")]
 pub enum MemberType {
     /// Baton's protocol over HTTP.
@@ -219,19 +266,28 @@ pub enum MemberType {
 
 /// A partition that a removed member may still use.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HoldView {
+    /// Name of the topic.
     pub topic: String,
+    /// Number of the partition, from 0.
     pub partition: i32,
+    /// The removed member that may still use the partition.
     pub member_id: String,
+    /// The partition is free after this time.
     pub remaining_ms: u64,
 }
 
 /// A member that delays the rebalance with a partition that it has not released, or that sends no
 /// heartbeats while it has the partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StuckView {
+    /// The member that has not released the partition, or sends no heartbeats.
     pub member_id: String,
+    /// Name of the topic.
     pub topic: String,
+    /// Number of the partition, from 0.
     pub partition: i32,
     /// Time since the last change of this member, or since its last heartbeat if it is silent.
     pub since_ms: u64,
@@ -244,6 +300,7 @@ pub struct StuckView {
 
 /// Response of `POST /v1/groups/{group}/rebalance`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RebalanceResponse {
     /// The rebalance is complete when `target_epoch` of the group is at least this epoch and its
     /// state is `stable`. In a classic group: the generation that the rebalance replaces.
@@ -263,23 +320,31 @@ pub struct DeleteGroupQuery {
 
 /// Response of `GET /v1/groups/{group}/assignment`: all partitions of all subscribed topics.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AssignmentResponse {
+    /// Each partition with its owner.
     pub partitions: Vec<OwnerView>,
 }
 
 /// A partition and its owner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct OwnerView {
+    /// Name of the topic.
     pub topic: String,
+    /// Number of the partition, from 0.
     pub partition: i32,
-    /// Null if the partition has no owner.
+    /// Member id; null if the partition has no owner.
     pub owner: Option<String>,
+    /// Fencing token of the owner.
     pub token: Option<u64>,
+    /// Whether the partition is in use, being revoked, held for a removed member, or free.
     pub state: OwnerState,
 }
 
 /// The state of a partition in the owner map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum OwnerState {
     Assigned,
@@ -305,7 +370,9 @@ pub struct HistoryQuery {
 
 /// The changes of a group and their causes, oldest first.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HistoryResponse {
+    /// The changes, oldest first.
     pub records: Vec<HistoryRecord>,
     /// Value of `since` to continue after this response.
     pub next: u64,
@@ -317,22 +384,31 @@ pub struct HistoryResponse {
 
 /// A time in which no quorum of the nodes answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Outage {
-    /// Unix time in milliseconds.
+    /// Start of the outage, as Unix time in milliseconds.
     pub from_ms: u64,
-    /// Null while it goes on.
+    /// End of the outage; null while it continues.
     pub until_ms: Option<u64>,
 }
 
 /// A change of a group.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HistoryRecord {
+    /// Revision of the group after the change.
     pub revision: u64,
+    /// Time of the change, as Unix time in milliseconds.
     pub at_ms: u64,
+    /// Kind of the change, for example `joined`, `left`, `expired`, `moved` or `stable`.
     pub kind: String,
+    /// Reason for the change, as a sentence for operators.
     pub cause: String,
+    /// The member that the change concerns.
     pub member_id: Option<String>,
+    /// Partitions whose owner changed, at most 1,000.
     pub moved: Vec<Moved>,
+    /// Duration of a completed rebalance.
     pub took_ms: Option<u64>,
     /// Set if the member's session expired: the time from its last heartbeat until `at_ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -341,15 +417,21 @@ pub struct HistoryRecord {
 
 /// A partition whose owner changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Moved {
+    /// Name of the topic.
     pub topic: String,
+    /// Number of the partition, from 0.
     pub partition: i32,
+    /// Previous owner; null if the partition had none.
     pub from: Option<String>,
+    /// New owner; null if the partition has none.
     pub to: Option<String>,
 }
 
 /// Response of `GET /v1/whoami`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Whoami {
     /// `anonymous` without authentication.
     pub principal: String,

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// Response of `GET /v1/cluster`: the cluster as the responding node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClusterView {
     /// 32 hexadecimal digits; null until the cluster is formed.
     pub cluster_id: Option<String>,
@@ -27,10 +28,11 @@ pub struct ClusterView {
     /// How many more nodes can fail while every shard keeps a quorum; null if a shard has none.
     #[serde(default)]
     pub spare_nodes: Option<u64>,
+    /// All nodes, including those that are joining.
     pub nodes: Vec<NodeView>,
     /// The Raft group that stores topics and settings. Ignore its `shard`.
     pub meta: ShardView,
-    /// Ordered by number.
+    /// The shards, ordered by number.
     pub shards: Vec<ShardView>,
     /// What keeps groups from working outside Baton, for example at the upstream Kafka cluster, as
     /// any node sees it.
@@ -40,6 +42,7 @@ pub struct ClusterView {
 
 /// Something outside Baton that keeps groups from working.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClusterProblem {
     /// The group; null if it concerns several.
     pub group: Option<String>,
@@ -52,7 +55,9 @@ pub struct ClusterProblem {
 
 /// A feature level that every node supports, and that the cluster does not use yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NextFeatureLevel {
+    /// Number of the feature level.
     pub level: u16,
     /// Unix time at which the cluster begins to use it. Until then, all nodes can return to the
     /// earlier version.
@@ -61,6 +66,7 @@ pub struct NextFeatureLevel {
 
 /// Response of `POST /v1/upgrade/finish`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct FinishUpgradeResponse {
     /// The feature level that the cluster uses now.
     pub feature_level: u16,
@@ -68,16 +74,20 @@ pub struct FinishUpgradeResponse {
 
 /// A node of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeView {
+    /// Id of the node.
     pub node_id: u64,
-    /// `host:port`; null while the responding node does not know it.
+    /// HTTP address (`host:port`); null while the responding node does not know it.
     pub http: Option<String>,
+    /// Address for the other nodes.
     pub peer: String,
     /// False while the node joins the cluster and has no vote.
     #[serde(default = "yes")]
     pub voter: bool,
     /// Whether the node has recently answered the responding node.
     pub alive: bool,
+    /// Whether the node transfers its leaderships before it stops.
     pub draining: bool,
     /// The version of the node and its commit; null while the responding node does not know it.
     #[serde(default)]
@@ -96,6 +106,7 @@ fn yes() -> bool {
 
 /// Body of `PUT /v1/nodes/{id}`, which adds a node to the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NodeRequest {
     /// Address (`host:port`) at which the other nodes reach the new one.
@@ -107,7 +118,9 @@ pub struct NodeRequest {
 
 /// Response of `PUT` and `DELETE /v1/nodes/{id}`. Repeat the request until `done` is true.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeChangeResponse {
+    /// Whether the change is complete.
     pub done: bool,
     /// What the change waits for, or its result.
     pub detail: String,
@@ -115,18 +128,22 @@ pub struct NodeChangeResponse {
 
 /// One Raft group of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ShardView {
+    /// Number of the shard, from 0.
     pub shard: u16,
     /// Whether a quorum of the voters answers now. Without it, requests to the shard fail.
     #[serde(default)]
     pub quorum: bool,
     /// Id of the leading node; null if there is no leader that a quorum answers.
     pub leader: Option<u64>,
+    /// The current Raft term.
     pub term: u64,
     /// Last log index applied by the responding node, or by the leader if it lacks the shard.
     pub applied: u64,
     /// Last log index stored by the same node.
     pub last_log: u64,
+    /// Ids of the voting nodes.
     pub voters: Vec<u64>,
     /// Whether the responding node leads the shard and serves its requests.
     pub serving: bool,

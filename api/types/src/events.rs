@@ -17,14 +17,19 @@ pub struct EventsQuery {
 
 /// Data of the event `change`: a new entry of a group's history.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ChangeEvent {
+    /// Id of the group.
     pub group: String,
+    /// The new entry of the group's history.
     pub record: HistoryRecord,
 }
 
 /// Data of the event `group` after a group was deleted. Otherwise the data is a `GroupSummary`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupDeletedEvent {
+    /// Id of the group.
     pub group: String,
     /// Always true.
     pub deleted: bool,

@@ -3,6 +3,9 @@
 //! Requests reject unknown fields, so that a misspelled field is not ignored. Responses accept
 //! them, so that an older client can read a newer server. An absent field means the same as null.
 //! Ids of 128 bits (incarnations, topic ids, the cluster id) are strings of 32 hexadecimal digits.
+//!
+//! With the feature `schema`, the types derive the schemas of the server's `/openapi.json`. Their
+//! doc comments are the descriptions there, so they are written for users of the HTTP API.
 pub mod admin;
 pub mod backup;
 pub mod cluster;
@@ -37,8 +40,11 @@ pub const CLUSTER_HEADER: &str = "x-baton-cluster";
 
 /// Partitions of one topic, in a response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TopicPartitions {
+    /// Name of the topic.
     pub topic: String,
+    /// Numbers of the partitions.
     pub partitions: Vec<i32>,
 }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 /// Body of `POST /v1/groups/{group}/pause`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct PauseRequest {
     /// Length of the pause, 1 ms to 24 h.
@@ -14,14 +15,18 @@ pub struct PauseRequest {
 
 /// Response of `POST /v1/groups/{group}/pause`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PauseResponse {
+    /// Remaining time of the pause.
     pub paused_for_ms: u64,
 }
 
 /// Body of `POST /v1/groups/{group}/drain`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DrainRequest {
+    /// Ids of the members to drain.
     #[serde(default, deserialize_with = "null_as_default")]
     pub members: Vec<String>,
     /// Racks whose members are drained.
@@ -32,6 +37,7 @@ pub struct DrainRequest {
 /// Response of `POST /v1/groups/{group}/drain`, and of `POST` and `DELETE
 /// /v1/groups/{group}/members/{member}/drain`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DrainResponse {
     /// The members that the request selected.
     pub members: Vec<String>,
@@ -40,6 +46,7 @@ pub struct DrainResponse {
 /// Body of `POST /v1/groups/{group}/plan`: the changes to plan for. Without any, the plan is what a
 /// rebalance would do now.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct PlanRequest {
     /// Members that are gone.
@@ -48,30 +55,38 @@ pub struct PlanRequest {
     /// Racks whose members are gone.
     #[serde(default, deserialize_with = "null_as_default")]
     pub without_racks: Vec<String>,
-    /// Number of partitions of a topic.
+    /// Number of partitions by topic. The topic may not exist yet.
     #[serde(default, deserialize_with = "null_as_default")]
     pub partitions: BTreeMap<String, i32>,
+    /// uniform, range, rack-aware or weighted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assignor: Option<String>,
 }
 
 /// Response of `POST /v1/groups/{group}/plan`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PlanResponse {
+    /// The assignor that computed the plan.
     pub assignor: String,
     /// Number of partitions of all subscribed topics.
     pub partitions: u64,
     /// Partitions that would change their owner.
     pub moves: Vec<Moved>,
+    /// Current members.
     pub members: Vec<PlannedMember>,
-    /// Whether the limit on moves delays further moves until these are done.
+    /// Whether consumer.assignment.moves.max delays further moves until these are done.
     pub moves_left: bool,
 }
 
 /// How many partitions a member has, and would have.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PlannedMember {
+    /// Id of the member.
     pub member_id: String,
+    /// Number of its partitions now.
     pub before: u64,
+    /// Number of its partitions after the change.
     pub after: u64,
 }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 /// Body of `POST /v1/groups/{group}/members/{member}/heartbeat`. It joins the group, renews the
 /// session or confirms a revocation.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct HeartbeatRequest {
     /// 0 to join or rejoin, otherwise the epoch of the last response.
@@ -16,58 +17,72 @@ pub struct HeartbeatRequest {
     /// wait for its session to expire.
     #[serde(default, deserialize_with = "null_as_default")]
     pub predecessor_dead: bool,
+    /// Makes the member static: it can leave and return with `static`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instance_id: Option<String>,
+    /// Zone of the member; used by the assignor rack-aware.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
     /// Share of the load relative to the other members, 0 to 1,000,000; 1 if never set. Used by the
     /// assignor `weighted`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity: Option<u64>,
+    /// Maximum time to confirm a revocation, 1,000 to 3,600,000; 60,000 if not set at the join.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebalance_timeout_ms: Option<u64>,
+    /// At most 100,000 topics; null leaves them unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subscribed_topics: Option<Vec<String>>,
-    /// RE2 expression that selects topics by their whole name; an empty string removes it.
+    /// RE2 expression that subscribes to topics by their whole name, in addition to
+    /// subscribed_topics. An empty string removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subscribed_regex: Option<String>,
+    /// uniform, range, rack-aware or weighted. The group uses the one that most members name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assignor: Option<String>,
     /// The partitions that the member uses now. If absent, the heartbeat confirms no revocation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<Vec<TopicPartitions>>"))]
     pub owned: Option<Vec<Owned>>,
     /// Revision of the last assignment that the member has fully applied; absent or 0 before the
     /// first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assignment_revision: Option<u64>,
     /// Long poll: the server delays the response until something changes for this member, at most
-    /// this long. 0 turns it off.
+    /// this long. 0 turns it off. The server limits it to 10,000 and to a third of `lease_ms`.
     #[serde(default, deserialize_with = "null_as_default")]
     pub wait_ms: u64,
-    /// How long the sender waits for the response in addition to `wait_ms`; 5,000 if absent.
+    /// How long the client waits for the response in addition to wait_ms; 5,000 if not set, at most
+    /// 30,000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
-    /// States that the member stops a partition in `taken` at its last deadline (`docs/safety.md`
-    /// 14). This field and the next two are for servers that name them in `accepts`.
+    /// States that the member stops partitions in `taken` at their last deadline (`docs/safety.md`
+    /// 14), and confirms each partition alone. Send this field, `leaving_ms` and `give_up` only if
+    /// `accepts` in the last response names them.
     #[serde(
         default,
         deserialize_with = "null_as_default",
         skip_serializing_if = "std::ops::Not::not"
     )]
     pub obeys_taken: bool,
-    /// The process stops, and can still work for this time. The member gets nothing more.
+    /// The process stops, and can still work for this time, 0 to 3,600,000. The member gets nothing
+    /// more, and each of its partitions is free when it is confirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leaving_ms: Option<u64>,
-    /// Partitions that the member cannot work on.
+    /// Partitions that the member cannot work on, at most 1,000. Others get them, and this member
+    /// not for ten minutes.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     pub give_up: Vec<GiveUp>,
 }
 
 /// A partition that a member gives up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct GiveUp {
+    /// Name of the topic.
     pub topic: String,
+    /// Number of the partition, from 0.
     pub partition: i32,
     /// For operators: the history of the group contains it.
     pub reason: String,
@@ -86,37 +101,49 @@ pub struct MetaQuery {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Owned {
+    /// Name of the topic.
     pub topic: String,
+    /// Numbers of the partitions.
     pub partitions: Vec<i32>,
 }
 
 /// Response to a heartbeat.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HeartbeatResponse {
+    /// Id of the member.
     pub member_id: String,
+    /// Send it with the next heartbeat.
     pub member_epoch: i32,
+    /// Increases with every change of members or subscriptions.
     pub group_epoch: i32,
+    /// Whether the member has reached its target, or what it waits for.
     pub member_state: MemberState,
+    /// Time until the next heartbeat.
     pub heartbeat_interval_ms: u64,
+    /// The member is removed after this time without a heartbeat.
     pub session_timeout_ms: u64,
     /// How long the member may use its partitions, counted from the time it *sent* the request.
     pub lease_ms: u64,
+    /// Send it once the assignment is fully applied.
     pub assignment_revision: u64,
     /// All partitions of the member; null only if the `assignment_revision` of the request is
     /// current.
     pub assignment: Option<Vec<AssignedTopic>>,
     /// The member stops these partitions, then confirms with this `assignment_revision`.
     pub pending_revocation: Vec<TopicPartitions>,
-    /// The member stops these partitions at their previous deadline: this response does not renew
-    /// their lease (`docs/safety.md` 14).
+    /// The member stops using these partitions at their previous deadline: this response does not
+    /// renew their lease (`docs/safety.md` 14).
     pub taken: Vec<TopicPartitions>,
     /// The limit of the long poll that the server applied.
     pub waited_at_most_ms: u64,
     /// What the request did not achieve although it was accepted, and what to do.
     #[serde(default)]
     pub notices: Vec<Notice>,
-    /// The fields that the next heartbeat may contain besides those that every server knows.
+    /// The newer fields that the next heartbeat may contain: `obeys_taken`, `leaving_ms`,
+    /// `give_up`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub accepts: Vec<RequestField>,
 }
 
@@ -134,7 +161,9 @@ pub enum RequestField {
 
 /// Something that an accepted heartbeat did not achieve.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Notice {
+    /// The kind of the notice, for programs.
     pub code: NoticeCode,
     /// What happened and what to do, as a sentence.
     pub detail: String,
@@ -142,6 +171,7 @@ pub struct Notice {
 
 /// The kind of a [`Notice`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(inline))]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum NoticeCode {
     /// The subscription or other metadata was ignored: the request was taken for a retry.
@@ -154,11 +184,13 @@ pub enum NoticeCode {
     RegexMatchesNothing,
     /// A kind that this version does not know.
     #[serde(other)]
+    #[cfg_attr(feature = "schema", schemars(skip))]
     Other,
 }
 
 /// The state of a member's reconciliation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum MemberState {
     Stable,
@@ -168,16 +200,21 @@ pub enum MemberState {
 
 /// Granted partitions of one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AssignedTopic {
+    /// Name of the topic.
     pub topic: String,
     /// 32 hexadecimal digits; a topic that is deleted and created again has a new id.
     pub topic_id: String,
+    /// The granted partitions with their fencing tokens.
     pub partitions: Vec<AssignedPartition>,
 }
 
 /// One granted partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AssignedPartition {
+    /// Number of the partition, from 0.
     pub partition: i32,
     /// Fencing token; increases with every grant, below 2^53.
     pub token: u64,

@@ -7,17 +7,19 @@ use serde::{Deserialize, Serialize};
 /// A member sets `member_id`, `incarnation` and `commit_seq`. An administrator sets none of them;
 /// the group must be empty then.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct CommitRequest {
+    /// A member sets member_id, incarnation and commit_seq. An administrator sets none of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member_id: Option<String>,
-    /// 32 hexadecimal digits.
+    /// The incarnation of the member, in 32 hexadecimal digits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incarnation: Option<String>,
     /// Increases with every commit of an incarnation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commit_seq: Option<u64>,
-    /// Maximum time until the response; 5,000 if absent.
+    /// How long the client waits for the response; 5,000 if not set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
     /// At most 10,000 offsets.
@@ -26,34 +28,44 @@ pub struct CommitRequest {
 
 /// One offset of a commit.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct CommitOffset {
+    /// Name of the topic.
     pub topic: String,
+    /// Number of the partition, from 0.
     pub partition: i32,
     /// Fencing token under which the member owns the partition; absent in an administrator's
     /// commit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<u64>,
+    /// Position in the partition. By convention, the next record to process.
     pub offset: i64,
-    /// At most 4,096 bytes; empty if absent.
+    /// Text to store with the offset, at most 4,096 bytes; empty if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metadata: Option<String>,
+    /// Kafka's leader epoch of the last processed record; Baton only stores it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_epoch: Option<i32>,
 }
 
 /// One result for each offset, in the order of the request.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CommitResponse {
+    /// One result for each offset, in the order of the request.
     pub results: Vec<CommitResult>,
 }
 
 /// The result for one offset.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CommitResult {
+    /// Name of the topic.
     pub topic: String,
+    /// Number of the partition, from 0.
     pub partition: i32,
-    /// Null if the offset is committed, otherwise a code of `code::COMMIT`.
+    /// Why the offset is rejected; null if it is committed.
     pub code: Option<String>,
 }
 
@@ -70,18 +82,27 @@ pub struct OffsetsQuery {
 
 /// Committed offsets. Partitions without one are not listed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct OffsetsResponse {
+    /// The last committed offset of each partition.
     pub offsets: Vec<CommittedOffset>,
 }
 
 /// One committed offset.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CommittedOffset {
+    /// Name of the topic.
     pub topic: String,
+    /// Number of the partition, from 0.
     pub partition: i32,
+    /// Position in the partition. By convention, the next record to process.
     pub offset: i64,
+    /// The text that was committed with the offset.
     pub metadata: String,
+    /// Kafka's leader epoch of the last processed record; Baton only stores it.
     pub leader_epoch: Option<i32>,
+    /// Time of the commit, as Unix time in milliseconds.
     pub committed_at_ms: u64,
 }
 
@@ -94,6 +115,8 @@ pub struct DeleteOffsetsQuery {
 
 /// Number of deleted offsets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DeleteOffsetsResponse {
+    /// Number of deleted offsets.
     pub count: u64,
 }

@@ -8,12 +8,16 @@ pub const PROBLEM_JSON: &str = "application/problem+json";
 
 /// The body of every error response.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Problem {
+    /// urn:baton:problem: and the code in lower case.
     #[serde(rename = "type")]
     pub kind: String,
+    /// Short name of the error.
     pub title: String,
+    /// HTTP status.
     pub status: u16,
-    /// A code of `code::TABLE`.
+    /// The error code, for programs. Its meaning never changes.
     pub code: String,
     /// What happened in this case.
     pub detail: String,
@@ -34,6 +38,7 @@ pub struct Problem {
 
 /// A field of a request that the node has rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InvalidField {
     /// Name or path of the field, for example `offsets[0].topic`.
     pub field: String,
@@ -46,6 +51,7 @@ pub struct InvalidField {
 
 /// A number that is not in its range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct OutOfRange {
     /// The number in the request.
     pub value: u64,

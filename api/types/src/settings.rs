@@ -4,68 +4,88 @@ use crate::null_is_a_value;
 use serde::{Deserialize, Serialize};
 
 /// Response of `GET /v1/groups/{group}/config`. A group has settings even before it exists.
+// The response of an older server lacks the settings that are `Option`s.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupConfig {
+    /// A member without a heartbeat for this long is removed. At least three intervals. Where
+    /// nobody has set it, members of Kafka's consumer protocol have 45000.
     #[serde(rename = "consumer.session.timeout.ms")]
     pub session_timeout_ms: u64,
+    /// Time between two heartbeats of a member.
     #[serde(rename = "consumer.heartbeat.interval.ms")]
     pub heartbeat_interval_ms: u64,
+    /// Shorter heartbeat interval for members with a pending change; 0 turns it off.
     #[serde(rename = "consumer.heartbeat.interval.pending.ms")]
     pub pending_interval_ms: u64,
+    /// Minimum time between two target assignments.
     #[serde(rename = "consumer.assignment.interval.ms")]
     pub assignment_interval_ms: u64,
+    /// How long an offset is kept after its commit if no member subscribes to its topic, and an
+    /// empty group after its last change.
     #[serde(rename = "offsets.retention.minutes")]
     pub offsets_retention_minutes: u64,
-    /// Maximum number of partitions that one run of the assignor `weighted` moves away from an
-    /// owner that could keep them; 0 for no limit.
+    /// Maximum number of partitions that one run of the assignor weighted moves away from an owner
+    /// that could keep them; 0 for no limit.
     #[serde(rename = "consumer.assignment.moves.max", default)]
     pub moves_max: u64,
-    /// None in a response of an older server, as the next ones.
+    /// A Kafka client whose connection has ended is removed if it does not return within this time;
+    /// 0 turns it off. It applies to classic members only if it is set for the group. Static
+    /// members keep their partitions until their session expires.
     #[serde(
         rename = "consumer.disconnect.timeout.ms",
         default,
         skip_serializing_if = "Option::is_none"
     )]
     pub disconnect_timeout_ms: Option<u64>,
+    /// 1: the response to a Kafka client's heartbeat may wait until the assignment changes, which
+    /// speeds up rebalances. 0: it is sent at once.
     #[serde(rename = "consumer.heartbeat.hold", default, skip_serializing_if = "Option::is_none")]
     pub heartbeat_hold: Option<u64>,
-    // Those of Kafka Streams applications.
+    /// A member of a Kafka Streams application without a heartbeat for this long is removed.
     #[serde(
         rename = "streams.session.timeout.ms",
         default,
         skip_serializing_if = "Option::is_none"
     )]
     pub streams_session_timeout_ms: Option<u64>,
+    /// Time between two heartbeats of a member of a Kafka Streams application.
     #[serde(
         rename = "streams.heartbeat.interval.ms",
         default,
         skip_serializing_if = "Option::is_none"
     )]
     pub streams_heartbeat_interval_ms: Option<u64>,
+    /// How long an empty group of a Kafka Streams application waits for more members before it
+    /// assigns tasks.
     #[serde(
         rename = "streams.initial.rebalance.delay.ms",
         default,
         skip_serializing_if = "Option::is_none"
     )]
     pub streams_initial_delay_ms: Option<u64>,
+    /// Minimum time between two assignments of the tasks of a Kafka Streams application.
     #[serde(
         rename = "streams.assignment.interval.ms",
         default,
         skip_serializing_if = "Option::is_none"
     )]
     pub streams_assignment_interval_ms: Option<u64>,
+    /// Number of standby tasks for each task with state. The setting of the application is ignored.
     #[serde(
         rename = "streams.num.standby.replicas",
         default,
         skip_serializing_if = "Option::is_none"
     )]
     pub streams_standbys: Option<u64>,
+    /// How often members of a Kafka Streams application report how far the state of their tasks is.
     #[serde(
         rename = "streams.task.offset.interval.ms",
         default,
         skip_serializing_if = "Option::is_none"
     )]
     pub streams_offset_interval_ms: Option<u64>,
+    /// Number of records that a standby task may lack and still count as up to date.
     #[serde(
         rename = "streams.acceptable.recovery.lag",
         default,
@@ -74,9 +94,11 @@ pub struct GroupConfig {
     pub streams_recovery_lag: Option<u64>,
 }
 
-/// Body of `PATCH /v1/groups/{group}/config`. An absent field (`None`) leaves the setting
-/// unchanged, null (`Some(None)`) resets it to the default.
+/// Body of `PATCH /v1/groups/{group}/config`. An absent field leaves the setting unchanged, null
+/// resets it to the default.
+// Absent is `None`, null is `Some(None)`. The fields have the descriptions of `GroupConfig`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct GroupConfigPatch {
     #[serde(
