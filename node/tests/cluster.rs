@@ -285,7 +285,7 @@ async fn wait_for_quorum(w: &NodeHarness, expected: bool) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_without_a_quorum_are_not_ready() {
     let mut w = NodeHarness::start(3).await;
-    declare(w.any(3), 1).await;
+    declare(w.any(3), 6).await;
     rebalance(&w, &mut [Member::new("m1")]).await;
     eventually("node 3 has the group", async || {
         let groups = w.nodes[&3].list_groups().await.unwrap_or_default();
