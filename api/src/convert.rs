@@ -3,11 +3,11 @@
 use crate::{backend::GroupItem, error::ApiError};
 use baton_api_types as api;
 use baton_coordinator::{
-    classic::ClassicGroup,
     command as core,
     consumer_protocol::{
         CONSUMER_PROTOCOL_TYPE, ConsumerProtocolAssignment, ConsumerProtocolSubscription,
     },
+    types::classic::ClassicGroup,
     types::config::{GroupConfig, Setting},
     types::ids::*,
     types::streams::STREAMS_PROTOCOL_TYPE,

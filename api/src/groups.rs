@@ -38,10 +38,8 @@ pub async fn list<B: Backend>(
 /// The topology of a Kafka Streams application. None if the group has ended meanwhile.
 async fn topology<B: Backend>(node: &B, view: &View) -> Result<Option<StreamsView>, ApiError> {
     let group = view.group.to_string();
-    match request_group(node, group, convert::streams::describe_topology(), None).await {
-        Ok(Response::ConsumerGroupHeartbeat(v)) => {
-            Ok(v.streams.map(|s| convert::streams::topology(*s, &view.partitions)))
-        }
+    match request_group(node, group, Command::DescribeStreams, None).await {
+        Ok(Response::StreamsGroup(v)) => Ok(Some(convert::streams::topology(*v, &view.partitions))),
         Ok(_) => Err(ApiError::unexpected_response()),
         Err(e) if e.has_code(code::UNKNOWN_GROUP) => Ok(None),
         Err(e) => Err(e),

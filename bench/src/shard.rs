@@ -2,22 +2,18 @@
 //! Measures a group without network, disk and JSON, and what the time is spent on.
 
 use baton_coordinator::{
-    command::{Command, GroupState, Heartbeat, HeartbeatView, Leave, Request, Response},
+    command::{Command, GroupState, Heartbeat, HeartbeatView, Leave, Response},
     records::LogEntry,
-    shard::{Action, Now, Shard, Ticket},
-    types::config::Limits,
-    types::encoding::FeatureLevel,
-    types::ids::*,
-    types::state::Group,
-    types::topics::{MetaCommand, Metadata},
+    shard::{Now, Ticket},
+    types::{config::Limits, encoding::FeatureLevel, ids::*, state::Group},
 };
+pub use baton_shard_harness::GROUP;
+use baton_shard_harness::ShardHarness;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
     time::{Duration, Instant},
 };
 
-pub const GROUP: &str = "crew";
 const TOPIC: &str = "work";
 
 /// The time and log volume of a run.
@@ -63,40 +59,32 @@ struct Member {
 /// A leading shard with its members. `joined` is the time in which the last `grow` got responses to
 /// all joins.
 pub struct BenchShard {
-    pub shard: Shard,
+    pub harness: ShardHarness,
     pub spent: TimeBreakdown,
     pub joined: Duration,
-    now: Now,
     members: Vec<Member>,
     /// The number of members that have joined so far.
     started: usize,
     waiting: BTreeMap<Ticket, usize>,
-    tickets: u64,
 }
 
 impl BenchShard {
     /// A leading shard with one topic.
     pub fn new(partitions: i32) -> BenchShard {
-        let mut meta = Metadata::default();
-        meta.apply(&MetaCommand::DeclareTopic { name: TOPIC.into(), partitions, id_if_new: 7 })
-            .expect("a topic within the limits");
         let now = Now { mono_ms: 1_000, wall_us: 1_700_000_000_000_000 };
-        let mut shard = Shard::new(0, Limits::default());
-        shard.lead(1, 1, now);
-        shard.update_metadata(Arc::new(meta), now);
+        let mut harness = ShardHarness::starting_at(now, Limits::default());
+        harness.declare(TOPIC, partitions);
         BenchShard {
-            shard,
+            harness,
             spent: TimeBreakdown::default(),
             joined: Duration::ZERO,
-            now,
             members: Vec::new(),
             started: 0,
             waiting: BTreeMap::new(),
-            tickets: 0,
         }
     }
     pub fn group(&self) -> &Group {
-        self.shard.group(&GROUP.into()).expect("the group has members")
+        self.harness.group()
     }
     pub fn len(&self) -> usize {
         self.members.len()
@@ -159,28 +147,20 @@ impl BenchShard {
         } else {
             Command::RemoveMember { member: m.id }
         };
-        self.tickets += 1;
-        let request = Request {
-            group: GROUP.into(),
-            command,
-            budget_ms: None,
-            min_meta_revision: 0,
-            principal: None,
-        };
-        self.shard.handle(Ticket(self.tickets), request, self.now);
+        self.harness.submit(command, 0);
         self.run();
     }
     /// Sends one heartbeat for each of these members, and a second one for those that have
     /// something to confirm.
     pub fn beat(&mut self, some: &[usize], at_once: usize) {
         for n in some {
-            self.send(*n);
+            self.send(*n, self.heartbeat(*n));
         }
         self.run();
         let behind: Vec<usize> = some.iter().copied().filter(|n| self.members[*n].behind).collect();
         for again in behind.chunks(at_once) {
             for n in again {
-                self.send(*n);
+                self.send(*n, self.heartbeat(*n));
             }
             self.run();
         }
@@ -190,27 +170,21 @@ impl BenchShard {
     pub fn steady(&mut self, count: usize) -> Duration {
         let n = self.members.len();
         // The requests are built first, so that only the shard is measured.
-        let requests: Vec<(usize, Request)> = (0..count)
+        let requests: Vec<(usize, Heartbeat)> = (0..count)
             .map(|i| {
                 let m = i.wrapping_mul(7_919) % n;
-                let mut request = self.request(m);
-                if let Command::Heartbeat(h) = &mut request.command {
-                    h.owned = None; // there is nothing to confirm
-                }
-                (m, request)
+                (m, Heartbeat { owned: None, ..self.heartbeat(m) }) // there is nothing to confirm
             })
             .collect();
-        let (before, entries) = (self.shard.stats().heartbeats, self.spent.entries);
+        let (before, entries) = (self.harness.shard.stats().heartbeats, self.spent.entries);
         let start = Instant::now();
         for (m, request) in requests {
-            self.tickets += 1;
-            self.waiting.insert(Ticket(self.tickets), m);
-            self.shard.handle(Ticket(self.tickets), request, self.now);
+            self.send(m, request);
             self.run();
         }
         let took = start.elapsed();
         assert_eq!(
-            (self.shard.stats().heartbeats - before, self.spent.entries),
+            (self.harness.shard.stats().heartbeats - before, self.spent.entries),
             (count as u64, entries),
             "every heartbeat was accepted without an entry"
         );
@@ -218,17 +192,16 @@ impl BenchShard {
     }
     /// Advances the clock and fires the timers.
     pub fn pass(&mut self, ms: u64) {
-        self.now.mono_ms += ms;
-        self.now.wall_us += ms * 1_000;
-        let (_, took) = self.spent.step(|| self.shard.handle_timeout(self.now));
+        self.harness.move_to(self.harness.now.mono_ms + ms);
+        let (_, took) = self.spent.step(|| self.harness.shard.handle_timeout(self.harness.now));
         self.spent.decide += took;
         self.run();
     }
 
-    fn request(&self, n: usize) -> Request {
+    fn heartbeat(&self, n: usize) -> Heartbeat {
         let m = &self.members[n];
         let joins = m.epoch == 0;
-        let heartbeat = Heartbeat {
+        Heartbeat {
             member: m.id.clone(),
             incarnation: m.incarnation,
             epoch: m.epoch,
@@ -237,52 +210,46 @@ impl BenchShard {
             owned: Some(m.owned.clone()),
             assignment_revision: m.revision,
             ..Heartbeat::default()
-        };
-        Request {
-            group: GROUP.into(),
-            command: Command::Heartbeat(heartbeat),
-            budget_ms: None,
-            min_meta_revision: 0,
-            principal: None,
         }
     }
-    fn send(&mut self, n: usize) {
-        self.tickets += 1;
-        self.waiting.insert(Ticket(self.tickets), n);
-        let request = self.request(n);
-        self.shard.handle(Ticket(self.tickets), request, self.now);
+    fn send(&mut self, n: usize, heartbeat: Heartbeat) {
+        let ticket = self.harness.submit(Command::Heartbeat(heartbeat), 0);
+        self.waiting.insert(ticket, n);
     }
     fn run(&mut self) {
         loop {
-            let (action, took) = self.spent.step(|| self.shard.poll(self.now));
+            let (entry, took) = self.spent.step(|| self.harness.next_entry());
             self.spent.decide += took;
-            match action {
-                None => return,
-                Some(Action::Propose(entry)) => {
-                    let (bytes, _) = self.spent.step(|| entry.encode(FeatureLevel::NEWEST));
-                    self.spent.entries += 1;
-                    self.spent.entry_bytes += bytes.len() as u64;
-                    let decode =
-                        || LogEntry::decode(&bytes).expect("an entry is read as written").1;
-                    let (entry, _) = self.spent.step(decode);
-                    let (_, took) = self.spent.step(|| self.shard.replay(&entry));
-                    self.spent.replay += took;
-                    self.shard.take_history();
-                    self.shard.take_changes();
-                }
-                Some(Action::RunJob(work)) => {
-                    let start = Instant::now();
-                    let done = work.run();
-                    self.spent.target += start.elapsed();
-                    self.spent.step(|| self.shard.complete_job(done, self.now));
-                }
-                Some(Action::Reply { ticket, result }) => match result {
+            while let Some((ticket, result)) = self.harness.responses.pop() {
+                match result {
                     Ok(Response::Heartbeat(v)) => self.take(ticket, &v),
                     Ok(Response::Left | Response::Removed) => {}
                     other => panic!("unexpected response to a heartbeat: {other:?}"),
-                },
+                }
             }
+            if let Some(entry) = entry {
+                self.commit(&entry);
+                continue;
+            }
+            let start = Instant::now();
+            if !self.harness.run_job() {
+                return;
+            }
+            self.spent.target += start.elapsed();
         }
+    }
+    /// Does with an entry what a node does, without the checks of the harness.
+    fn commit(&mut self, entry: &LogEntry) {
+        let shard = &mut self.harness.shard;
+        let (bytes, _) = self.spent.step(|| entry.encode(FeatureLevel::NEWEST));
+        self.spent.entries += 1;
+        self.spent.entry_bytes += bytes.len() as u64;
+        let decode = || LogEntry::decode(&bytes).expect("an entry is read as written").1;
+        let (entry, _) = self.spent.step(decode);
+        let (_, took) = self.spent.step(|| shard.replay(&entry));
+        self.spent.replay += took;
+        shard.take_history();
+        shard.take_changes();
     }
     fn take(&mut self, ticket: Ticket, v: &HeartbeatView) {
         let Some(n) = self.waiting.remove(&ticket) else { return };

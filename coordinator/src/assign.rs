@@ -17,6 +17,7 @@ pub mod rack_aware;
 pub mod range;
 pub mod spec;
 mod subscribers;
+pub mod tasks;
 pub mod uniform;
 pub mod weighted;
 
@@ -24,6 +25,7 @@ pub use crate::types::config::ASSIGNOR_NAMES;
 
 use crate::{
     types::ids::*,
+    types::shared::PartitionSet,
     types::state::{Group, Member, TargetInputs},
     types::topics::{Metadata, TopicMetadata},
 };
@@ -32,6 +34,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The partitions of each member.
 pub type Assignment = BTreeMap<MemberId, BTreeSet<Partition>>;
+
+/// The partitions of each member, as records contain them.
+pub type Targets = BTreeMap<MemberId, PartitionSet>;
 
 /// An assignor.
 ///
@@ -222,6 +227,19 @@ pub fn compute_target(name: &str, input: &AssignmentInput) -> (Assignment, Targe
         inputs.moves_left = false;
     }
     (target, inputs)
+}
+
+/// Runs an assignor. A panic becomes an error, so that it does not stop the shard.
+pub fn try_assignor(
+    assignor: &str,
+    input: &AssignmentInput,
+) -> Result<(Targets, TargetInputs), String> {
+    let run = || {
+        let (assignment, inputs) = compute_target(assignor, input);
+        let shared = |(m, partitions): (_, BTreeSet<_>)| (m, partitions.into_iter().collect());
+        (assignment.into_iter().map(shared).collect(), inputs)
+    };
+    crate::panics::catch(run).map_err(|_| format!("the assignor {assignor} failed"))
 }
 
 #[cfg(test)]

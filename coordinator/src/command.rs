@@ -8,6 +8,7 @@ mod plan;
 mod request;
 mod response;
 mod streams;
+mod wire;
 
 pub use crate::types::{
     history::{HistoryRecord, Moved},

@@ -7,6 +7,7 @@ use crate::{
     records::*,
     replay,
     replay::Violation,
+    timer::{Timer, Timing},
     types::config::Limits,
     types::ids::*,
     types::state::*,
@@ -38,51 +39,11 @@ pub struct Context<'a> {
     /// The command has taken its first steps in earlier entries.
     pub continues: bool,
     pub timing: &'a dyn Timing,
+    /// What the leader remembers of a streams group.
+    pub streams: Option<&'a StreamsMemory>,
     /// How much the group may grow.
     pub room: Room<'a>,
 }
-
-/// What the timers of a leader tell about one group. All times are in ms.
-pub trait Timing {
-    /// The members with a session and its remaining time, ordered by id. `classic`: those of a
-    /// classic group.
-    fn sessions(&self, _classic: bool) -> Box<dyn Iterator<Item = (&MemberId, u64)> + '_> {
-        Box::new(std::iter::empty())
-    }
-    /// The remaining session of a member. 0 if it has none.
-    fn session_remaining(&self, _: &MemberId) -> u64 {
-        0
-    }
-    /// The time since the last long poll of a member got its response. 0 while it waits, and None if
-    /// the member has sent none.
-    fn since_long_poll(&self, _: &MemberId) -> Option<u64> {
-        None
-    }
-    /// The time that a member still has to confirm the revocation requested at this revision.
-    fn revocation_remaining(&self, _: &MemberId, _: AssignmentRevision) -> Option<u64> {
-        None
-    }
-    /// The time until partitions are free that were taken from a member at this revision.
-    fn taken_remaining(&self, _: &MemberId, _: AssignmentRevision) -> Option<u64> {
-        None
-    }
-    /// What the leader remembers of a streams group.
-    fn streams(&self) -> Option<&StreamsMemory> {
-        None
-    }
-    /// Whether the first target of a streams group still waits for more members.
-    fn first_target_waits(&self) -> bool {
-        false
-    }
-    /// The remaining time of the holds of a removed process. 0 if it has none.
-    fn hold_remaining(&self, _: &MemberId, _: Incarnation) -> u64 {
-        0
-    }
-}
-
-/// For decisions that read no timers.
-pub struct NoTimers;
-impl Timing for NoTimers {}
 
 /// A finished draft.
 pub struct FinishedDraft {
@@ -109,8 +70,8 @@ pub struct Draft<'a> {
     pub regexes_to_resolve: Option<BTreeSet<String>>,
     /// A step has reached `step_max`: the command continues in the next entry, before its response.
     pub unfinished: bool,
-    /// Timers of classic members that start or stop. They apply even if the request is refused.
-    pub effects: Vec<ClassicEffect>,
+    /// They apply even if the request is refused.
+    pub effects: Vec<Effect>,
     /// What the records add to the group.
     pub growth: Growth,
     /// A record contradicts the draft. The batch must be refused.
@@ -146,6 +107,18 @@ impl<'a> Draft<'a> {
     /// The drafted group, shared with a job that runs outside the shard.
     pub fn share(&self) -> Option<Arc<Group>> {
         self.slot.clone()
+    }
+    /// A member of the drafted group.
+    pub fn member(&self, id: &MemberId) -> Option<&Member> {
+        self.group()?.members.get(id).map(|m| &**m)
+    }
+    /// What the leader remembers of a streams group after this draft.
+    pub fn streams_memory(&self) -> Option<&StreamsMemory> {
+        let changed = self.effects.iter().rev().find_map(|e| match e {
+            Effect::RememberStreams(memory) => Some(&**memory),
+            _ => None,
+        });
+        changed.or(self.context.streams)
     }
     /// Adds a record and applies it to the drafted group.
     pub fn add_record(&mut self, record: Record) {
@@ -188,6 +161,10 @@ impl<'a> Draft<'a> {
     pub fn administrator(&self) -> String {
         let name = self.context.principal;
         name.map_or("an administrator".into(), |name| format!("administrator {name}"))
+    }
+    /// The cause in the history when an administrator asks for a rebalance.
+    pub fn rebalance_request(&self) -> String {
+        format!("{} requested a rebalance", self.administrator())
     }
     /// Raises the group epoch and records the reason in the history.
     pub fn bump_epoch(&mut self, kind: &str, cause: String, member: Option<&MemberId>) {
@@ -272,35 +249,20 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// A timer of the classic protocol. Each exists once per group, or once per member.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ClassicTimer {
-    /// The session of a member, or of an id that was assigned but not used yet.
-    Session { member: MemberId },
-    /// The time limit of the join phase.
-    Join,
-    /// The time limit of the sync phase.
-    Sync,
-    /// The time in which a classic member of a consumer group must join again.
-    MemberJoin { member: MemberId },
-    /// The time in which it must sync after it has joined.
-    MemberSync { member: MemberId },
-    /// The time in which the first target of a streams group waits for more members.
-    FirstTarget,
-}
-
-/// What a decision asks of the shard besides its records.
+/// What a decision asks of the leader besides its records, in any protocol. The shard carries it
+/// out in `shard/effects.rs`.
 #[derive(Clone, Debug, PartialEq)]
-pub enum ClassicEffect {
-    /// Send this response when the records of the decision are committed.
+pub enum Effect {
+    /// Send this response when the records of the decision are committed. Classic groups answer
+    /// this way, because one request can complete those of other members.
     Reply(Ticket, Result<Response, GroupError>),
     /// Start the timer, or restart it. The time is in ms.
-    Arm(ClassicTimer, u64),
+    Arm(Timer, u64),
     /// Start the timer unless it is running.
-    ArmIfAbsent(ClassicTimer, u64),
-    /// Renew the session of a member of a consumer group.
+    ArmIfAbsent(Timer, u64),
+    Cancel(Timer),
+    /// Renew the session of a member whose request is no accepted heartbeat.
     RenewSession(MemberId),
-    Cancel(ClassicTimer),
-    /// Remember this of a streams group.
-    Remember(Box<StreamsMemory>),
+    /// Replace what the leader remembers of a streams group.
+    RememberStreams(Box<StreamsMemory>),
 }

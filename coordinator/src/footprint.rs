@@ -37,7 +37,7 @@ pub fn of_group(g: &Group) -> u64 {
 
 /// The part of [`of_group`] that the members take.
 pub fn of_members(g: &Group) -> u64 {
-    let classic = g.classic.iter().flat_map(|c| c.members.keys());
+    let classic = g.as_classic().into_iter().flat_map(|c| c.members.keys());
     g.members.keys().chain(classic).map(|id| Part::Member(id).bytes(g)).sum()
 }
 
@@ -72,7 +72,7 @@ pub fn of_changed(g: Option<&Group>, record: &Record) -> u64 {
 
 /// By how many bytes a request grows a classic group. Such a request cannot be tried on a draft.
 pub fn classic_growth(g: Option<&Group>, command: &ClassicCommand) -> u64 {
-    let classic = g.and_then(|g| g.classic.as_deref());
+    let classic = g.and_then(|g| g.as_classic());
     match command {
         ClassicCommand::Join(j) => {
             let holder = j.instance_id.as_ref().and_then(|i| classic?.static_members.get(i));
@@ -190,7 +190,7 @@ impl<'a> Part<'a> {
         match self {
             Part::All => of_group(g),
             Part::Member(id) => {
-                let classic = g.classic.as_deref().and_then(|c| c.members.get(id));
+                let classic = g.as_classic().and_then(|c| c.members.get(id));
                 let classic = classic.map_or(0, |m| {
                     MEMBER_BYTES + of_protocols(&m.protocols) + m.assignment.0.len() as u64
                 });
@@ -201,7 +201,7 @@ impl<'a> Part<'a> {
                 g.regexes.get(regex).map_or(0, |r| of_text(regex) + of_names(&r.topics))
             }
             Part::Topics => {
-                let streams = g.streams.as_deref().map_or(0, |s| of_topology(&s.topology));
+                let streams = g.as_streams().map_or(0, |s| of_topology(&s.topology));
                 streams + g.topics.keys().map(of_topic).sum::<u64>()
             }
         }
@@ -215,8 +215,8 @@ fn counted(g: &Group) -> u64 {
 }
 
 fn of_member(m: &Member) -> u64 {
-    let classic = m.classic.as_deref().map_or(0, |c| of_protocols(&c.protocols));
-    let tags = m.streams.iter().flat_map(|s| &s.metadata.tags);
+    let classic = m.as_classic().map_or(0, |c| of_protocols(&c.protocols));
+    let tags = m.as_streams().into_iter().flat_map(|s| &s.metadata.tags);
     let tags: u64 = tags.map(|(key, value)| of_text(key) + of_text(value)).sum();
     MEMBER_BYTES + of_names(&m.subscribed) + m.regex.as_deref().map_or(0, of_text) + classic + tags
 }

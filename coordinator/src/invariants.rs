@@ -18,7 +18,7 @@ pub fn check_group(g: &Group) -> Vec<String> {
 /// Describes the invariants that a change of the valid group `before` has broken. Reads only what
 /// the two groups do not share, so that a small change of a large group is checked fast.
 pub fn check_change(before: &Group, after: &Group) -> Vec<String> {
-    if before.classic.is_some() || after.classic.is_some() {
+    if before.is_classic() || after.is_classic() {
         return check_group(after);
     }
     let mut broken = Vec::new();
@@ -157,7 +157,7 @@ fn member_epoch(g: &Group, id: &MemberId, m: &Member, broken: &mut Vec<String>) 
 
 /// Checks that the parts of a classic group agree.
 pub fn classic_group(g: &Group, broken: &mut Vec<String>) {
-    let Some(c) = &g.classic else { return };
+    let Some(c) = g.as_classic() else { return };
     if !g.members.is_empty() || !g.owners.is_empty() || !g.holds.is_empty() {
         broken.push("a classic group has members, owners or holds of the consumer protocol".into());
     }

@@ -39,6 +39,11 @@
 //! `try_fast_heartbeat` may answer a heartbeat that changes nothing without this loop.
 //! `take_changes` and `take_history` return what a checkpoint has to store.
 //!
+//! # Four protocols
+//!
+//! A member speaks Baton's HTTP protocol, or Kafka's consumer, classic or Streams protocol.
+//! [`MemberKind`](types::state::MemberKind) and [`GroupKind`](types::state::GroupKind) say which.
+//!
 //! # Reading order
 //!
 //! Modules are listed from low to high; each imports only lower ones (`cargo xtask layers`).
@@ -48,11 +53,11 @@
 //! 3. [`records`]: the decided facts that the log contains.
 //! 4. [`invariants`]: what must hold for every group.
 //! 5. [`replay`]: applies records. Nothing else changes a group.
-//! 6. [`draft`]: a copy of a group on which the leader decides.
+//! 6. [`timer`]: all timers of a group. [`draft`]: a copy of a group on which the leader decides,
+//!    and the effects of a decision.
 //! 7. [`reconcile`]: revoke before assign. [`assign`]: the assignors.
-//! 8. [`decide`]: one module for each kind of request.
-//! 9. [`classic`]: rebalances of Kafka's classic protocol.
-//! 10. [`shard`]: queue, timers, long polls, and the entry in flight.
+//! 8. [`decide`]: the rules that protocols share, and a folder for each protocol.
+//! 9. [`shard`]: queue, timers, long polls, and the entry in flight.
 //!
 //! [`consumer_protocol`] decodes what classic clients embed in their requests. [`footprint`]
 //! estimates the memory that a group takes, and [`budget`] decides whether it may grow.
@@ -71,7 +76,6 @@
 
 pub mod assign;
 pub mod budget;
-pub mod classic;
 pub mod command;
 pub mod consumer_protocol;
 pub mod decide;
@@ -83,4 +87,5 @@ pub mod reconcile;
 pub mod records;
 pub mod replay;
 pub mod shard;
+pub mod timer;
 pub mod types;

@@ -4,38 +4,40 @@
 //! no I/O. Requests, committed entries, results of jobs and the time go in; [`Shard::poll`] returns
 //! the actions to carry out.
 //!
-//! Every replica applies entries with [`Shard::replay`]. Only the leader has a queue, timers and
-//! long polls (`leader_state`). It decides all queued commands on drafts (`decide_queue`,
+//! Every replica applies entries with [`Shard::replay`]. Only the leader has a queue and timers
+//! (`leader_state`), and remembers more of each group (`leader_group`). It decides all queued commands on drafts (`decide_queue`,
 //! `decide_command`) and proposes their records as one entry (`entry_builder`). At most one entry
 //! is in flight. Commands for a group in that entry wait for it, and so does every command that
 //! writes records.
 
 mod classic;
-mod connections;
 mod copies;
 mod decide_command;
 mod decide_queue;
+mod effects;
 mod entry_builder;
 mod fast_path;
 mod group_timers;
+mod leader_group;
 mod leader_state;
 mod leadership;
 mod long_polls;
 mod memory;
 mod replica;
 mod responses;
+mod sessions;
 mod timer_updates;
 mod timers;
 
-pub use crate::command::Ticket;
-pub use timers::{Timer, Timers};
+pub use crate::{command::Ticket, timer::Timer};
 
 use crate::{
     budget::Budget,
-    classic::VolatileState,
     command::{classic::ClassicCommand, *},
     decide::{
-        Silence, group_silence,
+        Silence,
+        classic::VolatileState,
+        group_silence,
         offload::{Job, JobKind, JobOutput, Task},
     },
     records::*,
@@ -264,13 +266,10 @@ impl Shard {
     }
     /// The leader's volatile state of a classic group, for checkers.
     pub fn classic_volatile_state(&self, group: &GroupId) -> Option<&VolatileState> {
-        self.leader_state.as_ref().and_then(|l| l.classic.get(group))
+        self.leader_state.as_ref().and_then(|l| l.group(group).classic.as_deref())
     }
     /// The leader's timers that expire until `at`, in the order in which they fire, for checkers.
-    pub fn due_timers(&self, at: Millis) -> Vec<(Millis, Timer)> {
-        self.leader_state
-            .as_ref()
-            .map(|l| l.timers.due(at).map(|(at, t)| (at, t.clone())).collect())
-            .unwrap_or_default()
+    pub fn due_timers(&self, at: Millis) -> Vec<(Millis, GroupId, Timer)> {
+        self.leader_state.as_ref().map(|l| l.timers.due(at)).unwrap_or_default()
     }
 }

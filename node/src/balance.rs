@@ -14,7 +14,7 @@ use std::{
 };
 
 const STATUS_INTERVAL: Duration = Duration::from_millis(1_000);
-/// Shortest interval, while requests wait for the leader of a shard that this node does not hold.
+/// Shortest interval, while requests wait for the leader of a shard that this node does not host.
 const MIN_STATUS_INTERVAL: Duration = Duration::from_millis(100);
 const BALANCE_INTERVAL: Duration = Duration::from_millis(2_000);
 /// The time that nodes need to learn of a new leader.

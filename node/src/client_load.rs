@@ -46,10 +46,10 @@ impl Drop for WaitingClient<'_> {
 }
 
 impl ClientLoad {
-    /// Counts the sender of a request. Returns None if it must return later. `is_held`: the
-    /// response may be held for a Kafka member.
-    pub fn admit(&self, command: &Command, is_held: bool) -> Option<WaitingClient<'_>> {
-        if is_held || matches!(command, Command::Heartbeat(h) if h.wait_ms > 0) {
+    /// Counts the sender of a request. Returns None if it must return later. `is_long_poll`: the
+    /// response to a Kafka member may wait.
+    pub fn admit(&self, command: &Command, is_long_poll: bool) -> Option<WaitingClient<'_>> {
+        if is_long_poll || matches!(command, Command::Heartbeat(h) if h.wait_ms > 0) {
             return Some(WaitingClient(None));
         }
         if self.waiting.load(Relaxed) >= WAITING_MAX && is_join(command) {
@@ -87,6 +87,7 @@ fn is_join(command: &Command) -> bool {
     match command {
         Command::Heartbeat(h) => h.epoch == 0,
         Command::ConsumerGroupHeartbeat(h) => h.epoch == 0,
+        Command::StreamsHeartbeat(h) => h.epoch == 0,
         _ => false,
     }
 }
@@ -127,7 +128,8 @@ mod tests {
         let heartbeat = Command::Heartbeat(Heartbeat { epoch: 1, ..Heartbeat::default() });
         let long_poll = Command::Heartbeat(Heartbeat { wait_ms: 9, ..Heartbeat::default() });
         let polls: Vec<_> = (0..2 * WAITING_MAX).map(|_| load.admit(&long_poll, false)).collect();
-        let held: Vec<_> = (0..2 * WAITING_MAX).map(|_| load.admit(&heartbeat, true)).collect();
+        let kafka_polls: Vec<_> =
+            (0..2 * WAITING_MAX).map(|_| load.admit(&heartbeat, true)).collect();
         assert!(load.ask_to_return(&join) <= 300, "long polls are no load");
         let mut waiting: Vec<_> = (0..WAITING_MAX).map(|_| load.admit(&join, false)).collect();
         assert!(waiting.iter().all(Option::is_some));
@@ -139,6 +141,6 @@ mod tests {
         assert!(load.ask_to_return(&heartbeat) <= 1_500, "a member has a lease");
         waiting.pop();
         assert!(load.admit(&join, false).is_some());
-        drop((polls, held));
+        drop((polls, kafka_polls));
     }
 }

@@ -70,12 +70,12 @@ impl From<Outcome> for DecidedOutcome {
 }
 
 /// What the queue of a shard contains.
-// The queue holds requests almost only, so the size of the other variant does not matter.
+// The queue contains requests almost only, so the size of the other variant does not matter.
 #[allow(clippy::large_enum_variant)]
 pub enum ShardMessage {
     Request(ShardRequest),
     /// The client of a Kafka member waits for another response too: that to the member's heartbeat
-    /// is held no longer. Follows the heartbeat in the queue.
+    /// waits no longer. Follows the heartbeat in the queue.
     Release {
         group: GroupId,
         member: MemberId,
@@ -92,8 +92,8 @@ pub enum ShardMessage {
 pub struct ShardRequest {
     pub request: Request,
     pub arrived: Millis,
-    /// How long the response to the heartbeat of a Kafka member may be held.
-    pub hold_ms: Millis,
+    /// How long the response to the heartbeat of a Kafka member may wait.
+    pub wait_ms: Millis,
     pub reply: oneshot::Sender<DecidedOutcome>,
 }
 
@@ -326,7 +326,7 @@ impl ShardDriver {
     }
 
     fn handle_request(&mut self, queued: ShardRequest, now: Now) {
-        let ShardRequest { mut request, arrived, hold_ms, reply } = queued;
+        let ShardRequest { mut request, arrived, wait_ms, reply } = queued;
         // The request can be newer than `now`. Its deadlines count from its arrival.
         let now = Now { mono_ms: now.mono_ms.max(arrived), ..now };
         let waited = now.mono_ms.saturating_sub(arrived);
@@ -356,9 +356,9 @@ impl ShardDriver {
         let ticket = Ticket(self.last_ticket);
         self.shared.latency.queue.record(Duration::from_millis(waited));
         let is_long_poll =
-            hold_ms > 0 || matches!(&request.command, Command::Heartbeat(h) if h.wait_ms > 0);
+            wait_ms > 0 || matches!(&request.command, Command::Heartbeat(h) if h.wait_ms > 0);
         self.callers.insert(ticket, Caller { reply, arrived, is_long_poll });
-        self.shared.shard().handle_held(ticket, request, hold_ms, now);
+        self.shared.shard().handle_long_poll(ticket, request, wait_ms, now);
     }
 
     /// Refuses a change that nobody could store. Whatever is in the log of a full disk blocks its
@@ -409,11 +409,13 @@ fn needs_space(command: &Command) -> bool {
     match command {
         Command::Heartbeat(h) => h.epoch == 0,
         Command::ConsumerGroupHeartbeat(h) => h.epoch == 0,
+        Command::StreamsHeartbeat(h) => h.epoch == 0,
         Command::Classic(c) => matches!(c, ClassicCommand::Join(_) | ClassicCommand::Commit(_)),
         Command::Leave(_)
         | Command::KafkaFetch(_)
         | Command::FetchOffsets { .. }
         | Command::Describe
+        | Command::DescribeStreams
         | Command::History { .. }
         | Command::Plan(_) => false,
         _ => true,

@@ -58,10 +58,10 @@ pub struct NodeStatus {
     /// the message, where nodes of feature level 1 ignore it.
     #[serde(skip)]
     pub newest_level: FeatureLevel,
-    /// The shards that the node holds, by Raft group. Follows the newest level.
+    /// The shards that the node hosts, by Raft group. Follows the newest level.
     #[serde(skip)]
-    pub held_shards: BTreeMap<u16, ShardReport>,
-    /// Follows the held shards.
+    pub hosted_shards: BTreeMap<u16, ShardReport>,
+    /// Follows the hosted shards.
     #[serde(skip)]
     pub details: NodeDetails,
 }
@@ -115,7 +115,7 @@ pub enum PeerRequest {
     ChangeNodes(NodeChange),
     /// Starts to transfer all leaderships of the receiver to other nodes.
     Drain,
-    /// Reads shards (from 0) that the receiver holds.
+    /// Reads shards (from 0) that the receiver hosts.
     ReadShards(BTreeMap<u16, ShardQuery>),
     /// Asks the leader of a shard whether the sender is no longer a member.
     HasLeft {
@@ -172,12 +172,12 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<(FeatureLevel,
 }
 
 /// Encodes a message that contains the status of this node. It uses feature level 1, which every
-/// version can read. The newest level that this node supports, the shards that it holds, the details
+/// version can read. The newest level that this node supports, the shards that it hosts, the details
 /// and the length of the details follow.
 fn encode_status<T: Serialize>(message: &T, status: &NodeStatus) -> Vec<u8> {
     let mut bytes = encode(FeatureLevel::OLDEST, message);
     bytes.extend_from_slice(&FeatureLevel::NEWEST.0.to_be_bytes());
-    bytes.extend(FeatureLevel::NEWEST.encode_body(&status.held_shards));
+    bytes.extend(FeatureLevel::NEWEST.encode_body(&status.hosted_shards));
     let details = FeatureLevel::NEWEST.encode_body(&status.details);
     bytes.extend_from_slice(&details);
     bytes.extend_from_slice(&(details.len() as u32).to_be_bytes());
@@ -190,7 +190,7 @@ fn read_rest<T: Serialize>(status: &mut NodeStatus, message: &T, bytes: &[u8]) {
     if let Some((level, rest)) = bytes.get(length..).and_then(|rest| rest.split_first_chunk::<2>())
     {
         status.newest_level = FeatureLevel(u16::from_be_bytes(*level));
-        status.held_shards = FeatureLevel::NEWEST.decode_body(rest).unwrap_or_default();
+        status.hosted_shards = FeatureLevel::NEWEST.decode_body(rest).unwrap_or_default();
         if status.newest_level >= FeatureLevel::V0_2
             && let Some((rest, length)) = rest.split_last_chunk::<4>()
             && let Some(start) = rest.len().checked_sub(u32::from_be_bytes(*length) as usize)
@@ -308,7 +308,7 @@ pub async fn handle_peer_request(inner: &Arc<Inner>, from: NodeId, body: Vec<u8>
         }
         PeerRequest::CancelDrain => PeerResponse::Transferred(inner.cancel_own_drain()),
         PeerRequest::ReadShards(queries) => {
-            PeerResponse::ShardsRead(inner.read_held_shards(&queries).await)
+            PeerResponse::ShardsRead(inner.read_hosted_shards(&queries).await)
         }
         PeerRequest::HasLeft { shard } => {
             PeerResponse::HasLeft(inner.term_without(shard, from).await)

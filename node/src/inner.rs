@@ -148,7 +148,7 @@ impl Inner {
         {
             return report.leader;
         }
-        if self.holds(no) { self.raft.get()?.leader(no) } else { self.report(no).leader }
+        if self.hosts(no) { self.raft.get()?.leader(no) } else { self.report(no).leader }
     }
 
     /// The HTTP address of that leader.

@@ -23,9 +23,9 @@ use tokio::sync::{
     oneshot, watch,
 };
 
-/// How long the response to the heartbeat of a Kafka member may be held.
+/// How long the response to the heartbeat of a Kafka member may wait.
 #[derive(Clone, Debug)]
-pub struct Hold {
+pub struct LongPoll {
     pub for_ms: Millis,
     /// Becomes true when the client sends another request: it gets its responses in order.
     pub is_over: watch::Receiver<bool>,
@@ -72,9 +72,9 @@ impl Inner {
         shard: u16,
         request: Request,
         wait: Duration,
-        hold: Option<Hold>,
+        long_poll: Option<LongPoll>,
     ) -> Outcome {
-        let decided = self.enqueue_and_wait(shard, request, wait, hold).await;
+        let decided = self.enqueue_and_wait(shard, request, wait, long_poll).await;
         self.respond_under_lease(shard, decided).await
     }
 
@@ -120,7 +120,7 @@ impl Inner {
         shard: u16,
         request: Request,
         wait: Duration,
-        hold: Option<Hold>,
+        long_poll: Option<LongPoll>,
     ) -> DecidedOutcome {
         let Some(queue) = lock(&self.shards[usize::from(shard)].requests).clone() else {
             return Outcome::NotExecuted("this node is starting".into()).into();
@@ -130,10 +130,10 @@ impl Inner {
             _ => None,
         };
         let member = request.command.heartbeat_member().cloned();
-        let release = member.map(|member| (request.group.clone(), member)).zip(hold);
-        let hold_ms = release.as_ref().map_or(0, |(_, hold)| hold.for_ms);
+        let release = member.map(|member| (request.group.clone(), member)).zip(long_poll);
+        let wait_ms = release.as_ref().map_or(0, |(_, long_poll)| long_poll.for_ms);
         let (reply, response) = oneshot::channel();
-        let queued = ShardRequest { request, arrived: self.now(), hold_ms, reply };
+        let queued = ShardRequest { request, arrived: self.now(), wait_ms, reply };
         if let Err(e) = queue.try_send(ShardMessage::Request(queued)) {
             let reason = match e {
                 TrySendError::Full(_) => "the request queue of the shard is full",
@@ -188,7 +188,7 @@ impl Inner {
         let known = baton_raft::faults::term_snapshot(shard + 1);
         let Some((term, began)) = lease_check else { return outcome };
         if !self.lease_check_is_valid(began, self.now())
-            && !Box::pin(self.holds_lease(shard + 1, term)).await
+            && !Box::pin(self.has_lease(shard + 1, term)).await
         {
             return Outcome::unknown("the leader lost its lease before it could respond");
         }
@@ -197,8 +197,8 @@ impl Inner {
         outcome
     }
 
-    /// Whether this node holds the lease of `term` at a moment after this call.
-    async fn holds_lease(&self, no: u16, term: Term) -> bool {
+    /// Whether this node has the lease of `term` at a moment after this call.
+    async fn has_lease(&self, no: u16, term: Term) -> bool {
         let Some(group) = self.group(no) else { return false };
         matches!(
             tokio::time::timeout(Duration::from_secs(1), group.check_lease()).await,
@@ -271,15 +271,15 @@ impl Inner {
     }
 }
 
-/// Waits for the response to a request. If it is held and the client needs another response, the
+/// Waits for the response to a request. If it is a long poll and the client needs another response, the
 /// shard is asked to send it.
 async fn wait_or_release(
     mut response: oneshot::Receiver<DecidedOutcome>,
-    held: Option<((GroupId, MemberId), Hold)>,
+    waiting: Option<((GroupId, MemberId), LongPoll)>,
     queue: mpsc::Sender<ShardMessage>,
 ) -> Result<DecidedOutcome, oneshot::error::RecvError> {
-    if let Some(((group, member), mut hold)) = held {
-        let is_over = async { hold.is_over.wait_for(|is_over| *is_over).await.map(|_| ()) };
+    if let Some(((group, member), mut long_poll)) = waiting {
+        let is_over = async { long_poll.is_over.wait_for(|is_over| *is_over).await.map(|_| ()) };
         tokio::select! { biased;
             decided = &mut response => return decided,
             Ok(()) = is_over => {}

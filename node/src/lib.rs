@@ -27,7 +27,7 @@
 //! nodes and distributes the shards over them, `balance.rs` distributes the leaderships, both as
 //! `placement.rs` decides. `addresses.rs` stores the addresses of nodes that have moved,
 //! `replicas.rs` removes the data of shards that have moved to other nodes,
-//! and `shard_reads.rs` reads the shards that other nodes hold. `quorum.rs` notices the loss of a
+//! and `shard_reads.rs` reads the shards that other nodes host. `quorum.rs` notices the loss of a
 //! quorum, `client_load.rs` limits the clients that wait for a shard, and `upgrade.rs` raises the
 //! feature level of the cluster. `drain.rs` starts and cancels drains, `stall.rs` notices that this
 //! node cannot work, `budget.rs` accounts for its memory, and `wall_clock.rs` compares its clock with
@@ -80,7 +80,7 @@ pub use clock::Clock;
 pub use config::NodeConfig;
 pub use errors::{MetaRequestError, RequestError, StartError};
 pub use events::{Event, EventReader};
-pub use leader_requests::Hold;
+pub use leader_requests::LongPoll;
 pub use membership::{NodeChange, NodeChangeStatus};
 pub use node::Node;
 pub use outages::Outage;

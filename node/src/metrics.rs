@@ -142,8 +142,8 @@ fn add_health(samples: &mut Samples, inner: &Inner) -> Result {
 fn add_raft_groups(samples: &mut Samples, inner: &Inner) -> Result {
     let groups: Vec<(u16, ShardReport)> =
         (0..=inner.config.shards).map(|no| (no, inner.report(no))).collect();
-    let mut gauge = |name, help, only_held: bool, value: &dyn Fn(&ShardReport) -> u64| {
-        let reported = groups.iter().filter(|(no, _)| !only_held || inner.holds(*no));
+    let mut gauge = |name, help, only_hosted: bool, value: &dyn Fn(&ShardReport) -> u64| {
+        let reported = groups.iter().filter(|(no, _)| !only_hosted || inner.hosts(*no));
         let named = reported.map(|(no, report)| {
             let name = if *no == 0 { "meta".into() } else { format!("shard-{}", no - 1) };
             ([("raft_group", name)], value(report))

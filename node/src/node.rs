@@ -7,7 +7,7 @@ use crate::{
     events::EventReader,
     forward::PeerRequest,
     inner::Inner,
-    leader_requests::Hold,
+    leader_requests::LongPoll,
     membership::{NodeChange, NodeChangeStatus},
     metrics::NodeMetrics,
     outages::Outage,
@@ -68,18 +68,18 @@ impl Node {
         }
     }
 
-    /// Executes the heartbeat of a Kafka member. If this node leads the group, it holds the
+    /// Executes the heartbeat of a Kafka member. If this node leads the group, it delays the
     /// response until there is news for the member. The `deadline` does not include that time.
-    pub fn request_held(
+    pub fn request_long_poll(
         &self,
         request: Request,
         deadline: Duration,
-        hold: Hold,
+        long_poll: LongPoll,
     ) -> BoxFuture<'_, Result<Response, RequestError>> {
         Box::pin(async move {
             let shard = shard_of(&request.group, self.0.config.shards);
-            let deadline = deadline + Duration::from_millis(hold.for_ms);
-            self.0.route_to_leader(shard, request, deadline, Some(hold)).await
+            let deadline = deadline + Duration::from_millis(long_poll.for_ms);
+            self.0.route_to_leader(shard, request, deadline, Some(long_poll)).await
         })
     }
 
@@ -332,7 +332,7 @@ impl Node {
     /// Whether this node has log entries or state of a shard, and is a voter of it.
     pub fn data_and_vote(&self, shard: u16) -> (bool, bool) {
         let has_data = self.raft_group(shard).is_some_and(|group| group.has_data());
-        (has_data, self.0.holds(shard + 1))
+        (has_data, self.0.hosts(shard + 1))
     }
 
     /// The Raft group of a shard.
@@ -348,7 +348,7 @@ impl Node {
         Some((status.leader, status.term, shared.stopped()))
     }
 
-    /// The term in which this node holds the leader lease of a shard, at a moment after this call.
+    /// The term in which this node has the leader lease of a shard, at a moment after this call.
     pub fn lease(&self, shard: u16) -> BoxFuture<'_, Option<u64>> {
         Box::pin(async move { self.0.group(shard + 1)?.check_lease().await.ok() })
     }

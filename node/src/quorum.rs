@@ -37,7 +37,7 @@ impl Inner {
     /// Whether a quorum of the voters answers the leader of Raft group `no`, as far as this node
     /// knows.
     pub fn has_quorum(&self, no: u16) -> bool {
-        if self.holds(no) { self.quorum_answers(no) } else { self.report(no).quorum }
+        if self.hosts(no) { self.quorum_answers(no) } else { self.report(no).quorum }
     }
 
     /// Whether a quorum of the voters has answered the leader of a Raft group of this node recently.
@@ -100,7 +100,7 @@ impl Inner {
         (1..=self.config.shards).find_map(|no| {
             let shard = no - 1;
             let has_leader = self.has_quorum(no) || self.peers_know_quorum(no);
-            if has_leader && self.holds(no) && !self.has_caught_up(no) {
+            if has_leader && self.hosts(no) && !self.has_caught_up(no) {
                 Some(format!("this node has not received all data of shard {shard} yet"))
             } else if !has_leader && starts {
                 Some(format!("shard {shard} has no leader yet: wait for its election"))
@@ -113,7 +113,7 @@ impl Inner {
     fn peers_know_quorum(&self, no: u16) -> bool {
         let (now, peers) = (self.now(), lock(&self.peers));
         let mut reports = peers.values().filter(|peer| peer.is_alive(now));
-        reports.any(|peer| peer.status.held_shards.get(&no).is_some_and(|report| report.quorum))
+        reports.any(|peer| peer.status.hosted_shards.get(&no).is_some_and(|report| report.quorum))
     }
 
     /// Whether this node has had everything that the leader of a shard had, at some time since the
@@ -128,7 +128,7 @@ impl Inner {
                 leader == self.config.node
                     || lock(&self.peers).get(&leader).is_some_and(|peer| {
                         // Earlier versions do not report how far they are.
-                        let report = peer.status.held_shards.get(&no);
+                        let report = peer.status.hosted_shards.get(&no);
                         group.status().last_applied >= report.map_or(0, |r| r.applied)
                     })
             });

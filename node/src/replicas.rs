@@ -1,6 +1,6 @@
-//! Which shards this node holds. Only the members of a shard have its log and state.
+//! Which shards this node hosts. Only the members of a shard have its log and state.
 //!
-//! Every node reports the shards that it holds with its status. So a node knows the leader and the
+//! Every node reports the shards that it hosts with its status. So a node knows the leader and the
 //! members of all others, and learns that a shard has moved away. Then it removes the data
 //! (`safety.md` 33).
 
@@ -53,7 +53,7 @@ impl Inner {
     }
 
     /// Whether this node has the present data of Raft group `no`.
-    pub fn holds(&self, no: u16) -> bool {
+    pub fn hosts(&self, no: u16) -> bool {
         no == META || !self.data_is_on_members() || {
             let moved_in = self.shards[usize::from(no - 1)].moved_in.load(Ordering::Acquire);
             let term = self.raft.get().and_then(|raft| raft.term_as_voter(no));
@@ -63,7 +63,7 @@ impl Inner {
 
     /// What this node, or else another one, reports of Raft group `no`.
     pub fn report(&self, no: u16) -> ShardReport {
-        if self.holds(no) { self.own_report(no) } else { self.peer_report(no).unwrap_or_default() }
+        if self.hosts(no) { self.own_report(no) } else { self.peer_report(no).unwrap_or_default() }
     }
 
     fn own_report(&self, no: u16) -> ShardReport {
@@ -82,12 +82,12 @@ impl Inner {
         }
     }
 
-    /// The report of the leader with the newest term, or of another node that holds the shard.
+    /// The report of the leader with the newest term, or of another node that hosts the shard.
     pub fn peer_report(&self, no: u16) -> Option<ShardReport> {
         let (now, peers) = (self.now(), lock(&self.peers));
         let reports = peers.iter().filter(|(_, peer)| peer.is_alive(now));
         let reports = reports.filter_map(|(node, peer)| {
-            let report = peer.status.held_shards.get(&no)?;
+            let report = peer.status.hosted_shards.get(&no)?;
             let leads = peer.answers && report.quorum && report.leader == Some(*node);
             Some((leads, report.term, report))
         });
@@ -118,21 +118,23 @@ impl Inner {
     }
 
     /// What this node reports to its peers, by Raft group.
-    pub fn held_shards(&self) -> BTreeMap<u16, ShardReport> {
-        let held = (1..=self.config.shards).filter(|no| self.holds(*no));
-        held.map(|no| (no, self.own_report(no))).collect()
+    pub fn hosted_shards(&self) -> BTreeMap<u16, ShardReport> {
+        let hosted = (1..=self.config.shards).filter(|no| self.hosts(*no));
+        hosted.map(|no| (no, self.own_report(no))).collect()
     }
 
-    /// The shards (from 0) that a peer holds.
+    /// The shards (from 0) that a peer hosts.
     pub fn reported_shards(&self, node: NodeId) -> BTreeSet<u16> {
         let (now, peers) = (self.now(), lock(&self.peers));
         let peer = peers.get(&node).filter(|peer| peer.is_alive(now));
-        peer.map_or_else(BTreeSet::new, |p| p.status.held_shards.keys().map(|no| no - 1).collect())
+        peer.map_or_else(BTreeSet::new, |p| {
+            p.status.hosted_shards.keys().map(|no| no - 1).collect()
+        })
     }
 
     /// Notes which shards have moved to or away from this node, from the report of their leaders.
     pub fn follow_moves(&self, from: NodeId, peer: &PeerStatus) {
-        for (no, report) in &peer.status.held_shards {
+        for (no, report) in &peer.status.hosted_shards {
             if let Some(shard) = self.shards.get(usize::from(*no).wrapping_sub(1))
                 && report.quorum
                 && report.leader == Some(from)
@@ -173,7 +175,7 @@ async fn remove_if_moved(
     shared: &Arc<SharedShard>,
 ) -> Result<(), baton_raft::RaftStartError> {
     let no = shared.id + 1;
-    if inner.holds(no) || inner.group(no).is_none_or(|group| !group.has_data()) {
+    if inner.hosts(no) || inner.group(no).is_none_or(|group| !group.has_data()) {
         return Ok(());
     }
     let (Some(report), Some(raft)) = (inner.peer_report(no), inner.raft.get()) else {

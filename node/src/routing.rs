@@ -8,7 +8,7 @@ use crate::{
     errors::{MetaRequestError, RequestError},
     forward::{self, PeerCallError, PeerRequest, PeerResponse},
     inner::{Inner, META},
-    leader_requests::Hold,
+    leader_requests::LongPoll,
 };
 use baton_coordinator::{
     command::{GroupError, Request, Response},
@@ -27,10 +27,10 @@ impl Inner {
         shard: u16,
         mut request: Request,
         deadline: Duration,
-        hold: Option<Hold>,
+        long_poll: Option<LongPoll>,
     ) -> Result<Response, RequestError> {
         let load = self.client_load(shard);
-        let Some(_waiting) = load.admit(&request.command, hold.is_some()) else {
+        let Some(_waiting) = load.admit(&request.command, long_poll.is_some()) else {
             return Err(RequestError::Unavailable {
                 reason: format!("too many clients wait for shard {shard}: nothing was changed"),
                 leader_http: None,
@@ -54,7 +54,9 @@ impl Inner {
                 _ if left == 0 => {
                     (Outcome::NotExecuted("the deadline of the request has passed".into()), true)
                 }
-                Some(n) => self.ask_leader(n, shard, request.clone(), wait, hold.clone()).await,
+                Some(n) => {
+                    self.ask_leader(n, shard, request.clone(), wait, long_poll.clone()).await
+                }
                 None => (Outcome::NotExecuted(format!("shard {shard} has no known leader")), true),
             };
             let reason = match outcome {
@@ -62,7 +64,7 @@ impl Inner {
                 Outcome::Done(Err(GroupError::Unavailable { reason })) => reason,
                 Outcome::Done(Err(e)) => return Err(RequestError::Group(e)),
                 Outcome::NotExecuted(_) if self.now() < retry_until => {
-                    if !self.holds(shard + 1) {
+                    if !self.hosts(shard + 1) {
                         self.status_wanted.notify_one();
                     }
                     group = group.or_else(|| self.group(shard + 1));
@@ -90,17 +92,17 @@ impl Inner {
     }
 
     /// Lets the leader execute a request, which may be this node. Also returns whether it has
-    /// answered. Only this node holds responses to Kafka members.
+    /// answered. Kafka members have long polls only on this node.
     async fn ask_leader(
         &self,
         leader: NodeId,
         shard: u16,
         request: Request,
         wait: Duration,
-        hold: Option<Hold>,
+        long_poll: Option<LongPoll>,
     ) -> (Outcome, bool) {
         if leader == self.config.node {
-            return (self.submit(shard, request, wait, hold).await, true);
+            return (self.submit(shard, request, wait, long_poll).await, true);
         }
         let request = PeerRequest::Request(Box::new(request));
         match forward::exchange(self, leader, &request, wait).await {

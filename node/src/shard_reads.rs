@@ -50,7 +50,7 @@ impl Inner {
         &self,
         mut queries: BTreeMap<u16, ShardQuery>,
     ) -> BTreeMap<u16, ShardAnswer> {
-        let mut answers = self.read_held_shards(&queries).await;
+        let mut answers = self.read_hosted_shards(&queries).await;
         queries.retain(|shard, _| !answers.contains_key(shard));
         if queries.is_empty() {
             return answers;
@@ -76,13 +76,13 @@ impl Inner {
     }
 
     /// Answers the queries for shards whose data this node has.
-    pub async fn read_held_shards(
+    pub async fn read_hosted_shards(
         &self,
         queries: &BTreeMap<u16, ShardQuery>,
     ) -> BTreeMap<u16, ShardAnswer> {
         let mut answers = BTreeMap::new();
         for (shard, query) in queries {
-            if *shard >= self.config.shards || !self.holds(shard + 1) {
+            if *shard >= self.config.shards || !self.hosts(shard + 1) {
                 continue;
             }
             let answer = match query {

@@ -16,6 +16,7 @@ use baton_coordinator::{
         encoding::{FeatureLevel, since_v0_3},
         ids::{GroupId, Millis, TopicName},
         state::Group,
+        state::GroupKind,
         streams::STREAMS_PROTOCOL_TYPE,
     },
 };
@@ -174,7 +175,7 @@ impl Inner {
             shards: self.config.shards,
             peers: self.voters(),
             newest_level: upgrade::newest_level(),
-            held_shards: self.held_shards(),
+            hosted_shards: self.hosted_shards(),
             details: NodeDetails {
                 peer_address: self.config.peers.get(&self.config.node).cloned().unwrap_or_default(),
                 disk_full: self.is_disk_full(),
@@ -294,13 +295,13 @@ impl Inner {
                 let text = format!("shard {} has no quorum: the group cannot change", shared.id);
                 overview.problem = Some(GroupProblem { text, for_ms: None });
             }
-            let classic = g.classic.as_deref();
             GroupInfo {
                 group: id,
-                classic: classic.is_some(),
-                protocol_type: match &g.streams {
-                    Some(_) => Some(STREAMS_PROTOCOL_TYPE.into()),
-                    None => classic.and_then(|c| c.protocol_type.clone()),
+                classic: g.is_classic(),
+                protocol_type: match g.kind() {
+                    GroupKind::Consumer => None,
+                    GroupKind::Classic(c) => c.protocol_type.clone(),
+                    GroupKind::Streams(_) => Some(STREAMS_PROTOCOL_TYPE.into()),
                 },
                 state: g.state(),
                 members: g.members_count(),

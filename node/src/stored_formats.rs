@@ -3,8 +3,9 @@
 use crate::forward::{NodeDetails, NodeStatus, PeerRequest, PeerResponse, Phase, decode, encode};
 use crate::{replicas::ShardReport, shard_reads::ShardQuery};
 use baton_coordinator::{
-    classic::{ClassicCode, ClassicCommand, ClassicPhase, ClassicResponse},
+    command::classic::{ClassicCode, ClassicCommand, ClassicResponse},
     command::{Command, CommitError, GroupError, GroupState, MemberState, OwnerState, Response},
+    types::classic::ClassicPhase,
     types::config::Setting,
     types::encoding::FeatureLevel,
     types::topics::{MetaCommand, MetaError},
@@ -59,7 +60,7 @@ fn check(level: FeatureLevel) {
         shards: 2,
         peers: vec![1, 3],
         newest_level: FeatureLevel::OLDEST,
-        held_shards: BTreeMap::new(),
+        hosted_shards: BTreeMap::new(),
         details: NodeDetails::default(),
     };
     let responses = [

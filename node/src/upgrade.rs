@@ -23,19 +23,19 @@ const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Set by [`Node::allow_return`]. Without it the level rises as soon as all nodes support the next
 /// one.
-static HOLD: OnceLock<Duration> = OnceLock::new();
+static ROLLBACK_WINDOW: OnceLock<Duration> = OnceLock::new();
 /// Set by [`Node::set_upgrade_time`].
 static NEWEST_LEVEL_SINCE_MS: OnceLock<u64> = OnceLock::new();
 
 impl Node {
-    /// Keeps the formats of an earlier version for the time `hold` after every node runs the new
+    /// Keeps the formats of an earlier version for the time `window` after every node runs the new
     /// one. Call this before the node starts; later calls have no effect.
-    pub fn allow_return(hold: Duration) {
-        let _ = HOLD.set(hold);
+    pub fn allow_return(window: Duration) {
+        let _ = ROLLBACK_WINDOW.set(window);
     }
 
     /// Sets the Unix time since which this process's node runs the new version, 0 for a node that has
-    /// never run an earlier one. The hold does not begin before this call.
+    /// never run an earlier one. The window does not begin before this call.
     pub fn set_upgrade_time(newest_level_since_ms: u64) {
         let _ = NEWEST_LEVEL_SINCE_MS.set(newest_level_since_ms);
     }
@@ -66,8 +66,8 @@ pub fn newest_level_since_ms(_: &Inner) -> Option<u64> {
 pub fn next_level(inner: &Inner) -> Option<(FeatureLevel, u64)> {
     let now = inner.config.clock.now().wall_us / 1_000;
     let (level, since) = common_level(inner, now)?;
-    let hold = HOLD.get().copied().unwrap_or_default();
-    let begins_at = since.saturating_add(hold.as_millis() as u64).max(now);
+    let window = ROLLBACK_WINDOW.get().copied().unwrap_or_default();
+    let begins_at = since.saturating_add(window.as_millis() as u64).max(now);
     (level > inner.meta.image().feature_level).then_some((level, begins_at))
 }
 

@@ -50,7 +50,7 @@ async fn all_long_polls_end_with_the_leadership() {
         }
         let waiting = || {
             let timers = node.inspect(shard, |shard| shard.due_timers(u64::MAX)).unwrap().1;
-            timers.iter().filter(|(_, t)| matches!(t, Timer::Wait(..))).count()
+            timers.iter().filter(|(.., t)| matches!(t, Timer::EndLongPoll { .. })).count()
         };
         while waiting() < MEMBERS {
             if let Some(ended) = polls.try_join_next() {

@@ -311,7 +311,7 @@ async fn long_polls_of_closed_callers_are_dropped() {
     let long_polls = || {
         let count = node.inspect(shard_of(&"g".into(), 4), |shard| {
             let timers = shard.due_timers(u64::MAX);
-            timers.iter().filter(|(_, t)| matches!(t, Timer::Wait(..))).count()
+            timers.iter().filter(|(.., t)| matches!(t, Timer::EndLongPoll { .. })).count()
         });
         count.unwrap().1
     };

@@ -8,7 +8,7 @@ use baton_node::Node;
 use common::*;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-const HOLD: Duration = Duration::from_secs(3 * 86_400);
+const ROLLBACK_WINDOW: Duration = Duration::from_secs(3 * 86_400);
 
 fn levels(node: &Node) -> (FeatureLevel, Option<(FeatureLevel, u64)>) {
     let cluster = node.cluster();
@@ -18,11 +18,13 @@ fn levels(node: &Node) -> (FeatureLevel, Option<(FeatureLevel, u64)>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn the_earlier_formats_stay_until_the_time_is_over_or_an_operator_ends_it() {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
-    Node::allow_return(HOLD);
+    Node::allow_return(ROLLBACK_WINDOW);
     Node::set_upgrade_time(since);
     let mut w = NodeHarness::start(3).await;
-    let waiting =
-        (FeatureLevel::OLDEST, Some((FeatureLevel::NEWEST, since + HOLD.as_millis() as u64)));
+    let waiting = (
+        FeatureLevel::OLDEST,
+        Some((FeatureLevel::NEWEST, since + ROLLBACK_WINDOW.as_millis() as u64)),
+    );
     for node in w.nodes.values() {
         eventually("every node knows the time", async || match levels(node) {
             found if found == waiting => Ok(()),

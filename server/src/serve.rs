@@ -166,7 +166,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
     let gateway =
         kafka::gateway_config(&options.kafka, id, &security)?.map(|g| g.with_data(&options.data));
     let data = DataDir::open(dir, id, options.wal_segment_mib << 20, options.join)?;
-    Node::allow_return(upgrade::HOLD);
+    Node::allow_return(upgrade::ROLLBACK_WINDOW);
     let backup = restore::pending(dir);
     if backup.is_some() && (options.join || options.peers.keys().next() != Some(&id)) {
         bail!(

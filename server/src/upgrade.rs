@@ -1,6 +1,6 @@
 //! Since when a node runs a version with its newest feature level.
 //!
-//! After an upgrade the cluster keeps the formats of the earlier version for [`HOLD`], so that an
+//! After an upgrade the cluster keeps the formats of the earlier version for [`ROLLBACK_WINDOW`], so that an
 //! operator can take the upgrade back (`node/src/upgrade.rs`). `upgrade.json` in the data directory
 //! makes this time independent of restarts. Earlier versions ignore the file. They change `LOCK`
 //! though, as every version does at its start: if it is not as this version has left it, another one
@@ -17,7 +17,7 @@ use std::{
 };
 
 /// How long an upgrade can be taken back after the last node runs the new version.
-pub const HOLD: Duration = Duration::from_secs(3 * 24 * 3_600);
+pub const ROLLBACK_WINDOW: Duration = Duration::from_secs(3 * 24 * 3_600);
 
 const FILE_NAME: &str = "upgrade.json";
 

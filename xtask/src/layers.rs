@@ -1,7 +1,10 @@
 //! Which crate may depend on which, and the order of the modules inside of crates.
 
+mod imports;
+
 use anyhow::{Context, Result, bail};
 use std::{
+    collections::BTreeSet,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -36,13 +39,14 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("baton-checkers", &["baton-coordinator"]),
     ("baton-testkit", &[]),
+    ("baton-shard-harness", &["baton-coordinator"]),
     (
         "baton-core-sim",
         &["baton-coordinator", "baton-checkers", "baton-seeded-bugs", "baton-testkit"],
     ),
-    ("baton-golden", &["baton-coordinator"]),
+    ("baton-golden", &["baton-coordinator", "baton-shard-harness"]),
     ("baton-kafka-clients", &["baton-process-tests", "baton-testkit"]),
-    ("baton-scenarios", &["baton-coordinator"]),
+    ("baton-scenarios", &["baton-coordinator", "baton-shard-harness"]),
     ("baton-bench", &["*"]),
     ("baton-cluster-sim", &["*"]),
     ("baton-process-tests", &["baton-checkers", "baton-client", "baton-testkit"]),
@@ -54,30 +58,62 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
 /// A crate without code, which every other one may use.
 const FEATURES: &str = "baton-features";
 
-/// The modules of a crate, lowest first. A module may import only modules of lower layers, and
-/// nothing from `lib.rs`, which is above all of them.
+/// The modules of a crate or of a module, lowest first. Each may import only those of lower layers,
+/// and nothing from their parent, which is above all of them. So they have no cycle.
 type Layers = &'static [&'static [&'static str]];
 
-/// The folders of crates whose modules have an order.
-const MODULES: &[(&str, Layers)] = &[
-    ("coordinator", COORDINATOR_LAYERS),
-    ("clients/rust", CLIENT_LAYERS),
-    ("cli", CLI_LAYERS),
-    ("api", API_LAYERS),
+/// The modules that have an order: the folder of the crate, their parent in it, and the order.
+const MODULES: &[(&str, &[&str], Layers)] = &[
+    ("coordinator", &[], COORDINATOR_LAYERS),
+    ("coordinator", &["decide"], DECIDE_LAYERS),
+    ("coordinator", &["decide", "http"], HTTP_LAYERS),
+    ("coordinator", &["decide", "consumer"], &[&["heartbeat"]]),
+    ("coordinator", &["decide", "classic"], CLASSIC_LAYERS),
+    ("coordinator", &["decide", "streams"], STREAMS_LAYERS),
+    ("coordinator", &["decide", "admin"], &[&["pause"], &["drain", "group"], &["plan"]]),
+    ("coordinator", &["decide", "describe"], &[&["silence"], &["view"], &["overview"]]),
+    ("clients/rust", &[], CLIENT_LAYERS),
+    ("cli", &[], CLI_LAYERS),
+    ("api", &[], API_LAYERS),
 ];
 
 const COORDINATOR_LAYERS: Layers = &[
     &["panics", "types"],
-    &["command", "consumer_protocol", "invariants"],
+    &["command", "consumer_protocol", "invariants", "timer"],
     &["records"],
     &["footprint", "replay"],
     &["budget"],
     &["draft"],
     &["reconcile", "assign"],
     &["decide"],
-    &["classic"],
     &["shard"],
 ];
+
+const DECIDE_LAYERS: Layers = &[
+    &["errors", "given_up", "joins", "regexes", "sessions", "topics", "withheld"],
+    &["offsets", "request_limits", "retention", "target"],
+    &["conversion", "metadata"],
+    &["subscription"],
+    &["removal"],
+    &["kafka_member", "kafka_offsets"],
+    // The protocols. None imports another.
+    &["classic", "consumer", "http", "streams"],
+    &["admin", "describe"],
+    &["offload"],
+];
+
+const HTTP_LAYERS: Layers =
+    &[&["commit", "leave", "metadata", "statements", "view"], &["join"], &["heartbeat"]];
+
+const CLASSIC_LAYERS: Layers = &[
+    &["generation", "in_consumer_group", "returned"],
+    &["volatile_state"],
+    &["rebalance"],
+    &["join", "leave", "sync"],
+];
+
+const STREAMS_LAYERS: Layers =
+    &[&["endpoints", "memory", "reconciliation", "topology"], &["view"], &["heartbeat"]];
 
 const CLIENT_LAYERS: Layers = &[
     &["clock", "credentials", "error", "flush_on_write", "panics", "partition", "random"],
@@ -176,15 +212,15 @@ fn forbidden_dependencies(metadata: &serde_json::Value) -> Result<Vec<String>> {
 
 fn check_modules() -> Result<()> {
     let mut forbidden = Vec::new();
-    for (folder, layers) in MODULES {
+    for (folder, parent, layers) in MODULES {
         let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(folder).join("src");
         for file in rust_files(&src)? {
             let text = std::fs::read_to_string(&file)?;
             let path = file.strip_prefix(&src)?;
             let module = path.with_extension("");
             let module: Vec<&str> = module.iter().filter_map(|part| part.to_str()).collect();
-            if module != ["lib"] {
-                let found = forbidden_imports(layers, &module, &text);
+            if module != ["lib"] && module.len() > parent.len() && module.starts_with(parent) {
+                let found = forbidden_imports(layers, parent.len(), &module, &text);
                 let name = format!("{folder}/src/{}", path.display());
                 forbidden.extend(found.iter().map(|what| format!("\n  {name} {what}")));
             }
@@ -211,68 +247,19 @@ fn rust_files(folder: &Path) -> Result<Vec<PathBuf>> {
 }
 
 /// What a file does against the order, for example an import from the same or a higher layer.
-/// `module` is the path of the file's module, such as `["decide", "offsets"]`.
-fn forbidden_imports(layers: Layers, module: &[&str], text: &str) -> Vec<String> {
+/// `module` is the path of the file's module, such as `["decide", "offsets"]`. Its first `depth`
+/// names are the parent of the ordered modules.
+fn forbidden_imports(layers: Layers, depth: usize, module: &[&str], text: &str) -> Vec<String> {
     let layer = |name: &str| layers.iter().position(|names| names.contains(&name));
-    let own = module[0];
+    let (parent, own) = (&module[..depth], module[depth]);
     let Some(own_layer) = layer(own) else {
         return vec!["has no layer".into()];
     };
-    let code: String = text
-        .lines()
-        .filter(|line| !line.trim_start().starts_with("//"))
-        .flat_map(|line| [line, "\n"])
-        .collect();
-    let mut imported = imported_modules(&code, "crate::");
-    // In a module inside of the file, this path leads to the file, whose items have no layer.
-    let relative = imported_modules(&code, &"super::".repeat(module.len()));
-    imported.extend(relative.into_iter().filter(|to| layer(to).is_some()));
-    imported.sort();
-    imported.dedup();
-    imported.retain(|to| to != own && layer(to).is_none_or(|to| to >= own_layer));
-    imported.into_iter().map(|to| format!("imports {to}")).collect()
-}
-
-/// The top-level modules that follow `root` in paths, also in a group: `crate::{a::X, b::{Y, Z}}`.
-fn imported_modules(code: &str, root: &str) -> Vec<String> {
-    let mut names = Vec::new();
-    for (at, _) in code.match_indices(root) {
-        let before = code[..at].chars().next_back();
-        if before.is_some_and(|c| c == ':' || c == '_' || c.is_alphanumeric()) {
-            continue; // the end of a longer path
-        }
-        let path = &code[at + root.len()..];
-        match path.strip_prefix('{') {
-            Some(group) => names.extend(group_members(group)),
-            None => names.extend(first_name(path)),
-        }
-    }
-    names
-}
-
-/// The first names of the paths in a group of imports, up to its closing brace.
-fn group_members(group: &str) -> Vec<String> {
-    let (mut names, mut depth, mut start) = (Vec::new(), 0, 0);
-    for (i, c) in group.char_indices() {
-        match c {
-            '{' => depth += 1,
-            '}' if depth > 0 => depth -= 1,
-            ',' | '}' if depth == 0 => {
-                names.extend(first_name(group[start..i].trim_start()));
-                start = i + 1;
-                if c == '}' {
-                    break;
-                }
-            }
-            _ => {}
-        }
-    }
-    names
-}
-
-fn first_name(path: &str) -> Option<String> {
-    let name: String = path.chars().take_while(|c| *c == '_' || c.is_alphanumeric()).collect();
-    (!name.is_empty()).then_some(name)
+    let paths = imports::absolute_paths(module, text);
+    let siblings = paths.iter().filter_map(|path| path.strip_prefix(parent)?.first().copied());
+    let is_forbidden = |to: &&str| *to != own && layer(to).is_none_or(|to| to >= own_layer);
+    let forbidden: BTreeSet<&str> = siblings.filter(is_forbidden).collect();
+    forbidden.into_iter().map(|to| format!("imports {to}")).collect()
 }
 
 #[cfg(test)]
@@ -291,7 +278,7 @@ mod tests {
 
     #[test]
     fn an_import_against_the_order_is_reported() {
-        let found = |module: &[&str], text| forbidden_imports(COORDINATOR_LAYERS, module, text);
+        let found = |module: &[&str], text| forbidden_imports(COORDINATOR_LAYERS, 0, module, text);
         let text = "use super::super::shard::Now;\nuse crate::{\n    types::{ids::*, state::*},\n    \
                     decide::{self, offload},\n};\n// crate::classic is a comment\n";
         assert_eq!(found(&["reconcile", "consumer"], text), ["imports decide", "imports shard"]);
@@ -299,8 +286,17 @@ mod tests {
     }
 
     #[test]
+    fn a_protocol_imports_shared_rules_but_no_other_protocol_and_no_shared_rule_imports_it() {
+        let found = |module: &[&str], text| forbidden_imports(DECIDE_LAYERS, 1, module, text);
+        let text = "use crate::{decide::{errors::*, http::leave}, shard::Now};\nuse super::view;";
+        assert_eq!(found(&["decide", "streams", "heartbeat"], text), ["imports http"]);
+        let text = "use super::{streams::problem, withheld};\nfn f() { super::decide_timer() }";
+        assert_eq!(found(&["decide", "target"], text), ["imports decide_timer", "imports streams"]);
+    }
+
+    #[test]
     fn modules_without_a_layer_and_items_of_the_root_are_reported() {
-        let found = |module: &[&str], text| forbidden_imports(CLI_LAYERS, module, text);
+        let found = |module: &[&str], text| forbidden_imports(CLI_LAYERS, 0, module, text);
         assert_eq!(found(&["node"], "let c: crate::Command = run();"), ["imports Command"]);
         assert_eq!(found(&["new"], ""), ["has no layer"]);
         assert!(found(&["node"], "mod tests {\n    use super::Command;\n}").is_empty());

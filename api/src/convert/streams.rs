@@ -2,24 +2,16 @@
 
 use baton_api_types as api;
 use baton_coordinator::{
-    command::{Command, ConsumerHeartbeat, OwnerView, StreamsHeartbeat, StreamsView},
+    command::{OwnerView, StreamsGroupView},
     types::{
         ids::TopicName,
         streams::{Subtopology, subtopology_topic},
     },
 };
 
-/// Asks for the topology of a group, which its description does not contain.
-pub fn describe_topology() -> Command {
-    let streams = StreamsHeartbeat { describes: true, ..Default::default() };
-    let describe = ConsumerHeartbeat { streams: Some(Box::new(streams)), ..Default::default() };
-    Command::ConsumerGroupHeartbeat(Box::new(describe))
-}
-
 /// `tasks`: all active tasks of the group.
-pub fn topology(v: StreamsView, tasks: &[OwnerView]) -> api::StreamsView {
-    let (topology, has_members) =
-        v.description.map(|d| (d.topology, !d.members.is_empty())).unwrap_or_default();
+pub fn topology(v: StreamsGroupView, tasks: &[OwnerView]) -> api::StreamsView {
+    let (topology, has_members) = (v.description.topology, !v.description.members.is_empty());
     let subtopology = |(id, s): (String, Subtopology)| {
         let topic = subtopology_topic(&id);
         api::SubtopologyView {

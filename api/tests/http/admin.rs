@@ -85,7 +85,7 @@ async fn layouts_and_meta_revisions_are_translated() {
 
 #[tokio::test]
 async fn a_classic_group_is_described_with_generation_and_protocol() {
-    use baton_coordinator::{classic::*, consumer_protocol::*};
+    use baton_coordinator::{command::classic::*, consumer_protocol::*, types::classic::*};
     let subscription = ConsumerProtocolSubscription {
         topics: vec!["t".into(), "u".into()],
         ..ConsumerProtocolSubscription::default()

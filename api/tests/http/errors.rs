@@ -223,7 +223,7 @@ fn every_error_of_the_coordinator_has_a_code() {
         (G::LimitReached { limit: "members".into(), max: 1 }, code::LIMIT_REACHED),
         (
             G::Classic {
-                code: baton_coordinator::classic::ClassicCode::InconsistentGroupProtocol,
+                code: baton_coordinator::command::classic::ClassicCode::InconsistentGroupProtocol,
                 member: None,
             },
             code::INCONSISTENT_GROUP_PROTOCOL,

@@ -41,7 +41,7 @@ async fn a_streams_group_is_described_with_standby_tasks() {
     let group = GroupView { is_streams: true, members: vec![member], partitions, ..group_view() };
     let fake = Fake::default()
         .respond(Ok(Response::Group(Box::new(group))))
-        .respond(Ok(Response::ConsumerGroupHeartbeat(topology())));
+        .respond(Ok(Response::StreamsGroup(Box::new(topology()))));
     let v = call(start(&fake).await, "GET", "/v1/groups/g", "").await.json();
     let standby = json!([{ "topic": "task/0", "partitions": [1] }]);
     assert_eq!((&v["protocol_type"], &v["members"][0]["standby"]), (&json!("streams"), &standby));
@@ -60,7 +60,7 @@ async fn a_streams_group_is_described_with_standby_tasks() {
 }
 
 /// What a node answers when it is asked for the topology of a group.
-fn topology() -> ConsumerView {
+fn topology() -> StreamsGroupView {
     let subtopology = Subtopology {
         sources: ["t".into()].into(),
         changelogs: [("log".into(), InternalTopic::default())].into(),
@@ -72,18 +72,7 @@ fn topology() -> ConsumerView {
         ..Default::default()
     };
     let status = StreamsStatus { detail: "topic t does not exist".into(), ..Default::default() };
-    let streams = StreamsView {
-        statuses: vec![status],
-        description: Some(Box::new(description)),
-        ..Default::default()
-    };
-    ConsumerView {
-        member: "".into(),
-        epoch: -1,
-        heartbeat_interval_ms: 0,
-        assignment: None,
-        streams: Some(Box::new(streams)),
-    }
+    StreamsGroupView { description, statuses: vec![status], ..Default::default() }
 }
 
 #[tokio::test]

@@ -91,7 +91,7 @@ fn check_offset_changes(b: &Batch, g: &Group) -> CheckResult {
     });
     // Kafka members commit without a token for partitions that they do not own.
     let http_group = g.classic.is_none()
-        && g.members.values().all(|m| m.conforming())
+        && g.members.values().all(|m| m.has_lease())
         && (!g.members.is_empty() || !g.holds.is_empty());
     if let (true, true, Some(p)) = (same_members, http_group, without_token) {
         return violation(
@@ -134,8 +134,7 @@ pub fn check_deleted_topics_revoked(id: &GroupId, g: &Group) -> CheckResult {
             .get(&p.topic)
             .map_or_else(|| g.members.values().any(|m| g.subscribes(m, &p.topic)), |t| t.id != id)
     };
-    for (m, x) in g.members.iter().filter(|(_, x)| x.conforming() && x.epoch != STATIC_LEAVE_EPOCH)
-    {
+    for (m, x) in g.members.iter().filter(|(_, x)| x.has_lease() && x.epoch != STATIC_LEAVE_EPOCH) {
         if let Some(p) =
             x.assigned.iter().find(|(p, grant)| deleted(p, grant.topic_id)).map(|(p, _)| p)
         {

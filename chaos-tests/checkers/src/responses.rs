@@ -2,7 +2,7 @@
 
 use crate::{CheckResult, violation};
 use baton_coordinator::{
-    classic::ClassicResponse, command::*, types::ids::*, types::state::Member,
+    command::classic::ClassicResponse, command::*, types::ids::*, types::state::Member,
 };
 
 /// Checks an error response to a heartbeat.

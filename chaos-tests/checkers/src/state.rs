@@ -21,7 +21,7 @@ use crate::{
     violation,
 };
 use baton_coordinator::{
-    classic::ClassicRecord, command::*, records::*, replay::HistoryChange, shard::Shard,
+    command::*, records::ClassicRecord, records::*, replay::HistoryChange, shard::Shard,
     types::ids::*, types::state::*,
 };
 use group::{check_last_join, check_one_owner, check_stable_members};

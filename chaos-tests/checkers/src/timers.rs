@@ -2,7 +2,7 @@
 
 use crate::{CheckResult, violation};
 use baton_coordinator::{
-    classic::ClassicPhase,
+    types::classic::ClassicPhase,
     types::ids::{GroupId, MemberId},
     types::state::Member,
 };

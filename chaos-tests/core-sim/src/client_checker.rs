@@ -10,8 +10,8 @@
 use crate::{client::KafkaClient, plan::Ms};
 use baton_checkers::{CheckResult, state::StateChecker, violation};
 use baton_coordinator::{
-    classic::*, command::*, consumer_protocol::ConsumerProtocolAssignment, records::*,
-    types::ids::*,
+    command::classic::*, command::*, consumer_protocol::ConsumerProtocolAssignment, records::*,
+    types::classic::*, types::ids::*,
 };
 use std::collections::BTreeMap;
 
@@ -283,8 +283,8 @@ impl ClientChecker {
         fresh: bool,
     ) -> CheckResult {
         match (command, result) {
-            (Command::ConsumerGroupHeartbeat(h), Ok(Response::ConsumerGroupHeartbeat(v)))
-                if h.epoch >= 0 =>
+            (_, Ok(Response::ConsumerGroupHeartbeat(v)))
+                if command.kafka_heartbeat_epoch().is_some_and(|epoch| epoch >= 0) =>
             {
                 let target = checker.epochs_of(group).map(|(_, target)| target);
                 if fresh && target.is_none_or(|target| v.epoch > target) {

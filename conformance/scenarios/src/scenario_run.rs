@@ -9,10 +9,10 @@ use crate::{
 };
 use anyhow::{Result, ensure};
 use baton_coordinator::{
-    command::*, records::LogEntry, replay::HistoryChange, shard::*, types::config::Limits,
-    types::ids::*, types::topics::*,
+    command::*, records::LogEntry, shard::*, types::config::Limits, types::ids::*, types::topics::*,
 };
-use std::{collections::BTreeMap, sync::Arc};
+use baton_shard_harness::{GROUP, ShardHarness};
+use std::collections::BTreeMap;
 
 /// The log of a run, to be formatted by `print`.
 pub struct RunLog {
@@ -42,9 +42,8 @@ enum Event {
 
 pub struct ScenarioRun {
     now: Ms,
-    shard: Shard,
+    harness: ShardHarness,
     term: Term,
-    meta: Metadata,
     queue: BTreeMap<(Ms, u64), Event>,
     events: u64,
     network_ms: Ms,
@@ -89,9 +88,11 @@ impl DisplayNames {
 /// A limit that only a livelock reaches.
 const EVENTS_MAX: u64 = 200_000;
 const NODE: u64 = 1;
+/// The coordinator's clocks at time 0 of a scenario.
+const START: Now = Now { mono_ms: 1_000, wall_us: 1_000_000 };
 
 fn group() -> GroupId {
-    "g".into()
+    GROUP.into()
 }
 
 /// Runs the scenario until its end time.
@@ -109,13 +110,15 @@ pub fn run_scenario(s: &Scenario) -> Result<RunLog> {
             w.now
         );
         w.now = at;
+        w.harness.move_to(START.mono_ms + at);
         w.process_next_event();
         w.observe_members();
     }
     w.now = s.end;
     w.watch.close();
     let partitions = w
-        .meta
+        .harness
+        .metadata
         .topics
         .iter()
         .flat_map(|(t, f)| (0..f.partitions).map(|p| Partition::new(t.clone(), p)));
@@ -132,9 +135,8 @@ impl ScenarioRun {
         limits.classic.initial_rebalance_delay_ms = s.setup.initial_delay_ms;
         let mut w = ScenarioRun {
             now: 0,
-            shard: Shard::new(1, limits),
+            harness: ShardHarness::starting_at(START, limits),
             term: 1,
-            meta: Metadata::default(),
             queue: BTreeMap::new(),
             events: 0,
             network_ms: s.setup.network_ms,
@@ -148,33 +150,29 @@ impl ScenarioRun {
             watch: WorkTracker::default(),
             lines: Vec::new(),
         };
-        w.shard.lead(NODE, w.term, w.clocks());
         for t in &s.setup.topics {
             w.declare_topic(t)?;
         }
         if !s.setup.settings.is_empty() {
             let settings = s.setup.settings.iter().map(|(k, v)| (*k, Some(*v))).collect();
-            w.meta.apply(&MetaCommand::SetGroupConfig { group: group(), settings })?;
+            w.harness.metadata.apply(&MetaCommand::SetGroupConfig { group: group(), settings })?;
         }
-        w.shard.update_metadata(Arc::new(w.meta.clone()), w.clocks());
+        w.harness.pass_metadata();
         for (at, step) in &s.steps {
             w.schedule(*at, Event::Step(step.clone()));
         }
         Ok(w)
     }
     fn declare_topic(&mut self, t: &crate::parse::Topic) -> Result<()> {
-        self.meta.apply(&MetaCommand::DeclareTopic {
+        self.harness.metadata.apply(&MetaCommand::DeclareTopic {
             name: t.name.as_str().into(),
             partitions: t.partitions,
-            id_if_new: u128::from(self.meta.revision) + 1_000,
+            id_if_new: u128::from(self.harness.metadata.revision) + 1_000,
         })?;
         if let Some(partition_names) = &t.partition_names {
             self.names.topics.insert(t.name.as_str().into(), partition_names.clone());
         }
         Ok(())
-    }
-    fn clocks(&self) -> Now {
-        Now { mono_ms: self.now + 1_000, wall_us: (self.now + 1_000) * 1_000 }
     }
     fn schedule(&mut self, at: Ms, event: Event) {
         self.events += 1;
@@ -189,13 +187,17 @@ impl ScenarioRun {
         self.now = from;
         self.lines.clear();
         self.watch.forget();
-        let (who, what) = self.owners.summary(self.shard.group(&group()), &self.names);
+        let (who, what) = self.owners.summary(self.harness.shard.group(&group()), &self.names);
         self.log_event(who, what);
     }
     /// The time of the next event.
     fn next_at(&self) -> Option<Ms> {
         let queued = self.queue.keys().next().map(|(at, _)| *at);
-        let timer = self.shard.poll_timeout().map(|at| at.saturating_sub(1_000).max(self.now));
+        let timer = self
+            .harness
+            .shard
+            .poll_timeout()
+            .map(|at| at.saturating_sub(START.mono_ms).max(self.now));
         let members =
             self.processes.iter().filter_map(SimulatedMember::due).min().map(|at| at.max(self.now));
         [queued, timer, members].into_iter().flatten().min()
@@ -206,14 +208,15 @@ impl ScenarioRun {
             if let Some((_, event)) = self.queue.pop_first() {
                 self.handle_event(event);
             }
-        } else if self.shard.poll_timeout().is_some_and(|at| at <= self.now + 1_000) {
-            self.shard.handle_timeout(self.clocks());
+        } else if self.harness.shard.poll_timeout().is_some_and(|at| at <= self.now + START.mono_ms)
+        {
+            self.harness.shard.handle_timeout(self.harness.now);
         } else if let Some(i) = (0..self.processes.len())
             .find(|i| self.processes[*i].due().is_some_and(|at| at <= self.now))
         {
             self.next += 1;
             let p = &mut self.processes[i];
-            if let Some(command) = p.step(self.now, &self.meta, self.next)
+            if let Some(command) = p.step(self.now, &self.harness.metadata, self.next)
                 && !p.body.disconnected
             {
                 let ticket = Ticket(self.next);
@@ -228,16 +231,16 @@ impl ScenarioRun {
     }
     /// Carries out the actions that the coordinator asks for.
     fn drive(&mut self) {
-        while let Some(action) = self.shard.poll(self.clocks()) {
-            match action {
-                Action::Propose(entry) => {
-                    self.schedule(self.now + self.commit_ms, Event::Commits(Box::new(entry)))
-                }
-                Action::RunJob(work) => self.shard.complete_job(work.run(), self.clocks()),
-                Action::Reply { ticket, result } => self.schedule(
-                    self.now + self.network_ms,
-                    Event::ResponseArrives(ticket, Box::new(result)),
-                ),
+        loop {
+            let entry = self.harness.next_entry();
+            for (ticket, result) in std::mem::take(&mut self.harness.responses) {
+                let arrives = Event::ResponseArrives(ticket, Box::new(result));
+                self.schedule(self.now + self.network_ms, arrives);
+            }
+            match entry {
+                Some(e) => self.schedule(self.now + self.commit_ms, Event::Commits(Box::new(e))),
+                None if self.harness.run_job() => {}
+                None => return,
             }
         }
     }
@@ -263,46 +266,38 @@ impl ScenarioRun {
                     ),
                     Err(e) => self.log_event("*", format!("topic {}: {e}", t.name)),
                 }
-                self.shard.update_metadata(Arc::new(self.meta.clone()), self.clocks());
+                self.harness.pass_metadata();
             }
             Event::Step(ScenarioStep::Failover) => {
                 self.term += 1;
                 self.log_event("*", "the coordinator fails over to another node");
-                self.shard.step_down();
+                self.harness.shard.step_down();
                 // Entries that the old leader proposed and did not commit are lost.
                 self.queue.retain(|_, e| !matches!(e, Event::Commits(_)));
-                self.shard.lead(NODE + self.term, self.term, self.clocks());
+                self.harness.shard.lead(NODE + self.term, self.term, self.harness.now);
             }
             Event::Start(name, spec) => self.start(&name, &spec),
             Event::RequestArrives(ticket, command) => {
                 let disconnected =
                     self.tickets.get(&ticket).is_none_or(|i| self.processes[*i].body.disconnected);
                 if !disconnected {
-                    self.shard.handle(
-                        ticket,
-                        Request {
-                            group: group(),
-                            command: *command,
-                            budget_ms: None,
-                            min_meta_revision: 0,
-                            principal: None,
-                        },
-                        self.clocks(),
-                    );
+                    self.harness.queue(ticket.0, GROUP, *command);
                 }
             }
             Event::ResponseArrives(ticket, result) => {
                 let Some(i) = self.tickets.remove(&ticket) else { return };
                 if !self.processes[i].body.disconnected {
-                    self.processes[i].receive_response(self.now, ticket.0, &result, &self.meta);
+                    self.processes[i].receive_response(
+                        self.now,
+                        ticket.0,
+                        &result,
+                        &self.harness.metadata,
+                    );
                 }
             }
             Event::Commits(entry) => {
-                self.shard.replay(&entry);
-                for change in self.shard.take_history() {
-                    if let HistoryChange::Added { record, .. } = change {
-                        self.history(&record);
-                    }
+                for record in self.harness.replay(&entry) {
+                    self.history(&record);
                 }
                 self.group_changed();
             }
@@ -395,7 +390,9 @@ impl ScenarioRun {
         }
     }
     fn group_changed(&mut self) {
-        for (who, what) in self.owners.follow(self.now, self.shard.group(&group()), &self.names) {
+        for (who, what) in
+            self.owners.follow(self.now, self.harness.shard.group(&group()), &self.names)
+        {
             self.log_event(who, what);
         }
     }

@@ -1,12 +1,11 @@
 //! The assignors of Kafka's classic clients.
 //!
 //! In a classic group the assigning member computes the assignment, and the coordinator only
-//! distributes it. Baton needs these assignors for its own tools and where the coordinator assigns
-//! partitions for classic members.
+//! distributes it, so the coordinator never calls this module. The tests' model clients do, and
+//! `docs/assignors.md` offers it to programs that play the assigning member.
 //!
-//! They resemble the server's assignors, but members report what they own in their subscriptions
+//! These assignors resemble the server's, but members report what they own in their subscriptions
 //! and user data.
-//! own travels in their subscriptions and user data.
 
 mod racks;
 pub mod range;

@@ -1,6 +1,6 @@
 //! Requests and responses of Kafka's classic group protocol.
 
-use super::offsets::CommitOffset;
+use super::offsets::{CommitOffset, KafkaCommit};
 use crate::types::{classic::Opaque, ids::*};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -82,6 +82,18 @@ pub struct GenerationCommit {
     pub instance_id: Option<InstanceId>,
     pub generation: i32,
     pub offsets: Vec<CommitOffset>,
+}
+
+/// Only the group shows whether the number in an OffsetCommit is an epoch or a generation.
+impl From<&KafkaCommit> for GenerationCommit {
+    fn from(c: &KafkaCommit) -> Self {
+        Self {
+            member: c.member.clone(),
+            instance_id: c.instance_id.clone(),
+            generation: c.epoch,
+            offsets: c.offsets.clone(),
+        }
+    }
 }
 
 /// The response to an accepted request.

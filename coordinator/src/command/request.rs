@@ -1,6 +1,9 @@
 //! Requests to a shard.
 
-use super::{classic::ClassicCommand, offsets::*, plan::PlanChanges, streams::StreamsHeartbeat};
+use super::{
+    classic::ClassicCommand, offsets::*, plan::PlanChanges, streams::StreamsHeartbeat,
+    wire::StreamsPart,
+};
 use crate::types::{
     encoding::{since_level_2, since_v0_2},
     ids::*,
@@ -25,8 +28,17 @@ pub struct Request {
     pub principal: Option<String>,
 }
 
-/// All requests to a group.
+impl Request {
+    /// A request without a time limit, which any metadata can answer.
+    pub fn new(group: GroupId, command: Command) -> Self {
+        Self { group, command, budget_ms: None, min_meta_revision: 0, principal: None }
+    }
+}
+
+/// All requests to a group. Nodes forward them to each other, so a new variant goes after `Drain`,
+/// before those that `wire` translates.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
+#[serde(remote = "Self")]
 #[allow(clippy::large_enum_variant, reason = "most commands are heartbeats: a box costs more")]
 pub enum Command {
     /// A join (epoch 0) or heartbeat of an HTTP member.
@@ -69,6 +81,12 @@ pub enum Command {
     Resume,
     /// Lets members hand their partitions over while they run.
     Drain(Drain),
+    /// Kafka's StreamsGroupHeartbeat (KIP-1071): a member joins, sends a heartbeat or leaves.
+    #[serde(skip)]
+    StreamsHeartbeat(Box<StreamsHeartbeat>),
+    /// Kafka's StreamsGroupDescribe: returns the topology and the tasks of a streams group.
+    #[serde(skip)]
+    DescribeStreams,
 }
 
 impl Command {
@@ -77,9 +95,25 @@ impl Command {
         match self {
             Command::Heartbeat(h) => Some(&h.member),
             Command::ConsumerGroupHeartbeat(h) => Some(&h.member),
+            Command::StreamsHeartbeat(h) => Some(&h.member),
             Command::Classic(ClassicCommand::Heartbeat(h)) => Some(&h.member),
             _ => None,
         }
+    }
+
+    /// The epoch in a heartbeat of the consumer or the Streams protocol. None for other commands.
+    pub fn kafka_heartbeat_epoch(&self) -> Option<Epoch> {
+        match self {
+            Command::ConsumerGroupHeartbeat(h) => Some(h.epoch),
+            Command::StreamsHeartbeat(h) => Some(h.epoch),
+            _ => None,
+        }
+    }
+
+    /// Whether a member joins by one of Kafka's protocols.
+    pub fn is_kafka_join(&self) -> bool {
+        self.kafka_heartbeat_epoch() == Some(0)
+            || matches!(self, Command::Classic(ClassicCommand::Join(_)))
     }
 }
 
@@ -121,7 +155,7 @@ pub struct Heartbeat {
     pub owned: Option<BTreeSet<Partition>>,
     /// The last assignment that the member has applied completely. 0: none.
     pub assignment_revision: AssignmentRevision,
-    /// How long the response may be held until something changes, ms. 0: respond at once.
+    /// How long the response may wait for a change (a long poll), ms. 0: respond at once.
     pub wait_ms: u64,
     /// Where the member joins from. Only joins state it.
     #[serde(default, with = "since_level_2")]
@@ -186,9 +220,10 @@ pub struct ConsumerHeartbeat {
     /// The partitions that the member uses now.
     pub owned: Option<PartitionsById>,
     pub client: ClientInfo,
-    /// Kafka's StreamsGroupHeartbeat (KIP-1071). Subscription, assignor and `owned` are then absent.
+    /// Set only while a Streams command travels between nodes, see `wire`.
+    #[doc(hidden)]
     #[serde(default, with = "since_v0_2", skip_serializing_if = "Option::is_none")]
-    pub streams: Option<Box<StreamsHeartbeat>>,
+    pub streams: Option<Box<StreamsPart>>,
     /// The last response to the member may be lost, so this one repeats its assignment.
     #[serde(default, with = "since_v0_2", skip_serializing_if = "std::ops::Not::not")]
     pub is_after_loss: bool,

@@ -6,7 +6,7 @@ use super::{
     offsets::*,
     plan::PlanView,
     request::PartitionsById,
-    streams::{StreamsStatus, StreamsView},
+    streams::{StreamsGroupView, StreamsStatus, StreamsView},
 };
 use crate::types::{
     classic::ClassicGroup,
@@ -20,8 +20,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use thiserror::Error;
 
-/// The response to an accepted request.
+/// The response to an accepted request. A new variant goes after `Drained`, before the one that
+/// `wire` translates.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
+#[serde(remote = "Self")]
 pub enum Response {
     Heartbeat(HeartbeatView),
     ConsumerGroupHeartbeat(ConsumerView),
@@ -59,6 +61,8 @@ pub enum Response {
     Drained {
         members: Vec<MemberId>,
     },
+    #[serde(skip)]
+    StreamsGroup(Box<StreamsGroupView>),
 }
 
 /// The response to an HTTP member's heartbeat.
@@ -83,7 +87,7 @@ pub struct HeartbeatView {
     pub taken: BTreeSet<Partition>,
     /// The ids of the topics in `assignment`.
     pub topic_ids: BTreeMap<TopicName, u128>,
-    /// The maximum time that the response may be held, ms.
+    /// The longest time that this response may have waited as a long poll, ms.
     pub waited_at_most_ms: u64,
     /// What the heartbeat did not achieve, although it was accepted.
     #[serde(default, with = "since_level_2")]
@@ -117,7 +121,7 @@ pub enum Notice {
     RegexMatchesNothing { regex: String },
 }
 
-/// The response to a ConsumerGroupHeartbeat.
+/// The response to a heartbeat of the consumer or the Streams protocol.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
 pub struct ConsumerView {
     pub member: MemberId,

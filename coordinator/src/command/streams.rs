@@ -1,7 +1,4 @@
 //! Requests of members of streams groups (KIP-1071), and their responses.
-//!
-//! They are heartbeats of the consumer protocol with a part of their own, because a streams group is
-//! a consumer group whose partitions are tasks.
 
 use crate::types::{ids::*, state::ClientInfo, streams::*};
 use serde::{Deserialize, Serialize};
@@ -10,11 +7,18 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The field of the error for a topology that can never work. Kafka has a code of its own for it.
 pub const INVALID_TOPOLOGY: &str = "topology";
 
-/// The part of a heartbeat that only Streams members send. Absent fields are unchanged.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq)]
+/// Kafka's StreamsGroupHeartbeat. Absent fields are unchanged.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct StreamsHeartbeat {
-    /// Only asks for a description of the group. All other fields are ignored.
-    pub describes: bool,
+    pub version: i16,
+    pub member: MemberId,
+    /// 0 joins, -1 leaves, -2 leaves temporarily. Above 0: the member epoch.
+    pub epoch: Epoch,
+    pub instance_id: Option<InstanceId>,
+    pub rack: Option<String>,
+    /// -1 if unchanged.
+    pub rebalance_timeout_ms: i32,
+    pub client: ClientInfo,
     /// Only in a join.
     pub topology: Option<Topology>,
     /// The tasks that the member runs now. A request has all three lists or none.
@@ -45,7 +49,8 @@ pub struct StreamsView {
     pub endpoint_epoch: i32,
     /// None if unchanged.
     pub endpoints: Option<Vec<EndpointView>>,
-    /// The requested description.
+    /// Set only while a [`StreamsGroupView`] travels between nodes, see `wire`.
+    #[doc(hidden)]
     pub description: Option<Box<StreamsDescription>>,
 }
 
@@ -79,6 +84,16 @@ pub struct EndpointView {
     pub endpoint: Endpoint,
     pub active: BTreeMap<TopicName, BTreeSet<i32>>,
     pub standby: BTreeMap<TopicName, BTreeSet<i32>>,
+}
+
+/// The response to [`Command::DescribeStreams`](super::Command::DescribeStreams).
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct StreamsGroupView {
+    pub description: StreamsDescription,
+    /// What keeps the application from running.
+    pub statuses: Vec<StreamsStatus>,
+    /// Internal topics that have to be created, with their numbers of partitions.
+    pub missing: BTreeMap<TopicName, InternalTopic>,
 }
 
 /// A streams group as Kafka's tools show it.

@@ -1,93 +1,11 @@
-//! Requests of an administrator that concern a whole group.
+//! Requests of administrators, for groups of any kind.
 
-use super::{
-    errors::*,
-    metadata::{Bump, refresh_metadata},
-    pause::require_no_pause,
-    removal::{Removal, remove_member},
-    statements::forget_given_up,
-    target::update_target,
-};
-use crate::{
-    command::*,
-    draft::Draft,
-    invariants,
-    records::Record,
-    types::{ids::*, state::STATIC_LEAVE_EPOCH},
-};
+mod drain;
+mod group;
+mod pause;
+mod plan;
 
-/// Deletes an empty group. Holds prevent the deletion unless `force` is set, which gives up the
-/// guarantee of one believer for the held partitions. `force` also deletes a group whose members
-/// have all left temporarily, because its partitions are not in use.
-pub fn delete_group(
-    draft: &mut Draft,
-    group: &GroupId,
-    force: bool,
-) -> Result<Response, GroupError> {
-    let g = require_group(draft, group)?;
-    let left: Vec<MemberId> = g
-        .members
-        .iter()
-        .filter(|(_, m)| force && m.epoch == STATIC_LEAVE_EPOCH)
-        .map(|(id, _)| id.clone())
-        .collect();
-    if g.members_count() > left.len() {
-        return Err(non_empty(draft, g));
-    }
-    if !g.holds.is_empty() && !force {
-        return Err(draining(draft, g));
-    }
-    for id in left {
-        let Some(m) = draft.group().and_then(|g| g.members.get(&id)) else { continue };
-        let removal = Removal::stopped(m);
-        remove_member(draft, &id, removal);
-    }
-    draft.add_record(Record::Deleted);
-    Ok(Response::Deleted)
-}
-
-/// Lifts a quarantine. The batch that broke an invariant was undone, so the state is the last good
-/// one; the invariants are checked again nevertheless.
-pub fn repair_group(draft: &mut Draft, group: &GroupId) -> Result<Response, GroupError> {
-    let g = require_group(draft, group)?;
-    let Some(reason) = g.quarantined.clone() else { return Err(GroupError::NotQuarantined) };
-    if let Some(broken) = invariants::check_group(g).first() {
-        return Err(GroupError::Quarantined {
-            reason: format!(
-                "its state is broken ({broken}): delete the group with force, or report this"
-            ),
-        });
-    }
-    draft.add_record(Record::Repaired);
-    draft.add_history(
-        "repaired",
-        format!("{} lifted the quarantine; its reason was: {reason}", draft.administrator()),
-        None,
-        Vec::new(),
-    );
-    Ok(Response::Repaired)
-}
-
-/// Computes a new target although no input has changed. `shard::classic` does the same for classic
-/// groups.
-pub fn rebalance(draft: &mut Draft, group: &GroupId) -> Result<Response, GroupError> {
-    let g = require_group(draft, group)?;
-    if g.members.is_empty() {
-        return Err(GroupError::EmptyGroup { group: group.clone() });
-    }
-    require_no_pause(draft, g)?;
-    if draft.image_is_behind() {
-        return Err(loading(draft, g));
-    }
-    // An operator asks for it after a repair, so every member gets its share again.
-    forget_given_up(draft, u64::MAX);
-    draft.bump_epoch("rebalance", rebalance_request(draft), None);
-    refresh_metadata(draft, group, Bump::Done);
-    update_target(draft);
-    Ok(Response::RebalanceStarted { epoch: require_group(draft, group)?.epoch })
-}
-
-/// The cause in the history of the group.
-pub fn rebalance_request(draft: &Draft) -> String {
-    format!("{} requested a rebalance", draft.administrator())
-}
+pub use drain::drain;
+pub use group::{delete_group, rebalance, repair_group};
+pub use pause::{expire_pause, pause, resume};
+pub use plan::plan;

@@ -1,10 +1,11 @@
-//! Conversions between classic groups and consumer groups while they have members.
+//! Groups that change their kind.
 //!
 //! A classic group becomes a consumer group when the first consumer member joins, and a classic
 //! group again when the last consumer member leaves. A conversion is one record that contains
-//! everything its replay needs.
+//! everything its replay needs. Only a group without members becomes a streams group, or stops being
+//! one.
 
-use super::{offsets::drop_offsets_of_deleted_topics, streams};
+use super::{errors::*, retention::drop_offsets_of_deleted_topics};
 use crate::{
     command::*,
     consumer_protocol::{
@@ -14,13 +15,61 @@ use crate::{
     records::*,
     types::{classic::*, ids::*, state::*, topics::Metadata},
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Handles a heartbeat of a consumer member for a classic group. A join converts the group if that
-/// is possible. Returns whether a group with members was converted.
+/// Prepares the group for the heartbeat of a Streams member.
+pub fn open_streams_group(
+    draft: &mut Draft,
+    group: &GroupId,
+    member: &MemberId,
+    epoch: Epoch,
+) -> Result<(), GroupError> {
+    let is_unused = draft.group().is_none_or(|g| g.members_count() == 0 && g.holds.is_empty());
+    match draft.group().map(Group::kind) {
+        Some(GroupKind::Streams(_)) => Ok(()),
+        // The member was in a group that is gone. It can join again, while "no such group" would
+        // end its process.
+        None | Some(GroupKind::Consumer | GroupKind::Classic(_)) if epoch != 0 => {
+            Err(unknown_member(member))
+        }
+        None | Some(GroupKind::Consumer) if is_unused => Ok(()),
+        Some(GroupKind::Classic(c)) if is_unused && c.phase == ClassicPhase::Empty => {
+            draft.add_record(Record::Classic(Box::new(ClassicRecord::Closed)));
+            Ok(())
+        }
+        None | Some(GroupKind::Consumer | GroupKind::Classic(_)) => {
+            Err(GroupError::NotConvertible {
+                group: group.clone(),
+                reason: "it has members of another protocol: stop them first".into(),
+            })
+        }
+    }
+}
+
+/// Ends a streams group without members when a member of another protocol joins it. A group with
+/// members refuses that member.
+pub fn close_streams_group(
+    draft: &mut Draft,
+    group: &GroupId,
+    epoch: Epoch,
+) -> Result<(), GroupError> {
+    let Some(g) = draft.group().filter(|g| g.is_streams()) else { return Ok(()) };
+    if epoch != 0 || !g.members.is_empty() {
+        return Err(GroupError::NotConvertible {
+            group: group.clone(),
+            reason: "it belongs to a Kafka Streams application".into(),
+        });
+    }
+    let (revision, topics) = (g.metadata_revision, BTreeMap::new());
+    draft.add_record(Record::Topics { revision, topics, streams: None });
+    Ok(())
+}
+
+/// Prepares the group for the heartbeat of an HTTP or consumer member. A join converts a group of
+/// another kind if that is possible. Returns whether a group with members was converted.
 pub fn upgrade(draft: &mut Draft, group: &GroupId, epoch: Epoch) -> Result<bool, GroupError> {
-    streams::leave_protocol(draft, group, epoch)?;
-    let Some(c) = draft.group().and_then(|g| g.classic.as_deref()) else { return Ok(false) };
+    close_streams_group(draft, group, epoch)?;
+    let Some(c) = draft.group().and_then(|g| g.as_classic()) else { return Ok(false) };
     let refused = |reason: String| Err(GroupError::NotConvertible { group: group.clone(), reason });
     if epoch != 0 {
         return refused("it is a classic group, which a consumer member must join first".into());
@@ -42,12 +91,7 @@ pub fn upgrade(draft: &mut Draft, group: &GroupId, epoch: Epoch) -> Result<bool,
     if c.members.len() > limits.members_max {
         return refused(format!("a consumer group has at most {} members", limits.members_max));
     }
-    if draft.image_is_behind() {
-        return Err(GroupError::Loading {
-            have: draft.context.metadata.revision,
-            need: draft.group().map_or(0, |g| g.metadata_revision),
-        });
-    }
+    require_current_metadata(draft)?;
     let members = match converted(draft, c) {
         Ok(members) => members,
         Err(reason) => return refused(reason),
@@ -231,9 +275,8 @@ pub fn downgrade(draft: &mut Draft, because: Option<&str>) -> bool {
 pub fn can_downgrade(draft: &Draft) -> bool {
     let limits = draft.context.limits;
     draft.group().is_some_and(|g| {
-        let all_classic = !g.members.is_empty() && g.members.values().all(|m| m.classic.is_some());
-        g.classic.is_none()
-            && all_classic
+        let all_classic = !g.members.is_empty() && g.members.values().all(|m| m.is_classic());
+        all_classic
             && g.holds.is_empty()
             && limits.classic.migration.downgrades()
             && g.members.len() <= limits.classic.members_max
@@ -245,7 +288,7 @@ pub fn can_downgrade(draft: &Draft) -> bool {
 fn converted_back(g: &Group, time_ms: u64) -> Option<DowngradedGroup> {
     let mut c = ClassicGroup::default();
     for (id, m) in &g.members {
-        let classic = m.classic.as_deref()?;
+        let classic = m.as_classic()?;
         for (name, _) in &classic.protocols {
             *c.offered.entry(name.clone()).or_default() += 1;
         }
@@ -265,7 +308,7 @@ fn converted_back(g: &Group, time_ms: u64) -> Option<DowngradedGroup> {
         let not_others = |p: &&Partition| g.owners.get(*p).is_none_or(|o| o.member == *id);
         let mut partitions: BTreeSet<Partition> =
             g.target.get(id).into_iter().flatten().filter(not_others).cloned().collect();
-        partitions.extend(g.members[id].holdings().map(|(p, ..)| p.clone()));
+        partitions.extend(g.members[id].grants().map(|(p, ..)| p.clone()));
         let partitions = partitions.into_iter().collect();
         let assignment = encode_assignment(
             partitions,

@@ -1,11 +1,11 @@
-//! Errors that several decisions return.
+//! Checks that several protocols make, and their errors.
 
 use crate::{
-    command::{Blockers, GroupError, NAMED_MAX},
+    command::{Blockers, GroupError, NAMED_MAX, classic::ClassicCode},
     draft::Draft,
-    types::{ids::*, state::Group},
+    types::{config::Limits, ids::*, state::Group},
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The drafted group, or the error that names the missing group.
 pub fn require_group<'a>(draft: &'a Draft, group: &GroupId) -> Result<&'a Group, GroupError> {
@@ -14,6 +14,56 @@ pub fn require_group<'a>(draft: &'a Draft, group: &GroupId) -> Result<&'a Group,
 
 pub fn unknown_member(member: &MemberId) -> GroupError {
     GroupError::UnknownMember { member: member.clone() }
+}
+
+/// Refuses a request because of one field.
+pub fn invalid<T>(field: &str, detail: impl Into<String>) -> Result<T, GroupError> {
+    Err(GroupError::Invalid { field: field.into(), detail: detail.into() })
+}
+
+/// Refuses an assignor that members may not request.
+pub fn check_assignor(limits: &Limits, name: Option<&String>) -> Result<(), GroupError> {
+    match name.filter(|name| !limits.assignors.contains(name)) {
+        Some(name) => Err(GroupError::UnsupportedAssignor { name: name.clone() }),
+        None => Ok(()),
+    }
+}
+
+/// Why the instance id in a Kafka member's request is not its own.
+pub enum WrongInstance<'a> {
+    /// No member has it.
+    Unknown,
+    /// Another member has it.
+    Fenced(&'a InstanceId),
+}
+
+impl WrongInstance<'_> {
+    pub fn error(&self, member: &MemberId) -> GroupError {
+        match *self {
+            WrongInstance::Unknown => unknown_member(member),
+            WrongInstance::Fenced(i) => GroupError::FencedInstanceId { instance: i.clone() },
+        }
+    }
+    pub fn classic_code(&self) -> ClassicCode {
+        match self {
+            WrongInstance::Unknown => ClassicCode::UnknownMemberId,
+            WrongInstance::Fenced(_) => ClassicCode::FencedInstanceId,
+        }
+    }
+}
+
+/// Checks that the instance id, if the request has one, belongs to the member.
+pub fn check_instance<'a>(
+    instances: &BTreeMap<InstanceId, MemberId>,
+    member: &MemberId,
+    instance: Option<&'a InstanceId>,
+) -> Result<(), WrongInstance<'a>> {
+    let Some(instance) = instance else { return Ok(()) };
+    match instances.get(instance) {
+        None => Err(WrongInstance::Unknown),
+        Some(owner) if owner != member => Err(WrongInstance::Fenced(instance)),
+        Some(_) => Ok(()),
+    }
 }
 
 /// The request names an assignment revision that the member never received.
@@ -42,12 +92,9 @@ pub fn draining(draft: &Draft, g: &Group) -> GroupError {
     GroupError::GroupDraining { holds: g.holds.len() as u64, remaining_ms, removed }
 }
 
-/// The group has members, of either protocol.
+/// The group has members.
 pub fn non_empty(draft: &Draft, g: &Group) -> GroupError {
-    let consumers = g.members.iter().map(|(id, m)| (id, m.session_enforced_ms));
-    let classic = g.classic.iter().flat_map(|c| &c.members);
-    let classic = classic.map(|(id, m)| (id, m.session_timeout_ms));
-    let blockers = blockers(draft, consumers.chain(classic));
+    let blockers = blockers(draft, g.session_timeouts());
     GroupError::NonEmptyGroup { members: blockers.count, blockers }
 }
 
@@ -73,7 +120,12 @@ pub fn blockers<'a>(draft: &Draft, members: impl Iterator<Item = (&'a MemberId, 
     found
 }
 
-/// The metadata image is older than what the group has recorded (`safety.md` 23).
-pub fn loading(draft: &Draft, g: &Group) -> GroupError {
-    GroupError::Loading { have: draft.context.metadata.revision, need: g.metadata_revision }
+/// Refuses a request if the metadata image is older than what the group has recorded (`safety.md`
+/// 23).
+pub fn require_current_metadata(draft: &Draft) -> Result<(), GroupError> {
+    let have = draft.context.metadata.revision;
+    match draft.group().filter(|_| draft.image_is_behind()) {
+        Some(g) => Err(GroupError::Loading { have, need: g.metadata_revision }),
+        None => Ok(()),
+    }
 }

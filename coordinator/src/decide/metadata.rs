@@ -1,20 +1,16 @@
 //! Changed topics and group settings: what a group takes over from the metadata image.
 
 use super::{
-    offsets::drop_offsets_of_deleted_topics,
-    subscription::missing_topics_note,
+    retention::drop_offsets_of_deleted_topics,
     target::{changed_input, used_assignor},
+    topics::{missing_topics_note, topic_metadata},
 };
 use crate::{
     draft::Draft,
     records::{Reconciled, Record},
-    types::{
-        ids::*,
-        state::*,
-        topics::{Metadata, TopicMetadata},
-    },
+    types::{ids::*, state::*, topics::Metadata},
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Whether changed topics raise the group epoch.
 #[derive(Clone, Copy)]
@@ -37,12 +33,17 @@ pub fn metadata_is_current(draft: &Draft, group: &GroupId, topics: &BTreeSet<Top
     })
 }
 
-/// The metadata of those topics that exist.
-pub fn topic_metadata(
-    image: &Metadata,
-    topics: &BTreeSet<TopicName>,
-) -> BTreeMap<TopicName, TopicMetadata> {
-    topics.iter().filter_map(|t| image.topics.get(t).map(|f| (t.clone(), *f))).collect()
+/// Raises the group epoch, and brings settings and topics up to date for the target that follows.
+/// `kind`, `cause` and `member` go to the history.
+pub fn start_rebalance(
+    draft: &mut Draft,
+    group: &GroupId,
+    kind: &str,
+    cause: String,
+    member: Option<&MemberId>,
+) {
+    draft.bump_epoch(kind, cause, member);
+    refresh_metadata(draft, group, Bump::Done);
 }
 
 /// Records newer settings of the group and newer metadata of its subscribed topics. Raises the
@@ -57,9 +58,10 @@ pub fn refresh_metadata(draft: &mut Draft, group: &GroupId, bump: Bump<'_>) {
     if draft.image_is_behind() || (draft.context.metadata_checked && matches!(bump, Bump::If(_))) {
         return;
     }
-    // The next heartbeat compares the topology with the topics.
-    if draft.group().is_some_and(|g| g.streams.is_some()) {
-        return;
+    match draft.group().map(Group::kind) {
+        // The next heartbeat compares the topology with the topics.
+        Some(GroupKind::Streams(_)) | None => return,
+        Some(GroupKind::Consumer | GroupKind::Classic(_)) => {}
     }
     let settings = refresh_settings(draft, group);
     let topics = refresh_topics(draft, bump);
@@ -123,7 +125,7 @@ fn deleted_topics(g: &Group, image: &Metadata) -> BTreeSet<TopicName> {
         .collect()
 }
 
-/// The partitions of deleted topics that conforming members have. A Kafka member is asked at its
+/// The partitions of deleted topics that HTTP members have. A Kafka member is asked at its
 /// next heartbeat, because its grants contain the topic id.
 fn partitions_to_revoke(
     g: &Group,
@@ -131,7 +133,7 @@ fn partitions_to_revoke(
 ) -> Vec<(MemberId, Vec<Partition>)> {
     g.members
         .iter()
-        .filter(|(_, m)| m.conforming() && m.epoch != STATIC_LEAVE_EPOCH)
+        .filter(|(_, m)| !m.is_kafka() && m.epoch != STATIC_LEAVE_EPOCH)
         .map(|(id, m)| {
             let revoked = m.assigned.keys().filter(|p| deleted.contains(&p.topic));
             (id.clone(), revoked.cloned().collect::<Vec<_>>())

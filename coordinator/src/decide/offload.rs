@@ -4,16 +4,15 @@
 //! A job is pure and can run anywhere. The shard decides its result on the group as it is by then.
 
 use super::{
-    plan::plan,
+    admin::plan,
+    describe::{LeaderTimes, group_view},
     regexes,
-    view::{LeaderTimes, group_view},
 };
 use crate::{
-    assign,
+    assign::{self, Targets, try_assignor},
     command::{GroupError, PlanChanges, Response},
     types::{
         ids::*,
-        shared::PartitionSet,
         state::{Group, TargetInputs},
         topics::Metadata,
     },
@@ -22,9 +21,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-
-/// The partitions of each member, as records contain them.
-pub type Targets = BTreeMap<MemberId, PartitionSet>;
 
 /// A job for one group.
 #[derive(Clone, Debug)]
@@ -137,17 +133,4 @@ impl Job {
         };
         JobResult { group, run, kind, result }
     }
-}
-
-/// Runs an assignor. A panic becomes an error, so that it does not stop the shard.
-pub fn try_assignor(
-    assignor: &str,
-    input: &assign::AssignmentInput,
-) -> Result<(Targets, TargetInputs), String> {
-    let run = || {
-        let (assignment, inputs) = assign::compute_target(assignor, input);
-        let shared = |(m, partitions): (_, BTreeSet<_>)| (m, partitions.into_iter().collect());
-        (assignment.into_iter().map(shared).collect(), inputs)
-    };
-    crate::panics::catch(run).map_err(|_| format!("the assignor {assignor} failed"))
 }

@@ -1,47 +1,37 @@
-//! Committed offsets: commits, reads, deletion and retention.
-//!
-//! A member's commit is fenced by the token of each partition. An administrator's commit needs an
-//! empty group (`safety.md` 17).
+//! Committed offsets: how they are stored, read and deleted, and commits by administrators, which
+//! need an empty group (`safety.md` 17). Each protocol checks the commits of its own members.
 
-mod kafka;
-
-pub use kafka::{kafka_commit, kafka_fetch};
-
-use super::{errors::*, subscription::*};
+use super::{errors::*, topics::*};
 use crate::{
     command::*,
     draft::Draft,
     records::*,
-    types::{classic::ClassicPhase, config::Limits, ids::*, state::*, topics::Metadata},
+    types::{config::Limits, ids::*, state::*},
 };
 
-const METADATA_MAX: usize = 4_096;
+pub const METADATA_MAX: usize = 4_096;
 
-/// A commit by an HTTP member or an administrator.
-pub fn commit(draft: &mut Draft, group: &GroupId, c: &Commit) -> Result<Response, GroupError> {
-    let Some(member) = &c.member else {
-        if draft.group().is_some() {
-            group_with_offsets(draft, group)?;
+/// A commit by an administrator. It creates the group if necessary.
+pub fn commit_by_administrator(
+    draft: &mut Draft,
+    group: &GroupId,
+    offsets: &[CommitOffset],
+) -> Result<Response, GroupError> {
+    if draft.group().is_some() {
+        group_with_offsets(draft, group)?;
+    }
+    commit_to_empty_group(draft, offsets, |draft| {
+        if draft.group().is_none() {
+            draft.add_record(Record::Created);
         }
-        let create = |draft: &mut Draft| {
-            if draft.group().is_none() {
-                draft.add_record(Record::Created);
-            }
-        };
-        return commit_by_administrator(draft, &c.offsets, create);
-    };
-    let g = group_with_offsets(draft, group)?;
-    let (accepted, results) =
-        accept(&c.offsets, |o| check_member_commit(g, member, o).map(|()| o.token));
-    put_offsets(draft, &accepted, member.commit_seq);
-    Ok(Response::Committed(results))
+    })
 }
 
 /// Returns the group if Baton stores its offsets. If the upstream stored some too, a member could
 /// resume at an outdated offset.
-fn group_with_offsets<'a>(draft: &'a Draft, group: &GroupId) -> Result<&'a Group, GroupError> {
+pub fn group_with_offsets<'a>(draft: &'a Draft, group: &GroupId) -> Result<&'a Group, GroupError> {
     let g = require_group(draft, group)?;
-    let is_external = g.has_kafka_members() || g.classic.is_some();
+    let is_external = g.has_kafka_members() || g.is_classic();
     refuse_if(
         draft.context.limits.external_offsets && is_external,
         "Kafka clients use it, so its offsets are in the Kafka cluster: use a Kafka client for them",
@@ -58,19 +48,18 @@ pub fn check_kafka_join(limits: &Limits, g: &Group) -> Result<(), GroupError> {
 }
 
 fn refuse_if(is_refused: bool, detail: &str) -> Result<(), GroupError> {
-    let error = || GroupError::Invalid { field: "group".into(), detail: detail.into() };
-    if is_refused { Err(error()) } else { Ok(()) }
+    if is_refused { invalid("group", detail) } else { Ok(()) }
 }
 
 /// `create` creates the group, or prepares an existing one, before the first offset is recorded.
-fn commit_by_administrator(
+pub fn commit_to_empty_group(
     draft: &mut Draft,
     offsets: &[CommitOffset],
     create: impl FnOnce(&mut Draft),
 ) -> Result<Response, GroupError> {
+    // Older metadata cannot tell whether the topic exists.
+    require_current_metadata(draft)?;
     match draft.group() {
-        // Older metadata cannot tell whether the topic exists (`safety.md` 23).
-        Some(g) if draft.image_is_behind() => return Err(loading(draft, g)),
         Some(g) if g.members_count() > 0 => return Err(non_empty(draft, g)),
         Some(g) if !g.holds.is_empty() => return Err(draining(draft, g)),
         Some(_) | None => {}
@@ -79,11 +68,11 @@ fn commit_by_administrator(
 }
 
 /// The result for each offset of a commit, in the order of the request.
-type CommitResults = Vec<(Partition, Result<(), CommitError>)>;
+pub type CommitResults = Vec<(Partition, Result<(), CommitError>)>;
 
 /// Checks each offset. Returns the accepted ones under the token that `check` returns, and the
 /// result for each.
-fn accept(
+pub fn accept(
     offsets: &[CommitOffset],
     check: impl Fn(&CommitOffset) -> Result<FencingToken, CommitError>,
 ) -> (Vec<CommitOffset>, CommitResults) {
@@ -133,7 +122,7 @@ fn put_without_token(
 }
 
 /// Records accepted offsets, each under its token.
-fn put_offsets(draft: &mut Draft, offsets: &[CommitOffset], seq: u64) {
+pub fn put_offsets(draft: &mut Draft, offsets: &[CommitOffset], seq: u64) {
     let Some(g) = draft.group() else { return };
     let (committed_at_ms, time_ms, exists) =
         (draft.context.wall_us / 1000, draft.context.time_ms, g.metadata_revision);
@@ -160,7 +149,7 @@ fn put_offsets(draft: &mut Draft, offsets: &[CommitOffset], seq: u64) {
     }
 }
 
-fn check_offset(o: &CommitOffset) -> Result<(), CommitError> {
+pub fn check_offset(o: &CommitOffset) -> Result<(), CommitError> {
     if o.offset < 0 {
         return Err(CommitError::InvalidOffset);
     }
@@ -175,48 +164,7 @@ fn partition_exists(draft: &Draft, p: &Partition) -> bool {
     topic.is_some_and(|t| (0..t.partitions).contains(&p.partition))
 }
 
-/// A member may commit for a partition only under the token by which it owns the partition.
-fn check_member_commit(
-    g: &Group,
-    member: &CommitMember,
-    o: &CommitOffset,
-) -> Result<(), CommitError> {
-    check_offset(o)?;
-    match g.owners.get(&o.partition) {
-        Some(x)
-            if x.member == member.member
-                && x.incarnation == member.incarnation
-                && x.token == o.token =>
-        {
-            // The topic was deleted. A new topic of the same name must not inherit the offset.
-            let granted = g.members.get(&x.member).and_then(|m| {
-                m.assigned.get(&o.partition).or(m.pending.get(&o.partition).map(|p| &p.grant))
-            });
-            if granted.is_some_and(|x| {
-                g.topics.get(&o.partition.topic).is_none_or(|t| t.id != x.topic_id)
-            }) {
-                return Err(CommitError::UnknownPartition);
-            }
-        }
-        Some(_) => return Err(CommitError::StaleToken),
-        None if g
-            .topics
-            .get(&o.partition.topic)
-            .is_none_or(|t| o.partition.partition >= t.partitions) =>
-        {
-            return Err(CommitError::UnknownPartition);
-        }
-        None => return Err(CommitError::StaleToken),
-    }
-    match g.offsets.get(&o.partition) {
-        Some(have) if have.token == o.token && have.seq > member.commit_seq => {
-            Err(CommitError::StaleCommit)
-        }
-        _ => Ok(()),
-    }
-}
-
-fn offset_view(p: &Partition, o: &CommittedOffset) -> OffsetView {
+pub fn offset_view(p: &Partition, o: &CommittedOffset) -> OffsetView {
     OffsetView {
         partition: p.clone(),
         offset: o.offset,
@@ -245,16 +193,16 @@ pub fn delete(
     topic: &TopicName,
 ) -> Result<Response, GroupError> {
     let g = require_group(draft, group)?;
-    // Members of another protocol type have no subscriptions. They may use any topic.
-    if g.classic.as_deref().is_some_and(|c| !c.members.is_empty() && !has_consumers(c)) {
-        return Err(non_empty(draft, g));
-    }
-    let subscribers: Vec<(&MemberId, u64)> = match &g.classic {
-        Some(c) if classic_subscriptions(c).is_none_or(|topics| topics.contains(topic)) => {
-            c.members.iter().map(|(id, m)| (id, m.session_timeout_ms)).collect()
+    let subscribers: Vec<(&MemberId, u64)> = match g.kind() {
+        // Members of another protocol type have no subscriptions. They may use any topic.
+        GroupKind::Classic(c) if !c.members.is_empty() && !has_consumers(c) => {
+            return Err(non_empty(draft, g));
         }
-        Some(_) => Vec::new(),
-        None => {
+        GroupKind::Classic(c) if classic_subscriptions(c).is_none_or(|all| all.contains(topic)) => {
+            g.session_timeouts().collect()
+        }
+        GroupKind::Classic(_) => Vec::new(),
+        GroupKind::Consumer | GroupKind::Streams(_) => {
             let subscribed = g.members.iter().filter(|(_, m)| g.subscribes(m, topic));
             subscribed.map(|(id, m)| (id, m.session_enforced_ms)).collect()
         }
@@ -277,101 +225,4 @@ fn topic_id(draft: &Draft, g: &Group, topic: &TopicName) -> Option<(u128, u64)> 
     recorded.or_else(|| {
         draft.context.metadata.topics.get(topic).map(|t| (t.id, draft.context.metadata.revision))
     })
-}
-
-/// The retention time of the group's offsets, ms.
-fn keep_ms(group: &GroupId, image: &Metadata) -> u64 {
-    image.config_of(group).offsets_retention_minutes * 60_000
-}
-
-/// Whether [`expire_offsets`] would change the group at this time of the shard.
-pub fn to_sweep(group: &GroupId, g: &Group, image: &Metadata, time_ms: u64) -> bool {
-    let before = time_ms.checked_sub(keep_ms(group, image));
-    is_over(g, before)
-        || !expired(g, before).is_empty()
-        || offsets_of_deleted_topics(g, image).next().is_some()
-}
-
-/// Drops offsets of deleted topics and offsets whose retention has passed, then the group itself if
-/// it is empty.
-pub fn expire_offsets(draft: &mut Draft, group: &GroupId) {
-    drop_offsets_of_deleted_topics(draft);
-    if draft.image_is_behind() {
-        return; // its settings may be older than what was promised
-    }
-    let keep_ms = keep_ms(group, draft.context.metadata);
-    let before = draft.context.time_ms.checked_sub(keep_ms);
-    let Some(g) = draft.group() else { return };
-    let partitions: Vec<Partition> = expired(g, before).into_iter().cloned().collect();
-    if !partitions.is_empty() {
-        draft.add_history(
-            "offsets-expired",
-            format!(
-                "{} offsets expired {} minutes after their commit",
-                partitions.len(),
-                keep_ms / 60_000
-            ),
-            None,
-            Vec::new(),
-        );
-        draft.add_record(Record::OffsetsExpired { partitions });
-    }
-    if draft.group().is_some_and(|g| is_over(g, before)) {
-        draft.add_record(Record::Deleted);
-    }
-}
-
-/// Drops the offsets of topics that were deleted, or deleted and created again.
-pub fn drop_offsets_of_deleted_topics(draft: &mut Draft) {
-    let Some(g) = draft.group() else { return };
-    let partitions: Vec<Partition> =
-        offsets_of_deleted_topics(g, draft.context.metadata).cloned().collect();
-    if !partitions.is_empty() {
-        draft.add_record(Record::OffsetsExpired { partitions });
-    }
-}
-
-fn offsets_of_deleted_topics<'a>(
-    g: &'a Group,
-    image: &'a Metadata,
-) -> impl Iterator<Item = &'a Partition> {
-    let behind = image.revision < g.metadata_revision;
-    g.offsets
-        .iter()
-        .filter(move |(p, o)| {
-            !behind && image.topics.get(&p.topic).is_none_or(|t| t.id != o.topic_id)
-        })
-        .map(|(p, _)| p)
-}
-
-/// Offsets whose retention has passed. Offsets of subscribed topics and of owned partitions are
-/// kept.
-fn expired(g: &Group, before: Option<u64>) -> Vec<&Partition> {
-    let Some(before) = before else { return Vec::new() };
-    let is_old = |(_, o): &(&Partition, &CommittedOffset)| o.time_ms <= before;
-    let old: Vec<&Partition> = g.offsets.iter().filter(is_old).map(|(p, _)| p).collect();
-    if old.is_empty() {
-        return old; // most groups: their subscriptions are not needed
-    }
-    let subscribed = match g.classic.as_deref() {
-        None => Some(g.subscribed_topics()),
-        // In a classic group, retention starts when the last member leaves at the earliest. While
-        // members join, the subscriptions of the next generation are unknown.
-        Some(c) => Some(c)
-            .filter(|c| matches!(c.phase, ClassicPhase::Empty | ClassicPhase::Stable))
-            .filter(|c| c.empty_since_ms <= before)
-            .and_then(classic_subscriptions),
-    };
-    let Some(subscribed) = subscribed else { return Vec::new() };
-    let is_used = |p: &&Partition| g.owners.contains_key(*p) || subscribed.contains(&p.topic);
-    old.into_iter().filter(|p| !is_used(p)).collect()
-}
-
-/// Whether the group has been empty for its retention time: no members, holds or offsets.
-fn is_over(g: &Group, before: Option<u64>) -> bool {
-    let empty = g.members_count() == 0
-        && g.holds.is_empty()
-        && g.offsets.is_empty()
-        && g.quarantined.is_none();
-    empty && before.is_some_and(|b| g.changed_at_ms <= b)
 }

@@ -4,20 +4,14 @@
 //! has ended. Otherwise the partition is held for one enforced session (`safety.md` 12).
 
 use super::{
-    conversion,
-    errors::*,
-    metadata::{Bump, refresh_metadata},
-    statements::take_unconfirmed,
-    subscription,
-    target::update_target,
+    conversion, errors::*, metadata::start_rebalance, subscription, target::update_target,
 };
 use crate::{
     command::*,
     draft::Draft,
     records::Record,
-    types::{history::session_expired, ids::*, shared::Shared, state::*},
+    types::{history::session_expired, ids::*, state::*},
 };
-use std::cmp::Ordering;
 
 /// How to release the partitions of a removed member, and whether to fence its incarnation
 /// permanently.
@@ -36,7 +30,7 @@ impl Removal {
     /// member: it has no deadline, so no hold makes it stop. A static member that left temporarily
     /// has said that it stopped (`safety.md` 12).
     pub fn unannounced(m: &Member) -> Removal {
-        if m.conforming() && m.epoch != STATIC_LEAVE_EPOCH {
+        if m.has_lease() && m.epoch != STATIC_LEAVE_EPOCH {
             Removal { freed: Vec::new(), held: partitions_of(m), fence: false }
         } else {
             Removal::stopped(m)
@@ -46,86 +40,7 @@ impl Removal {
 
 /// All partitions that the member may be using: assigned and pending revocation.
 pub fn partitions_of(m: &Member) -> Vec<Partition> {
-    m.holdings().map(|(p, ..)| p.clone()).collect()
-}
-
-/// A member leaves. Partitions granted after the revision that the request names are held, because
-/// the member may not know that it has them (`safety.md` 8).
-pub fn leave(draft: &mut Draft, group: &GroupId, l: &Leave) -> Result<Response, GroupError> {
-    let g = require_group(draft, group)?;
-    let Some(m) = g.members.get(&l.member) else { return leave_after_removal(draft, group, l) };
-    if m.incarnation != l.incarnation {
-        return Err(GroupError::FencedIncarnation);
-    }
-    if l.assignment_revision < m.joined_at {
-        return Err(GroupError::StaleLeave);
-    }
-    if l.is_static {
-        return leave_static(draft, l);
-    }
-    if l.assignment_revision > m.assignment_revision {
-        return Err(revision_ahead(m.assignment_revision));
-    }
-    // A static leave has named the newest revision, so an older one frees everything too.
-    let has_stopped = m.epoch == STATIC_LEAVE_EPOCH;
-    let (freed, held) = m.holdings().partition::<Vec<_>, _>(|(.., granted_at)| {
-        has_stopped || *granted_at <= l.assignment_revision
-    });
-    let names = |holdings: Vec<(&Partition, FencingToken, AssignmentRevision)>| {
-        holdings.into_iter().map(|(p, ..)| p.clone()).collect::<Vec<_>>()
-    };
-    let removal = Removal { freed: names(freed), held: names(held), fence: true };
-    let cause = format!("{} left", l.member);
-    remove_and_rebalance(draft, group, &l.member, removal, "left", cause);
-    Ok(Response::Left)
-}
-
-/// A removed member says that it has stopped: its holds end now. A repeated leave succeeds.
-fn leave_after_removal(
-    draft: &mut Draft,
-    group: &GroupId,
-    l: &Leave,
-) -> Result<Response, GroupError> {
-    let g = require_group(draft, group)?;
-    let stopped: Vec<(Partition, FencingToken)> = g
-        .holds_of(&l.member, l.incarnation)
-        .filter(|(_, h)| h.granted_at <= l.assignment_revision)
-        .map(|(p, h)| (p.clone(), h.token))
-        .collect();
-    if !stopped.is_empty() {
-        release_holds(draft, stopped, "the removed member has stopped");
-        update_target(draft);
-        return Ok(Response::Left);
-    }
-    if g.is_fenced(&l.member, l.incarnation) {
-        Ok(Response::Left)
-    } else {
-        Err(unknown_member(&l.member))
-    }
-}
-
-/// A static member leaves temporarily and keeps its place for one session. The request must name
-/// the member's newest revision: only then is certain that no process uses the partitions.
-fn leave_static(draft: &mut Draft, l: &Leave) -> Result<Response, GroupError> {
-    let Some(m) = draft.group().and_then(|g| g.members.get(&l.member)) else {
-        return Err(unknown_member(&l.member));
-    };
-    if m.instance_id.is_none() {
-        return Err(GroupError::Invalid {
-            field: "static".into(),
-            detail: "requires an instance_id".into(),
-        });
-    }
-    if m.epoch == STATIC_LEAVE_EPOCH {
-        return Ok(Response::Left);
-    }
-    match l.assignment_revision.cmp(&m.assignment_revision) {
-        Ordering::Less => return Err(GroupError::StaleLeave),
-        Ordering::Greater => return Err(revision_ahead(m.assignment_revision)),
-        Ordering::Equal => {}
-    }
-    record_static_leave(draft, &l.member);
-    Ok(Response::Left)
+    m.grants().map(|(p, ..)| p.clone()).collect()
 }
 
 pub fn record_static_leave(draft: &mut Draft, member: &MemberId) {
@@ -150,7 +65,7 @@ pub fn remove(
 
 /// The member's session has expired, and with it its lease: it has stopped.
 pub fn expire_session(draft: &mut Draft, group: &GroupId, member: &MemberId) {
-    let Some(m) = draft.group().and_then(|g| g.members.get(member)) else { return };
+    let Some(m) = draft.member(member) else { return };
     let cause = session_expired(member, m.session_enforced_ms);
     let removal = Removal::stopped(m);
     remove_and_rebalance(draft, group, member, removal, "expired", cause);
@@ -163,36 +78,30 @@ pub fn disconnected(member: &MemberId, after_ms: u64) -> String {
 
 /// Like a session that has expired: Kafka's members have no lease.
 pub fn expire_disconnected(draft: &mut Draft, group: &GroupId, member: &MemberId, after_ms: u64) {
-    let Some(m) = draft.group().and_then(|g| g.members.get(member)) else { return };
+    let Some(m) = draft.member(member) else { return };
     let removal = Removal::stopped(m);
     let cause = disconnected(member, after_ms);
     remove_and_rebalance(draft, group, member, removal, "expired", cause);
 }
 
 /// The member did not confirm a revocation in time. It still sends heartbeats, so it may be using
-/// its partitions. If its client can lose single partitions, it loses the unconfirmed ones
-/// (`safety.md` 14). Otherwise all are held, and its next heartbeat is refused (`safety.md` 12).
+/// its partitions: all are held, and its next heartbeat is refused (`safety.md` 12).
 pub fn expire_rebalance(
     draft: &mut Draft,
     group: &GroupId,
     member: &MemberId,
     revoked_at: AssignmentRevision,
 ) {
-    let unconfirmed = |m: &&Shared<Member>| {
+    let unconfirmed = |m: &&Member| {
         let standby = m
-            .streams
-            .as_ref()
+            .as_streams()
             .is_some_and(|s| !s.revoked_standby.is_empty() && s.revoked_at == revoked_at);
-        let is_pending =
-            |(p, x): (&Partition, &Pending)| x.revoked_at == revoked_at && m.taken(p).is_none();
+        let is_pending = |(_, x): (&Partition, &Pending)| x.revoked_at == revoked_at;
         m.epoch != STATIC_LEAVE_EPOCH && (standby || m.pending.iter().any(is_pending))
     };
-    let Some(m) = draft.group().and_then(|g| g.members.get(member)).filter(unconfirmed) else {
+    let Some(m) = draft.member(member).filter(unconfirmed) else {
         return;
     };
-    if m.statements().is_some() {
-        return take_unconfirmed(draft, member, revoked_at);
-    }
     let cause =
         format!("{member} did not confirm a revocation within {} ms", m.rebalance_timeout_ms);
     let removal = Removal::unannounced(m);
@@ -234,12 +143,10 @@ pub fn remove_and_rebalance(
     rebalance_after_removal(draft, group, member, consumer, kind, cause);
 }
 
-/// Removes one member. Returns whether it used the consumer protocol.
+/// Removes one member. Returns whether it was no classic member.
 pub fn remove_member(draft: &mut Draft, member: &MemberId, removal: Removal) -> bool {
-    let (regex, consumer) = draft
-        .group()
-        .and_then(|g| g.members.get(member))
-        .map_or((None, false), |m| (m.regex.clone(), m.classic.is_none()));
+    let (regex, consumer) =
+        draft.member(member).map_or((None, false), |m| (m.regex.clone(), !m.is_classic()));
     let Removal { freed, held, fence } = removal;
     draft.add_record(Record::Removed { member: member.clone(), freed, held, fence });
     subscription::forget_regex(draft, regex.as_ref());
@@ -249,16 +156,16 @@ pub fn remove_member(draft: &mut Draft, member: &MemberId, removal: Removal) -> 
 /// Removes an HTTP member that left temporarily, because a Kafka member takes its instance id. The
 /// partitions are free: they cannot be handed over between the protocols.
 pub fn replace_http_member(draft: &mut Draft, holder: &MemberId, new: &MemberId) {
-    let Some(m) = draft.group().and_then(|g| g.members.get(holder)) else { return };
+    let Some(m) = draft.member(holder) else { return };
     let removal = Removal::stopped(m);
     remove_member(draft, holder, removal);
     draft.bump_epoch("replaced", format!("{new} replaces {holder}, which has left"), Some(new));
 }
 
-/// Starts one rebalance for all members removed by a command. `consumer`: one of them used the
-/// consumer protocol.
+/// Starts one rebalance for all members removed by a command. `consumer`: one of them was no classic
+/// member.
 ///
-/// The new target is computed now if the group has conforming members, which may wait in a long
+/// The new target is computed now if the group has HTTP members, which may wait in a long
 /// poll. Otherwise the next heartbeat computes it.
 pub fn rebalance_after_removal(
     draft: &mut Draft,
@@ -271,9 +178,8 @@ pub fn rebalance_after_removal(
     if consumer && conversion::downgrade(draft, Some(&cause)) {
         return;
     }
-    draft.bump_epoch(kind, cause, Some(first));
-    refresh_metadata(draft, group, Bump::Done);
-    if draft.group().is_some_and(|g| g.has_conforming() || g.pause.is_some()) {
+    start_rebalance(draft, group, kind, cause, Some(first));
+    if draft.group().is_some_and(|g| g.has_http_members() || g.pause.is_some()) {
         update_target(draft);
     }
 }

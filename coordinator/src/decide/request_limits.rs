@@ -3,9 +3,7 @@
 //! A shard checks them before it queues a request. So nothing that is stored, sent to other nodes
 //! or repeated in an error is larger than this, and a refused request changes nothing.
 
-mod streams;
-
-use super::regexes;
+use super::{errors::check_assignor, regexes};
 use crate::{
     command::{classic::*, *},
     consumer_protocol::{CONSUMER_PROTOCOL_TYPE, ConsumerProtocolSubscription},
@@ -14,6 +12,7 @@ use crate::{
         config::Limits,
         ids::*,
         names::{NAME_MAX, check_id, check_topic_name},
+        streams::Topology,
     },
 };
 use std::{
@@ -40,6 +39,10 @@ const MEMBERS_MAX: usize = 100_000;
 const OPAQUE_MAX: usize = 512 << 10;
 /// Maximum size of the assignments of a generation, bytes.
 const ASSIGNMENTS_MAX: usize = 16 << 20;
+/// Maximum number of tasks that a Streams member reports.
+const TASKS_MAX: usize = 100_000;
+/// Maximum size of all texts of a topology, and of the tags of a member, bytes.
+const TEXTS_MAX: usize = 1 << 20;
 
 type Check = Result<(), GroupError>;
 
@@ -52,6 +55,7 @@ pub fn check_request(group: &GroupId, command: &Command, limits: &Limits) -> Che
             id("member_id", member.as_str())
         }
         Command::ConsumerGroupHeartbeat(h) => consumer_heartbeat(h, limits),
+        Command::StreamsHeartbeat(h) => streams_heartbeat(h, limits),
         Command::KafkaCommit(c) => {
             member_ids(&c.member, c.instance_id.as_ref())?;
             count("offsets", c.offsets.len(), KAFKA_OFFSETS_MAX)
@@ -81,6 +85,7 @@ pub fn check_request(group: &GroupId, command: &Command, limits: &Limits) -> Che
         | Command::Pause { .. }
         | Command::Resume
         | Command::Describe
+        | Command::DescribeStreams
         | Command::History { .. } => Ok(()),
     }
 }
@@ -99,10 +104,7 @@ fn selection(
 fn plan(changes: &PlanChanges, limits: &Limits) -> Check {
     count("partitions", changes.partitions.len(), limits.subscription_max)?;
     changes.partitions.keys().try_for_each(|t| topic("partitions", t))?;
-    match changes.assignor.as_ref().filter(|a| !limits.assignors.contains(a)) {
-        Some(name) => Err(GroupError::UnsupportedAssignor { name: name.clone() }),
-        None => Ok(()),
-    }
+    check_assignor(limits, changes.assignor.as_ref())
 }
 
 fn heartbeat(h: &Heartbeat, limits: &Limits) -> Check {
@@ -135,10 +137,37 @@ fn consumer_heartbeat(h: &ConsumerHeartbeat, limits: &Limits) -> Check {
     h.assignor.iter().try_for_each(|a| text("server_assignor", a, NAME_MAX))?;
     text("client_id", &h.client.id, NAME_MAX)?;
     text("client_host", &h.client.host, NAME_MAX)?;
-    h.streams.iter().try_for_each(|s| streams::heartbeat(s, limits))?;
     let owned = h.owned.iter().flat_map(|o| o.values()).map(BTreeSet::len).sum();
     count("topic_partitions", owned, OWNED_MAX)?;
     subscription(h.subscribed_topics.as_ref(), h.subscribed_regex.as_deref(), limits)
+}
+
+fn streams_heartbeat(s: &StreamsHeartbeat, limits: &Limits) -> Check {
+    member_ids(&s.member, s.instance_id.as_ref())?;
+    s.rack.iter().try_for_each(|r| id("rack_id", r))?;
+    text("client_id", &s.client.id, NAME_MAX)?;
+    text("client_host", &s.client.host, NAME_MAX)?;
+    let reported = [&s.active, &s.standby, &s.warmup].into_iter().flatten().map(|l| l.len());
+    let offsets = [&s.offsets, &s.end_offsets].into_iter().flatten().map(Vec::len);
+    count("tasks", reported.chain(offsets).sum(), TASKS_MAX)?;
+    let texts = s.process.iter().chain(s.endpoint.iter().map(|e| &e.host));
+    texts.into_iter().try_for_each(|t| count("process_id", t.len(), NAME_MAX))?;
+    let tags = s.tags.iter().flatten().map(|(k, v)| k.len() + v.len());
+    count("client_tags", tags.sum(), TEXTS_MAX)?;
+    s.topology.as_ref().map_or(Ok(()), |t| check_topology(t, limits))
+}
+
+fn check_topology(topology: &Topology, limits: &Limits) -> Check {
+    let all = || topology.subtopologies.values();
+    let topics = topology.topics();
+    count("topics", topics.len(), limits.subscription_max)?;
+    let sinks = all().flat_map(|s| &s.repartition_sinks);
+    topics.iter().chain(sinks).try_for_each(|t| topic("topics", t))?;
+    let internal = all().flat_map(|s| s.repartition_sources.values().chain(s.changelogs.values()));
+    let configs = internal.flat_map(|t| &t.configs).map(|(k, v)| k.len() + v.len());
+    let ids = topology.subtopologies.keys().map(String::len);
+    let regexes = all().flat_map(|s| &s.source_regexes).map(String::len);
+    count("topology", configs.chain(ids).chain(regexes).sum(), TEXTS_MAX)
 }
 
 fn subscription(

@@ -3,18 +3,49 @@
 
 use super::{
     conversion,
-    metadata::{Bump, refresh_metadata, topic_metadata},
+    metadata::start_rebalance,
     regexes,
     target::{assignor_changed, update_target, used_assignor},
+    topics::topic_metadata,
 };
 use crate::{
-    command::{GroupError, describe_missing},
-    consumer_protocol::{CONSUMER_PROTOCOL_TYPE, ConsumerProtocolSubscription},
+    command::GroupError,
     draft::Draft,
     records::*,
-    types::{classic::ClassicGroup, config::Limits, ids::*, state::*, topics::Metadata},
+    types::{config::Limits, ids::*, state::*, streams::StreamsMetadata},
 };
 use std::collections::{BTreeMap, BTreeSet};
+
+/// What a request of any protocol states about its member. None: unchanged.
+#[derive(Default)]
+pub struct MetadataUpdate {
+    pub subscribed: Option<BTreeSet<TopicName>>,
+    /// An empty expression removes it.
+    pub regex: Option<String>,
+    pub assignor: Option<String>,
+    pub rack: Option<String>,
+    pub capacity: Option<u32>,
+    pub rebalance_timeout_ms: Option<u64>,
+    pub client: Option<ClientInfo>,
+    pub streams: Option<Box<StreamsMetadata>>,
+}
+
+impl MetadataUpdate {
+    /// The member's metadata after the request.
+    pub fn apply_to(self, before: &MemberMetadata) -> MemberMetadata {
+        MemberMetadata {
+            subscribed: self.subscribed.unwrap_or_else(|| before.subscribed.clone()),
+            regex: self.regex.or_else(|| before.regex.clone()).filter(|r| !r.is_empty()),
+            assignor: self.assignor.or_else(|| before.assignor.clone()),
+            rack: self.rack.or_else(|| before.rack.clone()),
+            capacity: self.capacity.or(before.capacity),
+            rebalance_timeout_ms: self.rebalance_timeout_ms.unwrap_or(before.rebalance_timeout_ms),
+            client: self.client.unwrap_or_else(|| before.client.clone()),
+            stated: before.stated.clone(),
+            streams: self.streams.or_else(|| before.streams.clone()),
+        }
+    }
+}
 
 /// How a member's metadata changed.
 #[derive(Clone, Copy, Debug, Default)]
@@ -76,38 +107,6 @@ pub fn update_member_metadata(
     Ok(change)
 }
 
-/// The subscribed topics that do not exist, according to the metadata that the group has recorded.
-/// Each heartbeat calls this, so it walks both lists once.
-pub fn missing_topics<'a>(
-    g: &'a Group,
-    subscribed: &'a BTreeSet<TopicName>,
-) -> impl Iterator<Item = &'a TopicName> {
-    let from = subscribed.first();
-    // Such a group has tasks in the place of topics.
-    let of_streams = g.streams.as_deref().map(|s| &s.topics);
-    let mut known = from.into_iter().flat_map(|t| g.topics.range(t..)).map(|(t, _)| t).peekable();
-    subscribed.iter().filter(move |t| {
-        if let Some(topics) = of_streams {
-            return !topics.contains_key(*t);
-        }
-        while known.next_if(|k| k < t).is_some() {}
-        known.peek() != Some(t)
-    })
-}
-
-/// The end of the cause of a change in the history, if a member subscribes to missing topics.
-pub fn missing_topics_note<'a>(
-    image: &Metadata,
-    subscribed: impl IntoIterator<Item = &'a TopicName>,
-) -> String {
-    let missing: Vec<&TopicName> =
-        subscribed.into_iter().filter(|t| !image.topics.contains_key(t)).collect();
-    match missing.len() {
-        0 => String::new(),
-        count => format!("; {}", describe_missing(missing, count as u64)),
-    }
-}
-
 fn changed_preference(
     g: &Group,
     limits: &Limits,
@@ -163,28 +162,6 @@ pub fn previously_subscribed_topics(draft: &Draft) -> BTreeSet<TopicName> {
         .unwrap_or_default()
 }
 
-/// Whether the members of a classic group are consumers, which embed their subscriptions.
-pub fn has_consumers(c: &ClassicGroup) -> bool {
-    c.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE)
-}
-
-/// The topics that the members of a classic group subscribe to, with any of their strategies. None:
-/// unknown, because they are no consumers or a subscription cannot be decoded.
-pub fn classic_subscriptions(c: &ClassicGroup) -> Option<BTreeSet<TopicName>> {
-    if !c.members.is_empty() && !has_consumers(c) {
-        return None;
-    }
-    let (mut topics, mut before) = (BTreeSet::new(), None);
-    for (_, metadata) in c.members.values().flat_map(|m| &m.protocols) {
-        // Most members have the same subscription.
-        if before != Some(metadata) {
-            topics.extend(ConsumerProtocolSubscription::decode(&metadata.0).ok()?.topics);
-            before = Some(metadata);
-        }
-    }
-    Some(topics)
-}
-
 /// Requests a job that resolves the group's regular expressions, if one is new, topics were
 /// created, or the last job is long ago.
 pub fn schedule_regex_refresh(draft: &mut Draft, before: &RegexSnapshot, unresolved: bool) {
@@ -232,49 +209,12 @@ pub fn apply_resolved_regexes(
     changed |= !draft.image_is_behind()
         && draft.group().is_some_and(|g| topic_metadata(image, &g.subscribed_topics()) != g.topics);
     if changed {
-        draft.bump_epoch("subscription", "the regular expressions match other topics".into(), None);
-        refresh_metadata(draft, group, Bump::Done);
-    } else if draft.group().is_some_and(|g| g.members.values().any(|m| m.classic.is_some())) {
+        let cause = "the regular expressions match other topics".into();
+        start_rebalance(draft, group, "subscription", cause, None);
+    } else if draft.group().is_some_and(|g| g.members.values().any(|m| m.is_classic())) {
         conversion::bump_if_unassigned(draft, false);
     }
-    if draft.group().is_some_and(Group::has_conforming) {
+    if draft.group().is_some_and(Group::has_http_members) {
         update_target(draft);
     }
-}
-
-/// A static member returns: the new process receives the partitions of its place under new tokens.
-pub fn replace_static_member(
-    draft: &mut Draft,
-    group: &GroupId,
-    old: &MemberId,
-    new: &MemberId,
-    incarnation: Incarnation,
-) {
-    let Some(m) = draft.group().and_then(|g| g.members.get(old)) else { return };
-    let revision = AssignmentRevision(draft.next_token(0));
-    let tokens = m
-        .assigned
-        .keys()
-        .enumerate()
-        .map(|(i, p)| (p.clone(), FencingToken(draft.next_token(1 + i as u64))))
-        .collect();
-    let metadata = draft.context.metadata;
-    let session_ms = match m.conforming() {
-        true => metadata.config_of(group).session_timeout_ms,
-        false => metadata.kafka_session_ms(group),
-    };
-    draft.add_record(Record::Replaced(Box::new(Replaced {
-        old: old.clone(),
-        new: new.clone(),
-        incarnation,
-        revision,
-        tokens,
-        session_ms,
-    })));
-    draft.add_history(
-        "returned",
-        format!("{new} returned in the place of {old}"),
-        Some(new),
-        Vec::new(),
-    );
 }

@@ -1,14 +1,11 @@
 //! Target assignments: when the assignor runs, and how its result is recorded.
 
 use super::{
-    offload::{self, Targets},
-    pause,
-    statements::forget_given_up,
-    streams,
+    given_up::forget_given_up,
     withheld::{explain_withheld, group_to_assign},
 };
 use crate::{
-    assign::{AssignmentInput, Assignor, assignor_named},
+    assign::{AssignmentInput, Assignor, Targets, assignor_named, tasks::next_tasks, try_assignor},
     draft::Draft,
     records::Record,
     types::{config::Limits, ids::*, state::*, topics::Metadata},
@@ -63,11 +60,11 @@ fn bump_if_input_changed(draft: &mut Draft) {
 }
 
 /// Computes a new target if the group epoch is above the target epoch and the assignment interval
-/// has passed. During a pause only free places are filled. If the limit on moves kept the last target from being balanced, the next one follows
-/// when every member has reached it.
+/// has passed. During a pause only free places are filled. If the limit on moves kept the last target
+/// from being balanced, the next one follows when every member has reached it.
 pub fn update_target(draft: &mut Draft) {
     if draft.group().is_some_and(|g| g.pause.is_some()) {
-        return pause::fill_places(draft);
+        return fill_places(draft);
     }
     if draft.context.may_assign && draft.group().is_some_and(Group::can_continue_moves) {
         let cause = "the limit on moves kept the last target from being balanced".into();
@@ -97,10 +94,17 @@ fn compute_target(draft: &mut Draft) {
     if g.epoch == g.target_epoch || g.members.is_empty() || !draft.context.may_assign {
         return;
     }
-    if g.streams.is_some() {
-        streams::record_target(draft);
-        return explain_withheld(draft);
+    match g.kind() {
+        GroupKind::Consumer => compute_partition_target(draft),
+        GroupKind::Streams(_) => {
+            record_task_target(draft);
+            explain_withheld(draft);
+        }
+        GroupKind::Classic(_) => {} // one of its members assigns
     }
+}
+
+fn compute_partition_target(draft: &mut Draft) {
     let limits = draft.context.limits;
     forget_given_up(draft, draft.context.time_ms);
     let Some(g) = draft.group() else { return };
@@ -110,8 +114,7 @@ fn compute_target(draft: &mut Draft) {
     }
     let Some(g) = group_to_assign(draft) else { return };
     let input = AssignmentInput::of(&g, &g.topics, draft.context.metadata);
-    let (epoch, target) =
-        (g.epoch, offload::try_assignor(g.assignor(limits.default_assignor()), &input));
+    let (epoch, target) = (g.epoch, try_assignor(g.assignor(limits.default_assignor()), &input));
     // While the group is shared, the next record would copy it.
     drop(g);
     match target {
@@ -121,6 +124,53 @@ fn compute_target(draft: &mut Draft) {
         }
         // The old target stays in force until the assignment interval has passed.
         Err(_) => draft.assignor_failed = true,
+    }
+}
+
+/// Records the target of a streams group for the present group epoch.
+pub fn record_task_target(draft: &mut Draft) {
+    let Some(g) = group_to_assign(draft) else { return };
+    let Some(s) = g.as_streams() else { return };
+    let target = next_tasks(&g, s, draft.streams_memory());
+    let mut inputs = TargetInputs::default();
+    let mut assignment = BTreeMap::new();
+    for (id, (active, standby)) in target {
+        assignment.insert(id.clone(), active.into_iter().collect());
+        if !standby.is_empty() {
+            inputs.standbys.insert(id, standby);
+        }
+    }
+    let epoch = g.epoch;
+    draft.add_record(Record::Target { epoch, assignment, inputs });
+}
+
+/// During a pause, gives the places of members that left to members without a place.
+fn fill_places(draft: &mut Draft) {
+    // Without a change there is no new place, and heartbeats must not search the group.
+    if draft.records.is_empty() {
+        return;
+    }
+    let Some(g) = draft.group() else { return };
+    let is_free = |m: &MemberId| !g.members.contains_key(m);
+    let mut free: Vec<_> =
+        g.target.iter().filter(|(m, place)| is_free(m) && !place.is_empty()).collect();
+    if free.is_empty() {
+        return;
+    }
+    let mut taken = Vec::new();
+    for (to, m) in &g.members {
+        if g.target.contains_key(to) || m.draining || m.epoch == STATIC_LEAVE_EPOCH {
+            continue;
+        }
+        let fits = free.iter().position(|(_, p)| p.iter().all(|p| g.subscribes(m, &p.topic)));
+        if let Some(at) = fits {
+            taken.push((free.remove(at).0.clone(), to.clone()));
+        }
+    }
+    for (from, to) in taken {
+        let cause = format!("{to} takes the place of {from} during the pause");
+        draft.add_history("place_taken", cause, Some(&to), Vec::new());
+        draft.add_record(Record::PlaceTaken { from, to });
     }
 }
 

@@ -70,7 +70,7 @@ fn release(
         // A Kafka member may report that it does not own a partition that is to be revoked. The
         // partition is then released without a revocation.
         let owned =
-            m.pending.remove(p).is_some() || (!m.conforming() && m.assigned.remove(p).is_some());
+            m.pending.remove(p).is_some() || (m.is_kafka() && m.assigned.remove(p).is_some());
         if !owned {
             return Err(missing(format!("{p}, pending at {}", r.member)));
         }
@@ -95,7 +95,7 @@ fn revoke(
             o.state = OwnerState::PendingRevocation;
         }
     }
-    if !m.conforming() && !r.revoked.is_empty() {
+    if m.is_kafka() && !r.revoked.is_empty() {
         // One rebalance timeout covers all pending partitions of a Kafka member.
         m.pending.values_mut().for_each(|x| x.revoked_at = r.revision);
     }

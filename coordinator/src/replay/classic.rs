@@ -18,7 +18,7 @@ pub fn apply_classic_record(
         ClassicRecord::Opened { time_ms } => return opened(g, *time_ms),
         ClassicRecord::Closed => return closed(g),
         ClassicRecord::MemberProtocolChanged { member, metadata } => {
-            let m = g.members.get_mut(member).filter(|m| !m.conforming());
+            let m = g.members.get_mut(member).filter(|m| m.is_kafka());
             m.ok_or_else(|| unknown_member(member))?.classic = metadata.clone().map(Box::new);
             return Ok(());
         }

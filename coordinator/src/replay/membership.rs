@@ -52,7 +52,7 @@ pub(super) fn removed(
     }
     forget_instance(g, m.instance_id.as_ref(), member);
     count_regex_subscriber(g, m.regex.as_ref(), None);
-    if !m.conforming() {
+    if m.is_kafka() {
         return Ok(()); // Kafka members have no incarnation
     }
     if fence_it {
@@ -83,11 +83,11 @@ pub(super) fn static_member_left(g: &mut Group, member: &MemberId) -> Result<(),
     if let Some(s) = &mut m.streams {
         s.revoked_standby.clear();
     }
-    let (conforming, incarnation) = (m.conforming(), m.incarnation);
+    let (is_kafka, incarnation) = (m.is_kafka(), m.incarnation);
     for (p, _) in std::mem::take(&mut m.pending) {
         g.owners.remove(&p);
     }
-    if conforming {
+    if !is_kafka {
         fence(g, member, incarnation); // a late copy of a join must not bring the process back
     }
     Ok(())

@@ -5,13 +5,11 @@
 //! a batch is lost, the volatile state is lost with it: waiting requests are refused with a
 //! retriable error, and the leader continues like a new leader.
 
-use super::{entry_builder::*, leader_state::*, long_polls::*, responses::*, timers::Timer, *};
+use super::{effects::apply_effects, entry_builder::*, leader_state::*, responses::*, *};
 use crate::{
-    budget::Room,
-    classic::{Transition, VolatileState, join, leave, rebalance, sync},
     command::classic::*,
-    decide::{TimerCommand, disconnected},
-    draft::{ClassicEffect, ClassicTimer, Context, Draft, FinishedDraft, NoTimers},
+    decide::classic::{self, Transition},
+    draft::{Context, Draft, Effect, FinishedDraft},
     footprint,
     types::classic::ClassicGroup,
 };
@@ -21,35 +19,20 @@ use crate::{
 pub(super) fn is_classic_command(source: &CommandSource, group: Option<&Group>) -> bool {
     match source {
         CommandSource::Request(Command::Classic(_)) => {
-            group.is_none_or(|g| g.classic.is_some() || g.members.is_empty())
+            group.is_none_or(|g| g.is_classic() || g.members.is_empty())
         }
         CommandSource::Request(Command::Rebalance)
-        | CommandSource::Timer(TimerCommand::Disconnected { .. }) => {
-            group.is_some_and(|g| g.classic.is_some())
-        }
-        CommandSource::Timer(TimerCommand::Classic(
-            ClassicTimer::Session { .. } | ClassicTimer::Join | ClassicTimer::Sync,
-        )) => true,
-        CommandSource::Request(_) | CommandSource::Timer(_) | CommandSource::JobOutput(_) => false,
+        | CommandSource::Timer(Timer::Disconnected { .. }) => group.is_some_and(Group::is_classic),
+        CommandSource::Timer(timer) => timer.is_of_classic_group(),
+        CommandSource::Request(_) | CommandSource::JobOutput(_) => false,
     }
 }
 
-pub(super) fn timer(group: &GroupId, timer: &ClassicTimer) -> Timer {
-    Timer::Command(group.clone(), TimerCommand::Classic(timer.clone()))
-}
-
-/// An OffsetCommit to a classic group as a command of the classic protocol. Only the group shows
-/// whether the number in the request is an epoch or a generation.
+/// An OffsetCommit to a classic group as a command of the classic protocol.
 pub(super) fn generation_commit(w: &QueuedCommand, group: Option<&Group>) -> Option<QueuedCommand> {
     let CommandSource::Request(Command::KafkaCommit(c)) = &w.source else { return None };
-    group.filter(|g| g.classic.is_some())?;
-    let commit = GenerationCommit {
-        member: c.member.clone(),
-        instance_id: c.instance_id.clone(),
-        generation: c.epoch,
-        offsets: c.offsets.clone(),
-    };
-    let source = CommandSource::Request(Command::Classic(ClassicCommand::Commit(commit)));
+    group?.as_classic()?;
+    let source = CommandSource::Request(Command::Classic(ClassicCommand::Commit(c.into())));
     Some(QueuedCommand { source, ..w.clone() })
 }
 
@@ -75,13 +58,11 @@ pub(super) fn decide(view: &mut LeaderView, builder: &mut EntryBuilder, w: &Queu
         return true;
     }
     // The group became a classic one in this entry: the leader has no volatile state for it yet.
-    if let (false, Some(c)) = (
-        view.leader.classic.contains_key(&w.group),
-        group.as_ref().and_then(|g| g.classic.as_deref()),
-    ) {
+    let classic = group.as_deref().and_then(Group::as_classic);
+    if let Some(c) = classic.filter(|_| view.leader.group(&w.group).classic.is_none()) {
         rebuild(view.leader, &w.group, c, view.limits, builder.now);
     }
-    let mut volatile = view.leader.classic.remove(&w.group).unwrap_or_default();
+    let mut volatile = take_volatile(view.leader, &w.group).unwrap_or_default();
     let (draft, mut effects) = run_transition(view, builder, w, group.clone(), &mut volatile);
     w.without_renewal(&mut effects);
     let FinishedDraft { group: after, records, last_token, growth } = match draft {
@@ -90,23 +71,23 @@ pub(super) fn decide(view: &mut LeaderView, builder: &mut EntryBuilder, w: &Queu
             let waiting = waiting_tickets(w, &volatile, effects);
             tell_to_retry(view.out, waiting);
             refuse_broken(view, builder, w, group.as_ref(), why);
-            if let Some(c) = group.as_ref().and_then(|g| g.classic.as_deref()) {
+            if let Some(c) = classic {
                 rebuild(view.leader, &w.group, c, view.limits, builder.now);
             }
             return true;
         }
     };
-    if after.as_ref().is_some_and(|g| g.classic.is_some()) {
-        view.leader.classic.insert(w.group.clone(), volatile);
+    if after.as_deref().is_some_and(Group::is_classic) {
+        view.leader.group_mut(&w.group).classic = Some(volatile);
     }
     if !records.is_empty() {
-        view.leader.refused.remove(&w.group);
+        view.leader.group_mut(&w.group).refused = 0;
         builder.last_token = last_token;
         builder.spend(&w.group, growth);
         builder.add_records(view.state, &w.group, records);
-        builder.drafts.insert(w.group.clone(), after);
+        builder.drafts.insert(w.group.clone(), after.clone());
     }
-    apply_effects(view, builder, w, effects);
+    apply_effects(view, builder, w, after.as_deref(), effects);
     true
 }
 
@@ -128,150 +109,40 @@ fn run_transition(
     w: &QueuedCommand,
     group: Option<Arc<Group>>,
     volatile: &mut VolatileState,
-) -> (Result<FinishedDraft, String>, Vec<ClassicEffect>) {
+) -> (Result<FinishedDraft, String>, Vec<Effect>) {
     let context = Context {
-        metadata: view.metadata,
-        limits: view.limits,
         principal: w.principal.as_deref(),
-        wall_us: builder.now.wall_us,
-        time_ms: builder.time_ms,
-        may_assign: false,
-        metadata_checked: true,
-        now_ms: builder.now.mono_ms,
-        regexes_at: None,
-        resolving: false,
-        step_max: usize::MAX,
-        continues: false,
-        timing: &NoTimers,
-        room: Room::UNLIMITED,
+        ..plain_context(view.metadata, view.limits, builder.now, builder.time_ms)
     };
     let mut draft = Draft::of(group, builder.last_token, &context);
-    let effects = draft.try_decide(|draft| dispatch(&w.group, draft, volatile, w));
+    draft.try_decide(|draft| dispatch(&mut Transition::new(&w.group, draft, volatile), w));
+    let effects = std::mem::take(&mut draft.effects);
     (draft.finish().map_err(|v| v.to_string()).and_then(check_invariants), effects)
 }
 
-fn dispatch(
-    group: &GroupId,
-    draft: &mut Draft,
-    volatile: &mut VolatileState,
-    w: &QueuedCommand,
-) -> Vec<ClassicEffect> {
-    let mut t = Transition::new(group, draft, volatile);
+fn dispatch(t: &mut Transition, w: &QueuedCommand) {
     match (&w.source, w.ticket) {
-        (CommandSource::Request(Command::Classic(command)), Some(ticket)) => match command {
-            ClassicCommand::Join(j) => join::join(&mut t, ticket, j),
-            ClassicCommand::Sync(s) => sync::sync(&mut t, ticket, s),
-            ClassicCommand::Heartbeat(b) => sync::heartbeat(&mut t, ticket, b),
-            ClassicCommand::Leave(leavers) => leave::leave(&mut t, ticket, leavers),
-            ClassicCommand::Commit(c) => sync::commit(&mut t, ticket, c),
-        },
+        (CommandSource::Request(Command::Classic(command)), Some(ticket)) => {
+            classic::decide_request(t, ticket, command)
+        }
         (CommandSource::Request(Command::Rebalance), Some(ticket)) => {
-            rebalance::requested(&mut t, ticket)
+            classic::decide_rebalance(t, ticket)
         }
-        (CommandSource::Timer(TimerCommand::Classic(timer)), _) => match timer {
-            ClassicTimer::Session { member } => rebalance::session_timed_out(&mut t, member, None),
-            ClassicTimer::Join => rebalance::join_phase_timed_out(&mut t),
-            ClassicTimer::Sync => rebalance::sync_phase_timed_out(&mut t),
-            ClassicTimer::MemberJoin { .. }
-            | ClassicTimer::MemberSync { .. }
-            | ClassicTimer::FirstTarget => {}
-        },
-        (CommandSource::Timer(TimerCommand::Disconnected { member, after_ms, .. }), _) => {
-            let cause = disconnected(member, *after_ms);
-            rebalance::session_timed_out(&mut t, member, Some(cause));
-        }
-        (CommandSource::Request(_) | CommandSource::Timer(_) | CommandSource::JobOutput(_), _) => {}
-    }
-    t.effects
-}
-
-/// Timers start at once. Responses wait for the group's batch in this entry, if there is one,
-/// because they reveal what it writes.
-fn apply_effects(
-    view: &mut LeaderView,
-    builder: &mut EntryBuilder,
-    w: &QueuedCommand,
-    effects: Vec<ClassicEffect>,
-) {
-    let group = &w.group;
-    let has_batch = builder.batches.contains_key(group);
-    for effect in effects {
-        match effect {
-            ClassicEffect::Reply(ticket, result) => {
-                let until = hold_until(w, builder.group_ref(view.state, group), &result);
-                let hold = until.map(|until| (Arc::new(w.clone()), until));
-                let pending = PendingResponse { ticket, group: group.clone(), hold, result };
-                if has_batch {
-                    builder.replies.push(pending);
-                } else {
-                    respond_or_hold(view.leader, view.out, pending);
-                }
-            }
-            ClassicEffect::Arm(t, after_ms) => {
-                let (t, at) = (timer(group, &t), builder.now.mono_ms + after_ms);
-                view.leader.timers.arm(t.clone(), at);
-                if has_batch {
-                    builder.armed.push((t, at));
-                }
-            }
-            ClassicEffect::Cancel(t) => view.leader.timers.cancel(&timer(group, &t)),
-            // Only members of consumer groups have these effects.
-            ClassicEffect::ArmIfAbsent(..)
-            | ClassicEffect::RenewSession(_)
-            | ClassicEffect::Remember(_) => {}
-        }
+        (CommandSource::Timer(timer), _) => classic::decide_timer(t, timer),
+        (CommandSource::Request(_) | CommandSource::JobOutput(_), _) => {}
     }
 }
 
-/// Starts and stops the timers of classic members in a consumer group. Refused requests have
-/// effects too: a member that is asked to join again is refused, but its session continues.
-pub(super) fn apply_member_effects(
-    view: &mut LeaderView,
-    builder: &mut EntryBuilder,
-    group: &GroupId,
-    after: Option<&Group>,
-    effects: Vec<ClassicEffect>,
-) {
-    let (timers, now_ms) = (&mut view.leader.timers, builder.now.mono_ms);
-    for effect in effects {
-        let (t, at) = match effect {
-            ClassicEffect::Arm(t, after_ms) => (timer(group, &t), now_ms + after_ms),
-            ClassicEffect::ArmIfAbsent(t, after_ms)
-                if timers.deadline(&timer(group, &t)).is_none() =>
-            {
-                (timer(group, &t), now_ms + after_ms)
-            }
-            ClassicEffect::RenewSession(member) => {
-                let Some(m) = after.and_then(|g| g.members.get(&member)) else { continue };
-                let session = TimerCommand::ExpireSession { member };
-                (Timer::Command(group.clone(), session), now_ms + m.session_enforced_ms)
-            }
-            ClassicEffect::Cancel(t) => {
-                timers.cancel(&timer(group, &t));
-                continue;
-            }
-            ClassicEffect::Remember(memory) => {
-                view.leader.streams.insert(group.clone(), *memory);
-                continue;
-            }
-            ClassicEffect::ArmIfAbsent(..) | ClassicEffect::Reply(..) => continue,
-        };
-        timers.arm(t.clone(), at);
-        if builder.batches.contains_key(group) {
-            builder.armed.push((t, at));
-        }
-    }
-}
-
-/// The requests, other than the current one, that a failed transition would have answered or held.
+/// The requests, other than the current one, that a failed transition would have answered or kept
+/// waiting.
 fn waiting_tickets(
     w: &QueuedCommand,
     volatile: &VolatileState,
-    effects: Vec<ClassicEffect>,
+    effects: Vec<Effect>,
 ) -> BTreeSet<Ticket> {
     let answered = effects
         .into_iter()
-        .filter_map(|e| if let ClassicEffect::Reply(ticket, _) = e { Some(ticket) } else { None });
+        .filter_map(|e| if let Effect::Reply(ticket, _) = e { Some(ticket) } else { None });
     let waiting = answered.chain(volatile.pending_tickets());
     waiting.filter(|ticket| w.ticket != Some(*ticket)).collect()
 }
@@ -283,49 +154,47 @@ fn tell_to_retry(out: &mut VecDeque<Action>, tickets: impl IntoIterator<Item = T
     }
 }
 
+fn take_volatile(l: &mut LeaderState, id: &GroupId) -> Option<Box<VolatileState>> {
+    l.groups.get_mut(id)?.classic.take()
+}
+
 /// Creates the volatile state and starts all timers, as a new leader does.
 fn rebuild(l: &mut LeaderState, id: &GroupId, c: &ClassicGroup, limits: &Limits, now: Now) {
-    l.classic.insert(id.clone(), VolatileState::rebuild_from(c));
+    l.group_mut(id).classic = Some(Box::new(VolatileState::rebuild_from(c)));
     restart_timers(l, id, c, limits, now);
 }
 
 fn restart_timers(l: &mut LeaderState, id: &GroupId, c: &ClassicGroup, limits: &Limits, now: Now) {
-    let Some(volatile) = l.classic.get(id) else { return };
+    let Some(volatile) = &l.group(id).classic else { return };
     for (t, after_ms) in volatile.timers(c, limits.classic.first_join_timeout_ms) {
-        l.timers.arm(timer(id, &t), now.mono_ms + after_ms);
+        l.timers.arm(id, t, now.mono_ms + after_ms);
     }
 }
 
 /// Starts all timers at full length, for a new leader or after a lapse of the lease. Requests that
 /// wait at this node continue to wait.
 pub(super) fn take_over(l: &mut LeaderState, id: &GroupId, g: &Group, limits: &Limits, now: Now) {
-    let Some(c) = g.classic.as_deref() else { return };
-    if l.classic.contains_key(id) {
+    let Some(c) = g.as_classic() else { return };
+    if l.group(id).classic.is_some() {
         restart_timers(l, id, c, limits, now)
     } else {
         rebuild(l, id, c, limits, now)
     }
 }
 
-/// Follows a replayed entry of this leader. Timers that start with its responses run from now on.
-/// The volatile state that belongs to a lost batch is created again.
-pub(super) fn finish_entry(
+/// Creates the volatile state again that belongs to a lost batch.
+pub(super) fn restart_rejected(
     l: &mut LeaderState,
     out: &mut VecDeque<Action>,
     state: &ShardState,
     limits: &Limits,
     now: Now,
 ) {
-    for (t, at, decided_at) in std::mem::take(&mut l.armed) {
-        if l.timers.deadline(&t) == Some(at) {
-            l.timers.arm(t, at + now.mono_ms.saturating_sub(decided_at));
-        }
-    }
     for id in std::mem::take(&mut l.rejected) {
-        let Some(volatile) = l.classic.remove(&id) else { continue };
+        let Some(volatile) = take_volatile(l, &id) else { continue };
         tell_to_retry(out, volatile.pending_tickets().collect::<Vec<_>>());
         disarm(l, &id);
-        if let Some(c) = state.groups.get(&id).and_then(|g| g.classic.as_deref()) {
+        if let Some(c) = state.groups.get(&id).and_then(|g| g.as_classic()) {
             rebuild(l, &id, c, limits, now);
         }
     }
@@ -333,29 +202,13 @@ pub(super) fn finish_entry(
 
 /// Stops the timers of the classic group.
 fn disarm(l: &mut LeaderState, id: &GroupId) {
-    let timers: Vec<Timer> = l
-        .timers
-        .of_group(id)
-        .filter(|t| {
-            matches!(t, Timer::Command(_, TimerCommand::Classic(_))) && !outlives_conversion(t)
-        })
-        .cloned()
-        .collect();
-    timers.iter().for_each(|t| l.timers.cancel(t));
+    l.timers.cancel_if(id, |t| t.is_of_classic_group() || *t == Timer::EndInitialDelay);
 }
 
 /// The time limits for joining and syncing in a consumer group continue if the group is converted
 /// to a classic one and back, as in Kafka. A classic group ignores them.
 fn outlives_conversion(t: &Timer) -> bool {
-    matches!(
-        t,
-        Timer::Command(
-            _,
-            TimerCommand::Classic(
-                ClassicTimer::MemberJoin { .. } | ClassicTimer::MemberSync { .. }
-            )
-        )
-    )
+    matches!(t, Timer::ExpireMemberJoin { .. } | Timer::ExpireMemberSync { .. })
 }
 
 /// Follows an applied batch. A group that became a classic one gets its volatile state. If it is a
@@ -368,16 +221,14 @@ pub(super) fn follow_batch(
     limits: &Limits,
     now: Now,
 ) {
-    match group.and_then(|g| g.classic.as_deref()) {
-        Some(c) if !l.classic.contains_key(id) => {
-            let consumer_timers: Vec<Timer> =
-                l.timers.of_group(id).filter(|t| !outlives_conversion(t)).cloned().collect();
-            consumer_timers.iter().for_each(|t| l.timers.cancel(t));
+    match group.and_then(|g| g.as_classic()) {
+        Some(c) if l.group(id).classic.is_none() => {
+            l.timers.cancel_if(id, |t| !outlives_conversion(t));
             rebuild(l, id, c, limits, now);
         }
-        Some(c) => l.forget_polls(id, |member| c.members.contains_key(member)),
+        Some(c) => l.group_mut(id).retain_members(|member| c.members.contains_key(member)),
         None => {
-            let Some(volatile) = l.classic.remove(id) else { return };
+            let Some(volatile) = take_volatile(l, id) else { return };
             disarm(l, id);
             let code = if group.is_some() {
                 ClassicCode::RebalanceInProgress

@@ -86,6 +86,7 @@ fn sender(command: &Command) -> Option<&MemberId> {
         Command::ConsumerGroupHeartbeat(h) if h.epoch >= 0 && !h.member.as_str().is_empty() => {
             Some(&h.member)
         }
+        Command::StreamsHeartbeat(h) if h.epoch >= 0 => Some(&h.member),
         _ => None,
     }
 }

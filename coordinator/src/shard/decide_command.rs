@@ -1,13 +1,14 @@
 //! The decision of one queued command on the draft of its group.
 
 use super::{
-    classic, entry_builder::*, group_timers::GroupTimers, leader_state::*,
-    long_polls::respond_or_hold, responses::*, timer_updates::arm_assign, *,
+    classic, effects::apply_effects, entry_builder::*, leader_state::*,
+    long_polls::respond_or_wait, responses::*, sessions::renew_session, timer_updates::arm_assign,
+    *,
 };
 use crate::{
     budget::GROUP_PARTITIONS_MAX,
     decide,
-    draft::{ClassicEffect, Context, Draft, FinishedDraft},
+    draft::{Context, Draft, Effect, FinishedDraft},
     footprint::PARTITION_BYTES,
     records::ClassicRecord,
     replay::Violation,
@@ -48,7 +49,7 @@ enum Outcome {
     Decided(Box<Decision>),
     Refused {
         error: GroupError,
-        effects: Vec<ClassicEffect>,
+        effects: Vec<Effect>,
         /// The command wrote records before it was refused.
         wrote: bool,
         group: Option<Arc<Group>>,
@@ -62,7 +63,7 @@ enum Outcome {
 struct Decision {
     /// None for timers and jobs.
     response: Option<Response>,
-    effects: Vec<ClassicEffect>,
+    effects: Vec<Effect>,
     draft: Result<FinishedDraft, Violation>,
     has_records: bool,
     /// The command continues in the next entry.
@@ -130,7 +131,7 @@ pub(super) fn decide_command(
                 builder.drafts.insert(w.group.clone(), group);
             }
             let group = builder.group(view.state, &w.group);
-            classic::apply_member_effects(view, builder, &w.group, group.as_deref(), effects);
+            apply_effects(view, builder, w, group.as_deref(), effects);
             refuse_after_batch(view, builder, &attempt, error);
         }
         Outcome::Decided(decision) => apply_decision(view, builder, &attempt, *decision),
@@ -181,10 +182,9 @@ fn decide_on_draft(
     slot: Option<Arc<Group>>,
 ) -> Outcome {
     let (id, now_ms, image) = (&a.command.group, builder.now.mono_ms, view.metadata);
-    let (room, l) = (builder.room(view.state, view.leader, id), &mut *view.leader);
-    let is_running = |kind: JobKind| {
-        l.running_jobs.get(&(id.clone(), kind)).is_some_and(|job| now_ms < job.lost_at())
-    };
+    let (room, l) = (builder.room(view.state, view.leader, id), &*view.leader);
+    let known = l.group(id);
+    let is_running = |kind| known.jobs.get(&kind).is_some_and(|job| now_ms < job.lost_at());
     let context = Context {
         metadata: image,
         limits: view.limits,
@@ -198,18 +198,12 @@ fn decide_on_draft(
             ),
         metadata_checked: a.saved.checked_revision == Some(image.revision),
         now_ms,
-        regexes_at: l.regexes_at.get(id).copied(),
+        regexes_at: known.regexes_at,
         resolving: is_running(JobKind::Resolve),
         step_max: step_max(&a.command.source, view.limits),
         continues: a.continues,
-        timing: &GroupTimers {
-            group: id,
-            timers: &l.timers,
-            long_polls: &l.long_polls,
-            answered_polls: &l.answered_polls,
-            streams: l.streams.get(id),
-            now_ms,
-        },
+        timing: &l.timing(id, now_ms),
+        streams: known.streams.as_deref(),
         room,
     };
     let mut draft = Draft::of(slot, builder.last_token, &context);
@@ -231,18 +225,17 @@ fn decide_on_draft(
     }
     let jobs = requested_jobs(&mut draft, image, is_running(JobKind::Assign));
     let (assignor_failed, unfinished) = (draft.assignor_failed, draft.unfinished);
-    if has_records && draft.group().is_some_and(|g| all_reached_target(&mut l.behind, id, g)) {
+    let mut behind = known.behind.clone();
+    if has_records && draft.group().is_some_and(|g| all_reached_target(&mut behind, g)) {
         draft.finish_rebalance();
     }
-    Outcome::Decided(Box::new(Decision {
-        response: result.and_then(Result::ok),
-        effects,
-        draft: draft.finish(),
-        has_records,
-        unfinished,
-        jobs,
-        assignor_failed,
-    }))
+    let (response, draft) = (result.and_then(Result::ok), draft.finish());
+    if behind != known.behind {
+        view.leader.group_mut(id).behind = behind;
+    }
+    let decision =
+        Decision { response, effects, draft, has_records, unfinished, jobs, assignor_failed };
+    Outcome::Decided(Box::new(decision))
 }
 
 /// A classic member gets its whole assignment with one response.
@@ -308,10 +301,10 @@ fn apply_decision(view: &mut LeaderView, builder: &mut EntryBuilder, a: &Attempt
     }
     if d.assignor_failed {
         view.stats.failed_assignments += 1;
-        view.leader.assigned_at.insert(w.group.clone(), now_ms);
+        view.leader.group_mut(&w.group).assigned_at = Some(now_ms);
     }
     if w.source.compares_metadata() && !a.continues {
-        view.leader.checked_revisions.insert(w.group.clone(), view.metadata.revision);
+        view.leader.group_mut(&w.group).checked_revision = Some(view.metadata.revision);
     }
     if !d.has_records {
         let group = d.draft.ok().and_then(|draft| draft.group);
@@ -328,7 +321,7 @@ fn apply_decision(view: &mut LeaderView, builder: &mut EntryBuilder, a: &Attempt
     }
     match draft.and_then(check_invariants) {
         Ok(draft) => {
-            view.leader.refused.remove(&w.group);
+            view.leader.group_mut(&w.group).refused = 0;
             add_to_entry(view, builder, a, draft, outcome);
         }
         Err(why) => refuse_broken(view, builder, w, view.state.groups.get(&w.group), why),
@@ -340,7 +333,7 @@ fn add_to_entry(
     builder: &mut EntryBuilder,
     a: &Attempt,
     draft: FinishedDraft,
-    (response, effects, unfinished): (Option<Response>, Vec<ClassicEffect>, bool),
+    (response, effects, unfinished): (Option<Response>, Vec<Effect>, bool),
 ) {
     let (w, now_ms) = (a.command, builder.now.mono_ms);
     let FinishedDraft { group, records, last_token, growth } = draft;
@@ -348,7 +341,7 @@ fn add_to_entry(
     builder.remember(w, a.saved);
     builder.last_token = last_token;
     if records.iter().any(|r| matches!(r, Record::Target { .. })) {
-        view.leader.assigned_at.insert(w.group.clone(), now_ms);
+        view.leader.group_mut(&w.group).assigned_at = Some(now_ms);
     }
     // The leader's volatile state of a classic group changes when a conversion is applied. Further
     // commands wait for that, because they would be decided with the old volatile state.
@@ -358,7 +351,7 @@ fn add_to_entry(
     builder.add_records(view.state, &w.group, records);
     arm_assign(view.leader, &w.group, group.as_deref(), now_ms + a.assignment_interval_ms);
     a.renew_session(view, group.as_deref(), response.as_ref());
-    classic::apply_member_effects(view, builder, &w.group, group.as_deref(), effects);
+    apply_effects(view, builder, w, group.as_deref(), effects);
     if unfinished {
         builder.unfinished.push_back(Arc::clone(w));
     } else if let Some(response) = response.filter(|_| w.ticket.is_some()) {
@@ -375,10 +368,10 @@ fn respond_without_records(
     a: &Attempt,
     group: Option<Arc<Group>>,
     response: Option<Response>,
-    effects: Vec<ClassicEffect>,
+    effects: Vec<Effect>,
 ) {
     let w = a.command;
-    classic::apply_member_effects(view, builder, &w.group, group.as_deref(), effects);
+    apply_effects(view, builder, w, group.as_deref(), effects);
     if let Some(response) = response.filter(|_| w.ticket.is_some()) {
         a.renew_session(view, group.as_deref(), Some(&response));
         if let Some(pending) = pending_response(w, group.as_deref(), Ok(response)) {
@@ -386,7 +379,7 @@ fn respond_without_records(
                 builder.remember(w, a.saved);
                 builder.replies.push(pending);
             } else {
-                respond_or_hold(view.leader, view.out, pending);
+                respond_or_wait(view.leader, view.out, pending);
             }
         }
     }
@@ -426,30 +419,20 @@ fn is_conversion(r: &Record) -> bool {
 
 /// Whether every member has reached the target.
 ///
-/// `behind` contains one member per group that had not. It is checked first, so that a large group
+/// `behind` is one member that had not. It is checked first, so that a large group
 /// is not searched after every change.
-fn all_reached_target(behind: &mut BTreeMap<GroupId, MemberId>, id: &GroupId, g: &Group) -> bool {
+fn all_reached_target(behind: &mut Option<MemberId>, g: &Group) -> bool {
     if g.rebalancing_since.is_none() || g.epoch != g.target_epoch {
         return false;
     }
     let is_behind = |m: &Member| !m.has_reached(g.target_epoch);
     // The search starts at the last known member, because most members before it have reached the
     // target.
-    let from = behind.get(id).cloned().unwrap_or_default();
+    let from = behind.take().unwrap_or_default();
     let before = g.members.iter().take_while(|(m, _)| **m < from);
     let mut members = g.members.iter_from(&from).chain(before);
-    match members.find(|(_, m)| is_behind(m)) {
-        Some((m, _)) => {
-            if behind.get(id) != Some(m) {
-                behind.insert(id.clone(), m.clone());
-            }
-            false
-        }
-        None => {
-            behind.remove(id);
-            true
-        }
-    }
+    *behind = members.find(|(_, m)| is_behind(m)).map(|(id, _)| id.clone());
+    behind.is_none()
 }
 
 /// Whether the record depends on topics or settings.

@@ -132,12 +132,12 @@ fn check_drafts(view: &mut LeaderView, builder: &mut EntryBuilder) -> VecDeque<A
                 || draft().is_none_or(|g| broken(g).is_empty())
         };
         if !unchecked.broken && is_valid() {
-            view.leader.refused.remove(&id);
+            view.leader.group_mut(&id).refused = 0;
             continue;
         }
         builder.drop_decisions(&id);
         unchecked.saved.restore(view.leader, &id);
-        view.leader.running_jobs.retain(|(g, _), _| *g != id);
+        view.leader.group_mut(&id).jobs.clear();
         for w in unchecked.commands {
             if builder.blocked.contains(&id)
                 || builder.waits_for_unfinished(&w)

@@ -4,7 +4,7 @@
 //! build on each other: they share a draft and a [`Batch`]. To save work a draft is changed in
 //! place and checked once, before the entry is closed.
 
-use super::{leader_state::*, responses::reply, timers::Timer, *};
+use super::{leader_state::*, responses::reply, *};
 use crate::{
     decide, draft::FinishedDraft, invariants, records::ClassicRecord, types::classic::Opaque,
 };
@@ -19,8 +19,8 @@ pub(super) struct EntryBuilder {
     pub(super) batches: BTreeMap<GroupId, Batch>,
     /// Responses that must wait until the entry is applied.
     pub(super) replies: Vec<PendingResponse>,
-    /// Timers of classic members that start when the entry is applied.
-    pub(super) armed: Vec<(Timer, Millis)>,
+    /// Timers that start again when the entry is applied.
+    pub(super) armed: Vec<ArmedTimer>,
     /// Groups whose further commands wait for the next entry.
     pub(super) blocked: BTreeSet<GroupId>,
     /// Commands that continue in the next entry.
@@ -55,20 +55,12 @@ pub(super) struct SavedValues {
 
 impl SavedValues {
     pub(super) fn of(leader: &LeaderState, group: &GroupId) -> Self {
-        Self {
-            assigned_at: leader.assigned_at.get(group).copied(),
-            checked_revision: leader.checked_revisions.get(group).copied(),
-        }
+        let g = leader.group(group);
+        Self { assigned_at: g.assigned_at, checked_revision: g.checked_revision }
     }
     pub(super) fn restore(self, leader: &mut LeaderState, group: &GroupId) {
-        fn set<T>(values: &mut BTreeMap<GroupId, T>, group: &GroupId, old: Option<T>) {
-            match old {
-                Some(value) => values.insert(group.clone(), value),
-                None => values.remove(group),
-            };
-        }
-        set(&mut leader.assigned_at, group, self.assigned_at);
-        set(&mut leader.checked_revisions, group, self.checked_revision);
+        let g = leader.group_mut(group);
+        (g.assigned_at, g.checked_revision) = (self.assigned_at, self.checked_revision);
     }
 }
 
@@ -248,6 +240,7 @@ fn reporting_member(command: &Command) -> Option<&MemberId> {
         Command::Heartbeat(h) => Some(&h.member),
         Command::ConsumerGroupHeartbeat(h) if h.member.as_str().is_empty() => Some(&h.made_id),
         Command::ConsumerGroupHeartbeat(h) => Some(&h.member),
+        Command::StreamsHeartbeat(h) => Some(&h.member),
         Command::Leave(l) => Some(&l.member),
         _ => None,
     }
@@ -275,7 +268,7 @@ pub(super) fn refuse_broken(
     why: String,
 ) {
     view.stats.refused_batches += 1;
-    let times = view.leader.refused.entry(w.group.clone()).or_default();
+    let times = &mut view.leader.group_mut(&w.group).refused;
     *times += 1;
     let quarantine = *times >= REFUSED_MAX && !builder.batches.contains_key(&w.group);
     if let (true, Some(g)) = (quarantine, group) {
@@ -285,8 +278,7 @@ pub(super) fn refuse_broken(
         builder.blocked.insert(w.group.clone());
     } else if let CommandSource::Timer(t) = &w.source {
         // Try the timer's command again later.
-        let timer = Timer::Command(w.group.clone(), t.clone());
-        view.leader.timers.arm(timer, builder.now.mono_ms + 1_000);
+        view.leader.timers.arm(&w.group, t.clone(), builder.now.mono_ms + 1_000);
     }
     let reason = format!("the change was refused because it would break an invariant ({why})");
     reply(view.out, w.ticket, Err(GroupError::Unavailable { reason }));

@@ -1,13 +1,10 @@
 //! The fast path for requests that change nothing: most heartbeats, and commits of Kafka clients
 //! whose offsets another system stores. In a healthy cluster this is most of the traffic.
 
-use super::{leader_state::LeaderState, responses::*, *};
+use super::{leader_state::*, sessions::renew_session, *};
 use crate::{
-    budget::Room,
-    classic::{Transition, sync},
-    command::classic::GenerationCommit,
-    decide,
-    draft::{ClassicEffect, Context, Draft, NoTimers},
+    decide::{self, classic::Transition},
+    draft::{Context, Draft, Effect},
 };
 
 impl Shard {
@@ -25,8 +22,8 @@ impl Shard {
             return None;
         }
         // The comparison with the metadata searches all members. It is due once for each revision.
-        let metadata_checked =
-            l.checked_revisions.get(group).is_some_and(|r| *r == self.metadata.revision);
+        let known = l.group(group);
+        let metadata_checked = known.checked_revision == Some(self.metadata.revision);
         if matches!(command, Command::ConsumerGroupHeartbeat(_)) && !metadata_checked {
             return None;
         }
@@ -36,16 +33,13 @@ impl Shard {
             && g.reachable_epoch() == g.target_epoch
             && !g.can_continue_moves()
             && g.regex_subscribers.is_empty();
-        if !may_be_unchanged
-            || (!l.long_polls.is_empty()
-                && l.long_polls.contains_key(&(group.clone(), member.clone())))
-        {
+        if !may_be_unchanged || known.long_polls.contains_key(member) {
             return None;
         }
         decide::check_request(group, command, &self.limits).ok()?;
         let context = Context {
             metadata_checked,
-            ..fast_context(&self.metadata, &self.limits, now, l.shard_time(now))
+            ..plain_context(&self.metadata, &self.limits, now, l.shard_time(now))
         };
         let mut draft = Draft::of(Some(g.clone()), self.state.last_token, &context);
         let response = decide::decide_request(&mut draft, group, command).ok()?;
@@ -73,23 +67,22 @@ impl Shard {
             return None;
         }
         decide::check_request(group, command, &self.limits).ok()?;
-        let context = fast_context(&self.metadata, &self.limits, now, l.shard_time(now));
+        let context = plain_context(&self.metadata, &self.limits, now, l.shard_time(now));
         let mut draft = Draft::of(Some(g.clone()), self.state.last_token, &context);
         let (mut response, mut session) = (None, None);
         match command {
-            Command::KafkaCommit(c) if g.classic.is_some() => {
-                let commit = GenerationCommit {
-                    member: c.member.clone(),
-                    instance_id: c.instance_id.clone(),
-                    generation: c.epoch,
-                    offsets: c.offsets.clone(),
-                };
-                let mut t = Transition::new(group, &mut draft, l.classic.get_mut(group)?);
-                sync::commit(&mut t, Ticket(0), &commit);
-                for effect in t.effects {
+            Command::KafkaCommit(c) if g.is_classic() => {
+                let volatile = l.groups.get_mut(group)?.classic.as_mut()?;
+                let mut t = Transition::new(group, &mut draft, volatile);
+                decide::classic::decide_request(
+                    &mut t,
+                    Ticket(0),
+                    &ClassicCommand::Commit(c.into()),
+                );
+                for effect in std::mem::take(&mut draft.effects) {
                     match effect {
-                        ClassicEffect::Reply(_, result) => response = Some(result.ok()?),
-                        ClassicEffect::Arm(timer, after_ms) => session = Some((timer, after_ms)),
+                        Effect::Reply(_, result) => response = Some(result.ok()?),
+                        Effect::Arm(timer, after_ms) => session = Some((timer, after_ms)),
                         _ => return None,
                     }
                 }
@@ -103,34 +96,9 @@ impl Shard {
             return None;
         }
         if let Some((timer, after_ms)) = session {
-            l.timers.arm(classic::timer(group, &timer), now.mono_ms + after_ms);
+            l.timers.arm(group, timer, now.mono_ms + after_ms);
         }
         response
-    }
-}
-
-/// The context of a decision that must not change anything. The metadata counts as checked.
-fn fast_context<'a>(
-    metadata: &'a Metadata,
-    limits: &'a Limits,
-    now: Now,
-    time_ms: u64,
-) -> Context<'a> {
-    Context {
-        metadata,
-        limits,
-        principal: None,
-        wall_us: now.wall_us,
-        time_ms,
-        may_assign: false,
-        metadata_checked: true,
-        now_ms: now.mono_ms,
-        regexes_at: None,
-        resolving: false,
-        step_max: limits.step_partitions,
-        continues: false,
-        timing: &NoTimers,
-        room: Room::UNLIMITED,
     }
 }
 
@@ -154,10 +122,8 @@ fn repeats_state(command: &Command, m: &Member) -> bool {
                 && h.wait_ms == 0
                 && !h.changes_metadata()
         }
+        Command::ConsumerGroupHeartbeat(h) => is_current(h.epoch) && h.owned.is_none(),
         // The response to a Streams member depends on what the leader remembers.
-        Command::ConsumerGroupHeartbeat(h) => {
-            is_current(h.epoch) && h.owned.is_none() && h.streams.is_none()
-        }
         _ => false,
     }
 }

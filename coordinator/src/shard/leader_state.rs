@@ -1,12 +1,8 @@
 //! The state that only the leader of a shard has: queue, timers, long polls, the entry in flight.
 //! [`Shard::lead`] creates it from the replicated state, and [`Shard::step_down`] drops it.
 
-use super::{group_timers::GroupTimers, long_polls::LongPoll, timers::*, *};
-use crate::{
-    classic::VolatileState,
-    decide::{LeaderTimes, TimerCommand},
-    types::streams::StreamsMemory,
-};
+use super::{group_timers::GroupTimers, leader_group::*, timers::Timers, *};
+use crate::{budget::Room, decide::LeaderTimes, draft::Context, timer::NoTimers};
 
 /// A command that waits for its decision.
 #[derive(Clone, Debug)]
@@ -21,8 +17,8 @@ pub(super) struct QueuedCommand {
     pub(super) budget_ms: Option<u64>,
     pub(super) min_meta_revision: u64,
     pub(super) principal: Option<String>,
-    /// How long the response to the heartbeat of a Kafka member may be held, ms. HTTP members state
-    /// it in the heartbeat.
+    /// How long the response to the heartbeat of a Kafka member may wait, ms. HTTP members state it
+    /// in the heartbeat.
     pub(super) wait_ms: Millis,
     /// The heartbeat of a long poll that is decided again.
     pub(super) is_repeated: bool,
@@ -31,7 +27,7 @@ pub(super) struct QueuedCommand {
 #[derive(Clone, Debug)]
 pub(super) enum CommandSource {
     Request(Command),
-    Timer(TimerCommand),
+    Timer(Timer),
     JobOutput(JobOutput),
 }
 
@@ -43,6 +39,7 @@ impl CommandSource {
             CommandSource::Request(
                 Command::Heartbeat(_)
                     | Command::ConsumerGroupHeartbeat(_)
+                    | Command::StreamsHeartbeat(_)
                     | Command::Commit(_)
                     | Command::KafkaCommit(_)
                     | Command::Classic(ClassicCommand::Join(_) | ClassicCommand::Commit(_))
@@ -51,11 +48,7 @@ impl CommandSource {
     }
     /// Whether a member joins by one of Kafka's protocols.
     pub(super) fn is_kafka_join(&self) -> bool {
-        match self {
-            CommandSource::Request(Command::ConsumerGroupHeartbeat(h)) => h.epoch == 0,
-            CommandSource::Request(Command::Classic(ClassicCommand::Join(_))) => true,
-            _ => false,
-        }
+        matches!(self, CommandSource::Request(command) if command.is_kafka_join())
     }
     /// The member that sends a heartbeat.
     pub(super) fn heartbeat_member(&self) -> Option<&MemberId> {
@@ -64,11 +57,8 @@ impl CommandSource {
     }
     /// Whether the decision compares the group with the metadata image.
     pub(super) fn compares_metadata(&self) -> bool {
-        match self {
-            CommandSource::Request(Command::ConsumerGroupHeartbeat(h)) => h.epoch >= 0,
-            CommandSource::Request(Command::Classic(ClassicCommand::Join(_))) => true,
-            _ => false,
-        }
+        let CommandSource::Request(command) = self else { return false };
+        command.is_kafka_join() || command.kafka_heartbeat_epoch().is_some_and(|epoch| epoch > 0)
     }
 }
 
@@ -77,9 +67,17 @@ impl CommandSource {
 pub(super) struct PendingResponse {
     pub(super) ticket: Ticket,
     pub(super) group: GroupId,
-    /// The heartbeat, and until when its response may be held as a long poll.
-    pub(super) hold: Option<(Arc<QueuedCommand>, Millis)>,
+    /// The heartbeat, and until when it may wait as a long poll.
+    pub(super) long_poll: Option<(Arc<QueuedCommand>, Millis)>,
     pub(super) result: Result<Response, GroupError>,
+}
+
+/// A timer that a decision has started, with its deadline.
+#[derive(Clone)]
+pub(super) struct ArmedTimer {
+    pub(super) group: GroupId,
+    pub(super) timer: Timer,
+    pub(super) at: Millis,
 }
 
 /// The entry that this leader has proposed and not replayed yet.
@@ -89,26 +87,10 @@ pub(super) struct InFlight {
     pub(super) groups: BTreeSet<GroupId>,
     pub(super) replies: Vec<PendingResponse>,
     pub(super) decided_at: Millis,
-    /// Timers of classic members that start when the entry is applied.
-    pub(super) armed: Vec<(Timer, Millis)>,
+    /// Timers that start again when the entry is applied.
+    pub(super) armed: Vec<ArmedTimer>,
     /// The bytes that the entry adds to the state.
     pub(super) growth: u64,
-}
-
-#[derive(Clone, Copy)]
-pub(super) struct RunningJob {
-    pub(super) run: u64,
-    pub(super) since: Millis,
-}
-
-/// A job without a result after this time is considered lost. It is started again, and the result
-/// of the first run is dropped.
-const JOB_TIMEOUT_MS: Millis = 30_000;
-
-impl RunningJob {
-    pub(super) fn lost_at(&self) -> Millis {
-        self.since + JOB_TIMEOUT_MS
-    }
 }
 
 /// A new leader starts a retention sweep after this time, because topics may have been deleted
@@ -140,42 +122,20 @@ pub(super) struct LeaderState {
     pub(super) in_flight: Option<InFlight>,
     /// Requests in the queue that have taken their first steps in earlier entries.
     pub(super) continuing: BTreeSet<Ticket>,
-    pub(super) long_polls: BTreeMap<(GroupId, MemberId), LongPoll>,
-    /// When the last long poll of each member got its response. Until then no other heartbeat of the
-    /// member was due.
-    pub(super) answered_polls: BTreeMap<(GroupId, MemberId), Millis>,
-    /// Members whose clients have sent another request before their heartbeat was decided, so that
-    /// its response must not be held.
-    pub(super) released: BTreeSet<(GroupId, MemberId)>,
-    /// When the target of each group was last computed.
-    pub(super) assigned_at: BTreeMap<GroupId, Millis>,
-    /// The metadata revision that each group was last compared with.
-    pub(super) checked_revisions: BTreeMap<GroupId, u64>,
-    /// Groups that had a batch in flight when newer metadata arrived.
-    pub(super) metadata_pending: BTreeSet<GroupId>,
-    /// For each group, one member that had not reached the target.
-    pub(super) behind: BTreeMap<GroupId, MemberId>,
-    pub(super) running_jobs: BTreeMap<(GroupId, JobKind), RunningJob>,
+    /// What is remembered of each group. Read it with [`group`](Self::group).
+    pub(super) groups: BTreeMap<GroupId, LeaderGroup>,
     /// Requests that a job responds to, by the number of the job.
     pub(super) job_requests: BTreeMap<u64, Ticket>,
     /// The number of the last job.
     pub(super) runs: u64,
-    /// When the regular expressions of each group were last resolved.
-    pub(super) regexes_at: BTreeMap<GroupId, Millis>,
-    /// For each group, the number of batches refused in a row.
-    pub(super) refused: BTreeMap<GroupId, u32>,
     /// Groups that replay changed since the last poll, with the members named by the batch.
     pub(super) changed: Vec<(GroupId, BTreeSet<MemberId>)>,
-    /// The volatile state of each classic group.
-    pub(super) classic: BTreeMap<GroupId, VolatileState>,
-    /// What is remembered of streams groups.
-    pub(super) streams: BTreeMap<GroupId, StreamsMemory>,
-    /// Timers that an applied entry starts: the timer, its deadline, and when it was decided.
-    pub(super) armed: Vec<(Timer, Millis, Millis)>,
-    /// Groups whose batch in flight was not applied.
+    /// Timers that an applied entry starts, each with the time of its decision.
+    pub(super) armed: Vec<(ArmedTimer, Millis)>,
+    /// Groups whose batch in flight was not applied, until the next poll.
     pub(super) rejected: BTreeSet<GroupId>,
-    /// By how many bytes groups have grown since the state budget became tight.
-    pub(super) grown: BTreeMap<GroupId, i64>,
+    /// A group has grown since the state budget became tight.
+    pub(super) counts_growth: bool,
 }
 
 impl LeaderState {
@@ -194,30 +154,29 @@ impl LeaderState {
             deferred: Default::default(),
             in_flight: None,
             continuing: BTreeSet::new(),
-            long_polls: BTreeMap::new(),
-            answered_polls: BTreeMap::new(),
-            released: BTreeSet::new(),
-            assigned_at: BTreeMap::new(),
-            checked_revisions: BTreeMap::new(),
-            metadata_pending: BTreeSet::new(),
-            behind: BTreeMap::new(),
-            running_jobs: BTreeMap::new(),
+            groups: BTreeMap::new(),
             job_requests: BTreeMap::new(),
             runs: term << 32,
-            regexes_at: BTreeMap::new(),
-            refused: BTreeMap::new(),
             changed: Vec::new(),
-            classic: BTreeMap::new(),
-            streams: BTreeMap::new(),
             armed: Vec::new(),
             rejected: BTreeSet::new(),
-            grown: BTreeMap::new(),
+            counts_growth: false,
         }
+    }
+    pub(super) fn group(&self, id: &GroupId) -> &LeaderGroup {
+        static NEW: LeaderGroup = LeaderGroup::NEW;
+        self.groups.get(id).unwrap_or(&NEW)
+    }
+    /// Only for a group that exists, or that an entry creates. Otherwise nothing would drop it.
+    pub(super) fn group_mut(&mut self, id: &GroupId) -> &mut LeaderGroup {
+        self.groups.entry(id.clone()).or_insert_with(|| LeaderGroup::NEW)
     }
     /// Drops the running jobs of a group, and their results in the queue. The group was deleted or
     /// its draft was lost, so the same epoch can come again with another meaning.
     pub(super) fn forget_jobs(&mut self, group: &GroupId) {
-        self.running_jobs.retain(|(g, _), _| g != group);
+        if let Some(g) = self.groups.get_mut(group) {
+            g.jobs.clear();
+        }
         self.deferred = Default::default();
         self.queue
             .retain(|w| w.group != *group || !matches!(w.source, CommandSource::JobOutput(_)));
@@ -239,36 +198,30 @@ impl LeaderState {
             is_repeated: false,
         });
     }
-    pub(super) fn timing<'a>(&'a self, group: &'a GroupId, now_ms: Millis) -> GroupTimers<'a> {
-        GroupTimers {
-            group,
-            timers: &self.timers,
-            long_polls: &self.long_polls,
-            answered_polls: &self.answered_polls,
-            streams: self.streams.get(group),
-            now_ms,
-        }
+    pub(super) fn timing<'a>(&'a self, id: &'a GroupId, now_ms: Millis) -> GroupTimers<'a> {
+        GroupTimers { id, group: self.group(id), timers: &self.timers, now_ms }
     }
-    pub(super) fn queue_timer(&mut self, group: &GroupId, command: TimerCommand, now: Now) {
-        self.enqueue_internal(group, CommandSource::Timer(command), now);
+    pub(super) fn queue_timer(&mut self, group: &GroupId, timer: Timer, now: Now) {
+        self.enqueue_internal(group, CommandSource::Timer(timer), now);
     }
     /// Restarts the timers that belong to the entry in flight: its members and phases are not part
     /// of the replicated state yet. Returns the timers with their new deadlines.
     ///
     /// Expired timers whose commands still wait in the queue have not expired after all. Their
     /// commands are dropped, and they restart too (`safety.md` 19).
-    pub(super) fn restart_timers_in_flight(&mut self, now: Now) -> Vec<(Timer, Millis)> {
+    pub(super) fn restart_timers_in_flight(&mut self, now: Now) -> Vec<ArmedTimer> {
         let mut expired = Vec::new();
         self.deferred = Default::default();
         self.queue.retain(|w| {
             let CommandSource::Timer(t) = &w.source else { return true };
-            expired.push(Timer::Command(w.group.clone(), t.clone()));
+            expired.push((w.group.clone(), t.clone()));
             false
         });
         let Some(f) = &mut self.in_flight else { return Vec::new() };
         let decided_at = std::mem::replace(&mut f.decided_at, now.mono_ms);
-        f.armed.retain_mut(|(t, at)| {
-            let is_valid = self.timers.deadline(t) == Some(*at) || expired.contains(t);
+        f.armed.retain_mut(|ArmedTimer { group, timer, at }| {
+            let is_valid = self.timers.deadline(group, timer) == Some(*at)
+                || expired.iter().any(|(g, t)| g == group && t == timer);
             *at = now.mono_ms + at.saturating_sub(decided_at);
             is_valid
         });
@@ -281,11 +234,10 @@ impl LeaderState {
     /// Whether the command comes from a timer that was started again since it expired.
     pub(super) fn timer_was_renewed(&self, w: &QueuedCommand) -> bool {
         let CommandSource::Timer(t) = &w.source else { return false };
-        if let TimerCommand::Disconnected { member, session, .. } = t {
-            return self.session(&w.group, member) != Some(*session);
+        if let Timer::Disconnected { member, session, .. } = t {
+            return self.timers.session(&w.group, member) != Some(*session);
         }
-        matches!(t, TimerCommand::ExpireSession { .. } | TimerCommand::Classic(_))
-            && self.timers.deadline(&Timer::Command(w.group.clone(), t.clone())).is_some()
+        t.can_be_renewed() && self.timers.deadline(&w.group, t).is_some()
     }
     pub(super) fn is_in_flight(&self, group: &GroupId) -> bool {
         self.in_flight.as_ref().is_some_and(|f| f.groups.contains(group))
@@ -293,6 +245,33 @@ impl LeaderState {
     /// The shard's time now, ms (`safety.md` 18).
     pub(super) fn shard_time(&self, now: Now) -> u64 {
         self.time_from.0 + now.mono_ms.saturating_sub(self.time_from.1)
+    }
+}
+
+/// The context of a decision that computes no target and reads no timers. The metadata counts as
+/// checked.
+pub(super) fn plain_context<'a>(
+    metadata: &'a Metadata,
+    limits: &'a Limits,
+    now: Now,
+    time_ms: u64,
+) -> Context<'a> {
+    Context {
+        metadata,
+        limits,
+        principal: None,
+        wall_us: now.wall_us,
+        time_ms,
+        may_assign: false,
+        metadata_checked: true,
+        now_ms: now.mono_ms,
+        regexes_at: None,
+        resolving: false,
+        step_max: limits.step_partitions,
+        continues: false,
+        timing: &NoTimers,
+        streams: None,
+        room: Room::UNLIMITED,
     }
 }
 
@@ -332,7 +311,7 @@ impl LeaderView<'_> {
         self.leader.runs += 1;
         let run = self.leader.runs;
         let job = RunningJob { run, since: now_ms };
-        self.leader.running_jobs.insert((group.clone(), task.kind()), job);
+        self.leader.group_mut(group).jobs.insert(task.kind(), job);
         self.out.push_back(Action::RunJob(Job { group: group.clone(), run, task }));
     }
 }

@@ -1,11 +1,11 @@
 //! What a leader receives from the node that drives it: leadership, requests, metadata, results of
 //! jobs, and the time. [`Shard::poll`] does the work.
 
-use super::{leader_state::*, long_polls::*, responses::*, timer_updates::*, timers::*, *};
-use crate::{
-    classic::VolatileState,
-    decide::{self, TimerCommand, offload::JobResult},
+use super::{
+    effects::restart_armed_timers, leader_state::*, long_polls::*, responses::*, timer_updates::*,
+    timers::Timers, *,
 };
+use crate::decide::{self, offload::JobResult};
 
 /// A driver that is late by more than this, ms, moves all timers.
 const LATE_MS: u64 = 200;
@@ -39,7 +39,9 @@ impl Shard {
         let Some(l) = &mut self.leader_state else { return };
         // The groups in flight were decided on the old image. They are compared again when the
         // entry is applied.
-        l.metadata_pending.extend(l.in_flight.iter().flat_map(|f| f.groups.iter().cloned()));
+        for id in l.in_flight.as_ref().map(|f| f.groups.clone()).unwrap_or_default() {
+            l.group_mut(&id).has_pending_metadata = true;
+        }
         for (id, g) in &self.state.groups {
             refresh_group(l, id, g, &self.metadata, &self.limits, now);
         }
@@ -55,7 +57,7 @@ impl Shard {
         };
         for (id, g) in &self.state.groups {
             if deleted.iter().any(|t| has_offsets(g, t)) {
-                l.queue_timer(id, TimerCommand::Sweep, now);
+                l.queue_timer(id, Timer::Sweep, now);
             }
         }
     }
@@ -71,18 +73,20 @@ impl Shard {
         let Some(l) = &mut self.leader_state else { return };
         (l.rearmed_at, l.polled_at) = (now.mono_ms, now.mono_ms);
         let in_flight = l.restart_timers_in_flight(now);
-        l.timers.clear();
-        for ((group, member), long_poll) in &l.long_polls {
-            // A deadline in the past would mean that the driver was late, and move all timers.
-            let timer = Timer::Wait(group.clone(), member.clone());
-            l.timers.arm(timer, long_poll.until.max(now.mono_ms));
+        l.timers = Timers::default();
+        for (id, g) in &l.groups {
+            for (member, long_poll) in &g.long_polls {
+                // A deadline in the past would mean that the driver was late, and move all timers.
+                let timer = Timer::EndLongPoll { member: member.clone() };
+                l.timers.arm(id, timer, long_poll.until.max(now.mono_ms));
+            }
         }
         for (id, g) in &self.state.groups {
             arm_group(l, id, g, now);
             classic::take_over(l, id, g, &self.limits, now);
         }
-        for (t, at) in in_flight {
-            l.timers.arm(t, at);
+        for ArmedTimer { group, timer, at } in in_flight {
+            l.timers.arm(&group, timer, at);
         }
         self.refresh_groups(now);
     }
@@ -99,9 +103,9 @@ impl Shard {
             .queue
             .into_iter()
             .filter_map(|w| w.ticket)
-            .chain(l.long_polls.into_values().map(|h| h.ticket))
+            .chain(l.groups.values().flat_map(|g| g.long_polls.values()).map(|poll| poll.ticket))
             .chain(l.job_requests.into_values())
-            .chain(l.classic.values().flat_map(VolatileState::pending_tickets).collect::<Vec<_>>());
+            .chain(l.groups.values().flat_map(|g| &g.classic).flat_map(|c| c.pending_tickets()));
         let in_flight = l.in_flight.into_iter().flat_map(|f| f.replies).map(|a| a.ticket);
         for ticket in ready.chain(waiting).chain(in_flight).collect::<Vec<_>>() {
             let result = Err(GroupError::Unavailable {
@@ -117,7 +121,7 @@ impl Shard {
         self.accept(ticket, request, 0, now);
     }
 
-    /// `wait_ms` is how long the response to a heartbeat may be held, unless the heartbeat says so.
+    /// `wait_ms` is how long the response to a heartbeat may wait, unless the heartbeat says so.
     pub(super) fn accept(&mut self, ticket: Ticket, request: Request, wait_ms: Millis, now: Now) {
         let Some(l) = &mut self.leader_state else {
             let result = Err(GroupError::Unavailable {
@@ -158,12 +162,13 @@ impl Shard {
             };
             return reply(&mut self.out, l.job_requests.remove(&run), response);
         }
-        if l.running_jobs.get(&(group.clone(), kind)).map(|job| job.run) != Some(run) {
+        if l.group(&group).jobs.get(&kind).map(|job| job.run) != Some(run) {
             return;
         }
-        l.running_jobs.remove(&(group.clone(), kind));
+        let g = l.group_mut(&group);
+        g.jobs.remove(&kind);
         if kind == JobKind::Resolve {
-            l.regexes_at.insert(group.clone(), now.mono_ms);
+            g.regexes_at = Some(now.mono_ms);
         }
         match result {
             Ok(output) => l.enqueue_internal(&group, CommandSource::JobOutput(output), now),
@@ -179,7 +184,7 @@ impl Shard {
             .map(|l| l.timers.next().map_or(l.sweep_at, |t| t.min(l.sweep_at)))
     }
 
-    /// Queues the commands of expired timers. The caller must hold the leader lease.
+    /// Queues the commands of expired timers. The caller must have the leader lease.
     ///
     /// If the call is more than 200 ms late, all timers move by the delay instead, because
     /// heartbeats may have arrived meanwhile and not been read yet (`safety.md` 19).
@@ -195,10 +200,12 @@ impl Shard {
         if now.mono_ms >= l.sweep_at {
             sweep_retention(l, &self.state, &self.metadata, now);
         }
-        while let Some(timer) = l.timers.pop_due(now.mono_ms) {
+        while let Some((group, timer)) = l.timers.pop_due(now.mono_ms) {
             match timer {
-                Timer::Wait(group, member) => end_long_poll(l, &mut self.out, &group, &member, now),
-                Timer::Command(group, command) => l.queue_timer(&group, command, now),
+                Timer::EndLongPoll { member } => {
+                    end_long_poll(l, &mut self.out, &group, &member, now)
+                }
+                timer => l.queue_timer(&group, timer, now),
             }
         }
     }
@@ -206,15 +213,21 @@ impl Shard {
     /// Brings timers, long polls and classic groups up to the batches replayed since the last poll.
     pub(super) fn follow_replayed_batches(&mut self, now: Now) {
         let Some(l) = &mut self.leader_state else { return };
-        classic::finish_entry(l, &mut self.out, &self.state, &self.limits, now);
+        restart_armed_timers(l, now);
+        classic::restart_rejected(l, &mut self.out, &self.state, &self.limits, now);
         for (id, members) in std::mem::take(&mut l.changed) {
             let group = self.state.groups.get(&id).map(|g| &**g);
             follow_group(l, &id, group, &members, now);
-            if let (true, Some(g)) = (l.metadata_pending.remove(&id), group) {
+            if let Some(g) = group
+                && std::mem::take(&mut l.group_mut(&id).has_pending_metadata)
+            {
                 refresh_group(l, &id, g, &self.metadata, &self.limits, now);
             }
             classic::follow_batch(l, &mut self.out, &id, group, &self.limits, now);
             wake_long_polls(l, &id, group, &members, &self.limits, now);
+            if group.is_none() {
+                l.groups.remove(&id);
+            }
         }
     }
 }

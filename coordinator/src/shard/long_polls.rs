@@ -1,19 +1,19 @@
-//! Long polls: heartbeats whose responses are held until there is news for their members.
+//! Long polls: heartbeats whose responses wait until something changes for their members.
 //!
 //! HTTP members ask for one with `wait_ms`. Kafka's protocols have no such field, so their gateway
-//! passes the time to [`Shard::handle_held`], and ends it with [`Shard::release`] when the client
-//! needs another response. [`hold_until`] knows what is news in each protocol; everything else is
-//! shared.
+//! passes the time to [`Shard::handle_long_poll`], and ends it with [`Shard::release`] when the
+//! client needs another response. [`long_poll_until`] knows what counts as a change in each protocol;
+//! everything else is shared.
 
-use super::{leader_state::*, timers::Timer, *};
+use super::{leader_state::*, *};
 use crate::{
-    classic::{ClassicPhase, sync::has_to_join_again},
-    command::classic::{ClassicCommand, ClassicResponse},
-    draft::{ClassicEffect, ClassicTimer},
-    types::config::lease_ms,
+    command::classic::ClassicResponse,
+    decide::classic::has_to_join_again,
+    draft::Effect,
+    types::{classic::ClassicPhase, config::lease_ms},
 };
 
-/// A heartbeat whose response is held.
+/// A heartbeat whose response waits.
 #[derive(Clone)]
 pub(super) struct LongPoll {
     pub(super) ticket: Ticket,
@@ -40,9 +40,9 @@ fn classic_wait_max_ms(session_ms: u64) -> u64 {
     (session_ms / 3_000 * 1_000).saturating_sub(100)
 }
 
-/// Until when the response to a heartbeat may be held. None if it has news for the member, or if
+/// Until when the response to a heartbeat may wait. None if it has news for the member, or if
 /// nobody asked for a wait. `g` is the group after the decision.
-pub(super) fn hold_until(
+pub(super) fn long_poll_until(
     w: &QueuedCommand,
     g: Option<&Group>,
     result: &Result<Response, GroupError>,
@@ -56,23 +56,27 @@ pub(super) fn hold_until(
             if is_current { v.waited_at_most_ms } else { 0 }
         }
         _ if w.wait_ms == 0 => 0,
-        (Command::ConsumerGroupHeartbeat(h), Response::ConsumerGroupHeartbeat(v)) => {
-            let m = g?.members.get(&v.member)?;
+        (_, Response::ConsumerGroupHeartbeat(v)) => {
+            let (epoch, m) = (command.kafka_heartbeat_epoch()?, g?.members.get(&v.member)?);
             // A member that has to revoke partitions reports it as soon as it can send a heartbeat.
             let is_current =
-                h.epoch > 0 && !v.has_news(h.epoch) && m.state != MemberState::UnrevokedPartitions;
+                epoch > 0 && !v.has_news(epoch) && m.state != MemberState::UnrevokedPartitions;
             if is_current { w.wait_ms.min(wait_max_ms(m.session_enforced_ms)) } else { 0 }
         }
         (
             Command::Classic(ClassicCommand::Heartbeat(h)),
             Response::Classic(ClassicResponse::Heartbeat),
         ) => {
-            let session_ms = match g?.classic.as_deref() {
+            let session_ms = match g?.kind() {
                 // In the other phases the member waits for a response that it needs soon.
-                Some(c) if c.phase != ClassicPhase::Stable => return None,
-                Some(c) if has_to_join_again(c, c.members.get(&h.member)?) => return None,
-                Some(c) => c.members.get(&h.member)?.session_timeout_ms,
-                None => g?.members.get(&h.member)?.session_enforced_ms,
+                GroupKind::Classic(c) if c.phase != ClassicPhase::Stable => return None,
+                GroupKind::Classic(c) if has_to_join_again(c, c.members.get(&h.member)?) => {
+                    return None;
+                }
+                GroupKind::Classic(c) => c.members.get(&h.member)?.session_timeout_ms,
+                GroupKind::Consumer | GroupKind::Streams(_) => {
+                    g?.members.get(&h.member)?.session_enforced_ms
+                }
             };
             w.wait_ms.min(classic_wait_max_ms(session_ms))
         }
@@ -83,7 +87,7 @@ pub(super) fn hold_until(
 
 impl QueuedCommand {
     /// The heartbeat of a long poll, as it is decided again: its response may change, but it
-    /// reports nothing any more (`safety.md` 36). If the wait is over, its response is not held
+    /// reports nothing any more (`safety.md` 36). If the wait is over, its response does not wait
     /// again.
     fn again(mut self, is_over: bool) -> Self {
         (self.is_repeated, self.budget_ms, self.min_meta_revision) = (true, None, 0);
@@ -98,11 +102,19 @@ impl QueuedCommand {
                     instance_id: h.instance_id.clone(),
                     rebalance_timeout_ms: -1,
                     client: h.client.clone(),
-                    streams: h.streams.as_ref().map(|s| {
-                        let endpoint_epoch = s.endpoint_epoch;
-                        Box::new(StreamsHeartbeat { endpoint_epoch, ..Default::default() })
-                    }),
                     ..ConsumerHeartbeat::default()
+                };
+            }
+            CommandSource::Request(Command::StreamsHeartbeat(h)) => {
+                **h = StreamsHeartbeat {
+                    version: h.version,
+                    member: h.member.clone(),
+                    epoch: h.epoch,
+                    instance_id: h.instance_id.clone(),
+                    rebalance_timeout_ms: -1,
+                    client: h.client.clone(),
+                    endpoint_epoch: h.endpoint_epoch,
+                    ..StreamsHeartbeat::default()
                 };
             }
             _ => {}
@@ -116,13 +128,12 @@ impl QueuedCommand {
     /// Drops the effects that renew the session. The session of a long poll began when its
     /// heartbeat arrived: a member that is silent since must not live longer because its group
     /// changes.
-    pub(super) fn without_renewal(&self, effects: &mut Vec<ClassicEffect>) {
+    pub(super) fn without_renewal(&self, effects: &mut Vec<Effect>) {
         if self.is_repeated {
-            let renews = |e: &ClassicEffect| {
+            let renews = |e: &Effect| {
                 matches!(
                     e,
-                    ClassicEffect::RenewSession(_)
-                        | ClassicEffect::Arm(ClassicTimer::Session { .. }, _)
+                    Effect::RenewSession(_) | Effect::Arm(Timer::ExpireClassicSession { .. }, _)
                 )
             };
             effects.retain(|e| !renews(e));
@@ -130,29 +141,28 @@ impl QueuedCommand {
     }
 }
 
-/// Sends a response, or holds it as a long poll.
-pub(super) fn respond_or_hold(
+/// Sends a response, or lets it wait as a long poll.
+pub(super) fn respond_or_wait(
     leader: &mut LeaderState,
     out: &mut VecDeque<Action>,
     pending: PendingResponse,
 ) {
-    let PendingResponse { ticket, group, hold, result } = pending;
-    let held = hold.and_then(|(command, until)| {
-        let member = command.source.heartbeat_member()?.clone();
-        Some(((group, member), command, until))
+    let PendingResponse { ticket, group, long_poll, result } = pending;
+    let waiting = long_poll.and_then(|(command, until)| {
+        Some((command.source.heartbeat_member()?.clone(), command, until))
     });
-    let (Some((key, command, until)), Ok(response)) = (held, &result) else {
+    let (Some((member, command, until)), Ok(response)) = (waiting, &result) else {
         return out.push_back(Action::Reply { ticket, result });
     };
-    if leader.released.remove(&key) {
+    if leader.group_mut(&group).released.remove(&member) {
         return out.push_back(Action::Reply { ticket, result });
     }
-    let held = LongPoll { ticket, command, until, response: response.clone(), passed_over: None };
+    let poll = LongPoll { ticket, command, until, response: response.clone(), passed_over: None };
     // The time may have passed while the entry was in flight. A deadline before the last poll would
     // mean that the driver was late, and move all timers (`safety.md` 19).
-    let timer = Timer::Wait(key.0.clone(), key.1.clone());
-    leader.timers.arm(timer, until.max(leader.polled_at));
-    match leader.long_polls.insert(key, held) {
+    let timer = Timer::EndLongPoll { member: member.clone() };
+    leader.timers.arm(&group, timer, until.max(leader.polled_at));
+    match leader.group_mut(&group).long_polls.insert(member, poll) {
         Some(earlier) if earlier.passed_over.is_some() => leader.decide_again(earlier, true),
         Some(LongPoll { ticket, response, .. }) => {
             out.push_back(Action::Reply { ticket, result: Ok(response) })
@@ -188,23 +198,17 @@ pub(super) fn end_earlier_long_poll(
     now: Now,
 ) {
     let Some(member) = later.heartbeat_member() else { return };
-    let key = (group.clone(), member.clone());
-    leader.released.remove(&key);
-    let Some(earlier) = leader.long_polls.get(&key) else { return };
+    let Some(g) = leader.groups.get_mut(group) else { return };
+    g.released.remove(member);
+    let Some(earlier) = g.long_polls.get(member) else { return };
     let process = |command: &Command| match command {
         Command::Heartbeat(h) => Some(h.incarnation),
         _ => None,
     };
-    let CommandSource::Request(held) = &earlier.command.source else { return };
-    if process(held) == process(later) {
+    let CommandSource::Request(waiting) = &earlier.command.source else { return };
+    if process(waiting) == process(later) {
         end_long_poll(leader, out, group, member, now);
     }
-}
-
-/// Whether a member belongs to the group, in whatever protocol.
-fn has_member(g: &Group, member: &MemberId) -> bool {
-    g.members.contains_key(member)
-        || g.classic.as_ref().is_some_and(|c| c.members.contains_key(member))
 }
 
 /// Decides the long polls of a changed group again, because there may be news for their members.
@@ -222,9 +226,8 @@ pub(super) fn wake_long_polls(
 ) {
     let is_large = |g: &&Group| g.members.len() * PARTITIONS_PER_HEARTBEAT > limits.step_partitions;
     let Some(g) = group.filter(is_large) else { return requeue_long_polls(l, id, now) };
-    let polls = l.long_polls.range_mut((id.clone(), MemberId::default())..);
     let mut woken: Vec<MemberId> = changed.iter().cloned().collect();
-    for ((_, member), poll) in polls.take_while(|(key, _)| key.0 == *id) {
+    for (member, poll) in &mut l.group_mut(id).long_polls {
         if poll.passed_over == Some(g.target_epoch) || has_its_target(g, member) {
             poll.passed_over = Some(g.target_epoch);
         } else {
@@ -238,17 +241,16 @@ pub(super) fn wake_long_polls(
 fn has_its_target(g: &Group, id: &MemberId) -> bool {
     g.members.get(id).is_some_and(|m| {
         let target = g.target.get(id).into_iter().flat_map(|partitions| partitions.iter());
-        !m.conforming()
-            && m.classic.is_none()
-            && m.streams.is_none()
-            && m.state == MemberState::Stable
-            && m.assigned.keys().eq(target)
+        match m.kind() {
+            MemberKind::Consumer => m.state == MemberState::Stable && m.assigned.keys().eq(target),
+            MemberKind::Http | MemberKind::Classic(_) | MemberKind::Streams(_) => false,
+        }
     })
 }
 
 /// Decides all long polls of a group again.
 pub(super) fn requeue_long_polls(l: &mut LeaderState, id: &GroupId, now: Now) {
-    let members: Vec<MemberId> = l.long_polls_of(id).cloned().collect();
+    let members: Vec<MemberId> = l.group(id).long_polls.keys().cloned().collect();
     requeue(l, id, members, now);
 }
 
@@ -261,65 +263,46 @@ fn requeue(l: &mut LeaderState, id: &GroupId, members: Vec<MemberId>, now: Now) 
 }
 
 impl LeaderState {
-    /// The members of a group with a long poll.
-    fn long_polls_of<'a>(&'a self, id: &'a GroupId) -> impl Iterator<Item = &'a MemberId> {
-        let from = (id.clone(), MemberId::default());
-        self.long_polls
-            .range(from..)
-            .map(|(key, _)| key)
-            .take_while(move |k| k.0 == *id)
-            .map(|k| &k.1)
-    }
-
     pub(super) fn has_long_poll(&self, id: &GroupId) -> bool {
-        self.long_polls_of(id).next().is_some()
+        !self.group(id).long_polls.is_empty()
     }
 
     /// Ends a long poll, because its response can be sent or is decided again.
-    fn take_long_poll(&mut self, group: &GroupId, member: &MemberId, now: Now) -> Option<LongPoll> {
-        let key = (group.clone(), member.clone());
-        let long_poll = self.long_polls.remove(&key)?;
-        self.timers.cancel(&Timer::Wait(group.clone(), member.clone()));
-        self.answered_polls.insert(key, now.mono_ms);
+    fn take_long_poll(&mut self, id: &GroupId, member: &MemberId, now: Now) -> Option<LongPoll> {
+        let g = self.groups.get_mut(id)?;
+        let long_poll = g.long_polls.remove(member)?;
+        g.answered_polls.insert(member.clone(), now.mono_ms);
+        self.timers.cancel(id, &Timer::EndLongPoll { member: member.clone() });
         Some(long_poll)
     }
 
     fn decide_again(&mut self, long_poll: LongPoll, is_over: bool) {
         self.enqueue(Arc::unwrap_or_clone(long_poll.command).again(is_over));
     }
-
-    /// Forgets when the members of a group had their last long polls, except those for which
-    /// `stays` is true.
-    pub(super) fn forget_polls(&mut self, id: &GroupId, stays: impl Fn(&MemberId) -> bool) {
-        let from = (id.clone(), MemberId::default());
-        let of_group = self.answered_polls.range(from.clone()..).map(|(key, _)| key);
-        let released = self.released.range(from..);
-        let gone = of_group.take_while(|k| k.0 == *id).chain(released.take_while(|k| k.0 == *id));
-        let gone: Vec<_> = gone.filter(|k| !stays(&k.1)).cloned().collect();
-        for key in gone {
-            self.answered_polls.remove(&key);
-            self.released.remove(&key);
-        }
-    }
 }
 
 impl Shard {
     /// Queues the heartbeat of a Kafka member, like [`handle`](Shard::handle). If its response has
-    /// no news for the member, it is held for up to `wait_ms`.
-    pub fn handle_held(&mut self, ticket: Ticket, request: Request, wait_ms: Millis, now: Now) {
+    /// no news for the member, it waits for up to `wait_ms`.
+    pub fn handle_long_poll(
+        &mut self,
+        ticket: Ticket,
+        request: Request,
+        wait_ms: Millis,
+        now: Now,
+    ) {
         self.accept(ticket, request, wait_ms, now);
     }
 
     /// The client of a Kafka member waits for another response too, which Kafka's clients get in
-    /// order: the response to the member's heartbeat is held no longer.
+    /// order: the response to the member's heartbeat waits no longer.
     pub fn release(&mut self, group: &GroupId, member: &MemberId, now: Now) {
         let Some(l) = &mut self.leader_state else { return };
-        let key = (group.clone(), member.clone());
-        if l.long_polls.contains_key(&key) {
+        if l.group(group).long_polls.contains_key(member) {
             end_long_poll(l, &mut self.out, group, member, now);
-        } else if self.state.groups.get(group).is_some_and(|g| has_member(g, member)) {
+        } else if self.state.groups.get(group).is_some_and(|g| g.has_member(member)) {
             // It has not been decided yet.
-            l.released.insert(key);
+            l.group_mut(group).released.insert(member.clone());
         }
     }
 
@@ -334,12 +317,10 @@ impl Shard {
     /// The same for several requests.
     pub fn cancel_requests(&mut self, tickets: &BTreeSet<Ticket>) {
         let Some(l) = &mut self.leader_state else { return };
-        let gone = l.long_polls.extract_if(.., |_, poll| tickets.contains(&poll.ticket));
-        for ((group, member), _) in gone {
-            l.timers.cancel(&Timer::Wait(group, member));
+        for (id, g) in &mut l.groups {
+            for (member, _) in g.long_polls.extract_if(.., |_, p| tickets.contains(&p.ticket)) {
+                l.timers.cancel(id, &Timer::EndLongPoll { member });
+            }
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

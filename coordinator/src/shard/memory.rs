@@ -13,8 +13,10 @@ impl Shard {
     /// Sets the budget for the next decisions. Without this call it is unlimited.
     pub fn set_budget(&mut self, budget: Budget) {
         self.budget = budget;
-        if let Some(l) = self.leader_state.as_mut().filter(|_| !budget.is_tight()) {
-            l.grown.clear();
+        if let Some(l) = self.leader_state.as_mut().filter(|_| !budget.is_tight())
+            && std::mem::take(&mut l.counts_growth)
+        {
+            l.groups.values_mut().for_each(|g| g.grown = 0);
         }
     }
 
@@ -30,9 +32,10 @@ impl Shard {
         let is_tight = Budget { free, ..self.budget }.is_tight();
         let Some(l) = self.leader_state.as_mut().filter(|_| is_tight) else { return };
         if before.and(after).is_none() {
-            l.grown.remove(&b.group);
+            l.groups.entry(b.group.clone()).and_modify(|g| g.grown = 0);
         } else if change != 0 {
-            *l.grown.entry(b.group.clone()).or_default() += change;
+            l.group_mut(&b.group).grown += change;
+            l.counts_growth = true;
         }
     }
 }
@@ -49,7 +52,7 @@ impl EntryBuilder {
         Room {
             budget: self.budget,
             group: state.groups.get(id).map(|g| &**g),
-            grown: leader.grown.get(id).copied().unwrap_or(0) + drafted,
+            grown: leader.group(id).grown + drafted,
         }
     }
 

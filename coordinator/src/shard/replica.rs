@@ -1,6 +1,6 @@
 //! What every replica of a shard does: apply committed entries, write and read snapshots.
 
-use super::{leader_state::*, long_polls::respond_or_hold, timer_updates::*, *};
+use super::{leader_state::*, long_polls::respond_or_wait, timer_updates::*, *};
 use crate::{
     footprint,
     replay::{BatchOutcome, HistoryChange},
@@ -78,7 +78,7 @@ impl Shard {
             entry.node == l.node && entry.term == l.term && f.base_sequence == entry.base_sequence
         };
         let Some(f) = l.in_flight.take_if(is_own) else { return };
-        l.armed.extend(f.armed.into_iter().map(|(t, at)| (t, at, f.decided_at)));
+        l.armed.extend(f.armed.into_iter().map(|timer| (timer, f.decided_at)));
         let rejected: BTreeSet<&GroupId> = batches
             .iter()
             .filter(|(_, outcome)| *outcome != BatchOutcome::Applied)
@@ -90,7 +90,7 @@ impl Shard {
                 let result = Err(GroupError::Unavailable { reason });
                 self.out.push_back(Action::Reply { ticket: pending.ticket, result });
             } else {
-                respond_or_hold(l, &mut self.out, pending);
+                respond_or_wait(l, &mut self.out, pending);
             }
         }
         // What the lost batch began starts again.

@@ -1,12 +1,8 @@
 //! Starts, moves and stops the leader's timers after replayed batches and changes of leadership,
 //! and runs the retention sweep.
 
-use super::{classic, leader_state::*, long_polls::requeue_long_polls, timers::Timer, *};
-use crate::{
-    decide::{self, TimerCommand},
-    draft::ClassicTimer,
-    records::ClassicRecord,
-};
+use super::{leader_state::*, long_polls::requeue_long_polls, *};
+use crate::{decide, records::ClassicRecord};
 
 /// A job reports that the assignor failed. The old target stays in force until the next attempt.
 pub(super) fn assignor_failed(
@@ -17,7 +13,7 @@ pub(super) fn assignor_failed(
     now: Now,
 ) {
     stats.failed_assignments += 1;
-    l.assigned_at.insert(id.clone(), now.mono_ms);
+    l.group_mut(id).assigned_at = Some(now.mono_ms);
     let g = state.groups.get(id).map(|g| &**g);
     arm_assign(
         l,
@@ -33,13 +29,12 @@ const FAILED_AGAIN_MS: Millis = 1_000;
 /// Schedules the next computation of the target, if the group needs one. While a job computes it,
 /// the timer only covers the loss of that job.
 pub(super) fn arm_assign(l: &mut LeaderState, group: &GroupId, g: Option<&Group>, at: Millis) {
-    let at =
-        l.running_jobs.get(&(group.clone(), JobKind::Assign)).map_or(at, |o| at.max(o.lost_at()));
+    let at = l.group(group).jobs.get(&JobKind::Assign).map_or(at, |o| at.max(o.lost_at()));
     let is_due =
         |g: &Group| g.pause.is_none() && (g.epoch > g.target_epoch || g.can_continue_moves());
     // Members without long polls compute the target with their next heartbeat.
-    if g.is_some_and(|g| is_due(g) && (l.has_long_poll(group) || g.has_conforming())) {
-        l.timers.arm(Timer::Command(group.clone(), TimerCommand::Refresh), at);
+    if g.is_some_and(|g| is_due(g) && (l.has_long_poll(group) || g.has_http_members())) {
+        l.timers.arm(group, Timer::Refresh, at);
     }
 }
 
@@ -54,26 +49,27 @@ pub(super) fn refresh_group(
 ) {
     // Groups without long polls read the metadata at heartbeats, where several changes cause one
     // rebalance.
-    let (conforming, waits) = (g.has_conforming(), l.has_long_poll(id));
+    let (has_http, waits) = (g.has_http_members(), l.has_long_poll(id));
     let topics_differ = || {
-        (conforming || waits)
+        (has_http || waits)
             && g.subscribed_topics().iter().any(|t| image.topics.get(t) != g.topics.get(t))
     };
-    let regexes_are_old = (conforming || waits)
+    let regexes_are_old = (has_http || waits)
         && !g.regex_subscribers.is_empty()
         && g.regexes.values().any(|r| r.revision < image.topics_made_at);
-    if regexes_are_old && conforming {
-        let at =
-            l.regexes_at.get(id).map_or(now.mono_ms, |at| at + decide::regexes::REFRESH_MIN_MS + 1);
-        l.timers.arm(Timer::Command(id.clone(), TimerCommand::Refresh), at.max(now.mono_ms));
+    if regexes_are_old && has_http {
+        let at = l
+            .group(id)
+            .regexes_at
+            .map_or(now.mono_ms, |at| at + decide::regexes::REFRESH_MIN_MS + 1);
+        l.timers.arm(id, Timer::Refresh, at.max(now.mono_ms));
     } else if regexes_are_old {
         // Kafka members have their expressions resolved at their own heartbeats.
         requeue_long_polls(l, id, now);
     }
-    let input_changed =
-        || (conforming || waits) && decide::changed_input(g, image, limits).is_some();
+    let input_changed = || (has_http || waits) && decide::changed_input(g, image, limits).is_some();
     if image.config_of(id) != g.config || topics_differ() || input_changed() {
-        l.queue_timer(id, TimerCommand::Refresh, now);
+        l.queue_timer(id, Timer::Refresh, now);
     }
 }
 
@@ -81,14 +77,11 @@ pub(super) fn refresh_group(
 pub(super) fn arm_group(l: &mut LeaderState, id: &GroupId, g: &Group, now: Now) {
     for (m, member) in &g.members {
         let session = member.session_enforced_ms;
-        l.timers.arm(
-            Timer::Command(id.clone(), TimerCommand::ExpireSession { member: m.clone() }),
-            now.mono_ms + session,
-        );
+        l.timers.arm(id, Timer::ExpireSession { member: m.clone() }, now.mono_ms + session);
         arm_member(l, id, m, member, now);
     }
-    for (t, hold_ms) in hold_timers(id, g) {
-        l.timers.arm(t, now.mono_ms + hold_ms);
+    for (t, hold_ms) in hold_timers(g) {
+        l.timers.arm(id, t, now.mono_ms + hold_ms);
     }
     arm_pause(l, id, g, now);
     arm_assign(l, id, Some(g), now.mono_ms);
@@ -97,69 +90,49 @@ pub(super) fn arm_group(l: &mut LeaderState, id: &GroupId, g: &Group, now: Now) 
 /// Starts the timer that ends the group's pause, unless it runs.
 fn arm_pause(l: &mut LeaderState, id: &GroupId, g: &Group, now: Now) {
     let Some(pause) = g.pause else { return };
-    let timer = Timer::Command(id.clone(), TimerCommand::EndPause { until_ms: pause.until_ms });
-    if l.timers.deadline(&timer).is_none() {
-        l.timers.arm(timer, now.mono_ms + pause.remaining_ms(now.wall_us / 1_000));
-    }
+    let at = now.mono_ms + pause.remaining_ms(now.wall_us / 1_000);
+    l.timers.arm_if_absent(id, Timer::EndPause { until_ms: pause.until_ms }, at);
 }
 
 /// The timers of all holds, with their full length: one enforced session (`safety.md` 12). The
 /// holds of one process began together, so they have one timer.
-fn hold_timers(id: &GroupId, g: &Group) -> Vec<(Timer, Millis)> {
+fn hold_timers(g: &Group) -> Vec<(Timer, Millis)> {
     let timer = |((member, incarnation), newest): ((&MemberId, Incarnation), &Hold)| {
         let (member, newest_token) = (member.clone(), newest.token);
-        let release = TimerCommand::ReleaseHolds { member, incarnation, newest: newest_token };
-        (Timer::Command(id.clone(), release), newest.enforced_session_ms)
+        let release = Timer::ReleaseHolds { member, incarnation, newest: newest_token };
+        (release, newest.enforced_session_ms)
     };
     g.newest_holds().into_iter().map(timer).collect()
 }
 
 /// Starts the timers of a member other than its session. Running timers stay.
 fn arm_member(l: &mut LeaderState, group: &GroupId, id: &MemberId, m: &Member, now: Now) {
-    // A classic member is asked to join again instead, within the same time.
-    let pending = m.pending.iter().filter(|_| m.classic.is_none());
-    let ends: BTreeSet<(TimerCommand, Millis)> = pending
-        .map(|(p, x)| match m.taken(p) {
-            // Its last lease ends within one enforced session.
-            Some(taken) => (
-                TimerCommand::ReleaseTaken { member: id.clone(), at: taken.at },
-                m.session_enforced_ms,
-            ),
-            None => (
-                TimerCommand::ExpireRebalance { member: id.clone(), revoked_at: x.revoked_at },
-                m.revocation_ms(),
-            ),
-        })
-        .collect();
-    let standby = m.streams.iter().filter(|s| !s.revoked_standby.is_empty()).map(|s| {
-        let (member, revoked_at) = (id.clone(), s.revoked_at);
-        (TimerCommand::ExpireRebalance { member, revoked_at }, m.revocation_ms())
-    });
-    for (command, ms) in ends.into_iter().chain(standby) {
-        let t = Timer::Command(group.clone(), command);
-        if l.timers.deadline(&t).is_none() {
-            l.timers.arm(t, now.mono_ms + ms);
+    let revocations = || m.pending.iter().map(|(p, x)| Timer::revocation(id, m, p, x));
+    let limits: BTreeSet<(Timer, Millis)> = match m.kind() {
+        MemberKind::Http | MemberKind::Consumer => revocations().collect(),
+        // It is asked to join again instead, within the same time.
+        MemberKind::Classic(_) => BTreeSet::new(),
+        MemberKind::Streams(s) => {
+            let timer = Timer::ExpireRebalance { member: id.clone(), revoked_at: s.revoked_at };
+            let standby = (!s.revoked_standby.is_empty()).then(|| (timer, m.revocation_ms()));
+            revocations().chain(standby).collect()
         }
+    };
+    for (timer, ms) in limits {
+        l.timers.arm_if_absent(group, timer, now.mono_ms + ms);
     }
     // Only a timer for the session that is advertised now may lower the enforced one.
-    let lower = |advertised_ms: u64| {
-        Timer::Command(
-            group.clone(),
-            TimerCommand::LowerSession { member: id.clone(), advertised_ms },
-        )
-    };
+    let lower = |advertised_ms: u64| Timer::LowerSession { member: id.clone(), advertised_ms };
     let lowering = m.session_enforced_ms > m.session_advertised_ms;
     if lowering && m.session_advertised_ms > 0 {
-        l.timers.cancel_between(lower(0), lower(m.session_advertised_ms - 1));
-        l.timers.cancel_between(lower(m.session_advertised_ms + 1), lower(u64::MAX));
+        l.timers.cancel_between(group, lower(0), lower(m.session_advertised_ms - 1));
+        l.timers.cancel_between(group, lower(m.session_advertised_ms + 1), lower(u64::MAX));
     } else {
-        l.timers.cancel_between(lower(0), lower(u64::MAX));
+        l.timers.cancel_between(group, lower(0), lower(u64::MAX));
     }
     if lowering {
-        let t = lower(m.session_advertised_ms);
-        if l.timers.deadline(&t).is_none() {
-            l.timers.arm(t, now.mono_ms + m.session_enforced_ms);
-        }
+        let at = now.mono_ms + m.session_enforced_ms;
+        l.timers.arm_if_absent(group, lower(m.session_advertised_ms), at);
     }
 }
 
@@ -180,8 +153,8 @@ pub(super) fn sweep_retention(l: &mut LeaderState, state: &ShardState, image: &M
         }
         checked += 1;
         l.swept = Some(id.clone());
-        if decide::offsets::to_sweep(id, g, image, time_ms) {
-            l.queue_timer(id, TimerCommand::Sweep, now);
+        if decide::to_sweep(id, g, image, time_ms) {
+            l.queue_timer(id, Timer::Sweep, now);
         }
     }
     if checked == SWEEP_STEP.0 {
@@ -202,52 +175,32 @@ pub(super) fn follow_group(
     now: Now,
 ) {
     let Some(g) = group else {
-        let timers: Vec<Timer> = l.timers.of_group(id).cloned().collect();
-        timers.iter().for_each(|t| l.timers.cancel(t));
-        l.assigned_at.remove(id);
-        l.behind.remove(id);
-        l.checked_revisions.remove(id);
-        l.regexes_at.remove(id);
-        l.streams.remove(id);
-        l.forget_polls(id, |_| false);
-        l.forget_jobs(id);
-        return;
+        l.timers.cancel_if(id, |_| true);
+        return l.forget_jobs(id);
     };
     for m in members {
+        let session = Timer::ExpireSession { member: m.clone() };
         match g.members.get(m) {
             Some(member) => {
-                let session =
-                    Timer::Command(id.clone(), TimerCommand::ExpireSession { member: m.clone() });
                 // A new member, or one that has just sent a heartbeat. Any other member learns of
                 // the change within its session, so a full session is safe for it too.
                 let at = now.mono_ms + member.session_enforced_ms;
-                if l.timers.deadline(&session).is_none_or(|old| old < at) {
-                    l.timers.arm(session, at);
+                if l.timers.deadline(id, &session).is_none_or(|old| old < at) {
+                    l.timers.arm(id, session, at);
                 }
                 arm_member(l, id, m, member, now);
             }
             None => {
-                let key = (id.clone(), m.clone());
-                l.answered_polls.remove(&key);
-                l.released.remove(&key);
-                l.timers.cancel(&Timer::Command(
-                    id.clone(),
-                    TimerCommand::ExpireSession { member: m.clone() },
-                ));
-                for timer in [
-                    ClassicTimer::MemberJoin { member: m.clone() },
-                    ClassicTimer::MemberSync { member: m.clone() },
-                ] {
-                    l.timers.cancel(&classic::timer(id, &timer));
-                }
+                l.group_mut(id).forget_member(m);
+                l.timers.cancel(id, &session);
+                l.timers.cancel(id, &Timer::ExpireMemberJoin { member: m.clone() });
+                l.timers.cancel(id, &Timer::ExpireMemberSync { member: m.clone() });
             }
         }
     }
     arm_pause(l, id, g, now);
-    for (t, hold_ms) in hold_timers(id, g) {
-        if l.timers.deadline(&t).is_none() {
-            l.timers.arm(t, now.mono_ms + hold_ms);
-        }
+    for (timer, hold_ms) in hold_timers(g) {
+        l.timers.arm_if_absent(id, timer, now.mono_ms + hold_ms);
     }
 }
 

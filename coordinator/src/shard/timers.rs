@@ -1,17 +1,7 @@
-//! The timers of a leader, ordered by deadline. They are derived from the replicated state and
-//! never stored; an expired timer queues a command.
+//! The running timers of a leader, ordered by deadline.
 
-use crate::{decide::TimerCommand, types::ids::*};
+use crate::{timer::Timer, types::ids::*};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// One timer of one group.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Timer {
-    /// Queues a command when it expires.
-    Command(GroupId, TimerCommand),
-    /// Ends a long poll when it expires.
-    Wait(GroupId, MemberId),
-}
 
 /// All timers of a shard.
 ///
@@ -20,9 +10,11 @@ pub enum Timer {
 /// timer has expired depends on its deadline alone.
 #[derive(Clone, Debug, Default)]
 pub struct Timers {
-    deadlines: BTreeMap<Timer, Armed>,
-    queue: BTreeSet<(Millis, Timer)>,
+    /// Only groups that have a timer.
+    groups: BTreeMap<GroupId, BTreeMap<Timer, Armed>>,
+    queue: BTreeSet<Place>,
 }
+
 #[derive(Clone, Copy, Debug)]
 struct Armed {
     at: Millis,
@@ -32,78 +24,122 @@ struct Armed {
     renewals: u64,
 }
 
+/// A place in the queue.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    at: Millis,
+    /// Long polls end after all other timers with the same deadline, of all groups.
+    is_long_poll: bool,
+    group: GroupId,
+    timer: Timer,
+}
+
+impl Place {
+    fn new(at: Millis, group: &GroupId, timer: &Timer) -> Place {
+        let is_long_poll = matches!(timer, Timer::EndLongPoll { .. });
+        Place { at, is_long_poll, group: group.clone(), timer: timer.clone() }
+    }
+}
+
 impl Timers {
     /// Starts or moves a timer.
-    pub fn arm(&mut self, timer: Timer, at: Millis) {
-        match self.deadlines.get_mut(&timer) {
+    pub fn arm(&mut self, group: &GroupId, timer: Timer, at: Millis) {
+        match self.get_mut(group, &timer) {
             Some(old) if old.queued <= at => {
                 return *old = Armed { at, queued: old.queued, renewals: old.renewals + 1 };
             }
             Some(old) => {
-                self.queue.remove(&(old.queued, timer.clone()));
+                let queued = old.queued;
                 *old = Armed { at, queued: at, renewals: old.renewals + 1 };
+                self.queue.remove(&Place::new(queued, group, &timer));
             }
             None => {
-                self.deadlines.insert(timer.clone(), Armed { at, queued: at, renewals: 0 });
+                let timers = self.groups.entry(group.clone()).or_default();
+                timers.insert(timer.clone(), Armed { at, queued: at, renewals: 0 });
             }
         }
-        self.queue.insert((at, timer));
+        self.queue.insert(Place::new(at, group, &timer));
     }
-    /// Stops a timer.
-    pub fn cancel(&mut self, timer: &Timer) {
-        if let Some(old) = self.deadlines.remove(timer) {
-            self.queue.remove(&(old.queued, timer.clone()));
+    /// Starts a timer unless it is running.
+    pub fn arm_if_absent(&mut self, group: &GroupId, timer: Timer, at: Millis) {
+        if self.get(group, &timer).is_none() {
+            self.arm(group, timer, at);
         }
     }
-    /// Stops all timers from `from` to `to`, both included.
-    pub fn cancel_between(&mut self, from: Timer, to: Timer) {
-        let cancelled: Vec<Timer> =
-            self.deadlines.range(from..=to).map(|(t, _)| t.clone()).collect();
-        cancelled.iter().for_each(|t| self.cancel(t));
+    /// Stops a timer.
+    pub fn cancel(&mut self, group: &GroupId, timer: &Timer) {
+        let Some(timers) = self.groups.get_mut(group) else { return };
+        if let Some(old) = timers.remove(timer) {
+            self.queue.remove(&Place::new(old.queued, group, timer));
+        }
+        if timers.is_empty() {
+            self.groups.remove(group);
+        }
     }
-    /// The deadline of the last timer from `from` to `to`, both included, in the order of `Timer`.
-    pub fn last_between(&self, from: &Timer, to: &Timer) -> Option<Millis> {
-        self.deadlines.range(from..=to).next_back().map(|(_, x)| x.at)
+    /// Stops the group's timers from `from` to `to`, both included.
+    pub fn cancel_between(&mut self, group: &GroupId, from: Timer, to: Timer) {
+        let between = self.iter_from(group, from).map(|(t, _)| t).take_while(|t| **t <= to);
+        let cancelled: Vec<Timer> = between.cloned().collect();
+        cancelled.iter().for_each(|t| self.cancel(group, t));
+    }
+    /// Stops the group's timers for which `is_cancelled` is true.
+    pub fn cancel_if(&mut self, group: &GroupId, is_cancelled: impl Fn(&Timer) -> bool) {
+        let all = self.groups.get(group).into_iter().flat_map(BTreeMap::keys);
+        let cancelled: Vec<Timer> = all.filter(|t| is_cancelled(t)).cloned().collect();
+        cancelled.iter().for_each(|t| self.cancel(group, t));
+    }
+    /// The deadline of the group's last timer from `from` to `to`, both included.
+    pub fn last_between(&self, group: &GroupId, from: &Timer, to: &Timer) -> Option<Millis> {
+        self.groups.get(group)?.range(from..=to).next_back().map(|(_, x)| x.at)
     }
     /// The deadline of a timer.
-    pub fn deadline(&self, timer: &Timer) -> Option<Millis> {
-        self.deadlines.get(timer).map(|x| x.at)
+    pub fn deadline(&self, group: &GroupId, timer: &Timer) -> Option<Millis> {
+        self.get(group, timer).map(|x| x.at)
     }
-    /// The deadline of a timer, and how often it was renewed. A renewal can keep the deadline.
-    pub fn deadline_and_renewals(&self, timer: &Timer) -> Option<(Millis, u64)> {
-        self.deadlines.get(timer).map(|x| (x.at, x.renewals))
+    /// When the session of a member expires, and how often it was renewed. The deadline alone does
+    /// not show a heartbeat: after the timeout was lowered, a renewal can arrive at the same one.
+    pub fn session(&self, group: &GroupId, member: &MemberId) -> Option<(Millis, u64)> {
+        let session = self
+            .get(group, &Timer::ExpireSession { member: member.clone() })
+            .or_else(|| self.get(group, &Timer::ExpireClassicSession { member: member.clone() }));
+        session.map(|x| (x.at, x.renewals))
     }
     /// When to look for expired timers again: at the next deadline or earlier.
     pub fn next(&self) -> Option<Millis> {
-        self.queue.first().map(|(at, _)| *at)
+        self.queue.first().map(|place| place.at)
     }
-    /// The timers from `from` on with their deadlines, in the order of `Timer`.
-    pub fn iter_from(&self, from: Timer) -> impl Iterator<Item = (&Timer, Millis)> {
-        self.deadlines.range(from..).map(|(t, x)| (t, x.at))
+    /// The group's timers from `from` on with their deadlines, in the order of `Timer`.
+    pub fn iter_from(
+        &self,
+        group: &GroupId,
+        from: Timer,
+    ) -> impl Iterator<Item = (&Timer, Millis)> + use<'_> {
+        let timers = self.groups.get(group).map(|timers| timers.range(from..));
+        timers.into_iter().flatten().map(|(t, x)| (t, x.at))
     }
     /// All expired timers, in the order in which they fire.
-    pub fn due(&self, now: Millis) -> impl Iterator<Item = (Millis, &Timer)> {
-        let mut due: Vec<(Millis, &Timer)> = self
-            .queue
-            .iter()
-            .take_while(|(queued, _)| *queued <= now)
-            .filter_map(|(_, t)| self.deadline(t).filter(|at| *at <= now).map(|at| (at, t)))
+    pub fn due(&self, now: Millis) -> Vec<(Millis, GroupId, Timer)> {
+        let reached = self.queue.iter().take_while(|place| place.at <= now);
+        let mut due: Vec<Place> = reached
+            .filter_map(|p| Some(Place { at: self.deadline(&p.group, &p.timer)?, ..p.clone() }))
+            .filter(|place| place.at <= now)
             .collect();
         due.sort_unstable();
-        due.into_iter()
+        due.into_iter().map(|place| (place.at, place.group, place.timer)).collect()
     }
     /// Removes and returns the next expired timer.
-    pub fn pop_due(&mut self, now: Millis) -> Option<Timer> {
+    pub fn pop_due(&mut self, now: Millis) -> Option<(GroupId, Timer)> {
         while self.next()? <= now {
-            let (queued, timer) = self.queue.pop_first()?;
-            match self.deadlines.get_mut(&timer) {
-                Some(x) if x.at > queued => {
+            let place = self.queue.pop_first()?;
+            match self.get_mut(&place.group, &place.timer) {
+                Some(x) if x.at > place.at => {
                     x.queued = x.at;
-                    self.queue.insert((x.at, timer));
+                    let at = x.at;
+                    self.queue.insert(Place { at, ..place });
                 }
                 _ => {
-                    self.deadlines.remove(&timer);
-                    return Some(timer);
+                    self.cancel(&place.group, &place.timer);
+                    return Some((place.group, place.timer));
                 }
             }
         }
@@ -111,21 +147,20 @@ impl Timers {
     }
     /// Moves every deadline by `by` ms, because the driver was late.
     pub fn postpone(&mut self, by: Millis) {
-        for x in self.deadlines.values_mut() {
-            *x = Armed { at: x.at + by, queued: x.at + by, ..*x };
-        }
-        self.queue = self.deadlines.iter().map(|(t, x)| (x.at, t.clone())).collect();
-    }
-    /// The timers of one group.
-    pub fn of_group<'a>(&'a self, group: &'a GroupId) -> impl Iterator<Item = &'a Timer> {
-        self.deadlines.keys().filter(move |t| match t {
-            Timer::Command(g, _) | Timer::Wait(g, _) => g == group,
-        })
-    }
-    /// Stops all timers.
-    pub fn clear(&mut self) {
-        self.deadlines.clear();
         self.queue.clear();
+        for (group, timers) in &mut self.groups {
+            for (timer, x) in timers {
+                *x = Armed { at: x.at + by, queued: x.at + by, ..*x };
+                self.queue.insert(Place::new(x.at, group, timer));
+            }
+        }
+    }
+
+    fn get(&self, group: &GroupId, timer: &Timer) -> Option<&Armed> {
+        self.groups.get(group)?.get(timer)
+    }
+    fn get_mut(&mut self, group: &GroupId, timer: &Timer) -> Option<&mut Armed> {
+        self.groups.get_mut(group)?.get_mut(timer)
     }
 }
 
@@ -134,49 +169,54 @@ mod tests {
     use super::*;
 
     fn session(m: &str) -> Timer {
-        Timer::Command("g".into(), TimerCommand::ExpireSession { member: m.into() })
+        Timer::ExpireSession { member: m.into() }
+    }
+
+    fn pop(timers: &mut Timers, now: Millis) -> Option<Timer> {
+        timers.pop_due(now).map(|(_, timer)| timer)
     }
 
     #[test]
     fn a_timer_that_moved_fires_once_and_at_its_last_deadline() {
-        let mut t = Timers::default();
-        t.arm(session("a"), 10);
-        t.arm(session("b"), 12);
+        let (mut t, g) = (Timers::default(), GroupId::from("g"));
+        t.arm(&g, session("a"), 10);
+        t.arm(&g, session("b"), 12);
         for at in [15, 40, 30] {
-            t.arm(session("a"), at);
+            t.arm(&g, session("a"), at);
         } // later twice, then earlier than that
-        assert_eq!(t.deadline(&session("a")), Some(30));
+        assert_eq!(t.deadline(&g, &session("a")), Some(30));
         assert_eq!(t.pop_due(11), None, "its old place in the queue is not its deadline");
-        assert_eq!(t.due(12).collect::<Vec<_>>(), [(12, &session("b"))]);
-        assert_eq!((t.pop_due(29), t.pop_due(29), t.next()), (Some(session("b")), None, Some(30)));
-        t.arm(session("a"), 20);
-        assert_eq!(
-            (t.pop_due(19), t.pop_due(20), t.pop_due(99), t.next()),
-            (None, Some(session("a")), None, None)
-        );
+        assert_eq!(t.due(12), [(12, g.clone(), session("b"))]);
+        assert_eq!((pop(&mut t, 29), pop(&mut t, 29)), (Some(session("b")), None));
+        assert_eq!(t.next(), Some(30));
+        t.arm(&g, session("a"), 20);
+        assert_eq!((pop(&mut t, 19), pop(&mut t, 20)), (None, Some(session("a"))));
+        assert_eq!((t.pop_due(99), t.next(), t.groups.len()), (None, None, 0));
     }
 
     #[test]
     fn a_timer_that_moved_is_cancelled_and_postponed_whole() {
-        let mut t = Timers::default();
-        t.arm(session("a"), 10);
-        t.arm(session("a"), 20);
+        let (mut t, g) = (Timers::default(), GroupId::from("g"));
+        t.arm(&g, session("a"), 10);
+        t.arm(&g, session("a"), 20);
         t.postpone(5);
-        assert_eq!((t.pop_due(24), t.deadline(&session("a"))), (None, Some(25)));
-        t.arm(session("a"), 50);
-        t.cancel(&session("a"));
+        assert_eq!((t.pop_due(24), t.deadline(&g, &session("a"))), (None, Some(25)));
+        t.arm(&g, session("a"), 50);
+        t.cancel(&g, &session("a"));
         assert_eq!((t.pop_due(99), t.next()), (None, None));
     }
 
     #[test]
     fn all_that_are_due_are_named_in_the_order_in_which_they_fire() {
-        let mut t = Timers::default();
+        let (mut t, g) = (Timers::default(), GroupId::from("g"));
+        let long_poll = Timer::EndLongPoll { member: "a".into() };
+        t.arm(&"earlier group".into(), long_poll.clone(), 9);
         for (m, at) in [("a", 5), ("b", 4), ("c", 1)] {
-            t.arm(session(m), at);
+            t.arm(&g, session(m), at);
         }
-        t.arm(session("b"), 9);
-        let named: Vec<Timer> = t.due(9).map(|(_, x)| x.clone()).collect();
-        assert_eq!(named, [session("c"), session("a"), session("b")]);
-        assert_eq!(named, std::iter::from_fn(|| t.pop_due(9)).collect::<Vec<_>>());
+        t.arm(&g, session("b"), 9);
+        let named: Vec<Timer> = t.due(9).into_iter().map(|(.., timer)| timer).collect();
+        assert_eq!(named, [session("c"), session("a"), session("b"), long_poll]);
+        assert_eq!(named, std::iter::from_fn(|| pop(&mut t, 9)).collect::<Vec<_>>());
     }
 }

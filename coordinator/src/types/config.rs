@@ -32,8 +32,8 @@ pub struct GroupConfig {
     pub heartbeat_hold: HeartbeatHold,
 }
 
-/// `consumer.heartbeat.hold`: 1 if the response to a Kafka member's heartbeat may wait until the
-/// assignment changes, 0 if it is sent at once.
+/// `consumer.heartbeat.hold`: 1 if a Kafka member's heartbeat may become a long poll, 0 if its
+/// response is sent at once.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct HeartbeatHold(pub u64);
 
@@ -190,6 +190,13 @@ pub struct ClassicConfig {
     pub first_join_timeout_ms: u64,
     /// `group.consumer.migration.policy`.
     pub migration: MigrationPolicy,
+}
+
+impl ClassicConfig {
+    /// Whether a member may choose this session timeout.
+    pub fn allows_session(&self, timeout_ms: u64) -> bool {
+        (self.session_timeout_min_ms..=self.session_timeout_max_ms).contains(&timeout_ms)
+    }
 }
 
 /// Which groups with members may be converted. Empty groups can always be converted.

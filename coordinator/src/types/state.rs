@@ -1,7 +1,6 @@
 //! The replicated state of a shard: the result of replaying its log. Only [`replay`](crate::replay)
 //! changes it.
 
-pub use super::target_inputs::TargetInputs;
 use super::{
     classic::{ClassicGroup, ClassicMemberMetadata, ClassicPhase},
     config::GroupConfig,
@@ -16,6 +15,10 @@ use super::{
     statements::Statements,
     streams::{StreamsGroup, StreamsMember, StreamsMetadata},
     topics::TopicMetadata,
+};
+pub use super::{
+    kind::{GroupKind, MemberKind},
+    target_inputs::TargetInputs,
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -53,7 +56,7 @@ impl ShardState {
     }
 }
 
-/// One consumer group.
+/// One group, of any [`kind`](Group::kind).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Group {
     /// The shard's revision at the last change of the group.
@@ -144,14 +147,14 @@ pub struct ResolvedRegex {
     pub revision: u64,
 }
 
-/// The protocol of a member.
+/// The stored part of a member's [`kind`](Member::kind).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Protocol {
     /// Baton's HTTP protocol. The member is conforming: it stops using its partitions at its lease
     /// deadline.
     Http,
-    /// Kafka's consumer protocol (KIP-848). The member has no incarnation and no lease deadline, so
-    /// its partitions are free as soon as it is removed.
+    /// One of Kafka's protocols. The member has no incarnation and no lease deadline, so its
+    /// partitions are free as soon as it is removed.
     Consumer,
 }
 
@@ -278,7 +281,7 @@ impl Group {
     }
     /// The state of the group in the terms of its protocol.
     pub fn state(&self) -> GroupState {
-        if let Some(c) = &self.classic {
+        if let Some(c) = self.as_classic() {
             return match c.phase {
                 ClassicPhase::Empty => GroupState::Empty,
                 ClassicPhase::Preparing => GroupState::PreparingRebalance,
@@ -299,19 +302,7 @@ impl Group {
     /// Whether the group has never had a member. The consumer protocol treats such a group as
     /// nonexistent, even if it has offsets.
     pub fn is_blank(&self) -> bool {
-        self.classic.is_none()
-            && self.members.is_empty()
-            && self.holds.is_empty()
-            && self.epoch == 1
-    }
-    /// The number of members of both protocols.
-    pub fn members_count(&self) -> usize {
-        self.members.len() + self.classic.as_ref().map_or(0, |c| c.members.len())
-    }
-    /// Whether a member uses one of Kafka's protocols.
-    pub fn has_kafka_members(&self) -> bool {
-        self.classic.as_ref().is_some_and(|c| !c.members.is_empty())
-            || self.members.values().any(|m| !m.conforming())
+        !self.is_classic() && self.members.is_empty() && self.holds.is_empty() && self.epoch == 1
     }
     /// The number of members and of partitions of their topics together.
     pub fn size(&self) -> usize {
@@ -355,11 +346,6 @@ impl Group {
     /// The number of members that use this regular expression.
     pub fn members_with_regex(&self, regex: &str) -> u64 {
         self.regex_subscribers.get(regex).copied().unwrap_or(0)
-    }
-    /// Whether the group has a conforming member. Such members may wait in long polls, so changes
-    /// are decided at once. Other groups change only at heartbeats.
-    pub fn has_conforming(&self) -> bool {
-        self.members.values().any(|m| m.conforming())
     }
     /// The epoch that members should reach. During a pause no target for the group epoch follows.
     pub fn reachable_epoch(&self) -> Epoch {
@@ -412,13 +398,9 @@ impl Default for Group {
 }
 
 impl Member {
-    /// Whether the member stops using its partitions at its lease deadline.
-    pub fn conforming(&self) -> bool {
-        self.protocol == Protocol::Http
-    }
     /// All partitions that the member may be using, with their tokens and the revisions of their
     /// grants.
-    pub fn holdings(&self) -> impl Iterator<Item = (&Partition, FencingToken, AssignmentRevision)> {
+    pub fn grants(&self) -> impl Iterator<Item = (&Partition, FencingToken, AssignmentRevision)> {
         self.assigned
             .iter()
             .map(|(p, g)| (p, g.token, g.granted_at))
@@ -457,7 +439,7 @@ impl MemberMetadata {
             rebalance_timeout_ms: m.rebalance_timeout_ms,
             client: m.client.clone(),
             stated: m.stated.clone(),
-            streams: m.streams.as_ref().map(|s| Box::new(s.metadata.clone())),
+            streams: m.as_streams().map(|s| Box::new(s.metadata.clone())),
         }
     }
 }

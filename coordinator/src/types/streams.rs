@@ -209,11 +209,11 @@ pub type StandbyTarget = BTreeMap<MemberId, BTreeSet<Partition>>;
 impl Member {
     /// The process of a Streams member.
     pub fn process(&self) -> Option<&str> {
-        self.streams.as_deref().map(|s| s.metadata.process.as_str())
+        self.as_streams().map(|s| s.metadata.process.as_str())
     }
     /// The standby tasks that the member has, or still has to give up.
     pub fn standbys(&self) -> impl Iterator<Item = &Partition> {
-        self.streams.iter().flat_map(|s| s.standby.iter().chain(&s.revoked_standby))
+        self.as_streams().into_iter().flat_map(|s| s.standby.iter().chain(&s.revoked_standby))
     }
     /// Whether the member may run the task, in any role.
     pub fn has_task(&self, t: &Partition) -> bool {
@@ -225,23 +225,16 @@ impl Member {
 impl Group {
     /// What a member owns to read this partition: the partition itself, or its task.
     pub fn owned_with<'a>(&self, p: &'a Partition) -> Cow<'a, Partition> {
-        let task = self.streams.as_ref().and_then(|s| s.topology.task_of(p));
+        let task = self.as_streams().and_then(|s| s.topology.task_of(p));
         task.map_or(Cow::Borrowed(p), Cow::Owned)
     }
     /// The owner of a partition or of its task.
     pub fn reader_of(&self, p: &Partition) -> Option<&Owner> {
         self.owners.get(&*self.owned_with(p))
     }
-    /// The minimum time between two targets.
-    pub fn assignment_interval_ms(&self) -> u64 {
-        match self.streams {
-            Some(_) => self.config.streams.assignment_interval_ms,
-            None => self.config.assignment_interval_ms,
-        }
-    }
     /// The source topics of a streams group with members.
     pub fn streams_inputs(&self) -> impl Iterator<Item = &TopicName> {
-        let used = self.streams.iter().filter(|_| !self.members.is_empty());
-        used.flat_map(|s| s.topology.inputs())
+        let used = self.as_streams().filter(|_| !self.members.is_empty());
+        used.into_iter().flat_map(|s| s.topology.inputs())
     }
 }

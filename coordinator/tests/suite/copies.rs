@@ -12,7 +12,7 @@ fn send(w: &mut ShardHarness, ticket: u64, command: Command, budget_ms: Option<u
 
 /// When the session of a member expires.
 fn session_deadline(w: &ShardHarness, member: &str) -> Option<u64> {
-    let session = TimerCommand::ExpireSession { member: member.into() };
+    let session = Timer::ExpireSession { member: member.into() };
     timers(&w.shard).into_iter().find(|(_, c)| *c == session).map(|(at, _)| at)
 }
 

@@ -63,15 +63,12 @@ fn group_converted_in_both_directions_by_one_entry_has_the_timers_of_its_phase()
         w.group().classic.as_ref().map(|c| (c.phase, c.members.len())),
         Some((ClassicPhase::Preparing, 2))
     );
-    let due: Vec<ClassicTimer> = timers(&w.shard)
-        .into_iter()
-        .filter_map(|(_, c)| if let TimerCommand::Classic(d) = c { Some(d) } else { None })
-        .collect();
+    let due: Vec<Timer> = timers(&w.shard).into_iter().map(|(_, timer)| timer).collect();
     assert!(
-        due.contains(&ClassicTimer::Join)
+        due.contains(&Timer::EndJoinPhase)
             && [&a, &b]
                 .iter()
-                .all(|c| due.contains(&ClassicTimer::Session { member: c.id.clone() })),
+                .all(|c| due.contains(&Timer::ExpireClassicSession { member: c.id.clone() })),
         "{due:?}"
     );
 }

@@ -184,7 +184,7 @@ fn holds_of_one_member_end_together() {
     let (mut w, mut a, mut b) = two_stable_members(1_200);
     assert_eq!(w.request(Command::RemoveMember { member: "a".into() }), Ok(Response::Removed));
     assert_eq!(w.group().holds.len(), 600);
-    let is_release = |(_, t): &(u64, TimerCommand)| matches!(t, TimerCommand::ReleaseHolds { .. });
+    let is_release = |(_, t): &(u64, Timer)| matches!(t, Timer::ReleaseHolds { .. });
     assert_eq!(timers(&w.shard).iter().filter(|t| is_release(t)).count(), 1);
     assert!(matches!(
         w.heartbeat(a.heartbeat_request()),

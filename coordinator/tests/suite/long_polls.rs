@@ -97,13 +97,10 @@ fn canceled_long_poll_gets_no_response() {
     );
     assert!(w.response(gone).is_none() && w.response(stays).is_none(), "both long polls start");
     w.shard.cancel_request(gone);
-    assert!(
-        !w.shard.due_timers(u64::MAX).iter().any(
-            |(_, t)| format!("{t:?}").starts_with("Wait") && format!("{t:?}").contains("\"a\"")
-        ),
-        "{:?}",
-        w.shard.due_timers(u64::MAX)
-    );
+    let timers = w.shard.due_timers(u64::MAX);
+    let waits =
+        |id: &str| timers.iter().any(|(.., t)| *t == Timer::EndLongPoll { member: id.into() });
+    assert!(!waits("a") && waits("b"), "{timers:?}");
     w.advance(10_000);
     assert!(w.response(gone).is_none(), "no response after the cancellation");
     assert!(w.response(stays).is_some());

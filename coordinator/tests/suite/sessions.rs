@@ -71,7 +71,7 @@ fn repeated_lowering_keeps_one_timer() {
         timers(&w.shard)
             .into_iter()
             .filter_map(|(_, c)| {
-                if let TimerCommand::LowerSession { advertised_ms: told_ms, .. } = c {
+                if let Timer::LowerSession { advertised_ms: told_ms, .. } = c {
                     Some(told_ms)
                 } else {
                     None
@@ -91,7 +91,7 @@ fn repeated_lowering_keeps_one_timer() {
     }
 }
 
-fn deadline(w: &ShardHarness, of: impl Fn(&TimerCommand) -> bool) -> Option<u64> {
+fn deadline(w: &ShardHarness, of: impl Fn(&Timer) -> bool) -> Option<u64> {
     timers(&w.shard).into_iter().find(|(_, c)| of(c)).map(|(at, _)| at)
 }
 
@@ -103,7 +103,7 @@ fn other_changes_do_not_postpone_the_lowered_session() {
     w.set_config(Setting::SessionTimeout, Some(10_000));
     w.renew(&mut a);
     let ends = |w: &ShardHarness| {
-        deadline(w, |c| matches!(c, TimerCommand::LowerSession { advertised_ms: 10_000, .. }))
+        deadline(w, |c| matches!(c, Timer::LowerSession { advertised_ms: 10_000, .. }))
     };
     let (first, begun) = (ends(&w), w.now.mono_ms);
     assert_eq!(first, Some(begun + 30_000));
@@ -145,7 +145,7 @@ fn session_starts_when_the_change_is_applied() {
     };
     let t = w.send(Command::Heartbeat(news));
     let (ends, came) = (
-        |w: &ShardHarness| deadline(w, |c| matches!(c, TimerCommand::ExpireSession { .. })),
+        |w: &ShardHarness| deadline(w, |c| matches!(c, Timer::ExpireSession { .. })),
         w.now.mono_ms,
     );
     w.advance(2_000);

@@ -1,8 +1,9 @@
 //! Pins the bytes of log entries, checkpoints and metadata at every supported feature level.
 use baton_coordinator::{
-    classic::{ClassicPhase, ClassicRecord},
     command::{HistoryRecord, MemberState, OwnerState},
+    records::ClassicRecord,
     records::{LogEntry, Record},
+    types::classic::ClassicPhase,
     types::config::Setting,
     types::encoding::{self, FeatureLevel},
     types::state::{Protocol, ShardState},

@@ -25,22 +25,18 @@ pub fn heartbeat(
     epoch: Epoch,
     process: &str,
     running: Option<&Tasks>,
-) -> ConsumerHeartbeat {
+) -> StreamsHeartbeat {
     let joins = epoch == 0;
-    let streams = StreamsHeartbeat {
+    StreamsHeartbeat {
+        member: id.clone(),
+        epoch,
+        rebalance_timeout_ms: if joins { 60_000 } else { -1 },
         topology: joins.then(topology),
         active: running.map(|tasks| tasks.active.clone()),
         standby: running.map(|tasks| tasks.standby.clone()),
         warmup: running.map(|_| BTreeSet::new()),
         process: joins.then(|| process.into()),
         endpoint_epoch: -1,
-        ..Default::default()
-    };
-    ConsumerHeartbeat {
-        member: id.clone(),
-        epoch,
-        rebalance_timeout_ms: if joins { 60_000 } else { -1 },
-        streams: Some(Box::new(streams)),
         ..Default::default()
     }
 }
@@ -56,11 +52,11 @@ impl StreamsClient {
     fn new(id: &str) -> Self {
         Self { id: id.into(), epoch: 0, tasks: Tasks::default() }
     }
-    fn heartbeat(&self) -> ConsumerHeartbeat {
+    fn heartbeat(&self) -> StreamsHeartbeat {
         heartbeat(&self.id, self.epoch, self.id.as_str(), Some(&self.tasks))
     }
     fn renew(&mut self, w: &mut ShardHarness) -> StreamsView {
-        let view = w.kafka_heartbeat(self.heartbeat()).expect("the heartbeat is accepted");
+        let view = w.streams_heartbeat(self.heartbeat()).expect("the heartbeat is accepted");
         self.epoch = view.epoch;
         let streams = *view.streams.expect("a response for a Streams member");
         self.tasks = streams.tasks.clone().unwrap_or_else(|| self.tasks.clone());
@@ -97,7 +93,7 @@ fn tasks_without_an_owner_follow_the_standbys() {
     let [of_a, of_b] = [tasks(&[0, 1]), tasks(&[2, 3])];
     assert_eq!((&a.tasks.active, &a.tasks.standby), (&of_a, &of_b));
     assert_eq!((&b.tasks.active, &b.tasks.standby), (&of_b, &of_a));
-    w.kafka_heartbeat(ConsumerHeartbeat { epoch: -1, ..a.heartbeat() }).expect("a leaves");
+    w.streams_heartbeat(StreamsHeartbeat { epoch: -1, ..a.heartbeat() }).expect("a leaves");
     b.renew(&mut w);
     assert_eq!(b.tasks, Tasks { active: tasks(&[0, 1, 2, 3]), standby: BTreeSet::new() });
 }
@@ -142,7 +138,7 @@ fn a_member_without_its_source_topic_gets_no_short_interval() {
     let mut w = harness();
     w.set_config(Setting::StreamsInitialDelay, Some(3_000));
     let interval = |w: &mut ShardHarness, id| {
-        w.kafka_heartbeat(StreamsClient::new(id).heartbeat()).unwrap().heartbeat_interval_ms
+        w.streams_heartbeat(StreamsClient::new(id).heartbeat()).unwrap().heartbeat_interval_ms
     };
     assert_eq!(interval(&mut w, "a"), 100, "it waits for its tasks");
     w.change_metadata(MetaCommand::DeleteTopic { name: "t".into() });
@@ -175,7 +171,7 @@ fn protocols_exclude_each_other_until_the_group_is_empty() {
     w.declare("g-count-changelog", 4);
     let (mut consumer, mut a) = (KafkaMember::new("c", &["t"]), StreamsClient::new("a"));
     w.join_kafka(&mut consumer);
-    let refused = w.kafka_heartbeat(a.heartbeat());
+    let refused = w.streams_heartbeat(a.heartbeat());
     assert!(matches!(refused, Err(GroupError::NotConvertible { .. })), "{refused:?}");
     w.kafka_heartbeat(ConsumerHeartbeat { epoch: -1, ..consumer.heartbeat() }).expect("c leaves");
     a.renew(&mut w);
@@ -183,7 +179,7 @@ fn protocols_exclude_each_other_until_the_group_is_empty() {
 
     let refused = w.kafka_heartbeat(consumer.join());
     assert!(matches!(refused, Err(GroupError::NotConvertible { .. })), "{refused:?}");
-    w.kafka_heartbeat(ConsumerHeartbeat { epoch: -1, ..a.heartbeat() }).expect("a leaves");
+    w.streams_heartbeat(StreamsHeartbeat { epoch: -1, ..a.heartbeat() }).expect("a leaves");
     w.join_kafka(&mut consumer);
     assert_eq!(consumer.partitions(), [0, 1, 2, 3]);
 }
@@ -211,4 +207,15 @@ fn plan_shows_which_tasks_would_move() {
     };
     assert_eq!(moves(&[]), []);
     assert_eq!(moves(&["a"]), [(0, Some("b".into())), (1, Some("b".into()))]);
+}
+
+#[test]
+fn a_description_does_not_hide_changed_topics_from_the_next_heartbeat() {
+    let mut w = harness();
+    let mut a = StreamsClient::new("a");
+    assert!(!a.renew(&mut w).missing.is_empty(), "the changelog does not exist yet");
+    w.declare("g-count-changelog", 4);
+    assert!(matches!(w.request(Command::DescribeStreams), Ok(Response::StreamsGroup(_))));
+    a.renew(&mut w);
+    assert_eq!(a.tasks.active, tasks(&[0, 1, 2, 3]));
 }

@@ -34,7 +34,7 @@ impl Thread {
         }
     }
 
-    fn heartbeat(&self) -> ConsumerHeartbeat {
+    fn heartbeat(&self) -> StreamsHeartbeat {
         let running = (self.epoch == 0 || self.reports).then_some(&self.running);
         heartbeat(&self.id, self.epoch, &self.process, running)
     }
@@ -87,8 +87,8 @@ impl Run {
             let thread = self.threads.remove(at);
             if self.r.pct(50) {
                 // Refused if the member was removed meanwhile.
-                let leave = ConsumerHeartbeat { epoch: -1, ..thread.heartbeat() };
-                let _ = self.w.kafka_heartbeat(leave);
+                let leave = StreamsHeartbeat { epoch: -1, ..thread.heartbeat() };
+                let _ = self.w.streams_heartbeat(leave);
             }
         }
         if !self.threads.is_empty() && self.r.pct(2) {
@@ -120,7 +120,7 @@ impl Run {
                 thread.sends_at = thread.sends_at.min(now);
             }
             if now >= thread.sends_at && !self.r.pct(loses) {
-                let response = self.w.kafka_heartbeat(thread.heartbeat());
+                let response = self.w.streams_heartbeat(thread.heartbeat());
                 match self.r.pct(loses) {
                     true => (thread.reports, thread.sends_at) = (true, now + 1_000),
                     false => thread.handle(response, now),

@@ -61,7 +61,7 @@ fn late_timer_loop_extends_deadlines_by_its_delay() {
     let session_deadline = |shard: &Shard| {
         timers(shard)
             .into_iter()
-            .find(|(_, c)| matches!(c, TimerCommand::ExpireSession { .. }))
+            .find(|(_, c)| matches!(c, Timer::ExpireSession { .. }))
             .map(|(at, _)| at)
             .expect("a session timer")
     };
@@ -149,7 +149,7 @@ fn overdue_long_poll_does_not_extend_deadlines() {
     let sessions = |w: &ShardHarness| {
         timers(&w.shard)
             .into_iter()
-            .filter(|(_, t)| matches!(t, TimerCommand::ExpireSession { .. }))
+            .filter(|(_, t)| matches!(t, Timer::ExpireSession { .. }))
             .collect::<Vec<_>>()
     };
     let long_poll =

@@ -12,12 +12,12 @@ use crate::codec::messages::{
     LeaveGroupResponseMemberResponse as LeftMember, SyncGroupRequest, SyncGroupResponse,
 };
 use baton_coordinator::{
-    classic::{
+    command::classic::{
         ClassicCode, ClassicCommand, ClassicHeartbeat, ClassicResponse, JoinGroup,
         JoinedGeneration, Leaver, SyncGroup,
     },
     command::{Command, ConsumerHeartbeat, GroupError, Response, kafka_errors::*},
-    types::classic::Opaque,
+    types::{classic::Opaque, state::MemberKind},
 };
 use baton_node::RequestError;
 use std::{ops::RangeInclusive, time::Instant};
@@ -204,7 +204,10 @@ impl NodeGroups {
     /// Returns whether the leaver was one.
     async fn remove_consumer(&self, group: &str, leaver: &Leaver) -> Result<bool, RequestError> {
         let is_consumer = self.node.read_group(&group.into(), |g| {
-            g.members.get(&leaver.member).is_some_and(|m| !m.conforming() && m.streams.is_none())
+            g.members.get(&leaver.member).is_some_and(|m| match m.kind() {
+                MemberKind::Consumer | MemberKind::Classic(_) => true,
+                MemberKind::Http | MemberKind::Streams(_) => false,
+            })
         });
         if leaver.instance_id.is_some() || is_consumer != Some(true) {
             return Ok(false);

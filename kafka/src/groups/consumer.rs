@@ -11,7 +11,7 @@ use crate::codec::messages::{
     ConsumerGroupHeartbeatResponseTopicPartitions as TopicPartitions,
 };
 use baton_coordinator::{
-    command::{ConsumerHeartbeat, ConsumerView, Response},
+    command::{Command, ConsumerHeartbeat, ConsumerView, Response},
     types::{
         ids::{MemberId, TopicName},
         names::check_topic_name,
@@ -37,8 +37,8 @@ impl NodeGroups {
         if let Some(code) = caller.denied.topics.values().next() {
             return refuse(*code, "the client may not describe a subscribed topic".into());
         }
-        let result = match self.consumer_heartbeat(caller, &group, command(caller, heartbeat)).await
-        {
+        let heartbeat = Command::ConsumerGroupHeartbeat(Box::new(command(caller, heartbeat)));
+        let result = match self.consumer_heartbeat(caller, &group, heartbeat).await {
             Ok(response) => response,
             Err(e) => return refuse(e.code(), e.to_string()),
         };

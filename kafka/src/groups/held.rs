@@ -20,15 +20,15 @@ use super::{
     service::{Caller, NodeGroups, REQUEST_TIMEOUT, request},
 };
 use baton_coordinator::{
-    classic::{ClassicCommand, ClassicHeartbeat},
-    command::{Command, ConsumerHeartbeat, Response, StreamsStatus},
+    command::classic::{ClassicCommand, ClassicHeartbeat},
+    command::{Command, Response, StreamsStatus},
     types::{
         ids::{GroupId, MemberId, Millis},
         setting::Setting,
         topics::Metadata,
     },
 };
-use baton_node::{Hold, RequestError};
+use baton_node::{LongPoll, RequestError};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -239,19 +239,24 @@ impl Heartbeats {
         locked(&self.commits).last_busy.is_some_and(|at| at.elapsed() < BUSY_FOR)
     }
 
-    fn hold(&self, for_ms: Millis, now: Instant) -> Option<Hold> {
+    fn hold(&self, for_ms: Millis, now: Instant) -> Option<LongPoll> {
         let (habit, is_over) = (self.habit(), self.interrupted.subscribe());
         let harmless_ms = locked(&self.pipelining).longest_hold_ms(habit == Habit::GivesUp, now);
         let for_ms = for_ms.min(harmless_ms);
         let would_wait = habit == Habit::Stops || self.has_transactions.load(Relaxed);
         let is_possible = for_ms > 0 && !would_wait && !*is_over.borrow();
-        is_possible.then_some(Hold { for_ms, is_over })
+        is_possible.then_some(LongPoll { for_ms, is_over })
     }
 
     /// How long the heartbeat of a member of the consumer protocol may be held. One that comes
     /// early has a reason, and is answered at once unless it `reports` the partitions of the
     /// member.
-    pub fn hold_consumer(&self, reports: bool, longest_ms: Millis, now: Instant) -> Option<Hold> {
+    pub fn hold_consumer(
+        &self,
+        reports: bool,
+        longest_ms: Millis,
+        now: Instant,
+    ) -> Option<LongPoll> {
         let is_behind = self.is_behind.swap(false, Relaxed);
         let last = (*locked(&self.last))?;
         let since_ms = (now - last.arrived).as_millis() as Millis;
@@ -319,19 +324,22 @@ impl NodeGroups {
         &self,
         caller: &Caller,
         group: &str,
-        h: ConsumerHeartbeat,
+        command: Command,
     ) -> Result<Result<Response, RequestError>, LaneError> {
-        let (epoch, arrived) = (h.epoch, Instant::now());
+        let (epoch, is_streams, reports) = match &command {
+            Command::ConsumerGroupHeartbeat(h) => (h.epoch, false, h.owned.is_some()),
+            Command::StreamsHeartbeat(h) => (h.epoch, true, h.active.is_some()),
+            _ => return Ok(self.request(group, command).await),
+        };
+        let arrived = Instant::now();
         let (id, metadata) = (GroupId::from(group), self.node.metadata());
-        let longest_ms = longest_interval_ms(&id, h.streams.is_some(), &metadata);
-        let reports = h.owned.is_some() || h.streams.as_ref().is_some_and(|s| s.active.is_some());
+        let longest_ms = longest_interval_ms(&id, is_streams, &metadata);
         let may_hold = metadata.config_of(&id).heartbeat_hold.is_on();
         let hold = match epoch > 0 && may_hold {
             true => caller.heartbeats.hold_consumer(reports, longest_ms, arrived),
             false => None,
         };
         let held_ms = hold.as_ref().map(|hold| hold.for_ms);
-        let command = Command::ConsumerGroupHeartbeat(Box::new(h));
         let mut result = match epoch {
             0 => self.lanes.join(group, command).await?,
             1.. if self.node.is_led_elsewhere(&id) => return Err(LaneError::NotLeader),
@@ -400,14 +408,14 @@ impl NodeGroups {
         caller: &Caller,
         group: &str,
         command: Command,
-        hold: Option<Hold>,
+        hold: Option<LongPoll>,
     ) -> Result<Response, RequestError> {
         let member = command.heartbeat_member().cloned().unwrap_or_default();
-        let may_wait = |_: &Hold| !self.impatient_members.contains(&member, Instant::now());
+        let may_wait = |_: &LongPoll| !self.impatient_members.contains(&member, Instant::now());
         let Some(hold) = hold.filter(may_wait) else { return self.request(group, command).await };
         let (arrived, held_ms) = (Instant::now(), Some(hold.for_ms));
         let request = request(group.into(), command);
-        let response = self.node.request_held(request, REQUEST_TIMEOUT, hold.clone()).await;
+        let response = self.node.request_long_poll(request, REQUEST_TIMEOUT, hold.clone()).await;
         if matches!(response, Err(RequestError::Unavailable { .. })) {
             self.departures.wait_for_turn(group, arrived, hold).await;
         }

@@ -27,7 +27,7 @@ use crate::codec::{
     },
 };
 use baton_coordinator::{
-    classic::ClassicCommand,
+    command::classic::ClassicCommand,
     command::{Command, Response, kafka_errors::*},
     types::ids::GroupId,
 };

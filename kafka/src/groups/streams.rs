@@ -16,10 +16,7 @@ use crate::{
     upstream::warnings,
 };
 use baton_coordinator::{
-    command::{
-        Command, ConsumerHeartbeat, GroupError, Response, StreamsDescription, StreamsHeartbeat,
-        StreamsStatus, StreamsView, kafka_errors::*,
-    },
+    command::{Command, GroupError, Response, StreamsGroupView, StreamsStatus, kafka_errors::*},
     types::{
         encoding::FeatureLevel, ids::Partition, names::check_topic_name, streams::subtopology_of,
     },
@@ -105,7 +102,8 @@ impl NodeGroups {
         }
         let joins = request.member_epoch == 0;
         let member = caller.member(&request.member_id);
-        let heartbeat = heartbeat::command(caller, member, request)?;
+        let heartbeat =
+            Command::StreamsHeartbeat(Box::new(heartbeat::command(caller, member, request)?));
         let result = self.consumer_heartbeat(caller, group, heartbeat).await;
         match result.map_err(|e| (e.code(), e.to_string()))? {
             Ok(Response::ConsumerGroupHeartbeat(view)) => Ok(heartbeat::response(view)),
@@ -135,7 +133,7 @@ impl NodeGroups {
                 Err(e) => Err((e.code(), e.to_string())),
             };
             groups.push(match described {
-                Ok((description, _)) => description::described(group_id, description),
+                Ok(view) => description::described(group_id, view.description),
                 Err((error_code, message)) => DescribedGroup {
                     error_code,
                     error_message: Some(message),
@@ -147,27 +145,17 @@ impl NodeGroups {
         StreamsGroupDescribeResponse { groups, ..Default::default() }
     }
 
-    /// The description of a group, and the rest of the response.
-    async fn streams_view(
-        &self,
-        group: &str,
-    ) -> Result<(StreamsDescription, StreamsView), Refused> {
-        let streams = StreamsHeartbeat { describes: true, ..Default::default() };
-        let describe = ConsumerHeartbeat { streams: Some(Box::new(streams)), ..Default::default() };
-        let describe = Command::ConsumerGroupHeartbeat(Box::new(describe));
-        let response = self.request(group, describe).await;
-        let view = match response.map_err(|e| (error_code(&e), e.to_string()))? {
-            Response::ConsumerGroupHeartbeat(view) => view.streams,
-            _ => None,
-        };
-        let mut view = *view
-            .ok_or_else(|| (UNEXPECTED, "unexpected response: report this as a bug".into()))?;
-        Ok((view.description.take().map(|d| *d).unwrap_or_default(), view))
+    async fn streams_view(&self, group: &str) -> Result<StreamsGroupView, Refused> {
+        match self.request(group, Command::DescribeStreams).await {
+            Ok(Response::StreamsGroup(view)) => Ok(*view),
+            Ok(_) => Err((UNEXPECTED, "unexpected response: report this as a bug".into())),
+            Err(e) => Err((error_code(&e), e.to_string())),
+        }
     }
 
     /// The topics that do not exist yet. The internal ones are as CreateTopics needs them.
     pub(super) async fn missing_streams_topics(&self, group: &str) -> MissingTopics {
-        let Ok((_, view)) = self.streams_view(group).await else { return MissingTopics::default() };
+        let Ok(view) = self.streams_view(group).await else { return MissingTopics::default() };
         let internal = view.missing.into_iter().map(|(name, t)| CreatableTopic {
             name: name.into(),
             num_partitions: t.partitions,

@@ -62,7 +62,7 @@ impl GroupTotals {
         let (image, times) = (inner.meta.image(), inner.overview_times(shared));
         for (id, g) in groups {
             let (protocol, state) =
-                (if g.classic.is_some() { "classic" } else { "consumer" }, g.state());
+                (if g.is_classic() { "classic" } else { "consumer" }, g.state());
             if let Some(i) = STATES.iter().position(|(p, _, s)| (*p, *s) == (protocol, state)) {
                 self.states[i] += 1;
             }

@@ -2,7 +2,7 @@
 
 use crate::{CheckResult, violation};
 use baton_coordinator::{
-    classic::ClassicRecord, command::*, records::*, shard::Shard, types::ids::*, types::state::*,
+    command::*, records::ClassicRecord, records::*, shard::Shard, types::ids::*, types::state::*,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -116,8 +116,7 @@ pub fn check_no_refused_batches(node: u64, shard: &Shard) -> CheckResult {
 /// Assigned, pending and held partitions are disjoint, and the owner map contains exactly these.
 pub(super) fn check_one_owner(id: &GroupId, g: &Group) -> CheckResult {
     let mut claims: BTreeMap<&Partition, (&MemberId, u64)> = BTreeMap::new();
-    let members =
-        g.members.iter().flat_map(|(m, x)| x.holdings().map(move |(p, t, _)| (p, m, t.0)));
+    let members = g.members.iter().flat_map(|(m, x)| x.grants().map(move |(p, t, _)| (p, m, t.0)));
     for (p, m, t) in members.chain(g.holds.iter().map(|(p, h)| (p, &h.member, h.token.0))) {
         if let Some((other, _)) = claims.insert(p, (m, t)) {
             return violation("one-owner", format!("{id} {p} belongs to {other} and to {m}"));
@@ -148,7 +147,7 @@ pub(super) fn check_stable_members(id: &GroupId, g: &Group) -> CheckResult {
         })
     };
     for (m, x) in g.members.iter().filter(|(_, x)| {
-        x.conforming() && x.state == MemberState::Stable && x.epoch == g.target_epoch
+        x.has_lease() && x.state == MemberState::Stable && x.epoch == g.target_epoch
     }) {
         if let Some(p) = g
             .target

@@ -6,8 +6,9 @@
 use super::*;
 use baton_coordinator::{
     assign::client::{self, ClientGroup, ClientMember, ClientTopic},
-    classic::*,
+    command::classic::*,
     consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription},
+    types::classic::*,
 };
 
 impl KafkaClient {

@@ -46,31 +46,29 @@ impl KafkaClient {
     }
     pub(super) fn streams_request(&mut self) -> Command {
         let joins = self.phase == ClientPhase::Join;
-        let mut h = ConsumerHeartbeat {
+        let mut h = StreamsHeartbeat {
             version: 1,
             member: self.id.clone(),
-            made_id: self.id.clone(),
             epoch: self.epoch,
             instance_id: self.instance.clone(),
             rebalance_timeout_ms: if joins { self.rebalance_ms as i32 } else { -1 },
-            ..ConsumerHeartbeat::default()
+            endpoint_epoch: -1,
+            ..StreamsHeartbeat::default()
         };
-        let mut s = StreamsHeartbeat { endpoint_epoch: -1, ..StreamsHeartbeat::default() };
         if self.phase == ClientPhase::Leaving {
             h.epoch = if self.away { -2 } else { -1 };
             self.away_sent |= self.away;
         } else if joins || self.send_all_fields {
             // All three lists or none. A client that joins has no tasks.
-            s.active = Some(self.owned.keys().cloned().collect());
-            s.standby = Some(self.streams.standby.clone());
-            s.warmup = Some(BTreeSet::new());
+            h.active = Some(self.owned.keys().cloned().collect());
+            h.standby = Some(self.streams.standby.clone());
+            h.warmup = Some(BTreeSet::new());
         }
         if joins {
-            (s.topology, s.process) = (Some(topology()), Some(self.streams.process.clone()));
+            (h.topology, h.process) = (Some(topology()), Some(self.streams.process.clone()));
         }
         self.send_all_fields = false;
-        h.streams = Some(Box::new(s));
-        Command::ConsumerGroupHeartbeat(Box::new(h))
+        Command::StreamsHeartbeat(Box::new(h))
     }
     pub(super) fn streams_response(
         &mut self,

@@ -3,7 +3,7 @@
 //! One group has no members, so administrators may set and delete its offsets at any time.
 
 use super::{clients::offset_to_commit, *};
-use baton_coordinator::classic::{ClassicCommand, GenerationCommit};
+use baton_coordinator::command::classic::{ClassicCommand, GenerationCommit};
 
 /// The group without members.
 const ADMIN_GROUP: &str = "tools";

@@ -5,7 +5,7 @@ use super::{
     *,
 };
 use baton_coordinator::{
-    classic::*,
+    command::classic::*,
     types::{config::Setting, topics::Layout},
 };
 

@@ -1,7 +1,7 @@
 //! Checks of responses to Kafka clients.
 
 use super::*;
-use baton_coordinator::classic::*;
+use baton_coordinator::command::classic::*;
 
 /// A response that takes longer, ms, was held, or its entry is slow.
 const HELD_MIN: Ms = 500;
@@ -42,11 +42,7 @@ impl CommitContext {
 /// The member whose session a response renews.
 fn heard_member(command: &Command, result: &Result<Response, GroupError>) -> Option<MemberId> {
     match (command, result) {
-        (Command::ConsumerGroupHeartbeat(_), Ok(Response::ConsumerGroupHeartbeat(v)))
-            if v.epoch >= 0 =>
-        {
-            Some(v.member.clone())
-        }
+        (_, Ok(Response::ConsumerGroupHeartbeat(v))) if v.epoch >= 0 => Some(v.member.clone()),
         (
             Command::Classic(ClassicCommand::Heartbeat(b)),
             Ok(_) | Err(GroupError::Classic { code: ClassicCode::RebalanceInProgress, .. }),
@@ -77,9 +73,9 @@ impl Simulation {
         let g = self.replicas.newest().shard.group(&c.group)?;
         let (generation, completing) = (
             g.classic.as_ref().map(|x| x.generation),
-            g.classic
-                .as_ref()
-                .is_some_and(|x| x.phase == baton_coordinator::classic::ClassicPhase::Completing),
+            g.classic.as_ref().is_some_and(|x| {
+                x.phase == baton_coordinator::types::classic::ClassicPhase::Completing
+            }),
         );
         let owned = g.reader_of(&offsets.first()?.partition);
         let (owner, own) = (

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::client::{ClientPhase, ClientProtocol, KafkaClient};
-use baton_coordinator::{classic::*, types::state::STATIC_LEAVE_EPOCH};
+use baton_coordinator::{command::classic::*, types::state::STATIC_LEAVE_EPOCH};
 
 /// The topics and regular expressions of a run.
 pub(super) const TOPICS: [&str; 4] = ["a", "b", "ab", "c"];
@@ -164,8 +164,8 @@ impl Simulation {
             let id = self.calls.len() as u64;
             if let Some(command) = self.clients[i].request(self.now, &mut self.rng, id, &topics) {
                 let leaves = !self.clients[i].alive();
-                if let (Command::ConsumerGroupHeartbeat(h), true) = (&command, leaves) {
-                    self.event_counts.hit(if h.epoch == STATIC_LEAVE_EPOCH {
+                if let (Some(epoch), true) = (command.kafka_heartbeat_epoch(), leaves) {
+                    self.event_counts.hit(if epoch == STATIC_LEAVE_EPOCH {
                         "epoch -2 sent"
                     } else {
                         "epoch -1 sent"

@@ -2,7 +2,7 @@
 //! responses only after a lease check.
 
 use super::*;
-use baton_coordinator::{decide::TimerCommand, shard::*};
+use baton_coordinator::shard::*;
 
 impl Simulation {
     pub(super) fn receive_request(&mut self, node: Option<usize>, call: usize) -> CheckResult {
@@ -58,7 +58,12 @@ impl Simulation {
         self.open_requests.insert((n, call));
         self.release_heartbeat(n, call, clocks);
         let wait_ms = self.calls[call].wait_ms;
-        self.replicas.nodes[n].shard.handle_held(Ticket(call as u64), request, wait_ms, clocks);
+        self.replicas.nodes[n].shard.handle_long_poll(
+            Ticket(call as u64),
+            request,
+            wait_ms,
+            clocks,
+        );
         Ok(())
     }
 
@@ -365,11 +370,11 @@ impl Simulation {
             .last()
             .is_some_and(|(at, until)| *at == n && self.now - until <= TICK);
         let shard = &mut self.replicas.nodes[n].shard;
-        let late: Vec<(u64, Timer)> = if stood_still {
+        let late: Vec<(u64, GroupId, Timer)> = if stood_still {
             shard
                 .due_timers(clocks.mono_ms)
                 .into_iter()
-                .filter(|(at, _)| *at + LATE_LOOP_MS < clocks.mono_ms)
+                .filter(|(at, ..)| *at + LATE_LOOP_MS < clocks.mono_ms)
                 .collect()
         } else {
             Vec::new()
@@ -379,13 +384,14 @@ impl Simulation {
             return Ok(());
         }
         let armed = shard.due_timers(u64::MAX);
-        for (at, timer) in &late {
-            let Timer::Command(g, TimerCommand::ExpireSession { member }) = timer else { continue };
+        for (at, g, timer) in &late {
+            let Timer::ExpireSession { member } = timer else { continue };
             let of_member = |c: &Call| {
                 c.group == *g
                     && match &c.command {
                         Command::Heartbeat(h) => h.member == *member,
                         Command::ConsumerGroupHeartbeat(h) => h.member == *member,
+                        Command::StreamsHeartbeat(h) => h.member == *member,
                         _ => false,
                     }
             };
@@ -393,7 +399,7 @@ impl Simulation {
                 .unread_requests
                 .iter()
                 .any(|(of, call)| *of == n && of_member(&self.calls[*call]));
-            let events = !armed.iter().any(|(_, t)| t == timer);
+            let events = !armed.iter().any(|(_, of, t)| of == g && t == timer);
             timers::check_late_loop(g, member, clocks.mono_ms - at, LATE_LOOP_MS, waits && events)?;
         }
         Ok(())

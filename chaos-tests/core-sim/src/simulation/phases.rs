@@ -3,9 +3,8 @@
 
 use super::*;
 use baton_coordinator::{
-    classic::{ClassicCommand, ClassicPhase, ClassicRecord, ClassicTimer},
-    decide::TimerCommand,
-    shard::Timer,
+    command::classic::ClassicCommand, records::ClassicRecord, shard::Timer,
+    types::classic::ClassicPhase,
 };
 
 /// The interval of the checks of timers.
@@ -90,21 +89,19 @@ impl Simulation {
         if groups.is_empty() {
             return Ok(());
         }
-        let armed: BTreeSet<Timer> =
-            shard.due_timers(u64::MAX).into_iter().map(|(_, t)| t).collect();
+        let armed: BTreeSet<(GroupId, Timer)> =
+            shard.due_timers(u64::MAX).into_iter().map(|(_, g, t)| (g, t)).collect();
         for (id, c, soft) in groups {
-            let runs = |due: ClassicTimer| {
-                armed.contains(&Timer::Command(id.clone(), TimerCommand::Classic(due)))
-            };
+            let runs = |due: Timer| armed.contains(&(id.clone(), due));
             let ends = match c.phase {
-                ClassicPhase::Preparing => runs(ClassicTimer::Join),
-                ClassicPhase::Completing => soft.all_synced() || runs(ClassicTimer::Sync),
+                ClassicPhase::Preparing => runs(Timer::EndJoinPhase),
+                ClassicPhase::Completing => soft.all_synced() || runs(Timer::EndSyncPhase),
                 ClassicPhase::Stable | ClassicPhase::Empty => true,
             };
             let untimed = c.members.keys().chain(soft.pending_joins.keys()).find(|m| {
                 !soft.joining.contains_key(*m)
                     && !soft.syncing.contains_key(*m)
-                    && !runs(ClassicTimer::Session { member: (*m).clone() })
+                    && !runs(Timer::ExpireClassicSession { member: (*m).clone() })
             });
             timers::check_phase_timer(id, c.phase, ends, untimed)?;
         }

@@ -3,7 +3,7 @@
 use super::*;
 use baton_coordinator::types::encoding::FeatureLevel;
 use baton_coordinator::{
-    classic::ClassicRecord,
+    records::ClassicRecord,
     records::{Batch, Joined, LogEntry, Reconciled, Record},
 };
 
@@ -259,7 +259,7 @@ impl Simulation {
             .shard
             .group(group)
             .and_then(|g| g.members.get(&j.member))
-            .filter(|m| m.conforming() && m.incarnation == j.incarnation && !went)
+            .filter(|m| m.has_lease() && m.incarnation == j.incarnation && !went)
         else {
             return Ok(());
         };

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::client::{ClientPhase, KafkaClient};
-use baton_coordinator::{decide::TimerCommand, shard::Timer};
+use baton_coordinator::shard::Timer;
 
 impl Simulation {
     /// If the new leader has older metadata, all members change their subscriptions.
@@ -89,10 +89,8 @@ impl Simulation {
             .shard
             .due_timers(here + 12 * TICK)
             .into_iter()
-            .filter_map(|(at, timer)| match timer {
-                Timer::Command(group, TimerCommand::ExpireSession { member }) => {
-                    Some((group, member, at.saturating_sub(here)))
-                }
+            .filter_map(|(at, group, timer)| match timer {
+                Timer::ExpireSession { member } => Some((group, member, at.saturating_sub(here))),
                 _ => None,
             })
             .collect();

@@ -3,9 +3,9 @@
 use super::*;
 use crate::client::{ClientPhase, KafkaClient};
 use baton_coordinator::{
-    classic::{ClassicGroup, ClassicPhase},
     consumer_protocol::ConsumerProtocolAssignment,
     decide::changed_input,
+    types::classic::{ClassicGroup, ClassicPhase},
     types::state::Group,
 };
 
@@ -56,7 +56,7 @@ impl Simulation {
         let is_client =
             |m: &MemberId| self.clients.iter().any(|c| c.alive() && c.group == *id && c.id == *m);
         if let Some((m, x)) = g.members.iter().find(|(m, x)| {
-            if x.conforming() {
+            if x.has_lease() {
                 members.get(*m).is_none_or(|p| p.incarnation != x.incarnation)
             } else {
                 !is_client(m)
@@ -86,7 +86,7 @@ impl Simulation {
             return violation("live", format!("{id} needs another target: {input:?}"));
         }
         for (m, x) in &g.members {
-            let Some(p) = members.get(m).filter(|_| x.conforming()) else { continue };
+            let Some(p) = members.get(m).filter(|_| x.has_lease()) else { continue };
             let used: BTreeMap<&Partition, u64> = p.beliefs(self.now).collect();
             let assigned: BTreeMap<&Partition, u64> =
                 x.assigned.iter().map(|(p, g)| (p, g.token.0)).collect();

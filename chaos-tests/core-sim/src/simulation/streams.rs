@@ -85,10 +85,10 @@ impl Simulation {
             return Ok(());
         };
         match (&c.command, result) {
-            (Command::ConsumerGroupHeartbeat(h), Err(e)) if h.epoch >= 0 && ends_client(e) => {
+            (Command::StreamsHeartbeat(h), Err(e)) if h.epoch >= 0 && ends_client(e) => {
                 violation("live", format!("{}: {} would end: {e}", c.group, client.name))
             }
-            (Command::ConsumerGroupHeartbeat(_), Err(GroupError::UnknownMember { .. })) => {
+            (Command::StreamsHeartbeat(_), Err(GroupError::UnknownMember { .. })) => {
                 self.event_counts.hit("Kafka Streams client learns that it was removed");
                 Ok(())
             }

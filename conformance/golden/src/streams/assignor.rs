@@ -4,7 +4,7 @@ use super::format::{offsets, tasks, tasks_or_empty};
 use crate::report::{Comparison, FileReport};
 use anyhow::Result;
 use baton_coordinator::{
-    decide::streams::{TaskGroup, TaskMember, TaskTarget, assign_tasks},
+    assign::tasks::{TaskGroup, TaskMember, TaskTarget, assign as assign_tasks},
     types::ids::*,
 };
 use serde_json::Value;

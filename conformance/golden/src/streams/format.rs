@@ -89,8 +89,14 @@ pub fn heartbeat(s: &TraceStep, topologies: &Map<String, Value>) -> Command {
     let tags = s.fields.get("tags").and_then(Value::as_object).map(|tags| {
         tags.iter().map(|(k, v)| (k.clone(), v.as_str().unwrap_or("").to_string())).collect()
     });
-    let streams = StreamsHeartbeat {
-        describes: false,
+    Command::StreamsHeartbeat(Box::new(StreamsHeartbeat {
+        version: 1,
+        member: s.text("m").into(),
+        epoch: s.number("e") as i32,
+        instance_id: s.maybe("inst").map(InstanceId::from),
+        rack: s.maybe("rack").map(Into::into),
+        rebalance_timeout_ms: s.fields.get("rt").and_then(Value::as_i64).unwrap_or(-1) as i32,
+        client: ClientInfo { id: format!("client-{}", s.text("m")), host: String::new() },
         topology: s.maybe("topology").and_then(|t| topologies.get(t)).map(topology),
         active: list("active"),
         standby: list("standby"),
@@ -103,17 +109,6 @@ pub fn heartbeat(s: &TraceStep, topologies: &Map<String, Value>) -> Command {
         end_offsets: s.fields.get("end_offsets").map(offsets),
         endpoint_epoch: s.number("eie") as i32,
         shutdown: s.fields.contains_key("shutdown"),
-    };
-    Command::ConsumerGroupHeartbeat(Box::new(ConsumerHeartbeat {
-        version: 1,
-        member: s.text("m").into(),
-        epoch: s.number("e") as i32,
-        instance_id: s.maybe("inst").map(InstanceId::from),
-        rack: s.maybe("rack").map(Into::into),
-        rebalance_timeout_ms: s.fields.get("rt").and_then(Value::as_i64).unwrap_or(-1) as i32,
-        client: ClientInfo { id: format!("client-{}", s.text("m")), host: String::new() },
-        streams: Some(Box::new(streams)),
-        ..ConsumerHeartbeat::default()
     }))
 }
 
@@ -292,7 +287,7 @@ pub fn description(d: &StreamsDescription) -> Value {
         "state": d.state,
         "epoch": d.epoch,
         "aepoch": d.target_epoch,
-        "assignor": baton_coordinator::decide::streams::ASSIGNOR,
+        "assignor": baton_coordinator::assign::tasks::ASSIGNOR,
         "topology": d.topology.subtopologies.keys().collect::<Vec<_>>(),
         "members": members
     })

@@ -4,11 +4,9 @@ use super::{
     format,
     rules::{self, Explained},
 };
-use crate::traces::trace::{Trace, TraceStep};
+use crate::traces::trace::{START, Trace, TraceStep};
 use baton_coordinator::{
-    classic::ClassicTimer,
     command::*,
-    decide::TimerCommand,
     shard::*,
     types::{
         config::{Limits, Setting},
@@ -18,22 +16,15 @@ use baton_coordinator::{
         topics::*,
     },
 };
+use baton_shard_harness::{GROUP, ShardHarness};
 use serde_json::{Map, Value, json};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
-
-const GROUP: &str = "g";
+use std::collections::{BTreeMap, BTreeSet};
 
 type Answer = Result<Response, GroupError>;
 
 pub struct StreamsReplay {
-    shard: Shard,
+    harness: ShardHarness,
     term: u64,
-    meta: Metadata,
-    now: u64,
-    answer: Option<Answer>,
     fired: Vec<String>,
     topologies: Map<String, Value>,
     /// The settings at the start of the trace.
@@ -59,11 +50,8 @@ impl StreamsReplay {
             Some((Setting::named(name.strip_prefix("group.")?)?, value.as_u64()?))
         };
         let mut replay = StreamsReplay {
-            shard: Shard::new(0, limits),
+            harness: ShardHarness::starting_at(START, limits),
             term: 1,
-            meta: Metadata::default(),
-            now: 0,
-            answer: None,
             fired: Vec::new(),
             topologies: trace.topologies.clone(),
             settings: trace.config.iter().filter_map(setting).collect(),
@@ -73,7 +61,6 @@ impl StreamsReplay {
             expected: Value::Null,
             target: json!({}),
         };
-        replay.shard.lead(1, replay.term, replay.clock());
         replay.change(&MetaCommand::RaiseFeatureLevel { level: FeatureLevel::V0_2 });
         replay.configure(&Map::new());
         for t in &trace.topics {
@@ -82,20 +69,16 @@ impl StreamsReplay {
         replay
     }
 
-    fn clock(&self) -> Now {
-        Now { mono_ms: self.now, wall_us: 1_700_000_000_000_000 + self.now * 1_000 }
-    }
     fn declare(&mut self, name: &str, partitions: i32) {
-        let id_if_new = u128::from(self.meta.revision) + 1;
+        let id_if_new = u128::from(self.harness.metadata.revision) + 1;
         self.change(&match partitions {
             ..0 => MetaCommand::DeleteTopic { name: name.into() },
             _ => MetaCommand::DeclareTopic { name: name.into(), partitions, id_if_new },
         });
     }
     fn change(&mut self, command: &MetaCommand) -> bool {
-        let is_applied = self.meta.apply(command).is_ok();
-        self.shard.update_metadata(Arc::new(self.meta.clone()), self.clock());
-        self.run_actions();
+        let is_applied = self.harness.metadata.apply(command).is_ok();
+        self.harness.update_metadata();
         is_applied
     }
     /// Changes some settings and resets all others to those at the start. The short heartbeat interval,
@@ -117,20 +100,11 @@ impl StreamsReplay {
         }
     }
 
-    fn run_actions(&mut self) {
-        while let Some(action) = self.shard.poll(self.clock()) {
-            match action {
-                Action::Propose(entry) => self.shard.replay(&entry),
-                Action::RunJob(job) => self.shard.complete_job(job.run(), self.clock()),
-                Action::Reply { result, .. } => self.answer = Some(result),
-            }
-        }
-    }
     pub fn group(&self) -> Option<&Group> {
-        self.shard.group(&GROUP.into()).filter(|g| !g.is_blank() || g.streams.is_some())
+        self.harness.shard.group(&GROUP.into()).filter(|g| !g.is_blank() || g.streams.is_some())
     }
     pub fn assignment_interval_ms(&self) -> u64 {
-        self.meta.config_of(&GROUP.into()).streams.assignment_interval_ms
+        self.harness.metadata.config_of(&GROUP.into()).streams.assignment_interval_ms
     }
     fn has_member(&self, member: &MemberId) -> bool {
         self.group().is_some_and(|g| g.members.contains_key(member))
@@ -138,28 +112,24 @@ impl StreamsReplay {
 
     /// Advances the clock. Each timer fires at its deadline, before a request at the same time.
     fn pass(&mut self, until: u64) {
-        while let Some(at) = self.shard.poll_timeout().filter(|at| *at <= until) {
-            self.now = at.max(self.now);
-            let due = self.shard.due_timers(self.now);
+        while let Some(at) = self.harness.move_to_deadline(until) {
+            let due = self.harness.shard.due_timers(self.harness.now.mono_ms);
             let before = self.group().cloned();
-            self.shard.handle_timeout(self.clock());
-            self.run_actions();
-            for (_, timer) in due {
-                let Timer::Command(_, timer) = timer else { continue };
+            self.harness.shard.handle_timeout(self.harness.now);
+            self.harness.run();
+            for (.., timer) in due {
                 let is_gone = |m: &MemberId| {
                     before.as_ref().is_some_and(|g| g.members.contains_key(m))
                         && !self.has_member(m)
                 };
                 let name = match timer {
-                    TimerCommand::ExpireSession { member } if is_gone(&member) => {
+                    Timer::ExpireSession { member } if is_gone(&member) => {
                         format!("session-timeout {member}")
                     }
-                    TimerCommand::ExpireRebalance { member, .. } if is_gone(&member) => {
+                    Timer::ExpireRebalance { member, .. } if is_gone(&member) => {
                         format!("rebalance-timeout {member}")
                     }
-                    TimerCommand::Classic(ClassicTimer::FirstTarget)
-                        if before.as_ref() != self.group() =>
-                    {
+                    Timer::EndInitialDelay if before.as_ref() != self.group() => {
                         "initial-rebalance-timeout".into()
                     }
                     _ => continue,
@@ -167,13 +137,12 @@ impl StreamsReplay {
                 self.fired.push(format!("{at} {name}"));
             }
         }
-        self.now = until;
     }
 
     /// Runs one step and compares the results. The error names the first difference.
     pub fn step(&mut self, step: &TraceStep) -> Result<Option<Explained>, String> {
         self.fired.clear();
-        self.answer = None;
+        self.harness.responses.clear();
         self.pass(step.t);
         // Kafka then computes an empty target. Baton leaves that to the next heartbeat.
         let has_no_tasks = self.expected["state"] == "NotReady";
@@ -242,19 +211,13 @@ impl StreamsReplay {
             }
             "failover" => {
                 self.term += 1;
-                self.led_since = Some(self.now);
-                self.shard.lead(1, self.term, self.clock());
-                self.run_actions();
+                self.led_since = Some(self.harness.now.mono_ms);
+                self.harness.shard.lead(1, self.term, self.harness.now);
+                self.harness.run();
                 return Value::Null;
             }
             "shb" => format::heartbeat(step, &self.topologies),
-            "describe" => Command::ConsumerGroupHeartbeat(Box::new(ConsumerHeartbeat {
-                streams: Some(Box::new(StreamsHeartbeat {
-                    describes: true,
-                    ..StreamsHeartbeat::default()
-                })),
-                ..ConsumerHeartbeat::default()
-            })),
+            "describe" => Command::DescribeStreams,
             "commit" => commit(step, partition),
             "fetch" => Command::KafkaFetch(KafkaFetch {
                 member: step.maybe("m").map(MemberId::from),
@@ -265,16 +228,9 @@ impl StreamsReplay {
             "delete_offset" => Command::DeleteOffsets { topic: partition.topic },
             _ => return Value::Null,
         };
-        let request = Request {
-            group: GROUP.into(),
-            command,
-            budget_ms: None,
-            min_meta_revision: 0,
-            principal: None,
-        };
-        self.shard.handle(Ticket(step.t), request, self.clock());
-        self.run_actions();
-        self.answer.as_ref().map_or(Value::Null, response)
+        let ticket = self.harness.submit(command, 0);
+        self.harness.run();
+        self.harness.response(ticket).as_ref().map_or(Value::Null, response)
     }
 }
 
@@ -296,12 +252,8 @@ fn commit(step: &TraceStep, partition: Partition) -> Command {
 
 fn response(answer: &Answer) -> Value {
     match answer {
-        Ok(Response::ConsumerGroupHeartbeat(v)) => {
-            match v.streams.as_ref().and_then(|s| s.description.as_ref()) {
-                Some(d) => format::description(d),
-                None => format::response(v),
-            }
-        }
+        Ok(Response::ConsumerGroupHeartbeat(v)) => format::response(v),
+        Ok(Response::StreamsGroup(v)) => format::description(&v.description),
         Ok(Response::Committed(results)) => {
             let error = results.first().and_then(|(_, r)| r.err());
             json!({"err": error.map_or("NONE", |e| e.to_kafka_code().name)})

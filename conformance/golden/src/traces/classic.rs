@@ -2,7 +2,10 @@
 //! and the coordinator's types.
 
 use super::{member_symbols::MemberSymbols, trace::*, trace_replay::*};
-use baton_coordinator::{classic::*, command::*, consumer_protocol::*, types::ids::*};
+use baton_coordinator::{
+    command::classic::*, command::*, consumer_protocol::*, decide::classic::VolatileState,
+    types::classic::*, types::ids::*,
+};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 

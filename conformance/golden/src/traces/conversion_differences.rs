@@ -8,11 +8,12 @@ use super::{
     trace_replay::TraceReplay,
 };
 use baton_coordinator::{
-    classic::{ClassicGroup, ClassicMember, ClassicRecord, Opaque},
     command::MemberState,
     consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription},
+    records::ClassicRecord,
     records::{Reconciled, Record},
     replay,
+    types::classic::{ClassicGroup, ClassicMember, Opaque},
     types::ids::*,
     types::state::Group,
     types::topics::Metadata,
@@ -90,8 +91,9 @@ pub fn check_upgrade(
     {
         // Partitions without a topic are removed from the record below.
         let all = assigned(m)?.into_iter().chain(claims.get(id).into_iter().flatten().cloned());
-        let expected: Parts = all.filter(|p| world.meta.topics.contains_key(&p.topic)).collect();
-        let has: Parts = after.members[id].holdings().map(|(p, ..)| p.clone()).collect();
+        let expected: Parts =
+            all.filter(|p| world.harness.metadata.topics.contains_key(&p.topic)).collect();
+        let has: Parts = after.members[id].grants().map(|(p, ..)| p.clone()).collect();
         if has != expected {
             return Err(format!(
                 "{id} was to keep {expected:?} at the conversion of {}, and has {has:?}",
@@ -143,7 +145,9 @@ pub fn without_unknown_topics(
     let gone: Parts = m
         .assigned
         .iter()
-        .filter(|(p, x)| world.meta.topics.get(&p.topic).is_none_or(|t| t.id != x.topic_id))
+        .filter(|(p, x)| {
+            world.harness.metadata.topics.get(&p.topic).is_none_or(|t| t.id != x.topic_id)
+        })
         .map(|(p, _)| p.clone())
         .collect();
     let owned = |p: &Value| partitions(&p["own"]);
@@ -343,10 +347,9 @@ pub fn replace_downgrade(
     for (id, m) in &mut back.members {
         let target: Parts = g.target.get(id).into_iter().flatten().cloned().collect();
         let others = |p: &Partition| {
-            g.members.iter().any(|(other, o)| other != id && o.holdings().any(|(x, ..)| x == p))
+            g.members.iter().any(|(other, o)| other != id && o.grants().any(|(x, ..)| x == p))
         };
-        let held =
-            g.members.get(id).into_iter().flat_map(|m| m.holdings()).map(|(p, ..)| p.clone());
+        let held = g.members.get(id).into_iter().flat_map(|m| m.grants()).map(|(p, ..)| p.clone());
         let expected: Parts = target.iter().filter(|p| !others(p)).cloned().chain(held).collect();
         let has = assigned(m)?;
         if has != expected {

@@ -219,7 +219,7 @@ pub fn leaves_former_place(
             g.epoch, after.epoch, after.target
         ));
     }
-    let had: BTreeSet<Partition> = m.holdings().map(|(p, ..)| p.clone()).collect();
+    let had: BTreeSet<Partition> = m.grants().map(|(p, ..)| p.clone()).collect();
     let removed = Record::Removed {
         member: id.clone(),
         freed: had.iter().cloned().collect(),

@@ -5,9 +5,11 @@
 
 use super::{trace::TraceStep, trace_replay::TraceReplay};
 use baton_coordinator::{
-    classic::{ClassicPhase, ClassicRecord, VolatileState},
     consumer_protocol::ConsumerProtocolAssignment,
+    decide::classic::VolatileState,
+    records::ClassicRecord,
     records::{LogEntry, Record},
+    types::classic::ClassicPhase,
     types::{
         ids::*,
         state::{Group, STATIC_LEAVE_EPOCH},

@@ -1,8 +1,12 @@
 //! The file format of recorded conversations.
 
+use baton_coordinator::shard::Now;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The clocks at the start of a trace.
+pub const START: Now = Now { mono_ms: 0, wall_us: 1_700_000_000_000_000 };
 
 #[derive(Clone, Debug, Deserialize)]
 pub struct Trace {

@@ -14,12 +14,8 @@ use super::{
     trace::*,
 };
 use baton_coordinator::{
-    classic as c,
     command::*,
-    decide::{
-        TimerCommand,
-        offload::{Job, Task},
-    },
+    decide::offload::Task,
     records::*,
     shard::*,
     types::config::{Limits, Setting},
@@ -27,24 +23,18 @@ use baton_coordinator::{
     types::state::{Group, TargetInputs},
     types::topics::*,
 };
+use baton_shard_harness::ShardHarness;
 use serde_json::{Map, Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
-/// Offset of the wall clock from the clock of a trace, µs.
-const WALL_US: u64 = 1_700_000_000_000_000;
-
 #[derive(Clone)]
 pub struct TraceReplay {
-    pub shard: Shard,
-    pub meta: Metadata,
-    now: u64,
-    next_ticket: u64,
+    pub harness: ShardHarness,
     /// The step and operation of each waiting request.
-    held: BTreeMap<Ticket, (usize, String)>,
-    responses: Vec<(Ticket, Result<Response, GroupError>)>,
+    waiting: BTreeMap<Ticket, (usize, String)>,
     fired: Vec<String>,
     pub names: MemberSymbols,
     /// Kafka's group and target after the last step.
@@ -52,7 +42,6 @@ pub struct TraceReplay {
     target: Value,
     /// The label of each topic id in the trace.
     labels: BTreeMap<u128, String>,
-    run_jobs: Vec<Job>,
     pub rules: KnownDifferences,
     /// The member that Kafka associates with each instance id.
     instances: Instances,
@@ -111,18 +100,13 @@ impl TraceReplay {
             follows_unused_id: false,
             returns_to_unassigned: false,
             join_timed_out: false,
-            shard: Shard::new(0, limits),
-            meta: Metadata::default(),
-            now: 0,
-            next_ticket: 0,
-            held: BTreeMap::new(),
-            responses: Vec::new(),
+            harness: ShardHarness::starting_at(START, limits),
+            waiting: BTreeMap::new(),
             fired: Vec::new(),
             names: MemberSymbols::default(),
             expected: Value::Null,
             target: json!({}),
             labels: BTreeMap::new(),
-            run_jobs: Vec::new(),
             rules: KnownDifferences::default(),
             instances: Instances::default(),
             reads_topics_again: true,
@@ -139,7 +123,6 @@ impl TraceReplay {
             former_instance: None,
             rule_error: Ok(()),
         };
-        w.shard.lead(1, 1, w.clock());
         // Kafka's defaults apply to settings that the trace does not contain. The short heartbeat
         // interval is disabled.
         let settings = [
@@ -157,17 +140,15 @@ impl TraceReplay {
         }
         w
     }
-    fn clock(&self) -> Now {
-        Now { mono_ms: self.now, wall_us: WALL_US + self.now * 1_000 }
-    }
     fn declare(&mut self, name: &str, label: &str, partitions: i32) {
         self.reads_topics_again |= self
+            .harness
             .shard
             .state()
             .groups
             .get(&GroupId::from("g"))
             .is_some_and(|g| g.subscribed_topics().contains(&TopicName::from(name)));
-        let id_if_new = u128::from(self.meta.revision) + 1;
+        let id_if_new = u128::from(self.harness.metadata.revision) + 1;
         let command = if partitions < 0 {
             MetaCommand::DeleteTopic { name: name.into() }
         } else {
@@ -177,42 +158,35 @@ impl TraceReplay {
         if partitions < 0 {
             self.rules.deleted(name);
         }
-        if let Some(t) = self.meta.topics.get(&TopicName::from(name)) {
+        if let Some(t) = self.harness.metadata.topics.get(&TopicName::from(name)) {
             self.labels.entry(t.id).or_insert_with(|| label.to_string());
         }
     }
     fn change(&mut self, command: &MetaCommand) {
         // Deleting a topic twice has no effect.
-        let _ = self.meta.apply(command);
-        self.shard.update_metadata(Arc::new(self.meta.clone()), self.clock());
+        let _ = self.harness.metadata.apply(command);
+        self.harness.pass_metadata();
         self.run_actions();
     }
     /// Carries out all actions of the shard.
     fn run_actions(&mut self) {
-        while let Some(action) = self.shard.poll(self.clock()) {
-            match action {
-                Action::Propose(mut entry) => {
-                    self.follows_unused_id |= liveness_bugs::waits_for_id(
-                        &entry,
-                        self.shard.classic_volatile_state(&"g".into()),
-                        self.join_timed_out,
-                    );
-                    self.rule_error = self.rule_error.clone().and(self.replace_target(&mut entry));
-                    self.shard.replay(&entry);
-                }
-                Action::RunJob(run_jobs) => self.run_jobs.push(run_jobs),
-                Action::Reply { ticket, result } => self.responses.push((ticket, result)),
-            }
+        while let Some(mut entry) = self.harness.next_entry() {
+            self.follows_unused_id |= liveness_bugs::waits_for_id(
+                &entry,
+                self.harness.shard.classic_volatile_state(&"g".into()),
+                self.join_timed_out,
+            );
+            self.rule_error = self.rule_error.clone().and(self.replace_target(&mut entry));
+            self.harness.replay(&entry);
         }
     }
     pub fn group(&self) -> Option<Arc<Group>> {
-        self.shard.state().groups.get(&GroupId::from("g")).cloned()
+        self.harness.shard.state().groups.get(&GroupId::from("g")).cloned()
     }
 
     /// Runs the jobs of the shard, after the responses of a step and before its state is compared.
     pub fn run_jobs(&mut self) {
-        while let Some(w) = self.run_jobs.pop() {
-            self.shard.complete_job(w.run(), self.clock());
+        while self.harness.run_job() {
             self.run_actions();
         }
     }
@@ -224,33 +198,25 @@ impl TraceReplay {
         self.labels.iter().find(|(_, l)| *l == label).map_or(0, |(id, _)| *id)
     }
     pub fn send(&mut self, step: usize, op: &str, command: Command) {
-        self.next_ticket += 1;
-        let ticket = Ticket(self.next_ticket);
-        self.held.insert(ticket, (step, op.to_string()));
-        self.shard.handle(
-            ticket,
-            Request {
-                group: "g".into(),
-                command,
-                budget_ms: None,
-                min_meta_revision: 0,
-                principal: None,
-            },
-            self.clock(),
-        );
+        let ticket = self.harness.submit(command, 0);
+        self.waiting.insert(ticket, (step, op.to_string()));
         self.run_actions();
     }
 
     /// The group in the format of a trace.
     pub fn view(&mut self) -> Value {
         let g: GroupId = "g".into();
-        let Some(group) = self.shard.state().groups.get(&g).cloned() else { return Value::Null };
+        let Some(group) = self.harness.shard.state().groups.get(&g).cloned() else {
+            return Value::Null;
+        };
         match &group.classic {
             // Kafka stores offsets separately from groups.
             None if group.is_blank() => Value::Null,
-            Some(classic) => {
-                classic::view(&mut self.names, classic, self.shard.classic_volatile_state(&g))
-            }
+            Some(classic) => classic::view(
+                &mut self.names,
+                classic,
+                self.harness.shard.classic_volatile_state(&g),
+            ),
             None => consumer::view(self, &group),
         }
     }
@@ -284,7 +250,7 @@ impl TraceReplay {
     }
     /// Returns all responses without their tickets.
     pub fn take_answers(&mut self) -> Vec<Result<Response, GroupError>> {
-        std::mem::take(&mut self.responses).into_iter().map(|(_, r)| r).collect()
+        std::mem::take(&mut self.harness.responses).into_iter().map(|(_, r)| r).collect()
     }
 
     /// The subscription of the member of a step.

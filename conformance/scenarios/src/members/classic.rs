@@ -8,10 +8,11 @@
 use super::*;
 use baton_coordinator::{
     assign::client::{self, CLIENT_ASSIGNORS, ClientGroup, ClientMember, ClientTopic},
-    classic::*,
+    command::classic::*,
     consumer_protocol::{
         ConsumerProtocolAssignment, ConsumerProtocolSubscription, NO_GENERATION, VERSION_MAX,
     },
+    types::classic::*,
 };
 
 #[derive(Clone, Debug, PartialEq)]

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The partitions at each endpoint.
 pub fn endpoints(g: &Group) -> Vec<EndpointView> {
-    let Some(s) = g.streams.as_deref() else { return Vec::new() };
+    let Some(s) = g.as_streams() else { return Vec::new() };
     let view = |m: &Member| {
-        let streams = m.streams.as_deref()?;
+        let streams = m.as_streams()?;
         Some(EndpointView {
             endpoint: streams.metadata.endpoint.clone()?,
             active: partitions(s, m.assigned.keys()),

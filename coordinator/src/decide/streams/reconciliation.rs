@@ -8,7 +8,6 @@
 //! A task can change its role at one member without a pause. A standby stays one until it becomes
 //! active, and an active task that is revoked becomes a standby at once.
 
-use super::has_task;
 use crate::{
     command::StreamsHeartbeat,
     draft::Draft,
@@ -24,7 +23,7 @@ type TaskSet = BTreeSet<Partition>;
 pub fn reconcile(draft: &mut Draft, id: &MemberId, h: &StreamsHeartbeat) {
     let Some(g) = draft.group() else { return };
     let Some(m) = g.members.get(id) else { return };
-    let Some(s) = m.streams.as_deref() else { return };
+    let Some(s) = m.as_streams() else { return };
     let step = match m.state {
         MemberState::Stable if m.epoch == g.target_epoch => return,
         MemberState::UnrevokedPartitions
@@ -50,6 +49,11 @@ pub fn reconcile(draft: &mut Draft, id: &MemberId, h: &StreamsHeartbeat) {
         record_step(draft, id, step);
         draft.unfinished = false; // the step is complete, however large it is
     }
+}
+
+/// Whether the group has the task now. It may be in a target from before a topic was deleted.
+pub fn has_task(g: &Group, t: &Partition) -> bool {
+    g.topics.get(&t.topic).is_some_and(|x| (0..x.partitions).contains(&t.partition))
 }
 
 /// Whether the member may still run one of these tasks in this role. It does if it sends no lists.

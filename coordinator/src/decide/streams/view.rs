@@ -1,8 +1,8 @@
 //! Responses to Streams members, and the description of their group.
 
 use super::{
-    Memory,
     endpoints::endpoints,
+    memory::Memory,
     topology::{self, TopicProblem},
 };
 use crate::{
@@ -16,8 +16,7 @@ use std::collections::BTreeSet;
 pub fn respond(
     g: &Group,
     m: &Member,
-    h: &ConsumerHeartbeat,
-    s: &StreamsHeartbeat,
+    h: &StreamsHeartbeat,
     had: Option<&Member>,
     memory: &mut Memory,
 ) -> StreamsView {
@@ -29,9 +28,9 @@ pub fn respond(
         known.as_ref().is_none_or(|known| tasks.is_subset(known))
     };
     let is_behind = h.epoch < m.epoch && had.is_some_and(|had| had.epoch != h.epoch)
-        || !knows_all(&s.active, &tasks.active)
-        || !knows_all(&s.standby, &tasks.standby);
-    let endpoint = |m: &Member| m.streams.as_ref().and_then(|s| s.metadata.endpoint.clone());
+        || !knows_all(&h.active, &tasks.active)
+        || !knows_all(&h.standby, &tasks.standby);
+    let endpoint = |m: &Member| m.as_streams().and_then(|s| s.metadata.endpoint.clone());
     let differs = |had: &Member| tasks_of(had) != tasks || endpoint(had) != endpoint(m);
     if endpoint(m).is_some() && had.is_none_or(differs) && !memory.is_new {
         memory.now.endpoint_epoch += 1;
@@ -45,7 +44,7 @@ pub fn respond(
         offset_interval_ms: config.offset_interval_ms,
         recovery_lag: config.recovery_lag,
         endpoint_epoch,
-        endpoints: (endpoint_epoch != s.endpoint_epoch).then(|| endpoints(g)),
+        endpoints: (endpoint_epoch != h.endpoint_epoch).then(|| endpoints(g)),
         description: None,
     }
 }
@@ -53,7 +52,7 @@ pub fn respond(
 fn tasks_of(m: &Member) -> Tasks {
     Tasks {
         active: m.assigned.keys().cloned().collect(),
-        standby: m.streams.as_ref().map(|s| s.standby.clone()).unwrap_or_default(),
+        standby: m.as_streams().map(|s| s.standby.clone()).unwrap_or_default(),
     }
 }
 
@@ -65,8 +64,8 @@ fn statuses(g: &Group, m: &Member, memory: &StreamsMemory) -> (Vec<StreamsStatus
     let mut add = |code: i8, detail: String, topics: BTreeSet<TopicName>| {
         all.push(StreamsStatus { code, detail, topics });
     };
-    let Some(s) = g.streams.as_deref() else { return (all, missing) };
-    let topology_epoch = m.streams.as_ref().map_or(0, |s| s.metadata.topology_epoch);
+    let Some(s) = g.as_streams() else { return (all, missing) };
+    let topology_epoch = m.as_streams().map_or(0, |s| s.metadata.topology_epoch);
     if topology_epoch < s.topology.epoch {
         let detail = format!(
             "the member has topology epoch {topology_epoch}, the group {}: start the newest version \
@@ -124,23 +123,23 @@ fn topic_status(s: &StreamsGroup) -> Option<(StreamsStatus, MissingTopics)> {
 
 /// Why the group of a Kafka Streams application has no tasks.
 pub fn problem(g: &Group) -> Option<String> {
-    let (status, _) = topic_status(g.streams.as_deref()?)?;
+    let (status, _) = topic_status(g.as_streams()?)?;
     Some(format!("the application waits for its topics: {}", status.detail))
 }
 
 /// The description for Kafka's tools.
 pub fn describe(draft: &Draft, group: &GroupId) -> Result<Response, GroupError> {
     let unknown = || GroupError::UnknownGroup { group: group.clone() };
-    let g = draft.group().filter(|g| g.streams.is_some()).ok_or_else(unknown)?;
-    let s = g.streams.as_deref().ok_or_else(unknown)?;
-    let memory = draft.context.timing.streams();
+    let g = draft.group().ok_or_else(unknown)?;
+    let s = g.as_streams().ok_or_else(unknown)?;
+    let memory = draft.context.streams;
     let member = |(id, m): (&MemberId, &Member)| StreamsMemberView {
         member: id.clone(),
         epoch: m.epoch,
         instance_id: m.instance_id.clone(),
         rack: m.rack.clone(),
         client: m.client.clone(),
-        metadata: m.streams.as_ref().map(|s| s.metadata.clone()).unwrap_or_default(),
+        metadata: m.as_streams().map(|s| s.metadata.clone()).unwrap_or_default(),
         offsets: memory.and_then(|x| x.offsets.get(id)).cloned().unwrap_or_default(),
         tasks: tasks_of(m),
         target: Tasks {
@@ -161,18 +160,11 @@ pub fn describe(draft: &Draft, group: &GroupId) -> Result<Response, GroupError> 
         members: g.members.iter().map(|(id, m)| member((id, m))).collect(),
     };
     let (status, missing) = topic_status(s).unzip();
-    Ok(Response::ConsumerGroupHeartbeat(ConsumerView {
-        member: MemberId::default(),
-        epoch: -1,
-        heartbeat_interval_ms: 0,
-        assignment: None,
-        streams: Some(Box::new(StreamsView {
-            statuses: status.into_iter().chain(memory.and_then(shutdown_status)).collect(),
-            missing: missing.unwrap_or_default(),
-            description: Some(Box::new(description)),
-            ..StreamsView::default()
-        })),
-    }))
+    Ok(Response::StreamsGroup(Box::new(StreamsGroupView {
+        description,
+        statuses: status.into_iter().chain(memory.and_then(shutdown_status)).collect(),
+        missing: missing.unwrap_or_default(),
+    })))
 }
 
 /// The topology with the numbers of partitions that its internal topics have.

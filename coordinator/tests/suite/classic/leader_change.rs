@@ -89,19 +89,13 @@ fn new_leader_removes_members_that_do_not_sync() {
 }
 
 fn due(w: &ShardHarness) -> Vec<&'static str> {
-    let kind = |c: TimerCommand| {
-        if let TimerCommand::Classic(d) = c {
-            Some(match d {
-                ClassicTimer::Session { .. } => "session",
-                ClassicTimer::Join => "join",
-                ClassicTimer::Sync => "sync",
-                ClassicTimer::MemberJoin { .. } => "join of",
-                ClassicTimer::MemberSync { .. } => "sync of",
-                ClassicTimer::FirstTarget => "first target",
-            })
-        } else {
-            None
-        }
+    let kind = |timer: Timer| match timer {
+        Timer::ExpireClassicSession { .. } => Some("session"),
+        Timer::EndJoinPhase => Some("join"),
+        Timer::EndSyncPhase => Some("sync"),
+        Timer::ExpireMemberJoin { .. } => Some("join of"),
+        Timer::ExpireMemberSync { .. } => Some("sync of"),
+        _ => None,
     };
     timers(&w.shard).into_iter().filter_map(|(_, c)| kind(c)).collect()
 }

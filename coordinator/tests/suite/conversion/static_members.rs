@@ -93,14 +93,14 @@ fn administrator_removes_static_members_of_both_protocols() {
         rejoin(&mut w, &mut a);
         rejoin(&mut w, &mut a);
         heartbeat(&mut w, &mut m);
-        let had = w.member("m").holdings().count();
+        let had = w.member("m").grants().count();
         assert!(had > 0);
         assert_eq!(
             results(w.request(leave("m"))),
             [Err(ClassicCode::UnknownMemberId)],
             "a consumer member cannot leave by the classic protocol"
         );
-        assert_eq!(w.member("m").holdings().count(), had);
+        assert_eq!(w.member("m").grants().count(), had);
         assert_eq!(results(w.request(leave(""))), [Ok(())]);
         assert_eq!(
             (w.group().holds.len(), w.group().classic.is_some()),

@@ -11,7 +11,7 @@ fn partitions_of_a_recreated_topic_wait_for_the_classic_owner() {
     w.declare("t", 4);
     consumer_heartbeat(&mut w, "m", 2, Some(&[]));
     a.joined(w.request(a.join()));
-    let holds = |w: &ShardHarness, id: &MemberId| member(w, id).holdings().count();
+    let holds = |w: &ShardHarness, id: &MemberId| member(w, id).grants().count();
     assert_eq!((holds(&w, &a.id), holds(&w, &"m".into())), (4, 0), "{:#?}", w.group());
 }
 

@@ -3,9 +3,9 @@
 use super::{Heartbeats, locked};
 use baton_coordinator::types::{
     ids::{GroupId, MemberId, Millis},
-    state::Group,
+    state::{Group, GroupKind},
 };
-use baton_node::Hold;
+use baton_node::LongPoll;
 use std::time::Instant;
 
 /// Just below the default interval of all clients, which the protocol does not tell. This also
@@ -17,14 +17,14 @@ const STREAMS_STRATEGY: &str = "stream";
 /// The session timeout of a classic member that sends LeaveGroup when it closes. Static members and
 /// Kafka Streams send nothing, and Java's `close` waits for the open heartbeat.
 pub fn session_if_it_leaves(group: &Group, member: &MemberId) -> Option<Millis> {
-    let (instance_id, strategies, session_ms) = match &group.classic {
-        Some(classic) => {
+    let (instance_id, strategies, session_ms) = match group.kind() {
+        GroupKind::Classic(classic) => {
             let m = classic.members.get(member)?;
             (&m.instance_id, &m.protocols, m.session_timeout_ms)
         }
-        None => {
+        GroupKind::Consumer | GroupKind::Streams(_) => {
             let m = group.members.get(member)?;
-            let classic = m.classic.as_ref()?;
+            let classic = m.as_classic()?;
             (&m.instance_id, &classic.protocols, classic.session_timeout_ms)
         }
     };
@@ -40,7 +40,7 @@ impl Heartbeats {
         member: &(GroupId, MemberId),
         session_ms: Millis,
         now: Instant,
-    ) -> Option<Hold> {
+    ) -> Option<LongPoll> {
         let answered = *locked(&self.members).get(member)?;
         let left_ms = (session_ms * 2 / 3).saturating_sub((now - answered).as_millis() as Millis);
         self.hold(HOLD_MS.min(left_ms), now)

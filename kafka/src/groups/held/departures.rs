@@ -5,7 +5,7 @@
 
 use super::locked;
 use baton_coordinator::types::ids::GroupId;
-use baton_node::Hold;
+use baton_node::LongPoll;
 use std::{
     collections::BTreeMap,
     sync::Mutex,
@@ -22,7 +22,7 @@ pub struct Departures(Mutex<BTreeMap<GroupId, Instant>>);
 
 impl Departures {
     /// Delays the refusal of a heartbeat, as long as it may be held.
-    pub async fn wait_for_turn(&self, group: &str, arrived: Instant, mut hold: Hold) {
+    pub async fn wait_for_turn(&self, group: &str, arrived: Instant, mut hold: LongPoll) {
         let latest = arrived + Duration::from_millis(hold.for_ms);
         let wait = self.take_turn(group, Instant::now(), latest);
         if !wait.is_zero() {
@@ -51,7 +51,7 @@ mod tests {
         let (departures, now) = (Departures::default(), Instant::now());
         locked(&departures.0).insert("large".into(), now + Duration::from_secs(3_600));
         let (interrupted, is_over) = tokio::sync::watch::channel(false);
-        let hold = Hold { for_ms: 3_600_000, is_over };
+        let hold = LongPoll { for_ms: 3_600_000, is_over };
         let mut waiting = Box::pin(departures.wait_for_turn("large", now, hold));
         assert!(timeout(Duration::from_millis(20), &mut waiting).await.is_err());
         interrupted.send_replace(true);

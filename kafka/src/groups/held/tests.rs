@@ -4,7 +4,7 @@ fn ago(ms: u64) -> Instant {
     Instant::now() - Duration::from_millis(ms)
 }
 
-fn for_ms(hold: Option<Hold>) -> Option<Millis> {
+fn for_ms(hold: Option<LongPoll>) -> Option<Millis> {
     hold.map(|hold| hold.for_ms)
 }
 

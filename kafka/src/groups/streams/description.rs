@@ -16,8 +16,8 @@ use crate::{
     groups::member_ids::client_instance,
 };
 use baton_coordinator::{
+    assign::tasks::ASSIGNOR,
     command::{StreamsDescription, StreamsMemberView, Tasks},
-    decide::streams::ASSIGNOR,
     types::{ids::*, streams::*},
 };
 use std::collections::{BTreeMap, BTreeSet};

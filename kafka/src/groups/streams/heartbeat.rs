@@ -16,7 +16,7 @@ use crate::codec::messages::{
 };
 use crate::groups::service::shortened;
 use baton_coordinator::{
-    command::{ConsumerHeartbeat, ConsumerView, EndpointView, StreamsHeartbeat, kafka_errors::*},
+    command::{ConsumerView, EndpointView, StreamsHeartbeat, kafka_errors::*},
     types::{ids::*, state::ClientInfo, streams::*},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +26,7 @@ pub fn command(
     caller: &Caller,
     member: MemberId,
     h: Heartbeat,
-) -> Result<ConsumerHeartbeat, Refused> {
+) -> Result<StreamsHeartbeat, Refused> {
     let tasks = |lists: Option<Vec<RequestedTasks>>| {
         let task = |t: RequestedTasks| {
             let topic = subtopology_topic(&t.subtopology_id);
@@ -42,8 +42,14 @@ pub fn command(
         };
         all.map(|all| all.into_iter().map(offset).collect())
     };
-    let streams = StreamsHeartbeat {
-        describes: false,
+    Ok(StreamsHeartbeat {
+        version: caller.version,
+        member,
+        epoch: h.member_epoch,
+        instance_id: caller.instance(h.instance_id),
+        rack: h.rack_id.as_deref().map(shortened),
+        rebalance_timeout_ms: h.rebalance_timeout_ms,
+        client: ClientInfo { id: caller.client_id.clone(), host: caller.host.clone() },
         topology: h.topology.map(topology).transpose()?,
         active: tasks(h.active_tasks),
         standby: tasks(h.standby_tasks),
@@ -55,18 +61,6 @@ pub fn command(
         end_offsets: offsets(h.task_end_offsets),
         endpoint_epoch: h.endpoint_information_epoch,
         shutdown: h.shutdown_application,
-    };
-    Ok(ConsumerHeartbeat {
-        version: caller.version,
-        made_id: member.clone(),
-        member,
-        epoch: h.member_epoch,
-        instance_id: caller.instance(h.instance_id),
-        rack: h.rack_id.as_deref().map(shortened),
-        rebalance_timeout_ms: h.rebalance_timeout_ms,
-        client: ClientInfo { id: caller.client_id.clone(), host: caller.host.clone() },
-        streams: Some(Box::new(streams)),
-        ..ConsumerHeartbeat::default()
     })
 }
 

@@ -7,16 +7,21 @@ impl TraceReplay {
     /// Replaces Baton's target by Kafka's where a bug of Kafka leads to another one.
     pub(super) fn replace_target(&mut self, entry: &mut LogEntry) -> Result<(), String> {
         let group = GroupId::from("g");
-        let before = self.shard.state().groups.get(&group);
+        let before = self.harness.shard.state().groups.get(&group);
         let Some(batch) = entry.batches.iter_mut().find(|b| b.group == group) else {
             return Ok(());
         };
         if batch.records.iter().any(|r| matches!(r, Record::Target { .. })) {
-            self.computed_at = Some(self.now);
+            self.computed_at = Some(self.harness.now.mono_ms);
             self.computed += 1;
         }
         if !self.reads_topics_again
-            && self.kind.retarget(before, &self.meta, &self.default_assignor, &mut batch.records)?
+            && self.kind.retarget(
+                before,
+                &self.harness.metadata,
+                &self.default_assignor,
+                &mut batch.records,
+            )?
         {
             self.rules.explained_by(kafka_bugs::KIND_BEFORE);
             // Partitions assigned from Baton's target in the same step were assigned too early.
@@ -40,14 +45,18 @@ impl TraceReplay {
         {
             self.rules.explained_by(kafka_bugs::RENAMED_INSTANCE);
         }
-        if conversion_differences::remove_unknown_topics(&self.meta, &mut batch.records)
-            || conversion_differences::replace_downgrade(before, &self.meta, &mut batch.records)?
+        if conversion_differences::remove_unknown_topics(&self.harness.metadata, &mut batch.records)
+            || conversion_differences::replace_downgrade(
+                before,
+                &self.harness.metadata,
+                &mut batch.records,
+            )?
         {
             self.rules.explained_by(conversion_differences::KEPT_AT_CONVERSION);
         }
         if let Some(joiner) = conversion_differences::remove_assignment_of_free_partitions(
             before,
-            &self.meta,
+            &self.harness.metadata,
             &mut batch.records,
         )? {
             self.rules.explained_by(conversion_differences::KEPT_AT_CONVERSION);
@@ -71,7 +80,7 @@ impl TraceReplay {
     /// The response to the heartbeat of this step. Responses to waiting joins and syncs may follow
     /// it.
     fn heartbeat_response(&mut self) -> Option<&mut ConsumerView> {
-        self.responses.iter_mut().rev().find_map(|(_, a)| {
+        self.harness.responses.iter_mut().rev().find_map(|(_, a)| {
             if let Ok(Response::ConsumerGroupHeartbeat(v)) = a { Some(v) } else { None }
         })
     }
@@ -86,7 +95,7 @@ impl TraceReplay {
     fn inject(&mut self, records: Vec<Record>) -> Result<(), String> {
         let Some(g) = self.group() else { return Ok(()) };
         let batch = Batch { group: "g".into(), base_revision: g.revision, records };
-        let state = self.shard.state();
+        let state = self.harness.shard.state();
         let entry = LogEntry {
             node: 0,
             term: 0,
@@ -95,7 +104,7 @@ impl TraceReplay {
             batches: vec![batch],
         };
         self.kind.follow(Some(&g), &entry.batches[0].records)?;
-        self.shard.replay(&entry);
+        self.harness.shard.replay(&entry);
         self.run_actions();
         Ok(())
     }
@@ -162,7 +171,7 @@ impl TraceReplay {
             self.inject(vec![target])?;
             if let Some(at) = self.computed_at.filter(|_| self.interval_ms > 0) {
                 self.interval_extended = true;
-                self.set_assignment_interval(self.now + self.interval_ms - at);
+                self.set_assignment_interval(self.harness.now.mono_ms + self.interval_ms - at);
             }
         }
         Ok(())
@@ -243,12 +252,12 @@ impl TraceReplay {
             && let Some(at) = self.computed_at
         {
             self.interval_extended = true;
-            self.set_assignment_interval(self.now + self.interval_ms - at);
+            self.set_assignment_interval(self.harness.now.mono_ms + self.interval_ms - at);
             self.rules.explained_by(super::super::rules::EMPTY_TARGET_EPOCH);
         }
         let accepted =
             |r: &Result<Response, GroupError>| matches!(r, Ok(Response::ConsumerGroupHeartbeat(_)));
-        if !self.responses.last().is_some_and(|(_, r)| accepted(r))
+        if !self.harness.responses.last().is_some_and(|(_, r)| accepted(r))
             || !self.instances.has_no_target(before, &id, step)
         {
             return Ok(());
@@ -279,20 +288,21 @@ impl TraceReplay {
     }
     /// Sets the assignment interval, also to values that a user cannot set.
     pub(super) fn set_assignment_interval(&mut self, interval_ms: u64) {
-        self.meta
+        self.harness
+            .metadata
             .group_configs
             .entry("g".into())
             .or_default()
             .insert(Setting::AssignmentInterval, interval_ms);
-        self.meta.revision += 1;
-        let image = Arc::new(self.meta.clone());
+        self.harness.metadata.revision += 1;
+        let image = Arc::new(self.harness.metadata.clone());
         // The topics are the same. The shard ignores results from older metadata than the group's.
-        for job in &mut self.run_jobs {
+        for job in &mut self.harness.jobs {
             if let Task::Resolve { image: resolved_on, .. } = &mut job.task {
                 *resolved_on = image.clone();
             }
         }
-        self.shard.update_metadata(image, self.clock());
+        self.harness.shard.update_metadata(image, self.harness.now);
         self.run_actions();
     }
     /// Kafka's error for a request under a former instance id.
@@ -331,7 +341,7 @@ impl TraceReplay {
             let Some(m) = g.members.get(&id).filter(|m| m.pending.is_empty()) else { continue };
             let removed = Record::Removed {
                 member: id,
-                freed: m.holdings().map(|(p, ..)| p.clone()).collect(),
+                freed: m.grants().map(|(p, ..)| p.clone()).collect(),
                 held: Vec::new(),
                 fence: false,
             };
@@ -342,14 +352,17 @@ impl TraceReplay {
                     .filter(|r| g.members_with_regex(r) == 1 && g.regexes.contains_key(r))
                     .map(|regex| Record::Regex { regex, resolved: None }),
             );
-            records.push(Record::Epoch { epoch: g.epoch + 1, time_ms: self.shard.state().time_ms });
+            records.push(Record::Epoch {
+                epoch: g.epoch + 1,
+                time_ms: self.harness.shard.state().time_ms,
+            });
             self.inject(records)?;
             let wanted = self.group().map(|g| g.subscribed_topics()).unwrap_or_default();
             let topics = wanted
                 .into_iter()
-                .filter_map(|t| self.meta.topics.get(&t).map(|f| (t.clone(), *f)))
+                .filter_map(|t| self.harness.metadata.topics.get(&t).map(|f| (t.clone(), *f)))
                 .collect();
-            let revision = self.meta.revision;
+            let revision = self.harness.metadata.revision;
             self.inject(vec![Record::Topics { revision, topics, streams: None }])?;
             self.fired.push(f.clone());
         }

@@ -1,6 +1,7 @@
 //! Runs the steps of a trace and compares their results.
 
 use super::*;
+use baton_coordinator::command::classic::ClassicCode;
 
 impl TraceReplay {
     /// Runs one step and compares the results. The error names the first difference.
@@ -57,13 +58,13 @@ impl TraceReplay {
             let g = GroupId::from("g");
             self.returns_to_unassigned = step.res.as_ref().is_some_and(|r| r["err"] == "NONE")
                 && liveness_bugs::returns_to_unassigned_partitions(
-                    self.shard.group(&g),
-                    &self.meta,
+                    self.harness.shard.group(&g),
+                    &self.harness.metadata,
                     &instance.into(),
                 );
             self.follows_unused_id |= liveness_bugs::replaces_unsynced_member(
-                self.shard.group(&g),
-                self.shard.classic_volatile_state(&g),
+                self.harness.shard.group(&g),
+                self.harness.shard.classic_volatile_state(&g),
                 &instance.into(),
             );
         }
@@ -136,14 +137,14 @@ impl TraceReplay {
         refused: Option<Value>,
     ) -> Result<(Option<Value>, Vec<Value>), String> {
         let (mut response, mut done) = (refused, Vec::new());
-        for (ticket, result) in std::mem::take(&mut self.responses) {
-            let (sent, op) = self.held.remove(&ticket).ok_or("a request got two responses")?;
+        for (ticket, result) in std::mem::take(&mut self.harness.responses) {
+            let (sent, op) = self.waiting.remove(&ticket).ok_or("a request got two responses")?;
             // Kafka forgets the waiting sync of a member that leaves. Baton responds to it.
             let forgotten = sent != i
                 && op == "sync"
                 && matches!(
                     result,
-                    Err(GroupError::Classic { code: c::ClassicCode::UnknownMemberId, .. })
+                    Err(GroupError::Classic { code: ClassicCode::UnknownMemberId, .. })
                 );
             if let (true, Some(id), Some(symbol)) = (
                 sent == i,
@@ -240,7 +241,7 @@ impl TraceReplay {
             "join" if accepted => self.rules.join(kafka, &member_of(step)),
             "sync" => self.rules.sync(kafka, &member_of(step)),
             "commit" => {
-                let topics = &self.meta.topics;
+                let topics = &self.harness.metadata.topics;
                 let exists = topics
                     .get(&TopicName::from(topic))
                     .is_some_and(|t| (0..i64::from(t.partitions)).contains(&p));

@@ -1,0 +1,90 @@
+//! Pauses of rebalancing, for example during a deployment.
+//!
+//! During a pause a group gets no new target. A member that joins takes the place of one that left:
+//! its own, or else another one with the same topics. All other partitions stay where they are. A
+//! pause only delays targets, so it affects no rule about ownership.
+
+use crate::{
+    command::*,
+    decide::{errors::*, target::update_target},
+    draft::Draft,
+    records::Record,
+    types::{
+        encoding::FeatureLevel,
+        ids::*,
+        pause::{PAUSE_MAX_MS, Pause},
+        state::{Group, GroupKind},
+    },
+};
+
+pub fn pause(draft: &mut Draft, group: &GroupId, for_ms: u64) -> Result<Response, GroupError> {
+    if !(1..=PAUSE_MAX_MS).contains(&for_ms) {
+        // The command line of Baton 0.2 parses this sentence.
+        return invalid("for_ms", format!("{for_ms} is not in 1 to {PAUSE_MAX_MS}"));
+    }
+    let g = require_consumer_group(draft, group, "its rebalances cannot be paused")?;
+    if g.members.is_empty() && g.pause.is_none() {
+        return Err(GroupError::EmptyGroup { group: group.clone() });
+    }
+    let until_ms = draft.context.wall_us / 1_000 + for_ms;
+    draft.add_record(Record::Paused(Pause { until_ms, length_ms: for_ms }));
+    let seconds = for_ms.div_ceil(1_000);
+    let cause = format!("{} paused rebalancing for {seconds} s", draft.administrator());
+    draft.add_history("paused", cause, None, Vec::new());
+    Ok(Response::Paused { remaining_ms: for_ms })
+}
+
+pub fn resume(draft: &mut Draft, group: &GroupId) -> Result<Response, GroupError> {
+    if require_group(draft, group)?.pause.is_some() {
+        let cause = format!("{} resumed rebalancing", draft.administrator());
+        end_pause(draft, cause);
+    }
+    Ok(Response::Paused { remaining_ms: 0 })
+}
+
+/// The time of the pause that ends at `until_ms` has passed.
+pub fn expire_pause(draft: &mut Draft, until_ms: u64) {
+    if draft.group().and_then(|g| g.pause).is_some_and(|p| p.until_ms == until_ms) {
+        end_pause(draft, "the time of the pause has passed".into());
+    }
+}
+
+/// One rebalance follows for all changes during the pause.
+fn end_pause(draft: &mut Draft, cause: String) {
+    draft.add_record(Record::Resumed);
+    draft.add_history("resumed", cause, None, Vec::new());
+    update_target(draft);
+}
+
+/// Refuses a request that needs a new target now.
+pub fn require_no_pause(draft: &Draft, g: &Group) -> Result<(), GroupError> {
+    let remaining_ms = |p: Pause| p.remaining_ms(draft.context.wall_us / 1_000);
+    match g.pause.map(remaining_ms) {
+        Some(remaining_ms) => Err(GroupError::RebalancingPaused { remaining_ms }),
+        None => Ok(()),
+    }
+}
+
+/// The drafted group, if the coordinator computes its assignment. `consequence` says what is
+/// impossible otherwise.
+pub fn require_consumer_group<'a>(
+    draft: &'a Draft,
+    group: &GroupId,
+    consequence: &str,
+) -> Result<&'a Group, GroupError> {
+    let g = require_group(draft, group)?;
+    match g.kind() {
+        GroupKind::Classic(_) => {
+            Err(GroupError::ClassicGroup { group: group.clone(), consequence: consequence.into() })
+        }
+        GroupKind::Streams(_) => invalid(
+            "group",
+            "it belongs to a Kafka Streams application, which this request does not support",
+        ),
+        // Nodes of feature level 1 cannot read the records.
+        GroupKind::Consumer if draft.context.metadata.feature_level < FeatureLevel(2) => {
+            Err(GroupError::UpgradeIncomplete)
+        }
+        GroupKind::Consumer => Ok(g),
+    }
+}

@@ -1,0 +1,181 @@
+//! Plans: runs the assignor on a changed copy of a group. Read-only.
+
+use super::drain::select_members;
+use crate::{
+    assign::{
+        AssignmentInput, Targets,
+        tasks::{ASSIGNOR, next_tasks},
+        try_assignor,
+    },
+    command::*,
+    decide::topics::topic_metadata,
+    footprint,
+    types::{
+        ids::*,
+        state::{Group, GroupKind},
+        streams::StreamsGroup,
+        topics::{Metadata, PARTITIONS_MAX, TopicMetadata},
+    },
+};
+use std::collections::BTreeMap;
+
+/// Compares the current owners with the target that the group would get after the changes.
+pub fn plan(
+    group: &GroupId,
+    g: &Group,
+    default_assignor: &str,
+    image: &Metadata,
+    changes: &PlanChanges,
+    partitions_max: u64,
+) -> Result<PlanView, GroupError> {
+    let application = match g.kind() {
+        GroupKind::Consumer => None,
+        GroupKind::Streams(s) => Some(s),
+        GroupKind::Classic(_) => {
+            let consequence = "the next assignment cannot be known".into();
+            return Err(GroupError::ClassicGroup { group: group.clone(), consequence });
+        }
+    };
+    if g.members.is_empty() {
+        return Err(GroupError::EmptyGroup { group: group.clone() });
+    }
+    if image.revision < g.metadata_revision {
+        return Err(GroupError::Loading { have: image.revision, need: g.metadata_revision });
+    }
+    let check_size = |topics: &BTreeMap<TopicName, TopicMetadata>| {
+        let max = partitions_max.max(footprint::partitions(g));
+        let fits = topics.values().map(|t| t.partitions as u64).sum::<u64>() <= max;
+        let limit = "partitions of a plan".into();
+        if fits { Ok(()) } else { Err(GroupError::LimitReached { limit, max }) }
+    };
+    if let Some(s) = application {
+        check_size(&g.topics)?;
+        return plan_tasks(g, s, changes);
+    }
+    let topics = planned_topics(g, image, changes)?;
+    check_size(&topics)?;
+    let mut planned = without_members(g, changes)?;
+    let subscribed = planned.subscribed_topics();
+    planned.topics = topics.clone();
+    planned.topics.retain(|t, _| subscribed.contains(t));
+    planned.config = image.config_of(group);
+    let assignor =
+        changes.assignor.as_deref().unwrap_or_else(|| planned.assignor(default_assignor));
+    let (target, inputs) = if planned.members.is_empty() {
+        Default::default()
+    } else {
+        let input = AssignmentInput::of(&planned, &planned.topics, image);
+        try_assignor(assignor, &input).map_err(|reason| GroupError::Unavailable { reason })?
+    };
+    let all = topics.iter().flat_map(|(t, x)| (0..x.partitions).map(|p| (t.clone(), p)));
+    let (moves, members) = compare(g, &target, all.map(|(t, p)| Partition::new(t, p)));
+    Ok(PlanView {
+        assignor: assignor.into(),
+        partitions: topics.values().map(|t| t.partitions as u64).sum(),
+        moves,
+        members,
+        moves_left: inputs.moves_left,
+    })
+}
+
+/// The plan for a Kafka Streams application. Its assignor and its topics cannot change.
+fn plan_tasks(g: &Group, s: &StreamsGroup, changes: &PlanChanges) -> Result<PlanView, GroupError> {
+    for (field, is_set) in
+        [("partitions", !changes.partitions.is_empty()), ("assignor", changes.assignor.is_some())]
+    {
+        if is_set {
+            let detail = "it cannot be planned for a Kafka Streams application".into();
+            return Err(GroupError::Invalid { field: field.into(), detail });
+        }
+    }
+    let planned = without_members(g, changes)?;
+    let target = match planned.members.is_empty() {
+        true => Targets::new(),
+        false => next_tasks(&planned, s, None)
+            .into_iter()
+            .map(|(id, (active, _))| (id, active.into_iter().collect()))
+            .collect(),
+    };
+    let all = g.topics.iter().flat_map(|(t, x)| (0..x.partitions).map(|p| (t.clone(), p)));
+    let (moves, members) = compare(g, &target, all.map(|(t, p)| Partition::new(t, p)));
+    Ok(PlanView {
+        assignor: ASSIGNOR.into(),
+        partitions: g.topics.values().map(|t| t.partitions as u64).sum(),
+        moves,
+        members,
+        moves_left: false,
+    })
+}
+
+/// Compares the owners of these partitions with a target.
+fn compare(
+    g: &Group,
+    target: &Targets,
+    partitions: impl Iterator<Item = Partition>,
+) -> (Vec<Moved>, Vec<PlannedMember>) {
+    let mut next: BTreeMap<&Partition, &MemberId> =
+        target.iter().flat_map(|(m, set)| set.iter().map(move |p| (p, m))).collect();
+    let mut counts: BTreeMap<&MemberId, (u64, u64)> =
+        g.members.keys().map(|m| (m, (0, 0))).collect();
+    let mut moves = Vec::new();
+    for partition in partitions {
+        let (from, to) = (g.owners.get(&partition).map(|o| &o.member), next.remove(&partition));
+        if let Some((before, _)) = from.and_then(|m| counts.get_mut(m)) {
+            *before += 1;
+        }
+        if let Some((_, after)) = to.and_then(|m| counts.get_mut(m)) {
+            *after += 1;
+        }
+        if from != to {
+            moves.push(Moved { partition, from: from.cloned(), to: to.cloned() });
+        }
+    }
+    let members = counts
+        .into_iter()
+        .map(|(m, (before, after))| PlannedMember { member: m.clone(), before, after })
+        .collect();
+    (moves, members)
+}
+
+/// The subscribed topics with the planned numbers of partitions. A topic that does not exist yet
+/// can be planned too.
+fn planned_topics(
+    g: &Group,
+    image: &Metadata,
+    changes: &PlanChanges,
+) -> Result<BTreeMap<TopicName, TopicMetadata>, GroupError> {
+    let subscribed = g.subscribed_topics();
+    let mut topics = topic_metadata(image, &subscribed);
+    for (topic, partitions) in &changes.partitions {
+        let invalid = |detail: String| GroupError::Invalid { field: "partitions".into(), detail };
+        if !subscribed.contains(topic) {
+            return Err(invalid(format!("no member of the group subscribes to topic {topic}")));
+        }
+        let planned = topics.entry(topic.clone()).or_insert(TopicMetadata { id: 0, partitions: 1 });
+        if !(planned.partitions..=PARTITIONS_MAX).contains(partitions) {
+            return Err(invalid(format!(
+                "topic {topic} can have {} to {PARTITIONS_MAX} partitions, not {partitions}",
+                planned.partitions
+            )));
+        }
+        planned.partitions = *partitions;
+    }
+    Ok(topics)
+}
+
+/// A copy of the group without the members that are gone.
+fn without_members(g: &Group, changes: &PlanChanges) -> Result<Group, GroupError> {
+    let gone = select_members(g, &changes.without, ("without_racks", &changes.without_racks))?;
+    let mut planned = g.clone();
+    for id in &gone {
+        planned.members.remove(id);
+        planned.target.remove(id);
+    }
+    planned.regex_subscribers.clear();
+    for regex in planned.members.values().filter_map(|m| m.regex.as_ref()) {
+        *planned.regex_subscribers.entry(regex.clone()).or_default() += 1;
+    }
+    let Group { regexes, regex_subscribers, .. } = &mut planned;
+    regexes.retain(|r, _| regex_subscribers.contains_key(r));
+    Ok(planned)
+}

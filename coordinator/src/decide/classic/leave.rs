@@ -1,0 +1,61 @@
+//! LeaveGroup: removes several members, by member id or by instance id, with one rebalance.
+
+use super::{generation::validate_member, rebalance, volatile_state::*};
+use crate::{
+    command::{Ticket, classic::*},
+    timer::Timer,
+    types::{classic::ClassicPhase, history::list_members, ids::*},
+};
+
+pub fn leave(t: &mut Transition, ticket: Ticket, leavers: &[Leaver]) {
+    if t.draft.group().is_none_or(crate::types::state::Group::is_blank) {
+        return t.refuse(ticket, ClassicCode::UnknownMemberId, None);
+    }
+    let mut left = Vec::new();
+    let results: Vec<(Leaver, Result<(), ClassicCode>)> =
+        leavers.iter().map(|l| (l.clone(), leave_member(t, l, &mut left))).collect();
+    if !left.is_empty() {
+        let why = leavers.iter().find_map(|l| l.reason.as_deref()).filter(|r| !r.is_empty());
+        let reason = format!(
+            "{} left{}",
+            list_members(&left),
+            why.map(|r| format!(" ({r})")).unwrap_or_default()
+        );
+        t.add_history("left", reason.clone(), left.first().filter(|_| left.len() == 1));
+        match t.phase() {
+            ClassicPhase::Stable | ClassicPhase::Completing => {
+                rebalance::prepare_rebalance(t, reason)
+            }
+            ClassicPhase::Preparing => rebalance::end_if_complete(t),
+            ClassicPhase::Empty => {}
+        }
+    }
+    t.reply(ticket, ClassicResponse::Left(results));
+}
+
+/// Removes one member and adds its id to `left`.
+fn leave_member(
+    t: &mut Transition,
+    l: &Leaver,
+    left: &mut Vec<MemberId>,
+) -> Result<(), ClassicCode> {
+    if t.volatile.pending_joins.remove(&l.member).is_some() {
+        t.cancel(Timer::ExpireClassicSession { member: l.member.clone() });
+        return Ok(());
+    }
+    let c = t.classic().ok_or(ClassicCode::UnknownMemberId)?;
+    let id = if l.member.as_str().is_empty() {
+        // An administrator removes the member with this instance id.
+        l.instance_id
+            .as_ref()
+            .and_then(|i| c.static_members.get(i))
+            .cloned()
+            .ok_or(ClassicCode::UnknownMemberId)?
+    } else {
+        validate_member(c, &l.member, l.instance_id.as_ref())?;
+        l.member.clone()
+    };
+    rebalance::remove(t, &id, ClassicCode::UnknownMemberId);
+    left.push(id);
+    Ok(())
+}

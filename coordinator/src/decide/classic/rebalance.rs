@@ -1,0 +1,228 @@
+//! The join phase and the sync phase. Each ends when all members are there, or at its time limit.
+
+use super::{generation::*, volatile_state::*};
+use crate::{
+    command::{GroupError, Response, Ticket, classic::*},
+    records::ClassicRecord,
+    timer::Timer,
+    types::{
+        classic::*,
+        history::{self, list_members},
+        ids::*,
+    },
+};
+
+/// Starts a join phase, or ends the current one if all members have joined.
+pub fn prepare_or_complete_join(t: &mut Transition, reason: String) {
+    match t.phase() {
+        ClassicPhase::Preparing => end_if_complete(t),
+        ClassicPhase::Empty | ClassicPhase::Completing | ClassicPhase::Stable => {
+            prepare_rebalance(t, reason)
+        }
+    }
+}
+
+/// An administrator asks for a rebalance. A join phase that runs already is the rebalance.
+pub fn requested(t: &mut Transition, ticket: Ticket) {
+    let Some(c) = t.classic().filter(|c| !c.members.is_empty()) else {
+        let error = GroupError::EmptyGroup { group: t.group.clone() };
+        return t.respond(ticket, Err(error));
+    };
+    let response = Response::RebalanceStarted { epoch: c.generation };
+    if c.phase != ClassicPhase::Preparing {
+        let cause = t.draft.rebalance_request();
+        prepare_rebalance(t, cause);
+    }
+    t.respond(ticket, Ok(response));
+}
+
+/// Ends the join phase if all members have joined. A first join phase also lasts for its delay,
+/// unless the number of its members is known.
+pub fn end_if_complete(t: &mut Transition) {
+    let waits = match (t.volatile.initial, t.volatile.expected) {
+        (None, _) => false,
+        (Some(_), Some(expected)) => t.volatile.joining.len() < expected,
+        (Some(_), None) => true,
+    };
+    if t.phase() == ClassicPhase::Preparing && !waits && t.all_joined() {
+        end_join_phase(t);
+    }
+}
+
+/// Starts a join phase. Members that wait for the assignment of the previous generation must join
+/// again.
+pub fn prepare_rebalance(t: &mut Transition, reason: String) {
+    let initial = t.phase() == ClassicPhase::Empty;
+    let syncing_members = std::mem::take(&mut t.volatile.syncing);
+    for (id, ticket) in syncing_members {
+        t.refuse(ticket, ClassicCode::RebalanceInProgress, None);
+        t.restart_session(&id);
+    }
+    t.volatile.pending_sync.clear();
+    t.volatile.returned = None;
+    t.cancel(Timer::EndSyncPhase);
+    t.add_record(ClassicRecord::Preparing);
+    t.add_history("rebalance", reason, None);
+    let timeout = t.classic().map_or(0, ClassicGroup::rebalance_timeout_ms);
+    t.volatile.initial = None;
+    if initial {
+        // The group is new. The delay gives all members of a deployment time to join, so that they
+        // need only one rebalance.
+        let delay_ms = t.draft.context.limits.classic.initial_rebalance_delay_ms;
+        t.volatile.initial =
+            Some(Initial { delay_ms, remaining_ms: timeout.saturating_sub(delay_ms) });
+        t.arm(Timer::EndJoinPhase, delay_ms);
+    } else if !t.all_joined() {
+        t.arm(Timer::EndJoinPhase, timeout);
+    }
+    end_if_complete(t);
+}
+
+/// The time limit of the join phase has passed. A first join phase is extended while members join,
+/// up to the rebalance timeout.
+pub fn join_phase_timed_out(t: &mut Transition) {
+    if t.phase() != ClassicPhase::Preparing {
+        return;
+    }
+    if let Some(i) = t.volatile.initial
+        && t.volatile.extend
+        && i.remaining_ms > 0
+    {
+        let delay_ms =
+            t.draft.context.limits.classic.initial_rebalance_delay_ms.min(i.remaining_ms);
+        t.volatile.extend = false;
+        t.volatile.initial =
+            Some(Initial { delay_ms, remaining_ms: i.remaining_ms.saturating_sub(i.delay_ms) });
+        return t.arm(Timer::EndJoinPhase, delay_ms);
+    }
+    end_join_phase(t);
+}
+
+/// Ends the join phase. Dynamic members that have not joined are removed, static ones stay. The
+/// members form the next generation.
+pub fn end_join_phase(t: &mut Transition) {
+    t.cancel(Timer::EndJoinPhase);
+    let Some(c) = t.classic() else { return };
+    let late: Vec<MemberId> = c
+        .members
+        .iter()
+        .filter(|(id, m)| m.instance_id.is_none() && !t.volatile.joining.contains_key(*id))
+        .map(|(id, _)| id.clone())
+        .collect();
+    remove_late(t, &late, "join again");
+    let Some(c) = t.classic() else { return };
+    let timeout = c.rebalance_timeout_ms();
+    // The assigning member must have joined.
+    let here = |id: &&MemberId| t.volatile.joining.contains_key(*id);
+    let assigning_member =
+        c.assigning_member.as_ref().filter(here).or_else(|| c.members.keys().find(here)).cloned();
+    if assigning_member.is_none() && !c.members.is_empty() {
+        // All members are static and none has joined. The phase continues until their sessions
+        // expire.
+        if let Some(i) = &mut t.volatile.initial {
+            i.remaining_ms = 0;
+        }
+        return t.arm(Timer::EndJoinPhase, timeout);
+    }
+    let generation = c.generation + 1;
+    let protocol = c.elect_protocol();
+    let members = c.members.len();
+    let cause = match &protocol {
+        Some(p) => format!("generation {generation} has {members} members and the strategy {p}"),
+        None => format!("generation {generation} has no members"),
+    };
+    let time_ms = t.draft.context.time_ms;
+    t.add_record(ClassicRecord::Generation { generation, time_ms, protocol, assigning_member });
+    t.add_history("generation", cause, None);
+    t.volatile.pending_sync.clear();
+    (t.volatile.initial, t.volatile.expected) = (None, None);
+    begin_sync_phase(t, timeout);
+}
+
+/// Sends the generation to all waiting members. The assigning member also receives the list of
+/// members.
+fn begin_sync_phase(t: &mut Transition, timeout: u64) {
+    let waiting = std::mem::take(&mut t.volatile.joining);
+    let Some(c) = t.classic().filter(|c| !c.members.is_empty()) else { return };
+    let members: Vec<MemberId> = c.members.keys().cloned().collect();
+    let response = |(id, ticket)| {
+        (
+            ticket,
+            joined(c, &id, if c.is_assigning(&id) { generation_members(c) } else { Vec::new() }),
+        )
+    };
+    for (ticket, response) in waiting.into_iter().map(response).collect::<Vec<_>>() {
+        t.reply(ticket, response);
+    }
+    for id in members {
+        t.restart_session(&id);
+        t.volatile.pending_sync.insert(id);
+    }
+    t.volatile.new_members.clear();
+    t.arm(Timer::EndSyncPhase, timeout);
+}
+
+/// The time limit of the sync phase has passed. Members that have not synced are removed.
+pub fn sync_phase_timed_out(t: &mut Transition) {
+    if !matches!(t.phase(), ClassicPhase::Completing | ClassicPhase::Stable)
+        || t.volatile.all_synced()
+    {
+        return;
+    }
+    let late: Vec<MemberId> = t.volatile.pending_sync.iter().cloned().collect();
+    remove_late(t, &late, "sync");
+    prepare_rebalance(t, format!("{} members did not sync", late.len()));
+}
+
+/// Removes the members that missed the time limit of a phase, with one history record.
+fn remove_late(t: &mut Transition, late: &[MemberId], action: &str) {
+    let Some(first) = late.first() else { return };
+    let cause = format!("{} did not {action} within the rebalance timeout", list_members(late));
+    t.add_history("expired", cause, Some(first).filter(|_| late.len() == 1));
+    for id in late {
+        remove(t, id, ClassicCode::UnknownMemberId);
+    }
+}
+
+/// A session has expired: of a member, or of an id that was assigned but not used yet. `cause`: why it
+/// ended before its time.
+pub fn session_timed_out(t: &mut Transition, member: &MemberId, cause: Option<String>) {
+    if t.volatile.pending_joins.remove(member).is_some() {
+        return;
+    }
+    let Some(m) = t.classic().and_then(|c| c.members.get(member)) else { return };
+    // A member that waits for a response cannot send heartbeats. But a new member may have given up
+    // without a trace, so its session counts.
+    let is_waiting =
+        t.volatile.joining.contains_key(member) || t.volatile.syncing.contains_key(member);
+    if is_waiting && !t.volatile.new_members.contains(member) {
+        return;
+    }
+    let cause = cause.unwrap_or_else(|| history::session_expired(member, m.session_timeout_ms));
+    t.add_history("expired", cause.clone(), Some(member));
+    remove(t, member, ClassicCode::UnknownMemberId);
+    match t.phase() {
+        ClassicPhase::Completing | ClassicPhase::Stable => prepare_rebalance(t, cause),
+        ClassicPhase::Preparing if t.all_joined() => end_join_phase(t),
+        ClassicPhase::Preparing | ClassicPhase::Empty => {}
+    }
+}
+
+/// Removes a member. Its waiting requests are refused with `code`.
+pub fn remove(t: &mut Transition, id: &MemberId, code: ClassicCode) {
+    for waiting in
+        [t.volatile.joining.remove(id), t.volatile.syncing.remove(id)].into_iter().flatten()
+    {
+        t.refuse(waiting, code, None);
+    }
+    t.volatile.new_members.remove(id);
+    t.volatile.pending_sync.remove(id);
+    t.cancel(Timer::ExpireClassicSession { member: id.clone() });
+    let Some(c) = t.classic() else { return };
+    let next = if c.is_assigning(id) {
+        c.members.keys().find(|m| *m != id).cloned()
+    } else {
+        c.assigning_member.clone()
+    };
+    t.add_record(ClassicRecord::Removed { member: id.clone(), assigning_member: next });
+}

@@ -1,0 +1,151 @@
+//! ConsumerGroupHeartbeat.
+
+use crate::{
+    command::*,
+    decide::{
+        conversion,
+        errors::*,
+        kafka_member::{self, Admitted, Sender},
+        metadata::{Bump, refresh_metadata, start_rebalance},
+        sessions::{follow_session_setting, next_interval_ms},
+        subscription::*,
+        target::update_target,
+        topics::missing_topics_note,
+    },
+    draft::Draft,
+    reconcile,
+    types::{ids::*, shared::Shared, state::*},
+};
+
+pub fn heartbeat(
+    draft: &mut Draft,
+    group: &GroupId,
+    h: &ConsumerHeartbeat,
+) -> Result<Response, GroupError> {
+    validate(draft, h)?;
+    conversion::close_streams_group(draft, group, h.epoch)?;
+    let id = if h.member.as_str().is_empty() { &h.made_id } else { &h.member };
+    if draft.context.continues {
+        // The next steps of a heartbeat that concerns many partitions. The member has had no
+        // response yet, so it still has what it reported.
+        reconcile::reconcile_consumer(draft, id, h.owned.as_ref(), false);
+        return respond(draft, group, id, |_| true);
+    }
+    if h.epoch != 0 && draft.group().is_some_and(Group::is_blank) {
+        return Err(GroupError::UnknownGroup { group: group.clone() });
+    }
+    if h.epoch < 0 && draft.group().is_some_and(Group::is_classic) {
+        return Err(GroupError::NotConvertible {
+            group: group.clone(),
+            reason: "it is a classic group: leave it with LeaveGroup".into(),
+        });
+    }
+    let sender = Sender {
+        member: id,
+        epoch: h.epoch,
+        instance_id: h.instance_id.as_ref(),
+        session_ms: draft.context.metadata.kafka_session_ms(group),
+        reports_only_assigned: &|m| reports_only_assigned(h, m),
+    };
+    if h.epoch < 0 {
+        return kafka_member::leave(draft, group, &sender);
+    }
+    let converted = conversion::upgrade(draft, group, h.epoch)?;
+    let (regexes, subscribed) = (RegexSnapshot::of(draft), previously_subscribed_topics(draft));
+    let Admitted { before, had, gave_up } = kafka_member::admit(draft, group, &sender)?;
+    let new = stated_metadata(h).apply_to(&before);
+    let change = update_member_metadata(draft, id, &before, &new)?;
+    if change.bump || gave_up {
+        let (kind, cause) = if h.epoch == 0 {
+            ("joined", format!("{id} joined"))
+        } else {
+            ("subscription", change.cause(id))
+        };
+        let note = missing_topics_note(draft.context.metadata, &new.subscribed);
+        start_rebalance(draft, group, kind, format!("{cause}{note}"), Some(id));
+    } else {
+        refresh_metadata(draft, group, Bump::If(&subscribed));
+    }
+    if converted {
+        conversion::bump_if_unassigned(draft, change.unresolved);
+    }
+    follow_session_setting(draft, id, sender.session_ms);
+    update_target(draft);
+    reconcile::reconcile_consumer(draft, id, h.owned.as_ref(), change.subscription);
+    schedule_regex_refresh(draft, &regexes, change.unresolved);
+    let has_changed = |m: &Shared<Member>| {
+        had.as_ref().is_some_and(|had| !had.is_same(m) && by_id(had) != by_id(m))
+    };
+    respond(draft, group, id, |m| h.epoch == 0 || follows_lost_response(h) || has_changed(m))
+}
+
+/// A request with all fields follows a lost response too.
+fn follows_lost_response(h: &ConsumerHeartbeat) -> bool {
+    let subscribes = h.subscribed_topics.is_some() || h.subscribed_regex.is_some();
+    h.is_after_loss || (h.rebalance_timeout_ms >= 0 && subscribes && h.owned.is_some())
+}
+
+fn respond(
+    draft: &Draft,
+    group: &GroupId,
+    id: &MemberId,
+    needs_assignment: impl FnOnce(&Shared<Member>) -> bool,
+) -> Result<Response, GroupError> {
+    let g = require_group(draft, group)?;
+    let m = g.members.get(id).ok_or_else(|| unknown_member(id))?;
+    Ok(Response::ConsumerGroupHeartbeat(ConsumerView {
+        member: id.clone(),
+        epoch: m.epoch,
+        heartbeat_interval_ms: next_interval_ms(g, m),
+        // The response of an unfinished command is not sent.
+        assignment: (!draft.unfinished && needs_assignment(m)).then(|| by_id(m)),
+        streams: None,
+    }))
+}
+
+fn reports_only_assigned(h: &ConsumerHeartbeat, m: &Member) -> bool {
+    h.owned.as_ref().is_some_and(|owned| {
+        let assigned = by_id(m);
+        owned.iter().all(|(t, ps)| assigned.get(t).is_some_and(|mine| ps.is_subset(mine)))
+    })
+}
+
+fn stated_metadata(h: &ConsumerHeartbeat) -> MetadataUpdate {
+    MetadataUpdate {
+        subscribed: h.subscribed_topics.clone(),
+        regex: h.subscribed_regex.clone(),
+        assignor: h.assignor.clone(),
+        rack: h.rack.clone(),
+        rebalance_timeout_ms: u64::try_from(h.rebalance_timeout_ms).ok(),
+        client: Some(h.client.clone()),
+        ..MetadataUpdate::default()
+    }
+}
+
+fn by_id(m: &Member) -> PartitionsById {
+    let mut out = PartitionsById::new();
+    for (p, x) in m.assigned.iter() {
+        out.entry(x.topic_id).or_default().insert(p.partition);
+    }
+    out
+}
+
+/// Checks that do not depend on the group (KIP-848, KIP-1082).
+fn validate(draft: &Draft, h: &ConsumerHeartbeat) -> Result<(), GroupError> {
+    if h.member.as_str().is_empty() && (h.version > 0 || h.epoch != 0) {
+        return invalid("member_id", "required, except in a join of version 0");
+    }
+    match h.epoch {
+        0 if h.rebalance_timeout_ms == -1 => {
+            return invalid("rebalance_timeout_ms", "required when a member joins");
+        }
+        0 if h.owned.as_ref().is_none_or(|o| !o.is_empty()) => {
+            return invalid("topic_partitions", "must be empty when a member joins");
+        }
+        0 if h.subscribed_topics.is_none() && h.subscribed_regex.is_none() => {
+            return invalid("subscribed_topic_names", "required when a member joins");
+        }
+        epoch => kafka_member::check_leave_epoch(epoch, h.instance_id.as_ref())?,
+    }
+    check_assignor(draft.context.limits, h.assignor.as_ref())
+}

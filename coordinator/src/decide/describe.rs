@@ -1,0 +1,9 @@
+//! Descriptions of groups of any kind, for operators. Read-only.
+
+mod overview;
+mod silence;
+mod view;
+
+pub use overview::{GroupOverview, GroupProblem, OverviewTimes, group_overview};
+pub use silence::{Silence, group_silence};
+pub use view::{LeaderTimes, group_view};

@@ -1,0 +1,192 @@
+//! What a list shows of one group. Computed from the replicated state alone, so that every node can
+//! answer, and cheap enough for a list of 1,000 groups.
+
+use super::{silence::Silence, view::blocked_partitions};
+use crate::{
+    command::describe_missing,
+    consumer_protocol::ConsumerProtocolAssignment,
+    decide::{
+        streams,
+        topics::{classic_subscriptions, missing_topics},
+    },
+    types::{classic::ClassicGroup, ids::*, state::*, topics::Metadata},
+};
+use std::collections::BTreeMap;
+
+/// A rebalance needs attention after this time.
+const REBALANCE_MS: u64 = 10_000;
+/// A group that has offsets but no members needs attention after this time.
+const EMPTY_MS: u64 = 600_000;
+
+/// What a list shows of one group, besides its state.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct GroupOverview {
+    /// The number of partitions of the subscribed topics. None: the members use a protocol whose
+    /// subscriptions Baton cannot read.
+    pub partitions: Option<u64>,
+    /// The number of these partitions that stand still, because no member has them or their member
+    /// is silent. None: unknown, as above.
+    pub unowned: Option<u64>,
+    pub problem: Option<GroupProblem>,
+    /// The partitions are tasks of a Kafka Streams application.
+    pub is_streams: bool,
+}
+
+/// Why a group needs attention.
+#[derive(Clone, Debug, PartialEq)]
+pub struct GroupProblem {
+    pub text: String,
+    /// How long it has lasted. None: unknown.
+    pub for_ms: Option<u64>,
+}
+
+impl GroupOverview {
+    /// Adds what the leader knows of silent members.
+    pub fn with_silence(mut self, silence: Option<&Silence>) -> GroupOverview {
+        let Some(s) = silence else { return self };
+        self.unowned = self.unowned.map(|n| (n + s.partitions).min(self.partitions.unwrap_or(n)));
+        let who = match s.members {
+            1 => format!("{} sends", s.member),
+            n => format!("{} and {} send", s.member, count(n as usize - 1, "other")),
+        };
+        let stand = if s.partitions == 1 { "stands" } else { "stand" };
+        let partitions = count(s.partitions as usize, noun(self.is_streams));
+        let text = format!("{who} no heartbeats: {partitions} {stand} still");
+        let other = self.problem.take();
+        let for_ms = other.as_ref().and_then(|p| p.for_ms).max(Some(s.for_ms));
+        let text = other.map_or(text.clone(), |p| format!("{text}; {}", p.text));
+        self.problem = Some(GroupProblem { text, for_ms });
+        self
+    }
+}
+
+/// The current time in ms.
+#[derive(Clone, Copy, Debug)]
+pub struct OverviewTimes {
+    pub wall_ms: u64,
+    /// The time of the shard, see [`ShardState::time_ms`].
+    pub shard_ms: u64,
+}
+
+pub fn group_overview(g: &Group, image: &Metadata, times: OverviewTimes) -> GroupOverview {
+    let counts = match g.kind() {
+        GroupKind::Classic(classic) => classic_partitions(classic, image),
+        GroupKind::Consumer | GroupKind::Streams(_) => Some(consumer_partitions(g)),
+    };
+    let (partitions, owned) = counts.unzip();
+    let unowned = partitions.zip(owned).map(|(all, owned)| all.saturating_sub(owned));
+    let problem = find_problem(g, image, unowned.unwrap_or(0), times);
+    GroupOverview { partitions, unowned, problem, is_streams: g.is_streams() }
+}
+
+/// The number of partitions of the subscribed topics, and how many of them members have.
+fn consumer_partitions(g: &Group) -> (u64, u64) {
+    let all = g.topics.values().map(|t| t.partitions as u64).sum();
+    let is_owned = |(p, o): &(&Partition, &Owner)| {
+        o.state != OwnerState::Held
+            && g.topics.get(&p.topic).is_some_and(|t| p.partition < t.partitions)
+    };
+    // In a stable group the owner map contains nothing else.
+    let owned = if g.state() == GroupState::Stable && g.holds.is_empty() {
+        g.owners.len()
+    } else {
+        g.owners.iter().filter(is_owned).count()
+    };
+    (all, owned as u64)
+}
+
+fn classic_partitions(c: &ClassicGroup, image: &Metadata) -> Option<(u64, u64)> {
+    let topics = classic_subscriptions(c)?;
+    let all = topics.iter().filter_map(|t| image.topics.get(t)).map(|t| t.partitions as u64).sum();
+    let assignments = c.members.values().map(|m| {
+        ConsumerProtocolAssignment::decode(&m.assignment.0).map_or(0, |a| a.partitions.len() as u64)
+    });
+    Some((all, assignments.sum()))
+}
+
+fn find_problem(
+    g: &Group,
+    image: &Metadata,
+    unowned: u64,
+    times: OverviewTimes,
+) -> Option<GroupProblem> {
+    let last_change = g.history.named.values().max().map(|at| times.wall_ms.saturating_sub(*at));
+    let (text, for_ms, tolerated_ms) = match g.state() {
+        _ if g.quarantined.is_some() => {
+            ("quarantined after a fault: `baton group repair` ends it".into(), None, 0)
+        }
+        GroupState::Empty if !g.is_blank() && !g.offsets.is_empty() => {
+            let text = format!("no members, but {}", count(g.offsets.len(), "committed offset"));
+            (text, last_change, EMPTY_MS)
+        }
+        GroupState::Empty | GroupState::Dead => return None,
+        GroupState::Stable => (permanent_defect(g, image, unowned)?, None, 0),
+        _ => {
+            let (text, for_ms) = delay(g, times);
+            (text, for_ms.or(last_change), REBALANCE_MS)
+        }
+    };
+    let is_due = for_ms.map_or(tolerated_ms == 0, |passed| passed >= tolerated_ms);
+    is_due.then_some(GroupProblem { text, for_ms })
+}
+
+/// What is wrong with a group that waits for nothing.
+fn permanent_defect(g: &Group, image: &Metadata, unowned: u64) -> Option<String> {
+    if let Some(topic) = topic_without_records(g, image) {
+        return Some(format!(
+            "members read nothing of {topic}: a topic that was created over HTTP hides that of the \
+             Kafka cluster. `baton topic delete {topic}` ends this"
+        ));
+    }
+    if let Some(problem) = streams::problem(g) {
+        return Some(problem);
+    }
+    let subscribed = g.subscribed_topics();
+    let missing: Vec<&TopicName> = missing_topics(g, &subscribed).collect();
+    if !missing.is_empty() {
+        let number = missing.len() as u64;
+        return Some(describe_missing(missing, number));
+    }
+    (unowned > 0).then(|| format!("no member gets {}", count(unowned as usize, "partition")))
+}
+
+/// A topic that a member of Kafka's consumer protocol subscribes to, and that exists only in Baton.
+/// The member cannot read it, because its records would be at the upstream.
+fn topic_without_records<'a>(g: &'a Group, image: &Metadata) -> Option<&'a TopicName> {
+    let of_kafka = g.members.values().filter(|m| match m.kind() {
+        MemberKind::Consumer | MemberKind::Streams(_) => true,
+        MemberKind::Http | MemberKind::Classic(_) => false,
+    });
+    let mut topics = of_kafka.flat_map(|m| m.subscribed.iter());
+    topics.find(|t| image.topics.contains_key(*t) && !image.upstream_topics.contains(*t))
+}
+
+/// What a rebalance waits for, and for how long.
+fn delay(g: &Group, times: OverviewTimes) -> (String, Option<u64>) {
+    let rebalancing = g.rebalancing_since.map(|since| times.shard_ms.saturating_sub(since));
+    let mut blockers: BTreeMap<(&MemberId, bool), usize> = BTreeMap::new();
+    for (_, owner) in blocked_partitions(g) {
+        *blockers.entry((&owner.member, owner.state == OwnerState::Held)).or_default() += 1;
+    }
+    let Some(((member, is_held), partitions)) = blockers.into_iter().max_by_key(|(_, n)| *n) else {
+        return ("the rebalance is not complete".into(), rebalancing);
+    };
+    let partitions = count(partitions, noun(g.is_streams()));
+    let text = if is_held {
+        format!("{partitions} of {member}, which was removed, may still be in use")
+    } else {
+        format!("waits for {member} to release {partitions}")
+    };
+    // The member may have changed last long before the rebalance.
+    let unchanged = g.history.named.get(member).map(|at| times.wall_ms.saturating_sub(*at));
+    (text, rebalancing.into_iter().chain(unchanged).min())
+}
+
+/// What a user calls the partitions of a group.
+fn noun(is_streams: bool) -> &'static str {
+    if is_streams { "task" } else { "partition" }
+}
+
+fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}

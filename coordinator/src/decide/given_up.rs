@@ -1,0 +1,40 @@
+//! Records what a member has stated, and forgets the partitions that it gave up long ago. The rules
+//! for making statements are in `http/statements.rs`; targets and administrators need this part too.
+
+use crate::{
+    draft::Draft,
+    records::Record,
+    types::{encoding::FeatureLevel, ids::*, state::*, statements::*},
+};
+
+/// Whether this leader can record statements. Nodes of earlier feature levels cannot read them.
+pub fn accepts_statements(draft: &Draft) -> bool {
+    draft.context.metadata.feature_level >= FeatureLevel::V0_2 && !draft.image_is_behind()
+}
+
+/// Records changed statements of the member's present process.
+pub fn update_statements(draft: &mut Draft, id: &MemberId, change: impl FnOnce(&mut Statements)) {
+    let Some(m) = draft.member(id) else { return };
+    let mut stated = m.statements().cloned().unwrap_or_default();
+    stated.incarnation = m.incarnation;
+    // Only grants that the member still has can be taken.
+    stated.taken.retain(|p, _| m.taken(p).is_some());
+    change(&mut stated);
+    let metadata = MemberMetadata { stated: Some(Box::new(stated)), ..MemberMetadata::of(m) };
+    draft.add_record(Record::MemberUpdated { member: id.clone(), metadata: Box::new(metadata) });
+}
+
+/// Forgets the given-up partitions whose time ends at `time_ms` or earlier.
+pub fn forget_given_up(draft: &mut Draft, time_ms: u64) {
+    let Some(g) = draft.group().filter(|_| accepts_statements(draft)) else { return };
+    let has_passed = |s: &Statements| s.given_up.values().any(|x| x.until_ms <= time_ms);
+    let members: Vec<MemberId> = g
+        .members
+        .iter()
+        .filter(|(_, m)| m.statements().is_some_and(has_passed))
+        .map(|(id, _)| id.clone())
+        .collect();
+    for id in members {
+        update_statements(draft, &id, |s| s.given_up.retain(|_, x| x.until_ms > time_ms));
+    }
+}

@@ -1,0 +1,243 @@
+//! Joins: which process a heartbeat with epoch 0 comes from, and what it may keep.
+
+use super::metadata::{stated_metadata, update_metadata};
+use crate::{
+    command::*,
+    decide::{
+        errors::*,
+        joins::replace_static_member,
+        metadata::{Bump, metadata_is_current, refresh_metadata},
+        removal::{Removal, partitions_of, release_holds, remove_member},
+        subscription::update_member_metadata,
+        topics::missing_topics_note,
+    },
+    draft::Draft,
+    records::*,
+    types::{ids::*, state::*},
+};
+
+const REBALANCE_TIMEOUT_DEFAULT_MS: u64 = 60_000;
+
+/// What a heartbeat changes before reconciliation.
+#[derive(Default)]
+pub struct JoinOutcome {
+    /// Partitions whose revocation the member confirms.
+    pub released: Vec<Partition>,
+    /// The member subscribes by a regular expression that no other member uses.
+    pub unresolved: bool,
+}
+
+/// A heartbeat with epoch 0: a first join, its retry, a rejoin after a lapse, or another process
+/// under the same member id (`safety.md` 6–8).
+pub fn join(draft: &mut Draft, group: &GroupId, h: &Heartbeat) -> Result<JoinOutcome, GroupError> {
+    let Some(g) = draft.group() else {
+        draft.create_group(group);
+        return record_join(draft, group, h, None, Vec::new());
+    };
+    if g.is_fenced(&h.member, h.incarnation) {
+        return Err(GroupError::FencedIncarnation);
+    }
+    if let Some((instance, holder)) =
+        h.instance_id.as_ref().and_then(|i| g.instances.get(i).map(|m| (i.clone(), m.clone())))
+    {
+        let taken = holder != h.member && g.members.contains_key(&h.member);
+        let left = &g.members[&holder];
+        if left.epoch == STATIC_LEAVE_EPOCH && !left.is_kafka() && !taken {
+            return rejoin_static_member(draft, group, h, &holder);
+        }
+        if holder != h.member {
+            replace_stopped_instance(draft, group, h, instance, holder)?;
+        }
+    }
+    match require_group(draft, group)?.members.get(&h.member) {
+        Some(_) => rejoin(draft, group, h),
+        None => join_new_member(draft, group, h),
+    }
+}
+
+/// Removes the member that holds the instance id: the operator states that its process is dead, or
+/// it is a Kafka member that left temporarily. Its partitions are not in use, so they are free.
+///
+/// The removal starts no rebalance of its own. Otherwise the group would be decided on without the
+/// member that joins now, and could even be converted to a classic group.
+fn replace_stopped_instance(
+    draft: &mut Draft,
+    group: &GroupId,
+    h: &Heartbeat,
+    instance: InstanceId,
+    holder: MemberId,
+) -> Result<(), GroupError> {
+    let g = require_group(draft, group)?;
+    let m = &g.members[&holder];
+    // `predecessor_dead` covers only processes older than the sender. A departed incarnation was
+    // replaced by the holder: this is a late copy of its join (`safety.md` 6).
+    let departed = g.departed.iter().any(|(id, i)| *id == h.member && *i == h.incarnation);
+    let has_left = m.epoch == STATIC_LEAVE_EPOCH;
+    let has_stopped = has_left || (h.declares_dead(m.incarnation) && !m.is_kafka());
+    if !has_stopped || g.members.contains_key(&h.member) || departed {
+        return Err(GroupError::UnreleasedInstanceId { instance, holder });
+    }
+    let removal = Removal { fence: true, ..Removal::stopped(m) };
+    remove_member(draft, &holder, removal);
+    let why = if has_left { "has left" } else { "is dead according to its operator" };
+    let cause = format!("{} replaces {holder}, which {why}", h.member);
+    draft.add_history("replaced", cause, Some(&h.member), Vec::new());
+    Ok(())
+}
+
+/// A join under a member id that the group does not have. It may come from a removed member whose
+/// partitions are held.
+fn join_new_member(
+    draft: &mut Draft,
+    group: &GroupId,
+    h: &Heartbeat,
+) -> Result<JoinOutcome, GroupError> {
+    let g = require_group(draft, group)?;
+    // A removed member must first acknowledge every grant. A retry of its join does not, because it
+    // was sent before the grants (`safety.md` 12).
+    if g.holds_of(&h.member, h.incarnation).any(|(_, hold)| hold.granted_at > h.assignment_revision)
+    {
+        return Err(fenced_removed(draft, h));
+    }
+    // Only a new member counts towards the limit, not a returning or replacing process.
+    let members_max = draft.context.limits.members_max;
+    if g.members.len() >= members_max {
+        return Err(GroupError::LimitReached {
+            limit: "members of the group".into(),
+            max: members_max as u64,
+        });
+    }
+    // By joining again, a removed member confirms that it has stopped. `predecessor_dead` confirms
+    // the same for every earlier process.
+    let stopped = |hold: &Hold| {
+        if hold.incarnation == h.incarnation {
+            hold.granted_at <= h.assignment_revision
+        } else {
+            h.declares_dead(hold.incarnation)
+        }
+    };
+    let freed: Vec<(Partition, FencingToken)> = g
+        .holds
+        .iter()
+        .filter(|(_, hold)| hold.member == h.member && stopped(hold))
+        .map(|(p, hold)| (p.clone(), hold.token))
+        .collect();
+    if !freed.is_empty() {
+        release_holds(draft, freed, "the removed member has stopped and joins again");
+    }
+    record_join(draft, group, h, None, Vec::new())
+}
+
+/// The sender was removed, and its partitions are held.
+pub fn fenced_removed(draft: &Draft, h: &Heartbeat) -> GroupError {
+    let remaining_ms = draft.context.timing.hold_remaining(&h.member, h.incarnation);
+    GroupError::FencedRemoved { remaining_ms }
+}
+
+/// A join under the id of a current member: from the same process, or from another one.
+fn rejoin(draft: &mut Draft, group: &GroupId, h: &Heartbeat) -> Result<JoinOutcome, GroupError> {
+    let Some(m) = require_group(draft, group)?.members.get(&h.member) else {
+        return Err(unknown_member(&h.member));
+    };
+    if m.incarnation != h.incarnation || m.is_kafka() {
+        // A static member that left has stopped. A Kafka member never gives up its id.
+        if m.is_kafka() || (!h.declares_dead(m.incarnation) && m.epoch != STATIC_LEAVE_EPOCH) {
+            return Err(GroupError::MemberIdInUse {
+                remaining_ms: draft.context.timing.session_remaining(&h.member),
+            });
+        }
+        let (old, freed) = (m.incarnation, partitions_of(m));
+        return record_join(draft, group, h, Some(old), freed);
+    }
+    if h.assignment_revision > m.assignment_revision {
+        return Err(revision_ahead(m.assignment_revision));
+    }
+    // A late copy or a retry of the join that is in force. The response has the full state, and
+    // nothing is released.
+    if h.assignment_revision < m.joined_at {
+        return Ok(JoinOutcome::default());
+    }
+    let freed = m
+        .grants()
+        .filter(|(.., granted_at)| *granted_at <= h.assignment_revision)
+        .map(|(p, ..)| p.clone())
+        .collect();
+    record_join(draft, group, h, None, freed)
+}
+
+/// A new process takes the place of a static member that left temporarily.
+fn rejoin_static_member(
+    draft: &mut Draft,
+    group: &GroupId,
+    h: &Heartbeat,
+    holder: &MemberId,
+) -> Result<JoinOutcome, GroupError> {
+    replace_static_member(draft, group, holder, &h.member, h.incarnation);
+    Ok(JoinOutcome { released: Vec::new(), unresolved: update_metadata(draft, group, h)? })
+}
+
+/// Records an accepted join. The member receives all partitions under new tokens (`safety.md` 7).
+fn record_join(
+    draft: &mut Draft,
+    group: &GroupId,
+    h: &Heartbeat,
+    replaces: Option<Incarnation>,
+    freed: Vec<Partition>,
+) -> Result<JoinOutcome, GroupError> {
+    let Some(g) = draft.group() else { return Ok(JoinOutcome::default()) };
+    let before = g.members.get(&h.member);
+    let session = draft.context.metadata.config_of(group).session_timeout_ms;
+    let mut old = before.map(|m| MemberMetadata::of(m)).unwrap_or_else(|| MemberMetadata {
+        rebalance_timeout_ms: REBALANCE_TIMEOUT_DEFAULT_MS,
+        ..MemberMetadata::default()
+    });
+    if let Some(stated) = &mut old.stated {
+        stated.leaving_ms = None; // a process that joins goes on
+    }
+    let new = stated_metadata(h).apply_to(&old);
+    let is_first_by_name = before.is_none() && new.regex.is_none();
+    // Assignors visit static members in the order of their instance ids.
+    let same_place =
+        |m: &Member| h.instance_id.is_none() || m.instance_id.as_ref() == h.instance_id.as_ref();
+    let unchanged = replaces.is_none()
+        && before.is_some_and(|m| {
+            // The target has nothing for a process that leaves.
+            let had_place = same_place(m) && !m.is_leaving();
+            *m.subscribed == new.subscribed && m.regex == new.regex && had_place
+        });
+    let joined = Joined {
+        member: h.member.clone(),
+        protocol: Protocol::Http,
+        incarnation: h.incarnation,
+        replaces,
+        instance_id: h.instance_id.clone().or_else(|| before.and_then(|m| m.instance_id.clone())),
+        // `update_member_metadata` records the new metadata by the rules for changes.
+        metadata: old.clone(),
+        session_advertised_ms: session,
+        // The same process keeps a longer session that is still enforced.
+        session_enforced_ms: before
+            .filter(|_| replaces.is_none())
+            .map_or(session, |m| m.session_enforced_ms.max(session)),
+        joined_at: AssignmentRevision(draft.next_token(0)),
+        freed,
+    };
+    draft.add_record(Record::Joined(Box::new(joined)));
+    let change = update_member_metadata(draft, &h.member, &old, &new)?;
+    if unchanged && !change.bump {
+        let cause = format!("{} rejoined with epoch 0", h.member);
+        draft.add_history("rejoined", cause, Some(&h.member), Vec::new());
+        return Ok(JoinOutcome { released: Vec::new(), unresolved: change.unresolved });
+    }
+    let how = if replaces.is_some() {
+        "replaced a process that is dead according to its operator"
+    } else {
+        "joined"
+    };
+    let note = missing_topics_note(draft.context.metadata, &new.subscribed);
+    draft.bump_epoch("joined", format!("{} {how}{note}", h.member), Some(&h.member));
+    // The search through all members is not needed if only the topics of a new member can differ.
+    if !(is_first_by_name && metadata_is_current(draft, group, &new.subscribed)) {
+        refresh_metadata(draft, group, Bump::Done);
+    }
+    Ok(JoinOutcome { released: Vec::new(), unresolved: change.unresolved })
+}

@@ -1,0 +1,211 @@
+//! What HTTP members state about their partitions: that the process stops, and which partitions it
+//! cannot work on. Members that make such statements also obey when a partition is taken from them
+//! (`safety.md` 14).
+//!
+//! A statement never frees a partition. It only starts a revocation, which a later heartbeat
+//! confirms: a copy of a heartbeat can arrive when the member uses the partition again.
+
+use crate::{
+    command::*,
+    decide::{
+        given_up::{accepts_statements, update_statements},
+        metadata::{Bump, refresh_metadata, revoke},
+    },
+    draft::Draft,
+    reconcile::{MOVED_MAX, unchanged_step},
+    records::*,
+    types::{history::Moved, ids::*, state::*, statements::*},
+};
+
+/// How long other members go first for a partition that a member has given up, ms.
+pub const GIVEN_UP_MS: u64 = 600_000;
+/// Members that give partitions up within this time fail together, ms. A member that stays broken
+/// after an outage keeps its partitions this much longer.
+const TOGETHER_MS: u64 = 60_000;
+/// The number of partitions that a history record names.
+const NAMED_PARTITIONS_MAX: usize = 10;
+
+/// Records what a heartbeat of a current member states, if it is new.
+pub fn record_statements(draft: &mut Draft, group: &GroupId, h: &Heartbeat) {
+    if !h.obeys_taken || h.epoch == 0 || !accepts_statements(draft) {
+        return;
+    }
+    let Some(m) = draft.member(&h.member) else { return };
+    let leaving_ms = h.leaving_ms.filter(|_| !m.is_leaving());
+    let given_up = newly_given_up(m, h);
+    let is_new = m.statements().is_none() || leaving_ms.is_some() || !given_up.is_empty();
+    // A late copy from before the last join says nothing about the partitions since.
+    if !is_new || h.assignment_revision < m.joined_at {
+        return;
+    }
+    let epoch = |draft: &Draft| draft.group().map(|g| g.epoch);
+    let before = epoch(draft);
+    if let Some(ms) = leaving_ms {
+        let cause = format!("{} leaves and can work for {ms} ms more", h.member);
+        draft.bump_epoch("leaving", cause, Some(&h.member));
+    }
+    update_statements(draft, &h.member, |s| s.leaving_ms = s.leaving_ms.or(leaving_ms));
+    if !given_up.is_empty() {
+        give_up(draft, h, &given_up);
+    }
+    // Otherwise changed topics raise the epoch, which a refresh here would prevent.
+    if epoch(draft) != before {
+        refresh_metadata(draft, group, Bump::Done);
+    }
+}
+
+/// The partitions that the heartbeat gives up and whose grants its sender knew. Those that are
+/// revoked already count only if their work goes on.
+fn newly_given_up(m: &Member, h: &Heartbeat) -> Vec<Partition> {
+    let is_known = |x: &Grant| x.granted_at <= h.assignment_revision;
+    let is_new = |p: &&Partition| match m.pending.get(p) {
+        Some(x) => is_known(&x.grant) && runs(h, p) && m.taken(p).is_none(),
+        None => m.assigned.get(p).is_some_and(is_known),
+    };
+    h.give_up.keys().filter(is_new).cloned().collect()
+}
+
+/// Whether the sender may still work on the partition.
+fn runs(h: &Heartbeat, p: &Partition) -> bool {
+    h.owned.as_ref().is_none_or(|owned| owned.contains(p))
+}
+
+/// Revokes the partitions, takes those whose work goes on, and lets other members go first. If none
+/// can have a partition, it returns to the member under a new token.
+fn give_up(draft: &mut Draft, h: &Heartbeat, partitions: &[Partition]) {
+    let (id, Some(first)) = (&h.member, partitions.first()) else { return };
+    let cause = describe(h, partitions);
+    // During a pause no target follows that could find another owner.
+    if draft.group().is_some_and(|g| g.pause.is_some()) {
+        draft.add_history("given_up", cause, Some(id), Vec::new());
+    } else {
+        draft.bump_epoch("given_up", cause, Some(id));
+        let epoch = draft.group().map_or(0, |g| g.epoch);
+        let given_up = GivenUp { epoch, until_ms: draft.context.time_ms + GIVEN_UP_MS };
+        update_statements(draft, id, |s| {
+            s.given_up.extend(partitions.iter().map(|p| (p.clone(), given_up)))
+        });
+        excuse_common_failure(draft, &first.topic);
+    }
+    let running: Vec<Partition> = partitions.iter().filter(|p| runs(h, p)).cloned().collect();
+    take(draft, id, &running);
+    let Some(m) = draft.member(id) else { return };
+    let revoked: Vec<Partition> =
+        partitions.iter().filter(|p| m.assigned.contains_key(p)).cloned().collect();
+    if !revoked.is_empty() {
+        revoke(draft, id.clone(), revoked);
+    }
+}
+
+/// The cause for the history, as one line: the reason is often the text of an exception.
+fn describe(h: &Heartbeat, partitions: &[Partition]) -> String {
+    let named: Vec<String> =
+        partitions.iter().take(NAMED_PARTITIONS_MAX).map(Partition::to_string).collect();
+    let more = match partitions.len() - named.len() {
+        0 => String::new(),
+        n => format!(" and {n} more"),
+    };
+    let reason = partitions.first().and_then(|p| h.give_up.get(p)).map_or("", String::as_str);
+    let reason = reason.replace(char::is_control, " ");
+    format!("{} gives up {}{more}: {reason}", h.member, named.join(", "))
+}
+
+/// If all members that work on the topic fail together, the cause is not in any of them. What they
+/// have given up then has no effect on targets, so the group is balanced when the cause is gone.
+fn excuse_common_failure(draft: &mut Draft, topic: &TopicName) {
+    let Some(g) = draft.group() else { return };
+    for id in failing_together(g, topic, draft.context.time_ms) {
+        let m = draft.member(&id);
+        let stated = m.and_then(|m| m.statements());
+        if stated.is_some_and(|s| s.given_up.values().any(|x| !x.is_excused())) {
+            update_statements(draft, &id, |s| {
+                s.given_up.values_mut().for_each(|x| x.epoch = GivenUp::EXCUSED)
+            });
+        }
+    }
+}
+
+/// The members that have recently given up half an even share. Empty if another member works on the
+/// topic. Two of them must have given up several partitions: one partition may fail wherever it
+/// runs, and one member may be broken.
+fn failing_together(g: &Group, topic: &TopicName, time_ms: u64) -> Vec<MemberId> {
+    let subscribers =
+        || g.members.iter().filter(|(_, m)| !m.is_leaving() && g.subscribes(m, topic));
+    let target = |id: &MemberId| g.target.get(id).map_or(0, |partitions| partitions.len());
+    let total: usize = subscribers().map(|(id, _)| target(id)).sum();
+    let enough = (total / subscribers().count().max(1)).div_ceil(2).max(1);
+    let is_recent = |x: &&GivenUp| x.until_ms + TOGETHER_MS > time_ms + GIVEN_UP_MS;
+    let (mut failing, mut with_several) = (Vec::new(), 0);
+    for (id, m) in subscribers() {
+        let recent = m.statements().map_or(0, |s| s.given_up.values().filter(is_recent).count());
+        if recent >= enough {
+            failing.push(id.clone());
+            with_several += usize::from(recent > 1);
+        } else if target(id) > 0 {
+            return Vec::new();
+        }
+    }
+    if with_several >= failing.len().min(2) { failing } else { Vec::new() }
+}
+
+/// Takes partitions from a member: their lease is not renewed any more. They are free when the
+/// member confirms that it has stopped, or one enforced session from now.
+fn take(draft: &mut Draft, id: &MemberId, partitions: &[Partition]) {
+    let at = AssignmentRevision(draft.next_token(0));
+    let Some(m) = draft.member(id) else { return };
+    let token = |p: &Partition| {
+        m.assigned.get(p).map(|x| x.token).or(m.pending.get(p).map(|x| x.grant.token))
+    };
+    let taken: Vec<(Partition, Taken)> = partitions
+        .iter()
+        .filter_map(|p| Some((p.clone(), Taken { token: token(p)?, at })))
+        .collect();
+    if taken.is_empty() {
+        return;
+    }
+    let revoked = partitions.iter().filter(|p| m.assigned.contains_key(p)).cloned().collect();
+    update_statements(draft, id, |s| s.taken.extend(taken));
+    // The new revision tells the member, also if it waits in a long poll.
+    revoke(draft, id.clone(), revoked);
+}
+
+/// The member did not confirm this revocation in time. It loses only what is not confirmed.
+pub fn take_unconfirmed(draft: &mut Draft, id: &MemberId, revoked_at: AssignmentRevision) {
+    let Some(m) = draft.member(id) else { return };
+    let unconfirmed: Vec<Partition> = m
+        .pending
+        .iter()
+        .filter(|(p, x)| x.revoked_at == revoked_at && m.taken(p).is_none())
+        .map(|(p, _)| p.clone())
+        .collect();
+    if unconfirmed.is_empty() {
+        return;
+    }
+    let cause = format!(
+        "{id} did not confirm the revocation of {} partitions within {} ms: they are taken from it",
+        unconfirmed.len(),
+        m.revocation_ms()
+    );
+    take(draft, id, &unconfirmed);
+    draft.add_history("taken", cause, Some(id), Vec::new());
+}
+
+/// One enforced session has passed since these partitions were taken: the member's last deadline for
+/// them has passed, so they are free.
+pub fn release_taken(draft: &mut Draft, id: &MemberId, at: AssignmentRevision) {
+    let Some(m) = draft.member(id) else { return };
+    let ended = |p: &&Partition| m.taken(p).is_some_and(|t| t.at == at);
+    let max = draft.context.step_max;
+    let released: Vec<Partition> = m.pending.keys().filter(ended).take(max).cloned().collect();
+    if released.is_empty() {
+        return;
+    }
+    let moved =
+        released.iter().map(|p| Moved { partition: p.clone(), from: Some(id.clone()), to: None });
+    let (count, moved) = (released.len(), moved.take(MOVED_MAX).collect());
+    let step = Reconciled { released, ..unchanged_step(id, m) };
+    draft.unfinished = count >= max;
+    draft.add_record(Record::Reconciled(Box::new(step)));
+    let cause = format!("{count} partitions are free: one session ago they were taken from {id}");
+    draft.add_history("moved", cause, Some(id), moved);
+}

@@ -1,0 +1,54 @@
+//! How long the session of a member is, and how often it has to send heartbeats.
+//!
+//! The running session is a timer of the leader. `shard/sessions.rs` renews it.
+
+use crate::{
+    draft::Draft,
+    records::Record,
+    types::{ids::*, state::*},
+};
+
+/// Gives a member the session timeout that the group's settings have for its protocol.
+pub fn follow_session_setting(draft: &mut Draft, id: &MemberId, session_ms: u64) {
+    if !draft.image_is_behind() {
+        set_session_timeout(draft, id, session_ms);
+    }
+}
+
+/// Advertises a session timeout. A longer one is enforced at once, and so is a shorter one of a
+/// member without a lease. Otherwise the old session has to pass first, see
+/// [`lower_enforced_session`] (`safety.md` 11).
+pub fn set_session_timeout(draft: &mut Draft, id: &MemberId, advertised_ms: u64) {
+    let Some(m) = draft.member(id) else { return };
+    let enforced_ms =
+        if m.has_lease() { m.session_enforced_ms.max(advertised_ms) } else { advertised_ms };
+    if (m.session_advertised_ms, m.session_enforced_ms) != (advertised_ms, enforced_ms) {
+        draft.add_record(Record::Session { member: id.clone(), advertised_ms, enforced_ms });
+    }
+}
+
+/// Enforces the advertised session. Called once the previous, longer session has passed since the
+/// shorter one was advertised (`safety.md` 11).
+pub fn lower_enforced_session(draft: &mut Draft, member: &MemberId, advertised_ms: u64) {
+    let lowered = |m: &Member| {
+        m.session_advertised_ms == advertised_ms && m.session_enforced_ms > advertised_ms
+    };
+    if draft.member(member).is_some_and(lowered) {
+        draft.add_record(Record::Session {
+            member: member.clone(),
+            advertised_ms,
+            enforced_ms: advertised_ms,
+        });
+    }
+}
+
+/// The heartbeat interval for the member's next request. A member that is not yet at the target
+/// gets the shorter pending interval, so that partitions change owners quickly.
+pub fn next_interval_ms(g: &Group, m: &Member) -> u64 {
+    let pending = m.state != MemberState::Stable || m.epoch != g.reachable_epoch();
+    let steady = g.heartbeat_interval_ms();
+    match g.config.pending_interval_ms {
+        short if pending && short > 0 => short.min(steady),
+        _ => steady,
+    }
+}

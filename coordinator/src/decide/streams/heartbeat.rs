@@ -1,0 +1,290 @@
+//! StreamsGroupHeartbeat.
+
+use super::{
+    memory::Memory,
+    reconciliation::{self, has_task},
+    topology, view,
+};
+use crate::{
+    command::*,
+    decide::{
+        conversion::open_streams_group,
+        errors::*,
+        kafka_member::{self, Admitted, Sender},
+        sessions::{follow_session_setting, next_interval_ms},
+        subscription::MetadataUpdate,
+        target::{record_task_target, update_target},
+        topics::topic_metadata,
+    },
+    draft::{Draft, Effect},
+    records::*,
+    timer::Timer,
+    types::{ids::*, shared::Shared, state::*, streams::*, topics::*},
+};
+
+pub fn heartbeat(
+    draft: &mut Draft,
+    group: &GroupId,
+    h: &StreamsHeartbeat,
+) -> Result<Response, GroupError> {
+    validate(h)?;
+    let id = &h.member;
+    let sender = Sender {
+        member: id,
+        epoch: h.epoch,
+        instance_id: h.instance_id.as_ref(),
+        session_ms: draft.context.metadata.config_of(group).streams.session_timeout_ms,
+        reports_only_assigned: &|m| reports_only_assigned(h, m),
+    };
+    if h.epoch < 0 {
+        return leave(draft, group, &sender, h);
+    }
+    let is_new = !draft.group().is_some_and(Group::is_streams);
+    let was_empty = draft.group().is_none_or(|g| g.members.is_empty());
+    open_streams_group(draft, group, id, h.epoch)?;
+    let Admitted { before, had, .. } = kafka_member::admit(draft, group, &sender)?;
+    let new = stated_metadata(h, &before).apply_to(&before);
+    let mut cause = (changes_target(&before, &new, had.as_deref())).then(|| match had {
+        None => format!("{id} joined"),
+        Some(_) => format!("{id} changed its process, its tags or its timeout"),
+    });
+    if before != new {
+        let metadata = Box::new(new);
+        draft.add_record(Record::MemberUpdated { member: id.clone(), metadata });
+    }
+    let topology = adopt_topology(draft, h, was_empty)?;
+    cause = cause.or(refresh(draft, group, topology)?);
+    check_tasks(require_group(draft, group)?, id, h)?;
+    if let Some(cause) = cause {
+        draft.bump_epoch(if h.epoch == 0 { "joined" } else { "changed" }, cause, Some(id));
+    }
+    follow_session_setting(draft, id, sender.session_ms);
+    let mut memory = Memory::load(draft, is_new, was_empty);
+    if had.is_none() {
+        // An earlier member with this id may have reported some.
+        memory.now.offsets.remove(id);
+    }
+    memory.update(draft, id, h);
+    memory.save(draft);
+    match waits_for_members(draft, was_empty) {
+        true => {}
+        // The interval between targets counts from the first one.
+        false if was_empty => record_task_target(draft),
+        false => update_target(draft),
+    }
+    reconciliation::reconcile(draft, id, h);
+    let g = require_group(draft, group)?;
+    let m = g.members.get(id).ok_or_else(|| unknown_member(id))?;
+    let view = view::respond(g, m, h, had.as_deref(), &mut memory);
+    // A client that lacks a source topic exits after two intervals.
+    let lacks_source = view.statuses.iter().any(|s| s.code == StreamsStatus::MISSING_SOURCE_TOPICS);
+    let response = ConsumerView {
+        member: id.clone(),
+        epoch: m.epoch,
+        heartbeat_interval_ms: match lacks_source {
+            true => g.heartbeat_interval_ms(),
+            false => next_interval_ms(g, m),
+        },
+        assignment: None,
+        streams: Some(Box::new(view)),
+    };
+    memory.save(draft);
+    Ok(Response::ConsumerGroupHeartbeat(response))
+}
+
+/// An instance that shuts the application down usually leaves with the same heartbeat.
+fn leave(
+    draft: &mut Draft,
+    group: &GroupId,
+    sender: &Sender,
+    h: &StreamsHeartbeat,
+) -> Result<Response, GroupError> {
+    if !draft.group().is_some_and(Group::is_streams) {
+        return Err(unknown_member(&h.member));
+    }
+    let response = kafka_member::leave(draft, group, sender)?;
+    let mut memory = Memory::load(draft, false, false);
+    memory.update(draft, &h.member, h);
+    memory.save(draft);
+    Ok(response)
+}
+
+/// Checks that do not depend on the group.
+fn validate(h: &StreamsHeartbeat) -> Result<(), GroupError> {
+    let lists = [&h.active, &h.standby, &h.warmup];
+    let has_lists = lists.iter().filter(|l| l.is_some()).count();
+    match h.epoch {
+        _ if h.member.as_str().is_empty() => invalid("member_id", "required"),
+        ..0 => kafka_member::check_leave_epoch(h.epoch, h.instance_id.as_ref()),
+        0 if h.rebalance_timeout_ms < 0 => {
+            invalid("rebalance_timeout_ms", "required when a member joins")
+        }
+        0 if h.topology.is_none() => invalid("topology_metadata", "required when a member joins"),
+        0 if h.process.is_none() => invalid("process_id", "required when a member joins"),
+        0 if lists.iter().any(|l| l.as_ref().is_none_or(|l| !l.is_empty())) => {
+            invalid("tasks", "a member that joins sends three empty lists")
+        }
+        e if e > 0 && h.topology.is_some() => {
+            invalid("topology_metadata", "only a member that joins sends it")
+        }
+        _ if has_lists != 0 && has_lists != lists.len() => {
+            invalid("tasks", "send the lists of active, standby and warm-up tasks together")
+        }
+        _ if has_duplicate(h.offsets.as_ref()) || has_duplicate(h.end_offsets.as_ref()) => {
+            invalid("task_offsets", "a task is named twice")
+        }
+        _ => h.topology.as_ref().map_or(Ok(()), topology::check),
+    }
+}
+
+fn has_duplicate(offsets: Option<&Vec<(Partition, i64)>>) -> bool {
+    let Some(offsets) = offsets else { return false };
+    offsets.iter().map(|(t, _)| t).collect::<std::collections::BTreeSet<_>>().len() < offsets.len()
+}
+
+/// Whether the tasks that a request reports are among those of the member. Only then an earlier
+/// epoch is that of a retry.
+fn reports_only_assigned(h: &StreamsHeartbeat, m: &Member) -> bool {
+    let (Some(active), Some(standby), Some(warmup)) = (&h.active, &h.standby, &h.warmup) else {
+        return false;
+    };
+    active.iter().all(|t| m.assigned.contains_key(t))
+        && m.as_streams().is_some_and(|has| standby.is_subset(&has.standby))
+        && warmup.is_empty()
+}
+
+fn stated_metadata(h: &StreamsHeartbeat, before: &MemberMetadata) -> MetadataUpdate {
+    let old = before.streams.as_deref().cloned().unwrap_or_default();
+    let streams = StreamsMetadata {
+        process: h.process.clone().unwrap_or(old.process),
+        endpoint: h.endpoint.clone().or(old.endpoint),
+        tags: h.tags.clone().unwrap_or(old.tags),
+        topology_epoch: h.topology.as_ref().map_or(old.topology_epoch, |t| t.epoch),
+    };
+    MetadataUpdate {
+        rack: h.rack.clone(),
+        rebalance_timeout_ms: u64::try_from(h.rebalance_timeout_ms).ok(),
+        client: Some(h.client.clone()),
+        streams: Some(Box::new(streams)),
+        ..MetadataUpdate::default()
+    }
+}
+
+/// Whether the metadata of a member call for a new target. Where a client connects from does not. A
+/// static member that returns may also have another endpoint or timeout.
+fn changes_target(before: &MemberMetadata, new: &MemberMetadata, had: Option<&Member>) -> bool {
+    let Some(had) = had else { return true };
+    let relevant = |m: &MemberMetadata| {
+        let mut m = MemberMetadata { client: ClientInfo::default(), ..m.clone() };
+        if had.epoch == STATIC_LEAVE_EPOCH {
+            m.rebalance_timeout_ms = 0;
+            m.streams.iter_mut().for_each(|s| s.endpoint = None);
+        }
+        m
+    };
+    relevant(before) != relevant(new)
+}
+
+/// The topology that the group has after this heartbeat.
+fn adopt_topology(
+    draft: &Draft,
+    s: &StreamsHeartbeat,
+    was_empty: bool,
+) -> Result<Shared<Topology>, GroupError> {
+    let current = draft.group().and_then(|g| g.as_streams()).map(|s| &s.topology);
+    match (&s.topology, current) {
+        (Some(new), None) => Ok(new.clone().into()),
+        (Some(new), Some(old)) if was_empty && *new != **old => Ok(new.clone().into()),
+        // A member with an earlier topology waits. Its response says so.
+        (Some(new), Some(old)) if new.epoch >= old.epoch && *new != **old => invalid(
+            "topology_metadata",
+            "the members of the group run another topology: stop all of them before you start \
+                 the new version of the application",
+        ),
+        (_, Some(old)) => Ok(old.clone()),
+        (None, None) => invalid("topology_metadata", "the group has none yet"),
+    }
+}
+
+/// Takes over changed topics and settings. Returns why a new target is needed, if it is.
+fn refresh(
+    draft: &mut Draft,
+    group: &GroupId,
+    topology: Shared<Topology>,
+) -> Result<Option<String>, GroupError> {
+    let g = require_group(draft, group)?;
+    let has_topology = g.as_streams().is_some_and(|s| s.topology == topology);
+    if draft.image_is_behind() {
+        // An earlier image knows less than the group. A newer one follows soon.
+        return if has_topology {
+            Ok(None)
+        } else {
+            require_current_metadata(draft).map(|()| None)
+        };
+    }
+    if has_topology && draft.context.metadata_checked {
+        return Ok(None);
+    }
+    let image = draft.context.metadata;
+    let config = image.config_of(group);
+    let standbys = config.streams.standbys;
+    if g.config != config {
+        draft.record_settings(group);
+    }
+    let topics = topic_metadata(image, &topology.topics());
+    let Some(g) = draft.group() else { return Ok(None) };
+    let cause = match g.as_streams() {
+        Some(s) if s.topology != topology => "the application has another topology",
+        Some(s) if s.topics != topics => "topics of the application changed",
+        Some(s) if s.standbys != standbys => "the number of standby replicas changed",
+        Some(_) => return Ok(None),
+        None => "the group got its topology",
+    };
+    let tasks = topology::tasks(&topology, &topics);
+    let is_ready = tasks.is_ok();
+    let count = |(id, partitions): (String, i32)| {
+        (subtopology_topic(&id), TopicMetadata { id: 0, partitions })
+    };
+    draft.add_record(Record::Topics {
+        revision: image.revision,
+        topics: tasks.unwrap_or_default().into_iter().map(count).collect(),
+        streams: Some(Box::new(StreamsGroup { topology, topics, is_ready, standbys })),
+    });
+    Ok(Some(cause.into()))
+}
+
+/// Refuses a report about tasks that the topology does not have. A member may still run those that it
+/// had before a topic became smaller.
+fn check_tasks(g: &Group, id: &MemberId, s: &StreamsHeartbeat) -> Result<(), GroupError> {
+    if g.as_streams().is_none_or(|s| !s.is_ready) {
+        return Ok(());
+    }
+    let member = g.members.get(id);
+    let had = |t: &Partition| member.is_some_and(|m| m.has_task(t));
+    let reported = [&s.active, &s.standby, &s.warmup];
+    match reported.into_iter().flatten().flatten().find(|t| !has_task(g, t) && !had(t)) {
+        None => Ok(()),
+        Some(t) => Err(GroupError::Invalid {
+            field: "tasks".into(),
+            detail: format!("the topology has no task {}_{}", subtopology_of(t), t.partition),
+        }),
+    }
+}
+
+/// The first target of a group waits for more members, so that the first one does not get all tasks
+/// and loses most of them again.
+fn waits_for_members(draft: &mut Draft, was_empty: bool) -> bool {
+    let delay_ms = draft.group().map_or(0, |g| g.config.streams.initial_delay_ms);
+    if was_empty && delay_ms > 0 {
+        draft.effects.push(Effect::ArmIfAbsent(Timer::EndInitialDelay, delay_ms));
+        return true;
+    }
+    draft.context.timing.remaining(&Timer::EndInitialDelay).is_some()
+}
+
+/// The initial delay or the interval between targets has passed.
+pub fn compute_target(draft: &mut Draft) {
+    if draft.group().and_then(|g| g.as_streams()).is_some_and(|s| s.is_ready) {
+        update_target(draft);
+    }
+}

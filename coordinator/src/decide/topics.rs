@@ -1,0 +1,75 @@
+//! Which topics a group subscribes to, and which of them exist. Read-only.
+
+use crate::{
+    command::describe_missing,
+    consumer_protocol::{CONSUMER_PROTOCOL_TYPE, ConsumerProtocolSubscription},
+    types::{
+        classic::ClassicGroup,
+        ids::*,
+        state::*,
+        topics::{Metadata, TopicMetadata},
+    },
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The metadata of those topics that exist.
+pub fn topic_metadata(
+    image: &Metadata,
+    topics: &BTreeSet<TopicName>,
+) -> BTreeMap<TopicName, TopicMetadata> {
+    topics.iter().filter_map(|t| image.topics.get(t).map(|f| (t.clone(), *f))).collect()
+}
+
+/// The subscribed topics that do not exist, according to the metadata that the group has recorded.
+/// Each heartbeat calls this, so it walks both lists once.
+pub fn missing_topics<'a>(
+    g: &'a Group,
+    subscribed: &'a BTreeSet<TopicName>,
+) -> impl Iterator<Item = &'a TopicName> {
+    let from = subscribed.first();
+    let existing = match g.kind() {
+        // `g.topics` has its subtopologies.
+        GroupKind::Streams(s) => &s.topics,
+        GroupKind::Consumer | GroupKind::Classic(_) => &g.topics,
+    };
+    let mut known = from.into_iter().flat_map(|t| existing.range(t..)).map(|(t, _)| t).peekable();
+    subscribed.iter().filter(move |t| {
+        while known.next_if(|k| k < t).is_some() {}
+        known.peek() != Some(t)
+    })
+}
+
+/// The end of the cause of a change in the history, if a member subscribes to missing topics.
+pub fn missing_topics_note<'a>(
+    image: &Metadata,
+    subscribed: impl IntoIterator<Item = &'a TopicName>,
+) -> String {
+    let missing: Vec<&TopicName> =
+        subscribed.into_iter().filter(|t| !image.topics.contains_key(t)).collect();
+    match missing.len() {
+        0 => String::new(),
+        count => format!("; {}", describe_missing(missing, count as u64)),
+    }
+}
+
+/// Whether the members of a classic group are consumers, which embed their subscriptions.
+pub fn has_consumers(c: &ClassicGroup) -> bool {
+    c.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE)
+}
+
+/// The topics that the members of a classic group subscribe to, with any of their strategies. None:
+/// unknown, because they are no consumers or a subscription cannot be decoded.
+pub fn classic_subscriptions(c: &ClassicGroup) -> Option<BTreeSet<TopicName>> {
+    if !c.members.is_empty() && !has_consumers(c) {
+        return None;
+    }
+    let (mut topics, mut before) = (BTreeSet::new(), None);
+    for (_, metadata) in c.members.values().flat_map(|m| &m.protocols) {
+        // Most members have the same subscription.
+        if before != Some(metadata) {
+            topics.extend(ConsumerProtocolSubscription::decode(&metadata.0).ok()?.topics);
+            before = Some(metadata);
+        }
+    }
+    Some(topics)
+}

@@ -1,0 +1,64 @@
+//! Carries out the [`Effect`]s of a decision, for every protocol.
+
+use super::{entry_builder::EntryBuilder, leader_state::*, long_polls::*, *};
+use crate::draft::Effect;
+
+/// Timers start at once. Responses wait for the group's batch in this entry, if there is one,
+/// because they reveal what it writes. `g` is the group after the decision.
+///
+/// Refused requests have effects too: a member that is asked to join again is refused, but its
+/// session continues.
+pub(super) fn apply_effects(
+    view: &mut LeaderView,
+    builder: &mut EntryBuilder,
+    w: &QueuedCommand,
+    g: Option<&Group>,
+    effects: Vec<Effect>,
+) {
+    let id = &w.group;
+    for effect in effects {
+        match effect {
+            Effect::Reply(ticket, result) => {
+                let until = long_poll_until(w, g, &result);
+                let long_poll = until.map(|until| (Arc::new(w.clone()), until));
+                let pending = PendingResponse { ticket, group: id.clone(), long_poll, result };
+                if builder.batches.contains_key(id) {
+                    builder.replies.push(pending);
+                } else {
+                    respond_or_wait(view.leader, view.out, pending);
+                }
+            }
+            Effect::Arm(timer, after_ms) => arm(view.leader, builder, id, timer, after_ms),
+            Effect::ArmIfAbsent(timer, after_ms) => {
+                if view.leader.timers.deadline(id, &timer).is_none() {
+                    arm(view.leader, builder, id, timer, after_ms);
+                }
+            }
+            Effect::Cancel(timer) => view.leader.timers.cancel(id, &timer),
+            Effect::RenewSession(member) => {
+                if let Some(m) = g.and_then(|g| g.members.get(&member)) {
+                    let timer = Timer::ExpireSession { member };
+                    arm(view.leader, builder, id, timer, m.session_enforced_ms);
+                }
+            }
+            Effect::RememberStreams(memory) => view.leader.group_mut(id).streams = Some(memory),
+        }
+    }
+}
+
+fn arm(l: &mut LeaderState, builder: &mut EntryBuilder, id: &GroupId, timer: Timer, ms: Millis) {
+    let at = builder.now.mono_ms + ms;
+    l.timers.arm(id, timer.clone(), at);
+    if builder.batches.contains_key(id) {
+        builder.armed.push(ArmedTimer { group: id.clone(), timer, at });
+    }
+}
+
+/// Restarts the timers that an applied entry has started: its members learn of them only now.
+pub(super) fn restart_armed_timers(l: &mut LeaderState, now: Now) {
+    for (ArmedTimer { group, timer, at }, decided_at) in std::mem::take(&mut l.armed) {
+        if l.timers.deadline(&group, &timer) == Some(at) {
+            l.timers.arm(&group, timer, at + now.mono_ms.saturating_sub(decided_at));
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! What a leader remembers about one group. A new leader starts without it, and it is dropped with
+//! the group. The group's timers are in `timers`, which orders those of all groups.
+
+use super::long_polls::LongPoll;
+use crate::{
+    decide::{classic::VolatileState, offload::JobKind},
+    types::{ids::*, streams::StreamsMemory},
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Clone)]
+pub(super) struct LeaderGroup {
+    /// The heartbeats whose responses wait for a change. Each has the timer `EndLongPoll`.
+    pub(super) long_polls: BTreeMap<MemberId, LongPoll>,
+    /// When the last long poll of each member got its response. Until then no other heartbeat of the
+    /// member was due.
+    pub(super) answered_polls: BTreeMap<MemberId, Millis>,
+    /// Members whose clients have sent another request before their heartbeat was decided, so that
+    /// it must not become a long poll.
+    pub(super) released: BTreeSet<MemberId>,
+    /// When the target was last computed.
+    pub(super) assigned_at: Option<Millis>,
+    /// The metadata revision that the group was last compared with.
+    pub(super) checked_revision: Option<u64>,
+    /// Newer metadata arrived while a batch of the group was in flight.
+    pub(super) has_pending_metadata: bool,
+    /// One member that had not reached the target.
+    pub(super) behind: Option<MemberId>,
+    pub(super) jobs: BTreeMap<JobKind, RunningJob>,
+    /// When the regular expressions were last resolved.
+    pub(super) regexes_at: Option<Millis>,
+    /// The number of batches refused in a row.
+    pub(super) refused: u32,
+    /// By how many bytes the group has grown since the state budget became tight.
+    pub(super) grown: i64,
+    /// The waiting members of a classic group. Set while the applied or drafted group is one.
+    pub(super) classic: Option<Box<VolatileState>>,
+    /// What the members of a streams group have reported.
+    pub(super) streams: Option<Box<StreamsMemory>>,
+}
+
+impl LeaderGroup {
+    /// A group of which nothing is remembered.
+    pub(super) const NEW: LeaderGroup = LeaderGroup {
+        long_polls: BTreeMap::new(),
+        answered_polls: BTreeMap::new(),
+        released: BTreeSet::new(),
+        assigned_at: None,
+        checked_revision: None,
+        has_pending_metadata: false,
+        behind: None,
+        jobs: BTreeMap::new(),
+        regexes_at: None,
+        refused: 0,
+        grown: 0,
+        classic: None,
+        streams: None,
+    };
+
+    pub(super) fn forget_member(&mut self, member: &MemberId) {
+        self.answered_polls.remove(member);
+        self.released.remove(member);
+    }
+
+    /// Forgets all members except those for which `stays` is true.
+    pub(super) fn retain_members(&mut self, stays: impl Fn(&MemberId) -> bool) {
+        self.answered_polls.retain(|member, _| stays(member));
+        self.released.retain(stays);
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct RunningJob {
+    pub(super) run: u64,
+    pub(super) since: Millis,
+}
+
+/// A job without a result after this time is considered lost. It is started again, and the result
+/// of the first run is dropped.
+const JOB_TIMEOUT_MS: Millis = 30_000;
+
+impl RunningJob {
+    pub(super) fn lost_at(&self) -> Millis {
+        self.since + JOB_TIMEOUT_MS
+    }
+}

@@ -1,0 +1,83 @@
+//! Where the leader renews sessions, and where it ends them early.
+//!
+//! | member | its session is renewed | its timer |
+//! |---|---|---|
+//! | HTTP, consumer, Streams | here, by [`renew_session`] | `ExpireSession` |
+//! | classic, in a consumer group | by `Effect::RenewSession` | `ExpireSession` |
+//! | of a classic group | by `Transition::restart_session` | `ExpireClassicSession` |
+//!
+//! A batch that names a member restarts its session too (`follow_group` in `timer_updates`).
+
+use super::{leader_state::LeaderState, *};
+
+/// Renews the session of an HTTP, consumer or Streams member whose heartbeat was accepted.
+///
+/// The session lasts for the enforced time, not for a shorter advertised one (`safety.md` 11). It
+/// starts when the heartbeat arrived, but not before all timers were last restarted.
+pub(super) fn renew_session(
+    leader: &mut LeaderState,
+    group: &GroupId,
+    arrived: Millis,
+    g: Option<&Group>,
+    response: Option<&Response>,
+) {
+    let member = match response {
+        Some(Response::Heartbeat(v)) => &v.member,
+        // A static member that leaves temporarily keeps its running session.
+        Some(Response::ConsumerGroupHeartbeat(v)) if v.epoch >= 0 => &v.member,
+        _ => return,
+    };
+    let Some(m) = g.and_then(|g| g.members.get(member)) else { return };
+    let timer = Timer::ExpireSession { member: member.clone() };
+    let from = arrived.max(leader.rearmed_at);
+    leader.timers.arm(group, timer, from + m.session_enforced_ms);
+}
+
+/// The session timeout of a dynamic Kafka member, and whether the member has chosen it. None for
+/// members that keep their partitions without a connection.
+fn session_of(g: &Group, member: &MemberId) -> Option<(u64, bool)> {
+    match g.kind() {
+        GroupKind::Classic(c) => {
+            let m = c.members.get(member).filter(|m| m.instance_id.is_none())?;
+            Some((m.session_timeout_ms, true))
+        }
+        GroupKind::Consumer | GroupKind::Streams(_) => {
+            let m = g.members.get(member).filter(|m| m.instance_id.is_none())?;
+            match m.kind() {
+                MemberKind::Http => None,
+                MemberKind::Classic(_) => Some((m.session_enforced_ms, true)),
+                MemberKind::Consumer | MemberKind::Streams(_) => {
+                    Some((m.session_enforced_ms, false))
+                }
+            }
+        }
+    }
+}
+
+impl Shard {
+    /// The connection of a Kafka member has closed, as that of a killed process does long before its
+    /// session expires. The member counts as dead if it is not heard within
+    /// `consumer.disconnect.timeout.ms`. `heard_at`: when it was heard last on this connection. If
+    /// it was heard later, or has a long poll, it has another one.
+    pub fn connection_ended(
+        &mut self,
+        group: &GroupId,
+        member: &MemberId,
+        heard_at: Millis,
+        now: Now,
+    ) {
+        let Some(l) = &mut self.leader_state else { return };
+        if l.group(group).long_polls.contains_key(member) {
+            return;
+        }
+        let session = self.state.groups.get(group).and_then(|g| session_of(g, member));
+        let Some((session_ms, is_stated)) = session else { return };
+        let Some(session @ (session_ends, _)) = l.timers.session(group, member) else { return };
+        let Some(after_ms) = self.metadata.disconnect_ms(group, is_stated) else { return };
+        let at = now.mono_ms + after_ms;
+        if session_ends <= heard_at + session_ms && at < session_ends {
+            let member = member.clone();
+            l.timers.arm(group, Timer::Disconnected { member, session, after_ms }, at);
+        }
+    }
+}
