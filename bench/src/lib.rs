@@ -1,178 +1,133 @@
-//! Input for benchmarks of assignors: groups of several sizes and subscriptions in the dense form
-//! that assignors use, so that names and maps are not measured. The input depends only on its
-//! parameters.
+//! The benchmarks: `cargo run --release -p baton-bench -- --help` lists them.
 
-pub mod cluster;
-pub mod handover;
-pub mod http;
-pub mod impatient;
-pub mod kafka_members;
-pub mod kafka_servers;
-pub mod load_members;
-pub mod memory;
-pub mod shard;
-pub mod shutdown;
+mod cluster;
+mod commands;
+mod groups;
+mod handover;
+mod http;
+mod impatient;
+mod kafka_members;
+mod kafka_servers;
+mod load_members;
+mod memory;
+mod shard;
+mod shutdown;
 
-use baton_coordinator::{
-    assign::{
-        AssignmentInput, Assignor, SERVER_ASSIGNORS,
-        preferences::{Loads, Zones},
-        spec::{GroupSpec, UNASSIGNED},
-    },
-    types::ids::{MemberId, TopicName},
-};
-use std::fmt;
+use anyhow::Result;
+use clap::{CommandFactory, Parser, Subcommand};
+use std::{ffi::OsString, path::Path};
 
-/// The size of a group.
-#[derive(Clone, Copy, Debug)]
-pub struct Size {
-    pub members: u32,
-    pub topics: u32,
-    /// Partitions of each topic.
-    pub partitions: u32,
+/// Benchmarks of Baton. Without a command, it runs `assignors`.
+///
+/// All commands except `assignors` and `core` need the release build of `baton` in the folder of
+/// this program: cargo build --release -p baton-server. A real Kafka needs Java 17 and Maven.
+#[derive(Parser)]
+#[command(name = "baton-bench", args_conflicts_with_subcommands = true)]
+struct Arguments {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    assignors: commands::assignors::Options,
+    /// `cargo bench` passes it.
+    #[arg(long, hide = true)]
+    bench: bool,
 }
-impl fmt::Display for Size {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}x{}x{}", self.members, self.topics, self.partitions)
+
+#[derive(Subcommand)]
+enum Command {
+    /// Time and memory of every assignor
+    Assignors(commands::assignors::Options),
+    /// Cost of groups in the core, without network and disk
+    Core(commands::core::Options),
+    /// Throughput and cost of a serving cluster
+    Serving(commands::serving::Options),
+    /// Two builds of the server on the same machine
+    Compare(commands::compare::Options),
+    /// Size of state/ and CPU time under continuous commits
+    State(commands::state::Options),
+    /// The same clients with a real Kafka alone and with Baton in front of it
+    Kafka(commands::kafka::Options),
+    /// Offset commits at a real Kafka and through Baton
+    Commits(commands::commits::Options),
+    /// A large group of Kafka clients with and without long polls, in front of a real Kafka
+    Held(commands::held::Options),
+    /// Baton in front of a Kafka cluster with many topics
+    #[command(alias = "many_topics")]
+    ManyTopics(commands::many_topics::Options),
+}
+
+/// Runs the benchmark that the arguments of the process name.
+pub fn main() -> Result<()> {
+    let arguments = parse(std::env::args_os().collect()).unwrap_or_else(|e| e.exit());
+    match arguments.command.unwrap_or(Command::Assignors(arguments.assignors)) {
+        Command::Assignors(options) => commands::assignors::run(options),
+        Command::Core(options) => commands::core::run(options),
+        Command::Serving(options) => commands::serving::run(options)?,
+        Command::Compare(options) => commands::compare::run(options)?,
+        Command::State(options) => commands::state::run(options)?,
+        Command::Kafka(options) => commands::kafka::run(options)?,
+        Command::Commits(options) => commands::commits::run(options)?,
+        Command::Held(options) => commands::held::run(options)?,
+        Command::ManyTopics(options) => commands::many_topics::run(options)?,
     }
+    Ok(())
 }
 
-/// Members × topics × partitions of each topic.
-pub const SIZES: [Size; 5] = [
-    size(100, 100, 10),
-    size(1_000, 100, 10),
-    size(1_000, 1_000, 10),
-    size(10_000, 1_000, 10),
-    size(10_000, 1_000, 100),
-];
-const fn size(members: u32, topics: u32, partitions: u32) -> Size {
-    Size { members, topics, partitions }
+/// A program with the name of a subcommand runs that subcommand. So the aliases in `bin/` keep
+/// `cargo run --bin NAME` working; a new subcommand needs none.
+fn parse(mut words: Vec<OsString>) -> Result<Arguments, clap::Error> {
+    let program = words.first().and_then(|path| Path::new(path).file_stem()).map(OsString::from);
+    if let Some(name) = program.filter(|name| Arguments::command().find_subcommand(name).is_some())
+    {
+        words.splice(..1, ["baton-bench".into(), name]);
+    }
+    Arguments::try_parse_from(words)
 }
 
-/// The subscriptions of the members.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Subscriptions {
-    /// All members subscribe to all topics.
-    Same,
-    /// Topics and members form five groups. Members subscribe to the topics of their group.
-    FiveGroups,
-    /// Every member subscribes to a random tenth of the topics, so no two subscriptions are equal.
-    RandomTenth,
-    /// Every member subscribes to a random half of the topics.
-    RandomHalf,
-}
-impl Subscriptions {
-    pub const ALL: [Self; 4] = [Self::Same, Self::FiveGroups, Self::RandomTenth, Self::RandomHalf];
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Same => "same",
-            Self::FiveGroups => "five-groups",
-            Self::RandomTenth => "random-tenth",
-            Self::RandomHalf => "random-half",
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse_line(line: &str) -> Result<Arguments, clap::Error> {
+        parse(line.split_whitespace().map(OsString::from).collect())
+    }
+
+    #[test]
+    fn every_command_in_the_documents_is_accepted() {
+        let found = std::process::Command::new("git")
+            .args(["grep", "-hoE", "baton-bench -- [^`#]*", "--", ":/*.md"])
+            .output()
+            .expect("git is installed");
+        let found = String::from_utf8(found.stdout).expect("documents are UTF-8");
+        assert!(found.lines().count() > 10, "{found}");
+        for line in found.lines().filter(|line| !line.contains("--help")) {
+            let parsed = parse_line(&line.replacen(" -- ", " ", 1));
+            assert!(parsed.is_ok_and(|a| a.command.is_some()), "{line}");
         }
     }
-}
 
-/// The event that requires an assignment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AssignmentTrigger {
-    /// The group has no target yet.
-    Initial,
-    /// The last member has just joined, and the target is that of the group without it.
-    Joining,
-}
-impl AssignmentTrigger {
-    pub const ALL: [Self; 2] = [Self::Initial, Self::Joining];
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Initial => "initial",
-            Self::Joining => "joining",
+    #[test]
+    fn earlier_forms_of_the_commands_are_accepted() {
+        for line in [
+            "commits 3",
+            "compare --baseline PATH --partitions 100000 --rounds 2",
+            "core memory 1000",
+            "held 500",
+            "kafka rest crowd",
+            "many_topics kafka 100",
+            "many_topics 100",
+            "serving",
+            "serving handover 400",
+            "state 1800 PATH",
+        ] {
+            let parsed = parse_line(&format!("target/release/{line}"));
+            assert!(parsed.is_ok_and(|a| a.command.is_some()), "{line}");
+        }
+        for line in ["baton-bench", "baton-bench 3", "baton_bench-0123 --bench"] {
+            assert!(parse_line(line).is_ok_and(|a| a.command.is_none()), "{line}");
+        }
+        for line in ["baton-bench 0", "baton-bench servng", "serving typo", "many_topics typo"] {
+            assert!(parse_line(line).is_err(), "{line}");
         }
     }
-}
-
-/// The input of an assignor.
-pub fn group(
-    assignor: &dyn Assignor,
-    size: Size,
-    subscriptions: Subscriptions,
-    event: AssignmentTrigger,
-) -> GroupSpec {
-    let whole = spec(size, subscriptions, size.members);
-    match event {
-        AssignmentTrigger::Initial => whole,
-        AssignmentTrigger::Joining => {
-            let before = assignor.assign(&spec(size, subscriptions, size.members - 1)).0;
-            assert!(before.iter().any(|o| *o != UNASSIGNED), "the previous target is not empty");
-            whole.with_previous(before).expect("the previous owners are members")
-        }
-    }
-}
-
-fn spec(size: Size, subscriptions: Subscriptions, members: u32) -> GroupSpec {
-    let counts = vec![size.partitions; size.topics as usize];
-    let (distinct, of_member): (Vec<Vec<u32>>, Vec<u32>) = match subscriptions {
-        Subscriptions::Same => (vec![(0..size.topics).collect()], vec![0; members as usize]),
-        Subscriptions::FiveGroups => (
-            (0..5).map(|g| (0..size.topics).filter(|t| t % 5 == g).collect()).collect(),
-            (0..members).map(|m| m % 5).collect(),
-        ),
-        Subscriptions::RandomTenth => (random(size.topics, members, 10), (0..members).collect()),
-        Subscriptions::RandomHalf => (random(size.topics, members, 2), (0..members).collect()),
-    };
-    let partitions = size.topics * size.partitions;
-    // Three zones with replicas in two of them, weights from 1 to 7, capacities from 1 to 3.
-    // Kafka's assignors ignore them.
-    let zones = Zones {
-        of_member: (0..members).map(|m| m % 3).collect(),
-        sets: vec![vec![0, 1], vec![1, 2], vec![0, 2]],
-        set_of: (0..partitions).map(|p| p % 3).collect(),
-    };
-    let loads = Loads {
-        weights: (0..partitions).map(|p| p % 7 + 1).collect(),
-        capacities: (0..members).map(|m| m % 3 + 1).collect(),
-        moves_max: usize::MAX,
-    };
-    GroupSpec::new(&counts, distinct, of_member)
-        .and_then(|s| s.with_zones(zones))
-        .and_then(|s| s.with_loads(loads))
-        .expect("a consistent group")
-}
-
-/// The same group with names, as the coordinator passes it, without a target.
-pub fn input(size: Size, subscriptions: Subscriptions) -> AssignmentInput {
-    let (group, topics) = (
-        spec(size, subscriptions, size.members),
-        (0..size.topics).map(|t| TopicName::from(format!("topic-{t:04}"))).collect::<Vec<_>>(),
-    );
-    let of_member =
-        |m: u32| group.subscription(m).iter().map(|t| topics[*t as usize].clone()).collect();
-    AssignmentInput {
-        subscriptions: (0..size.members)
-            .map(|m| (MemberId::from(format!("member-{m:05}")), of_member(m)))
-            .collect(),
-        topics: topics
-            .iter()
-            .map(|t| (t.clone(), i32::try_from(size.partitions).unwrap_or(i32::MAX)))
-            .collect(),
-        ..AssignmentInput::default()
-    }
-}
-
-/// All assignors of the coordinator.
-pub fn assignors() -> impl Iterator<Item = &'static dyn Assignor> {
-    SERVER_ASSIGNORS.into_iter()
-}
-
-/// Each member subscribes to each topic with a probability of 1 in `one_in`.
-fn random(topics: u32, members: u32, one_in: u64) -> Vec<Vec<u32>> {
-    let mut state = 0x9e37_79b9_7f4a_7c15u64;
-    let mut next = move || {
-        // xorshift64*
-        state ^= state >> 12;
-        state ^= state << 25;
-        state ^= state >> 27;
-        state.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 33
-    };
-    (0..members).map(|_| (0..topics).filter(|_| next() % one_in == 0).collect()).collect()
 }

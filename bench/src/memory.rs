@@ -1,39 +1,67 @@
-//! A counting allocator that measures the peak memory of a computation.
+//! The allocator of the benchmarks: the server's, with a count of the bytes in use.
 
+use mimalloc::MiMalloc;
 use std::{
-    alloc::{GlobalAlloc, Layout, System},
-    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    alloc::{GlobalAlloc, Layout},
+    sync::atomic::{AtomicBool, AtomicIsize, Ordering::Relaxed},
 };
 
-static NOW: AtomicUsize = AtomicUsize::new(0);
-static PEAK: AtomicUsize = AtomicUsize::new(0);
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
 
-/// The system allocator with a count of the bytes in use and their maximum.
-pub struct Counting;
+/// Off for measurements of a cluster: the threads of the load generator would contend for the count.
+static IS_COUNTING: AtomicBool = AtomicBool::new(false);
+/// Relative to the start of counting, so it can be negative.
+static NOW: AtomicIsize = AtomicIsize::new(0);
+static PEAK: AtomicIsize = AtomicIsize::new(0);
 
-// SAFETY: every call is forwarded unchanged to the system allocator. Counting does not access the
-// allocated memory.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        PEAK.fetch_max(NOW.fetch_add(layout.size(), Relaxed) + layout.size(), Relaxed);
-        unsafe { System.alloc(layout) }
-    }
-    unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
-        NOW.fetch_sub(layout.size(), Relaxed);
-        unsafe { System.dealloc(at, layout) }
+struct Counting;
+
+/// Counts an allocation, and then a release.
+fn count(allocated: usize, freed: usize) {
+    if IS_COUNTING.load(Relaxed) {
+        let (allocated, freed) = (allocated.cast_signed(), freed.cast_signed());
+        PEAK.fetch_max(NOW.fetch_add(allocated - freed, Relaxed) + allocated, Relaxed);
     }
 }
 
-/// Runs `run` and returns the peak of its memory, in bytes. `Counting` must be the global
-/// allocator, and no other thread may run.
+// SAFETY: every call is forwarded unchanged to mimalloc. Counting does not access the allocated
+// memory.
+unsafe impl GlobalAlloc for Counting {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        count(layout.size(), 0);
+        unsafe { MiMalloc.alloc(layout) }
+    }
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        count(layout.size(), 0);
+        unsafe { MiMalloc.alloc_zeroed(layout) }
+    }
+    unsafe fn realloc(&self, at: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        count(size, layout.size());
+        unsafe { MiMalloc.realloc(at, layout, size) }
+    }
+    unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
+        count(0, layout.size());
+        unsafe { MiMalloc.dealloc(at, layout) }
+    }
+}
+
+/// Call this before [`peak_of`] and [`growth_of`]. No other thread may run from then on.
+pub fn start_counting() {
+    IS_COUNTING.store(true, Relaxed);
+}
+
+/// Runs `run` and returns the peak of its memory, in bytes.
 pub fn peak_of<T>(run: impl FnOnce() -> T) -> (T, usize) {
     let before = NOW.load(Relaxed);
     PEAK.store(before, Relaxed);
     let out = run();
-    (out, PEAK.load(Relaxed) - before)
+    (out, PEAK.load(Relaxed).abs_diff(before))
 }
 
-/// The bytes in use. `Counting` must be the global allocator.
-pub fn in_use() -> usize {
-    NOW.load(Relaxed)
+/// Runs `run` and returns how many more bytes are in use afterwards.
+pub fn growth_of(run: impl FnOnce()) -> usize {
+    let before = NOW.load(Relaxed);
+    run();
+    usize::try_from(NOW.load(Relaxed) - before).unwrap_or(0)
 }

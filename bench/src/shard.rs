@@ -86,12 +86,6 @@ impl BenchShard {
     pub fn group(&self) -> &Group {
         self.harness.group()
     }
-    pub fn len(&self) -> usize {
-        self.members.len()
-    }
-    pub fn is_empty(&self) -> bool {
-        self.members.is_empty()
-    }
 
     /// `count` members join, `at_once` of them in one entry. All members then send heartbeats until
     /// the group is stable.

@@ -1,5 +1,5 @@
 //! The size of a data directory does not grow with the number of commits. The example `million`
-//! runs the same workload with a million commits, and `cargo run -p baton-bench --bin state` commits
+//! runs the same workload with a million commits, and `cargo run -p baton-bench -- state` commits
 //! the offsets of large groups for half an hour.
 #![cfg(not(madsim))]
 

@@ -1,0 +1,11 @@
+//! One module for each subcommand.
+
+pub mod assignors;
+pub mod commits;
+pub mod compare;
+pub mod core;
+pub mod held;
+pub mod kafka;
+pub mod many_topics;
+pub mod serving;
+pub mod state;
