@@ -1,7 +1,10 @@
 //! Seeded bugs: patches that add wrong behavior behind switches to a copy of the workspace. The
 //! test layers must detect every one of them, which shows that they can fail.
 
-use crate::cargo::{cargo_command, run as run_command, simulated_command};
+use crate::{
+    arguments::{passed_on, values},
+    cargo::{cargo_command, run as run_command, simulated_command},
+};
 use anyhow::{Context, Result, bail};
 use baton_seeded_bugs::{BUGS, FoundBy};
 use std::{
@@ -21,28 +24,33 @@ const COPY: &str = "target/bugs/workspace";
 /// Where `edit` puts a copy to work in.
 const EDIT: &str = "target/bugs/edit";
 
-pub fn run(args: &[String]) -> Result<()> {
-    match args.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
-        ["check"] => check(),
-        ["run"] => detect(),
-        ["quick"] => detect_quickly(),
-        ["sim", rest @ ..] => {
+pub fn command() -> clap::Command {
+    let plain = |name: &'static str, about: &'static str| clap::Command::new(name).about(about);
+    plain("bugs", "Check the seeded bugs that the tests must detect (CONTRIBUTING.md)")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommands([
+            plain("check", "Check that all patches apply"),
+            plain("run", "Build a patched copy; every bug must be detected"),
+            plain("quick", "As `run`, without what takes minutes to build"),
+            passed_on("sim").about("Simulate the core with a bug: replay SEED --bug N"),
+            plain("edit", "Create a patched copy to repair or extend the patches"),
+            plain("save", "Write the patches from that copy"),
+        ])
+}
+
+pub fn run(matches: &clap::ArgMatches) -> Result<()> {
+    match matches.subcommand().expect("clap requires a command") {
+        ("check", _) => check(),
+        ("run", _) => detect(),
+        ("quick", _) => detect_quickly(),
+        ("sim", arguments) => {
             patch_copy()?;
-            run_command(in_copy(simulated_command(CORE_SIM)).args(rest))
+            run_command(in_copy(simulated_command(CORE_SIM)).args(values(arguments)))
         }
-        ["edit"] => edit(),
-        ["save"] => save(),
-        _ => bail!(
-            "usage: cargo xtask bugs COMMAND\n\n  \
-             check              all patches apply\n  \
-             run                build a patched copy; every bug must be detected\n  \
-             quick              the same without what takes minutes to build, as in `verify`
-  \
-             sim replay SEED --bug N [--html FILE]\n                     \
-             simulate the core with a bug\n  \
-             edit               make a patched copy to repair or extend the patches\n  \
-             save               write the patches from that copy"
-        ),
+        ("edit", _) => edit(),
+        ("save", _) => save(),
+        (name, _) => unreachable!("clap accepts no command {name}"),
     }
 }
 

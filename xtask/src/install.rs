@@ -76,7 +76,7 @@ struct Installed<'a> {
 /// Tests what the last `cargo xtask release` has made, or runs it first.
 pub fn check() -> Result<()> {
     if !Path::new(FOLDER).join("SHA256SUMS").exists() {
-        release::run(&[])?;
+        release::run(&release::Options::default())?;
     }
     let is_root = Command::new("id").arg("-u").output().is_ok_and(|out| out.stdout == b"0\n");
     if !is_root {

@@ -25,10 +25,6 @@ pub const RUST_WORKER: &str = "build -p baton-client --example scenario";
 type Variables = Vec<(&'static str, String)>;
 
 pub fn test() -> Result<()> {
-    // `cargo xtask languages --long` is the part `members` of the soak.
-    if env::args().any(|argument| argument == "--long") {
-        return soak();
-    }
     test_with(Vec::new())
 }
 

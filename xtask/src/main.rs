@@ -1,7 +1,9 @@
 //! Developer commands: `cargo xtask COMMAND`. CI runs `cargo xtask verify`.
 
+mod arguments;
 mod bugs;
 mod cargo;
+mod commands;
 mod components;
 mod dashboard;
 mod features;
@@ -19,47 +21,20 @@ mod vectors;
 mod verify;
 
 use anyhow::{Context, Result, bail};
+use arguments::values;
 use cargo::{cargo, cargo_command, run, run_package, simulated_command};
 use std::{env, process::Command};
 
-const USAGE: &str = "\
-usage: cargo xtask COMMAND
-
-  verify [clients] [crates]   everything that CI runs, or only the tests of each crate, or those with
-                              clients: Kafka's, other languages, and the dashboard in a browser
-  soak [PART …]               longer runs of the same tests: `soak list` names the parts
-  release [--profile NAME] [TARGET …]
-                              build all packages into target/packages (docs/install.md)
-  fix                         apply the suggestions of clippy, format all code
-  layers                      check the dependencies between crates and modules
-  features                    check that dependencies are compiled once
-  style                       check the lengths of files and functions, and names in documents
-  languages                   test the clients in Python and TypeScript
-  vectors                     record the steps that these clients replay
-  dashboard                   check the built files of the dashboard, test it in a browser
-  bugs check|run|edit|save    the seeded bugs that the tests must detect (CONTRIBUTING.md)
-  sim run --seeds A..B        simulate the core; also: replay SEED [--bug N] [--html FILE]
-  sim cluster run --seeds A..B
-                              simulate a whole cluster; also: replay SEED [--bug N] [--html FILE]
-  sim soak --hours H          simulate for a long time and reduce what fails
-  chaos --kills N             run real nodes with kills, stops, partitions and restarts
-  upgrade COMMIT              upgrade a cluster of an earlier version under load and faults
-  golden [--dir DIR]          compare with recordings of Apache Kafka
-  kafka [VERSION] [--port PORT] [SETTING=VALUE …]
-                              start a real Apache Kafka for development until Ctrl-C
-  clients [VERSION …] [--client NAME] [--direct]
-                              run Kafka clients against Baton in front of a real Kafka
-  scenario [NAME|--all|compare] [--bless]
-                              print who owns what over time in a scenario";
-
 fn main() -> Result<()> {
-    let args: Vec<String> = env::args().skip(1).collect();
-    let Some((command, rest)) = args.split_first() else { bail!("{USAGE}") };
-    let package = |package: &str| run_package(package, rest);
-    match command.as_str() {
-        "verify" => verify::run(rest),
-        "soak" => soak::run(rest),
-        "release" => release::run(rest),
+    let matches = commands::all().get_matches();
+    let (name, arguments) = matches.subcommand().expect("clap requires a command");
+    let package = |package: &str| run_package(package, &values(arguments));
+    let kafka_clients =
+        || run_package("baton-kafka-clients", &[vec![name.into()], values(arguments)].concat());
+    match name {
+        "verify" => verify::run(&values(arguments)),
+        "soak" => soak::run(&values(arguments)),
+        "release" => release::run(&release::Options::of(arguments)),
         "fix" => {
             cargo("clippy --workspace --all-targets --fix --allow-dirty --allow-staged")?;
             cargo("fmt")
@@ -74,34 +49,29 @@ fn main() -> Result<()> {
         }
         "languages" => {
             cargo("build -p baton-server")?;
-            languages::test()
+            if arguments.get_flag("long") { languages::soak() } else { languages::test() }
         }
         "vectors" => vectors::write(),
-        "bugs" => bugs::run(rest),
-        "sim" => match rest.split_first() {
-            Some((kind, rest)) if kind == "cluster" => simulate_cluster(rest),
-            Some((kind, _)) if kind == "soak" => simulate_cluster(rest),
-            _ => simulate_core(rest),
-        },
+        "bugs" => bugs::run(arguments),
+        "sim" => simulate(&values(arguments)),
         "chaos" => {
             cargo(verify::BINARIES)?;
             package("baton-process-tests --bin nemesis")
         }
-        "upgrade" => upgrade(rest),
+        "upgrade" => upgrade(arguments.get_one::<String>("commit").expect("clap requires it")),
         "golden" => package("baton-golden"),
         "clients" => {
             cargo("build -p baton-server")?;
-            run_package("baton-kafka-clients", &args)
+            kafka_clients()
         }
-        "kafka" => run_package("baton-kafka-clients", &args),
+        "kafka" => kafka_clients(),
         "scenario" => package("baton-scenarios"),
-        _ => bail!("{USAGE}"),
+        _ => unreachable!("clap accepts no command {name}"),
     }
 }
 
 /// Builds the server of an earlier commit, then upgrades a cluster from it node by node.
-fn upgrade(args: &[String]) -> Result<()> {
-    let [commit] = args else { bail!("usage: cargo xtask upgrade COMMIT") };
+fn upgrade(commit: &str) -> Result<()> {
     let root = env::current_dir().context("no current folder")?.join("target/upgrade");
     let (source, target) = (root.join("source"), root.join("build"));
     let git = |args: &[&str]| -> Result<()> {
@@ -123,6 +93,14 @@ fn upgrade(args: &[String]) -> Result<()> {
         .arg(target.join("debug/baton"))
         .arg("--state")
         .arg(log))
+}
+
+fn simulate(args: &[String]) -> Result<()> {
+    match args.split_first() {
+        Some((kind, rest)) if kind == "cluster" => simulate_cluster(rest),
+        Some((kind, _)) if kind == "soak" => simulate_cluster(args),
+        _ => simulate_core(args),
+    }
 }
 
 fn simulate_core(args: &[String]) -> Result<()> {

@@ -6,6 +6,7 @@ use crate::{
     components, packages,
 };
 use anyhow::{Context, Result, bail};
+use clap::{Arg, ArgAction, ArgMatches};
 use std::{
     env, fs,
     path::{Path, PathBuf},
@@ -62,21 +63,54 @@ impl Target {
     }
 }
 
-const USAGE: &str = "\
-usage: cargo xtask release [--profile NAME] [TARGET[=BINARY] …]
+/// A target, and its static binary if that was built elsewhere.
+type Binary = (&'static Target, Option<PathBuf>);
 
-Without a TARGET, the packages of all targets are made. BINARY is a static binary that was built
-elsewhere, for example on a machine of that kind.";
-
-/// What a release contains, as the arguments say.
-struct Options {
+/// What a release contains.
+pub struct Options {
     profile: String,
-    binaries: Vec<(&'static Target, Option<PathBuf>)>,
+    binaries: Vec<Binary>,
 }
 
-pub fn run(args: &[String]) -> Result<()> {
-    let options = options(args)?;
-    check_tools(&options)?;
+impl Default for Options {
+    fn default() -> Options {
+        Options { profile: PROFILE.into(), binaries: TARGETS.iter().map(|t| (t, None)).collect() }
+    }
+}
+
+impl Options {
+    pub fn of(matches: &ArgMatches) -> Options {
+        let all = Options::default();
+        let given = matches.get_many("binaries");
+        Options {
+            profile: matches.get_one("profile").cloned().unwrap_or(all.profile),
+            binaries: given.map_or(all.binaries, |given| given.cloned().collect()),
+        }
+    }
+}
+
+pub fn command() -> clap::Command {
+    let profile = Arg::new("profile").long("profile").value_name("NAME").default_value(PROFILE);
+    let binaries = Arg::new("binaries").value_name("TARGET[=BINARY]").action(ArgAction::Append);
+    clap::Command::new("release")
+        .about("Build all packages into target/packages (docs/install.md)")
+        .arg(profile.help("Cargo profile of the binaries"))
+        .arg(binaries.value_parser(binary).help(
+            "Only these targets. BINARY is a static binary that was built elsewhere, for example \
+             on a machine of that kind",
+        ))
+}
+
+fn binary(text: &str) -> Result<Binary, String> {
+    let (triple, path) = text.split_once('=').map_or((text, None), |(t, b)| (t, Some(b)));
+    match TARGETS.iter().find(|t| t.triple == triple) {
+        Some(target) => Ok((target, path.map(PathBuf::from))),
+        None => Err(format!("the targets are {}", TARGETS.map(|t| t.triple).join(", "))),
+    }
+}
+
+pub fn run(options: &Options) -> Result<()> {
+    check_tools(options)?;
     let commit = commit()?;
     let _ = fs::remove_dir_all(FOLDER);
     fs::create_dir_all(FOLDER)?;
@@ -93,30 +127,6 @@ pub fn run(args: &[String]) -> Result<()> {
     println!("\n=== crates of the client");
     package_crates()?;
     write_checksums()
-}
-
-fn options(args: &[String]) -> Result<Options> {
-    let mut options = Options { profile: PROFILE.into(), binaries: Vec::new() };
-    let mut args = args.iter();
-    while let Some(arg) = args.next() {
-        if arg == "--profile" {
-            options.profile = args.next().context(USAGE)?.clone();
-            continue;
-        }
-        let (triple, binary) =
-            arg.split_once('=').map_or((arg.as_str(), None), |(t, b)| (t, Some(b)));
-        let target = TARGETS.iter().find(|t| t.triple == triple).with_context(|| {
-            format!(
-                "no target {triple:?}, there are {}\n\n{USAGE}",
-                TARGETS.map(|t| t.triple).join(", ")
-            )
-        })?;
-        options.binaries.push((target, binary.map(PathBuf::from)));
-    }
-    if options.binaries.is_empty() {
-        options.binaries = TARGETS.iter().map(|target| (target, None)).collect();
-    }
-    Ok(options)
 }
 
 /// Names everything that is missing at once, before a build of minutes.

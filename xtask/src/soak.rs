@@ -6,11 +6,13 @@ mod runbook;
 mod settings;
 
 use crate::{
+    arguments::VALUES,
     bugs,
     cargo::{cargo, run as run_command, run_package, simulated_command},
     install, kubernetes, languages, platforms, upgrade, verify,
 };
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
+use clap::{Arg, Command, builder::PossibleValue};
 
 struct Part {
     name: &'static str,
@@ -46,17 +48,24 @@ const PARTS: &[Part] = &[
     Part { name: "platforms", what: "macOS and Windows pass the compiler", run: platforms::check },
 ];
 
+pub fn command() -> Command {
+    let list = PossibleValue::new("list").help("print the parts, and run nothing");
+    let parts = PARTS.iter().map(|part| PossibleValue::new(part.name).help(part.what));
+    let parts: Vec<_> = parts.chain([list]).collect();
+    let parts = Arg::new(VALUES).value_name("PART").num_args(0..).value_parser(parts);
+    Command::new("soak")
+        .about("Run longer versions of the tests")
+        .arg(parts.help("Run only these parts"))
+}
+
 /// Runs the named parts, or all of them.
 pub fn run(names: &[String]) -> Result<()> {
-    if names == ["list"] {
+    if names.iter().any(|name| name == "list") {
         PARTS.iter().for_each(|part| println!("{:<10}{}", part.name, part.what));
         return Ok(());
     }
-    let find = |name: &String| {
-        let part = PARTS.iter().find(|part| part.name == name);
-        part.with_context(|| format!("no part {name:?}: `cargo xtask soak list` names them"))
-    };
-    let mut parts = names.iter().map(find).collect::<Result<Vec<_>>>()?;
+    let find = |name: &String| PARTS.iter().find(|part| part.name == name);
+    let mut parts: Vec<_> = names.iter().filter_map(find).collect();
     if parts.is_empty() {
         parts = PARTS.iter().collect();
     }
@@ -84,7 +93,7 @@ fn core() -> Result<()> {
 }
 
 fn upgrades() -> Result<()> {
-    EARLIER.into_iter().try_for_each(|commit| upgrade(&[commit.into()]))
+    EARLIER.into_iter().try_for_each(upgrade)
 }
 
 fn nemesis() -> Result<()> {
@@ -98,7 +107,7 @@ fn copy() -> Result<()> {
 }
 
 fn state() -> Result<()> {
-    cargo("run --release -p baton-bench --bin state -- 1800")
+    cargo("run --release -p baton-bench -- state 1800")
 }
 
 fn clients() -> Result<()> {

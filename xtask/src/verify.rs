@@ -5,11 +5,13 @@
 //! The simulations are compiled into another folder, so no build waits for them.
 
 use crate::{
+    arguments::VALUES,
     bugs,
     cargo::{cargo, cargo_command, simulated, simulated_command},
     dashboard, features, languages, layers, skip, style,
 };
 use anyhow::{Context, Result, bail};
+use clap::{Arg, builder::PossibleValue};
 use std::{
     env, fs, io,
     process::{Child, Command},
@@ -24,9 +26,8 @@ const SIMULATED: &str = "test -p baton-raft -p baton-cluster-sim -p baton-core-s
                          --test cluster --test kafka --test many_runs --test seeds";
 const KAFKA_CLIENTS: &str = "run --quiet -p baton-kafka-clients -- clients --client";
 /// Everything that the later steps start. One command, so that both cores have work until its end.
-/// The benchmarks have no tests.
-const BUILD: &str = "test --workspace --exclude baton-bench --no-run";
-const CRATES: &str = "test --workspace --exclude baton-bench --exclude baton-process-tests";
+const BUILD: &str = "test --workspace --no-run";
+const CRATES: &str = "test --workspace --exclude baton-process-tests";
 /// Alone and one after the other, because these tests depend on timing.
 const PROCESSES: &str = "test -p baton-process-tests -- --nocapture --test-threads=1";
 
@@ -52,6 +53,17 @@ impl Steps {
     }
 }
 
+pub fn command() -> clap::Command {
+    let parts = [
+        PossibleValue::new("clients").help("Kafka clients, other languages and the dashboard"),
+        PossibleValue::new("crates").help("The tests of each crate"),
+    ];
+    let parts = Arg::new(VALUES).value_name("PART").num_args(0..).value_parser(parts);
+    clap::Command::new("verify")
+        .about("Run everything that CI runs")
+        .arg(parts.help("Run only these tests"))
+}
+
 /// Runs all steps, or only the named ones. It ends with a test run, so that the last lines are those
 /// of `cargo test`.
 pub fn run(args: &[String]) -> Result<()> {
@@ -63,7 +75,7 @@ pub fn run(args: &[String]) -> Result<()> {
         match part.as_str() {
             "clients" => test_clients(&mut steps)?,
             "crates" => steps.run("tests of each crate", || cargo(CRATES))?,
-            _ => bail!("usage: cargo xtask verify [clients] [crates]"),
+            _ => unreachable!("clap accepts no part {part}"),
         }
     }
     steps.print();
@@ -129,7 +141,7 @@ impl Beside {
 /// What the commands of `verify` and of README compile of other people's code must be the same.
 pub fn check_features() -> Result<()> {
     // `--workspace` needs all features, so it comes first.
-    let commands = ["test --workspace", BUILD, CRATES, BINARIES, PROCESSES, "build", KAFKA_CLIENTS]
+    let commands = [BUILD, CRATES, BINARIES, PROCESSES, "build", KAFKA_CLIENTS]
         .into_iter()
         .chain(["build -p baton-client --example worker", languages::RUST_WORKER])
         .chain(["build -p baton-xtask"])
