@@ -7,7 +7,6 @@ use baton_coordinator::{
     shard::{Now, Ticket},
     types::{config::Limits, encoding::FeatureLevel, ids::*, state::Group},
 };
-pub use baton_shard_harness::GROUP;
 use baton_shard_harness::ShardHarness;
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -172,7 +172,7 @@ fn member_memory(sizes: &[usize]) {
         println!(
             "{n:>7} members: {} in memory, {} in the snapshot",
             used / n,
-            members.shard.snapshot().len() / n
+            members.harness.shard.snapshot().len() / n
         );
     }
 }
