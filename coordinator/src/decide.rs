@@ -175,13 +175,11 @@ pub fn decide_timer(draft: &mut Draft, group: &GroupId, timer: &Timer) {
 
 /// Applies changed topics and settings, and computes the target if it is due.
 fn refresh_group(draft: &mut Draft, group: &GroupId) {
+    let is_delayed = draft.context.timing.remaining(&Timer::EndInitialDelay).is_some();
     match draft.group().map(Group::kind) {
         // Its heartbeats apply the changes, but they may all wait in long polls.
-        Some(GroupKind::Streams(_)) => {
-            if draft.context.timing.remaining(&Timer::EndInitialDelay).is_none() {
-                streams::compute_target(draft);
-            }
-        }
+        Some(GroupKind::Streams(_)) if !is_delayed => streams::compute_target(draft),
+        Some(GroupKind::Streams(_)) => {}
         Some(GroupKind::Consumer | GroupKind::Classic(_)) => {
             let regexes = subscription::RegexSnapshot::of(draft);
             let subscribed = subscription::previously_subscribed_topics(draft);

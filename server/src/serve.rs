@@ -347,7 +347,7 @@ async fn serve(
     };
     tracing::info!(ms = began.elapsed().as_millis() as u64, "started");
     update_node_file(node.clone(), data);
-    tokio::spawn(data.upgrade.clone().begin_hold(node.clone()));
+    tokio::spawn(data.upgrade.clone().open_rollback_window(node.clone()));
     if let Some(gateway) = gateway {
         kafka::start(gateway, coordinates_groups, node.clone());
     }

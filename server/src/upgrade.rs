@@ -66,7 +66,7 @@ impl UpgradeTime {
     }
 
     /// Tells the node the time, and stores it if it is new.
-    pub async fn begin_hold(self, node: Node) {
+    pub async fn open_rollback_window(self, node: Node) {
         if let Some(since_ms) = self.since_ms {
             return Node::set_upgrade_time(since_ms);
         }
