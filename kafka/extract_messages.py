@@ -13,6 +13,7 @@ import zipfile
 # The pairs of request and response that Baton reads or writes. It passes all others unread.
 APIS = """
 Produce Fetch Metadata OffsetCommit OffsetFetch FindCoordinator JoinGroup Heartbeat LeaveGroup
+ListOffsets
 SyncGroup DescribeGroups ListGroups SaslHandshake ApiVersions CreateTopics InitProducerId
 AddOffsetsToTxn EndTxn TxnOffsetCommit DescribeConfigs AlterConfigs DescribeLogDirs SaslAuthenticate
 CreatePartitions DeleteGroups IncrementalAlterConfigs AlterPartitionReassignments OffsetDelete

@@ -7,6 +7,7 @@ mod client;
 mod connections;
 mod follow;
 mod missing_topics;
+mod offsets;
 mod stored;
 mod topics;
 pub mod warnings;
@@ -16,6 +17,7 @@ pub use addresses::first_success;
 pub use brokers::{NodeAddress, SLOTS};
 pub use client::{Client, ForClient, UpstreamConfig, decode_response};
 pub use connections::{Connections, RequestFailure};
+pub use offsets::UpstreamOffsets;
 pub use watch::{Watcher, watch};
 
 use crate::codec::messages::{ApiVersionsResponse, MetadataResponse, MetadataResponseBroker};

@@ -233,10 +233,13 @@ impl EventReader {
             }
             Due::Cluster => {
                 let cluster = self.inner.cluster();
-                if self.cluster.as_ref() == Some(&cluster) {
+                // Resource usage changes all the time, and is no reason for an event.
+                let mut compared = cluster.clone();
+                compared.nodes.iter_mut().for_each(|n| n.profile = Default::default());
+                if self.cluster.as_ref() == Some(&compared) {
                     return None;
                 }
-                self.cluster = Some(cluster.clone());
+                self.cluster = Some(compared);
                 Some(Event::Cluster(Box::new(cluster)))
             }
         }

@@ -7,7 +7,9 @@ use crate::{
     balance,
     driver::Outcome,
     inner::Inner,
+    lag::{LagAnswer, LagQuery},
     membership::{NodeChange, NodeChangeStatus},
+    profile::NodeProfile,
     replicas::ShardReport,
     shard_reads::{ShardAnswer, ShardQuery},
     status::ClusterProblem,
@@ -89,6 +91,7 @@ pub struct NodeDetails {
     pub wall_us: Option<u64>,
     /// The bytes of its state budget that the node does not use.
     pub free_bytes: Option<u64>,
+    pub profile: NodeProfile,
 }
 
 impl NodeDetails {
@@ -125,6 +128,8 @@ pub enum PeerRequest {
     Gateway(Vec<u8>),
     /// The receiver accepts leaderships again. Versions before 0.3 answer that they cannot read it.
     CancelDrain,
+    /// Only for nodes that support feature level 5.
+    Lag(LagQuery),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -142,6 +147,7 @@ pub enum PeerResponse {
     /// The term of the leader, if the sender has left the shard.
     HasLeft(Option<Term>),
     Gateway(Vec<u8>),
+    Lag(Result<LagAnswer, String>),
 }
 
 /// Why a call to a peer failed.
@@ -314,6 +320,7 @@ pub async fn handle_peer_request(inner: &Arc<Inner>, from: NodeId, body: Vec<u8>
             PeerResponse::HasLeft(inner.term_without(shard, from).await)
         }
         PeerRequest::Gateway(message) => inner.answer_gateway_call(message).await,
+        PeerRequest::Lag(query) => PeerResponse::Lag(inner.answer_lag_query(query).await),
     };
     encode(level, &response)
 }

@@ -5,8 +5,10 @@ use crate::{
     config::NodeConfig,
     forward::NodeStatus,
     gateway_calls::GatewayHandler,
+    lag::LagCache,
     outages::Outages,
     placement::Nodes,
+    profile::NodeProfile,
     state_machine::{SharedMetadata, SharedShard, lock},
     status::ClusterProblem,
 };
@@ -64,6 +66,8 @@ pub struct Inner {
     pub gateway: OnceLock<GatewayHandler>,
     /// See [`Node::set_problems`](crate::Node::set_problems).
     pub problems: Mutex<Vec<ClusterProblem>>,
+    pub profile: Mutex<NodeProfile>,
+    pub lag: LagCache,
 }
 
 impl Inner {
@@ -93,6 +97,8 @@ impl Inner {
             outages: Mutex::default(),
             gateway: OnceLock::new(),
             problems: Mutex::default(),
+            profile: Mutex::default(),
+            lag: LagCache::default(),
             config,
         })
     }

@@ -31,7 +31,8 @@
 //! quorum, `client_load.rs` limits the clients that wait for a shard, and `upgrade.rs` raises the
 //! feature level of the cluster. `drain.rs` starts and cancels drains, `stall.rs` notices that this
 //! node cannot work, `budget.rs` accounts for its memory, and `wall_clock.rs` compares its clock with
-//! those of its peers. `stopped.rs` reads the storage of stopped nodes.
+//! those of its peers. `stopped.rs` reads the storage of stopped nodes, and `lag.rs` the offsets of
+//! Kafka groups.
 
 mod addresses;
 mod balance;
@@ -50,6 +51,7 @@ mod gateway_calls;
 mod history;
 mod identity;
 mod inner;
+mod lag;
 mod latency;
 mod leader_requests;
 mod membership;
@@ -59,6 +61,7 @@ mod outages;
 mod panics;
 mod placement;
 mod pool;
+mod profile;
 mod quorum;
 mod replicas;
 mod routing;
@@ -81,11 +84,16 @@ pub use config::NodeConfig;
 pub use errors::{MetaRequestError, RequestError, StartError};
 pub use events::{Event, EventReader};
 pub use leader_requests::LongPoll;
+pub use lag::{
+    GroupLag, GroupTotal, GroupTotals, LagTotal, OffsetSource, PartitionLag, PartitionOffsets,
+    TopicOffsets, UnknownOffset, WantedOffsets,
+};
 pub use membership::{NodeChange, NodeChangeStatus};
 pub use node::Node;
 pub use outages::Outage;
 pub use panics::catch_panic;
 pub use pool::{Busy, Pool, Slot};
+pub use profile::{NodeProfile, Usage};
 pub use status::{ClusterNode, ClusterProblem, ClusterStatus, GroupInfo, ShardStatus};
 pub use stopped::StoppedNodes;
 pub use upgrade::version;

@@ -5,6 +5,7 @@
 //! other metric says that it describes this node.
 
 mod groups;
+mod lag;
 
 use crate::{
     inner::{Inner, META},
@@ -50,6 +51,7 @@ impl Collector for NodeMetrics {
         }
         add_shards(&mut samples, inner)?;
         GroupTotals::of(inner).add_to(&mut samples)?;
+        lag::add_lag(&mut samples, inner)?;
         add_counters(&mut samples, inner)?;
         add_latencies(&mut samples, inner)
     }

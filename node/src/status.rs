@@ -4,6 +4,7 @@ use crate::{
     errors::RequestError,
     forward::{NodeDetails, NodeStatus, Phase},
     inner::{Inner, META, PeerStatus},
+    profile::NodeProfile,
     shard_reads::{ShardAnswer, ShardQuery},
     state_machine::{SharedShard, lock},
     upgrade,
@@ -83,6 +84,8 @@ pub struct ClusterProblem {
 pub struct ClusterStatus {
     /// 0 until the cluster has been formed.
     pub cluster_id: u128,
+    /// The same on every node, see [`NodeProfile::cluster_name`].
+    pub name: Option<String>,
     /// The node that reports this status.
     pub node: u64,
     /// The id for the next new node. Ids of removed nodes are never used again.
@@ -124,6 +127,7 @@ pub struct ClusterNode {
     pub stall: Option<String>,
     /// How far its wall clock is ahead of that of the cluster, in ms. None if that is unknown.
     pub clock_offset_ms: Option<i64>,
+    pub profile: NodeProfile,
 }
 
 /// The Raft group of a shard as one node sees it.
@@ -186,6 +190,7 @@ impl Inner {
                 stall: self.stall(),
                 wall_us: Some(self.config.clock.own().wall_us),
                 free_bytes: Some(self.budget.own_free()),
+                profile: self.profile_of(self.config.node),
             },
         }
     }
@@ -376,6 +381,7 @@ impl Inner {
                 alive.and_then(|p| p.status.details.stall.clone())
             },
             clock_offset_ms: self.clock_offset_ms(*id),
+            profile: self.profile_of(*id),
         });
         let shards = (0..).zip(&self.shards).map(|(s, shared)| {
             let raft = self.raft_status(s + 1);
@@ -393,6 +399,7 @@ impl Inner {
         });
         ClusterStatus {
             cluster_id: image.cluster_id,
+            name: self.cluster_name(),
             node: this,
             next_node,
             meta_revision: image.revision,

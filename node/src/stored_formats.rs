@@ -1,7 +1,7 @@
 //! Pins the bytes of the messages that nodes exchange outside Raft.
 
 use crate::forward::{NodeDetails, NodeStatus, PeerRequest, PeerResponse, Phase, decode, encode};
-use crate::{replicas::ShardReport, shard_reads::ShardQuery};
+use crate::{lag::LagQuery, replicas::ShardReport, shard_reads::ShardQuery};
 use baton_coordinator::{
     command::classic::{ClassicCode, ClassicCommand, ClassicResponse},
     command::{Command, CommitError, GroupError, GroupState, MemberState, OwnerState, Response},
@@ -35,6 +35,7 @@ fn check(level: FeatureLevel) {
         .contains::<OwnerState>()
         .contains::<Phase>()
         .contains::<ShardQuery>()
+        .contains::<LagQuery>()
         .contains::<Setting>();
     macro_rules! add {
         ($($t:ty),* $(,)?) => {

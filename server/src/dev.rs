@@ -60,6 +60,9 @@ pub struct Options {
     /// Use TLS and tokens: makes a test CA, certificates and principals
     #[arg(long)]
     secure: bool,
+    /// Name that the dashboard and `baton status` show
+    #[arg(long, value_name = "NAME", value_parser = crate::profile::cluster_name)]
+    cluster_name: Option<String>,
     /// Also run some workers and show their partitions
     #[arg(long)]
     demo: bool,
@@ -115,6 +118,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
     let secure = options.secure.then(|| SecureFiles::open(&data)).transpose()?;
     for node in &mut nodes {
         node.command.extend(secure.iter().flat_map(SecureFiles::node_options));
+        node.command.extend(options.cluster_name.iter().map(|n| format!("--cluster-name={n}")));
         node.start()?;
     }
     let scheme = if options.secure { "https" } else { "http" };

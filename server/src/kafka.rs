@@ -216,7 +216,11 @@ pub fn start(config: GatewayConfig, coordinates_groups: bool, node: Node) {
             }
             false => Arc::new(UpstreamGroups),
         };
-        baton_kafka::upstream::watch(Gateway::new(config, groups), node).await;
+        let gateway = Gateway::new(config, groups);
+        if coordinates_groups {
+            node.follow_lag(baton_kafka::upstream::UpstreamOffsets::new(gateway.clone()));
+        }
+        baton_kafka::upstream::watch(gateway, node).await;
     });
 }
 

@@ -13,6 +13,7 @@ mod dev;
 mod kafka;
 mod log;
 mod panics;
+mod profile;
 mod refusals;
 mod resolver;
 mod resources;

@@ -1,6 +1,7 @@
-//! The memory and the open files that the operating system allows this process.
+//! The memory, disk space and open files that the operating system allows this process.
 
-use std::{fs, path::Path};
+use baton_node::Usage;
+use std::{ffi::CString, fs, os::unix::ffi::OsStrExt, path::Path};
 
 /// Open files of a node besides its clients' connections: log, checkpoints, peers, health checks.
 const OTHER_FILES: u64 = 1_000;
@@ -47,6 +48,25 @@ pub fn memory() -> u64 {
     let machine = u64::try_from(pages).map_or(u64::MAX, |pages| pages * size as u64);
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     cgroup_limit(Path::new("/sys/fs/cgroup"), &groups).map_or(machine, |limit| limit.min(machine))
+}
+
+/// The resident memory of this process in bytes.
+pub fn resident_memory() -> Option<u64> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"))?;
+    Some(kib.trim().parse::<u64>().ok()? << 10)
+}
+
+/// The usage of the file system that contains `path`. As in `df`, reserved blocks do not count.
+pub fn disk_usage(path: &Path) -> Option<Usage> {
+    let path = CString::new(path.as_os_str().as_bytes()).ok()?;
+    // SAFETY: zeros are valid for the struct, and the call only reads the path and fills the struct.
+    let stat = unsafe {
+        let mut stat: libc::statvfs = std::mem::zeroed();
+        (libc::statvfs(path.as_ptr(), &mut stat) == 0).then_some(stat)?
+    };
+    let used_bytes = (stat.f_blocks - stat.f_bfree) * stat.f_frsize;
+    Some(Usage { used_bytes, total_bytes: used_bytes + stat.f_bavail * stat.f_frsize })
 }
 
 /// The lowest memory limit of the control groups of this process and of their parents. In a

@@ -7,7 +7,7 @@ use crate::{
     check,
     config::{self, Peers, resolve},
     data_dir::DataDir,
-    kafka, log, panics, refusals, resources, restore,
+    kafka, log, panics, profile, refusals, resources, restore,
     security::{self, Security},
     settings::{self, Unit},
     signals::{self, NodeSignals},
@@ -63,6 +63,9 @@ pub struct Options {
     /// Cluster secret, the same on every node; read again when it changes; optional on loopback
     #[arg(long, value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
+    /// Name that the dashboard and `baton status` show; the same on every node
+    #[arg(long, value_name = "NAME", value_parser = profile::cluster_name)]
+    pub cluster_name: Option<String>,
     /// Number of shards of a new cluster; cannot be changed later
     #[arg(
         long,
@@ -187,9 +190,10 @@ pub fn run(options: Options) -> Result<ExitCode> {
         ..RaftConfig::default()
     };
     let (directory, segment_bytes) = (data.node.directory_id()?, data.node.wal_segment_bytes);
+    let profile = profile_sources(&options, dir);
     let config = NodeConfig {
         limits: limits(&options),
-        state_budget: state_budget(options.memory_mib.map_or_else(resources::memory, |m| m << 20)),
+        state_budget: state_budget(profile.memory),
         topics_from_upstream: gateway.is_some(),
         node: id,
         http_advertise: advertise,
@@ -207,16 +211,26 @@ pub fn run(options: Options) -> Result<ExitCode> {
     let directory = &data.node.directory;
     tracing::info!(node = id, data = %dir.display(), %directory, http, peer, "starting");
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let stop_delay = Duration::from_millis(options.stop_delay_ms);
-    let stop = Stop { signals, delay: stop_delay };
-    let result = runtime.block_on(serve(config, &data, backup, listener, security, gateway, stop));
+    let process = Process { signals, delay: Duration::from_millis(options.stop_delay_ms), profile };
+    let served = serve(config, &data, backup, listener, security, gateway, process);
+    let result = runtime.block_on(served);
     panics::note_stop();
     runtime.shutdown_timeout(Duration::from_millis(500));
     result
 }
 
-/// When and how a node stops.
-struct Stop {
+fn profile_sources(options: &Options, data: &Path) -> profile::Sources {
+    profile::Sources {
+        cluster_name: options.cluster_name.clone(),
+        started: Instant::now(),
+        data: data.into(),
+        memory: options.memory_mib.map_or_else(resources::memory, |mib| mib << 20),
+    }
+}
+
+/// What a node reports about its process, and when and how it stops.
+struct Process {
+    profile: profile::Sources,
     signals: NodeSignals,
     /// How long the node goes on answering after the signal.
     delay: Duration,
@@ -314,7 +328,7 @@ async fn serve(
     listener: TcpListener,
     security: Security,
     gateway: Option<GatewayConfig>,
-    Stop { signals, delay }: Stop,
+    Process { profile, signals, delay }: Process,
 ) -> Result<ExitCode> {
     let coordinates_groups = config.limits.external_offsets;
     let mut stopped = exit_on_signal(signals.stop, STOP_TIMEOUT + delay);
@@ -348,6 +362,7 @@ async fn serve(
     tracing::info!(ms = began.elapsed().as_millis() as u64, "started");
     update_node_file(node.clone(), data);
     tokio::spawn(data.upgrade.clone().open_rollback_window(node.clone()));
+    tokio::spawn(profile::report(node.clone(), profile));
     if let Some(gateway) = gateway {
         kafka::start(gateway, coordinates_groups, node.clone());
     }

@@ -118,22 +118,23 @@ impl GroupTotals {
             "baton_group_unowned_partitions",
             "Partitions that stand still, by group. A node names at most 100 groups that it leads, \
              those with the most partitions.",
-            largest(self.unowned_by_group),
+            largest(self.unowned_by_group, NAMED_GROUPS_MAX),
         )?;
         samples.labeled_gauge(
             "baton_group_stuck_seconds",
             "Time for which a rebalance has made no progress, if it is more than 10 s. A node names \
              at most 100 groups that it leads, those that wait longest.",
-            largest(self.stuck),
+            largest(self.stuck, NAMED_GROUPS_MAX),
         )
     }
 }
 
 /// The groups with the largest values, as labels.
-fn largest(
+pub fn largest(
     mut groups: Vec<(GroupId, u64)>,
+    count: usize,
 ) -> impl Iterator<Item = ([(&'static str, String); 1], u64)> {
     groups.sort_by_key(|(_, value)| Reverse(*value));
-    groups.truncate(NAMED_GROUPS_MAX);
+    groups.truncate(count);
     groups.into_iter().map(|(group, value)| ([("group", group.to_string())], value))
 }

@@ -1,0 +1,198 @@
+//! The offsets that this node has read for the groups that it leads.
+
+use super::{
+    READ_TIMEOUT,
+    offsets::{
+        GroupLag, GroupTotal, LagTotal, OffsetSource, TopicOffsets, UnknownOffset, WantedOffsets,
+    },
+    readers,
+};
+use crate::{inner::Inner, state_machine::lock};
+use baton_coordinator::{
+    shard::shard_of,
+    types::{
+        ids::{GroupId, Millis, TopicName},
+        state::Group,
+    },
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, OnceLock},
+    time::Duration,
+};
+use tokio::{
+    sync::Semaphore,
+    time::{sleep, timeout},
+};
+
+/// Time between two reads of all groups. After a slow read it is [`REST`] times its duration.
+const INTERVAL_MS: Millis = 10_000;
+const INTERVAL_MAX_MS: Millis = 60_000;
+const REST: u64 = 10;
+/// Time limit of each request while nobody waits for it.
+const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(5);
+/// A request for one group reads its offsets again if they are older.
+const FRESH_MS: Millis = 1_000;
+/// Reads for users that run at the same time.
+const READS_MAX: usize = 4;
+
+pub struct LagCache {
+    pub(super) source: OnceLock<Arc<dyn OffsetSource>>,
+    pub(super) reads: Semaphore,
+    groups: Mutex<BTreeMap<GroupId, Reading>>,
+}
+
+impl Default for LagCache {
+    fn default() -> Self {
+        Self { source: OnceLock::new(), reads: Semaphore::new(READS_MAX), groups: Mutex::default() }
+    }
+}
+
+#[derive(Clone, Default)]
+struct Reading {
+    /// The result of the last successful read, and when that began.
+    topics: Arc<Vec<TopicOffsets>>,
+    read_at: Option<Millis>,
+    /// When the last read began, and why it failed.
+    tried_at: Millis,
+    problem: Option<String>,
+}
+
+impl LagCache {
+    fn get(&self, group: &GroupId) -> Option<Reading> {
+        lock(&self.groups).get(group).cloned()
+    }
+
+    /// Keeps the earlier offsets if the read failed.
+    fn store(&self, group: &GroupId, began: Millis, result: Result<Vec<TopicOffsets>, String>) {
+        let mut groups = lock(&self.groups);
+        let reading = groups.entry(group.clone()).or_default();
+        if began < reading.tried_at {
+            return;
+        }
+        reading.tried_at = began;
+        match result {
+            Ok(topics) => {
+                (reading.topics, reading.read_at) = (Arc::new(topics), Some(began));
+                reading.problem = None;
+            }
+            Err(problem) => reading.problem = Some(problem),
+        }
+    }
+
+    /// Reads the offsets of these groups in one batch. `now` is the time of the call.
+    async fn refresh(&self, groups: &[(GroupId, Arc<Group>)], now: Millis, limit: Duration) {
+        let Some(source) = self.source.get().filter(|_| !groups.is_empty()) else { return };
+        let subscribed: Vec<_> =
+            groups.iter().map(|(_, g)| readers::subscribed_topics(g)).collect();
+        // Kafka omits the commits for topics that an account may not describe. Asking for the earlier
+        // topics by name shows whether that is why they are gone.
+        let wanted = groups.iter().zip(&subscribed).map(|((group, _), subscribed)| {
+            let earlier = self.get(group).unwrap_or_default().topics;
+            let topics = earlier.iter().map(|t| &t.topic).chain(subscribed).cloned().collect();
+            WantedOffsets { group: group.clone(), topics }
+        });
+        let results = source.read_groups(wanted.collect(), limit).await;
+        for (((group, _), subscribed), mut result) in groups.iter().zip(&subscribed).zip(results) {
+            if let Ok(topics) = &mut result {
+                topics.retain(|topic| is_used(topic, subscribed));
+            }
+            self.store(group, now, result);
+        }
+    }
+}
+
+/// Whether a group subscribes to the topic, has commits for it, or may have some.
+fn is_used(topic: &TopicOffsets, subscribed: &BTreeSet<TopicName>) -> bool {
+    subscribed.contains(&topic.topic)
+        || topic.problem.is_some_and(|problem| problem != UnknownOffset::UnknownTopic)
+        || topic.partitions.iter().any(|p| p.committed.is_some())
+}
+
+/// Reads all groups at intervals, and within a second after this node's leaderships have changed.
+pub async fn refresh_regularly(inner: Arc<Inner>) {
+    let (mut due, mut shards) = (0, Vec::new());
+    loop {
+        sleep(Duration::from_secs(1)).await;
+        let (began, led) = (inner.now(), inner.led_shards());
+        if inner.is_stalled() || began < due && led == shards {
+            continue;
+        }
+        shards = led;
+        let mut groups = inner.led_groups();
+        groups.retain(|(_, g)| readers::has_upstream_offsets(g));
+        let ids: BTreeSet<&GroupId> = groups.iter().map(|(id, _)| id).collect();
+        lock(&inner.lag.groups).retain(|id, _| ids.contains(id));
+        inner.lag.refresh(&groups, began, BACKGROUND_TIMEOUT).await;
+        let now = inner.now();
+        due = now + ((now - began) * REST).clamp(INTERVAL_MS, INTERVAL_MAX_MS);
+    }
+}
+
+impl Inner {
+    /// The shards (from 0) that this node leads with a quorum.
+    fn led_shards(&self) -> Vec<u16> {
+        (0..self.config.shards).filter(|s| self.leads(s + 1) && self.has_quorum(s + 1)).collect()
+    }
+
+    /// Copies only references, so that no heartbeat waits for the lock of its shard.
+    fn led_groups(&self) -> Vec<(GroupId, Arc<Group>)> {
+        let mut groups = Vec::new();
+        for shard in self.led_shards() {
+            let shard = self.shards[usize::from(shard)].shard();
+            groups.extend(shard.state().groups.iter().map(|(id, g)| (id.clone(), g.clone())));
+        }
+        groups
+    }
+
+    /// The offsets of one group, read again unless they are fresh. None: Baton stores them.
+    pub(super) async fn read_lag(&self, id: &GroupId) -> Result<Option<GroupLag>, String> {
+        let shard = &self.shards[usize::from(shard_of(id, self.config.shards))];
+        let group = shard.shard().state().groups.get(id).cloned();
+        let group = group.ok_or("the group's leader has changed")?;
+        if !readers::has_upstream_offsets(&group) {
+            return Ok(None);
+        }
+        let asked = self.now();
+        let refresh = async {
+            let _permit = self.lag.reads.acquire().await;
+            if self.lag.get(id).is_none_or(|r| r.tried_at + FRESH_MS <= asked) {
+                self.lag
+                    .refresh(&[(id.clone(), group.clone())], self.now(), READ_TIMEOUT / 2)
+                    .await;
+            }
+        };
+        let is_late = timeout(READ_TIMEOUT, refresh).await.is_err();
+        let reading = self.lag.get(id).unwrap_or_default();
+        let is_missing = is_late || reading.read_at.is_none();
+        let late = is_missing.then(|| "the upstream has not answered in time".into());
+        Ok(Some(GroupLag {
+            topics: reading.topics.to_vec(),
+            owners: readers::owners(&group),
+            age_ms: reading.read_at.map(|at| self.now() - at),
+            problem: reading.problem.or(late),
+        }))
+    }
+
+    /// The Kafka groups that this node leads. With a topic: all its groups that use the topic.
+    pub fn cached_totals(&self, topic: Option<&TopicName>) -> Vec<GroupTotal> {
+        let total = |(group, g): (GroupId, Arc<Group>)| {
+            let is_kafka = self.config.limits.external_offsets && readers::has_upstream_offsets(&g);
+            let reading = self.lag.get(&group).filter(|_| is_kafka).unwrap_or_default();
+            let topics = || reading.topics.iter().filter(|t| topic.is_none_or(|n| *n == t.topic));
+            let is_listed = match topic {
+                Some(topic) => topics().next().is_some() || readers::uses(&g, topic),
+                None => is_kafka,
+            };
+            is_listed.then(|| GroupTotal {
+                group,
+                members: g.members_count() as u64,
+                is_kafka,
+                total: LagTotal::of(topics()),
+                age_ms: reading.read_at.map(|at| self.now() - at),
+                problem: reading.problem.clone(),
+            })
+        };
+        self.led_groups().into_iter().filter_map(total).collect()
+    }
+}

@@ -1,0 +1,60 @@
+//! Tells the cluster this node's uptime and resource usage, and the cluster's name in its settings.
+
+use crate::{resources, settings};
+use baton_node::{Node, NodeProfile, Usage};
+use std::{
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+
+const INTERVAL: Duration = Duration::from_secs(5);
+const NAME_MAX: usize = 64;
+
+/// Parses the value of `--cluster-name`.
+pub fn cluster_name(text: &str) -> Result<String, String> {
+    let name = settings::tidy(text);
+    let is_valid =
+        (1..=NAME_MAX).contains(&name.chars().count()) && baton_cli::text::printable(&name) == name;
+    is_valid.then_some(name).ok_or(format!("expected 1 to {NAME_MAX} printable characters"))
+}
+
+/// What the profile of a node is made of.
+pub struct Sources {
+    pub cluster_name: Option<String>,
+    pub started: Instant,
+    pub data: PathBuf,
+    /// The memory that the node may use, in bytes.
+    pub memory: u64,
+}
+
+/// Updates the profile until the process exits.
+pub async fn report(node: Node, sources: Sources) {
+    let Sources { cluster_name, started, data, memory } = sources;
+    let mut profile = NodeProfile { cluster_name, ..NodeProfile::default() };
+    node.set_profile(profile.clone());
+    loop {
+        let now_ms = node.wall_us().await / 1_000;
+        profile.started_at_ms = now_ms.checked_sub(started.elapsed().as_millis() as u64);
+        let usage = |used_bytes| Usage { used_bytes, total_bytes: memory };
+        profile.memory = resources::resident_memory().map(usage);
+        let data = data.clone();
+        // A disk that hangs must not block a thread of the runtime.
+        let disk = tokio::task::spawn_blocking(move || resources::disk_usage(&data));
+        profile.disk = disk.await.ok().flatten();
+        node.set_profile(profile.clone());
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_name_is_short_printable_text() {
+        assert_eq!(cluster_name(" \"Zürich prod\" ").as_deref(), Ok("Zürich prod"));
+        for wrong in ["", "a\u{1b}[2J", &"x".repeat(65)] {
+            assert!(cluster_name(wrong).is_err(), "{wrong:?}");
+        }
+    }
+}
