@@ -3,11 +3,11 @@
 use baton_api_types::{ClusterView, Outage};
 use baton_coordinator::{
     command::{GroupError, GroupState, HistoryRecord, Request, Response},
-    types::ids::GroupId,
+    types::ids::{GroupId, TopicName},
     types::state::ShardState,
     types::topics::{MetaCommand, MetaError, Metadata},
 };
-use baton_node::{NodeChange, NodeChangeStatus};
+use baton_node::{GroupLag, GroupTotals, NodeChange, NodeChangeStatus, TopicOffsets};
 use futures_util::Stream;
 use prometheus_client::registry::Registry;
 use std::{future::Future, sync::Arc, time::Duration};
@@ -36,6 +36,15 @@ pub trait Backend: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<ShardState, BackendError>> + Send;
     /// All groups, in any order.
     fn list_groups(&self) -> impl Future<Output = Result<GroupList, BackendError>> + Send;
+    /// The offsets of a Kafka group, read now. None: Baton stores the group's offsets.
+    fn group_lag(
+        &self,
+        group: GroupId,
+    ) -> impl Future<Output = Result<Option<GroupLag>, BackendError>> + Send;
+    /// The cached lag of all Kafka groups. With a topic: the groups of any kind that use it.
+    fn lag_totals(&self, topic: Option<TopicName>) -> impl Future<Output = GroupTotals> + Send;
+    /// The end offsets of a topic. None: it is no topic of the upstream.
+    fn end_offsets(&self, topic: TopicName) -> impl Future<Output = Option<TopicOffsets>> + Send;
     /// What changes from now on, or after the position `since`. With `group`, only what changes in
     /// this group. Endless.
     fn events(

@@ -14,6 +14,7 @@ use baton_coordinator::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
+pub mod lag;
 pub mod streams;
 
 pub fn incarnation(text: &str) -> Result<Incarnation, ApiError> {

@@ -18,7 +18,10 @@ use baton_coordinator::types::pause::PAUSE_MAX_MS;
 use baton_coordinator::{
     command::{Command, Drain, GroupView as View, Response},
     types::ids::{GroupId, MemberId},
-    types::topics::MetaCommand,
+    types::{
+        config::Setting,
+        topics::{MetaCommand, Metadata},
+    },
 };
 
 pub async fn list<B: Backend>(
@@ -242,6 +245,25 @@ pub async fn config<B: Backend>(
     InPath(group): InPath<String>,
 ) -> Result<Json<GroupConfig>, ApiError> {
     Ok(Json(convert::config(&node.fresh_metadata().await?.config_of(&GroupId::from(group)))))
+}
+
+/// Each setting with its default and its range, and whether the group overrides it.
+pub async fn settings<B: Backend>(
+    State(node): State<B>,
+    InPath(group): InPath<String>,
+) -> Result<Json<SettingList>, ApiError> {
+    let (image, group) = (node.fresh_metadata().await?, GroupId::from(group));
+    let defaults = Metadata { feature_level: image.feature_level, ..Metadata::default() };
+    let view = |setting: Setting| SettingView {
+        name: setting.name().into(),
+        value: image.sets(&group, setting).then(|| image.config_of(&group).get(setting)),
+        default: defaults.config_of(&group).get(setting),
+        kafka_default: (setting == Setting::SessionTimeout)
+            .then(|| defaults.kafka_session_ms(&group)),
+        min: *setting.range().start(),
+        max: *setting.range().end(),
+    };
+    Ok(Json(SettingList { settings: Setting::all().map(view).collect() }))
 }
 
 /// Writes only the settings in the patch, so that concurrent patches do not undo each other.

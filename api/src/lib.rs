@@ -19,6 +19,7 @@ mod group_request;
 mod groups;
 mod identity;
 mod json;
+mod lag;
 mod limits;
 mod line;
 mod member;

@@ -4,12 +4,13 @@ use crate::backend::{Backend, BackendError, Event, GroupItem, GroupList};
 use baton_api_types as api;
 use baton_coordinator::{
     command::{Request, Response},
-    types::ids::GroupId,
+    types::ids::{GroupId, TopicName},
     types::state::ShardState,
     types::topics::{MetaCommand, MetaError, Metadata},
 };
 use baton_node::{
-    ClusterStatus, MetaRequestError, Node, NodeChange, NodeChangeStatus, RequestError, ShardStatus,
+    ClusterStatus, GroupLag, GroupTotals, MetaRequestError, Node, NodeChange, NodeChangeStatus,
+    RequestError, ShardStatus, TopicOffsets,
 };
 use futures_util::{Stream, stream};
 use prometheus_client::registry::Registry;
@@ -75,6 +76,15 @@ impl Backend for Node {
         // Each shard has its own log. The whole list is at least as new as the lowest index.
         let as_of_index = all.iter().map(|g| g.as_of_index).min();
         Ok(GroupList { groups: all.into_iter().map(item).collect(), as_of_index })
+    }
+    async fn group_lag(&self, group: GroupId) -> Result<Option<GroupLag>, BackendError> {
+        Ok(Node::group_lag(self, group).await?)
+    }
+    async fn lag_totals(&self, topic: Option<TopicName>) -> GroupTotals {
+        Node::lag_totals(self, topic).await
+    }
+    async fn end_offsets(&self, topic: TopicName) -> Option<TopicOffsets> {
+        Node::end_offsets(self, topic).await
     }
     fn events(
         &self,
@@ -162,9 +172,14 @@ fn cluster(v: ClusterStatus) -> api::ClusterView {
         version: n.version,
         stall: n.stall,
         clock_offset_ms: n.clock_offset_ms,
+        cluster_name: n.profile.cluster_name,
+        uptime_ms: n.profile.uptime_ms.filter(|_| n.alive),
+        disk: n.profile.disk.filter(|_| n.alive).map(usage),
+        memory: n.profile.memory.filter(|_| n.alive).map(usage),
     };
     api::ClusterView {
         cluster_id: if v.cluster_id == 0 { None } else { Some(api::hex128(v.cluster_id)) },
+        name: v.name,
         node_id: v.node,
         next_node_id: v.next_node,
         meta_revision: v.meta_revision,
@@ -179,6 +194,10 @@ fn cluster(v: ClusterStatus) -> api::ClusterView {
         shards: v.shards.into_iter().map(shard).collect(),
         problems: v.problems.into_iter().map(problem).collect(),
     }
+}
+
+fn usage(u: baton_node::Usage) -> api::Usage {
+    api::Usage { used_bytes: u.used_bytes, total_bytes: u.total_bytes }
 }
 
 fn problem(p: baton_node::ClusterProblem) -> api::ClusterProblem {

@@ -95,20 +95,25 @@ pub async fn list<B: Backend>(
     }
     let image = node.metadata();
     Ok(Json(paginate(
-        image.topics.iter().map(|(name, facts)| view(name, facts)),
+        image.topics.iter().map(|(name, facts)| view(&image, name, facts)),
         |t| &t.topic,
         &q,
         Some(image.revision),
     )))
 }
 
-fn view(name: &TopicName, facts: &TopicMetadata) -> TopicView {
-    TopicView { topic: name.to_string(), topic_id: hex128(facts.id), partitions: facts.partitions }
+fn view(image: &Metadata, name: &TopicName, facts: &TopicMetadata) -> TopicView {
+    TopicView {
+        topic: name.to_string(),
+        topic_id: hex128(facts.id),
+        partitions: facts.partitions,
+        upstream: image.upstream_topics.contains(name),
+    }
 }
 
 fn topic_view(image: &Metadata, name: &TopicName) -> Result<Json<TopicView>, ApiError> {
     let facts = image.topics.get(name).ok_or_else(|| {
         ApiError::from(BackendError::Meta(MetaError::UnknownTopic { name: name.clone() }))
     })?;
-    Ok(Json(view(name, facts)))
+    Ok(Json(view(image, name, facts)))
 }

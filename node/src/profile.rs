@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub struct NodeProfile {
     pub cluster_name: Option<String>,
-    /// Unix time at which the process started.
-    pub started_at_ms: Option<u64>,
+    /// Time since the process started.
+    pub uptime_ms: Option<u64>,
     /// The file system of the data directory.
     pub disk: Option<Usage>,
     /// The resident memory of the process, and how much it may use.

@@ -33,8 +33,7 @@ pub async fn report(node: Node, sources: Sources) {
     let mut profile = NodeProfile { cluster_name, ..NodeProfile::default() };
     node.set_profile(profile.clone());
     loop {
-        let now_ms = node.wall_us().await / 1_000;
-        profile.started_at_ms = now_ms.checked_sub(started.elapsed().as_millis() as u64);
+        profile.uptime_ms = Some(started.elapsed().as_millis() as u64);
         let usage = |used_bytes| Usage { used_bytes, total_bytes: memory };
         profile.memory = resources::resident_memory().map(usage);
         let data = data.clone();

@@ -47,15 +47,19 @@ fn responses(mut generator: SchemaGenerator) -> Schemas {
     generator.subschema_for::<FinishUpgradeResponse>();
     generator.subschema_for::<GroupConfig>();
     generator.subschema_for::<GroupDeletedEvent>();
+    generator.subschema_for::<GroupLagView>();
     generator.subschema_for::<GroupView>();
     generator.subschema_for::<HeartbeatResponse>();
     generator.subschema_for::<HistoryResponse>();
+    generator.subschema_for::<LagList>();
     generator.subschema_for::<NodeChangeResponse>();
     generator.subschema_for::<OffsetsResponse>();
     generator.subschema_for::<PauseResponse>();
     generator.subschema_for::<PlanResponse>();
     generator.subschema_for::<Problem>();
     generator.subschema_for::<RebalanceResponse>();
+    generator.subschema_for::<SettingList>();
+    generator.subschema_for::<TopicStatus>();
     generator.subschema_for::<Whoami>();
     let codes: Vec<&str> = code::TABLE.iter().map(|row| row.code).collect();
     let named = [

@@ -4,7 +4,7 @@ use super::{
     Content::{Empty, Events, Json, JsonLines, Text},
     Operation, PAGE, PREFIX, Type, optional,
 };
-use crate::{backend::Backend, backup, events, metrics, nodes, ops, topics, upgrade};
+use crate::{backend::Backend, backup, events, lag, metrics, nodes, ops, topics, upgrade};
 use axum::{Extension, routing::on};
 use baton_security::Role::{Admin, Read};
 
@@ -49,6 +49,16 @@ impl<B: Backend> Operation<B> {
             summary: "Delete a topic",
             body: None,
             response: Empty,
+            query: &[],
+        },
+        Operation {
+            method: "get",
+            path: "/v1/topics/{topic}/status",
+            role: Some(Read),
+            handler: |method, _| on(method, lag::topic_status::<B>),
+            summary: "Get a topic's partitions with their end offsets, and the groups that use it",
+            body: None,
+            response: Json("TopicStatus"),
             query: &[],
         },
         Operation {

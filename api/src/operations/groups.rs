@@ -4,7 +4,7 @@ use super::{
     Content::{Empty, Json},
     MIN_META_REVISION, Operation, PAGE, PREFIX, Parameter, Type, optional,
 };
-use crate::{backend::Backend, groups, member, offsets};
+use crate::{backend::Backend, groups, lag, member, offsets};
 use axum::routing::on;
 use baton_security::Role::{Admin, Member, Read};
 
@@ -97,6 +97,26 @@ impl<B: Backend> Operation<B> {
                 required: true,
                 description: "The topic whose offsets are deleted.",
             }],
+        },
+        Operation {
+            method: "get",
+            path: "/v1/groups/{group}/lag",
+            role: Some(Read),
+            handler: |method, _| on(method, lag::of_group::<B>),
+            summary: "Get the offsets of a Kafka group and its lag by partition, by member and in total",
+            body: None,
+            response: Json("GroupLagView"),
+            query: &[],
+        },
+        Operation {
+            method: "get",
+            path: "/v1/lag",
+            role: Some(Read),
+            handler: |method, _| on(method, lag::list::<B>),
+            summary: "List the lag of all Kafka groups, as their leaders have last read it",
+            body: None,
+            response: Json("LagList"),
+            query: &[],
         },
         Operation {
             method: "get",
@@ -252,6 +272,16 @@ impl<B: Backend> Operation<B> {
                     "Only changes that move this partition, in the form topic:number.",
                 ),
             ],
+        },
+        Operation {
+            method: "get",
+            path: "/v1/groups/{group}/settings",
+            role: Some(Read),
+            handler: |method, _| on(method, groups::settings::<B>),
+            summary: "Get the settings of a group with their defaults and ranges",
+            body: None,
+            response: Json("SettingList"),
+            query: &[],
         },
         Operation {
             method: "get",

@@ -3,7 +3,7 @@
 use baton_api::*;
 use baton_api_types::{ClusterView, NodeView, Problem, hex128};
 use baton_coordinator::{command::*, types::ids::*, types::state::*, types::topics::*};
-use baton_node::{NodeChange, NodeChangeStatus};
+use baton_node::{GroupLag, GroupTotals, NodeChange, NodeChangeStatus, TopicOffsets};
 use futures_util::{Stream, StreamExt, stream};
 use prometheus_client::{metrics::gauge::ConstGauge, registry::Registry};
 use serde_json::{Value, json};
@@ -33,6 +33,8 @@ pub struct Inner {
     /// Delays each response.
     pub delay: Option<Duration>,
     pub not_ready: bool,
+    /// The lag of every group.
+    pub lag: Option<GroupLag>,
 }
 impl Fake {
     /// Adds a response.
@@ -115,6 +117,15 @@ impl Backend for Fake {
             ],
             as_of_index: Some(4),
         })
+    }
+    async fn group_lag(&self, _: GroupId) -> Result<Option<GroupLag>, BackendError> {
+        Ok(self.0.lock().unwrap().lag.clone())
+    }
+    async fn lag_totals(&self, _: Option<TopicName>) -> GroupTotals {
+        GroupTotals::default()
+    }
+    async fn end_offsets(&self, _: TopicName) -> Option<TopicOffsets> {
+        None
     }
     fn events(
         &self,

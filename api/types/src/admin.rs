@@ -1,6 +1,6 @@
 //! Requests and responses for topics, groups, settings and the cluster.
 
-pub use crate::settings::{GroupConfig, GroupConfigPatch};
+pub use crate::settings::{GroupConfig, GroupConfigPatch, SettingList, SettingView};
 
 use crate::{StreamsView, TopicPartitions, member::MemberState, null_as_default};
 use serde::{Deserialize, Serialize};
@@ -40,6 +40,9 @@ pub struct TopicView {
     pub topic_id: String,
     /// Number of partitions.
     pub partitions: i32,
+    /// Whether it is a topic of the upstream Kafka cluster.
+    #[serde(default)]
+    pub upstream: bool,
 }
 
 /// One page of a list.

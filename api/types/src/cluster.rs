@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 pub struct ClusterView {
     /// 32 hexadecimal digits; null until the cluster is formed.
     pub cluster_id: Option<String>,
+    /// The `--cluster-name` of the first node that has one; null if none has.
+    #[serde(default)]
+    pub name: Option<String>,
     /// The responding node.
     pub node_id: u64,
     /// The id for the next new node. Ids of removed nodes are never used again.
@@ -98,6 +101,28 @@ pub struct NodeView {
     /// How far its wall clock is ahead of that of the cluster; null if that is unknown.
     #[serde(default)]
     pub clock_offset_ms: Option<i64>,
+    /// The node's own `--cluster-name`; null if it has none.
+    #[serde(default)]
+    pub cluster_name: Option<String>,
+    /// Time since its process started; null if that is unknown.
+    #[serde(default)]
+    pub uptime_ms: Option<u64>,
+    /// The file system of its data directory; null if that is unknown.
+    #[serde(default)]
+    pub disk: Option<Usage>,
+    /// The resident memory of its process, and how much it may use; null if that is unknown.
+    #[serde(default)]
+    pub memory: Option<Usage>,
+}
+
+/// How much of a resource is in use.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Usage {
+    /// Bytes in use.
+    pub used_bytes: u64,
+    /// Bytes in use and available together.
+    pub total_bytes: u64,
 }
 
 fn yes() -> bool {

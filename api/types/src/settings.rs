@@ -207,3 +207,29 @@ pub struct GroupConfigPatch {
     )]
     pub streams_recovery_lag: Option<Option<u64>>,
 }
+
+/// Response of `GET /v1/groups/{group}/settings`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SettingList {
+    /// All settings. `GroupConfig` describes them.
+    pub settings: Vec<SettingView>,
+}
+
+/// One setting of a group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SettingView {
+    /// Name of the setting.
+    pub name: String,
+    /// The group's own value; null if the default applies.
+    pub value: Option<u64>,
+    /// The value of groups that do not set it.
+    pub default: u64,
+    /// The default for members of Kafka's consumer protocol; null if it is the same.
+    pub kafka_default: Option<u64>,
+    /// The lowest allowed value.
+    pub min: u64,
+    /// The highest allowed value.
+    pub max: u64,
+}

@@ -6,5 +6,6 @@ mod common;
 
 mod clocks;
 mod full_disks;
+mod lag;
 mod memory;
 mod stalls;

@@ -1,0 +1,50 @@
+//! Handlers for the lag of groups, and for the status of a topic.
+
+use crate::{
+    backend::{Backend, BackendError},
+    convert::lag as convert,
+    error::ApiError,
+    extract::InPath,
+    json::Json,
+};
+use axum::extract::State;
+use baton_api_types::{GroupLagView, LagList, TopicStatus, hex128};
+use baton_coordinator::types::{ids::TopicName, topics::MetaError};
+use futures_util::future::join;
+
+pub async fn of_group<B: Backend>(
+    State(node): State<B>,
+    InPath(group): InPath<String>,
+) -> Result<Json<GroupLagView>, ApiError> {
+    let lag = node.group_lag(group.as_str().into()).await?;
+    Ok(Json(convert::group(group, lag)))
+}
+
+pub async fn list<B: Backend>(State(node): State<B>) -> Json<LagList> {
+    let all = node.lag_totals(None).await;
+    let groups = all.groups.into_iter().map(convert::summary).collect();
+    Json(LagList { groups, problems: all.problems })
+}
+
+pub async fn topic_status<B: Backend>(
+    State(node): State<B>,
+    InPath(topic): InPath<String>,
+) -> Result<Json<TopicStatus>, ApiError> {
+    let (image, name) = (node.fresh_metadata().await?, TopicName::from(topic.as_str()));
+    let unknown = || BackendError::Meta(MetaError::UnknownTopic { name: name.clone() });
+    let facts = image.topics.get(&name).ok_or_else(unknown)?;
+    let layout = image.layouts.get(&name).cloned().unwrap_or_default();
+    let (ends, users) =
+        join(node.end_offsets(name.clone()), node.lag_totals(Some(name.clone()))).await;
+    let partitions: Vec<_> =
+        (0..facts.partitions).map(|p| convert::partition(p, &layout, ends.as_ref())).collect();
+    Ok(Json(TopicStatus {
+        topic_id: hex128(facts.id),
+        upstream: image.upstream_topics.contains(&name),
+        notes: convert::notes(partitions.iter().map(|p| (topic.as_str(), p.reason))),
+        partitions,
+        groups: users.groups.into_iter().map(convert::summary).collect(),
+        problems: users.problems,
+        topic,
+    }))
+}
