@@ -3,10 +3,10 @@
 use crate::{
     api::{Api, Exit, Failure, print_json},
     group_list,
-    output::{count, print, ranges, table, time},
+    output::{bytes, count, duration, print, ranges, table, time},
     text::printable,
 };
-use baton_api_types::{ClusterProblem, ClusterView, NodeView, ShardView};
+use baton_api_types::{ClusterProblem, ClusterView, NodeView, ShardView, Usage};
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -47,8 +47,9 @@ pub fn nodes(api: &Api) -> Result<Exit, Failure> {
 pub fn status(api: &Api) -> Result<Exit, Failure> {
     let (mut response, cluster) = read(api)?;
     let exit = exit(&cluster);
+    let groups = || group_list::read_with_lag(api, &Default::default());
     if api.json {
-        response["groups"] = serde_json::json!(group_list::read(api, &Default::default())?);
+        response["groups"] = serde_json::json!(groups()?);
         print_json(&response);
         return Ok(exit);
     }
@@ -59,7 +60,7 @@ pub fn status(api: &Api) -> Result<Exit, Failure> {
     // Without a quorum the list is the last state of one node.
     let stale = exit == Exit::NoQuorum;
     print(if stale { "\nGroups, as last known to this node:" } else { "" });
-    group_list::list(api, &Default::default())?;
+    print(&group_list::overview(groups()?));
     Ok(exit)
 }
 
@@ -155,6 +156,19 @@ fn upgrade_text(cluster: &ClusterView) -> Option<String> {
     ))
 }
 
+/// The nodes whose settings give the cluster another name.
+fn names_text(cluster: &ClusterView) -> Option<String> {
+    let other = cluster
+        .nodes
+        .iter()
+        .find(|n| n.cluster_name.is_some() && n.cluster_name != cluster.name)?;
+    let name = printable(other.cluster_name.as_ref()?);
+    let node = other.node_id;
+    Some(format!(
+        "Node {node} calls the cluster {name}: set the same --cluster-name on every node."
+    ))
+}
+
 /// Why a node is stalled, and by how much its clock is wrong.
 pub fn node_problems(n: &NodeView) -> impl Iterator<Item = String> {
     let stall = n.stall.as_ref().map(|why| format!("Node {} is stalled: {why}.", n.node_id));
@@ -178,11 +192,12 @@ fn problems_text(cluster: &ClusterView) -> Option<String> {
 
 fn describe(cluster: &ClusterView) -> String {
     let id = cluster.cluster_id.as_deref().unwrap_or("(not formed yet)");
+    let id = cluster.name.as_ref().map_or(id.into(), |name| format!("{} ({id})", printable(name)));
     let shards: Vec<Vec<String>> = cluster.shards.iter().map(shard_row).collect();
     [
         format!("cluster {id}, as seen by node {}", cluster.node_id),
         node_table(cluster),
-        [Some(spare_text(cluster)), upgrade_text(cluster)]
+        [Some(spare_text(cluster)), upgrade_text(cluster), names_text(cluster)]
             .into_iter()
             .flatten()
             .chain(cluster.nodes.iter().flat_map(node_problems))
@@ -196,7 +211,19 @@ fn describe(cluster: &ClusterView) -> String {
 
 fn node_table(cluster: &ClusterView) -> String {
     let rows: Vec<Vec<String>> = cluster.nodes.iter().map(|n| node_row(cluster, n)).collect();
-    table(&["NODE", "HTTP", "PEER", "STATE", "VOTES IN", "LEADS"], &rows)
+    let header = [
+        "NODE",
+        "HTTP",
+        "PEER",
+        "STATE",
+        "VOTES IN",
+        "LEADS",
+        "UPTIME",
+        "DISK FREE",
+        "MEMORY",
+        "VERSION",
+    ];
+    table(&header, &rows)
 }
 
 fn node_row(cluster: &ClusterView, n: &NodeView) -> Vec<String> {
@@ -209,6 +236,7 @@ fn node_row(cluster: &ClusterView, n: &NodeView) -> Vec<String> {
     };
     let votes = cluster.shards.iter().filter(|s| s.voters.contains(&n.node_id)).count();
     let leads = cluster.shards.iter().filter(|s| s.leader == Some(n.node_id)).count();
+    let free = |disk: Usage| bytes(disk.total_bytes.saturating_sub(disk.used_bytes));
     vec![
         n.node_id.to_string(),
         n.http.clone().unwrap_or_default(),
@@ -216,6 +244,10 @@ fn node_row(cluster: &ClusterView, n: &NodeView) -> Vec<String> {
         state.into(),
         count(votes, "shard"),
         count(leads, "shard"),
+        n.uptime_ms.map(duration).unwrap_or_default(),
+        n.disk.map(free).unwrap_or_default(),
+        n.memory.map(|memory| bytes(memory.used_bytes)).unwrap_or_default(),
+        n.version.clone().unwrap_or_default(),
     ]
 }
 
@@ -298,6 +330,17 @@ mod tests {
         c.node_id = 4;
         assert!(describe(&c).contains("Node 4 was REMOVED"));
         assert_eq!(exit(&c), Exit::Unhealthy);
+    }
+
+    #[test]
+    fn the_name_and_the_versions_are_shown() {
+        let mut c = ClusterView { name: Some("prod".into()), ..cluster([true; 3]) };
+        (c.nodes[0].cluster_name, c.nodes[0].version) = (c.name.clone(), Some("0.3.0".into()));
+        let text = describe(&c);
+        assert!(text.starts_with("cluster prod (") && text.contains(" 0.3.0\n"), "{text}");
+        assert!(!text.contains("--cluster-name"), "a node without a name is no conflict");
+        c.nodes[2].cluster_name = Some("test".into());
+        assert!(describe(&c).contains("Node 3 calls the cluster test"));
     }
 
     #[test]

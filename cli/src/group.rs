@@ -1,28 +1,30 @@
 //! `baton group`.
 
 use crate::{
-    api::{Api, Exit, Failure, parse},
+    api::{Api, Exit, Failure, print_json},
     clock::now_ms,
     drain, given_up,
+    group_config::{self, period},
+    group_delete,
     group_list::{Filter, list, path, word},
+    lag, offsets,
     output::{
         count, duration, partition_noun, partitions, print, print_json_line, print_raw, table,
         time, time_of_day,
     },
-    plan,
-    question::confirm,
-    rebalances,
-    report::{declined, done},
+    plan, rebalances,
+    report::done,
     text::{printable, suggest},
     why,
 };
 use baton_api_types::{
-    AssignmentResponse, GroupState, GroupType, GroupView, HistoryRecord, HistoryResponse,
-    MemberView, OwnerState, OwnerView, PauseRequest, SubtopologyView, TopicPartitions,
+    AssignmentResponse, GroupLagView, GroupType, GroupView, HistoryRecord, HistoryResponse,
+    MemberLag, MemberView, OffsetsResponse, OwnerState, OwnerView, PauseRequest, SubtopologyView,
+    TopicPartitions,
 };
 use baton_client::http::{Method, escape};
-use serde_json::{Map, Value, json};
-use std::time::Duration;
+use serde_json::{Value, json};
+use std::{collections::BTreeMap, time::Duration};
 
 /// Time between two reads of `baton group watch`.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
@@ -31,7 +33,7 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 pub enum Command {
     /// List groups
     List(Filter),
-    /// Show members and their partitions
+    /// Show members, their partitions, committed offsets and lag
     Describe { group: String },
     /// Explain what a group waits for, or its past rebalances
     Why {
@@ -55,7 +57,7 @@ pub enum Command {
     /// Show or change settings
     Config {
         group: String,
-        /// Change a setting; can be repeated
+        /// Change a setting, with a unit if it is a duration (30s); can be repeated
         #[arg(long, value_name = "NAME=VALUE")]
         set: Vec<String>,
         /// Return a setting to its default; can be repeated
@@ -91,9 +93,10 @@ pub enum Command {
         #[command(flatten)]
         changes: plan::Changes,
     },
-    /// Delete a group with its offsets; it must have no members
+    /// Delete groups with the offsets that Baton stores; they must have no members
     Delete {
-        group: String,
+        #[arg(required = true, value_name = "GROUP")]
+        groups: Vec<String>,
         /// Also if removed members may still use partitions
         #[arg(long)]
         force: bool,
@@ -119,7 +122,7 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
             let query = filter("member", member) + &filter("partition", partition);
             history(api, &group, &query)
         }
-        Command::Config { group, set, unset } => config(api, &group, &set, &unset),
+        Command::Config { group, set, unset } => group_config::run(api, &group, &set, &unset),
         Command::Rebalance { group } => {
             api.send(Method::POST, &path(&group, "/rebalance"))?;
             let watch = suggest("group watch", &[&group]);
@@ -140,7 +143,7 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
             done(api, &json!({"group": group, "paused_for_ms": null}), &text)
         }
         Command::Plan { group, changes } => plan::run(api, &group, changes),
-        Command::Delete { group, force, yes } => delete(api, &group, force, yes),
+        Command::Delete { groups, force, yes } => group_delete::run(api, &groups, force, yes),
         Command::Repair { group } => {
             api.send(Method::POST, &path(&group, "/repair"))?;
             let history = suggest("group history", &[&group]);
@@ -152,18 +155,27 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
 
 fn describe(api: &Api, group: &str) -> Result<Exit, Failure> {
     if api.json {
-        return api.print_json(&path(group, ""));
+        let mut view: Value = api.get(&path(group, ""))?;
+        let (lag, stored) = read_offsets(api, group)?;
+        (view["lag"], view["offsets"]) = (json!(lag), json!(stored.map(|found| found.offsets)));
+        print_json(&view);
+        return Ok(Exit::Success);
     }
     let g: GroupView = api.get(&path(group, ""))?;
+    let (lag, stored) = read_offsets(api, group)?;
     let all: AssignmentResponse = api.get(&path(group, "/assignment"))?;
     let silent = why::silent_members(&g);
     let works = |p: &&OwnerView| {
         p.state == OwnerState::Assigned && !p.owner.as_deref().is_some_and(|o| silent.contains(o))
     };
     let owned = all.partitions.iter().filter(works).count();
-    print(&summary(&g, owned, all.partitions.len()));
+    let total = lag.iter().flat_map(|l| &l.total).map(|t| format!("   lag: {}", lag::total(t)));
+    print(&(summary(&g, owned, all.partitions.len()) + &total.collect::<String>()));
     if !g.members.is_empty() {
-        let rows: Vec<Vec<String>> = g.members.iter().map(member_row).collect();
+        let lags: BTreeMap<_, _> =
+            lag.iter().flat_map(|l| &l.members).map(|m| (&m.member_id, m)).collect();
+        let rows: Vec<Vec<String>> =
+            g.members.iter().map(|m| member_row(m, lags.get(&m.member_id).copied())).collect();
         let header = [
             "MEMBER",
             "INSTANCE",
@@ -171,6 +183,7 @@ fn describe(api: &Api, group: &str) -> Result<Exit, Failure> {
             "HOST",
             "JOINED",
             "LAST HEARTBEAT",
+            "LAG",
             "SUBSCRIBES",
             if g.streams.is_some() { "TASKS" } else { "PARTITIONS" },
             "STANDBY",
@@ -182,14 +195,30 @@ fn describe(api: &Api, group: &str) -> Result<Exit, Failure> {
         let rows: Vec<Vec<String>> = s.subtopologies.iter().map(subtopology_row).collect();
         print(&format!("\n{}", table(&["SUBTOPOLOGY", "TASKS", "READS", "STATE IN"], &rows)));
     }
-    let reason = why::explain(&g);
-    if let Some(reason) = &reason {
+    let stored = stored.map(|found| offsets::describe(group, found.offsets));
+    if let Some(text) = lag.as_ref().map(lag::describe).or(stored) {
+        print(&format!("\n{text}"));
+    }
+    if let Some(reason) = why::explain(&g) {
         print(&format!("\n{reason}"));
     }
     if let Some(text) = given_up::describe(group, &given_up::read(api, &g)?, now_ms()) {
         print(&format!("\n{text}"));
     }
     Ok(Exit::Success)
+}
+
+/// The offsets of a Kafka group with its lag, or else those that Baton stores.
+fn read_offsets(
+    api: &Api,
+    group: &str,
+) -> Result<(Option<GroupLagView>, Option<OffsetsResponse>), Failure> {
+    match lag::read::<GroupLagView>(api, &path(group, "/lag"))? {
+        Some(view) if view.total.is_some() => Ok((Some(view), None)),
+        Some(_) => Ok((None, Some(api.get(&path(group, "/offsets"))?))),
+        // An older node refuses this request for a Kafka group.
+        None => Ok((None, api.get(&path(group, "/offsets")).ok())),
+    }
 }
 
 fn subtopology_row(s: &SubtopologyView) -> Vec<String> {
@@ -221,7 +250,7 @@ fn summary(g: &GroupView, owned: usize, total: usize) -> String {
     .join("   ")
 }
 
-fn member_row(m: &MemberView) -> Vec<String> {
+fn member_row(m: &MemberView, lag: Option<&MemberLag>) -> Vec<String> {
     let unless_empty = |all: &[TopicPartitions]| match all.is_empty() {
         true => String::new(),
         false => partitions(all),
@@ -239,6 +268,7 @@ fn member_row(m: &MemberView) -> Vec<String> {
         m.host.clone().unwrap_or_default(),
         m.joined_at_ms.map(time_of_day).unwrap_or_default(),
         format!("{} ago", duration(m.since_heartbeat_ms)),
+        lag.map(|l| lag::amount(l.lag, l.unknown_partitions)).unwrap_or_default(),
         subscribes,
         partitions(&m.assigned),
         unless_empty(&m.standby),
@@ -278,7 +308,7 @@ fn past(api: &Api, group: &str, period_ms: u64) -> Result<Exit, Failure> {
     all.retain(|r| r.at_ms + r.took_ms.unwrap_or(u64::MAX / 2) >= from_ms);
     all.sort_by_key(|r| r.since_ms);
     if api.json {
-        crate::api::print_json(&all);
+        print_json(&all);
         return Ok(Exit::Success);
     }
     // What the group waits for now is not in its history yet.
@@ -311,71 +341,5 @@ fn watch(api: &Api, group: &str) -> Result<Exit, Failure> {
         }
         std::thread::sleep(WATCH_INTERVAL);
         found = read(found.next)?;
-    }
-}
-
-fn config(api: &Api, group: &str, set: &[String], unset: &[String]) -> Result<Exit, Failure> {
-    let path = path(group, "/config");
-    let mut patch = Map::new();
-    for text in set {
-        let (name, value) = text
-            .split_once('=')
-            .ok_or_else(|| Failure::usage(format!("--set {text}: expected NAME=VALUE")))?;
-        let value: u64 = value
-            .parse()
-            .map_err(|_| Failure::usage(format!("--set {text}: the value must be a number")))?;
-        patch.insert(name.into(), value.into());
-    }
-    patch.extend(unset.iter().map(|name| (name.clone(), Value::Null)));
-    let settings: Map<String, Value> = if patch.is_empty() {
-        api.get(&path)?
-    } else {
-        parse(&api.call(Method::PATCH, &path, Some(&patch))?)?
-    };
-    if api.json {
-        crate::api::print_json(&settings);
-    } else {
-        let rows: Vec<Vec<String>> =
-            settings.into_iter().map(|(name, value)| vec![name, value.to_string()]).collect();
-        print(&table(&["SETTING", "VALUE"], &rows));
-    }
-    Ok(Exit::Success)
-}
-
-fn delete(api: &Api, group: &str, force: bool, yes: bool) -> Result<Exit, Failure> {
-    let g: GroupView = api.get(&path(group, ""))?;
-    let question = format!("Delete {group} ({}) and its offsets?", word(g.state));
-    if g.state == GroupState::Empty && !yes && !confirm(&question)? {
-        return declined(api);
-    }
-    api.send(Method::DELETE, &path(group, if force { "?force=true" } else { "" }))?;
-    done(api, &json!({"group": group, "deleted": true}), &format!("deleted {group}"))
-}
-
-/// Parses `90s`, `30m`, `24h` or `7d` into milliseconds.
-fn period(text: &str) -> Result<u64, String> {
-    let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(split);
-    let ms = match unit {
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return Err("expected a number with a unit: 90s, 30m, 24h or 7d".into()),
-    };
-    let number: u64 = number.parse().map_err(|_| "expected a number before the unit")?;
-    number.checked_mul(ms).ok_or_else(|| "the period is too long".into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn periods_need_a_number_and_a_unit() {
-        assert_eq!((period("90s"), period("24h")), (Ok(90_000), Ok(86_400_000)));
-        for wrong in ["", "5", "h", "5w", "99999999999999999999d"] {
-            assert!(period(wrong).is_err(), "{wrong}");
-        }
     }
 }

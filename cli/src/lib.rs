@@ -9,8 +9,11 @@ mod cluster;
 mod drain;
 mod given_up;
 mod group;
+mod group_config;
+mod group_delete;
 mod group_list;
 mod health;
+mod lag;
 mod member;
 mod node;
 mod offsets;
@@ -45,7 +48,7 @@ pub enum Command {
     },
     /// Show nodes and shards, and whether another node may fail
     Cluster(Connection),
-    /// Show nodes, shards and groups
+    /// Show nodes, shards and the groups that need attention or are behind
     Status(Connection),
     /// Add, replace, remove and drain nodes
     Node {
@@ -69,7 +72,7 @@ pub enum Command {
         #[command(subcommand)]
         command: member::Command,
     },
-    /// Declare, list and delete topics
+    /// Declare, list, describe and delete topics
     Topic {
         #[command(flatten)]
         connection: Connection,

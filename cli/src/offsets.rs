@@ -2,13 +2,14 @@
 
 use crate::{
     api::{Api, Exit, Failure, parse},
+    group_list, lag,
     output::{count, print, table, time},
     question::confirm,
     report::{declined, done, note},
 };
 use baton_api_types::{
     CommitOffset, CommitRequest, CommitResponse, CommittedOffset, DeleteOffsetsResponse,
-    OffsetsResponse, TopicView,
+    GroupLagView, OffsetsResponse, TopicView,
 };
 use baton_client::http::{Method, escape};
 
@@ -81,12 +82,19 @@ fn list(api: &Api, group: &str, topic: Option<&str>) -> Result<Exit, Failure> {
     if api.json {
         return api.print_json(&path(group, topic));
     }
+    let kafka = lag::read::<GroupLagView>(api, &group_list::path(group, "/lag"))?;
+    if let Some(mut view) = kafka.filter(|view| view.total.is_some()) {
+        view.partitions.retain(|p| topic.is_none_or(|topic| topic == p.topic));
+        view.notes.retain(|note| view.partitions.iter().any(|p| p.reason == Some(note.reason)));
+        print(&lag::describe(&view));
+        return Ok(Exit::Success);
+    }
     let found: OffsetsResponse = api.get(&path(group, topic))?;
     print(&describe(group, found.offsets));
     Ok(Exit::Success)
 }
 
-fn describe(group: &str, offsets: Vec<CommittedOffset>) -> String {
+pub fn describe(group: &str, offsets: Vec<CommittedOffset>) -> String {
     if offsets.is_empty() {
         return format!("{group} has no committed offsets");
     }

@@ -45,7 +45,7 @@ pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let used: Vec<usize> =
         (0..header.len()).filter(|c| rows.iter().any(|r| !r[*c].is_empty())).collect();
     let width = |c: usize| {
-        rows.iter().map(|r| r[c].chars().count()).chain([header[c].len()]).max().unwrap_or(0)
+        column_width(rows.iter().map(|r| r[c].chars().count()).collect()).max(header[c].len())
     };
     let widths: Vec<usize> = used.iter().map(|c| width(*c)).collect();
     let line = |cells: &dyn Fn(usize) -> String| {
@@ -55,6 +55,22 @@ pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let mut lines = vec![line(&|c| header[c].to_string())];
     lines.extend(rows.iter().map(|r| line(&|c| r[c].clone())));
     lines.join("\n")
+}
+
+/// The width of the widest cell that is not far wider than most. Such a cell shifts only its own row.
+fn column_width(mut cells: Vec<usize>) -> usize {
+    const TOLERATED: usize = 40;
+    cells.sort_unstable();
+    let median = cells.get(cells.len().saturating_sub(1) / 2).copied().unwrap_or(0);
+    cells.into_iter().rfind(|width| *width <= median + TOLERATED).unwrap_or(0)
+}
+
+/// For example `512 MiB`, `1.5 GiB`.
+pub fn bytes(n: u64) -> String {
+    match n >> 20 {
+        mib @ 0..1_024 => format!("{mib} MiB"),
+        mib => format!("{:.1} GiB", mib as f64 / 1_024.0),
+    }
 }
 
 /// `1 member`, `2 members`.
@@ -153,6 +169,16 @@ mod tests {
         assert_eq!(
             table(&["GROUP", "STATE", "MEMBERS"], &rows),
             "GROUP   MEMBERS\na       3\nlonger  12"
+        );
+    }
+
+    #[test]
+    fn one_long_name_widens_only_its_own_row() {
+        let long = "x".repeat(200);
+        let rows = ["a", &long, "b"].map(|name| vec![name.to_string(), "1".to_string()]);
+        assert_eq!(
+            table(&["GROUP", "N"], &rows),
+            format!("GROUP  N\na      1\n{long}  1\nb      1")
         );
     }
 

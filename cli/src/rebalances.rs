@@ -27,6 +27,9 @@ pub struct Rebalance {
     pub moved: usize,
     /// The longest time that a moved partition stood still.
     pub longest_pause_ms: u64,
+    /// How long each moved partition was stalled.
+    #[serde(skip)]
+    pub pauses_ms: Vec<u64>,
     /// The time from the first cause. None while the rebalance runs.
     pub took_ms: Option<u64>,
     /// What moved: `task` in a Kafka Streams application.
@@ -52,12 +55,15 @@ impl fmt::Display for Rebalance {
             time(self.since_ms),
             count(self.moved, self.noun.unwrap_or("partition"))
         )?;
-        if self.longest_pause_ms > 0 {
-            write!(f, " stood still for up to {} and", duration(self.longest_pause_ms))?;
-        }
         match self.took_ms {
             Some(ms) => write!(f, " moved in {}", duration(ms))?,
             None => write!(f, " moved so far (not finished)")?,
+        }
+        if self.longest_pause_ms > 0 {
+            // Those that a running member hands over pause only for a moment.
+            let is_long = |ms: &&u64| **ms >= (self.longest_pause_ms / 2).min(1_000);
+            let stalled = self.pauses_ms.iter().filter(is_long).count();
+            write!(f, ", {stalled} stalled for up to {}", duration(self.longest_pause_ms))?;
         }
         // Many members often join together; the first causes tell enough.
         write!(f, "   {}", self.causes.iter().take(3).cloned().collect::<Vec<_>>().join("; "))?;
@@ -82,6 +88,14 @@ pub fn outage(o: &Outage) -> Rebalance {
     }
 }
 
+/// A member announces its leave with the time that it may still need, which is rarely of interest.
+fn cause(r: &HistoryRecord) -> String {
+    match &r.member_id {
+        Some(member) if r.kind == "leaving" => format!("{member} is leaving"),
+        _ => r.cause.clone(),
+    }
+}
+
 /// The rebalances in these records, oldest first.
 pub fn of(records: &[HistoryRecord]) -> Vec<Rebalance> {
     let (mut all, mut current) = (Vec::new(), None::<Rebalance>);
@@ -89,7 +103,7 @@ pub fn of(records: &[HistoryRecord]) -> Vec<Rebalance> {
     for r in records {
         if !COURSE.contains(&r.kind.as_str()) {
             let new = || Rebalance { at_ms: r.at_ms, since_ms: r.at_ms, ..Rebalance::default() };
-            current.get_or_insert_with(new).causes.push(r.cause.clone());
+            current.get_or_insert_with(new).causes.push(cause(r));
         }
         if let Some(member) = r.member_id.as_deref().filter(|_| REMOVALS.contains(&&*r.kind)) {
             owners.remove(member, last_sign_of_life(r));
@@ -104,7 +118,9 @@ pub fn of(records: &[HistoryRecord]) -> Vec<Rebalance> {
                 c.noun = Some(partition_noun([m.topic.as_str()]));
                 let stopped_at = stopped_at.unwrap_or(r.at_ms);
                 c.since_ms = c.since_ms.min(stopped_at);
-                c.longest_pause_ms = c.longest_pause_ms.max(r.at_ms.saturating_sub(stopped_at));
+                let pause_ms = r.at_ms.saturating_sub(stopped_at);
+                c.longest_pause_ms = c.longest_pause_ms.max(pause_ms);
+                c.pauses_ms.push(pause_ms);
             }
         }
         if r.kind == "stable" {
@@ -257,9 +273,6 @@ mod tests {
         // The history no longer says that ann owned the partition.
         assert_eq!(outage(&known[3..]), (40_000, 25_000, 1, 15_020));
         let text = of(&known)[1].to_string();
-        assert!(
-            text.contains("1 partition stood still for up to 15.0 s and moved in 40 ms"),
-            "{text}"
-        );
+        assert!(text.contains("1 partition moved in 40 ms, 1 stalled for up to 15.0 s"), "{text}");
     }
 }

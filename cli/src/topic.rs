@@ -2,12 +2,15 @@
 
 use crate::{
     api::{Api, Exit, Failure, parse},
-    group_list,
-    output::{print, table},
+    group_list, lag,
+    output::{count, print, table},
     question::warn,
     report::{declined, done},
+    text::printable,
 };
-use baton_api_types::{GroupView, MemberView, TopicRequest, TopicView};
+use baton_api_types::{
+    GroupLagSummary, GroupView, MemberView, PartitionStatus, TopicRequest, TopicStatus, TopicView,
+};
 use baton_client::http::{Method, escape};
 use serde_json::{Value, json};
 
@@ -15,6 +18,8 @@ use serde_json::{Value, json};
 pub enum Command {
     /// List all topics
     List,
+    /// Show a topic's partitions and the groups that use it
+    Describe { topic: String },
     /// Create a topic, or add partitions to it
     Declare {
         topic: String,
@@ -36,6 +41,7 @@ pub enum Command {
 pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
     match command {
         Command::List => list(api),
+        Command::Describe { topic } => describe(api, &topic),
         Command::Declare { topic, partitions } => {
             let path = format!("/v1/topics/{}", escape(&topic));
             let reply = api.call(Method::PUT, &path, Some(&TopicRequest { partitions }))?;
@@ -83,6 +89,49 @@ fn names(all: &[String]) -> String {
         0..=3 => all.join(", "),
         n => format!("{} and {} more", all[..2].join(", "), n - 2),
     }
+}
+
+fn describe(api: &Api, topic: &str) -> Result<Exit, Failure> {
+    let path = format!("/v1/topics/{}/status", escape(topic));
+    if api.json {
+        return api.print_json(&path);
+    }
+    let t: TopicStatus = api.get(&path)?;
+    let origin = if t.upstream { "a topic of the upstream" } else { "only in Baton" };
+    let partitions = count(t.partitions.len(), "partition");
+    print(&format!("{}   {partitions}   {origin}   id {}", t.topic, t.topic_id));
+    let has_weights = t.partitions.iter().any(|p| p.weight != 1);
+    let partition = |p: &PartitionStatus| {
+        let end = p.end_offset.map(|end| end.to_string());
+        vec![
+            p.partition.to_string(),
+            end.or(p.reason.map(|reason| lag::reason(reason).into())).unwrap_or_default(),
+            p.zones.join(", "),
+            if has_weights { p.weight.to_string() } else { String::new() },
+        ]
+    };
+    let rows: Vec<Vec<String>> = t.partitions.iter().map(partition).collect();
+    if rows.iter().any(|row| row[1..].iter().any(|cell| !cell.is_empty())) {
+        print(&format!("\n{}", table(&["PARTITION", "LOG-END-OFFSET", "ZONES", "WEIGHT"], &rows)));
+    }
+    lag::notes(&t.notes).for_each(|note| print(&note));
+    let group = |g: &GroupLagSummary| {
+        let total = g.total.as_ref();
+        let (lag, problem) = (total.map(lag::total), total.and_then(lag::problem));
+        vec![
+            g.group.clone(),
+            g.members.to_string(),
+            lag.unwrap_or_default(),
+            problem.unwrap_or_default(),
+        ]
+    };
+    let rows: Vec<Vec<String>> = t.groups.iter().map(group).collect();
+    match rows.is_empty() {
+        true => print("\nno group uses it"),
+        false => print(&format!("\n{}", table(&["GROUP", "MEMBERS", "LAG", "PROBLEM"], &rows))),
+    }
+    t.problems.iter().for_each(|p| print(&printable(&format!("groups may be missing: {p}"))));
+    Ok(Exit::Success)
 }
 
 fn list(api: &Api) -> Result<Exit, Failure> {

@@ -135,8 +135,9 @@ const CLI_LAYERS: Layers = &[
     &["output"],
     &["words"],
     &["api", "rebalances"],
+    &["lag"],
     &["group_list", "question", "report"],
-    &["given_up"],
+    &["given_up", "group_config", "group_delete"],
     &["backup", "cluster", "drain", "offsets", "plan", "topic", "upgrade", "why"],
     &["group", "health", "member", "node"],
 ];
@@ -152,6 +153,7 @@ const API_LAYERS: Layers = &[
         "dashboard",
         "events",
         "groups",
+        "lag",
         "member",
         "metrics",
         "nodes",

@@ -134,6 +134,7 @@ fn text_from_users_is_harmless_in_commands_and_the_log() {
     };
     for format in ["-otable", "-ojson"] {
         assert!(run(&["status", format]).contains("202e"));
+        run(&["topic", "describe", "t", format]);
         for group in ["busy", "idle", "gives-up", HOSTILE[1]] {
             for command in ["describe", "why", "why --since=1h", "history", "plan", "rebalance"] {
                 run(&[&["group"][..], &Vec::from_iter(command.split(' ')), &[group, format]]

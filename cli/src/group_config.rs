@@ -1,0 +1,87 @@
+//! `baton group config`, and durations as users type them.
+
+use crate::{
+    api::{Api, Exit, Failure, parse, print_json},
+    group_list::path,
+    output::{print, table},
+};
+use baton_client::http::Method;
+use serde_json::{Map, Value};
+
+pub fn run(api: &Api, group: &str, set: &[String], unset: &[String]) -> Result<Exit, Failure> {
+    let path = path(group, "/config");
+    let mut patch = Map::new();
+    for text in set {
+        let usage = |why: &str| Failure::usage(format!("--set {text}: {why}"));
+        let (name, value) = text.split_once('=').ok_or_else(|| usage("expected NAME=VALUE"))?;
+        patch.insert(name.into(), setting(name, value).map_err(|why| usage(&why))?.into());
+    }
+    patch.extend(unset.iter().map(|name| (name.clone(), Value::Null)));
+    let settings: Map<String, Value> = if patch.is_empty() {
+        api.get(&path)?
+    } else {
+        parse(&api.call(Method::PATCH, &path, Some(&patch))?)?
+    };
+    if api.json {
+        print_json(&settings);
+    } else {
+        let rows: Vec<Vec<String>> =
+            settings.into_iter().map(|(name, value)| vec![name, value.to_string()]).collect();
+        print(&table(&["SETTING", "VALUE"], &rows));
+    }
+    Ok(Exit::Success)
+}
+
+/// A number in the unit that the setting's name ends with, or a duration with a unit of its own.
+fn setting(name: &str, value: &str) -> Result<u64, String> {
+    if let Ok(number) = value.parse() {
+        return Ok(number);
+    }
+    match name.rsplit('.').next() {
+        Some("ms") => period(value),
+        Some("minutes") => match period(value)? {
+            ms if ms % 60_000 == 0 => Ok(ms / 60_000),
+            _ => Err("the value must be whole minutes".into()),
+        },
+        _ => Err("the value must be a number".into()),
+    }
+}
+
+/// Parses `500ms`, `90s`, `30m`, `24h` or `7d` into milliseconds.
+pub fn period(text: &str) -> Result<u64, String> {
+    let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let (number, unit) = text.split_at(split);
+    let ms = match unit.trim_start() {
+        "ms" => 1,
+        "s" | "sec" => 1_000,
+        "m" | "min" => 60_000,
+        "h" => 3_600_000,
+        "d" => 86_400_000,
+        _ => return Err("expected a whole number with a unit: 90s, 30m, 24h or 7d".into()),
+    };
+    let number: u64 = number.parse().map_err(|_| "expected a number before the unit")?;
+    number.checked_mul(ms).ok_or_else(|| "the period is too long".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn periods_need_a_number_and_a_unit() {
+        assert_eq!((period("90s"), period("24h")), (Ok(90_000), Ok(86_400_000)));
+        for wrong in ["", "5", "h", "5w", "99999999999999999999d"] {
+            assert!(period(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn settings_take_units_if_they_are_durations() {
+        assert_eq!(setting("a.timeout.ms", "30s"), Ok(30_000));
+        assert_eq!(setting("a.timeout.ms", "30"), Ok(30));
+        assert_eq!(setting("retention.minutes", "2d"), Ok(2_880));
+        for (name, wrong) in [("retention.minutes", "90s"), ("moves.max", "5s"), ("a.ms", "-1")] {
+            assert!(setting(name, wrong).is_err(), "{name}={wrong}");
+        }
+    }
+}

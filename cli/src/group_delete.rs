@@ -1,0 +1,70 @@
+//! `baton group delete`.
+
+use crate::{
+    api::{Api, Exit, Failure, print_json},
+    group_list::{path, word},
+    lag,
+    output::{count, print, print_error},
+    question::confirm,
+    report::declined,
+    text::printable,
+};
+use baton_api_types::{GroupLagView, GroupState, GroupView};
+use baton_client::http::Method;
+use serde_json::{Value, json};
+
+const STAY: &str = "offsets stay in Kafka, where `kafka-consumer-groups --delete` removes them";
+
+/// Asks once. A group that cannot be deleted does not keep the others from being deleted.
+pub fn run(api: &Api, groups: &[String], force: bool, yes: bool) -> Result<Exit, Failure> {
+    let question = match groups {
+        [group] => question(api, group)?,
+        _ => Some(format!("Delete {} and their offsets in Baton?", count(groups.len(), "group"))),
+    };
+    if let Some(question) = question.filter(|_| !yes)
+        && !confirm(&question)?
+    {
+        return declined(api);
+    }
+    let (mut exit, mut results) = (Exit::Success, Vec::new());
+    for group in groups {
+        match delete(api, group, force) {
+            Ok(result) => results.push(result),
+            Err(e) if groups.len() == 1 || e.exit == Exit::NoQuorum => return Err(e),
+            Err(e) => {
+                print_error(&printable(&format!("{group}: {e}")));
+                results.push(json!({"group": group, "deleted": false}));
+                exit = Exit::Failed;
+            }
+        }
+    }
+    match &results[..] {
+        _ if !api.json => {}
+        [only] => print_json(only),
+        all => print_json(&all),
+    }
+    Ok(exit)
+}
+
+/// None if the group has members: the node refuses then, unless they have all left temporarily.
+fn question(api: &Api, group: &str) -> Result<Option<String>, Failure> {
+    let g: GroupView = api.get(&path(group, ""))?;
+    Ok((g.state == GroupState::Empty).then(|| match has_kafka_offsets(api, group) {
+        true => format!("Delete {group} ({})? Its {STAY}.", word(g.state)),
+        false => format!("Delete {group} ({}) and its offsets?", word(g.state)),
+    }))
+}
+
+fn has_kafka_offsets(api: &Api, group: &str) -> bool {
+    let view = lag::read::<GroupLagView>(api, &path(group, "/lag")).ok().flatten();
+    view.is_some_and(|v| !v.partitions.is_empty() || v.total.is_some_and(|t| t.problem.is_some()))
+}
+
+fn delete(api: &Api, group: &str, force: bool) -> Result<Value, Failure> {
+    let rest = if has_kafka_offsets(api, group) { format!("; its {STAY}") } else { String::new() };
+    api.send(Method::DELETE, &path(group, if force { "?force=true" } else { "" }))?;
+    if !api.json {
+        print(&format!("deleted {group}{rest}"));
+    }
+    Ok(json!({"group": group, "deleted": true}))
+}
