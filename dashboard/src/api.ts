@@ -87,11 +87,17 @@ export const memberPath = (group: string, member: string, rest = '') =>
   groupPath(group, `/members/${encodeURIComponent(member)}${rest}`);
 
 const routes = signal<Set<string>>(new Set());
+type Described = { properties?: Record<string, { description?: string }> };
+const groupConfig = signal<Described>({});
 const withoutNames = (path: string) => path.replace(/\{[^}]*\}/g, '{}');
 
 /** Reads which routes this node has: during an upgrade, older nodes lack some. */
 export async function loadRoutes() {
-  const document = await get<{ paths: Record<string, object> }>('openapi.json');
+  const document = await get<{
+    paths: Record<string, object>;
+    components: { schemas: { GroupConfig: Described } };
+  }>('openapi.json');
+  groupConfig.value = document.components.schemas.GroupConfig;
   routes.value = new Set(
     Object.entries(document.paths).flatMap(([path, methods]) =>
       Object.keys(methods).map((method) => `${method} ${withoutNames(path)}`),
@@ -102,6 +108,13 @@ export async function loadRoutes() {
 
 /** Whether the node has a route, for example `has('post', '/v1/groups/{}/plan')`. */
 export const has = (method: string, path: string) => routes.value.has(`${method} ${path}`);
+
+/** Whether the node is known not to have a route, because it runs an older version. */
+export const lacks = (method: string, path: string) => routes.value.size > 0 && !has(method, path);
+
+/** What a group setting means. */
+export const describeSetting = (name: string) =>
+  groupConfig.value.properties?.[name]?.description ?? '';
 
 /** Whether the user may change the cluster. The node checks this again. */
 export const mayAdminister = () => principal.value === null || principal.value.role === 'admin';

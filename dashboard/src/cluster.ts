@@ -1,5 +1,6 @@
 // Conclusions from the state of the cluster.
-import type { ClusterView, ShardView } from './types.ts';
+import { duration } from './format.ts';
+import type { ClusterView, NodeView, ShardView } from './types.ts';
 
 const majority = (voters: number) => Math.floor(voters / 2) + 1;
 const allShards = (c: ClusterView) => [c.meta, ...c.shards];
@@ -27,6 +28,12 @@ export function clusterSummary(c: ClusterView) {
   };
 }
 
+/** The same limit as in the alert BatonClockWrong. */
+export const hasWrongClock = (n: NodeView) => Math.abs(n.clock_offset_ms ?? 0) > 5_000;
+
+export const clockText = (ms: number) =>
+  Math.abs(ms) < 1_000 ? 'in sync' : `${duration(Math.abs(ms))} ${ms > 0 ? 'ahead' : 'behind'}`;
+
 export interface Attention {
   subject: string;
   text: string;
@@ -48,6 +55,11 @@ export function clusterProblems(c: ClusterView): Attention[] {
     const more = spareNodes(c) > 0 ? 'another node can still fail' : 'NO other node may fail';
     if (!n.alive)
       add(`node ${n.node_id}`, lost > 0 ? 'does not answer' : `does not answer; ${more}`);
+    if (hasWrongClock(n)) add(`node ${n.node_id}`, `its clock is ${clockText(n.clock_offset_ms!)}`);
+    if (n.cluster_name && n.cluster_name !== c.name) {
+      const remedy = 'set the same --cluster-name on every node';
+      add(`node ${n.node_id}`, `calls the cluster “${n.cluster_name}”: ${remedy}`);
+    }
   }
   for (const s of allShards(c)) {
     if (s.stopped)

@@ -24,14 +24,23 @@ export const ago = (ms: number) =>
 /** Orders names as people do: `worker-2` before `worker-10`. */
 export const byName = new Intl.Collator('en', { numeric: true }).compare;
 
-const clock = new Intl.DateTimeFormat('en-GB', { timeStyle: 'medium' });
+const clock = new Intl.DateTimeFormat('en-GB', { timeStyle: 'short' });
+const zone = new Intl.DateTimeFormat('en-GB', { timeStyle: 'long' });
 const day = new Intl.DateTimeFormat('en-GB', { day: 'numeric', month: 'short' });
-/** The local time, with the date if it is not today. */
-export function time(ms: number): string {
+/** The local time with its zone, and with the date if it is not today. */
+export const time = (ms: number) => withDate(ms, zone);
+/** The same without seconds and zone, for an axis. */
+export const shortTime = (ms: number) => withDate(ms, clock);
+
+function withDate(ms: number, format: Intl.DateTimeFormat): string {
   const at = new Date(ms);
   const today = at.toDateString() === new Date().toDateString();
-  return today ? clock.format(at) : `${day.format(at)} ${clock.format(at)}`;
+  return today ? format.format(at) : `${day.format(at)} ${format.format(at)}`;
 }
+
+/** For example `512 MiB`, `1.5 GiB`. */
+export const bytes = (n: number) =>
+  n < 2 ** 30 ? `${Math.floor(n / 2 ** 20)} MiB` : `${(n / 2 ** 30).toFixed(1)} GiB`;
 
 /** Partition numbers as ranges: `0-3, 7`. */
 export const ranges = (numbers: number[]) => listRanges(numbers).join(', ');

@@ -7,6 +7,9 @@ import { duration } from './format.ts';
 import { GroupPage } from './pages/group.tsx';
 import { GroupsPage } from './pages/groups.tsx';
 import { NodesPage } from './pages/nodes.tsx';
+import { SettingsPage } from './pages/settings.tsx';
+import { TopicPage, TopicsPage } from './pages/topics.tsx';
+import { current } from './parts.tsx';
 import {
   cluster,
   detail,
@@ -55,8 +58,8 @@ function Failure() {
     );
   }
   const { text, since, unreachable } = failure.value;
-  const hasData =
-    { groups: groups.value, group: detail.value, nodes: cluster.value }[route.value.page] !== null;
+  const kept: Record<string, { value: unknown }> = { groups, group: detail, nodes: cluster };
+  const hasData = Boolean(kept[route.value.page]?.value);
   const others = otherNodes();
   return (
     <div role="alert" class="failure">
@@ -80,20 +83,37 @@ function Failure() {
   );
 }
 
+function Page() {
+  const { page, group, topic } = route.value;
+  return {
+    groups: <GroupsPage />,
+    group: <GroupPage key={group} group={group} />,
+    settings: <SettingsPage key={group} group={group} />,
+    topics: <TopicsPage />,
+    topic: <TopicPage key={topic} topic={topic} />,
+    nodes: <NodesPage />,
+  }[page];
+}
+
 function App() {
   if (loginNeeded.value !== null) return <Login reason={loginNeeded.value} />;
-  const { page, group } = route.value;
+  const { page } = route.value;
   const summary = cluster.value && clusterSummary(cluster.value);
-  const current = (is: boolean) => (is ? { 'aria-current': 'page' as const } : {});
   // Read the clock, so that the times in messages advance.
   void now.value;
   return (
     <>
       <header>
-        <strong class="brand">Baton</strong>
+        <span class="brand">
+          <strong>Baton</strong>
+          {cluster.value?.name && <bdi title="Name of the cluster">{cluster.value.name}</bdi>}
+        </span>
         <nav aria-label="Pages">
-          <a href="#/" {...current(page !== 'nodes')}>
+          <a href="#/" {...current(['groups', 'group', 'settings'].includes(page))}>
             Groups
+          </a>
+          <a href="#/topics" {...current(page === 'topics' || page === 'topic')}>
+            Topics
           </a>
           <a href="#/nodes" {...current(page === 'nodes')}>
             Nodes
@@ -113,17 +133,18 @@ function App() {
       </header>
       <Failure />
       <main>
-        {page === 'nodes' ? (
-          <NodesPage />
-        ) : page === 'group' ? (
-          <GroupPage key={group} group={group} />
-        ) : (
-          <GroupsPage />
-        )}
+        <Page />
       </main>
     </>
   );
 }
+
+addEventListener('keydown', (event) => {
+  if (event.key !== '/' || event.target instanceof HTMLInputElement) return;
+  const search = document.querySelector<HTMLInputElement>('[role=search] input');
+  if (search) event.preventDefault();
+  search?.focus();
+});
 
 start();
 render(<App />, document.getElementById('app')!);

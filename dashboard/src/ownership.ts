@@ -37,6 +37,8 @@ export interface Episode {
   moved: number;
   /** The longest time that a partition stood still. */
   pause: number;
+  /** How many partitions were stalled for at least a second. */
+  stalled: number;
   took: number | null;
   done: boolean;
 }
@@ -217,6 +219,13 @@ export function* pauses(lane: Lane, now: number): Generator<{ from: number; to: 
   if (from !== null) yield { from, to: now };
 }
 
+/** A shorter pause is part of every handover. */
+const STALLED_MS = 1_000;
+
+/** A member announces its leave with the time that it may still need, which is rarely of interest. */
+const causeOf = (r: HistoryRecord) =>
+  r.kind === 'leaving' ? `${r.member_id} is leaving` : r.cause;
+
 /** The rebalances and other changes in the records, the newest first. */
 export function buildEpisodes(records: HistoryRecord[], lanes: Lane[], now: number): Episode[] {
   const all: Episode[] = [];
@@ -229,13 +238,14 @@ export function buildEpisodes(records: HistoryRecord[], lanes: Lane[], now: numb
         records: [],
         moved: 0,
         pause: 0,
+        stalled: 0,
         took: null,
         done: false,
       };
       all.push(current);
     }
     current.records.push(r);
-    if (!COURSE.has(r.kind)) current.causes.push(r.cause);
+    if (!COURSE.has(r.kind)) current.causes.push(causeOf(r));
     current.moved += r.moved.filter((m) => m.to !== null).length;
     if (r.kind === 'stable' || r.kind === 'assigned') {
       [current.took, current.done] = [r.took_ms, true];
@@ -243,10 +253,14 @@ export function buildEpisodes(records: HistoryRecord[], lanes: Lane[], now: numb
     }
   }
   for (const lane of lanes) {
+    const stalled = new Set<Episode>();
     for (const { from, to } of pauses(lane, now)) {
       const episode = all.findLast((e) => e.at <= to);
-      if (episode && from > 0) episode.pause = Math.max(episode.pause, to - from);
+      if (!episode || from === 0) continue;
+      episode.pause = Math.max(episode.pause, to - from);
+      if (to - from >= STALLED_MS) stalled.add(episode);
     }
+    for (const episode of stalled) episode.stalled += lane.partitions.length;
   }
   return all.reverse();
 }

@@ -2,6 +2,43 @@
 import type { ComponentChildren } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { curl } from './api.ts';
+import { cluster, groupLink, route, topicLink } from './store.ts';
+
+/** Names the page and its cluster in the browser's tab. */
+export function useTitle(page: string) {
+  const name = cluster.value?.name;
+  useEffect(() => {
+    document.title = [page, name, 'Baton'].filter(Boolean).join(' – ');
+  }, [page, name]);
+}
+
+/** Stands for a page until its data has been read. */
+export const Pending = ({ title, error }: { title: string; error: string | null }) => (
+  <section>
+    <h1>{title}</h1>
+    <p class={error ? 'alert' : 'dim'}>{error ?? 'Loading …'}</p>
+  </section>
+);
+
+export const TopicLink = ({ topic }: { topic: string }) => (
+  <a href={topicLink(topic)} title={topic}>
+    {topic}
+  </a>
+);
+
+/** The attribute of a link that leads to the current page. */
+export const current = (is: boolean) => (is ? { 'aria-current': 'page' as const } : {});
+
+export const GroupTabs = ({ group }: { group: string }) => (
+  <nav class="tabs" aria-label="Pages of the group">
+    <a href={groupLink(group)} {...current(route.value.page === 'group')}>
+      Overview
+    </a>
+    <a href={`${groupLink(group)}/settings`} {...current(route.value.page === 'settings')}>
+      Settings
+    </a>
+  </nav>
+);
 
 /** A command with a button that copies it. */
 export function Command({ text }: { text: string }) {

@@ -16,8 +16,10 @@ import { readEvents } from './events.ts';
 import type { ClusterView, GroupSummary, GroupView, HistoryRecord, OwnerView } from './types.ts';
 
 export interface Route {
-  page: 'groups' | 'group' | 'nodes';
+  page: 'groups' | 'group' | 'settings' | 'topics' | 'topic' | 'nodes';
+  /** Empty on the pages that have none. */
   group: string;
+  topic: string;
 }
 
 export interface GroupDetail {
@@ -56,13 +58,16 @@ export const shownTime = computed(() =>
 export const route = signal<Route>(readRoute());
 
 function readRoute(): Route {
-  const [page, name = ''] = location.hash.replace(/^#\/?/, '').split('/');
-  if (page === 'nodes') return { page, group: '' };
-  if (page === 'groups' && name) return { page: 'group', group: decodeURIComponent(name) };
-  return { page: 'groups', group: '' };
+  const [page, encoded = '', tab] = location.hash.replace(/^#\/?/, '').split('/');
+  const [none, name] = [{ group: '', topic: '' }, decodeURIComponent(encoded)];
+  if (page === 'nodes') return { ...none, page };
+  if (page === 'topics') return { ...none, page: name ? 'topic' : page, topic: name };
+  if (page !== 'groups' || !name) return { ...none, page: 'groups' };
+  return { ...none, page: tab === 'settings' ? tab : 'group', group: name };
 }
 
 export const groupLink = (group: string) => `#/groups/${encodeURIComponent(group)}`;
+export const topicLink = (topic: string) => `#/topics/${encodeURIComponent(topic)}`;
 
 /** Adds the time at which the problem of a group began. */
 const withBegin = (g: GroupSummary): GroupSummary =>
@@ -190,8 +195,7 @@ async function follow(stop: AbortSignal) {
       await sleep(POLL_MS, stop);
     }
   };
-  await update();
-  await loadRoutes().catch((e) => stop.aborted || report(e));
+  await Promise.all([update(), loadRoutes().catch((e) => stop.aborted || report(e))]);
   const streams = has('get', '/v1/events');
   if (streams) void stream();
   // There are no events for heartbeats, which the page of a group shows.

@@ -1,13 +1,15 @@
 // A table that renders only the rows on the screen.
 import type { ComponentChildren } from 'preact';
-import { useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { byName } from './format.ts';
+import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
+import { byName, formatNumber } from './format.ts';
 
 export interface Column<T> {
   head: string;
   cell: (row: T) => ComponentChildren;
   /** Value to sort by; without it the column is not sortable. */
   sort?: (row: T) => string | number;
+  /** The first click sorts the largest values first. */
+  descending?: boolean;
   /** `number`: aligned to the right. `wide`: hidden on narrow screens. */
   class?: string;
 }
@@ -18,6 +20,10 @@ interface Props<T> {
   rows: T[];
   rowKey: (row: T) => string;
   empty: string;
+  /** Shows only this many rows until the user asks for all. */
+  limit?: number;
+  /** The head of the column that orders the rows at first. */
+  sortedBy?: string | undefined;
 }
 
 const ROW_HEIGHT = 36;
@@ -27,10 +33,16 @@ const MARGIN = 12;
 const compare = (a: string | number, b: string | number) =>
   typeof a === 'number' && typeof b === 'number' ? a - b : byName(`${a}`, `${b}`);
 
-export function Table<T>({ label, columns, rows, rowKey, empty }: Props<T>) {
+export function Table<T>({ label, columns, rows, rowKey, empty, limit, sortedBy }: Props<T>) {
   const body = useRef<HTMLTableSectionElement>(null);
   const [first, setFirst] = useState(0);
-  const [sorted, setSorted] = useState<{ head: string; down: boolean } | null>(null);
+  const firstOrder = (head?: string) => ({
+    head,
+    down: columns.some((c) => c.head === head && c.descending),
+  });
+  const [sorted, setSorted] = useState(firstOrder(sortedBy));
+  const [showsAll, setShowsAll] = useState(false);
+  const length = showsAll ? rows.length : Math.min(rows.length, limit ?? Infinity);
   const visible = Math.ceil(innerHeight / ROW_HEIGHT) + 2 * MARGIN;
 
   useLayoutEffect(() => {
@@ -38,7 +50,7 @@ export function Table<T>({ label, columns, rows, rowKey, empty }: Props<T>) {
       const above = -(body.current?.getBoundingClientRect().top ?? 0) / ROW_HEIGHT;
       // In steps, so that most scroll events change nothing.
       const start = Math.floor((above - MARGIN / 2) / (MARGIN / 2)) * (MARGIN / 2);
-      setFirst(Math.max(0, Math.min(start, rows.length - visible)));
+      setFirst(Math.max(0, Math.min(start, length - visible)));
     };
     measure();
     addEventListener('scroll', measure, { passive: true });
@@ -47,11 +59,15 @@ export function Table<T>({ label, columns, rows, rowKey, empty }: Props<T>) {
       removeEventListener('scroll', measure);
       removeEventListener('resize', measure);
     };
-  }, [rows.length, visible]);
+  }, [length, visible]);
 
-  const by = columns.find((c) => c.head === sorted?.head)?.sort;
-  const order = sorted?.down ? -1 : 1;
-  const all = by ? [...rows].sort((a, b) => order * compare(by(a), by(b))) : rows;
+  const by = columns.find((c) => c.head === sorted.head)?.sort;
+  const order = sorted.down ? -1 : 1;
+  const ordered = useMemo(
+    () => (by ? [...rows].sort((a, b) => order * compare(by(a), by(b))) : rows),
+    [rows, by, order],
+  );
+  const all = ordered.slice(0, length);
   const shown = all.slice(first, first + visible);
   const below = all.length - first - shown.length;
   const space = (count: number) =>
@@ -61,15 +77,15 @@ export function Table<T>({ label, columns, rows, rowKey, empty }: Props<T>) {
       </tr>
     );
   const sortBy = (head: string) => () =>
-    setSorted({ head, down: sorted?.head === head && !sorted.down });
+    setSorted(sorted.head === head ? { head, down: !sorted.down } : firstOrder(head));
 
-  return (
+  const table = (
     <table aria-label={label} aria-rowcount={all.length + 1}>
       <thead>
         <tr>
           {columns.map((c) => {
             const direction =
-              sorted?.head !== c.head ? undefined : sorted.down ? 'descending' : 'ascending';
+              sorted.head !== c.head ? undefined : sorted.down ? 'descending' : 'ascending';
             return (
               <th
                 key={c.head}
@@ -104,5 +120,15 @@ export function Table<T>({ label, columns, rows, rowKey, empty }: Props<T>) {
         )}
       </tbody>
     </table>
+  );
+  return (
+    <>
+      {table}
+      {length < rows.length && (
+        <button class="more" onClick={() => setShowsAll(true)}>
+          Show all {formatNumber(rows.length)}
+        </button>
+      )}
+    </>
   );
 }

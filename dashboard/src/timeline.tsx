@@ -2,7 +2,7 @@
 // segments; only the rows on the screen are drawn.
 import { signal } from '@preact/signals';
 import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
-import { duration, listRanges, ranges, time, nameOf, nounOf } from './format.ts';
+import { duration, listRanges, ranges, shortTime, time, nameOf, nounOf } from './format.ts';
 import { standsStill, type Lane, type Segment } from './ownership.ts';
 
 const ROW = 24;
@@ -14,14 +14,16 @@ const SHORT_MS = 1_000;
 /** Labels of partitions that stand still are the widest. */
 const LABEL_FONT = '600 12px system-ui, sans-serif';
 
+/** `null` shows the last 15 minutes, or less if the group is younger. */
 const RANGES = [
+  ['Auto', null],
   ['5 min', 300_000],
   ['15 min', 900_000],
   ['1 h', 3_600_000],
   ['6 h', 21_600_000],
   ['24 h', 86_400_000],
 ] as const;
-const range = signal<number>(900_000);
+const range = signal<number | null>(null);
 /** Distances between the marks of the time axis. */
 const STEPS = [60_000, 300_000, 900_000, 3_600_000, 10_800_000, 21_600_000];
 
@@ -92,7 +94,7 @@ class Painter {
       ctx.fillStyle = this.colour('line');
       ctx.fillRect(x, AXIS - 4, 1, height);
       ctx.fillStyle = this.colour('dim');
-      const text = time(at).replace(/:\d\d$/, '');
+      const text = shortTime(at);
       if (x + ctx.measureText(text).width < f.width - 28) ctx.fillText(text, x + 3, 13);
     }
     ctx.textAlign = 'right';
@@ -214,7 +216,7 @@ export function Timeline({ lanes, now, label }: Props) {
   const frame: Frame = {
     width: size.width,
     labels,
-    from: Math.max(now - range.value, Math.min(begin, now - 30_000)),
+    from: now - (range.value ?? Math.min(900_000, Math.max(now - begin, 30_000))),
     now,
     scroll: size.scroll,
   };

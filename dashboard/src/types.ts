@@ -1,4 +1,4 @@
-// The JSON types of the API that the dashboard uses (`api/types/src/admin.rs`). Optional fields are
+// The JSON types of the API that the dashboard uses (`api/types/src/`). Optional fields are
 // absent in the responses of older nodes.
 
 export interface TopicPartitions {
@@ -132,6 +132,17 @@ export interface NodeView {
   alive: boolean;
   draining: boolean;
   version?: string | null;
+  clock_offset_ms?: number | null;
+  /** The name that the node's own settings give the cluster. */
+  cluster_name?: string | null;
+  uptime_ms?: number | null;
+  disk?: Usage | null;
+  memory?: Usage | null;
+}
+
+export interface Usage {
+  used_bytes: number;
+  total_bytes: number;
 }
 
 export interface ShardView {
@@ -148,6 +159,7 @@ export interface ShardView {
 
 export interface ClusterView {
   cluster_id: string | null;
+  name?: string | null;
   node_id: number;
   next_node_id: number;
   /** How many more nodes can fail; null if a shard has no quorum. */
@@ -159,6 +171,105 @@ export interface ClusterView {
   shards: ShardView[];
   /** What keeps groups from working outside Baton, for example at the Kafka cluster. */
   problems?: { group: string | null; text: string }[];
+}
+
+export interface CommittedOffset {
+  topic: string;
+  partition: number;
+  offset: number;
+  metadata: string;
+  committed_at_ms: number;
+}
+
+export interface Lag {
+  /** A lower bound if some partitions are unknown. */
+  lag: number | null;
+  unknown_partitions: number;
+  age_ms: number | null;
+  problem: string | null;
+  stale_lag: number | null;
+}
+
+export type LagReason =
+  | 'no_commit'
+  | 'beyond_end'
+  | 'unknown_topic'
+  | 'no_leader'
+  | 'missing_acl'
+  | 'unreachable'
+  | 'stale';
+
+export interface LagNote {
+  reason: LagReason;
+  text: string;
+}
+
+export interface MemberLag {
+  member_id: string;
+  lag: number | null;
+  unknown_partitions: number;
+}
+
+export interface PartitionLag {
+  topic: string;
+  /** Null: a whole topic whose partitions are unknown. */
+  partition: number | null;
+  owner: string | null;
+  committed_offset: number | null;
+  end_offset: number | null;
+  lag: number | null;
+  reason: LagReason | null;
+}
+
+export interface GroupLag {
+  /** Null if Baton stores the group's offsets. */
+  total: Lag | null;
+  members: MemberLag[];
+  partitions: PartitionLag[];
+  notes: LagNote[];
+}
+
+export interface GroupLagSummary {
+  group: string;
+  members: number;
+  total: Lag | null;
+}
+
+export interface LagList {
+  groups: GroupLagSummary[];
+  problems: string[];
+}
+
+export interface TopicView {
+  topic: string;
+  partitions: number;
+  upstream?: boolean;
+}
+
+export interface PartitionStatus {
+  partition: number;
+  zones: string[];
+  weight: number;
+  end_offset: number | null;
+  reason: LagReason | null;
+}
+
+export interface TopicStatus extends LagList {
+  topic: string;
+  topic_id: string;
+  upstream: boolean;
+  partitions: PartitionStatus[];
+  notes: LagNote[];
+}
+
+export interface SettingView {
+  name: string;
+  /** Null if the default applies. */
+  value: number | null;
+  default: number;
+  kafka_default: number | null;
+  min: number;
+  max: number;
 }
 
 export interface Page<T> {

@@ -6,6 +6,9 @@ import { chromium } from 'playwright-core';
 
 const executablePath = process.env.CHROMIUM ?? '/usr/bin/chromium';
 
+/** Only a failure waits this long. */
+export const WAIT = { timeout: 60_000 };
+
 const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 
 /** Without a sandbox, because containers often run as root; it opens only our own pages. */

@@ -1,14 +1,18 @@
 // The dashboard in a real browser, with a real cluster.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { assertNoProblems, openPage, startBrowser } from './browser.js';
+import { WAIT, assertNoProblems, openPage, startBrowser } from './browser.js';
 import { Member, createTopic, forEach, request, sleep, startCluster } from './cluster.js';
+import { total } from './lag.js';
+import { CLUSTER_NAME, testOffsets } from './offsets.js';
 
-const WAIT = { timeout: 60_000 };
 let browser, cluster, url;
 
 before(async () => {
-  [browser, cluster] = await Promise.all([startBrowser(), startCluster('--demo')]);
+  [browser, cluster] = await Promise.all([
+    startBrowser(),
+    startCluster('--demo', '--cluster-name', CLUSTER_NAME),
+  ]);
   url = cluster.urls[0];
 });
 after(async () => {
@@ -31,7 +35,7 @@ test('the pause after a killed worker is shown, and its end', async () => {
     .getByRole('listitem')
     .filter({ hasText: `${name} sent no heartbeat for its session` })
     .first();
-  await entry.getByText(/stood still for 1\d s/).waitFor(WAIT);
+  await entry.getByText(/\d stalled for up to 1\d s/).waitFor(WAIT);
   await page.getByText('All 12 partitions have an owner.').first().waitFor(WAIT);
   // The drawing has the same content as a table.
   await page.getByRole('button', { name: 'Table', exact: true }).click();
@@ -97,6 +101,9 @@ test('a token is asked for, and its role decides which actions are offered', asy
   await page.getByRole('table', { name: 'Members' }).waitFor(WAIT);
   assert.equal(await page.getByRole('button', { name: /Remove|Rebalance/ }).count(), 0);
   assert.match(await page.getByText('curl').first().textContent(), /\$BATON_TOKEN/);
+  await page.getByRole('link', { name: 'Settings' }).click();
+  await page.getByText('consumer.session.timeout.ms').waitFor(WAIT);
+  assert.equal(await page.getByRole('button', { name: 'Change' }).count(), 0);
   await page.getByRole('button', { name: 'Log out' }).click();
   await page.getByLabel('Token').waitFor();
   await context.unrouteAll({ behavior: 'ignoreErrors' });
@@ -134,6 +141,7 @@ test('a Kafka Streams group shows its tasks, their standbys and what it waits fo
   const answers = {
     '': () => view,
     '/assignment': () => ({ partitions }),
+    '/lag': () => ({ total: total(0), members: [], partitions: [], notes: [] }),
     '/history': () => ({ records: [], next: 0 }),
   };
   const context = await browser.newContext();
@@ -149,8 +157,7 @@ test('a Kafka Streams group shows its tasks, their standbys and what it waits fo
   await owners.getByRole('row', { name: `1_2 owned by ben ${ann}` }).waitFor(WAIT);
   const topology = page.getByRole('table', { name: 'Topology' });
   await topology.getByRole('row', { name: `1 3 ${topic} count-changelog` }).waitFor(WAIT);
-  const row = page.getByRole('table', { name: 'Members' }).getByRole('row', { name: /^ben/ });
-  assert.match(await row.textContent(), /Kafka, streams/);
+  await page.getByText('Protocol: Kafka, streams.').waitFor(WAIT);
   view.streams.problem = `topic ${topic} does not exist`;
   await page
     .getByRole('region', { name: 'What it waits for' })
@@ -161,6 +168,8 @@ test('a Kafka Streams group shows its tasks, their standbys and what it waits fo
   await context.unrouteAll({ behavior: 'ignoreErrors' });
   await context.close();
 });
+
+testOffsets(() => [browser, url]);
 
 test('1,000 groups and a group of 200 members need few elements', async () => {
   await createTopic(url, 'events', 1_000);
@@ -203,6 +212,8 @@ test('1,000 groups and a group of 200 members need few elements', async () => {
 test('a node that stops is named, and the page continues with another', async () => {
   const page = await openPage(browser, `${url}/#/nodes`);
   await page.getByRole('heading', { name: 'Can another node fail? Yes.' }).waitFor(WAIT);
+  const resources = page.getByRole('table', { name: 'Resources' });
+  await resources.getByRole('row', { name: /^3 \d.* .iB of .* .iB of .* in sync$/ }).waitFor(WAIT);
   const [first, third] = [cluster.pid(1), cluster.pid(3)];
   process.kill(third, 'SIGSTOP');
   try {

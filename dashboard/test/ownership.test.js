@@ -153,3 +153,23 @@ test('all partitions of a classic group stand still during a rebalance', () => {
     [9_500, 'owned', 'ann'],
   ]);
 });
+
+test('only the partitions of a silent member count as stalled', () => {
+  const records = [
+    record(1_000, 'joined', 'ann'),
+    record(1_000, 'moved', 'ann', [[0, null, 'ann']]),
+    record(1_000, 'moved', 'ben', [[1, null, 'ben']]),
+    record(1_000, 'stable', null),
+    record(30_000, 'expired', 'ann'),
+    record(30_010, 'moved', 'ben', [[1, 'ben', null]]),
+    record(30_020, 'moved', 'eve', [
+      [0, null, 'eve'],
+      [1, null, 'eve'],
+    ]),
+    record(30_020, 'stable', null),
+  ];
+  const owners = [owner(0, 'eve'), owner(1, 'eve')];
+  const lanes = buildLanes(group([member('eve')]), owners, records, SESSION, 31_000);
+  const [last] = buildEpisodes(records, lanes, 31_000);
+  assert.deepEqual([last.moved, last.stalled], [2, 1]);
+});

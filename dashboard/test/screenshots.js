@@ -14,7 +14,15 @@ const VIEWS = {
   dark: { colorScheme: 'dark' },
   phone: { colorScheme: 'dark', viewport: { width: 390, height: 844 }, deviceScaleFactor: 2 },
 };
-const PAGES = { groups: '', demo: 'groups/demo', billing: 'groups/billing', nodes: 'nodes' };
+const PAGES = {
+  groups: '',
+  demo: 'groups/demo',
+  billing: 'groups/billing',
+  settings: 'groups/demo/settings',
+  topics: 'topics',
+  topic: 'topics/payments',
+  nodes: 'nodes',
+};
 /** Pictures for the documents: page, view and height. */
 const DOCUMENTS = [
   ['groups', 'light', 560],
@@ -47,7 +55,10 @@ async function run(url, group, names, topics, options) {
   }
 }
 
-const [browser, cluster] = await Promise.all([startBrowser(), startCluster('--demo')]);
+const [browser, cluster] = await Promise.all([
+  startBrowser(),
+  startCluster('--demo', '--cluster-name', 'staging'),
+]);
 const url = cluster.urls[0];
 try {
   for (const [topic, partitions] of [
@@ -73,7 +84,7 @@ try {
   for (const [view, options] of Object.entries(VIEWS)) {
     for (const [name, path] of Object.entries(PAGES)) {
       const page = await openPage(browser, `${url}/#/${path}`, options);
-      await page.getByRole('table').first().waitFor();
+      await page.locator('footer').waitFor();
       await sleep(500);
       await page.screenshot({ path: `${folder}/${name}-${view}.png`, fullPage: true });
       const height = DOCUMENTS.find((d) => d[0] === name && d[1] === view)?.[2];

@@ -6,10 +6,11 @@ import { byTopic, count, countPartitions, duration, listPartitions, nounOf } fro
 import { Command, Dialog } from '../parts.tsx';
 import { refresh, type GroupDetail } from '../store.ts';
 import type { MemberView, Plan } from '../types.ts';
+import type { GroupOffsets } from './offsets.tsx';
 
 export type Action =
   | { kind: keyof typeof MEMBER_ACTIONS; member: MemberView }
-  | { kind: 'rebalance' | 'pause' | 'resume' };
+  | { kind: 'rebalance' | 'pause' | 'resume' | 'delete' };
 
 export const action = signal<Action | null>(null);
 
@@ -174,9 +175,38 @@ function GroupDialog({
   );
 }
 
-export function ActionDialog({ detail }: { detail: GroupDetail }) {
+function DeleteDialog({ group, offsets }: { group: string; offsets: GroupOffsets }) {
+  const remove = async () => {
+    await call('DELETE', groupPath(group));
+    action.value = null;
+    location.hash = '#/';
+  };
+  const stored = offsets.stored ? count(offsets.stored.length, 'committed offset') : 'offsets';
+  return (
+    <Dialog
+      title={`Delete ${group}?`}
+      confirm="Delete"
+      action={remove}
+      onClose={() => (action.value = null)}
+    >
+      {offsets.kafka ? (
+        <p>
+          Baton deletes the group and its history. Its committed offsets stay in Kafka, so consumers
+          that join later resume there. To delete them too, run{' '}
+          <code>kafka-consumer-groups --delete</code> instead.
+        </p>
+      ) : (
+        <p>Baton deletes the group, its history and its {stored}. This cannot be undone.</p>
+      )}
+      <Command text={curl(groupPath(group), 'DELETE')} />
+    </Dialog>
+  );
+}
+
+export function ActionDialog({ detail, offsets }: { detail: GroupDetail; offsets: GroupOffsets }) {
   const a = action.value;
   if (!a) return null;
+  if (a.kind === 'delete') return <DeleteDialog group={detail.view.group} offsets={offsets} />;
   return 'member' in a ? (
     <MemberDialog detail={detail} member={a.member} kind={a.kind} />
   ) : (

@@ -1,6 +1,6 @@
 // One group: why it is not stable, who owned each partition when, members, history.
 import { signal } from '@preact/signals';
-import { useEffect, useMemo } from 'preact/hooks';
+import { useMemo } from 'preact/hooks';
 import { groupPath, has, mayAdminister } from '../api.ts';
 import { count, duration, formatNumber, nameOf, nounOf, stateText, time } from '../format.ts';
 import {
@@ -11,15 +11,17 @@ import {
   standsStill,
   type Lane,
 } from '../ownership.ts';
-import { Announce, Command, Source } from '../parts.tsx';
+import { amountText, hasNoCommits } from '../lag.tsx';
+import { Announce, Command, GroupTabs, Source, useTitle } from '../parts.tsx';
 import { detail, failure, shownTime, type GroupDetail } from '../store.ts';
 import { Table, type Column } from '../table.tsx';
 import { Timeline, describeSegment } from '../timeline.tsx';
-import type { StreamsView, SubtopologyView } from '../types.ts';
+import type { Lag, StreamsView, SubtopologyView } from '../types.ts';
 import { explain } from '../why.ts';
 import { ActionDialog, action } from './actions.tsx';
 import { History } from './history.tsx';
 import { Members } from './members.tsx';
+import { Offsets, useOffsets } from './offsets.tsx';
 import { WhatIf } from './what-if.tsx';
 
 const asTable = signal(false);
@@ -170,14 +172,42 @@ function Topology({ streams }: { streams: StreamsView }) {
   );
 }
 
-function Summary({ detail: d, lanes }: { detail: GroupDetail; lanes: Lane[] }) {
+function Actions({ detail: { view: g } }: { detail: GroupDetail }) {
+  const button = (kind: 'rebalance' | 'pause' | 'resume', name: string) =>
+    has('post', `/v1/groups/{}/${kind}`) && (
+      <button onClick={() => (action.value = { kind })}>{name} …</button>
+    );
+  const [isPaused, isEmpty] = [g.paused_for_ms != null, g.members.length === 0];
+  return (
+    <div class="buttons">
+      {isPaused && button('resume', 'Resume')}
+      {!isPaused && !isEmpty && button('rebalance', 'Rebalance now')}
+      {!isPaused && !isEmpty && g.type === 'consumer' && !g.streams && button('pause', 'Pause')}
+      {isEmpty && <button onClick={() => (action.value = { kind: 'delete' })}>Delete …</button>}
+    </div>
+  );
+}
+
+function lagText(total: Lag | undefined): string {
+  if (!total || hasNoCommits(total)) return '';
+  if (total.lag === null) return 'The lag is unknown.';
+  return total.lag === 0 ? 'No lag.' : `Lag: ${amountText(total)}.`;
+}
+
+interface SummaryProps {
+  detail: GroupDetail;
+  lanes: Lane[];
+  total: Lag | undefined;
+}
+
+function Summary({ detail: d, lanes, total }: SummaryProps) {
   const g = d.view;
   const still = lanes.filter((l) => standsStill(l.segments.at(-1))).length;
   const noun = nounOf(lanes);
   const last = d.records.at(-1);
   const facts = [
     `${stateText(g.state)}${last ? ` for ${duration(Math.max(1_000, shownTime.value - last.at_ms))}` : ''}`,
-    count(g.members.length, 'member'),
+    g.members.length > 0 && count(g.members.length, 'member'),
     `${g.type === 'classic' ? (g.protocol ?? 'classic protocol') : g.assignor}`,
     `${g.type === 'classic' ? `generation ${g.generation}` : `epoch ${g.group_epoch}`}`,
   ];
@@ -188,27 +218,17 @@ function Summary({ detail: d, lanes }: { detail: GroupDetail; lanes: Lane[] }) {
         ? `All ${count(lanes.length, noun)} have an owner.`
         : '';
   const paused = g.paused_for_ms ?? null;
-  const button = (kind: 'rebalance' | 'pause' | 'resume', name: string) =>
-    has('post', `/v1/groups/{}/${kind}`) && (
-      <button onClick={() => (action.value = { kind })}>{name} …</button>
-    );
   return (
     <section>
       <Announce text={headline} />
-      <div class="title">
+      <div class="title head">
         <h1>{g.group}</h1>
-        {mayAdminister() && (
-          <div class="buttons">
-            {paused === null && button('rebalance', 'Rebalance now')}
-            {paused !== null
-              ? button('resume', 'Resume')
-              : g.type === 'consumer' && !g.streams && button('pause', 'Pause')}
-          </div>
-        )}
+        {mayAdminister() && <Actions detail={d} />}
       </div>
       <p>
         <strong class={still ? 'alert' : ''}>{headline}</strong>{' '}
-        <span class="dim">{facts.join(' · ')}</span>
+        <strong class={total?.problem ? 'alert' : 'nowrap'}>{lagText(total)}</strong>{' '}
+        <span class="dim">{facts.filter(Boolean).join(' · ')}</span>
       </p>
       {paused !== null && (
         <p class="alert">
@@ -216,14 +236,14 @@ function Summary({ detail: d, lanes }: { detail: GroupDetail; lanes: Lane[] }) {
           more.
         </p>
       )}
+      <GroupTabs group={g.group} />
     </section>
   );
 }
 
 export function GroupPage({ group }: { group: string }) {
-  useEffect(() => {
-    document.title = `${group} – Baton`;
-  }, [group]);
+  useTitle(group);
+  const offsets = useOffsets(group);
   const d = detail.value;
   const lanes = useMemo(
     () => (d ? buildLanes(d.view, d.owners, d.records, d.sessionMs, d.readAt) : []),
@@ -241,17 +261,23 @@ export function GroupPage({ group }: { group: string }) {
   }
   return (
     <>
-      <Summary detail={d} lanes={lanes} />
+      <Summary detail={d} lanes={lanes} total={offsets.kafka?.total} />
       <Why detail={d} />
       <Ownership detail={d} lanes={lanes} />
+      <Offsets offsets={offsets} />
+      <Members detail={d} lags={offsets.kafka?.members ?? []} />
       {d.view.streams && <Topology streams={d.view.streams} />}
       <History episodes={episodes} running={!['stable', 'empty'].includes(d.view.state)} />
-      <Members detail={d} />
-      {mayAdminister() && has('post', '/v1/groups/{}/plan') && d.view.type === 'consumer' && (
-        <WhatIf detail={d} />
-      )}
-      <ActionDialog detail={d} />
-      <Source paths={['', '/assignment', '/history'].map((rest) => groupPath(group, rest))} />
+      {mayAdminister() &&
+        has('post', '/v1/groups/{}/plan') &&
+        d.view.type === 'consumer' &&
+        d.view.members.length > 0 && <WhatIf detail={d} />}
+      <ActionDialog detail={d} offsets={offsets} />
+      <Source
+        paths={['', '/assignment', offsets.kafka ? '/lag' : '/offsets', '/history'].map((rest) =>
+          groupPath(group, rest),
+        )}
+      />
     </>
   );
 }

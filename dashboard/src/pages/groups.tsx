@@ -1,16 +1,20 @@
 // The first page: what needs attention, then all groups.
 import { signal } from '@preact/signals';
-import { useEffect, useRef } from 'preact/hooks';
+import { useMemo } from 'preact/hooks';
+import { has } from '../api.ts';
 import { clusterProblems, type Attention } from '../cluster.ts';
-import { byName, duration, formatNumber, plain, stateText } from '../format.ts';
-import { Announce, Source } from '../parts.tsx';
+import { byName, count, duration, formatNumber, plain, stateText } from '../format.ts';
+import { LagCell, lagOrder } from '../lag.tsx';
+import { Announce, Source, useTitle } from '../parts.tsx';
+import { useResource } from '../resource.ts';
 import { cluster, groupLink, groups, now } from '../store.ts';
 import { Table, type Column } from '../table.tsx';
-import type { GroupSummary } from '../types.ts';
+import type { GroupSummary, LagList } from '../types.ts';
 
 const search = signal('');
 /** More problems than this are counted, not listed. */
 const LISTED_MAX = 20;
+const LAG_POLL_MS = 5_000;
 
 /** What is wrong with a group. Older nodes do not say it: then each rebalance is listed. */
 function problemOf(g: GroupSummary): string | null {
@@ -26,6 +30,21 @@ function groupProblems(all: GroupSummary[]): Attention[] {
       const since = g.problemBegan ? ` (for ${duration(now.value - g.problemBegan)})` : '';
       return { subject: g.group, text: problemOf(g) + since, link: groupLink(g.group) };
     });
+}
+
+/** One entry for each reason why lags are unknown: it is usually the same for many groups. */
+function lagProblems(lags: LagList): Attention[] {
+  const byReason = Map.groupBy(lags.groups, (g) => g.total?.problem);
+  const unreadable = [...byReason].flatMap(([problem, all]) => {
+    const [first, others] = [all[0]!.group, all.length - 1];
+    const text = `${others ? `and ${count(others, 'other group')}: ` : ''}lag unknown: ${problem}`;
+    return problem ? [{ subject: first, text, link: groupLink(first) }] : [];
+  });
+  const missing = (problem: string) => `is missing for some groups: ${problem}`;
+  return [
+    ...lags.problems.map((p) => ({ subject: 'Lag', text: missing(p), link: '#/nodes' })),
+    ...unreadable,
+  ];
 }
 
 function NeedsAttention({ problems }: { problems: Attention[] }) {
@@ -56,6 +75,10 @@ function NeedsAttention({ problems }: { problems: Attention[] }) {
 const protocolOf = (g: GroupSummary) =>
   g.type === 'consumer' && g.protocol_type === 'streams' ? 'streams' : g.type;
 
+/** The protocol calls a group stable even if a member is silent or a topic is missing. */
+const stateOf = (g: GroupSummary) =>
+  problemOf(g) && g.state === 'stable' ? 'needs attention' : stateText(g.state);
+
 const COLUMNS: Column<GroupSummary>[] = [
   { head: 'Group', cell: (g) => <a href={groupLink(g.group)}>{g.group}</a>, sort: (g) => g.group },
   {
@@ -66,13 +89,14 @@ const COLUMNS: Column<GroupSummary>[] = [
   },
   {
     head: 'State',
-    cell: (g) => <span class={problemOf(g) ? 'alert' : ''}>{stateText(g.state)}</span>,
+    cell: (g) => <span class={problemOf(g) ? 'alert' : ''}>{stateOf(g)}</span>,
     sort: (g) => `${problemOf(g) ? 0 : 1}${g.state}`,
   },
   {
     head: 'Members',
     cell: (g) => formatNumber(g.members),
     sort: (g) => g.members,
+    descending: true,
     class: 'number',
   },
   {
@@ -90,24 +114,31 @@ const COLUMNS: Column<GroupSummary>[] = [
   },
 ];
 
+/** Only Kafka groups have a lag. */
+function withLag(lags: LagList | null): Column<GroupSummary>[] {
+  if (!lags?.groups.length) return COLUMNS;
+  const totals = new Map(lags.groups.map((g) => [g.group, g.total]));
+  const lag: Column<GroupSummary> = {
+    head: 'Lag',
+    cell: (g) => <LagCell total={totals.get(g.group)} />,
+    sort: (g) => lagOrder(totals.get(g.group)),
+    descending: true,
+    class: 'number',
+  };
+  return [...COLUMNS.map((c) => (c.head === 'Members' ? { ...c, class: 'number wide' } : c)), lag];
+}
+
 export function GroupsPage() {
-  const input = useRef<HTMLInputElement>(null);
-  useEffect(() => {
-    document.title = 'Baton';
-    const focus = (event: KeyboardEvent) => {
-      if (event.key !== '/' || event.target instanceof HTMLInputElement) return;
-      event.preventDefault();
-      input.current?.focus();
-    };
-    addEventListener('keydown', focus);
-    return () => removeEventListener('keydown', focus);
-  }, []);
+  useTitle('Groups');
+  const lags = useResource<LagList>(has('get', '/v1/lag') ? 'v1/lag' : null, LAG_POLL_MS).data;
+  const columns = useMemo(() => withLag(lags), [lags]);
   if (!groups.value) return <p class="dim">Loading …</p>;
   const all = [...groups.value.values()].sort((a, b) => byName(a.group, b.group));
   const found = all.filter((g) => g.group.toLowerCase().includes(search.value.toLowerCase()));
   const problems = [
     ...(cluster.value ? clusterProblems(cluster.value) : []),
     ...groupProblems(all),
+    ...(lags ? lagProblems(lags) : []),
   ];
   const open = (event: Event) => {
     event.preventDefault();
@@ -123,7 +154,6 @@ export function GroupsPage() {
             {formatNumber(all.length)})
           </h2>
           <input
-            ref={input}
             type="search"
             aria-label="Search groups"
             placeholder="Search (press /)"
@@ -133,7 +163,7 @@ export function GroupsPage() {
         </form>
         <Table
           label="Groups"
-          columns={COLUMNS}
+          columns={columns}
           rows={found}
           rowKey={(g) => g.group}
           empty={
@@ -143,7 +173,7 @@ export function GroupsPage() {
           }
         />
       </section>
-      <Source paths={['v1/groups']} />
+      <Source paths={['v1/groups', ...(lags?.groups.length ? ['v1/lag'] : [])]} />
     </>
   );
 }

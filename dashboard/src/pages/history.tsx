@@ -19,7 +19,7 @@ export function History({ episodes, running }: { episodes: Episode[]; running: b
   return (
     <section aria-labelledby="history">
       <h2 id="history">What happened</h2>
-      {episodes.length === 0 && <p class="dim">Nothing yet.</p>}
+      {episodes.length === 0 && <p class="dim">No member has joined yet.</p>}
       <ol class="history">
         {episodes.slice(0, shown).map((e, i) => (
           <li key={`${e.at} ${e.records[0]!.revision}`}>
@@ -32,8 +32,10 @@ export function History({ episodes, running }: { episodes: Episode[]; running: b
                 </span>
                 <span class="dim">
                   {effects(e, running && i === 0)}
-                  {e.pause >= 1_000 && (
-                    <strong class="alert">, stood still for {duration(e.pause)}</strong>
+                  {e.stalled > 0 && (
+                    <strong class="alert">
+                      , {e.stalled} stalled for up to {duration(e.pause)}
+                    </strong>
                   )}
                 </span>
               </summary>

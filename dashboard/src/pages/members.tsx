@@ -2,29 +2,59 @@
 import { useState } from 'preact/hooks';
 import { has, mayAdminister } from '../api.ts';
 import { ago, byName, countPartitions, formatNumber, listPartitions, time } from '../format.ts';
+import { amountText, lagOrder } from '../lag.tsx';
 import { lastHeartbeatAge, silentMembers } from '../ownership.ts';
 import { shownTime, type GroupDetail } from '../store.ts';
 import { Table, type Column } from '../table.tsx';
-import type { MemberView } from '../types.ts';
+import type { MemberLag, MemberView } from '../types.ts';
 import { action } from './actions.tsx';
 
-const MEMBERS_SHOWN = 20;
+const MEMBERS_SHOWN = 12;
 
-function memberColumns(d: GroupDetail): Column<MemberView>[] {
+const hasTasks = (d: GroupDetail) =>
+  d.view.protocol_type === 'streams' && d.view.type === 'consumer';
+const protocolOf = (m: MemberView, d: GroupDetail) =>
+  (m.type ?? 'http') === 'http' ? 'HTTP' : `Kafka, ${hasTasks(d) ? 'streams' : m.type}`;
+const subscriptionOf = (m: MemberView) =>
+  [...m.subscribed_topics, m.subscribed_regex && `/${m.subscribed_regex}/`]
+    .filter(Boolean)
+    .join(', ');
+
+/** What all members have in common needs no column. */
+const isMixed = (d: GroupDetail, text: (m: MemberView, d: GroupDetail) => string) =>
+  new Set(d.view.members.map((m) => text(m, d))).size > 1;
+
+function commonFacts(d: GroupDetail): string {
+  const first = d.view.members[0]!;
+  const subscription = !isMixed(d, subscriptionOf) && !hasTasks(d) && subscriptionOf(first);
+  return [
+    !isMixed(d, protocolOf) && `Protocol: ${protocolOf(first, d)}.`,
+    subscription && `Subscribed to ${subscription}.`,
+  ]
+    .filter(Boolean)
+    .join(' ');
+}
+
+function memberColumns(d: GroupDetail, lags: MemberLag[]): Column<MemberView>[] {
+  const lagOf = new Map(lags.map((lag) => [lag.member_id, lag]));
   const age = (m: MemberView) =>
     lastHeartbeatAge(m, d.sessionMs) + Math.max(0, shownTime.value - d.readAt);
   const silent = silentMembers(d.view);
-  const isStreams = d.view.protocol_type === 'streams' && d.view.type === 'consumer';
+  const isStreams = hasTasks(d);
   const any = (has: (m: MemberView) => unknown) => d.view.members.some(has);
   const columns: (Column<MemberView> | false)[] = [
     {
       head: 'Member',
       cell: (m) => (
-        <span title={m.instance_id ? `instance id ${m.instance_id}` : m.member_id}>
+        <span
+          class={silent.has(m.member_id) ? 'alert' : ''}
+          title={m.instance_id ? `instance id ${m.instance_id}` : m.member_id}
+        >
           {m.member_id}
         </span>
       ),
       sort: (m) => m.member_id,
+      class: 'member',
     },
     any((m) => m.host) && {
       head: 'Host',
@@ -34,13 +64,13 @@ function memberColumns(d: GroupDetail): Column<MemberView>[] {
     },
     any((m) => m.client_id) && {
       head: 'Client id',
-      cell: (m) => m.client_id ?? '–',
+      cell: (m) => <span title={m.client_id ?? ''}>{m.client_id ?? '–'}</span>,
       sort: (m) => m.client_id ?? '',
       class: 'wide',
     },
-    any((m) => m.type && m.type !== 'http') && {
+    isMixed(d, protocolOf) && {
       head: 'Protocol',
-      cell: (m) => (m.type === 'http' ? 'HTTP' : `Kafka, ${isStreams ? 'streams' : m.type}`),
+      cell: (m) => protocolOf(m, d),
       sort: (m) => m.type ?? '',
       class: 'wide',
     },
@@ -60,14 +90,11 @@ function memberColumns(d: GroupDetail): Column<MemberView>[] {
       head: 'Last heartbeat',
       cell: (m) => <span class={silent.has(m.member_id) ? 'alert' : ''}>{ago(age(m))}</span>,
       sort: age,
-      class: 'number',
+      class: 'number wide',
     },
-    !isStreams && {
+    isMixed(d, subscriptionOf) && {
       head: 'Subscribes to',
-      cell: (m) =>
-        [...m.subscribed_topics, m.subscribed_regex && `/${m.subscribed_regex}/`]
-          .filter(Boolean)
-          .join(', '),
+      cell: (m) => <span title={subscriptionOf(m)}>{subscriptionOf(m)}</span>,
       class: 'wide',
     },
     {
@@ -76,7 +103,7 @@ function memberColumns(d: GroupDetail): Column<MemberView>[] {
         <span title={listPartitions(m.assigned)}>{formatNumber(countPartitions(m.assigned))}</span>
       ),
       sort: (m) => countPartitions(m.assigned),
-      class: 'number',
+      class: lags.length > 0 ? 'number wide' : 'number',
     },
     isStreams && {
       head: 'Standbys',
@@ -86,6 +113,13 @@ function memberColumns(d: GroupDetail): Column<MemberView>[] {
         </span>
       ),
       sort: (m) => countPartitions(m.standby ?? []),
+      class: 'number wide',
+    },
+    lags.length > 0 && {
+      head: 'Lag',
+      cell: (m) => (lagOf.has(m.member_id) ? amountText(lagOf.get(m.member_id)!) : '–'),
+      sort: (m) => lagOrder(lagOf.get(m.member_id)),
+      descending: true,
       class: 'number',
     },
     {
@@ -107,7 +141,6 @@ function memberColumns(d: GroupDetail): Column<MemberView>[] {
         <>
           {!isStreams && has('post', '/v1/groups/{}/members/{}/drain') && (
             <button
-              class="wide"
               onClick={() => (action.value = { kind: m.draining ? 'undrain' : 'drain', member: m })}
             >
               {m.draining ? 'Stop draining' : 'Drain'} …
@@ -116,16 +149,15 @@ function memberColumns(d: GroupDetail): Column<MemberView>[] {
           <button onClick={() => (action.value = { kind: 'remove', member: m })}>Remove …</button>
         </>
       ),
-      class: 'number',
+      class: 'number actions',
     },
   ];
   return columns.filter((c) => c !== false);
 }
 
 /** The members; those that need attention come first. */
-export function Members({ detail: d }: { detail: GroupDetail }) {
+export function Members({ detail: d, lags }: { detail: GroupDetail; lags: MemberLag[] }) {
   const [search, setSearch] = useState('');
-  const [all, setAll] = useState(false);
   const { members } = d.view;
   const silent = silentMembers(d.view);
   const attention = (m: MemberView) =>
@@ -133,7 +165,7 @@ export function Members({ detail: d }: { detail: GroupDetail }) {
   const found = members
     .filter((m) => `${m.member_id} ${m.host ?? ''} ${m.client_id ?? ''}`.includes(search))
     .sort((a, b) => attention(a) - attention(b) || byName(a.member_id, b.member_id));
-  const rows = all || search ? found : found.slice(0, MEMBERS_SHOWN);
+  if (members.length === 0) return null;
   return (
     <section aria-labelledby="members">
       <div class="title">
@@ -148,18 +180,17 @@ export function Members({ detail: d }: { detail: GroupDetail }) {
           />
         )}
       </div>
-      <Table
-        label="Members"
-        columns={memberColumns(d)}
-        rows={rows}
-        rowKey={(m) => m.member_id}
-        empty="No member."
-      />
-      {rows.length < found.length && (
-        <button class="more" onClick={() => setAll(true)}>
-          Show all {formatNumber(found.length)}
-        </button>
-      )}
+      <p class="dim clipped">{commonFacts(d)}</p>
+      <div class="members">
+        <Table
+          label="Members"
+          columns={memberColumns(d, lags)}
+          rows={found}
+          limit={MEMBERS_SHOWN}
+          rowKey={(m) => m.member_id}
+          empty="No member matches."
+        />
+      </div>
     </section>
   );
 }

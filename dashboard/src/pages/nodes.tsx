@@ -1,12 +1,11 @@
 // The nodes of the cluster: whether another one can fail, and how to replace one.
 import { signal } from '@preact/signals';
-import { useEffect } from 'preact/hooks';
-import { spareNodes } from '../cluster.ts';
-import { count, formatNumber, time } from '../format.ts';
-import { Announce, Command, Dialog, Source } from '../parts.tsx';
+import { clockText, hasWrongClock, spareNodes } from '../cluster.ts';
+import { bytes, count, duration, formatNumber, time } from '../format.ts';
+import { Announce, Command, Dialog, Source, useTitle } from '../parts.tsx';
 import { cluster } from '../store.ts';
 import { Table, type Column } from '../table.tsx';
-import type { ClusterView, NodeView, ShardView } from '../types.ts';
+import type { ClusterView, NodeView, ShardView, Usage } from '../types.ts';
 
 const replaced = signal<NodeView | null>(null);
 
@@ -92,6 +91,39 @@ function nodeColumns(view: ClusterView): Column<NodeView>[] {
   return columns;
 }
 
+const RESOURCE_COLUMNS: Column<NodeView>[] = [
+  { head: 'Node', cell: (n) => n.node_id, class: 'number first' },
+  { head: 'Uptime', cell: (n) => (n.uptime_ms == null ? '–' : duration(n.uptime_ms)) },
+  {
+    head: 'Free disk',
+    cell: (n) => <Share of={n.disk} part={(disk) => disk.total_bytes - disk.used_bytes} />,
+    class: 'number',
+  },
+  {
+    head: 'Memory',
+    cell: (n) => <Share of={n.memory} part={(memory) => memory.used_bytes} />,
+    class: 'number',
+  },
+  {
+    head: 'Clock',
+    cell: (n) => (
+      <span class={hasWrongClock(n) ? 'alert' : ''}>
+        {n.clock_offset_ms == null ? '–' : clockText(n.clock_offset_ms)}
+      </span>
+    ),
+    class: 'number',
+  },
+];
+
+function Share({ of, part }: { of: Usage | null | undefined; part: (usage: Usage) => number }) {
+  if (!of) return <>–</>;
+  return (
+    <>
+      {bytes(part(of))} <span class="dim wide">of {bytes(of.total_bytes)}</span>
+    </>
+  );
+}
+
 const SHARD_COLUMNS: Column<ShardView & { name: string }>[] = [
   { head: 'Shard', cell: (s) => s.name },
   {
@@ -118,9 +150,7 @@ const SHARD_COLUMNS: Column<ShardView & { name: string }>[] = [
 ];
 
 export function NodesPage() {
-  useEffect(() => {
-    document.title = 'Nodes – Baton';
-  }, []);
+  useTitle('Nodes');
   const view = cluster.value;
   if (!view) return <p class="dim">Loading …</p>;
   const { answer, text } = spareText(view);
@@ -150,6 +180,16 @@ export function NodesPage() {
         <Table
           label="Nodes"
           columns={nodeColumns(view)}
+          rows={view.nodes}
+          rowKey={(n) => `${n.node_id}`}
+          empty=""
+        />
+      </section>
+      <section>
+        <h2>Resources</h2>
+        <Table
+          label="Resources"
+          columns={RESOURCE_COLUMNS}
           rows={view.nodes}
           rowKey={(n) => `${n.node_id}`}
           empty=""
