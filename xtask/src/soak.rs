@@ -35,6 +35,7 @@ const PARTS: &[Part] = &[
     Part { name: "clients", what: "Kafka clients, also without connections", run: clients },
     Part { name: "timing", what: "no Kafka client is slower through Baton", run: timing },
     Part { name: "answers", what: "edge cases of group requests, as in Kafka", run: answers },
+    Part { name: "lag", what: "lag as in kafka-consumer-groups, and its failures", run: lag },
     Part { name: "suites", what: "the tests of franz-go and kafka-go", run: suites },
     Part { name: "streams", what: "Kafka Streams on an old Kafka, under faults", run: streams },
     Part { name: "runbook", what: "failures that docs/runbook.md repairs", run: runbook::run },
@@ -123,6 +124,10 @@ fn timing() -> Result<()> {
 
 fn answers() -> Result<()> {
     with_kafka_clients("answers")
+}
+
+fn lag() -> Result<()> {
+    with_kafka_clients("lag")
 }
 
 fn suites() -> Result<()> {

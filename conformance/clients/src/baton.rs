@@ -78,6 +78,11 @@ impl Baton {
         format!("127.0.0.1:{}", self.port + 101 + 2)
     }
 
+    /// The HTTP addresses of the nodes.
+    pub fn http(&self) -> &[String] {
+        &self.cluster.http
+    }
+
     /// Kills each node in turn, and starts it again after `while_down`.
     pub fn kill_each_node(&mut self, mut while_down: impl FnMut()) {
         for node in 1..=self.cluster.hosts.len() {

@@ -183,6 +183,13 @@ pub fn secured() -> Result<Command> {
     Ok(command)
 }
 
+/// The command that checks the lag of groups.
+pub fn lag() -> Result<Command> {
+    let mut command = Command::new(python()?);
+    command.arg(sources().join("lag.py"));
+    Ok(command)
+}
+
 /// Runs `install` once for each version of the clients.
 pub fn installed(
     name: &str,

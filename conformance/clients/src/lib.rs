@@ -6,6 +6,7 @@ pub mod clients;
 pub mod disconnects;
 pub mod held;
 pub mod kafka;
+pub mod lag;
 mod languages;
 mod member;
 mod one_port;

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail};
 use baton_kafka_clients::{
     clients, disconnects, held,
     kafka::{self, Kafka},
-    rebalances, streams, suites, timing, versions,
+    lag, rebalances, streams, suites, timing, versions,
 };
 use std::{env, time::Duration};
 
@@ -48,6 +48,10 @@ Runs each scenario directly at Kafka and through Baton, and fails if a call is s
 
 Compares Baton's answers to group requests with Kafka's, for every version, flag and edge value.
 
+       cargo run -p baton-kafka-clients -- lag [VERSION] [--port PORT]
+
+Compares the lag of groups with kafka-consumer-groups, and counts the requests for 1,000 groups.
+
        cargo run -p baton-kafka-clients -- suites [--client NAME] [--port PORT]
 
 Runs the integration tests of franz-go and kafka-go, directly and through Baton.
@@ -77,6 +81,10 @@ fn main() -> Result<()> {
         }
         Some((command, rest)) if command == "answers" => {
             versions::compare_groups(client_options(rest)?.port)
+        }
+        Some((command, rest)) if command == "lag" => {
+            let options = client_options(rest)?;
+            lag::run(&options.versions[0], options.port)
         }
         Some((command, rest)) if command == "suites" => {
             let options = client_options(rest)?;
