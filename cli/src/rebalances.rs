@@ -233,6 +233,7 @@ mod tests {
                 causes: vec!["cause of joined".into()],
                 moved: 1,
                 longest_pause_ms: 15,
+                pauses_ms: vec![15],
                 took_ms: Some(40),
                 noun: Some("partition"),
                 is_outage: false,
