@@ -30,12 +30,10 @@ use baton_coordinator::{
 use baton_raft::{BoxFuture, NodeId};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use tokio::{task::JoinSet, time::timeout};
+use tokio::task::JoinSet;
 
-/// Time limit for a read that a user waits for.
-const READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time limit for a peer to answer from its memory.
-const PEER_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// Time limit for a peer. Clients of the API wait 1.5 s before they try another node.
+const PEER_TIMEOUT: Duration = Duration::from_millis(1_100);
 
 /// A question to the leader of groups.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -133,11 +131,9 @@ impl Node {
         Box::pin(async move {
             let source = self.0.lag.source.get()?;
             self.metadata().upstream_topics.get(&topic)?;
-            let read = async {
-                let _permit = self.0.lag.reads.acquire().await;
-                source.read_topic(topic.clone(), READ_TIMEOUT / 2).await
-            };
-            let read = timeout(READ_TIMEOUT, read).await;
+            let (source, name) = (source.clone(), topic.clone());
+            let read = async move { source.read_topic(name, cache::REQUEST_TIMEOUT).await };
+            let read = self.0.lag.read_for_user(read).await;
             let problem = Some(UnknownOffset::Unreachable);
             Some(read.unwrap_or(TopicOffsets { topic, problem, partitions: Vec::new() }))
         })
@@ -152,11 +148,7 @@ async fn ask(inner: Arc<Inner>, node: NodeId, query: LagQuery) -> Result<LagAnsw
     if inner.newest_level_of(node).is_some_and(|level| level < FeatureLevel::V0_3) {
         return Err(format!("node {node} runs an older version, which reports no lag"));
     }
-    let limit = match query {
-        LagQuery::Group(_) => READ_TIMEOUT + PEER_TIMEOUT,
-        LagQuery::Totals(_) => PEER_TIMEOUT,
-    };
-    match forward::call(&inner, node, &PeerRequest::Lag(query), limit).await {
+    match forward::call(&inner, node, &PeerRequest::Lag(query), PEER_TIMEOUT).await {
         Ok(PeerResponse::Lag(answer)) => answer,
         Ok(_) => Err(forward::unexpected_response(node)),
         Err(PeerCallError::NotExecuted(_) | PeerCallError::OutcomeUnknown(_)) => {
@@ -170,7 +162,7 @@ impl Inner {
         crate::state_machine::lock(&self.peers).get(&peer).map(|p| p.status.newest_level)
     }
 
-    pub async fn answer_lag_query(&self, query: LagQuery) -> Result<LagAnswer, String> {
+    pub async fn answer_lag_query(self: &Arc<Self>, query: LagQuery) -> Result<LagAnswer, String> {
         // The locks of a stalled node's shards may never become free.
         if self.is_stalled() {
             return Err(format!("node {} is stalled", self.config.node));

@@ -83,11 +83,11 @@ pub use clock::Clock;
 pub use config::NodeConfig;
 pub use errors::{MetaRequestError, RequestError, StartError};
 pub use events::{Event, EventReader};
-pub use leader_requests::LongPoll;
 pub use lag::{
     GroupLag, GroupTotal, GroupTotals, LagTotal, OffsetSource, PartitionLag, PartitionOffsets,
     TopicOffsets, UnknownOffset, WantedOffsets,
 };
+pub use leader_requests::LongPoll;
 pub use membership::{NodeChange, NodeChangeStatus};
 pub use node::Node;
 pub use outages::Outage;

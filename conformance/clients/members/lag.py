@@ -157,6 +157,7 @@ def compare(group: str, has_members: bool = True) -> None:
     total = sum(row[2] or 0 for row in direct.values())
     assert total > 0, f"{group} has no lag to compare: {direct}"
     for node in range(3):
+        eventually(lambda node=node: equal(lag(group, node)["total"]["lag"], total))
         view = lag(group, node)
         rows = {(p["topic"], p["partition"]): p for p in view["partitions"]}
         shown = {k: (p["committed_offset"], p["end_offset"], p["lag"]) for k, p in rows.items()}
@@ -296,11 +297,16 @@ def many_groups() -> None:
         revision = joined["assignment_revision"]
         http(f"{path}?incarnation={incarnation}&assignment_revision={revision}", method="DELETE")
         commits = ConsumerGroupTopicPartitions(group, offsets("shared", dict.fromkeys(range(4), 1)))
-        admin.alter_consumer_group_offsets([commits])[group].result()
+        # Partitions fail one by one while a broker loads the offsets topic.
+        for _ in range(PATIENCE_S):
+            stored = admin.alter_consumer_group_offsets([commits])[group].result()
+            if not any(p.error for p in stored.topic_partitions):
+                return
+            time.sleep(1)
 
     with ThreadPoolExecutor(16) as pool:
         list(pool.map(add, range(1_000)))
-    eventually(lambda: equal(series(r"many-\d+"), [96] * 1_000))
+    eventually(lambda: equal(Counter(series(r"many-\d+")), {96: 1_000}))
     requests = count_requests(30)
     print(f"requests of three nodes to two brokers in 30 s: {dict(requests)}")
     # At most four rounds, in which each node asks one broker once and both brokers twice.

@@ -1,7 +1,6 @@
 //! The offsets that this node has read for the groups that it leads.
 
 use super::{
-    READ_TIMEOUT,
     offsets::{
         GroupLag, GroupTotal, LagTotal, OffsetSource, TopicOffsets, UnknownOffset, WantedOffsets,
     },
@@ -29,8 +28,10 @@ use tokio::{
 const INTERVAL_MS: Millis = 10_000;
 const INTERVAL_MAX_MS: Millis = 60_000;
 const REST: u64 = 10;
-/// Time limit of each request while nobody waits for it.
-const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit of each request to the upstream.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a user waits for a read. Then the cache answers, unless it is older than a round.
+const USER_TIMEOUT: Duration = Duration::from_millis(700);
 /// A request for one group reads its offsets again if they are older.
 const FRESH_MS: Millis = 1_000;
 /// Reads for users that run at the same time.
@@ -38,13 +39,17 @@ const READS_MAX: usize = 4;
 
 pub struct LagCache {
     pub(super) source: OnceLock<Arc<dyn OffsetSource>>,
-    pub(super) reads: Semaphore,
+    reads: Arc<Semaphore>,
     groups: Mutex<BTreeMap<GroupId, Reading>>,
 }
 
 impl Default for LagCache {
     fn default() -> Self {
-        Self { source: OnceLock::new(), reads: Semaphore::new(READS_MAX), groups: Mutex::default() }
+        Self {
+            source: OnceLock::new(),
+            reads: Arc::new(Semaphore::new(READS_MAX)),
+            groups: Mutex::default(),
+        }
     }
 }
 
@@ -61,6 +66,22 @@ struct Reading {
 impl LagCache {
     fn get(&self, group: &GroupId) -> Option<Reading> {
         lock(&self.groups).get(group).cloned()
+    }
+
+    /// None if the read is too slow for a user. It continues then, so the next request profits.
+    pub(super) async fn read_for_user<T: Send + 'static>(
+        &self,
+        read: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let result = timeout(USER_TIMEOUT, async {
+            let permit = self.reads.clone().acquire_owned().await;
+            let task = tokio::spawn(async move {
+                let _permit = permit;
+                read.await
+            });
+            task.await.ok()
+        });
+        result.await.ok().flatten()
     }
 
     /// Keeps the earlier offsets if the read failed.
@@ -81,7 +102,7 @@ impl LagCache {
     }
 
     /// Reads the offsets of these groups in one batch. `now` is the time of the call.
-    async fn refresh(&self, groups: &[(GroupId, Arc<Group>)], now: Millis, limit: Duration) {
+    async fn refresh(&self, groups: &[(GroupId, Arc<Group>)], now: Millis) {
         let Some(source) = self.source.get().filter(|_| !groups.is_empty()) else { return };
         let subscribed: Vec<_> =
             groups.iter().map(|(_, g)| readers::subscribed_topics(g)).collect();
@@ -92,7 +113,7 @@ impl LagCache {
             let topics = earlier.iter().map(|t| &t.topic).chain(subscribed).cloned().collect();
             WantedOffsets { group: group.clone(), topics }
         });
-        let results = source.read_groups(wanted.collect(), limit).await;
+        let results = source.read_groups(wanted.collect(), REQUEST_TIMEOUT).await;
         for (((group, _), subscribed), mut result) in groups.iter().zip(&subscribed).zip(results) {
             if let Ok(topics) = &mut result {
                 topics.retain(|topic| is_used(topic, subscribed));
@@ -123,7 +144,7 @@ pub async fn refresh_regularly(inner: Arc<Inner>) {
         groups.retain(|(_, g)| readers::has_upstream_offsets(g));
         let ids: BTreeSet<&GroupId> = groups.iter().map(|(id, _)| id).collect();
         lock(&inner.lag.groups).retain(|id, _| ids.contains(id));
-        inner.lag.refresh(&groups, began, BACKGROUND_TIMEOUT).await;
+        inner.lag.refresh(&groups, began).await;
         let now = inner.now();
         due = now + ((now - began) * REST).clamp(INTERVAL_MS, INTERVAL_MAX_MS);
     }
@@ -146,26 +167,26 @@ impl Inner {
     }
 
     /// The offsets of one group, read again unless they are fresh. None: Baton stores them.
-    pub(super) async fn read_lag(&self, id: &GroupId) -> Result<Option<GroupLag>, String> {
+    pub(super) async fn read_lag(
+        self: &Arc<Self>,
+        id: &GroupId,
+    ) -> Result<Option<GroupLag>, String> {
         let shard = &self.shards[usize::from(shard_of(id, self.config.shards))];
         let group = shard.shard().state().groups.get(id).cloned();
         let group = group.ok_or("the group's leader has changed")?;
         if !readers::has_upstream_offsets(&group) {
             return Ok(None);
         }
-        let asked = self.now();
-        let refresh = async {
-            let _permit = self.lag.reads.acquire().await;
-            if self.lag.get(id).is_none_or(|r| r.tried_at + FRESH_MS <= asked) {
-                self.lag
-                    .refresh(&[(id.clone(), group.clone())], self.now(), READ_TIMEOUT / 2)
-                    .await;
+        let (asked, this, one) = (self.now(), self.clone(), [(id.clone(), group.clone())]);
+        let refresh = async move {
+            if this.lag.get(&one[0].0).is_none_or(|r| r.tried_at + FRESH_MS <= asked) {
+                this.lag.refresh(&one, this.now()).await;
             }
         };
-        let is_late = timeout(READ_TIMEOUT, refresh).await.is_err();
+        self.lag.read_for_user(refresh).await;
         let reading = self.lag.get(id).unwrap_or_default();
-        let is_missing = is_late || reading.read_at.is_none();
-        let late = is_missing.then(|| "the upstream has not answered in time".into());
+        let is_old = reading.read_at.is_none_or(|at| at + INTERVAL_MS + FRESH_MS < asked);
+        let late = is_old.then(|| "the upstream has not answered in time".into());
         Ok(Some(GroupLag {
             topics: reading.topics.to_vec(),
             owners: readers::owners(&group),
