@@ -6,6 +6,7 @@ use crate::{
         FindCoordinatorRequest, FindCoordinatorResponse,
         FindCoordinatorResponseCoordinator as Coordinator, MetadataResponseBroker,
     },
+    error_codes::COORDINATOR_NOT_AVAILABLE,
     groups::Denied,
 };
 use baton_coordinator::shard::shard_of;
@@ -13,7 +14,6 @@ use std::collections::BTreeSet;
 
 /// The key type of groups.
 pub const GROUP: i8 = 0;
-pub const COORDINATOR_NOT_AVAILABLE: i16 = 15;
 
 /// The broker that coordinates a group for clients that know no nodes. All nodes name the same one.
 pub fn coordinating_broker(group: &str, brokers: &BTreeSet<i32>) -> Option<i32> {

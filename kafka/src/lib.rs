@@ -18,6 +18,7 @@
 pub mod codec;
 mod connection;
 mod entry;
+pub mod error_codes;
 mod find_coordinator;
 pub mod frames;
 mod gateway;

@@ -3,11 +3,9 @@
 
 use crate::{
     codec::messages::{MetadataRequest, MetadataResponse, MetadataResponseTopic},
+    error_codes::{UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION},
     upstream::Upstream,
 };
-
-pub const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
-pub const UNKNOWN_TOPIC_ID: i16 = 100;
 
 /// The response from the last answer of the upstream. `None` if there is no answer, or if the client
 /// asks for all topics and may not see all of them.

@@ -14,7 +14,7 @@ use crate::{
         },
         response_has_tags, write_response_header,
     },
-    find_coordinator::COORDINATOR_NOT_AVAILABLE,
+    error_codes::{COORDINATOR_NOT_AVAILABLE, NONE},
     frames::{ConnectionError, FRAME_MAX, FrameReader, HELD_FRAME_MAX, with_length},
 };
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -91,7 +91,7 @@ fn replace_coordinators(r: &mut FindCoordinatorResponse, brokers: &[MetadataResp
     let replace = |id: &mut i32, host: &mut String, port: &mut i32, code: &mut i16| {
         let known = brokers.iter().find(|b| b.node_id == *id);
         (*host, *port) = known.map_or((String::new(), -1), |b| (b.host.clone(), b.port));
-        if known.is_none() && *code == 0 {
+        if known.is_none() && *code == NONE {
             // A new broker has no port here yet.
             (*id, *code) = (-1, COORDINATOR_NOT_AVAILABLE);
         }

@@ -1,11 +1,14 @@
 //! Follows the authentication of a client at the upstream. Baton stores no password.
 
-use crate::codec::{
-    Message,
-    messages::{
-        SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
-        SaslHandshakeResponse,
+use crate::{
+    codec::{
+        Message,
+        messages::{
+            SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+            SaslHandshakeResponse,
+        },
     },
+    error_codes::NONE,
 };
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use baton_security::Credentials;
@@ -60,7 +63,7 @@ impl Authentication {
 
     pub fn handshake_response(&mut self, body: &[u8], version: i16) {
         let response = SaslHandshakeResponse::decode(body, version);
-        self.sends_tokens = version == 0 && response.is_ok_and(|r| r.error_code == 0);
+        self.sends_tokens = version == 0 && response.is_ok_and(|r| r.error_code == NONE);
     }
 
     pub fn request(&mut self, body: &[u8], version: i16) {
@@ -78,7 +81,7 @@ impl Authentication {
 
     pub fn response(&mut self, body: &[u8], version: i16) {
         let Ok(response) = SaslAuthenticateResponse::decode(body, version) else { return };
-        if response.error_code == 0 {
+        if response.error_code == NONE {
             self.token_response(&response.auth_bytes);
         }
     }

@@ -8,6 +8,7 @@ pub use group::FakeGroup;
 
 use crate::{
     codec::{Message, RequestHeader, api, messages::*, write_response_header},
+    error_codes::{TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION},
     frames::{ConnectionError, FRAME_MAX, FrameReader, with_length},
 };
 use baton_security::{BoxStream, Credentials, Mechanism, NodeTls, scram_server_response};
@@ -245,11 +246,11 @@ impl FakeUpstream {
         topics.extend(self.created.lock().expect("no panic").iter().map(|t| topic(t, 11, 1 << 3)));
         if let Some(asked) = &request.topics {
             // Only Baton asks for all topics, and sees the hidden one.
-            topics[2].error_code = 29;
+            topics[2].error_code = TOPIC_AUTHORIZATION_FAILED;
             let all = std::mem::take(&mut topics);
             topics.extend(asked.iter().map(|a| {
                 let unknown = MetadataResponseTopic {
-                    error_code: 3,
+                    error_code: UNKNOWN_TOPIC_OR_PARTITION,
                     name: a.name.clone(),
                     ..Default::default()
                 };

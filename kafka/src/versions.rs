@@ -15,6 +15,7 @@ use crate::{
         },
     },
     connection::WITH_OLD_VERSIONS,
+    error_codes::*,
     groups::GroupService,
 };
 use std::{collections::BTreeMap, ops::RangeInclusive};
@@ -49,10 +50,6 @@ const NEEDS_UPSTREAM: &[i16] = &[
 /// Features of group protocols that clients cannot use, or that Baton has whatever the upstream
 /// supports.
 const HIDDEN_FEATURES: &[&str] = &["group.version", "streams.version"];
-
-const UNSUPPORTED_VERSION: i16 = 35;
-const INVALID_REQUEST: i16 = 42;
-const REBOOTSTRAP_REQUIRED: i16 = 129;
 
 pub fn is_passed(key: i16) -> bool {
     PASSED.iter().any(|keys| keys.contains(&key))

@@ -11,7 +11,8 @@
 use super::{Requests, Session};
 use crate::{
     codec::{Message, RequestHeader, api, encode, messages::*},
-    find_coordinator::{COORDINATOR_NOT_AVAILABLE, coordinating_broker},
+    error_codes::COORDINATOR_NOT_AVAILABLE,
+    find_coordinator::coordinating_broker,
     frames::ConnectionError,
     upstream::Upstream,
 };

@@ -3,6 +3,7 @@
 use super::Requests;
 use crate::{
     codec::{DecodeError, Message, RequestHeader, api, encode, messages::*},
+    error_codes::{INVALID_REQUEST, NONE},
     frames::ConnectionError,
     upstream::Upstream,
 };
@@ -12,7 +13,6 @@ use tokio::io::AsyncRead;
 const BROKER: [i8; 2] = [4, 8];
 /// The operation of IncrementalAlterConfigs that resets a setting.
 const DELETE: i8 = 1;
-const INVALID_REQUEST: i16 = 42;
 
 /// Whether the upstream has this setting of a group, because it coordinates groups of this kind.
 fn is_at_upstream(name: &str) -> bool {
@@ -72,7 +72,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
                 let mut own = DescribeConfigsResponse::decode(&response, version)?;
                 for theirs in self.ask(&request, version).await?.results {
                     let is_same = |r: &&mut DescribeConfigsResponseDescribeConfigsResult| {
-                        r.resource_name == theirs.resource_name && r.error_code == 0
+                        r.resource_name == theirs.resource_name && r.error_code == NONE
                     };
                     if let Some(result) = own.results.iter_mut().find(is_same) {
                         let configs = theirs.configs.into_iter();

@@ -13,10 +13,10 @@ use crate::{
             StreamsGroupDescribeResponseDescribedGroup as StreamsGroup,
         },
     },
+    error_codes::TOPIC_AUTHORIZATION_FAILED,
     find_coordinator::GROUP,
     frames::ConnectionError,
     groups::{Denied, topic_key},
-    upstream::account::TOPIC_AUTHORIZATION_FAILED,
 };
 use std::collections::BTreeSet;
 use tokio::io::AsyncRead;

@@ -11,14 +11,13 @@ use crate::{
             MetadataRequestTopic, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
         },
     },
+    error_codes::*,
     frames::ConnectionError,
 };
 use baton_coordinator::command::StreamsStatus;
 use std::io::ErrorKind;
 use tokio::io::AsyncRead;
 
-const TOPIC_ALREADY_EXISTS: i16 = 36;
-const NOT_CONTROLLER: i16 = 41;
 const CREATE_TOPICS_VERSION: i16 = 5;
 const METADATA_VERSION: i16 = 9;
 
@@ -62,7 +61,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             ..Default::default()
         };
         let answer = self.ask(&request, METADATA_VERSION).await?;
-        Ok(answer.topics.iter().all(|t| t.error_code == 0))
+        Ok(answer.topics.iter().all(|t| t.error_code == NONE))
     }
 
     /// Returns the errors as the end of a sentence.
@@ -75,7 +74,8 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             // to another broker.
             return Err(ErrorKind::NotConnected.into());
         }
-        let failed = created.iter().filter(|t| !matches!(t.error_code, 0 | TOPIC_ALREADY_EXISTS));
+        let failed =
+            created.iter().filter(|t| !matches!(t.error_code, NONE | TOPIC_ALREADY_EXISTS));
         let describe = |topic: &_| {
             let CreatedTopic { name, error_message, .. } = topic;
             let reason = error_message.as_deref().unwrap_or("refused by the Kafka cluster");

@@ -3,6 +3,7 @@
 use super::{Requests, rights::Right};
 use crate::{
     codec::{Message, RequestHeader, api, encode, messages::*},
+    error_codes::NONE,
     frames::ConnectionError,
     versions::supports,
 };
@@ -31,7 +32,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
                     return Ok(response);
                 }
                 let mut described = <$response>::decode(&response, version)?;
-                for group in described.groups.iter_mut().filter(|g| g.error_code == 0) {
+                for group in described.groups.iter_mut().filter(|g| g.error_code == NONE) {
                     group.authorized_operations = self.operations(&group.group_id).await?;
                 }
                 Ok(encode(&described, version))

@@ -18,13 +18,9 @@ use crate::{
             first_flexible,
         },
     },
+    error_codes::*,
     frames::ConnectionError,
     groups::{Denied, topic_key, topology_topics},
-    metadata::{UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION},
-    upstream::account::{
-        GROUP_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED,
-        TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
-    },
 };
 use baton_security::Role;
 use std::{
@@ -33,7 +29,6 @@ use std::{
 };
 use tokio::io::AsyncRead;
 
-const COORDINATOR_LOAD_IN_PROGRESS: i16 = 14;
 /// The bit of READ in the authorized operations of a topic.
 const READ_BIT: i32 = 1 << 3;
 /// How long an answer of the upstream is used.
@@ -258,7 +253,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             };
             let code = self.rights.get(&needed).map_or(unknown, |r| r.1);
             let is_refused = match needed.0 {
-                Right::ReadTopic | Right::DescribeTopic => code != 0,
+                Right::ReadTopic | Right::DescribeTopic => code != NONE,
                 Right::WriteTransaction => code == TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
                 _ => code == GROUP_AUTHORIZATION_FAILED,
             };
@@ -268,7 +263,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         }
         // A topic that does not exist yet may exist at the next request.
         self.rights.retain(|(right, _), (_, code)| {
-            *right != Right::ReadTopic || matches!(*code, 0 | TOPIC_AUTHORIZATION_FAILED)
+            *right != Right::ReadTopic || matches!(*code, NONE | TOPIC_AUTHORIZATION_FAILED)
         });
         Ok(refused)
     }
@@ -325,16 +320,16 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         let topics = self.ask(&request, 10).await?.topics;
         for (key, name) in keys.into_iter().zip(names) {
             let topic = topics.iter().find(|t| name.is_some() && t.name == name);
-            let is_visible = topic.is_some_and(|t| t.error_code == 0);
+            let is_visible = topic.is_some_and(|t| t.error_code == NONE);
             let code = match topic.map(|t| (t.error_code, t.topic_authorized_operations)) {
                 None => UNKNOWN_TOPIC_ID,
-                Some((0, operations)) if operations & READ_BIT != 0 => 0,
-                Some((0 | TOPIC_AUTHORIZATION_FAILED, _)) => TOPIC_AUTHORIZATION_FAILED,
+                Some((NONE, operations)) if operations & READ_BIT != 0 => NONE,
+                Some((NONE | TOPIC_AUTHORIZATION_FAILED, _)) => TOPIC_AUTHORIZATION_FAILED,
                 Some((UNKNOWN_TOPIC_OR_PARTITION, _)) => UNKNOWN_TOPIC_OR_PARTITION,
                 Some(_) => COORDINATOR_LOAD_IN_PROGRESS,
             };
             let may_describe =
-                if code == TOPIC_AUTHORIZATION_FAILED && !is_visible { code } else { 0 };
+                if code == TOPIC_AUTHORIZATION_FAILED && !is_visible { code } else { NONE };
             self.rights.insert((Right::DescribeTopic, key.clone()), (Instant::now(), may_describe));
             self.rights.insert((Right::ReadTopic, key), (Instant::now(), code));
         }

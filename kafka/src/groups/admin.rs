@@ -4,16 +4,16 @@ use super::{
     describe::is_unknown,
     service::{Caller, NodeGroups, error_code},
 };
-use crate::codec::messages::{
-    DeleteGroupsRequest, DeleteGroupsResponse, DeleteGroupsResponseDeletableGroupResult as Deleted,
-    ListGroupsRequest, ListGroupsResponse, ListGroupsResponseListedGroup as ListedGroup,
+use crate::{
+    codec::messages::{
+        DeleteGroupsRequest, DeleteGroupsResponse,
+        DeleteGroupsResponseDeletableGroupResult as Deleted, ListGroupsRequest, ListGroupsResponse,
+        ListGroupsResponseListedGroup as ListedGroup,
+    },
+    error_codes::{COORDINATOR_NOT_AVAILABLE, NONE},
 };
 use baton_coordinator::{
-    command::{
-        Command,
-        kafka_errors::{COORDINATOR_NOT_AVAILABLE, NONE},
-    },
-    consumer_protocol::CONSUMER_PROTOCOL_TYPE,
+    command::Command, consumer_protocol::CONSUMER_PROTOCOL_TYPE,
     types::streams::STREAMS_PROTOCOL_TYPE,
 };
 use baton_node::GroupInfo;
@@ -30,7 +30,7 @@ impl NodeGroups {
     ) -> ListGroupsResponse {
         let groups = if broker.is_some() {
             let Ok(own) = self.node.list_groups().await else {
-                let error_code = COORDINATOR_NOT_AVAILABLE.code;
+                let error_code = COORDINATOR_NOT_AVAILABLE;
                 return ListGroupsResponse { error_code, ..Default::default() };
             };
             let own: BTreeSet<&str> = own.iter().map(|g| g.group.as_str()).collect();
@@ -68,7 +68,7 @@ impl NodeGroups {
                 Err(e) if is_unknown(&e) => self.lanes.delete_group(&group_id, false).await,
                 Err(e) => (error_code(&e), Some(e.to_string())),
             };
-            let error_message = error_message.filter(|_| error_code != NONE.code);
+            let error_message = error_message.filter(|_| error_code != NONE);
             results.push(Deleted { group_id, error_code, error_message });
         }
         DeleteGroupsResponse { results, ..Default::default() }

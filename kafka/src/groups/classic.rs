@@ -2,21 +2,23 @@
 
 use super::{
     lane::LaneError,
-    lock::RETRIABLE,
     member_ids::client_instance,
     service::{Caller, NodeGroups, UNEXPECTED, error_code},
 };
-use crate::codec::messages::{
-    HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse,
-    JoinGroupResponseMember, LeaveGroupRequest, LeaveGroupResponse,
-    LeaveGroupResponseMemberResponse as LeftMember, SyncGroupRequest, SyncGroupResponse,
+use crate::{
+    codec::messages::{
+        HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse,
+        JoinGroupResponseMember, LeaveGroupRequest, LeaveGroupResponse,
+        LeaveGroupResponseMemberResponse as LeftMember, SyncGroupRequest, SyncGroupResponse,
+    },
+    error_codes::*,
 };
 use baton_coordinator::{
     command::classic::{
         ClassicCode, ClassicCommand, ClassicHeartbeat, ClassicResponse, JoinGroup,
         JoinedGeneration, Leaver, SyncGroup,
     },
-    command::{Command, ConsumerHeartbeat, GroupError, Response, kafka_errors::*},
+    command::{Command, ConsumerHeartbeat, GroupError, Response},
     types::{classic::Opaque, state::MemberKind},
 };
 use baton_node::RequestError;
@@ -131,7 +133,7 @@ impl NodeGroups {
         }
         let member = caller.member(&request.member_id);
         if self.node.is_led_elsewhere(&request.group_id.as_str().into()) {
-            return HeartbeatResponse { error_code: NOT_COORDINATOR.code, ..Default::default() };
+            return HeartbeatResponse { error_code: NOT_COORDINATOR, ..Default::default() };
         }
         let heartbeat = ClassicHeartbeat {
             member,
@@ -139,7 +141,7 @@ impl NodeGroups {
             generation: request.generation_id,
         };
         let result = self.classic_heartbeat(caller, &request.group_id, heartbeat).await;
-        let error_code = result.map_or_else(|e| error_code(&e), |_| NONE.code);
+        let error_code = result.map_or_else(|e| error_code(&e), |_| NONE);
         HeartbeatResponse { error_code, ..Default::default() }
     }
 
@@ -175,7 +177,7 @@ impl NodeGroups {
         let mut left = match self.request(&request.group_id, command).await {
             Ok(Response::Classic(ClassicResponse::Left(left))) => left,
             Ok(_) => return refuse(UNEXPECTED),
-            Err(e) if error_code(&e) == UNKNOWN_MEMBER_ID.code => {
+            Err(e) if error_code(&e) == UNKNOWN_MEMBER_ID => {
                 leavers.into_iter().map(|leaver| (leaver, unknown)).collect()
             }
             Err(e) => return refuse(error_code(&e)),
@@ -188,9 +190,9 @@ impl NodeGroups {
             }
         }
         let code =
-            |result: &Result<(), ClassicCode>| result.map_or_else(ClassicCode::number, |()| 0);
+            |result: &Result<(), ClassicCode>| result.map_or_else(ClassicCode::number, |()| NONE);
         if caller.version < 3 {
-            return refuse(left.first().map_or(0, |(_, result)| code(result)));
+            return refuse(left.first().map_or(NONE, |(_, result)| code(result)));
         }
         let members = left.into_iter().zip(asked).map(|((leaver, result), member_id)| LeftMember {
             error_code: code(&result),

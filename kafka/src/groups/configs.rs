@@ -2,21 +2,16 @@
 //! ListConfigResources.
 
 use super::service::{Caller, NodeGroups};
-use crate::codec::messages::*;
-use baton_coordinator::{
-    command::kafka_errors::{INVALID_REQUEST, NONE},
-    types::{
-        config::{GroupConfig, Setting},
-        topics::{MetaCommand, MetaError},
-    },
+use crate::{codec::messages::*, error_codes::*};
+use baton_coordinator::types::{
+    config::{GroupConfig, Setting},
+    topics::{MetaCommand, MetaError},
 };
 use baton_node::MetaRequestError;
 use std::collections::BTreeMap;
 
 /// The resource type of groups.
 pub const GROUP: i8 = 32;
-const INVALID_CONFIG: i16 = 40;
-const REQUEST_TIMED_OUT: i16 = 7;
 
 /// Sources of a value, as Kafka's `DescribeConfigsResponse.ConfigSource`.
 const DEFAULT_CONFIG: i8 = 5;
@@ -90,7 +85,7 @@ impl NodeGroups {
             let settings = r.configs.iter().map(|c| match c.config_operation {
                 SET => self.new_value(&c.name, c.value.as_deref()),
                 DELETE => self.setting(&c.name, None),
-                _ => Err((INVALID_REQUEST.code, format!("{} is not a list", c.name))),
+                _ => Err((INVALID_REQUEST, format!("{} is not a list", c.name))),
             });
             let (error_code, error_message) = self
                 .alter_group(caller, &r.resource_name, settings.collect(), request.validate_only)
@@ -153,7 +148,7 @@ impl NodeGroups {
             })
         };
         match change.await {
-            Ok(_) => (NONE.code, None),
+            Ok(_) => (NONE, None),
             Err((code, message)) => (code, Some(message)),
         }
     }
@@ -186,7 +181,7 @@ impl NodeGroups {
         value: Option<&str>,
     ) -> Result<(Setting, Option<u64>), Refused> {
         let message = || format!("{name} has no value: delete a setting to reset it");
-        self.setting(name, Some(value.ok_or_else(|| (INVALID_REQUEST.code, message()))?))
+        self.setting(name, Some(value.ok_or_else(|| (INVALID_REQUEST, message()))?))
     }
 
     /// `value`: `None` resets the setting to its default.
@@ -214,7 +209,7 @@ impl NodeGroups {
 fn check_group(caller: &Caller, group: &str) -> Result<(), Refused> {
     caller.check(group).map_err(|e| (e.code(), e.to_string()))?;
     match group.is_empty() {
-        true => Err((INVALID_REQUEST.code, "the group id is empty".into())),
+        true => Err((INVALID_REQUEST, "the group id is empty".into())),
         false => Ok(()),
     }
 }
@@ -222,6 +217,6 @@ fn check_group(caller: &Caller, group: &str) -> Result<(), Refused> {
 fn meta_code(error: &MetaError) -> i16 {
     match error {
         MetaError::Invalid { .. } => INVALID_CONFIG,
-        _ => INVALID_REQUEST.code,
+        _ => INVALID_REQUEST,
     }
 }

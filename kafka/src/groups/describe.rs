@@ -5,22 +5,23 @@
 
 use super::{
     lane::{Coordinator, LaneError},
-    lock::RETRIABLE,
     member_ids::client_instance,
-    member_requests::INVALID_GROUP_ID,
     service::{Caller, NodeGroups, UNEXPECTED, error_code},
 };
-use crate::codec::messages::{
-    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
-    ConsumerGroupDescribeResponseAssignment as Assignment,
-    ConsumerGroupDescribeResponseDescribedGroup as ConsumerGroup,
-    ConsumerGroupDescribeResponseMember as ConsumerMember,
-    ConsumerGroupDescribeResponseTopicPartitions as TopicPartitions, DescribeGroupsRequest,
-    DescribeGroupsResponse, DescribeGroupsResponseDescribedGroup as ClassicDescription,
-    DescribeGroupsResponseDescribedGroupMember as DescribedMember,
+use crate::{
+    codec::messages::{
+        ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
+        ConsumerGroupDescribeResponseAssignment as Assignment,
+        ConsumerGroupDescribeResponseDescribedGroup as ConsumerGroup,
+        ConsumerGroupDescribeResponseMember as ConsumerMember,
+        ConsumerGroupDescribeResponseTopicPartitions as TopicPartitions, DescribeGroupsRequest,
+        DescribeGroupsResponse, DescribeGroupsResponseDescribedGroup as ClassicDescription,
+        DescribeGroupsResponseDescribedGroupMember as DescribedMember,
+    },
+    error_codes::*,
 };
 use baton_coordinator::{
-    command::{Command, GroupError, GroupState, GroupView, MemberView, Response, kafka_errors::*},
+    command::{Command, GroupError, GroupState, GroupView, MemberView, Response},
     consumer_protocol::{
         CONSUMER_PROTOCOL_TYPE, ConsumerProtocolAssignment, ConsumerProtocolSubscription,
         VERSION_MAX,
@@ -45,7 +46,7 @@ impl NodeGroups {
         caller.check(group).map_err(|e| (e.code(), e.to_string()))?;
         if self.lanes.find(group).is_some_and(|l| l.members.coordinator() == Coordinator::Upstream)
         {
-            return Err((GROUP_ID_NOT_FOUND.code, "the upstream coordinates the group".into()));
+            return Err((GROUP_ID_NOT_FOUND, "the upstream coordinates the group".into()));
         }
         match self.request(group, Command::Describe).await {
             Ok(Response::Group(view)) => Ok(*view),
@@ -64,16 +65,15 @@ impl NodeGroups {
             let view = match self.view(caller, &group_id).await {
                 _ if group_id.is_empty() => Err((INVALID_GROUP_ID, "the group id is empty".into())),
                 Ok(view) if view.classic.is_none() => Ok(view),
-                Ok(_) => Err((
-                    GROUP_ID_NOT_FOUND.code,
-                    format!("group {group_id} uses the classic protocol"),
-                )),
+                Ok(_) => {
+                    Err((GROUP_ID_NOT_FOUND, format!("group {group_id} uses the classic protocol")))
+                }
                 Err(e) => Err(e),
             };
             groups.push(match view {
                 Ok(view) => consumer_group(view, &self.node.metadata()),
                 Err(error) => {
-                    let upstream = match error.0 == GROUP_ID_NOT_FOUND.code {
+                    let upstream = match error.0 == GROUP_ID_NOT_FOUND {
                         true => self.upstream_consumer_group(&group_id).await,
                         false => Ok(None),
                     };
@@ -101,15 +101,15 @@ impl NodeGroups {
             groups.push(match self.view(caller, &group_id).await {
                 Ok(view) => describe(view),
                 Err(error) => {
-                    let upstream = match error.0 == GROUP_ID_NOT_FOUND.code {
+                    let upstream = match error.0 == GROUP_ID_NOT_FOUND {
                         true => self.upstream_group(&group_id).await,
                         false => Ok(None),
                     };
                     upstream.transpose().unwrap_or(Err(error)).unwrap_or_else(|(code, message)| {
                         let has_error =
-                            code != GROUP_ID_NOT_FOUND.code || caller.version >= ERROR_FOR_UNKNOWN;
+                            code != GROUP_ID_NOT_FOUND || caller.version >= ERROR_FOR_UNKNOWN;
                         ClassicDescription {
-                            error_code: if has_error { code } else { 0 },
+                            error_code: if has_error { code } else { NONE },
                             error_message: has_error.then_some(message),
                             group_id,
                             group_state: "Dead".into(),
@@ -137,7 +137,7 @@ impl NodeGroups {
             (group.members, group.group_state) = (Vec::new(), "Empty".into());
         }
         check(group.error_code)?;
-        Ok((group.error_code == NONE.code && group.group_state != "Dead").then_some(group))
+        Ok((group.error_code == NONE && group.group_state != "Dead").then_some(group))
     }
 
     /// The description of a group of the consumer protocol by the upstream.
@@ -147,13 +147,13 @@ impl NodeGroups {
         let answer = self.lanes.ask_upstream(group, &describe, 0..=1).await.map_err(unanswered)?;
         let Some(group) = answer.and_then(|mut a| a.groups.pop()) else { return Ok(None) };
         check(group.error_code)?;
-        Ok((group.error_code == NONE.code).then_some(group))
+        Ok((group.error_code == NONE).then_some(group))
     }
 }
 
 /// The client asks again. It must not take the group for deleted.
 fn unanswered(e: LaneError) -> Refused {
-    (COORDINATOR_NOT_AVAILABLE.code, e.to_string())
+    (COORDINATOR_NOT_AVAILABLE, e.to_string())
 }
 
 /// Fails if the coordinator is not ready.

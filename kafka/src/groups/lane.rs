@@ -12,16 +12,17 @@ pub use patience::ANSWER_TIMEOUT;
 pub use upstream_members::{CONSUMER_COMMIT, Coordinator, is_unknown, stays_upstream};
 
 use super::{
-    lock::{Lock, LockError, RETRIABLE, UpstreamGroup},
+    lock::{Lock, LockError, UpstreamGroup},
     offsets::Completed,
     service::{error_code, request},
 };
 use crate::{
     codec::Request,
+    error_codes::*,
     upstream::{RequestFailure, account, warnings},
 };
 use baton_coordinator::{
-    command::{Command, Response, kafka_errors::*},
+    command::{Command, Response},
     types::ids::{GroupId, Term},
 };
 use baton_node::{Node, RequestError};
@@ -49,7 +50,13 @@ const WAITING_MAX: usize = 10_000;
 const UNLOCK_AFTER: Duration = Duration::from_secs(60);
 
 /// Kafka's codes for a member that is not, or no longer, in the group.
-const LOCK_LOST: [i16; 5] = [22, 25, 27, 69, 82];
+const LOCK_LOST: [i16; 5] = [
+    ILLEGAL_GENERATION,
+    UNKNOWN_MEMBER_ID,
+    REBALANCE_IN_PROGRESS,
+    GROUP_ID_NOT_FOUND,
+    FENCED_INSTANCE_ID,
+];
 
 /// Why an offset request was not carried out.
 #[derive(Clone, Debug, Error)]
@@ -67,8 +74,8 @@ impl LaneError {
     /// Kafka's error code. Only a rejection is final.
     pub fn code(&self) -> i16 {
         match self {
-            Self::NotLeader => NOT_COORDINATOR.code,
-            Self::Refused(_) | Self::Unavailable(_) => COORDINATOR_LOAD_IN_PROGRESS.code,
+            Self::NotLeader => NOT_COORDINATOR,
+            Self::Refused(_) | Self::Unavailable(_) => COORDINATOR_LOAD_IN_PROGRESS,
             Self::Rejected { code, .. } => *code,
         }
     }

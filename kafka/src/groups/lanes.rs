@@ -20,15 +20,18 @@ use super::{
     service::request,
     unused::drop_unused_groups,
 };
-use crate::codec::{
-    Request,
-    messages::{
-        DeleteGroupsRequest, DeleteGroupsResponse, OffsetDeleteRequest, OffsetDeleteResponse,
+use crate::{
+    codec::{
+        Request,
+        messages::{
+            DeleteGroupsRequest, DeleteGroupsResponse, OffsetDeleteRequest, OffsetDeleteResponse,
+        },
     },
+    error_codes::*,
 };
 use baton_coordinator::{
     command::classic::ClassicCommand,
-    command::{Command, Response, kafka_errors::*},
+    command::{Command, Response},
     types::ids::GroupId,
 };
 use baton_node::{Node, RequestError};
@@ -181,10 +184,10 @@ impl Lanes {
     pub async fn delete_group(&self, group: &str, existed: bool) -> (i16, Option<String>) {
         let lane = self.0.lane(group.into());
         let delete = DeleteGroupsRequest { groups_names: vec![group.into()] };
-        let error = |r: &DeleteGroupsResponse| r.results.first().map_or(0, |r| r.error_code);
+        let error = |r: &DeleteGroupsResponse| r.results.first().map_or(NONE, |r| r.error_code);
         match lane.run_unlocked(&delete, 1, error).await {
             Ok(response) => match error(&response) {
-                code if existed && code == GROUP_ID_NOT_FOUND.code => (NONE.code, None),
+                code if existed && code == GROUP_ID_NOT_FOUND => (NONE, None),
                 code => (code, Some(format!("the upstream answers with code {code}"))),
             },
             Err(e) => (e.code(), Some(e.to_string())),
@@ -208,8 +211,8 @@ fn joins_again(command: &Command) -> bool {
 /// that of an earlier leader shows only in the codes of the partitions.
 fn deletion_error(response: &OffsetDeleteResponse) -> i16 {
     let mut partitions = response.topics.iter().flat_map(|t| &t.partitions);
-    let is_in_use = partitions.any(|p| p.error_code == GROUP_SUBSCRIBED_TO_TOPIC.code);
-    if is_in_use { NON_EMPTY_GROUP.code } else { response.error_code }
+    let is_in_use = partitions.any(|p| p.error_code == GROUP_SUBSCRIBED_TO_TOPIC);
+    if is_in_use { NON_EMPTY_GROUP } else { response.error_code }
 }
 
 impl Shared {

@@ -13,6 +13,7 @@ use crate::{
         LeaveGroupRequestMemberIdentity as Member, SyncGroupRequest,
         SyncGroupRequestAssignment as Assignment,
     },
+    error_codes::*,
     upstream::{Connections, RequestFailure, account, first_success},
 };
 use baton_coordinator::{consumer_protocol::CONSUMER_PROTOCOL_TYPE, types::ids::Term};
@@ -28,7 +29,6 @@ use tokio::time::sleep;
 /// How long the upstream keeps a lock without a heartbeat. The first length that its settings
 /// `group.min.session.timeout.ms` and `group.max.session.timeout.ms` allow is used.
 const SESSIONS_MS: [i32; 8] = [45_000, 30_000, 20_000, 10_000, 6_000, 60_000, 300_000, 1_800_000];
-const INVALID_SESSION_TIMEOUT: i16 = 26;
 /// Longer than `group.initial.rebalance.delay.ms`, which the first lock of a group takes.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// The interval at which an unfinished first lock is looked for.
@@ -36,9 +36,6 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Kafka's type of a classic member in a group of the consumer protocol.
 const CLASSIC_MEMBER: i8 = 0;
-
-/// Kafka's codes for a coordinator that is loading, starting or elsewhere.
-pub const RETRIABLE: [i16; 3] = [14, 15, 16];
 
 /// A lock that this node has taken.
 #[derive(Clone, Debug)]
@@ -104,7 +101,7 @@ impl UpstreamGroup {
             async move {
                 let found = self.connections.request(&address, find, 2).await?;
                 let code = found.error_code;
-                if code == 0 {
+                if code == NONE {
                     return Ok(format!("{}:{}", found.host, found.port));
                 }
                 if let Some(right) = account::missing_right(code) {
@@ -299,7 +296,7 @@ fn check(code: i16, group: &str) -> Result<(), LockError> {
         return Err(LockError::Unavailable(format!("the account of Baton needs {right}")));
     }
     match code {
-        0 => Ok(()),
+        NONE => Ok(()),
         code if RETRIABLE.contains(&code) => {
             Err(LockError::Unavailable(format!("the upstream's coordinator has code {code}")))
         }
@@ -313,7 +310,11 @@ mod tests {
 
     #[test]
     fn a_missing_right_is_not_taken_for_members_of_the_upstream() {
-        assert!(matches!(check(30, "billing"), Err(LockError::Unavailable(_))));
-        assert!(matches!(check(23, "billing"), Err(LockError::Refused(23))));
+        assert!(matches!(
+            check(GROUP_AUTHORIZATION_FAILED, "billing"),
+            Err(LockError::Unavailable(_))
+        ));
+        let refused = check(INCONSISTENT_GROUP_PROTOCOL, "billing");
+        assert!(matches!(refused, Err(LockError::Refused(INCONSISTENT_GROUP_PROTOCOL))));
     }
 }

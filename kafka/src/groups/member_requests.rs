@@ -4,11 +4,10 @@ use super::{
     lane::{Coordinator, LaneError, is_unknown},
     service::{Caller, NodeGroups},
 };
-use crate::codec::{DecodeError, Request, encode, messages::*};
-use baton_coordinator::command::kafka_errors::*;
-
-pub const INVALID_GROUP_ID: i16 = 24;
-const REBALANCE_IN_PROGRESS: i16 = 27;
+use crate::{
+    codec::{DecodeError, Request, encode, messages::*},
+    error_codes::*,
+};
 
 /// A request that a member sends for itself.
 pub trait MemberRequest: Request<Response: Send> + Send + Sync {
@@ -82,7 +81,7 @@ impl NodeGroups {
                 }
             }
             let response = request.answer(self, &caller).await;
-            if R::error(&response) == NONE.code {
+            if R::error(&response) == NONE {
                 return Ok(encode(&response, version));
             }
             let request = R::decode(body, version)?;
@@ -164,7 +163,7 @@ impl MemberRequest for SyncGroupRequest {
         SyncGroupResponse { error_code, ..Default::default() }
     }
     fn stop(&self, response: &mut SyncGroupResponse) -> bool {
-        if response.error_code == NONE.code {
+        if response.error_code == NONE {
             *response = self.refuse(Self::JOIN_AGAIN);
         }
         false
@@ -189,7 +188,7 @@ impl MemberRequest for HeartbeatRequest {
         HeartbeatResponse { error_code, ..Default::default() }
     }
     fn stop(&self, response: &mut HeartbeatResponse) -> bool {
-        if response.error_code == NONE.code {
+        if response.error_code == NONE {
             response.error_code = Self::JOIN_AGAIN;
         }
         false
@@ -209,7 +208,7 @@ impl MemberRequest for LeaveGroupRequest {
     }
     fn error(response: &LeaveGroupResponse) -> i16 {
         let code = response.members.first().map(|m| m.error_code);
-        code.filter(|_| response.error_code == NONE.code).unwrap_or(response.error_code)
+        code.filter(|_| response.error_code == NONE).unwrap_or(response.error_code)
     }
     fn refuse(&self, error_code: i16) -> LeaveGroupResponse {
         LeaveGroupResponse { error_code, ..Default::default() }
@@ -218,8 +217,8 @@ impl MemberRequest for LeaveGroupRequest {
 
 impl MemberRequest for ConsumerGroupHeartbeatRequest {
     const UPSTREAM_VERSION: i16 = 1;
-    const JOIN_AGAIN: i16 = FENCED_MEMBER_EPOCH.code;
-    const NO_GROUP_ID: i16 = INVALID_REQUEST.code;
+    const JOIN_AGAIN: i16 = FENCED_MEMBER_EPOCH;
+    const NO_GROUP_ID: i16 = INVALID_REQUEST;
     async fn answer(self, groups: &NodeGroups, caller: &Caller) -> Self::Response {
         groups.consumer_group_heartbeat(caller, self).await
     }
@@ -243,7 +242,7 @@ impl MemberRequest for ConsumerGroupHeartbeatRequest {
     }
     fn stop(&self, response: &mut ConsumerGroupHeartbeatResponse) -> bool {
         const INTERVAL_MS: i32 = 200;
-        if response.error_code != NONE.code || self.member_epoch < 0 {
+        if response.error_code != NONE || self.member_epoch < 0 {
             return false;
         }
         response.heartbeat_interval_ms = INTERVAL_MS;

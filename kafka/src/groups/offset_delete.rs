@@ -4,11 +4,14 @@ use super::{
     describe::is_unknown,
     service::{Caller, NodeGroups, error_code},
 };
-use crate::codec::messages::{
-    OffsetDeleteRequest, OffsetDeleteRequestTopic, OffsetDeleteResponse,
-    OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
+use crate::{
+    codec::messages::{
+        OffsetDeleteRequest, OffsetDeleteRequestTopic, OffsetDeleteResponse,
+        OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
+    },
+    error_codes::GROUP_SUBSCRIBED_TO_TOPIC,
 };
-use baton_coordinator::command::{Command, kafka_errors::GROUP_SUBSCRIBED_TO_TOPIC};
+use baton_coordinator::command::Command;
 
 impl NodeGroups {
     /// Deletes offsets of topics that no member subscribes to, and that the client may read.
@@ -18,7 +21,7 @@ impl NodeGroups {
         mut request: OffsetDeleteRequest,
     ) -> OffsetDeleteResponse {
         let refuse = |error_code| OffsetDeleteResponse { error_code, ..Default::default() };
-        let is_in_use = GROUP_SUBSCRIBED_TO_TOPIC.code;
+        let is_in_use = GROUP_SUBSCRIBED_TO_TOPIC;
         if let Err(e) = caller.check(&request.group_id) {
             return refuse(e.code());
         }

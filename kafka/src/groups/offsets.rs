@@ -9,14 +9,8 @@ use super::{
     lane::{Committed, LaneError, OffsetRequest},
     service::{Caller, NodeGroups},
 };
-use crate::{
-    codec::messages::*,
-    metadata::{UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION},
-};
-use baton_coordinator::{
-    command::{Command, kafka_errors::*},
-    types::ids::Partition,
-};
+use crate::{codec::messages::*, error_codes::*};
+use baton_coordinator::{command::Command, types::ids::Partition};
 pub use completed::Completed;
 pub use requests::{COMMIT_VERSION, Commit, READ_VERSION};
 use requests::{Fetch, Refused, TxnCommit, refused};
@@ -29,7 +23,6 @@ const TXN_OFFSETS_BY_ID: i16 = 6;
 /// The first version in which members of the consumer protocol read offsets. Some clients with an
 /// older one ignore the error code of the group if its partitions have one.
 const MEMBER_READS: i16 = 9;
-const UNSTABLE_OFFSET_COMMIT: i16 = 88;
 
 /// The result of a commit for each partition.
 #[derive(Default)]
@@ -76,7 +69,7 @@ impl NodeGroups {
         let results = match result.await {
             Err(e) => Results::failed(e.code()),
             Ok(Committed { accepted, stored }) => {
-                let other = COORDINATOR_LOAD_IN_PROGRESS.code;
+                let other = COORDINATOR_LOAD_IN_PROGRESS;
                 Results { refused: refused(accepted.as_ref()), stored, other }
             }
         };
@@ -112,9 +105,7 @@ impl NodeGroups {
         // Older clients do not expect these errors (KIP-1319).
         let code = |code: i16| match code {
             _ if has_ids => code,
-            c if c == GROUP_ID_NOT_FOUND.code || c == STALE_MEMBER_EPOCH.code => {
-                ILLEGAL_GENERATION.code
-            }
+            c if c == GROUP_ID_NOT_FOUND || c == STALE_MEMBER_EPOCH => ILLEGAL_GENERATION,
             code => code,
         };
         let sender = caller.sender(&request.member_id, &request.group_instance_id);
@@ -137,7 +128,7 @@ impl NodeGroups {
                 refused.values_mut().for_each(|c| *c = code(*c));
                 // One refused partition keeps the others from being sent.
                 let other = refused.values().next().copied();
-                let other = other.unwrap_or(COORDINATOR_LOAD_IN_PROGRESS.code);
+                let other = other.unwrap_or(COORDINATOR_LOAD_IN_PROGRESS);
                 Results { refused, stored: Arc::new(stored.collect()), other }
             }
         };
@@ -208,8 +199,7 @@ impl NodeGroups {
             epoch: group.member_epoch,
         };
         let (mut topics, error_code) = self.fetch(caller, fetch).await;
-        let is_temporary =
-            [NOT_COORDINATOR.code, COORDINATOR_LOAD_IN_PROGRESS.code].contains(&error_code);
+        let is_temporary = [NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS].contains(&error_code);
         if is_temporary && caller.version >= MEMBER_READS {
             // librdkafka repeats the request only for partitions with this code. It waits for the
             // others for ever, and then releases no partitions.
@@ -235,7 +225,7 @@ impl NodeGroups {
         let asked = request.topics.clone().unwrap_or_default();
         let (mut topics, error_code) =
             self.fetch(caller, Fetch { request, member: None, epoch: -1 }).await;
-        if caller.version < 2 && error_code != NONE.code {
+        if caller.version < 2 && error_code != NONE {
             // The response has no other place for the error.
             topics = without_offsets(asked, error_code);
         }
@@ -249,7 +239,7 @@ impl NodeGroups {
             caller.check(&group)?;
             match self.lanes.read(&group, fetch).await {
                 // Only the upstream has the group, if anyone has. There is no member to check.
-                Err(e) if e.code() == GROUP_ID_NOT_FOUND.code => {
+                Err(e) if e.code() == GROUP_ID_NOT_FOUND => {
                     let anonymous = Fetch { request: request.clone(), member: None, epoch: -1 };
                     self.lanes.read(&group, anonymous).await
                 }
@@ -276,7 +266,7 @@ impl NodeGroups {
     ) -> (Vec<OffsetFetchResponseTopic>, i16) {
         let described = self.request(group, Command::Describe).await;
         if !described.is_err_and(|e| is_unknown(&e)) {
-            return (Vec::new(), NOT_COORDINATOR.code);
+            return (Vec::new(), NOT_COORDINATOR);
         }
         let versions = READ_VERSION..=READ_VERSION;
         match self.lanes.ask_upstream(group, request, versions).await {
@@ -284,7 +274,7 @@ impl NodeGroups {
                 let code = Fetch::error(&response);
                 (response.topics, code)
             }
-            _ => (Vec::new(), COORDINATOR_LOAD_IN_PROGRESS.code),
+            _ => (Vec::new(), COORDINATOR_LOAD_IN_PROGRESS),
         }
     }
 }

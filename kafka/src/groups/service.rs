@@ -13,13 +13,11 @@ use super::{
 };
 use crate::{
     codec::{DecodeError, Message, api, encode, messages::*},
+    error_codes::{INVALID_REQUEST, NOT_COORDINATOR},
     upstream::{Connections, UpstreamConfig},
 };
 use baton_coordinator::{
-    command::{
-        Command, GroupError, Request, Response,
-        kafka_errors::{INVALID_REQUEST, NOT_COORDINATOR},
-    },
+    command::{Command, GroupError, Request, Response},
     types::{ids::GroupId, names::NAME_MAX},
 };
 use baton_node::{Node, RequestError};
@@ -264,12 +262,12 @@ pub(super) fn request(group: GroupId, command: Command) -> Request {
 pub(super) fn error_code(error: &RequestError) -> i16 {
     match error {
         RequestError::Group(e) => e.to_kafka_code().code,
-        RequestError::Unavailable { .. } => NOT_COORDINATOR.code,
+        RequestError::Unavailable { .. } => NOT_COORDINATOR,
     }
 }
 
 /// The code for a response that does not fit the command.
-pub(super) const UNEXPECTED: i16 = INVALID_REQUEST.code;
+pub(super) const UNEXPECTED: i16 = INVALID_REQUEST;
 
 #[cfg(test)]
 mod tests {

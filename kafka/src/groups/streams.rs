@@ -2,7 +2,6 @@
 
 use super::{
     MissingTopics,
-    member_requests::INVALID_GROUP_ID,
     service::{Caller, NodeGroups, UNEXPECTED, error_code},
 };
 use crate::{
@@ -13,10 +12,11 @@ use crate::{
         StreamsGroupHeartbeatRequest as Heartbeat,
         StreamsGroupHeartbeatResponse as HeartbeatResponse,
     },
+    error_codes::*,
     upstream::warnings,
 };
 use baton_coordinator::{
-    command::{Command, GroupError, Response, StreamsGroupView, StreamsStatus, kafka_errors::*},
+    command::{Command, GroupError, Response, StreamsGroupView, StreamsStatus},
     types::{
         encoding::FeatureLevel, ids::Partition, names::check_topic_name, streams::subtopology_of,
     },
@@ -30,7 +30,6 @@ mod heartbeat;
 /// Kafka's error code and its reason.
 type Refused = (i16, String);
 
-const STREAMS_INVALID_TOPOLOGY: i16 = 130;
 /// The topics of Kafka itself.
 const INTERNAL_TOPICS: [&str; 3] =
     ["__consumer_offsets", "__transaction_state", "__share_group_state"];
@@ -88,7 +87,7 @@ impl NodeGroups {
         request: Heartbeat,
     ) -> Result<HeartbeatResponse, Refused> {
         if group.is_empty() {
-            return Err((INVALID_REQUEST.code, "the group id must not be empty".into()));
+            return Err((INVALID_REQUEST, "the group id must not be empty".into()));
         }
         caller.check(group).map_err(|e| (e.code(), e.to_string()))?;
         topology_topics(&request).try_for_each(|name| check_topology_topic(name))?;
@@ -98,7 +97,7 @@ impl NodeGroups {
         if !self.has_streams_groups() {
             let message = "finish the upgrade of Baton before you start Kafka Streams applications \
                            with the protocol `streams`";
-            return Err((UNSUPPORTED_VERSION.code, message.into()));
+            return Err((UNSUPPORTED_VERSION, message.into()));
         }
         let joins = request.member_epoch == 0;
         let member = caller.member(&request.member_id);
@@ -112,7 +111,7 @@ impl NodeGroups {
             Err(e @ RequestError::Group(GroupError::NotConvertible { .. })) if joins => {
                 let text = format!("a Kafka Streams application waits to join: {e}");
                 warnings::report("streams", group, text);
-                Err((COORDINATOR_LOAD_IN_PROGRESS.code, e.to_string()))
+                Err((COORDINATOR_LOAD_IN_PROGRESS, e.to_string()))
             }
             Err(e) => Err((error_code(&e), e.to_string())),
         }

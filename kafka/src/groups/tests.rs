@@ -12,13 +12,11 @@ mod upstream_groups;
 use super::{Denied, GroupRequest, GroupService, Heartbeats, NodeGroups, lane::ANSWER_TIMEOUT};
 use crate::{
     codec::{Message, Request, RequestHeader, messages::*},
+    error_codes::STALE_MEMBER_EPOCH,
     test_upstream::{FakeUpstream, TOPIC},
     upstream::UpstreamConfig,
 };
-use baton_coordinator::{
-    command::kafka_errors::*,
-    types::{config::Limits, topics::MetaCommand},
-};
+use baton_coordinator::types::{config::Limits, topics::MetaCommand};
 use baton_node::{Node, NodeConfig};
 use baton_raft::RaftConfig;
 use baton_storage::SimDisk;
@@ -228,7 +226,7 @@ async fn members_join_and_read_before_the_first_lock_is_granted() {
     upstream.group().offsets.insert(0, 5);
     let epoch = join(&groups).await;
     assert_eq!(fetch(&groups, epoch).await, (0, Some(5)));
-    assert_eq!(fetch(&groups, epoch + 1).await, (STALE_MEMBER_EPOCH.code, None));
+    assert_eq!(fetch(&groups, epoch + 1).await, (STALE_MEMBER_EPOCH, None));
     let mut first = pin!(commit(&groups, "m", epoch, 7));
     assert!(timeout(2 * ANSWER_TIMEOUT, &mut first).await.is_err(), "the commit waits");
     assert_eq!(upstream.group().offsets, [(0, 5)].into(), "not before the lock is granted");

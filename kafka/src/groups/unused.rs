@@ -12,7 +12,7 @@ use super::{
     offsets::READ_VERSION,
     service::{REQUEST_TIMEOUT, request},
 };
-use crate::codec::messages::OffsetFetchRequest;
+use crate::{codec::messages::OffsetFetchRequest, error_codes::NONE};
 use baton_coordinator::{
     command::{Command, KafkaFetch, Response},
     types::ids::GroupId,
@@ -96,7 +96,7 @@ impl Shared {
             let coordinator = upstream.coordinator(name).await?;
             let read = upstream.connections.request(&coordinator, &all, READ_VERSION).await;
             let read = read.map_err(LockError::from)?;
-            if read.error_code != 0 || read.topics.iter().any(|t| !t.partitions.is_empty()) {
+            if read.error_code != NONE || read.topics.iter().any(|t| !t.partitions.is_empty()) {
                 return Ok(true);
             }
         }

@@ -1,7 +1,7 @@
 //! CreateTopics.
 
 use super::FakeUpstream;
-use crate::codec::messages::*;
+use crate::{codec::messages::*, error_codes::NONE};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Clients may not create this topic.
@@ -16,12 +16,12 @@ impl FakeUpstream {
                 () if t.name == FORBIDDEN => 29,
                 () => 0,
             };
-            if error_code == 0 {
+            if error_code == NONE {
                 created.push(t.name.clone());
             }
             CreateTopicsResponseCreatableTopicResult {
                 error_code,
-                error_message: (error_code != 0).then(|| "no right to create it".into()),
+                error_message: (error_code != NONE).then(|| "no right to create it".into()),
                 name: t.name,
                 ..Default::default()
             }

@@ -1,7 +1,10 @@
 //! The group of the upstream: its members, offsets and settings.
 
 use super::{SECRET_GROUP, TOPIC};
-use crate::codec::{api, messages::*};
+use crate::{
+    codec::{api, messages::*},
+    error_codes::*,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The group of all requests.
@@ -41,13 +44,16 @@ impl FakeGroup {
     pub(super) fn join(&mut self, request: &JoinGroupRequest) -> JoinGroupResponse {
         let is_lock = request.group_instance_id.is_some();
         if self.session_max_ms.is_some_and(|max| request.session_timeout_ms > max) {
-            return JoinGroupResponse { error_code: 26, ..Default::default() };
+            return JoinGroupResponse { error_code: INVALID_SESSION_TIMEOUT, ..Default::default() };
         }
         if !request.member_id.is_empty() && !self.consumers.contains(&request.member_id) {
-            return JoinGroupResponse { error_code: 25, ..Default::default() };
+            return JoinGroupResponse { error_code: UNKNOWN_MEMBER_ID, ..Default::default() };
         }
         if is_lock != self.consumers.is_empty() {
-            return JoinGroupResponse { error_code: 23, ..Default::default() };
+            return JoinGroupResponse {
+                error_code: INCONSISTENT_GROUP_PROTOCOL,
+                ..Default::default()
+            };
         }
         self.joins += 1;
         let mut member_id = request.member_id.clone();
@@ -70,18 +76,20 @@ impl FakeGroup {
         self.commits += 1;
         let partitions = request.topics.iter().map(|t| t.partitions.len()).sum::<usize>();
         let error_code = match &self.holder {
-            _ if self.partitions_max.is_some_and(|max| partitions > max) => 28,
-            _ if self.consumers.contains(&request.member_id) => 0,
+            _ if self.partitions_max.is_some_and(|max| partitions > max) => {
+                INVALID_COMMIT_OFFSET_SIZE
+            }
+            _ if self.consumers.contains(&request.member_id) => NONE,
             None => {
                 if request.member_id.is_empty() && self.consumers.is_empty() {
-                    0
+                    NONE
                 } else {
-                    25
+                    UNKNOWN_MEMBER_ID
                 }
             }
-            Some(holder) if *holder == request.member_id => 0,
-            _ if request.member_id.is_empty() => 25,
-            _ => 82,
+            Some(holder) if *holder == request.member_id => NONE,
+            _ if request.member_id.is_empty() => UNKNOWN_MEMBER_ID,
+            _ => FENCED_INSTANCE_ID,
         };
         let mut response =
             OffsetCommitResponse { throttle_time_ms: self.throttle_time_ms, ..Default::default() };
@@ -89,7 +97,7 @@ impl FakeGroup {
             let mut topic =
                 OffsetCommitResponseTopic { name: t.name.clone(), ..Default::default() };
             for p in &t.partitions {
-                if error_code == 0 {
+                if error_code == NONE {
                     self.offsets.insert(p.partition_index, p.committed_offset);
                 }
                 let partition_index = p.partition_index;
@@ -105,14 +113,21 @@ impl FakeGroup {
     /// Kafka cannot read the subscription of a lock, and then takes all topics to be in use.
     pub(super) fn delete_offsets(&mut self, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
         if request.group_id == SECRET_GROUP {
-            return OffsetDeleteResponse { error_code: 30, ..Default::default() };
+            return OffsetDeleteResponse {
+                error_code: GROUP_AUTHORIZATION_FAILED,
+                ..Default::default()
+            };
         }
-        let error_code = if self.holder.is_some() || !self.consumers.is_empty() { 86 } else { 0 };
+        let error_code = if self.holder.is_some() || !self.consumers.is_empty() {
+            GROUP_SUBSCRIBED_TO_TOPIC
+        } else {
+            NONE
+        };
         let mut response = OffsetDeleteResponse::default();
         for t in request.topics {
             let mut topic = OffsetDeleteResponseTopic { name: t.name, partitions: Vec::new() };
             for OffsetDeleteRequestPartition { partition_index } in t.partitions {
-                if error_code == 0 {
+                if error_code == NONE {
                     self.offsets.remove(&partition_index);
                 }
                 topic
@@ -132,7 +147,7 @@ impl FakeGroup {
             ..Default::default()
         };
         let group = DescribeGroupsResponseDescribedGroup {
-            error_code: if group_id == SECRET_GROUP { 30 } else { 0 },
+            error_code: if group_id == SECRET_GROUP { GROUP_AUTHORIZATION_FAILED } else { NONE },
             group_id: group_id.into(),
             group_state: match &self.holder {
                 None if self.consumers.is_empty() => "Dead".into(),

@@ -4,10 +4,7 @@
 //! always concerns the account of `--upstream-user`.
 
 use super::warnings;
-
-pub const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
-pub const GROUP_AUTHORIZATION_FAILED: i16 = 30;
-pub const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i16 = 53;
+use crate::error_codes::*;
 
 pub const READ_TOPICS: &str = "READ on all topics";
 pub const READ_GROUPS: &str = "READ on all groups";
@@ -39,7 +36,8 @@ pub fn missing_right(code: i16) -> Option<&'static str> {
 
 /// Codes that concern a single partition of a commit: an unknown topic, oversized metadata, and a
 /// missing ACL.
-const OF_PARTITION: [i16; 3] = [3, 12, TOPIC_AUTHORIZATION_FAILED];
+const OF_PARTITION: [i16; 3] =
+    [UNKNOWN_TOPIC_OR_PARTITION, OFFSET_METADATA_TOO_LARGE, TOPIC_AUTHORIZATION_FAILED];
 
 /// The error code of a commit as a whole, from those of its partitions. The upstream checks topics
 /// first, so only the other partitions show whether the lock was accepted.
@@ -55,7 +53,7 @@ pub fn commit_error(codes: impl Iterator<Item = i16>) -> i16 {
 /// The error code of a read of offsets, from that of the group and those of the partitions.
 pub fn read_error(group: i16, mut partitions: impl Iterator<Item = i16>) -> i16 {
     let is_refused = |code| code == TOPIC_AUTHORIZATION_FAILED;
-    if group == 0 && partitions.any(is_refused) { TOPIC_AUTHORIZATION_FAILED } else { group }
+    if group == NONE && partitions.any(is_refused) { TOPIC_AUTHORIZATION_FAILED } else { group }
 }
 
 #[cfg(test)]

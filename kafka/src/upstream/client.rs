@@ -10,6 +10,7 @@ use crate::{
         messages::{SaslAuthenticateRequest, SaslHandshakeRequest},
         response_has_tags,
     },
+    error_codes::NONE,
     frames::{ConnectionError, FRAME_MAX, FrameReader, with_length},
     splice,
 };
@@ -162,7 +163,7 @@ impl Client {
         let mechanism = credentials.mechanism;
         let handshake = SaslHandshakeRequest { mechanism: mechanism.name().into() };
         let offered = self.request(&handshake, 1).await?;
-        if offered.error_code != 0 {
+        if offered.error_code != NONE {
             let (name, offered) = (mechanism.name(), offered.mechanisms.join(", "));
             return Err(refused(&format!("it does not accept SASL {name}, only {offered}")));
         }
@@ -183,7 +184,7 @@ impl Client {
     async fn send_sasl(&mut self, auth_bytes: Vec<u8>) -> Result<Vec<u8>, ConnectionError> {
         let response = self.request(&SaslAuthenticateRequest { auth_bytes }, 1).await?;
         match response.error_code {
-            0 => Ok(response.auth_bytes),
+            NONE => Ok(response.auth_bytes),
             _ => Err(ConnectionError::Refused(response.error_message.unwrap_or_default())),
         }
     }

@@ -1,7 +1,7 @@
 //! Topics that exist at the upstream, and of which groups get no partitions.
 
 use super::warnings;
-use crate::{codec::messages::MetadataResponse, gateway::Gateway};
+use crate::{codec::messages::MetadataResponse, error_codes::NONE, gateway::Gateway};
 use baton_coordinator::{
     command::{Command, NAMED_MAX, Request, Response},
     types::{
@@ -55,7 +55,7 @@ fn left_out(upstream: &MetadataResponse, known: &Metadata) -> usize {
     if known.topics.len() < known.topics_max() {
         return 0;
     }
-    let topics = upstream.topics.iter().filter(|t| t.error_code == 0 && !t.is_internal);
+    let topics = upstream.topics.iter().filter(|t| t.error_code == NONE && !t.is_internal);
     let names = topics.filter_map(|t| t.name.as_deref());
     names.filter(|name| !known.topics.contains_key(&TopicName::from(*name))).count()
 }

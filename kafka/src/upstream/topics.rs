@@ -1,6 +1,9 @@
 //! Makes the topics of the upstream known to Baton's groups.
 
-use crate::codec::messages::{MetadataResponse, MetadataResponseTopic};
+use crate::{
+    codec::messages::{MetadataResponse, MetadataResponseTopic},
+    error_codes::NONE,
+};
 use baton_coordinator::types::{
     ids::TopicName,
     topics::{Layout, MetaCommand, Metadata},
@@ -36,7 +39,7 @@ impl TopicFollower {
         let topics: BTreeMap<&str, &MetadataResponseTopic> = answer
             .topics
             .iter()
-            .filter(|t| t.error_code == 0 && !t.is_internal && t.topic_id != 0)
+            .filter(|t| t.error_code == NONE && !t.is_internal && t.topic_id != 0)
             .filter_map(|t| Some((t.name.as_deref()?, t)))
             .collect();
         self.doubted.retain(|name, _| known.topics.contains_key(&TopicName::from(name.as_str())));

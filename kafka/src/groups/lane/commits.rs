@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     codec::messages::{OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse},
+    error_codes::INVALID_COMMIT_OFFSET_SIZE,
     groups::offsets::{COMMIT_VERSION, Commit, Completed},
 };
 use baton_coordinator::{command::Response, types::ids::Partition};
@@ -30,8 +31,6 @@ use tokio::{sync::oneshot, time::sleep};
 const BATCH_BYTES: usize = 256 << 10;
 /// The size of an offset's record without its texts.
 const RECORD_BYTES: usize = 64;
-/// Kafka's code for a request that does not fit into a record batch.
-const INVALID_COMMIT_OFFSET_SIZE: i16 = 28;
 
 /// The outcome of one commit.
 pub struct Committed {

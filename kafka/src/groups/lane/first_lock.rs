@@ -2,7 +2,8 @@
 //! `group.initial.rebalance.delay.ms`.
 
 use super::{Answers, Lane, LaneError, LockError, OffsetRequest, RETRY_INTERVAL};
-use baton_coordinator::{command::kafka_errors::NONE, types::ids::Term};
+use crate::error_codes::NONE;
+use baton_coordinator::types::ids::Term;
 use std::{convert::Infallible, future::pending, sync::atomic::Ordering::Relaxed};
 use tokio::{sync::watch, time::sleep};
 
@@ -57,7 +58,7 @@ impl Lane {
         let coordinator = self.upstream.coordinator(self.group.as_str()).await?;
         let response = self.upstream.connections.request(&coordinator, &sent, read.version()).await;
         let response = response.map_err(LockError::from)?;
-        let is_read = R::error(&response) == NONE.code;
+        let is_read = R::error(&response) == NONE;
         Ok(is_read.then_some((accepted, Some(response))))
     }
 }

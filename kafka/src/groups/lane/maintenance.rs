@@ -1,8 +1,11 @@
 //! Renews the lock of a group, and gives it up.
 
 use super::{Attempt, Coordinator, Lane, LaneError, LaneState, LockError, UNLOCK_AFTER};
-use crate::{codec::Request, upstream::account};
-use baton_coordinator::command::kafka_errors::*;
+use crate::{
+    codec::Request,
+    error_codes::{NON_EMPTY_GROUP, NONE},
+    upstream::account,
+};
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, Instant},
@@ -27,7 +30,7 @@ impl Lane {
         let mut state = self.state().await;
         for is_last in [false, true] {
             if self.node.has_kafka_members(&self.group) {
-                let (code, message) = (NON_EMPTY_GROUP.code, "the group has members".into());
+                let (code, message) = (NON_EMPTY_GROUP, "the group has members".into());
                 return Err(LaneError::Rejected { code, message });
             }
             self.unlock(&mut state).await?;
@@ -41,7 +44,7 @@ impl Lane {
             if account::missing_right(error(&response)) == Some(account::READ_GROUPS) {
                 account::warn_of_missing(account::DELETE_GROUPS, self.group.as_str());
             }
-            if is_last || error(&response) != NON_EMPTY_GROUP.code {
+            if is_last || error(&response) != NON_EMPTY_GROUP {
                 return Ok(response);
             }
             // The lock of an earlier leader, or members of the upstream.
@@ -108,7 +111,7 @@ impl Lane {
         let group = self.group.as_str();
         let coordinator = self.coordinator(state).await?;
         let renewed = self.upstream.renew(&coordinator, group, &lock).await;
-        if renewed.map_err(LockError::from)? == NONE.code {
+        if renewed.map_err(LockError::from)? == NONE {
             (state.lock, state.renewed) = (Some(lock), Instant::now());
             return Ok(());
         }

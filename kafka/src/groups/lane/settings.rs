@@ -6,8 +6,9 @@ use crate::{
         DescribeConfigsRequest, DescribeConfigsRequestDescribeConfigsResource as Resource,
         DescribeConfigsResponseDescribeConfigsResourceResult as Config,
     },
+    error_codes::GROUP_AUTHORIZATION_FAILED,
     groups::configs::{GROUP, GROUP_CONFIG},
-    upstream::{account::GROUP_AUTHORIZATION_FAILED, warnings},
+    upstream::warnings,
 };
 use baton_coordinator::types::{
     config::{GroupConfig, Overrides, Setting},

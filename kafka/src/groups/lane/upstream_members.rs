@@ -10,14 +10,13 @@
 //! 3. It removes the members at the upstream. They join Baton as new members, and the first join
 //!    locks the group.
 
-use super::{
-    Answers, Attempt, Lane, LaneError, LaneState, OffsetRequest, RETRIABLE, RETRY_INTERVAL,
-};
+use super::{Answers, Attempt, Lane, LaneError, LaneState, OffsetRequest, RETRY_INTERVAL};
 use crate::{
     codec::api,
+    error_codes::*,
     groups::{lock::MemberAtUpstream, member_requests::MemberRequest},
 };
-use baton_coordinator::{command::kafka_errors::*, types::names::check_id};
+use baton_coordinator::types::names::check_id;
 use std::{
     collections::BTreeMap,
     sync::{
@@ -37,7 +36,7 @@ pub const CONSUMER_COMMIT: i16 = 9;
 
 /// Whether a code of Kafka means that the group does not have the member.
 pub fn is_unknown(code: i16) -> bool {
-    [ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID, GROUP_ID_NOT_FOUND].iter().any(|c| c.code == code)
+    [ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID, GROUP_ID_NOT_FOUND].contains(&code)
 }
 
 /// Whether the upstream always coordinates this group. Kafka accepts ids that Baton cannot store:
@@ -141,7 +140,7 @@ impl Lane {
                 Ok(_) = coordinator.wait_for(|c| *c == Coordinator::Changing), if can_repeat => {}
             }
         };
-        if R::error(&response) != NONE.code {
+        if R::error(&response) != NONE {
             // The next leader may have taken the group over.
             self.node.leading_term(&self.group).await.ok_or(LaneError::NotLeader)?;
         }
@@ -174,7 +173,7 @@ impl Lane {
         let connections = &self.upstream.connections;
         let sent = connections.pass(&coordinator, limit, client_id, request, version).await;
         sent.map_err(|e| LaneError::Rejected {
-            code: COORDINATOR_NOT_AVAILABLE.code,
+            code: COORDINATOR_NOT_AVAILABLE,
             message: e.to_string(),
         })
     }
@@ -188,7 +187,7 @@ impl Lane {
     ) -> Result<Answers<R>, Attempt> {
         let Some(sent) = offsets.pass() else { return Ok((None, None)) };
         let mut response = self.send_if(state, &sent, offsets.version(), &is_wanted).await?;
-        if R::error(&response) == UNSUPPORTED_VERSION.code {
+        if R::error(&response) == UNSUPPORTED_VERSION {
             response = self.send_if(state, &sent, CONSUMER_COMMIT, &is_wanted).await?;
         }
         if RETRIABLE.contains(&R::error(&response)) {
@@ -259,7 +258,7 @@ impl Lane {
         let has_stopped = |m: &MemberAtUpstream| self.members.known().get(&m.id).copied();
         let stopped: Option<Vec<bool>> = described.members.iter().map(has_stopped).collect();
         let stopped = stopped.ok_or_else(|| LaneError::Rejected {
-            code: UNKNOWN_MEMBER_ID.code,
+            code: UNKNOWN_MEMBER_ID,
             message: "a client that uses the address of the upstream has joined".into(),
         })?;
         let all = stopped.into_iter().all(|s| s);

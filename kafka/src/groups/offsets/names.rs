@@ -2,6 +2,7 @@
 
 use crate::{
     codec::messages::{MetadataRequest, MetadataRequestTopic, MetadataResponse},
+    error_codes::NONE,
     groups::{service::NodeGroups, topic_names::TopicNames},
 };
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
@@ -61,7 +62,7 @@ impl NodeGroups {
         };
         let found: MetadataResponse =
             connections.request(&address, &find, newest.ok()??).await.ok()?;
-        let topics = found.topics.into_iter().filter(|t| t.error_code == 0);
+        let topics = found.topics.into_iter().filter(|t| t.error_code == NONE);
         Some(topics.filter_map(|t| Some((t.topic_id, t.name?))).collect())
     }
 }

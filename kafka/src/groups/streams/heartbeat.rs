@@ -1,22 +1,26 @@
 //! Translates StreamsGroupHeartbeat.
 
 use super::{Caller, Refused, by_subtopology};
-use crate::codec::messages::{
-    StreamsGroupHeartbeatRequest as Heartbeat,
-    StreamsGroupHeartbeatRequestSubtopology as RequestedSubtopology,
-    StreamsGroupHeartbeatRequestTaskIds as RequestedTasks,
-    StreamsGroupHeartbeatRequestTaskOffset as RequestedOffset,
-    StreamsGroupHeartbeatRequestTopicInfo as RequestedTopic,
-    StreamsGroupHeartbeatRequestTopology as RequestedTopology,
-    StreamsGroupHeartbeatResponse as HeartbeatResponse,
-    StreamsGroupHeartbeatResponseEndpoint as EndpointData,
-    StreamsGroupHeartbeatResponseEndpointToPartitions as EndpointToPartitions,
-    StreamsGroupHeartbeatResponseStatus as Status, StreamsGroupHeartbeatResponseTaskIds as TaskIds,
-    StreamsGroupHeartbeatResponseTopicPartition as TopicPartition,
-};
 use crate::groups::service::shortened;
+use crate::{
+    codec::messages::{
+        StreamsGroupHeartbeatRequest as Heartbeat,
+        StreamsGroupHeartbeatRequestSubtopology as RequestedSubtopology,
+        StreamsGroupHeartbeatRequestTaskIds as RequestedTasks,
+        StreamsGroupHeartbeatRequestTaskOffset as RequestedOffset,
+        StreamsGroupHeartbeatRequestTopicInfo as RequestedTopic,
+        StreamsGroupHeartbeatRequestTopology as RequestedTopology,
+        StreamsGroupHeartbeatResponse as HeartbeatResponse,
+        StreamsGroupHeartbeatResponseEndpoint as EndpointData,
+        StreamsGroupHeartbeatResponseEndpointToPartitions as EndpointToPartitions,
+        StreamsGroupHeartbeatResponseStatus as Status,
+        StreamsGroupHeartbeatResponseTaskIds as TaskIds,
+        StreamsGroupHeartbeatResponseTopicPartition as TopicPartition,
+    },
+    error_codes::INVALID_REQUEST,
+};
 use baton_coordinator::{
-    command::{ConsumerView, EndpointView, StreamsHeartbeat, kafka_errors::*},
+    command::{ConsumerView, EndpointView, StreamsHeartbeat},
     types::{ids::*, state::ClientInfo, streams::*},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,7 +74,7 @@ fn topology(t: RequestedTopology) -> Result<Topology, Refused> {
         let id = s.subtopology_id.clone();
         if subtopologies.insert(id.clone(), subtopology(s)?).is_some() {
             let message = format!("the topology has subtopology {id} twice");
-            return Err((INVALID_REQUEST.code, message));
+            return Err((INVALID_REQUEST, message));
         }
     }
     Ok(Topology { epoch: t.epoch, subtopologies })
@@ -101,7 +105,7 @@ fn subtopology(s: RequestedSubtopology) -> Result<Subtopology, Refused> {
         let topics: Option<BTreeSet<TopicName>> = all.map(|x| name(x).map(Into::into)).collect();
         copartitioned.insert(topics.ok_or_else(|| {
             let message = "a copartition group names a topic that its subtopology does not have";
-            (INVALID_REQUEST.code, message.into())
+            (INVALID_REQUEST, message.into())
         })?);
     }
     Ok(Subtopology {

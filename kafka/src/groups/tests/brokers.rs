@@ -5,10 +5,10 @@ use crate::{
     Gateway, GatewayConfig,
     codec::messages::*,
     entry::EntryConfig,
+    error_codes::*,
     groups::NodeGroups,
     upstream::{NodeAddress, UpstreamConfig, watch},
 };
-use baton_coordinator::command::kafka_errors::*;
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
@@ -44,10 +44,10 @@ async fn one_broker_that_answers_is_enough() {
     upstream.is_hung.store(true, Relaxed);
     let describe = DescribeGroupsRequest { groups: groups_asked.clone(), ..Default::default() };
     let described = call(&groups, 5, &describe).await;
-    assert_eq!(described.groups[0].error_code, COORDINATOR_NOT_AVAILABLE.code);
+    assert_eq!(described.groups[0].error_code, COORDINATOR_NOT_AVAILABLE);
     let describe = ConsumerGroupDescribeRequest { group_ids: groups_asked, ..Default::default() };
     let described = call(&groups, 0, &describe).await;
-    assert_eq!(described.groups[0].error_code, COORDINATOR_NOT_AVAILABLE.code);
+    assert_eq!(described.groups[0].error_code, COORDINATOR_NOT_AVAILABLE);
 }
 
 #[tokio::test]
@@ -72,10 +72,10 @@ async fn while_the_upstream_is_away_only_members_join_at_a_new_leader() {
         let joined = call(&next, 3, &again).await;
         assert_eq!((joined.error_code, &joined.member_id), (0, &first.member_id));
 
-        let waits = COORDINATOR_LOAD_IN_PROGRESS.code;
+        let waits = COORDINATOR_LOAD_IN_PROGRESS;
         assert_eq!(commit(&next, &joined.member_id, joined.generation_id, 5).await, waits);
         assert_eq!(call(&next, 3, &classic_join()).await.error_code, waits);
-        assert_eq!(call(&next, 3, &stranger).await.error_code, UNKNOWN_MEMBER_ID.code);
+        assert_eq!(call(&next, 3, &stranger).await.error_code, UNKNOWN_MEMBER_ID);
         // The upstream may coordinate a group that Baton does not know.
         let other = JoinGroupRequest { group_id: "other".into(), ..stranger.clone() };
         assert_eq!(call(&next, 3, &other).await.error_code, waits);

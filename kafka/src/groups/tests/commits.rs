@@ -1,6 +1,7 @@
 //! Commits that wait for the lane.
 
 use super::*;
+use crate::error_codes::{COORDINATOR_LOAD_IN_PROGRESS, STALE_MEMBER_EPOCH};
 use futures_util::{future::join_all, poll};
 
 /// Commits the offset 100 + `partition`.
@@ -35,7 +36,7 @@ async fn waiting_commits_are_checked_one_by_one_and_sent_together() {
     let (groups, upstream) = start().await;
     let epoch = join(&groups).await;
     let codes = commit_behind_another(&groups, &upstream, &[epoch, epoch + 1, epoch]).await;
-    assert_eq!(codes, [0, STALE_MEMBER_EPOCH.code, 0]);
+    assert_eq!(codes, [0, STALE_MEMBER_EPOCH, 0]);
     let group = upstream.group();
     assert_eq!((group.commits, &group.offsets), (2, &[(0, 100), (1, 101), (3, 103)].into()));
 }
@@ -55,7 +56,7 @@ async fn a_commit_that_fails_before_it_is_sent_is_never_sent() {
     let epoch = join(&groups).await;
     upstream.group().delays_commits = true;
     for partition in [0, 1] {
-        assert_eq!(commit_to(&groups, epoch, partition).await, COORDINATOR_LOAD_IN_PROGRESS.code);
+        assert_eq!(commit_to(&groups, epoch, partition).await, COORDINATOR_LOAD_IN_PROGRESS);
     }
     upstream.group().delays_commits = false;
     while commit_to(&groups, epoch, 2).await != 0 {}

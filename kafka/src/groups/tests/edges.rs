@@ -1,6 +1,7 @@
 //! Unusual requests that Kafka accepts.
 
 use super::*;
+use crate::error_codes::UNKNOWN_MEMBER_ID;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leave_group_removes_a_member_of_the_consumer_protocol() {
@@ -12,10 +13,10 @@ async fn leave_group_removes_a_member_of_the_consumer_protocol() {
         let left = call(&groups, 5, &leave).await;
         (left.error_code, left.members[0].error_code)
     };
-    assert_eq!(codes().await, (0, UNKNOWN_MEMBER_ID.code));
+    assert_eq!(codes().await, (0, UNKNOWN_MEMBER_ID));
     let epoch = join(&groups).await;
     assert_eq!(codes().await, (0, 0));
-    assert_eq!(call(&groups, 1, &heartbeat(epoch)).await.error_code, UNKNOWN_MEMBER_ID.code);
+    assert_eq!(call(&groups, 1, &heartbeat(epoch)).await.error_code, UNKNOWN_MEMBER_ID);
 }
 
 #[tokio::test(flavor = "multi_thread")]

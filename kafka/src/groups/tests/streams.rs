@@ -1,7 +1,7 @@
 //! Groups of Kafka Streams applications.
 
 use super::*;
-use crate::codec::api;
+use crate::{codec::api, error_codes::*};
 use baton_coordinator::{command::StreamsStatus, types::config::Setting};
 
 const CHANGELOG: &str = "g-store-changelog";
@@ -96,7 +96,7 @@ async fn a_streams_member_has_tasks_once_the_internal_topics_exist() {
     let tasks = tasks.iter().map(|t| (&*t.subtopology_id, &t.partitions[..]));
     assert_eq!(tasks.collect::<Vec<_>>(), [("0", &[0, 1][..]), ("1", &[0, 1])]);
     assert_eq!(commit(&groups, "m", epoch, 5).await, 0);
-    assert_eq!(commit(&groups, "m", epoch + 1, 5).await, STALE_MEMBER_EPOCH.code);
+    assert_eq!(commit(&groups, "m", epoch + 1, 5).await, STALE_MEMBER_EPOCH);
 
     let describe =
         StreamsGroupDescribeRequest { group_ids: vec!["g".into()], ..Default::default() };
@@ -117,7 +117,7 @@ async fn an_application_with_an_error_in_its_topology_learns_of_it() {
     topology.subtopologies[0].copartition_groups.push(group);
     let refused = call(&groups, 1, &join).await;
     let message = refused.error_message.unwrap_or_default();
-    assert_eq!(refused.error_code, INVALID_REQUEST.code, "{message}");
+    assert_eq!(refused.error_code, INVALID_REQUEST, "{message}");
     assert!(message.contains("copartition group"), "{message}");
     assert!(groups.missing_topics("g".into()).await.internal.is_empty());
 }
@@ -128,7 +128,7 @@ async fn an_application_waits_until_the_members_of_another_protocol_have_left() 
     let consumer = ConsumerGroupHeartbeatRequest { member_id: "c".into(), ..heartbeat(0) };
     assert_eq!(call(&groups, 1, &consumer).await.error_code, 0);
     let waiting = call(&groups, 1, &streams_heartbeat(0)).await;
-    assert_eq!(waiting.error_code, COORDINATOR_LOAD_IN_PROGRESS.code);
+    assert_eq!(waiting.error_code, COORDINATOR_LOAD_IN_PROGRESS);
     let leave = ConsumerGroupHeartbeatRequest { member_id: "c".into(), ..heartbeat(-1) };
     assert_eq!(call(&groups, 1, &leave).await.error_code, 0);
     assert_eq!(call(&groups, 1, &streams_heartbeat(0)).await.error_code, 0);
