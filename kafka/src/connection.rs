@@ -31,7 +31,7 @@ use crate::{
     },
     entry::Entry,
     find_coordinator,
-    frames::{ConnectionError, FRAME_MAX, FrameReader, HELD_FRAME_MAX, with_length},
+    frames::{BUFFERED_FRAME_MAX, ConnectionError, FRAME_MAX, FrameReader, with_length},
     gateway::Gateway,
     groups::{GroupFuture, GroupRequest, Heartbeats},
     metadata,
@@ -285,7 +285,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
 
     /// Answers a request whose content does not matter.
     async fn answer_fixed<M: Message>(&mut self, response: M) -> Result<(), ConnectionError> {
-        let frame = self.client.frame(HELD_FRAME_MAX).await?;
+        let frame = self.client.frame(BUFFERED_FRAME_MAX).await?;
         let (header, _) = RequestHeader::read(&frame, M::FIRST_FLEXIBLE)?;
         // The table lacks the first version of DescribeLogDirs. It has the form of the second one.
         let header = RequestHeader { version: header.version.max(*M::VERSIONS.start()), ..header };
@@ -305,7 +305,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
 
     /// Answers a Metadata request without the upstream.
     async fn known_metadata(&mut self) -> Result<(), ConnectionError> {
-        let frame = self.client.frame(HELD_FRAME_MAX).await?;
+        let frame = self.client.frame(BUFFERED_FRAME_MAX).await?;
         let (header, body) = RequestHeader::read(&frame, MetadataRequest::FIRST_FLEXIBLE)?;
         let mut request = MetadataRequest::decode(body, header.version)?;
         if header.version == 0 {
@@ -321,7 +321,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
     }
 
     async fn group_request(&mut self) -> Result<(), ConnectionError> {
-        let mut frame = self.client.frame(HELD_FRAME_MAX).await?;
+        let mut frame = self.client.frame(BUFFERED_FRAME_MAX).await?;
         if key_and_version(&frame) == (api::OFFSET_COMMIT, 1) {
             frame = old_versions::upgrade_commit(&frame)?;
         }
@@ -336,7 +336,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         }
         let gateway = self.session.gateway;
         if gateway.answered(key).is_none() || !configs::is_for_groups(key, version, body)? {
-            return self.pass_held(&frame, Pending::Passed(key, version)).await;
+            return self.pass_buffered(&frame, Pending::Passed(key, version)).await;
         }
         let upstream_groups = match self.session.broker {
             Some(_) if key == api::LIST_GROUPS => self.upstream_groups(version, body).await?,
@@ -373,7 +373,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         self.answer_with(&header, first_flexible, &response).await
     }
 
-    /// Waits for the response to a heartbeat. It is held no longer when another request arrives,
+    /// Waits for the response to a heartbeat. Its long poll ends when another request arrives,
     /// because clients get their responses in the order of the requests.
     async fn await_heartbeat(
         &mut self,
@@ -406,7 +406,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
     }
 
     async fn api_versions(&mut self) -> Result<(), ConnectionError> {
-        let frame = self.client.frame(HELD_FRAME_MAX).await?;
+        let frame = self.client.frame(BUFFERED_FRAME_MAX).await?;
         let first_flexible = ApiVersionsRequest::FIRST_FLEXIBLE;
         // A future version may have another header, but the client must learn that it is not
         // supported.
@@ -431,7 +431,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
 
     /// Groups are coordinated by Baton, transactions by the upstream.
     async fn find_coordinator(&mut self) -> Result<(), ConnectionError> {
-        let frame = self.client.frame(HELD_FRAME_MAX).await?;
+        let frame = self.client.frame(BUFFERED_FRAME_MAX).await?;
         let (header, body) = RequestHeader::read(&frame, FindCoordinatorRequest::FIRST_FLEXIBLE)?;
         let request = FindCoordinatorRequest::decode(body, header.version)?;
         let gateway = self.session.gateway;
@@ -446,7 +446,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         };
         match find_coordinator::respond(&request, header.version, id_of, &brokers, &denied) {
             Some(response) => self.answer(&header, &response).await,
-            None => self.pass_held(&frame, Pending::Passed(header.key, header.version)).await,
+            None => self.pass_buffered(&frame, Pending::Passed(header.key, header.version)).await,
         }
     }
 
@@ -454,7 +454,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
     async fn sasl_token(&mut self) -> Result<(), ConnectionError> {
         let token = self.client.frame(FIRST_FRAME_MAX).await?;
         self.session.authentication().token(&token);
-        self.pass_held(&token, Pending::SaslToken).await
+        self.pass_buffered(&token, Pending::SaslToken).await
     }
 
     async fn sasl(&mut self, length: usize, key: i16, version: i16) -> Result<(), ConnectionError> {
@@ -467,6 +467,6 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             api::SASL_HANDSHAKE => self.session.authentication().handshake(body, version),
             _ => self.session.authentication().request(body, version),
         }
-        self.pass_held(&frame, Pending::Passed(key, version)).await
+        self.pass_buffered(&frame, Pending::Passed(key, version)).await
     }
 }

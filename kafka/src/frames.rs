@@ -8,11 +8,11 @@ use std::io::{self, ErrorKind};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// Largest frame: Java holds one in an array. The upstream has its own limits.
+/// Largest frame: Java keeps one in an array. The upstream has its own limits.
 pub const FRAME_MAX: usize = i32::MAX as usize - 8;
-/// Largest frame that is held in memory as a whole, as Kafka's default of
+/// Largest frame that is buffered as a whole, as Kafka's default of
 /// `socket.request.max.bytes`.
-pub const HELD_FRAME_MAX: usize = 100 << 20;
+pub const BUFFERED_FRAME_MAX: usize = 100 << 20;
 /// Memory of an idle connection for each direction.
 const BUFFER: usize = 4 << 10;
 /// Memory while a long frame is copied.

@@ -3,7 +3,7 @@
 //! A listener reads a request, and calls [`GroupService::respond`] if its API is one of
 //! [`GroupService::versions`]. As in Kafka, the requests of a connection are handled one after the
 //! other: the next one is read when the future has returned the response. A future is dropped when
-//! its connection is closed. The response to a heartbeat can be held until the next request
+//! its connection is closed. The response to a heartbeat can be a long poll until the next request
 //! arrives, see [`Heartbeats`].
 
 mod admin;
@@ -12,10 +12,10 @@ mod configs;
 mod consumer;
 mod describe;
 mod forwarded;
-mod held;
 mod lane;
 mod lanes;
 mod lock;
+mod long_polls;
 mod member_ids;
 mod member_requests;
 mod offset_delete;
@@ -28,7 +28,7 @@ mod tests;
 mod topic_names;
 mod unused;
 
-pub use held::Heartbeats;
+pub use long_polls::Heartbeats;
 pub use service::NodeGroups;
 pub(crate) use streams::topology_topics;
 

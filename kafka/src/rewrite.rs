@@ -15,7 +15,7 @@ use crate::{
         response_has_tags, write_response_header,
     },
     error_codes::{COORDINATOR_NOT_AVAILABLE, NONE},
-    frames::{ConnectionError, FRAME_MAX, FrameReader, HELD_FRAME_MAX, with_length},
+    frames::{BUFFERED_FRAME_MAX, ConnectionError, FRAME_MAX, FrameReader, with_length},
 };
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
@@ -34,7 +34,7 @@ pub async fn pass_response<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     to: &mut W,
 ) -> Result<(), ConnectionError> {
     if matches!(key, api::DESCRIBE_CLUSTER | api::FIND_COORDINATOR) {
-        let frame = from.frame(HELD_FRAME_MAX).await?;
+        let frame = from.frame(BUFFERED_FRAME_MAX).await?;
         let frame = match key {
             api::DESCRIBE_CLUSTER => rewrite(&frame, version, |r: &mut DescribeClusterResponse| {
                 r.brokers = brokers.iter().map(describe_broker).collect();
@@ -302,7 +302,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Passing<'_, R, W> {
         if count <= 1 || hidden == 0 {
             return Ok(());
         }
-        if self.left > HELD_FRAME_MAX {
+        if self.left > BUFFERED_FRAME_MAX {
             return Err(ConnectionError::Refused("a response has too many addresses".into()));
         }
         self.from.peek(self.left).await?;
@@ -353,7 +353,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Passing<'_, R, W> {
                     self.left -= size;
                     return Ok(());
                 }
-                Err(e) if known == self.left || known >= HELD_FRAME_MAX => return Err(e.into()),
+                Err(e) if known == self.left || known >= BUFFERED_FRAME_MAX => return Err(e.into()),
                 Err(_) => known *= 2,
             }
         }

@@ -192,7 +192,7 @@ impl FakeUpstream {
             api::LEAVE_GROUP => {
                 let members = LeaveGroupRequest::decode(body, version)?.members;
                 group.consumers.retain(|id| members.iter().all(|m| m.member_id != *id));
-                group.holder.take_if(|id| members.iter().any(|m| m.member_id == *id));
+                group.lock_owner.take_if(|id| members.iter().any(|m| m.member_id == *id));
                 encode(LeaveGroupResponse::default(), version)
             }
             api::HEARTBEAT => {

@@ -3,7 +3,7 @@
 //! Most clients accept only a listed broker as coordinator, so Metadata lists the nodes. That harms
 //! some: kafkajs sends heartbeats for each broker without partitions, even while its handler hangs.
 //! Such clients do not name themselves (KIP-511), and use versions from before Kafka 2.4. Baton
-//! never holds their heartbeats, so they lose nothing if a broker is their coordinator and its
+//! answers their heartbeats at once, so they lose nothing if a broker is their coordinator and its
 //! listener forwards their requests.
 //!
 //! Each connection decides by itself, because nothing shows which ones belong to one client.

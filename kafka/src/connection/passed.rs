@@ -6,7 +6,7 @@ use crate::{
         DecodeError, Message, Reader, RequestHeader, Value,
         messages::{ProduceRequest, first_flexible},
     },
-    frames::{ConnectionError, HELD_FRAME_MAX, with_length},
+    frames::{BUFFERED_FRAME_MAX, ConnectionError, with_length},
     splice::Route,
     upstream::{Client, ForClient, first_success},
 };
@@ -60,10 +60,10 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         key: i16,
         version: i16,
     ) -> Result<(), ConnectionError> {
-        if length > HELD_FRAME_MAX {
+        if length > BUFFERED_FRAME_MAX {
             return self.pass(length, key, version, true).await;
         }
-        let mut frame = self.client.frame(HELD_FRAME_MAX).await?;
+        let mut frame = self.client.frame(BUFFERED_FRAME_MAX).await?;
         let changed =
             RequestHeader::read(&frame, first_flexible(key)).ok().and_then(|(_, body)| {
                 let upstream = self.session.gateway.upstream();
@@ -74,11 +74,11 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             frame.truncate(header);
             frame.extend(body);
         }
-        self.pass_held(&frame, Pending::Passed(key, version)).await
+        self.pass_buffered(&frame, Pending::Passed(key, version)).await
     }
 
     /// Passes a request that was read, and its response as `pending` says.
-    pub(super) async fn pass_held(
+    pub(super) async fn pass_buffered(
         &mut self,
         frame: &[u8],
         pending: Pending,

@@ -3,7 +3,7 @@
 use super::{FIRST_FRAME_MAX, Session};
 use crate::{
     codec::{Reader, Value, api, messages::first_flexible},
-    frames::{ConnectionError, FrameReader, HELD_FRAME_MAX, with_length},
+    frames::{BUFFERED_FRAME_MAX, ConnectionError, FrameReader, with_length},
     rewrite::pass_response,
 };
 use baton_security::BoxStream;
@@ -67,7 +67,7 @@ pub async fn respond<W: AsyncWrite + Unpin>(
             Pending::Own(receiver) => {
                 let from = upstream.as_mut().ok_or(ErrorKind::NotConnected)?;
                 // The receiver is gone if the connection ends.
-                let _ = receiver.send(from.frame(HELD_FRAME_MAX).await?);
+                let _ = receiver.send(from.frame(BUFFERED_FRAME_MAX).await?);
             }
             Pending::SaslToken => {
                 let from = upstream.as_mut().ok_or(ErrorKind::NotConnected)?;

@@ -2,8 +2,8 @@
 //!
 //! [Anonymous clients](crate::connection) know only the brokers, so a broker is their coordinator.
 //! Any node may serve its listener. That node checks the client's permissions, and forwards the
-//! request to the group's leader, once. The leader answers as if the client were its own, but holds
-//! no heartbeat.
+//! request to the group's leader, once. The leader answers as if the client were its own, but
+//! delays no heartbeat.
 
 use super::{Denied, GroupRequest, Heartbeats, service::NodeGroups};
 use crate::codec::{

@@ -3,10 +3,10 @@
 use super::{
     Denied, GroupFuture, GroupRequest, GroupService, ListFuture, TopicsFuture,
     admin::listed,
-    held::{Departures, Heartbeats, ImpatientMembers},
     lane::{LaneError, stays_upstream},
     lanes::Lanes,
     lock::UpstreamGroup,
+    long_polls::{Departures, Heartbeats, ImpatientMembers},
     member_ids::PrincipalTag,
     topic_key,
     topic_names::{CachedNames, TopicNames},

@@ -4,7 +4,7 @@ mod anonymous;
 mod brokers;
 mod commits;
 mod edges;
-mod held;
+mod long_polls;
 mod principals;
 mod streams;
 mod upstream_groups;
@@ -252,7 +252,7 @@ async fn groups_share_the_connections_to_the_upstream() {
 async fn a_lost_lock_is_taken_again() {
     let (groups, upstream) = start().await;
     let epoch = join(&groups).await;
-    upstream.group().holder = Some("another node".into());
+    upstream.group().lock_owner = Some("another node".into());
     assert_eq!(commit(&groups, "m", epoch, 5).await, 0);
     assert_eq!(upstream.group().joins, 2);
 }
@@ -285,7 +285,7 @@ async fn the_upstream_coordinates_a_group_until_all_members_use_baton() {
     let joined = call(&groups, 5, &join).await;
     assert_eq!((joined.error_code, joined.generation_id), (0, 1));
     assert_ne!(joined.member_id, "consumer-1");
-    assert!(upstream.group().consumers.is_empty() && upstream.group().holder.is_some());
+    assert!(upstream.group().consumers.is_empty() && upstream.group().lock_owner.is_some());
     assert_eq!(upstream.group().offsets, [(0, 7)].into());
 }
 

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Default)]
 pub struct FakeGroup {
     /// The member id that has the lock. Each join replaces it.
-    pub holder: Option<String>,
+    pub lock_owner: Option<String>,
     pub joins: u32,
     /// The members that are not the lock.
     pub consumers: BTreeSet<String>,
@@ -59,7 +59,7 @@ impl FakeGroup {
         let mut member_id = request.member_id.clone();
         if is_lock {
             member_id = format!("lock-{}", self.joins);
-            self.holder = Some(member_id.clone());
+            self.lock_owner = Some(member_id.clone());
         } else if member_id.is_empty() {
             member_id = format!("consumer-{}", self.joins);
             self.consumers.insert(member_id.clone());
@@ -75,7 +75,7 @@ impl FakeGroup {
     pub fn commit(&mut self, request: &OffsetCommitRequest) -> OffsetCommitResponse {
         self.commits += 1;
         let partitions = request.topics.iter().map(|t| t.partitions.len()).sum::<usize>();
-        let error_code = match &self.holder {
+        let error_code = match &self.lock_owner {
             _ if self.partitions_max.is_some_and(|max| partitions > max) => {
                 INVALID_COMMIT_OFFSET_SIZE
             }
@@ -87,7 +87,7 @@ impl FakeGroup {
                     UNKNOWN_MEMBER_ID
                 }
             }
-            Some(holder) if *holder == request.member_id => NONE,
+            Some(lock_owner) if *lock_owner == request.member_id => NONE,
             _ if request.member_id.is_empty() => UNKNOWN_MEMBER_ID,
             _ => FENCED_INSTANCE_ID,
         };
@@ -118,7 +118,7 @@ impl FakeGroup {
                 ..Default::default()
             };
         }
-        let error_code = if self.holder.is_some() || !self.consumers.is_empty() {
+        let error_code = if self.lock_owner.is_some() || !self.consumers.is_empty() {
             GROUP_SUBSCRIBED_TO_TOPIC
         } else {
             NONE
@@ -143,19 +143,19 @@ impl FakeGroup {
         let member = |id: &String| DescribeGroupsResponseDescribedGroupMember {
             member_id: id.clone(),
             group_instance_id: Some(format!("baton-{:032x}", 1))
-                .filter(|_| self.holder.as_ref() == Some(id)),
+                .filter(|_| self.lock_owner.as_ref() == Some(id)),
             ..Default::default()
         };
         let group = DescribeGroupsResponseDescribedGroup {
             error_code: if group_id == SECRET_GROUP { GROUP_AUTHORIZATION_FAILED } else { NONE },
             group_id: group_id.into(),
-            group_state: match &self.holder {
+            group_state: match &self.lock_owner {
                 None if self.consumers.is_empty() => "Dead".into(),
                 None => "Stable".into(),
                 Some(_) if self.delays_join => "PreparingRebalance".into(),
                 Some(_) => "Stable".into(),
             },
-            members: self.holder.iter().chain(&self.consumers).map(member).collect(),
+            members: self.lock_owner.iter().chain(&self.consumers).map(member).collect(),
             ..Default::default()
         };
         DescribeGroupsResponse { groups: vec![group], ..Default::default() }

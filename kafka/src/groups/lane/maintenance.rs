@@ -72,7 +72,7 @@ impl Lane {
             }
             return;
         }
-        // A request that holds the lane for long maintains its lock. Other groups must not wait.
+        // A request that occupies the lane for long maintains its lock. Other groups must not wait.
         let is_slow = self.is_stalled.load(Relaxed) || self.awaits_first_lock();
         let limit = if is_slow { Duration::ZERO } else { TURN_TIMEOUT };
         let Ok(mut state) = timeout(limit, self.state()).await else { return };

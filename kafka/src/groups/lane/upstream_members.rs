@@ -4,7 +4,7 @@
 //! group. When every member uses Baton, it takes the group over with one last rebalance:
 //!
 //! 1. It tells the members to join again. Their commits still go to the upstream in their names.
-//! 2. It holds each join until every member waits in one, or has left. No member gets partitions
+//! 2. It delays each join until every member waits in one, or has left. No member gets partitions
 //!    meanwhile. Members of the consumer protocol get an empty assignment instead, until they have
 //!    confirmed it.
 //! 3. It removes the members at the upstream. They join Baton as new members, and the first join

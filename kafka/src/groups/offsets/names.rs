@@ -11,7 +11,7 @@ use tokio::time::timeout;
 /// The versions of Metadata that find topics by their ids.
 const BY_ID: RangeInclusive<i16> = 12..=13;
 
-/// A client sends its heartbeats on the same connection, so the upstream must not hold them up.
+/// A client sends its heartbeats on the same connection, so the upstream must not delay them.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The topics of one request.

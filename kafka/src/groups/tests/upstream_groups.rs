@@ -43,7 +43,7 @@ async fn offsets_are_deleted_under_an_earlier_lock_but_not_those_of_members() {
         call(&groups, 0, &request).await.topics[0].partitions[0].error_code
     };
     upstream.group().offsets = [(0, 5), (1, 6)].into();
-    upstream.group().holder = Some("an earlier leader".into());
+    upstream.group().lock_owner = Some("an earlier leader".into());
     assert_eq!(delete().await, 0);
     assert_eq!(upstream.group().offsets, [(1, 6)].into());
 

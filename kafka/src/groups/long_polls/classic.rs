@@ -1,4 +1,4 @@
-//! Held heartbeats of classic members.
+//! Long polls of classic members.
 
 use super::{Heartbeats, locked};
 use baton_coordinator::types::{
@@ -10,7 +10,7 @@ use std::time::Instant;
 
 /// Just below the default interval of all clients, which the protocol does not tell. This also
 /// bounds the delay of a call that waits for a heartbeat without sending anything.
-const HOLD_MS: Millis = 2_900;
+const LONG_POLL_MS: Millis = 2_900;
 /// The assignment strategy of Kafka Streams.
 const STREAMS_STRATEGY: &str = "stream";
 
@@ -33,9 +33,9 @@ pub fn session_if_it_leaves(group: &Group, member: &MemberId) -> Option<Millis> 
 }
 
 impl Heartbeats {
-    /// How long the heartbeat of a classic member may be held. Clients count their session from
+    /// The long poll for a classic member's heartbeat. Clients count their session from
     /// the last response, so the next one leaves within two thirds of it.
-    pub fn hold_classic(
+    pub fn classic_long_poll(
         &self,
         member: &(GroupId, MemberId),
         session_ms: Millis,
@@ -43,6 +43,6 @@ impl Heartbeats {
     ) -> Option<LongPoll> {
         let answered = *locked(&self.members).get(member)?;
         let left_ms = (session_ms * 2 / 3).saturating_sub((now - answered).as_millis() as Millis);
-        self.hold(HOLD_MS.min(left_ms), now)
+        self.long_poll(LONG_POLL_MS.min(left_ms), now)
     }
 }

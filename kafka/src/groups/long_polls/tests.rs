@@ -4,27 +4,27 @@ fn ago(ms: u64) -> Instant {
     Instant::now() - Duration::from_millis(ms)
 }
 
-fn for_ms(hold: Option<LongPoll>) -> Option<Millis> {
-    hold.map(|hold| hold.for_ms)
+fn for_ms(long_poll: Option<LongPoll>) -> Option<Millis> {
+    long_poll.map(|long_poll| long_poll.for_ms)
 }
 
 #[test]
 fn a_client_gets_its_response_before_it_gives_up() {
     let heartbeats = Heartbeats::default();
     heartbeats.set_client("librdkafka", "");
-    assert_eq!(for_ms(heartbeats.hold_consumer(true, 5_000, Instant::now())), None, "unknown");
+    assert_eq!(for_ms(heartbeats.consumer_long_poll(true, 5_000, Instant::now())), None, "unknown");
     assert_eq!(heartbeats.next_interval(None, true, 1_000, 5_000, ago(0)), 1_000, "a join");
     let now = Instant::now();
-    assert_eq!(for_ms(heartbeats.hold_consumer(false, 5_000, now)), None, "it is early");
-    assert_eq!(for_ms(heartbeats.hold_consumer(true, 5_000, now)), Some(800));
+    assert_eq!(for_ms(heartbeats.consumer_long_poll(false, 5_000, now)), None, "it is early");
+    assert_eq!(for_ms(heartbeats.consumer_long_poll(true, 5_000, now)), Some(800));
     let due = now + Duration::from_millis(900);
-    assert_eq!(for_ms(heartbeats.hold_consumer(false, 5_000, due)), Some(800));
+    assert_eq!(for_ms(heartbeats.consumer_long_poll(false, 5_000, due)), Some(800));
     heartbeats.note_response(Duration::from_secs(1));
-    assert_eq!(for_ms(heartbeats.hold_consumer(false, 5_000, due)), None, "it has waited");
+    assert_eq!(for_ms(heartbeats.consumer_long_poll(false, 5_000, due)), None, "it has waited");
     heartbeats.note_response(Duration::from_millis(5));
-    assert_eq!(for_ms(heartbeats.hold_consumer(false, 5_000, due)), Some(800));
+    assert_eq!(for_ms(heartbeats.consumer_long_poll(false, 5_000, due)), Some(800));
     heartbeats.interrupt(false);
-    assert_eq!(for_ms(heartbeats.hold_consumer(false, 5_000, due)), None);
+    assert_eq!(for_ms(heartbeats.consumer_long_poll(false, 5_000, due)), None);
 }
 
 /// A client of librdkafka that has had no news for this time.
@@ -36,32 +36,32 @@ fn calm_for(ms: u64) -> Heartbeats {
     heartbeats
 }
 
-/// The interval after a heartbeat that was held to its end.
-fn after_hold(heartbeats: &Heartbeats, told_ms: Millis) -> Millis {
-    let held = shortened(told_ms);
-    heartbeats.next_interval(Some(held), false, 1_000, 5_000, ago(held))
+/// The interval after a long poll that ran to its end.
+fn after_long_poll(heartbeats: &Heartbeats, told_ms: Millis) -> Millis {
+    let wait_ms = shortened(told_ms);
+    heartbeats.next_interval(Some(wait_ms), false, 1_000, 5_000, ago(wait_ms))
 }
 
 #[test]
 fn the_interval_grows_when_nothing_has_happened_for_a_while() {
-    assert_eq!(after_hold(&calm_for(20_000), 1_000), 1_000);
+    assert_eq!(after_long_poll(&calm_for(20_000), 1_000), 1_000);
     let (heartbeats, mut told) = (calm_for(40_000), vec![1_000]);
     for n in 0..17 {
-        told.push(after_hold(&heartbeats, told[n]));
+        told.push(after_long_poll(&heartbeats, told[n]));
     }
     assert_eq!((&told[..3], &told[15..]), (&[1_000, 1_250, 1_500][..], &[4_750, 5_000, 5_000][..]));
 }
 
 #[test]
 fn news_and_other_requests_end_the_calm() {
-    // News, another request, and a leader that cannot hold the response.
+    // News, another request, and a leader that cannot delay the response.
     for (has_news, is_interrupted) in [(true, false), (false, true), (false, false)] {
         let heartbeats = calm_for(40_000);
-        assert_eq!(after_hold(&heartbeats, 1_000), 1_250);
+        assert_eq!(after_long_poll(&heartbeats, 1_000), 1_250);
         heartbeats.interrupted.send_replace(is_interrupted);
         assert_eq!(heartbeats.next_interval(Some(1_050), has_news, 1_000, 5_000, ago(0)), 1_000);
         heartbeats.resume();
-        assert_eq!(after_hold(&heartbeats, 1_000), 1_000);
+        assert_eq!(after_long_poll(&heartbeats, 1_000), 1_000);
     }
 }
 
@@ -70,7 +70,7 @@ fn a_client_that_counts_from_the_response_returns_at_once() {
     let heartbeats = Heartbeats::default();
     heartbeats.set_client("kgo", "");
     heartbeats.next_interval(None, true, 1_000, 5_000, ago(0));
-    assert_eq!(for_ms(heartbeats.hold_consumer(true, 5_000, Instant::now())), Some(5_000));
+    assert_eq!(for_ms(heartbeats.consumer_long_poll(true, 5_000, Instant::now())), Some(5_000));
     assert_eq!(heartbeats.next_interval(Some(4_500), false, 1_000, 5_000, ago(4_500)), AT_ONCE_MS);
     assert_eq!(heartbeats.next_interval(Some(4_500), false, 1_000, 5_000, ago(1)), 1_000);
 }
@@ -80,17 +80,17 @@ fn java_gets_its_response_within_an_interval_that_stays_the_same() {
     let heartbeats = Heartbeats::default();
     heartbeats.set_client("apache-kafka-java", "");
     heartbeats.next_interval(None, true, 100, 5_000, ago(0));
-    assert_eq!(for_ms(heartbeats.hold_consumer(true, 5_000, Instant::now())), None);
+    assert_eq!(for_ms(heartbeats.consumer_long_poll(true, 5_000, Instant::now())), None);
     for (waited, has_news) in [(900, false), (10, true)] {
         let next = heartbeats.next_interval(Some(900), has_news, 1_000, 5_000, ago(waited));
         assert_eq!(next, 1_000);
-        assert_eq!(for_ms(heartbeats.hold_consumer(true, 5_000, Instant::now())), Some(900));
+        assert_eq!(for_ms(heartbeats.consumer_long_poll(true, 5_000, Instant::now())), Some(900));
     }
 }
 
 #[test]
-fn members_are_held_only_if_their_client_is_known() {
-    for (name, client_id, held) in [
+fn members_get_long_polls_only_if_their_client_is_known() {
+    for (name, client_id, waits) in [
         ("librdkafka", "", true),
         ("confluent-kafka-python", "", true),
         ("rust-rdkafka", "", true),
@@ -101,7 +101,7 @@ fn members_are_held_only_if_their_client_is_known() {
     ] {
         let heartbeats = Heartbeats::default();
         heartbeats.set_client(name, client_id);
-        assert_eq!(classic_hold(&heartbeats, 45_000, 3_000).is_some(), held, "{name}");
+        assert_eq!(classic_wait_ms(&heartbeats, 45_000, 3_000).is_some(), waits, "{name}");
     }
 }
 
@@ -121,30 +121,30 @@ fn a_member_that_commits_often_gets_a_short_interval() {
     }
 }
 
-/// The hold of a classic member whose last response was sent `silent_ms` ago.
-fn classic_hold(heartbeats: &Heartbeats, session_ms: Millis, silent_ms: u64) -> Option<Millis> {
+/// The long poll of a classic member whose last response was sent `silent_ms` ago.
+fn classic_wait_ms(heartbeats: &Heartbeats, session_ms: Millis, silent_ms: u64) -> Option<Millis> {
     let (member, answered) = (("g".into(), "m".into()), Instant::now());
     heartbeats.note("g", &member.1, Some(answered));
     let now = answered + Duration::from_millis(silent_ms);
-    for_ms(heartbeats.hold_classic(&member, session_ms, now))
+    for_ms(heartbeats.classic_long_poll(&member, session_ms, now))
 }
 
 #[test]
 fn a_classic_member_gets_its_response_well_within_its_session() {
     let heartbeats = Heartbeats::default();
     heartbeats.set_client("apache-kafka-java", "");
-    let holds = [100, 3_000, 5_000, 8_000].map(|ms| classic_hold(&heartbeats, 9_000, ms));
-    assert_eq!(holds, [Some(2_900), Some(2_900), Some(1_000), None]);
+    let waits = [100, 3_000, 5_000, 8_000].map(|ms| classic_wait_ms(&heartbeats, 9_000, ms));
+    assert_eq!(waits, [Some(2_900), Some(2_900), Some(1_000), None]);
 }
 
 #[test]
-fn librdkafka_is_held_briefly_until_it_has_sent_two_requests_at_once() {
+fn librdkafka_gets_short_long_polls_until_it_has_sent_two_requests_at_once() {
     let heartbeats = Heartbeats::default();
     heartbeats.set_client("librdkafka", "");
-    assert_eq!(classic_hold(&heartbeats, 45_000, 3_000), Some(800));
+    assert_eq!(classic_wait_ms(&heartbeats, 45_000, 3_000), Some(800));
     heartbeats.next_interval(None, true, 1_000, 5_000, ago(40_000));
-    assert_eq!(after_hold(&heartbeats, 1_000), 1_000, "its interval does not grow either");
+    assert_eq!(after_long_poll(&heartbeats, 1_000), 1_000, "its interval does not grow either");
     heartbeats.interrupt(false);
     heartbeats.resume();
-    assert_eq!(classic_hold(&heartbeats, 45_000, 3_000), Some(2_900));
+    assert_eq!(classic_wait_ms(&heartbeats, 45_000, 3_000), Some(2_900));
 }

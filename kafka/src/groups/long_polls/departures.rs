@@ -1,4 +1,4 @@
-//! The order in which held members learn that their group has another leader.
+//! The order in which members with long polls learn that their group has another leader.
 //!
 //! Each of them then looks for its coordinator and connects to it. Thousands that do so at the same
 //! moment keep all other groups waiting, so the members of a group get the news one after another.
@@ -21,12 +21,12 @@ const GAP: Duration = Duration::from_micros(200);
 pub struct Departures(Mutex<BTreeMap<GroupId, Instant>>);
 
 impl Departures {
-    /// Delays the refusal of a heartbeat, as long as it may be held.
-    pub async fn wait_for_turn(&self, group: &str, arrived: Instant, mut hold: LongPoll) {
-        let latest = arrived + Duration::from_millis(hold.for_ms);
+    /// Delays the refusal of a heartbeat, at most until its long poll ends.
+    pub async fn wait_for_turn(&self, group: &str, arrived: Instant, mut long_poll: LongPoll) {
+        let latest = arrived + Duration::from_millis(long_poll.for_ms);
         let wait = self.take_turn(group, Instant::now(), latest);
         if !wait.is_zero() {
-            let _ = timeout(wait, hold.is_over.wait_for(|is_over| *is_over)).await;
+            let _ = timeout(wait, long_poll.is_over.wait_for(|is_over| *is_over)).await;
         }
     }
 
@@ -51,8 +51,8 @@ mod tests {
         let (departures, now) = (Departures::default(), Instant::now());
         locked(&departures.0).insert("large".into(), now + Duration::from_secs(3_600));
         let (interrupted, is_over) = tokio::sync::watch::channel(false);
-        let hold = LongPoll { for_ms: 3_600_000, is_over };
-        let mut waiting = Box::pin(departures.wait_for_turn("large", now, hold));
+        let long_poll = LongPoll { for_ms: 3_600_000, is_over };
+        let mut waiting = Box::pin(departures.wait_for_turn("large", now, long_poll));
         assert!(timeout(Duration::from_millis(20), &mut waiting).await.is_err());
         interrupted.send_replace(true);
         assert!(timeout(Duration::from_secs(60), waiting).await.is_ok());

@@ -1,5 +1,5 @@
-//! Members whose clients close the connection while a heartbeat is held, because they wait for less
-//! time than others. They are not held for a while.
+//! Members whose clients close the connection during a long poll, because they wait for less time
+//! than others. Their heartbeats are answered at once for a while.
 
 use super::locked;
 use baton_coordinator::types::ids::MemberId;
@@ -25,7 +25,7 @@ struct Members {
 }
 
 impl ImpatientMembers {
-    /// The client has closed the connection while a heartbeat of the member was held.
+    /// The client has closed the connection during a long poll of the member.
     pub fn add(&self, member: &MemberId, now: Instant) {
         let mut members = locked(&self.0);
         // Not at each call: a proxy that restarts closes thousands of connections at once.
@@ -42,7 +42,7 @@ impl ImpatientMembers {
         locked(&self.0).closed.remove(member);
     }
 
-    /// A member is held again after [`FORGET_AFTER`]: a proxy may have closed its connections.
+    /// Long polls resume after [`FORGET_AFTER`]: a proxy may have closed the member's connections.
     pub fn contains(&self, member: &MemberId, now: Instant) -> bool {
         let members = locked(&self.0);
         let found = members.closed.get(member);
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_that_gives_up_twice_is_not_held_for_a_while() {
+    fn a_client_that_gives_up_twice_gets_no_long_polls_for_a_while() {
         let (members, now, a) = (ImpatientMembers::default(), Instant::now(), "a".into());
         members.add(&a, now);
         assert!(!members.contains(&a, now));

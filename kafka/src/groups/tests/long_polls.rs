@@ -1,10 +1,10 @@
-//! Heartbeats whose responses are held.
+//! Heartbeats that are long polls.
 
 use super::*;
 use baton_coordinator::types::setting::Setting;
 use prometheus_client::{encoding::text::encode, registry::Registry};
 
-/// A connection of the only member, on which its heartbeats can be held for seconds.
+/// A connection of the only member, on which its heartbeats can wait for seconds.
 struct Connection<'a> {
     groups: &'a NodeGroups,
     heartbeats: Arc<Heartbeats>,
@@ -34,12 +34,12 @@ impl<'a> Connection<'a> {
         call_on(self.groups, &self.heartbeats, None, 1, &self.report).await
     }
 
-    /// Sends a heartbeat that must be held. Then another request arrives, or the connection ends.
-    async fn hold_and_interrupt(&self, has_ended: bool) -> ConsumerGroupHeartbeatResponse {
-        let mut held = Box::pin(self.send());
-        assert!(timeout(Duration::from_millis(300), &mut held).await.is_err(), "no news");
+    /// Sends a heartbeat that must wait. Then another request arrives, or the connection ends.
+    async fn wait_and_interrupt(&self, has_ended: bool) -> ConsumerGroupHeartbeatResponse {
+        let mut waiting = Box::pin(self.send());
+        assert!(timeout(Duration::from_millis(300), &mut waiting).await.is_err(), "no news");
         self.heartbeats.interrupt(has_ended);
-        let response = held.await;
+        let response = waiting.await;
         self.heartbeats.resume();
         response
     }
@@ -62,9 +62,9 @@ async fn the_response_to_a_heartbeat_waits_for_news_or_another_request() {
     let epoch = join(&groups).await;
     let connection = Connection::open(&groups, epoch).await;
     let [long_polls, others] = count_requests(&groups);
-    let released = connection.hold_and_interrupt(false).await;
+    let released = connection.wait_and_interrupt(false).await;
     assert_eq!((released.error_code, released.member_epoch), (0, epoch));
-    assert!(released.heartbeat_interval_ms < 1_000, "the next one can be held again");
+    assert!(released.heartbeat_interval_ms < 1_000, "the next one can wait again");
     assert_eq!(count_requests(&groups), [long_polls + 1, others]);
 
     let other = ConsumerGroupHeartbeatRequest { member_id: "n".into(), ..heartbeat(0) };
@@ -85,15 +85,15 @@ async fn the_response_to_a_heartbeat_waits_for_news_or_another_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_closes_its_connections_returns_and_is_not_held() {
+async fn a_member_that_closes_its_connections_returns_and_gets_no_long_polls() {
     let (groups, _upstream) = start().await;
     let epoch = join(&groups).await;
     for _ in 0..2 {
         let connection = Connection::open(&groups, epoch).await;
-        connection.hold_and_interrupt(true).await;
+        connection.wait_and_interrupt(true).await;
         groups.connection_ended(&connection.heartbeats, None);
     }
-    assert_eq!(count_requests(&groups)[0], 2, "the leader holds neither of them");
+    assert_eq!(count_requests(&groups)[0], 2, "the leader delays neither of them");
     let response = Connection::open(&groups, epoch).await.send().await;
     assert_eq!((response.error_code, response.heartbeat_interval_ms), (0, 1_000));
     assert_eq!(count_requests(&groups)[0], 2);
@@ -105,12 +105,12 @@ async fn quotas_of_the_upstream_do_not_throttle_heartbeats() {
     upstream.group().throttle_time_ms = 700;
     let epoch = join(&groups).await;
     assert_eq!(commit(&groups, "m", epoch, 1).await, 0);
-    let response = Connection::open(&groups, epoch).await.hold_and_interrupt(false).await;
+    let response = Connection::open(&groups, epoch).await.wait_and_interrupt(false).await;
     assert_eq!((response.error_code, response.throttle_time_ms), (0, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_that_commits_in_transactions_is_not_held() {
+async fn a_connection_that_commits_in_transactions_gets_no_long_polls() {
     let (groups, _upstream) = start().await;
     let connection = Connection::open(&groups, join(&groups).await).await;
     let commit = TxnOffsetCommitRequest { group_id: "g".into(), ..Default::default() };
@@ -119,23 +119,23 @@ async fn a_connection_that_commits_in_transactions_is_not_held() {
     assert_eq!(count_requests(&groups)[0], 0);
 }
 
-async fn turn_holding_off(groups: &NodeGroups) {
+async fn turn_long_polls_off(groups: &NodeGroups) {
     let settings = [(Setting::HeartbeatHold, Some(0))].into();
     let change = MetaCommand::SetGroupConfig { group: "g".into(), settings };
     groups.node.change_metadata(change).await.expect("a valid setting");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_setting_turns_holding_off() {
+async fn a_setting_turns_long_polls_off() {
     let (groups, _upstream) = start().await;
-    turn_holding_off(&groups).await;
+    turn_long_polls_off(&groups).await;
     let connection = Connection::open(&groups, join(&groups).await).await;
     assert_eq!(connection.send().await.error_code, 0);
     assert_eq!(count_requests(&groups)[0], 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn classic_members_are_held_only_if_they_leave_when_they_close() {
+async fn classic_members_get_long_polls_only_if_they_leave_when_they_close() {
     for (instance_id, strategy, is_on, long_polls) in [
         (None, "range", true, 1),
         (None, "range", false, 0),
@@ -144,7 +144,7 @@ async fn classic_members_are_held_only_if_they_leave_when_they_close() {
     ] {
         let (groups, _upstream) = start().await;
         if !is_on {
-            turn_holding_off(&groups).await;
+            turn_long_polls_off(&groups).await;
         }
         let heartbeats = Arc::new(Heartbeats::default());
         heartbeats.set_client("apache-kafka-java", "");

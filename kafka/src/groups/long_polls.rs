@@ -1,7 +1,7 @@
-//! Held heartbeats: how long the response to a heartbeat may wait for news.
+//! Long polls: how long the response to a heartbeat may wait for news.
 //!
 //! Kafka's protocols have no long polls, but every client waits for the response to its heartbeat.
-//! The coordinator holds it until there is news, so that a member learns of a change at once and
+//! The coordinator delays it until there is news, so that a member learns of a change at once and
 //! not with its next heartbeat. No client may give up while it waits, and none of its calls may be
 //! delayed: [`Heartbeats`] knows what the client of a connection does, and what it was told.
 
@@ -39,9 +39,9 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// The longest interval between the heartbeats of a member that is held, as Kafka's default.
+/// The longest interval between the heartbeats of a member with long polls, as Kafka's default.
 const LONGEST_INTERVAL_MS: Millis = 5_000;
-/// The interval of librdkafka grows by this much with each heartbeat. No response is held for the
+/// The interval of librdkafka grows by this much with each heartbeat. No long poll covers the
 /// time that is added, so news can wait that much longer.
 const GROWTH_MS: Millis = 250;
 /// It grows only after this time without news and commits, because one change often follows another.
@@ -50,10 +50,10 @@ const CALM_AFTER: Duration = Duration::from_secs(30);
 const SOON_MS: Millis = 100;
 /// The interval of a client that counts it from the response.
 const AT_ONCE_MS: Millis = 20;
-/// The interval of a held member of a streams group. After a commit, news waits this long at most.
+/// The interval of a Streams member with long polls. After a commit, news waits this long at most.
 const STREAMS_INTERVAL_MS: Millis = 1_000;
-/// A member that commits twice within this time is hardly ever held. It learns of a change with its
-/// next heartbeat, so this is its interval.
+/// A member that commits twice within this time hardly ever has a long poll. It learns of a change
+/// with its next heartbeat, so this is its interval.
 const BUSY_INTERVAL_MS: Millis = 250;
 /// It keeps that interval for a while, because Java's client logs each change.
 const BUSY_FOR: Duration = Duration::from_secs(10);
@@ -100,7 +100,7 @@ impl Habit {
 pub struct Heartbeats {
     habit: Mutex<Habit>,
     has_name: AtomicBool,
-    /// Another request has arrived, or the connection has ended: no response is held any more.
+    /// Another request has arrived, or the connection has ended: long polls end at once.
     interrupted: watch::Sender<bool>,
     has_ended: AtomicBool,
     /// The next heartbeat may have waited behind a slow request already.
@@ -121,7 +121,7 @@ struct Last {
     arrived: Instant,
     /// The interval in its response.
     told_ms: Millis,
-    /// When the last one arrived that was not held to its end.
+    /// When the last one arrived whose long poll did not run to its end.
     calm_since: Instant,
 }
 
@@ -133,7 +133,7 @@ struct Commits {
     last_busy: Option<Instant>,
 }
 
-/// The longest interval between the heartbeats of a member that is held. An interval that is set
+/// The longest interval between the heartbeats of a member with long polls. An interval that is set
 /// for the group counts.
 fn longest_interval_ms(group: &GroupId, is_streams: bool, metadata: &Metadata) -> Millis {
     let config = metadata.config_of(group);
@@ -159,7 +159,7 @@ impl Heartbeats {
         // a client must count the same.
         self.has_name.store(!matches!(name, "" | "sarama"), Relaxed);
     }
-    /// Whether nothing tells which client this is. Its heartbeats are never held.
+    /// Whether nothing tells which client this is. Its heartbeats are never long polls.
     pub fn is_anonymous(&self) -> bool {
         !self.has_name.load(Relaxed) && self.habit() == Habit::Stops
     }
@@ -239,19 +239,18 @@ impl Heartbeats {
         locked(&self.commits).last_busy.is_some_and(|at| at.elapsed() < BUSY_FOR)
     }
 
-    fn hold(&self, for_ms: Millis, now: Instant) -> Option<LongPoll> {
+    fn long_poll(&self, for_ms: Millis, now: Instant) -> Option<LongPoll> {
         let (habit, is_over) = (self.habit(), self.interrupted.subscribe());
-        let harmless_ms = locked(&self.pipelining).longest_hold_ms(habit == Habit::GivesUp, now);
+        let harmless_ms = locked(&self.pipelining).longest_wait_ms(habit == Habit::GivesUp, now);
         let for_ms = for_ms.min(harmless_ms);
         let would_wait = habit == Habit::Stops || self.has_transactions.load(Relaxed);
         let is_possible = for_ms > 0 && !would_wait && !*is_over.borrow();
         is_possible.then_some(LongPoll { for_ms, is_over })
     }
 
-    /// How long the heartbeat of a member of the consumer protocol may be held. One that comes
-    /// early has a reason, and is answered at once unless it `reports` the partitions of the
-    /// member.
-    pub fn hold_consumer(
+    /// The long poll for the heartbeat of a member of the consumer protocol. A heartbeat that comes
+    /// early has a reason, and is answered at once unless it `reports` the member's partitions.
+    pub fn consumer_long_poll(
         &self,
         reports: bool,
         longest_ms: Millis,
@@ -269,14 +268,14 @@ impl Heartbeats {
             Habit::Waits => last.told_ms.saturating_sub(SOON_MS),
             Habit::Pauses | Habit::Stops => longest_ms,
         };
-        self.hold(for_ms, now)
+        self.long_poll(for_ms, now)
     }
 
-    /// The interval for the response to a heartbeat that has arrived at `arrived` and could be held
-    /// for `held_ms`. `named_ms` is the interval that the coordinator names.
+    /// The interval for the response to a heartbeat that has arrived at `arrived` and could wait
+    /// for `wait_ms`. `named_ms` is the interval that the coordinator names.
     pub fn next_interval(
         &self,
-        held_ms: Option<Millis>,
+        wait_ms: Option<Millis>,
         has_news: bool,
         named_ms: Millis,
         longest_ms: Millis,
@@ -285,16 +284,17 @@ impl Heartbeats {
         let is_early = has_news || *self.interrupted.borrow();
         let mut last = locked(&self.last);
         let told_ms = last.map_or(named_ms, |last| last.told_ms);
-        // If it ended early without a reason, the leader could not hold it.
-        let was_held = held_ms.is_some() && is_early || has_waited(held_ms, arrived);
-        let calm_since = last.filter(|_| was_held && !is_early).map_or(arrived, |l| l.calm_since);
-        let next_ms = match (held_ms, self.habit()) {
+        // If it ended early without a reason, the leader could not delay it.
+        let was_long_poll = wait_ms.is_some() && is_early || has_waited(wait_ms, arrived);
+        let calm_since =
+            last.filter(|_| was_long_poll && !is_early).map_or(arrived, |l| l.calm_since);
+        let next_ms = match (wait_ms, self.habit()) {
             // In proportion to an interval that was set for a slow network.
             (_, Habit::GivesUp | Habit::Waits) if self.is_busy() => {
                 named_ms.min(BUSY_INTERVAL_MS.max(named_ms / 4))
             }
             (None, Habit::Pauses) if self.is_busy() => named_ms.min(SOON_MS),
-            (_, Habit::Pauses) if was_held => AT_ONCE_MS,
+            (_, Habit::Pauses) if was_long_poll => AT_ONCE_MS,
             (_, Habit::GivesUp) if arrived - calm_since >= CALM_AFTER && self.is_pipelining() => {
                 (told_ms + GROWTH_MS).min(longest_ms)
             }
@@ -306,20 +306,20 @@ impl Heartbeats {
     }
 }
 
-/// The time for which a heartbeat is held, so that its response arrives within the interval. 0 if
-/// the interval is short: a member that waits for partitions asks often.
+/// The length of a long poll, so that its response arrives within the interval. 0 if the interval
+/// is short: a member that waits for partitions asks often.
 fn shortened(interval_ms: Millis) -> Millis {
     interval_ms.saturating_sub((interval_ms / 10).clamp(200, 500))
 }
 
-/// Whether a heartbeat was held for nearly the whole time.
-fn has_waited(held_ms: Option<Millis>, arrived: Instant) -> bool {
-    held_ms.is_some_and(|ms| arrived.elapsed() >= Duration::from_millis(ms * 4 / 5))
+/// Whether a long poll lasted for nearly its whole time.
+fn has_waited(wait_ms: Option<Millis>, arrived: Instant) -> bool {
+    wait_ms.is_some_and(|ms| arrived.elapsed() >= Duration::from_millis(ms * 4 / 5))
 }
 
 impl NodeGroups {
-    /// Sends the heartbeat of a member of the consumer protocol or of a streams group, and holds
-    /// the response if that is possible.
+    /// Sends the heartbeat of a member of the consumer protocol or of a streams group, as a long
+    /// poll if that is possible.
     pub(super) async fn consumer_heartbeat(
         &self,
         caller: &Caller,
@@ -334,16 +334,16 @@ impl NodeGroups {
         let arrived = Instant::now();
         let (id, metadata) = (GroupId::from(group), self.node.metadata());
         let longest_ms = longest_interval_ms(&id, is_streams, &metadata);
-        let may_hold = metadata.config_of(&id).heartbeat_hold.is_on();
-        let hold = match epoch > 0 && may_hold {
-            true => caller.heartbeats.hold_consumer(reports, longest_ms, arrived),
+        let may_long_poll = metadata.config_of(&id).heartbeat_hold.is_on();
+        let long_poll = match epoch > 0 && may_long_poll {
+            true => caller.heartbeats.consumer_long_poll(reports, longest_ms, arrived),
             false => None,
         };
-        let held_ms = hold.as_ref().map(|hold| hold.for_ms);
+        let wait_ms = long_poll.as_ref().map(|long_poll| long_poll.for_ms);
         let mut result = match epoch {
             0 => self.lanes.join(group, command).await?,
             1.. if self.node.is_led_elsewhere(&id) => return Err(LaneError::NotLeader),
-            _ => self.send_heartbeat(caller, group, command, hold).await,
+            _ => self.send_heartbeat(caller, group, command, long_poll).await,
         };
         let heard = (epoch >= 0).then(Instant::now);
         if let Ok(Response::ConsumerGroupHeartbeat(view)) = &mut result {
@@ -353,7 +353,7 @@ impl NodeGroups {
             && epoch >= 0
         {
             // In a large group most members get only a new epoch, when their wait ends.
-            let known_epoch = if has_waited(held_ms, arrived) { view.epoch } else { epoch };
+            let known_epoch = if has_waited(wait_ms, arrived) { view.epoch } else { epoch };
             let (has_news, mut named_ms) = (view.has_news(known_epoch), view.heartbeat_interval_ms);
             // A client that lacks a source topic ends after two intervals, so it keeps the long one.
             if let Some(streams) = &view.streams
@@ -361,8 +361,8 @@ impl NodeGroups {
             {
                 named_ms = match &streams.statuses[..] {
                     [] => named_ms.min(longest_ms),
-                    // The client logs this status with each response, and is held meanwhile.
-                    [only] if only.code == StreamsStatus::ASSIGNMENT_DELAYED && may_hold => {
+                    // The client logs this status with each response, and long-polls meanwhile.
+                    [only] if only.code == StreamsStatus::ASSIGNMENT_DELAYED && may_long_poll => {
                         STREAMS_INTERVAL_MS.min(longest_ms)
                     }
                     _ => named_ms,
@@ -377,12 +377,12 @@ impl NodeGroups {
                 named_ms = named_ms.max(longest_ms);
             }
             view.heartbeat_interval_ms =
-                caller.heartbeats.next_interval(held_ms, has_news, named_ms, longest_ms, arrived);
+                caller.heartbeats.next_interval(wait_ms, has_news, named_ms, longest_ms, arrived);
         }
         Ok(result)
     }
 
-    /// Sends the heartbeat of a classic member, and holds the response if that is possible.
+    /// Sends the heartbeat of a classic member, as a long poll if that is possible.
     pub(super) async fn classic_heartbeat(
         &self,
         caller: &Caller,
@@ -394,34 +394,37 @@ impl NodeGroups {
         let session_ms =
             self.node.read_group(&member.0, |g| classic::session_if_it_leaves(g, &h.member));
         let session_ms = session_ms.flatten().filter(|_| is_on);
-        let hold =
-            session_ms.and_then(|ms| caller.heartbeats.hold_classic(&member, ms, Instant::now()));
+        let long_poll = session_ms
+            .and_then(|ms| caller.heartbeats.classic_long_poll(&member, ms, Instant::now()));
         let command = Command::Classic(ClassicCommand::Heartbeat(h));
-        let result = self.send_heartbeat(caller, group, command, hold).await;
+        let result = self.send_heartbeat(caller, group, command, long_poll).await;
         caller.heartbeats.note(group, &member.1, Some(Instant::now()));
         result
     }
 
-    /// Sends any heartbeat, and holds the response if the client waits for it.
+    /// Sends any heartbeat, as a long poll if the client waits for the response.
     async fn send_heartbeat(
         &self,
         caller: &Caller,
         group: &str,
         command: Command,
-        hold: Option<LongPoll>,
+        long_poll: Option<LongPoll>,
     ) -> Result<Response, RequestError> {
         let member = command.heartbeat_member().cloned().unwrap_or_default();
         let may_wait = |_: &LongPoll| !self.impatient_members.contains(&member, Instant::now());
-        let Some(hold) = hold.filter(may_wait) else { return self.request(group, command).await };
-        let (arrived, held_ms) = (Instant::now(), Some(hold.for_ms));
+        let Some(long_poll) = long_poll.filter(may_wait) else {
+            return self.request(group, command).await;
+        };
+        let (arrived, wait_ms) = (Instant::now(), Some(long_poll.for_ms));
         let request = request(group.into(), command);
-        let response = self.node.request_long_poll(request, REQUEST_TIMEOUT, hold.clone()).await;
+        let response =
+            self.node.request_long_poll(request, REQUEST_TIMEOUT, long_poll.clone()).await;
         if matches!(response, Err(RequestError::Unavailable { .. })) {
-            self.departures.wait_for_turn(group, arrived, hold).await;
+            self.departures.wait_for_turn(group, arrived, long_poll).await;
         }
         if caller.heartbeats.have_ended() {
             self.impatient_members.add(&member, Instant::now());
-        } else if has_waited(held_ms, arrived) {
+        } else if has_waited(wait_ms, arrived) {
             self.impatient_members.remove(&member);
             // A client answers an assignment or an error at once in any case.
             let has_news = match &response {
@@ -429,7 +432,7 @@ impl NodeGroups {
                 other => other.is_err(),
             };
             if !has_news {
-                locked(&caller.heartbeats.pipelining).note_full_hold(Instant::now());
+                locked(&caller.heartbeats.pipelining).note_full_wait(Instant::now());
             }
         }
         response
