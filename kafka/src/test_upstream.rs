@@ -8,7 +8,7 @@ pub use group::FakeGroup;
 
 use crate::{
     codec::{Message, RequestHeader, api, messages::*, write_response_header},
-    error_codes::{TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION},
+    error_codes::*,
     frames::{ConnectionError, FRAME_MAX, FrameReader, with_length},
 };
 use baton_security::{BoxStream, Credentials, Mechanism, NodeTls, scram_server_response};
@@ -176,7 +176,9 @@ impl FakeUpstream {
     ) -> Result<Option<Vec<u8>>, ConnectionError> {
         let mut group = self.group();
         // The answer to a member that is not in the group, or to a user without the right.
-        let code = |name: &str| if name == SECRET_GROUP { 30 } else { 25 };
+        let code = |name: &str| {
+            if name == SECRET_GROUP { GROUP_AUTHORIZATION_FAILED } else { UNKNOWN_MEMBER_ID }
+        };
         Ok(Some(match key {
             api::API_VERSIONS => encode(versions(&self.offered.lock().expect("no panic")), version),
             api::METADATA => encode(self.metadata(&Message::decode(body, version)?), version),
@@ -197,8 +199,9 @@ impl FakeUpstream {
             }
             api::HEARTBEAT => {
                 let request = HeartbeatRequest::decode(body, version)?;
-                let is_member = group.consumers.contains(&request.member_id);
-                let error_code = if is_member { 0 } else { code(&request.group_id) };
+                let is_member = group.consumers.contains(&request.member_id)
+                    || group.lock_owner.as_ref() == Some(&request.member_id);
+                let error_code = if is_member { NONE } else { code(&request.group_id) };
                 encode(HeartbeatResponse { error_code, ..Default::default() }, version)
             }
             api::OFFSET_DELETE => {
@@ -217,7 +220,7 @@ impl FakeUpstream {
                 }
                 encode(group.commit(&request), version)
             }
-            api::OFFSET_FETCH => encode(group.fetch(), version),
+            api::OFFSET_FETCH => encode(group.fetch(Message::decode(body, version)?), version),
             api::DESCRIBE_CONFIGS if !group.settings.is_empty() => {
                 encode(group.describe_settings(), version)
             }

@@ -36,6 +36,7 @@ const PARTS: &[Part] = &[
     Part { name: "timing", what: "no Kafka client is slower through Baton", run: timing },
     Part { name: "answers", what: "edge cases of group requests, as in Kafka", run: answers },
     Part { name: "lag", what: "lag as in kafka-consumer-groups, and its failures", run: lag },
+    Part { name: "locks", what: "no offset expires under a lock in Kafka", run: locks },
     Part { name: "suites", what: "the tests of franz-go and kafka-go", run: suites },
     Part { name: "streams", what: "Kafka Streams on an old Kafka, under faults", run: streams },
     Part { name: "runbook", what: "failures that docs/runbook.md repairs", run: runbook::run },
@@ -128,6 +129,11 @@ fn answers() -> Result<()> {
 
 fn lag() -> Result<()> {
     with_kafka_clients("lag")
+}
+
+fn locks() -> Result<()> {
+    cargo("build -p baton-server")?;
+    run_package("baton-kafka-clients", &["locks".into(), "3.6.2".into(), "4.4.0".into()])
 }
 
 fn suites() -> Result<()> {

@@ -75,6 +75,11 @@ impl Kafka {
         self.process.id()
     }
 
+    /// What the broker has logged since it last started.
+    pub fn log(&self) -> Result<String> {
+        Ok(fs::read_to_string(self.data_dir.join("server.log"))?)
+    }
+
     /// Kills the broker and starts it again with its data after a while.
     pub fn interrupt(&mut self, pause: Duration) -> Result<()> {
         self.process.kill()?;
@@ -89,7 +94,7 @@ impl Kafka {
         while TcpStream::connect(self.address).is_err() {
             let exited = self.process.try_wait()?;
             if exited.is_some() || Instant::now() > end {
-                let log = fs::read_to_string(self.data_dir.join("server.log")).unwrap_or_default();
+                let log = self.log().unwrap_or_default();
                 bail!("Kafka did not start at {}: {log}", self.address);
             }
             thread::sleep(Duration::from_millis(100));

@@ -8,6 +8,7 @@ pub mod held;
 pub mod kafka;
 pub mod lag;
 mod languages;
+pub mod locks;
 mod member;
 mod one_port;
 mod proxy;

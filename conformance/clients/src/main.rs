@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail};
 use baton_kafka_clients::{
     clients, disconnects, held,
     kafka::{self, Kafka},
-    lag, rebalances, streams, suites, timing, versions,
+    lag, locks, rebalances, streams, suites, timing, versions,
 };
 use std::{env, time::Duration};
 
@@ -52,6 +52,10 @@ Compares Baton's answers to group requests with Kafka's, for every version, flag
 
 Compares the lag of groups with kafka-consumer-groups, and counts the requests for 1,000 groups.
 
+       cargo run -p baton-kafka-clients -- locks [VERSION …] [--port PORT]
+
+Checks that Baton's locks let no offset expire, and cause no stack trace in the broker's log.
+
        cargo run -p baton-kafka-clients -- suites [--client NAME] [--port PORT]
 
 Runs the integration tests of franz-go and kafka-go, directly and through Baton.
@@ -85,6 +89,10 @@ fn main() -> Result<()> {
         Some((command, rest)) if command == "lag" => {
             let options = client_options(rest)?;
             lag::run(&options.versions[0], options.port)
+        }
+        Some((command, rest)) if command == "locks" => {
+            let options = client_options(rest)?;
+            options.versions.iter().try_for_each(|version| locks::run(version, options.port))
         }
         Some((command, rest)) if command == "suites" => {
             let options = client_options(rest)?;

@@ -2,6 +2,7 @@
 
 mod commits;
 mod first_lock;
+mod locking;
 mod maintenance;
 mod patience;
 mod settings;
@@ -19,7 +20,7 @@ use super::{
 use crate::{
     codec::Request,
     error_codes::*,
-    upstream::{RequestFailure, account, warnings},
+    upstream::{RequestFailure, account},
 };
 use baton_coordinator::{
     command::{Command, Response},
@@ -276,48 +277,6 @@ impl Lane {
         }
     }
 
-    async fn ensure_locked(&self, state: &mut LaneState) -> Result<(), LaneError> {
-        if state.lock.is_some() {
-            return Ok(());
-        }
-        let term = self.node.leading_term(&self.group).await.ok_or(LaneError::NotLeader)?;
-        let taken = self.take_lock(state, term).await;
-        let Err(error @ (LaneError::Unavailable(_) | LaneError::Refused(_))) = &taken else {
-            state.delayed = None;
-            return taken;
-        };
-        let since = *state.delayed.get_or_insert_with(Instant::now);
-        if since.elapsed() > RETRY_TIMEOUT {
-            let text = "members cannot join or commit, because Baton cannot lock the group at the \
-                        upstream";
-            warnings::show("lock", Some(self.group.as_str()), format!("{text}: {error}"));
-        }
-        if since.elapsed() > RETRY_TIMEOUT && warnings::is_due("lock") {
-            tracing::warn!(
-                group = self.group.as_str(),
-                %error,
-                "the group cannot be locked at the upstream: members cannot join or commit"
-            );
-        }
-        taken
-    }
-
-    async fn take_lock(&self, state: &mut LaneState, term: Term) -> Result<(), LaneError> {
-        let group = self.group.as_str();
-        let coordinator = self.coordinator(state).await?;
-        let result = tokio::select! { biased;
-            result = self.upstream.take(&coordinator, group, term) => result,
-            never = self.show_first_lock(term) => match never {},
-        };
-        if matches!(result, Err(LockError::Refused(_))) {
-            self.find_upstream_members().await?;
-        }
-        let lock = result.inspect_err(|_| state.coordinator = None)?;
-        tracing::debug!(group, term, "group locked at the upstream");
-        (state.lock, state.renewed) = (Some(lock), Instant::now());
-        Ok(())
-    }
-
     /// Reads offsets, or commits them in a transaction, when it is the turn of the request.
     /// `retry_for`: `None` retries until the outcome is certain.
     async fn run<R: OffsetRequest>(
@@ -411,7 +370,7 @@ impl Lane {
         if !state.must_lock && !self.node.has_kafka_members(&self.group) {
             return Ok(());
         }
-        self.ensure_locked(state).await.map_err(|e| match e {
+        self.keep_locked(state).await.map_err(|e| match e {
             LaneError::Unavailable(_) | LaneError::Refused(_) => Attempt::Retry(e.to_string()),
             e => Attempt::Failed(e),
         })

@@ -207,8 +207,8 @@ fn joins_again(command: &Command) -> bool {
     matches!(command, Command::Classic(ClassicCommand::Join(j)) if !j.member.as_str().is_empty())
 }
 
-/// The code that concerns a whole OffsetDelete. To the upstream a lock subscribes to all topics, so
-/// that of an earlier leader shows only in the codes of the partitions.
+/// The code that concerns a whole OffsetDelete. A lock subscribes to the topics that have offsets,
+/// so an earlier leader's lock shows only in the codes of the partitions.
 fn deletion_error(response: &OffsetDeleteResponse) -> i16 {
     let mut partitions = response.topics.iter().flat_map(|t| &t.partitions);
     let is_in_use = partitions.any(|p| p.error_code == GROUP_SUBSCRIBED_TO_TOPIC);

@@ -1,9 +1,13 @@
 //! The lock of a group at the upstream: Baton is the only member of the upstream's group of that
-//! name, as a static member whose metadata no consumer can read.
+//! name, as a static member with a protocol that no consumer has.
 //!
 //! The upstream then refuses consumers and commits that bypass Baton. The next leader of the group
 //! takes the lock over by joining with the same instance id. From then on the upstream refuses the
 //! late requests of the former leader.
+
+mod subscription;
+
+pub use subscription::Subscription;
 
 use crate::{
     codec::messages::{
@@ -44,6 +48,7 @@ pub struct Lock {
     pub term: Term,
     pub member_id: String,
     pub generation: i32,
+    pub subscription: Subscription,
 }
 
 /// Why a lock was not taken.
@@ -122,26 +127,46 @@ impl UpstreamGroup {
         coordinator: &str,
         group: &str,
         term: Term,
+        subscription: Subscription,
     ) -> Result<Lock, LockError> {
-        let joined = self.join(coordinator, group).await?;
-        check(joined.error_code, group)?;
+        let mut joined = self.join(coordinator, group, "", &subscription).await?;
+        if joined.leader != joined.member_id {
+            // The upstream has replaced an earlier lock without a rebalance, and still uses the
+            // subscription of that lock.
+            joined = self.join(coordinator, group, &joined.member_id, &subscription).await?;
+        }
+        self.sync(coordinator, group, joined, term, subscription).await
+    }
+
+    async fn sync(
+        &self,
+        coordinator: &str,
+        group: &str,
+        joined: JoinGroupResponse,
+        term: Term,
+        subscription: Subscription,
+    ) -> Result<Lock, LockError> {
         let (member_id, generation) = (joined.member_id, joined.generation_id);
         let sync = SyncGroupRequest {
             group_id: group.into(),
             generation_id: generation,
             member_id: member_id.clone(),
             group_instance_id: Some(self.lock_name.clone()),
-            assignments: match joined.leader == member_id {
-                true => vec![Assignment { member_id: member_id.clone(), assignment: Vec::new() }],
-                false => Vec::new(),
-            },
+            assignments: vec![Assignment { member_id: member_id.clone(), assignment: Vec::new() }],
             ..Default::default()
         };
         check(self.connections.request(coordinator, &sync, 3).await?.error_code, group)?;
-        Ok(Lock { term, member_id, generation })
+        Ok(Lock { term, member_id, generation, subscription })
     }
 
-    async fn join(&self, coordinator: &str, group: &str) -> Result<JoinGroupResponse, LockError> {
+    /// Without a member id, the join replaces any earlier lock. With one, it starts a generation.
+    async fn join(
+        &self,
+        coordinator: &str,
+        group: &str,
+        member_id: &str,
+        subscription: &Subscription,
+    ) -> Result<JoinGroupResponse, LockError> {
         let first = self.session.load(Relaxed);
         for session in first..first + SESSIONS_MS.len() {
             let session_ms = SESSIONS_MS[session % SESSIONS_MS.len()];
@@ -149,16 +174,19 @@ impl UpstreamGroup {
                 group_id: group.into(),
                 session_timeout_ms: session_ms,
                 rebalance_timeout_ms: session_ms,
+                member_id: member_id.into(),
                 group_instance_id: Some(self.lock_name.clone()),
                 protocol_type: CONSUMER_PROTOCOL_TYPE.into(),
-                // Not valid metadata, so that the upstream never converts the group.
-                protocols: vec![Protocol { name: self.lock_name.clone(), metadata: vec![0xff; 2] }],
+                protocols: vec![Protocol {
+                    name: self.lock_name.clone(),
+                    metadata: subscription.encode(session_ms),
+                }],
                 ..Default::default()
             };
             let joined = self.connections.long_request(coordinator, JOIN_TIMEOUT, &join, 7).await?;
             if joined.error_code != INVALID_SESSION_TIMEOUT {
                 self.session.store(session, Relaxed);
-                return Ok(joined);
+                return check(joined.error_code, group).map(|()| joined);
             }
         }
         let reason = "the upstream allows none of the session timeouts of Baton: check its settings \
@@ -253,20 +281,33 @@ impl UpstreamGroup {
         }
     }
 
-    /// Renews the lock. Returns Kafka's error code.
+    /// Renews the lock, and subscribes it to topics that have got offsets. `None`: the upstream has
+    /// refused the lock. Unlike [`take`](Self::take), this never displaces a later lock.
     pub async fn renew(
         &self,
         coordinator: &str,
         group: &str,
-        lock: &Lock,
-    ) -> Result<i16, RequestFailure> {
+        lock: Lock,
+    ) -> Result<Option<Lock>, LockError> {
+        let subscription = self.extend(coordinator, group, &lock.subscription).await?;
+        if subscription != lock.subscription {
+            let rejoined = async {
+                let joined = self.join(coordinator, group, &lock.member_id, &subscription).await?;
+                self.sync(coordinator, group, joined, lock.term, subscription).await
+            };
+            return match rejoined.await {
+                Err(LockError::Refused(_)) => Ok(None),
+                rejoined => rejoined.map(Some),
+            };
+        }
         let heartbeat = HeartbeatRequest {
             group_id: group.into(),
             generation_id: lock.generation,
             member_id: lock.member_id.clone(),
             group_instance_id: Some(self.lock_name.clone()),
         };
-        Ok(self.connections.request(coordinator, &heartbeat, 3).await?.error_code)
+        let code = self.connections.request(coordinator, &heartbeat, 3).await?.error_code;
+        Ok((code == NONE).then_some(lock))
     }
 
     /// Gives the lock up. Consumers may then join at the upstream.

@@ -10,8 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The group of all requests.
 #[derive(Default)]
 pub struct FakeGroup {
-    /// The member id that has the lock. Each join replaces it.
+    /// The member id that has the lock. A join without a member id replaces it.
     pub lock_owner: Option<String>,
+    /// The lock's metadata at the last rebalance. Replacing a lock causes no rebalance.
+    pub subscription: Vec<u8>,
+    /// Baton's account has ACLs only for some topics.
+    pub hides_topics: bool,
     pub joins: u32,
     /// The members that are not the lock.
     pub consumers: BTreeSet<String>,
@@ -46,6 +50,10 @@ impl FakeGroup {
         if self.session_max_ms.is_some_and(|max| request.session_timeout_ms > max) {
             return JoinGroupResponse { error_code: INVALID_SESSION_TIMEOUT, ..Default::default() };
         }
+        if self.lock_owner.as_ref() == Some(&request.member_id) {
+            self.subscription.clone_from(&request.protocols[0].metadata);
+            return joined(request.member_id.clone(), None);
+        }
         if !request.member_id.is_empty() && !self.consumers.contains(&request.member_id) {
             return JoinGroupResponse { error_code: UNKNOWN_MEMBER_ID, ..Default::default() };
         }
@@ -56,20 +64,18 @@ impl FakeGroup {
             };
         }
         self.joins += 1;
-        let mut member_id = request.member_id.clone();
+        let (mut member_id, mut replaced) = (request.member_id.clone(), None);
         if is_lock {
             member_id = format!("lock-{}", self.joins);
-            self.lock_owner = Some(member_id.clone());
+            replaced = self.lock_owner.replace(member_id.clone());
+            if replaced.is_none() {
+                self.subscription.clone_from(&request.protocols[0].metadata);
+            }
         } else if member_id.is_empty() {
             member_id = format!("consumer-{}", self.joins);
             self.consumers.insert(member_id.clone());
         }
-        JoinGroupResponse {
-            generation_id: 1,
-            leader: member_id.clone(),
-            member_id,
-            ..Default::default()
-        }
+        joined(member_id, replaced)
     }
 
     pub fn commit(&mut self, request: &OffsetCommitRequest) -> OffsetCommitResponse {
@@ -110,7 +116,7 @@ impl FakeGroup {
         response
     }
 
-    /// Kafka cannot read the subscription of a lock, and then takes all topics to be in use.
+    /// A lock subscribes to every topic that has offsets.
     pub(super) fn delete_offsets(&mut self, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
         if request.group_id == SECRET_GROUP {
             return OffsetDeleteResponse {
@@ -175,7 +181,17 @@ impl FakeGroup {
         DescribeConfigsResponse { results: vec![group], ..Default::default() }
     }
 
-    pub(super) fn fetch(&self) -> OffsetFetchResponse {
+    pub(super) fn fetch(&self, request: OffsetFetchRequest) -> OffsetFetchResponse {
+        if self.hides_topics
+            && let Some(name) =
+                request.topics.into_iter().flatten().map(|t| t.name).find(|name| name != TOPIC)
+        {
+            let error_code = TOPIC_AUTHORIZATION_FAILED;
+            let partitions =
+                vec![OffsetFetchResponsePartition { error_code, ..Default::default() }];
+            let topics = vec![OffsetFetchResponseTopic { name, partitions }];
+            return OffsetFetchResponse { topics, ..Default::default() };
+        }
         let partition =
             |(partition_index, committed_offset): (&i32, &i64)| OffsetFetchResponsePartition {
                 partition_index: *partition_index,
@@ -186,4 +202,10 @@ impl FakeGroup {
         let topic = OffsetFetchResponseTopic { name: TOPIC.into(), partitions };
         OffsetFetchResponse { topics: vec![topic], ..Default::default() }
     }
+}
+
+/// Kafka names a static member that was `replaced` as the leader.
+fn joined(member_id: String, replaced: Option<String>) -> JoinGroupResponse {
+    let leader = replaced.unwrap_or_else(|| member_id.clone());
+    JoinGroupResponse { generation_id: 1, leader, member_id, ..Default::default() }
 }

@@ -4,6 +4,7 @@
 use super::consumers::Consumers;
 use baton_kafka::{
     codec::{Message, RequestHeader, api, messages::*, write_response_header},
+    error_codes::*,
     frames::{ConnectionError, FRAME_MAX, FrameReader, with_length},
 };
 use madsim::{
@@ -26,10 +27,6 @@ use tokio::{
 pub const ADDRESS: (&str, u16) = ("10.0.3.1", 9092);
 /// How long the upstream keeps a member without a heartbeat.
 const SESSION: Duration = Duration::from_secs(45);
-const ILLEGAL_GENERATION: i16 = 22;
-const INCONSISTENT_GROUP_PROTOCOL: i16 = 23;
-const UNKNOWN_MEMBER_ID: i16 = 25;
-const FENCED_INSTANCE_ID: i16 = 82;
 
 /// A stored offset and the member that has committed it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,8 +75,13 @@ pub struct UpstreamGroup {
 }
 
 impl UpstreamGroup {
-    /// Takes the lock.
-    fn join(&mut self) -> JoinGroupResponse {
+    /// Takes the lock. With a member id, the lock only changes its subscription.
+    fn join(&mut self, member_id: String) -> JoinGroupResponse {
+        if !member_id.is_empty() {
+            let (error_code, leader) = (self.check(&member_id, 1), member_id.clone());
+            let joined = JoinGroupResponse { generation_id: 1, ..Default::default() };
+            return JoinGroupResponse { error_code, leader, member_id, ..joined };
+        }
         if self.consumers.has_members() {
             let error_code = INCONSISTENT_GROUP_PROTOCOL;
             return JoinGroupResponse { error_code, ..Default::default() };
@@ -284,8 +286,9 @@ impl Upstream {
                     .encode(version, &mut out)
             }
             api::JOIN_GROUP => {
-                *instance = JoinGroupRequest::decode(body, version)?.group_instance_id;
-                group.join().encode(version, &mut out)
+                let r = JoinGroupRequest::decode(body, version)?;
+                *instance = r.group_instance_id;
+                group.join(r.member_id).encode(version, &mut out)
             }
             api::SYNC_GROUP => {
                 let r = SyncGroupRequest::decode(body, version)?;

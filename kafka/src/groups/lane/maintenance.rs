@@ -1,11 +1,7 @@
-//! Renews the lock of a group, and gives it up.
+//! The periodic check of a group's lock, and its release.
 
 use super::{Attempt, Coordinator, Lane, LaneError, LaneState, LockError, UNLOCK_AFTER};
-use crate::{
-    codec::Request,
-    error_codes::{NON_EMPTY_GROUP, NONE},
-    upstream::account,
-};
+use crate::{codec::Request, error_codes::NON_EMPTY_GROUP, upstream::account};
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, Instant},
@@ -91,10 +87,8 @@ impl Lane {
         let result = match &state.lock {
             None if has_members => self.ensure_locked(&mut state).await,
             Some(_) if state.used.elapsed() > UNLOCK_AFTER => self.unlock(&mut state).await,
-            Some(_) if state.renewed.elapsed() >= self.upstream.renew_interval() => {
-                self.renew(&mut state).await
-            }
-            _ => Ok(()),
+            Some(_) => self.keep_locked(&mut state).await,
+            None => Ok(()),
         };
         if let Err(error) = result {
             tracing::debug!(group = self.group.as_str(), %error, "lock not maintained, retrying");
@@ -104,18 +98,5 @@ impl Lane {
         {
             tracing::debug!(group = self.group.as_str(), %error, "settings not read, retrying");
         }
-    }
-
-    async fn renew(&self, state: &mut LaneState) -> Result<(), LaneError> {
-        let Some(lock) = state.lock.take() else { return Ok(()) };
-        let group = self.group.as_str();
-        let coordinator = self.coordinator(state).await?;
-        let renewed = self.upstream.renew(&coordinator, group, &lock).await;
-        if renewed.map_err(LockError::from)? == NONE {
-            (state.lock, state.renewed) = (Some(lock), Instant::now());
-            return Ok(());
-        }
-        state.coordinator = None;
-        self.ensure_locked(state).await
     }
 }
