@@ -8,6 +8,7 @@ mod connections;
 mod follow;
 mod missing_topics;
 mod offsets;
+mod pace;
 mod stored;
 mod topics;
 pub mod warnings;

@@ -2,7 +2,7 @@
 
 use super::{
     Access, broker_address, brokers::HIGH_FIRST_NODE_ID, client::Client, follow::follow,
-    missing_topics, stored::StoredBrokers, warnings,
+    missing_topics, pace::Pace, stored::StoredBrokers, warnings,
 };
 use crate::{
     codec::{
@@ -32,8 +32,6 @@ use tokio::{
 
 /// Interval between two checks of the nodes of Baton, and minimum time between two requests.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// In a large cluster a request takes long. Baton waits this many times as long for the next one.
-const REST: u32 = 50;
 /// After this time another broker is asked.
 const ASK_SAME_BROKER: Duration = Duration::from_secs(3);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -85,6 +83,7 @@ pub struct Watcher {
     turn: usize,
     /// When to ask again.
     pub next: Instant,
+    pace: Pace,
     /// The id of the upstream, once a broker has answered.
     cluster_id: Option<String>,
     /// No broker has answered the last request.
@@ -146,6 +145,7 @@ impl Watcher {
             asked: None,
             turn: 0,
             next: Instant::now(),
+            pace: Pace::default(),
             cluster_id: None,
             has_failed: false,
             stored,
@@ -258,7 +258,8 @@ impl Watcher {
         // Without the time to connect and to authenticate, which the size of the cluster does not change.
         let began = Instant::now();
         let answer = asked.client.request(&all, version).await?;
-        self.next = Instant::now() + INTERVAL.max(began.elapsed() * REST);
+        let partitions = answer.topics.iter().map(|t| t.partitions.len()).sum();
+        self.next = Instant::now() + INTERVAL.max(self.pace.pause(began.elapsed(), partitions));
         self.check(address, &answer)?;
         self.cluster_id = answer.cluster_id.clone();
         let brokers = answer.brokers.iter().map(broker_address).collect();
