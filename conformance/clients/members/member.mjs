@@ -84,8 +84,9 @@ const clients = {
       bootstrapBrokers: brokers,
       groupProtocol: protocol,
       maxWaitTime,
-      // By default the client gives up after some seconds.
-      retries: 60,
+      // By default the client gives up after some seconds. Kafka may be away for 30 s and then
+      // take 90 s to start.
+      retries: 150,
       ...(instance ? { groupInstanceId: instance } : {}),
       ...(protocol === 'classic' ? { sessionTimeout, heartbeatInterval } : {})
     })
