@@ -3,15 +3,10 @@
 use super::Brokers;
 use crate::{
     codec::messages::{FindCoordinatorRequest, OffsetFetchRequest, OffsetFetchRequestGroup},
-    upstream::{account::GROUP_AUTHORIZATION_FAILED, first_success},
+    error_codes::*,
+    upstream::first_success,
 };
-use baton_coordinator::{
-    command::kafka_errors::{
-        COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, GROUP_ID_NOT_FOUND,
-        NOT_COORDINATOR,
-    },
-    types::ids::TopicName,
-};
+use baton_coordinator::types::ids::TopicName;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 
@@ -117,7 +112,7 @@ fn commits<'a>(
     code: i16,
     partitions: impl Iterator<Item = (&'a str, i32, i64)>,
 ) -> Result<Commits, String> {
-    if code != GROUP_ID_NOT_FOUND.code {
+    if code != GROUP_ID_NOT_FOUND {
         check(code)?;
     }
     let mut by_name: BTreeMap<&str, BTreeMap<i32, i64>> = BTreeMap::new();
@@ -128,13 +123,12 @@ fn commits<'a>(
 }
 
 fn check(code: i16) -> Result<(), String> {
-    let moving = [COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR];
     match code {
-        0 => Ok(()),
+        NONE => Ok(()),
         GROUP_AUTHORIZATION_FAILED => Err("Baton's account (--upstream-user) lacks the ACL \
                                            DESCRIBE on this group: grant it at the upstream"
             .into()),
-        _ if moving.iter().any(|error| error.code == code) => {
+        _ if RETRIABLE.contains(&code) => {
             Err("the group's coordinator at the upstream is not available".into())
         }
         _ => Err(format!("the upstream answers with error code {code}")),

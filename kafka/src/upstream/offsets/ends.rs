@@ -6,9 +6,10 @@ use crate::{
         ListOffsetsRequest, ListOffsetsRequestListOffsetsPartition as Partition,
         ListOffsetsRequestListOffsetsTopic as Topic, ListOffsetsResponse,
     },
-    upstream::{Upstream, account::TOPIC_AUTHORIZATION_FAILED},
+    error_codes::*,
+    upstream::Upstream,
 };
-use baton_coordinator::{command::kafka_errors::UNKNOWN_TOPIC_OR_PARTITION, types::ids::TopicName};
+use baton_coordinator::types::ids::TopicName;
 use baton_node::{PartitionOffsets, TopicOffsets, UnknownOffset};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,8 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const LATEST: i64 = -1;
 /// The replica id of a client.
 const CONSUMER: i32 = -1;
-/// LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER and OFFSET_NOT_AVAILABLE.
-const LEADER_CHANGES: [i16; 3] = [5, 6, 78];
+const LEADER_CHANGES: [i16; 3] =
+    [LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, OFFSET_NOT_AVAILABLE];
 
 /// Returns every topic of `topics`, without committed offsets.
 pub async fn read(
@@ -103,9 +104,9 @@ fn apply(ends: &mut BTreeMap<TopicName, TopicOffsets>, response: ListOffsetsResp
 
 fn end_offset(code: i16, offset: i64) -> Result<i64, UnknownOffset> {
     match code {
-        0 if offset >= 0 => Ok(offset),
+        NONE if offset >= 0 => Ok(offset),
         TOPIC_AUTHORIZATION_FAILED => Err(UnknownOffset::NotAuthorized),
-        _ if code == UNKNOWN_TOPIC_OR_PARTITION.code => Err(UnknownOffset::UnknownTopic),
+        UNKNOWN_TOPIC_OR_PARTITION => Err(UnknownOffset::UnknownTopic),
         _ if LEADER_CHANGES.contains(&code) => Err(UnknownOffset::NoLeader),
         _ => Err(UnknownOffset::Unreachable),
     }
