@@ -4,11 +4,14 @@
 mod cluster;
 mod groups;
 
-use crate::{backend::Backend, ops::Document};
+use crate::{backend::Backend, extract::InQuery, ops::Document};
 use axum::{
+    extract::Request,
     http::Method,
+    middleware,
     routing::{MethodFilter, MethodRouter},
 };
+use baton_api_types::MetaQuery;
 use baton_node::Node;
 use baton_security::Role;
 use prometheus_client::registry::Registry;
@@ -89,8 +92,19 @@ impl<B: Backend> Operation<B> {
     pub fn route(&self, shared: &Shared) -> MethodRouter<B> {
         let method = Method::from_bytes(self.method.to_uppercase().as_bytes()).ok();
         let filter = method.and_then(|method| MethodFilter::try_from(method).ok());
-        (self.handler)(filter.expect("the table has methods of HTTP only"), shared)
+        let route = (self.handler)(filter.expect("the table has methods of HTTP only"), shared);
+        // The handlers of operations with parameters refuse unknown ones themselves.
+        if self.method == "get" || !self.query.is_empty() {
+            return route;
+        }
+        route.route_layer(middleware::map_request(refuse_parameters))
     }
+}
+
+/// Refuses a change with a parameter such as `dry_run`, which its sender expects to have an effect.
+/// `min_meta_revision` is harmless, and some clients add it to every request.
+async fn refuse_parameters(_: InQuery<MetaQuery>, request: Request) -> Request {
+    request
 }
 
 /// The heartbeat of a member, the most frequent operation.

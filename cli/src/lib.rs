@@ -102,6 +102,14 @@ pub enum Command {
 
 /// Runs a command. It prints its result to standard output.
 pub fn run(command: Command) -> Result<Exit, Failure> {
+    let exit = dispatch(command)?;
+    match output::write_error() {
+        Some(error) => Err(Failure::new(format!("cannot write the output: {error}"))),
+        None => Ok(exit),
+    }
+}
+
+fn dispatch(command: Command) -> Result<Exit, Failure> {
     match command {
         Command::Health { connection, local } => health::run(&connection, local),
         Command::Cluster(c) => cluster::show(&Api::new(c)?),

@@ -123,6 +123,12 @@ fn reset(
     };
     let chosen: Vec<i32> =
         if partitions.is_empty() { (0..known.partitions).collect() } else { partitions.to_vec() };
+    // The server would commit the other offsets.
+    if let Some(p) = chosen.iter().find(|p| !(0..known.partitions).contains(*p)) {
+        let last = known.partitions - 1;
+        let why = format!("{topic} has no partition {p}, only 0 to {last}: nothing was changed");
+        return Err(Failure::new(why));
+    }
     let rows: Vec<Vec<String>> = chosen
         .iter()
         .map(|p| {

@@ -5,10 +5,21 @@ use crate::{
     text::{printable, printable_json, printable_lines},
 };
 use baton_api_types::{TopicPartitions, streams::subtopology_of};
-use std::io::Write;
+use std::{
+    io::{ErrorKind, Write},
+    sync::OnceLock,
+};
 
-/// Prints to standard output and ignores errors: `baton group list | head` must not panic when
-/// `head` closes the pipe.
+/// The first error in writing to standard output, unless its reader has closed the pipe.
+static WRITE_ERROR: OnceLock<String> = OnceLock::new();
+
+/// Why the output is incomplete, for example because the disk is full.
+pub fn write_error() -> Option<&'static str> {
+    WRITE_ERROR.get().map(String::as_str)
+}
+
+/// Prints to standard output. `baton group list | head` must not panic when `head` closes the pipe,
+/// so errors are only noted for [`write_error`].
 ///
 /// Nothing in the text controls the terminal. Its line ends stay, so a part that users choose
 /// must pass through [`printable`] first.
@@ -29,8 +40,11 @@ pub fn print_error(text: &str) {
 /// Prints a text as it is. Fails if nobody reads it any more: a command without an end stops then.
 pub fn print_raw(text: &str) -> std::io::Result<()> {
     let mut out = std::io::stdout().lock();
-    writeln!(out, "{text}")?;
-    out.flush()
+    writeln!(out, "{text}").and_then(|()| out.flush()).inspect_err(|error| {
+        if error.kind() != ErrorKind::BrokenPipe {
+            WRITE_ERROR.get_or_init(|| error.to_string());
+        }
+    })
 }
 
 /// Prints a value in one line, and fails as [`print_raw`] does.

@@ -48,14 +48,18 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
             done(api, &parse::<Value>(&reply)?, &format!("{topic} has {partitions} partitions"))
         }
         Command::Delete { topic, yes } => {
+            let path = format!("/v1/topics/{}", escape(&topic));
+            api.get::<TopicView>(&path)?;
             let users = users(api, &topic);
+            let mut warning =
+                format!("this deletes the committed offsets of {topic} in all groups");
             if !users.is_empty() {
-                let warning = format!("members of {} use {topic}, and lose it", names(&users));
-                if !warn(&warning, &format!("Delete {topic}?"), yes)? {
-                    return declined(api);
-                }
+                warning += &format!("; members of {} use {topic}, and lose it", names(&users));
             }
-            api.send(Method::DELETE, &format!("/v1/topics/{}", escape(&topic)))?;
+            if !warn(&warning, &format!("Delete {topic}?"), yes)? {
+                return declined(api);
+            }
+            api.send(Method::DELETE, &path)?;
             done(api, &json!({"topic": topic, "deleted": true}), &format!("deleted {topic}"))
         }
     }

@@ -85,7 +85,7 @@ async fn layouts_and_meta_revisions_are_translated() {
 
 #[tokio::test]
 async fn a_classic_group_is_described_with_generation_and_protocol() {
-    use baton_coordinator::{command::classic::*, consumer_protocol::*, types::classic::*};
+    use baton_coordinator::{consumer_protocol::*, types::classic::*};
     let subscription = ConsumerProtocolSubscription {
         topics: vec!["t".into(), "u".into()],
         ..ConsumerProtocolSubscription::default()
@@ -281,6 +281,24 @@ async fn every_route_is_served_and_described() {
     for part in text.split("#/components/").skip(1) {
         let path = format!("/components/{}", part.split('"').next().unwrap());
         assert!(doc.pointer(&path).is_some(), "{path}");
+    }
+}
+
+#[tokio::test]
+async fn no_change_ignores_an_unknown_parameter() {
+    let at = start(&Fake::default()).await;
+    for (path, operations) in openapi_document()["paths"].as_object().unwrap() {
+        for method in operations.as_object().unwrap().keys() {
+            if ["put", "post", "patch", "delete"].contains(&method.as_str()) {
+                let path = format!("{}?dry_run=true", path.replace("{id}", "1"));
+                let a = call(at, &method.to_uppercase(), &path.replace(['{', '}'], ""), "{}").await;
+                assert!(
+                    a.status == 400 && a.body.contains("dry_run"),
+                    "{method} {path}: {}",
+                    a.body
+                );
+            }
+        }
     }
 }
 

@@ -105,6 +105,8 @@ const COMMANDS: &[(&str, i32)] = &[
     ("member drain g MEMBER --cancel", 0),
     ("member remove g MEMBER", 0),
     ("offsets reset idle --topic t --to 1", 1),
+    ("offsets reset idle --topic t --to 1 --partitions 0,9 --yes", 1),
+    ("offsets list idle", 4),
     ("offsets reset idle --topic t --to 1 --yes", 0),
     ("offsets list idle", 0),
     ("group why idle", 0),
@@ -166,6 +168,10 @@ fn every_subcommand_prints_json_and_has_the_documented_exit_codes() {
     drop(s.start("group watch g"));
     NOT_FOUND.iter().for_each(|line| s.run(line, 4));
     COMMANDS.iter().for_each(|(line, code)| s.run(line, *code));
+
+    let full_disk = fs::File::create("/dev/full").unwrap();
+    let status = s.command("topic list").stdout(full_disk).status().unwrap();
+    assert_eq!(status.code(), Some(1), "the output is lost");
 
     let _others = [s.add_node("node add", 2), s.add_node("node replace 2", 3)];
     s.run("node drain 3", 0);
