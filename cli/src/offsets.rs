@@ -70,6 +70,13 @@ fn delete(api: &Api, group: &str, topic: &str, yes: bool) -> Result<Exit, Failur
         }
     }
     let deleted: DeleteOffsetsResponse = parse(&api.call(Method::DELETE, &path, None::<&()>)?)?;
+    let lag = || lag::read::<GroupLagView>(api, &group_list::path(group, "/lag"));
+    if deleted.count == 0 && lag()?.is_some_and(|view| view.total.is_some()) {
+        return Err(Failure::new(format!(
+            "nothing was deleted: Kafka stores the offsets of {group}. Use kafka-consumer-groups \
+             --delete-offsets"
+        )));
+    }
     done(api, &deleted, &format!("deleted {} of {topic}", count(deleted.count as usize, "offset")))
 }
 

@@ -51,6 +51,8 @@ async fn query_parameters_are_the_fields_of_the_query_types() {
         let mut fields: BTreeSet<_> = listed.map(String::from).collect();
         // Topics share their query with groups. The handler rejects these fields.
         fields.retain(|field| path != "/v1/topics" || !["state", "type"].contains(&&**field));
+        // Changes without parameters tolerate this one.
+        fields.retain(|field| field != "min_meta_revision" || !names.is_empty());
         found.insert(format!("{method} {path}"), fields);
         described.insert(format!("{method} {path}"), names);
     }
