@@ -16,4 +16,5 @@ pub mod state;
 pub mod statements;
 pub mod streams;
 pub mod target_inputs;
+mod token_map;
 pub mod topics;

@@ -14,6 +14,7 @@ use super::{
     shared_map::SharedMap,
     statements::Statements,
     streams::{StreamsGroup, StreamsMember, StreamsMetadata},
+    token_map,
     topics::TopicMetadata,
 };
 pub use super::{
@@ -82,7 +83,9 @@ pub struct Group {
     pub target_topics: BTreeMap<TopicName, TopicMetadata>,
     /// The owner map: every partition that is assigned, pending revocation or held. A partition is
     /// granted only if it has no entry here (I1 one-owner).
+    #[serde(with = "token_map")]
     pub owners: SharedMap<Partition, Owner>,
+    #[serde(with = "token_map")]
     pub holds: SharedMap<Partition, Hold>,
     pub offsets: SharedMap<Partition, CommittedOffset>,
     /// The metadata of the subscribed topics, as last recorded.
@@ -118,7 +121,7 @@ pub struct Group {
 }
 
 /// The owner of a partition.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Owner {
     pub member: MemberId,
     pub incarnation: Incarnation,
@@ -127,7 +130,7 @@ pub struct Owner {
 }
 
 /// A partition of a removed member that may still be using it (`safety.md` 12).
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Hold {
     pub member: MemberId,
     pub incarnation: Incarnation,
@@ -186,7 +189,9 @@ pub struct Member {
     pub epoch: Epoch,
     pub previous_epoch: Epoch,
     pub state: MemberState,
+    #[serde(with = "token_map")]
     pub assigned: PartitionMap<Grant>,
+    #[serde(with = "token_map")]
     pub pending: PartitionMap<Pending>,
     pub assignment_revision: AssignmentRevision,
     /// The revision of the last accepted join. A join with an older revision is a retry.
@@ -210,7 +215,7 @@ pub struct ClientInfo {
     pub host: String,
 }
 /// A granted partition.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Grant {
     pub token: FencingToken,
     pub granted_at: AssignmentRevision,
@@ -222,7 +227,7 @@ pub struct Grant {
     pub epoch: Epoch,
 }
 /// A partition whose revocation the member must confirm.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Pending {
     pub grant: Grant,
     /// Only a heartbeat with this assignment revision or a later one confirms the revocation.
@@ -465,7 +470,7 @@ pub enum GroupState {
     Dead,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum OwnerState {
     Assigned,
     PendingRevocation,
