@@ -34,6 +34,8 @@ pub struct Context<'a> {
     pub regexes_at: Option<Millis>,
     /// A job is resolving the regular expressions.
     pub resolving: bool,
+    /// A job is computing the target.
+    pub assigning: bool,
     /// The maximum number of partitions that one step of a member grants, revokes or releases.
     pub step_max: usize,
     /// The command has taken its first steps in earlier entries.

@@ -42,6 +42,16 @@ pub fn confirmed_revocations(m: &Member, heartbeat: &Heartbeat) -> Vec<Partition
         .collect()
 }
 
+/// Whether the heartbeat is decided in the same way without `owned`, which can be long.
+///
+/// `g` may be an outdated replica: a later revocation has a later assignment revision, which the
+/// heartbeat cannot confirm.
+pub fn owned_is_needless(g: &Group, h: &Heartbeat) -> bool {
+    let is_settled =
+        |m: &Member| m.assignment_revision == h.assignment_revision && m.pending.is_empty();
+    h.epoch > 0 && h.give_up.is_empty() && g.members.get(&h.member).is_some_and(|m| is_settled(m))
+}
+
 /// Records the next step of an HTTP member, if there is one. `released` are the revocations that it
 /// has just confirmed, in order.
 pub fn reconcile(draft: &mut Draft, id: &MemberId, released: Vec<Partition>) {

@@ -15,7 +15,8 @@ use crate::{
     status::{ClusterProblem, ClusterStatus, GroupInfo},
 };
 use baton_coordinator::{
-    command::{HistoryRecord, Request, Response},
+    command::{Command, HistoryRecord, Request, Response},
+    reconcile::owned_is_needless,
     shard::{Shard, shard_of},
     types::ids::{GroupId, MemberId, Millis, Term},
     types::state::{Group, ShardState},
@@ -30,6 +31,9 @@ use std::{
     time::Duration,
 };
 
+/// Fewer partitions in a heartbeat cost less than the lock of the shard.
+const MANY_OWNED: usize = 8;
+
 /// A running node. Cheap to clone.
 #[derive(Clone)]
 pub struct Node(pub(crate) Arc<Inner>);
@@ -40,11 +44,12 @@ impl Node {
     /// `deadline` is how long the caller waits, including the wait of a long poll.
     pub fn request(
         &self,
-        request: Request,
+        mut request: Request,
         deadline: Duration,
     ) -> BoxFuture<'_, Result<Response, RequestError>> {
         Box::pin(async move {
             let shard = shard_of(&request.group, self.0.config.shards);
+            self.omit_needless_owned(&mut request);
             if let Some(decided) = self.0.try_fast_path(shard, &request)
                 && let Outcome::Done(Ok(response)) =
                     self.0.respond_under_lease(shard, decided).await
@@ -54,6 +59,17 @@ impl Node {
             // Boxed to keep the future of the fast path small.
             Box::pin(self.0.route_to_leader(shard, request, deadline, None)).await
         })
+    }
+
+    /// Libraries before 0.3 name all their partitions in every heartbeat. Without them, the request
+    /// is cheap to copy, to forward and to keep as a long poll.
+    fn omit_needless_owned(&self, request: &mut Request) {
+        if let Command::Heartbeat(h) = &mut request.command
+            && h.owned.as_ref().is_some_and(|owned| owned.len() >= MANY_OWNED)
+            && self.read_group(&request.group, |g| owned_is_needless(g, h)) == Some(true)
+        {
+            h.owned = None;
+        }
     }
 
     /// The connection of a Kafka member to this node has ended. `silent_for`: the time since the

@@ -40,7 +40,8 @@ pub struct HeartbeatRequest {
     /// uniform, range, rack-aware or weighted. The group uses the one that most members name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assignor: Option<String>,
-    /// The partitions that the member uses now. If absent, the heartbeat confirms no revocation.
+    /// The partitions that the member uses now. If absent, the heartbeat confirms no revocation:
+    /// omit it while the last response has nothing in `pending_revocation` and `taken`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(with = "Option<Vec<TopicPartitions>>"))]
     pub owned: Option<Vec<Owned>>,
@@ -49,7 +50,8 @@ pub struct HeartbeatRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assignment_revision: Option<u64>,
     /// Long poll: the server delays the response until something changes for this member, at most
-    /// this long. 0 turns it off. The server limits it to 10,000 and to a third of `lease_ms`.
+    /// this long. 0 turns it off. The server limits it to 10,000 and to a third of `lease_ms`, and
+    /// may respond up to a twelfth earlier.
     #[serde(default, deserialize_with = "null_as_default")]
     pub wait_ms: u64,
     /// How long the client waits for the response in addition to wait_ms; 5,000 if not set, at most

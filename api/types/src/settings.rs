@@ -18,7 +18,8 @@ pub struct GroupConfig {
     /// Shorter heartbeat interval for members with a pending change; 0 turns it off.
     #[serde(rename = "consumer.heartbeat.interval.pending.ms")]
     pub pending_interval_ms: u64,
-    /// Minimum time between two target assignments.
+    /// Minimum time between two target assignments. Unless it is 0, a large group waits at least
+    /// 1 ms for every 20 members.
     #[serde(rename = "consumer.assignment.interval.ms")]
     pub assignment_interval_ms: u64,
     /// How long an offset is kept after its commit if no member subscribes to its topic, and an

@@ -106,9 +106,13 @@ fn compute_target(draft: &mut Draft) {
 
 fn compute_partition_target(draft: &mut Draft) {
     let limits = draft.context.limits;
+    let is_large = draft.group().is_some_and(|g| g.size() >= limits.offload_from);
+    // Otherwise every heartbeat would search the group until the job has ended.
+    if is_large && draft.context.assigning {
+        return;
+    }
     forget_given_up(draft, draft.context.time_ms);
-    let Some(g) = draft.group() else { return };
-    if g.size() >= limits.offload_from {
+    if is_large {
         draft.needs_target_job = true;
         return;
     }

@@ -200,6 +200,7 @@ fn decide_on_draft(
         now_ms,
         regexes_at: known.regexes_at,
         resolving: is_running(JobKind::Resolve),
+        assigning: is_running(JobKind::Assign),
         step_max: step_max(&a.command.source, view.limits),
         continues: a.continues,
         timing: &l.timing(id, now_ms),
@@ -223,7 +224,7 @@ fn decide_on_draft(
     if has_records && l.in_flight.is_some() {
         return Outcome::MustWait;
     }
-    let jobs = requested_jobs(&mut draft, image, is_running(JobKind::Assign));
+    let jobs = requested_jobs(&mut draft, image);
     let (assignor_failed, unfinished) = (draft.assignor_failed, draft.unfinished);
     let mut behind = known.behind.clone();
     if has_records && draft.group().is_some_and(|g| all_reached_target(&mut behind, g)) {
@@ -276,9 +277,8 @@ fn decide_source(
 
 /// The jobs that the decision asks for. If the batch is lost, the result of a job finds another
 /// epoch and is dropped.
-fn requested_jobs(draft: &mut Draft, image: &Arc<Metadata>, is_assigning: bool) -> Vec<Task> {
-    let group =
-        (draft.needs_target_job && !is_assigning).then(|| decide::group_to_assign(draft)).flatten();
+fn requested_jobs(draft: &mut Draft, image: &Arc<Metadata>) -> Vec<Task> {
+    let group = draft.needs_target_job.then(|| decide::group_to_assign(draft)).flatten();
     let assign = group.map(|g| Task::Assign {
         assignor: g.assignor(draft.context.limits.default_assignor()).into(),
         epoch: g.epoch,
@@ -355,7 +355,7 @@ fn add_to_entry(
     if unfinished {
         builder.unfinished.push_back(Arc::clone(w));
     } else if let Some(response) = response.filter(|_| w.ticket.is_some()) {
-        builder.replies.extend(pending_response(w, group.as_deref(), Ok(response)));
+        builder.replies.extend(pending_response(w, group.as_deref(), view.limits, Ok(response)));
     }
     builder.drafts.insert(w.group.clone(), group);
 }
@@ -374,7 +374,7 @@ fn respond_without_records(
     apply_effects(view, builder, w, group.as_deref(), effects);
     if let Some(response) = response.filter(|_| w.ticket.is_some()) {
         a.renew_session(view, group.as_deref(), Some(&response));
-        if let Some(pending) = pending_response(w, group.as_deref(), Ok(response)) {
+        if let Some(pending) = pending_response(w, group.as_deref(), view.limits, Ok(response)) {
             if builder.batches.contains_key(&w.group) {
                 builder.remember(w, a.saved);
                 builder.replies.push(pending);
@@ -403,7 +403,7 @@ fn refuse_after_batch(
     if !builder.batches.contains_key(&w.group) {
         return reply(view.out, w.ticket, Err(error));
     }
-    if let Some(pending) = pending_response(w, None, Err(error)) {
+    if let Some(pending) = pending_response(w, None, view.limits, Err(error)) {
         builder.remember(w, a.saved);
         builder.replies.push(pending);
     }

@@ -19,7 +19,7 @@ pub(super) fn apply_effects(
     for effect in effects {
         match effect {
             Effect::Reply(ticket, result) => {
-                let until = long_poll_until(w, g, &result);
+                let until = long_poll_until(w, g, view.limits, &result);
                 let long_poll = until.map(|until| (Arc::new(w.clone()), until));
                 let pending = PendingResponse { ticket, group: id.clone(), long_poll, result };
                 if builder.batches.contains_key(id) {

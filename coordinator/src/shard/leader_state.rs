@@ -267,6 +267,7 @@ pub(super) fn plain_context<'a>(
         now_ms: now.mono_ms,
         regexes_at: None,
         resolving: false,
+        assigning: false,
         step_max: limits.step_partitions,
         continues: false,
         timing: &NoTimers,

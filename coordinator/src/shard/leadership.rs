@@ -167,8 +167,11 @@ impl Shard {
         }
         let g = l.group_mut(&group);
         g.jobs.remove(&kind);
-        if kind == JobKind::Resolve {
-            g.regexes_at = Some(now.mono_ms);
+        match kind {
+            JobKind::Resolve => g.regexes_at = Some(now.mono_ms),
+            // The heartbeats that are queued before the result must not start the next job.
+            JobKind::Assign => g.assigned_at = Some(now.mono_ms),
+            JobKind::Respond => {}
         }
         match result {
             Ok(output) => l.enqueue_internal(&group, CommandSource::JobOutput(output), now),

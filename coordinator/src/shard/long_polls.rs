@@ -20,13 +20,20 @@ pub(super) struct LongPoll {
     command: Arc<QueuedCommand>,
     pub(super) until: Millis,
     response: Response,
-    /// The group has changed since the response was decided, but the target of this epoch leaves the
-    /// member as it is. The heartbeat is decided again when the wait ends.
+    /// The group has changed since the response was decided, but with the target of this epoch the
+    /// member has nothing to do yet. The heartbeat is decided again when the wait ends.
     passed_over: Option<Epoch>,
+    /// Only another target can change that, or a batch that names the member.
+    has_its_target: bool,
 }
 
 /// To decide a heartbeat and respond costs as much as this many partitions in a step.
 const PARTITIONS_PER_HEARTBEAT: usize = 20;
+
+/// Whether a response to every member would take longer than a step may.
+fn is_large(g: &Group, limits: &Limits) -> bool {
+    g.members.len() * PARTITIONS_PER_HEARTBEAT > limits.step_partitions
+}
 
 /// The longest wait of a Kafka member, ms: as for HTTP members a part of the session, so that a
 /// lost response costs no member its partitions.
@@ -40,20 +47,34 @@ fn classic_wait_max_ms(session_ms: u64) -> u64 {
     (session_ms / 3_000 * 1_000).saturating_sub(100)
 }
 
+/// The end of an HTTP member's wait, rounded down so that many long polls end together. They then
+/// share a lease check, and the messages to the nodes that forwarded them.
+///
+/// The wait loses a twelfth at most: a client library takes a response that is early by a tenth for
+/// one of a server without long polls.
+fn round_down(arrived: Millis, wait_ms: Millis) -> Millis {
+    let step = [200, 100, 50].into_iter().find(|step| 12 * step <= wait_ms).unwrap_or(1);
+    (arrived + wait_ms) / step * step
+}
+
 /// Until when the response to a heartbeat may wait. None if it has news for the member, or if
 /// nobody asked for a wait. `g` is the group after the decision.
 pub(super) fn long_poll_until(
     w: &QueuedCommand,
     g: Option<&Group>,
+    limits: &Limits,
     result: &Result<Response, GroupError>,
 ) -> Option<Millis> {
     let (CommandSource::Request(command), Ok(response)) = (&w.source, result) else { return None };
     let for_ms = match (command, response) {
         (Command::Heartbeat(h), Response::Heartbeat(v)) => {
-            let is_current = h.epoch == v.member_epoch
+            // In a large group a new epoch alone is no news. While members join, every response
+            // would bring one, and be followed by the next heartbeat at once.
+            let is_current = (h.epoch == v.member_epoch || is_large(g?, limits))
                 && h.assignment_revision == v.assignment_revision
                 && v.assignment.is_none();
-            if is_current { v.waited_at_most_ms } else { 0 }
+            let waits = is_current && v.waited_at_most_ms > 0;
+            return waits.then(|| round_down(w.arrived, v.waited_at_most_ms));
         }
         _ if w.wait_ms == 0 => 0,
         (_, Response::ConsumerGroupHeartbeat(v)) => {
@@ -157,7 +178,9 @@ pub(super) fn respond_or_wait(
     if leader.group_mut(&group).released.remove(&member) {
         return out.push_back(Action::Reply { ticket, result });
     }
-    let poll = LongPoll { ticket, command, until, response: response.clone(), passed_over: None };
+    let response = response.clone();
+    let poll =
+        LongPoll { ticket, command, until, response, passed_over: None, has_its_target: false };
     // The time may have passed while the entry was in flight. A deadline before the last poll would
     // mean that the driver was late, and move all timers (`safety.md` 19).
     let timer = Timer::EndLongPoll { member: member.clone() };
@@ -214,8 +237,8 @@ pub(super) fn end_earlier_long_poll(
 /// Decides the long polls of a changed group again, because there may be news for their members.
 /// `changed` are the members that the batch names.
 ///
-/// In a large group, Kafka members that only get a new epoch go on waiting. Otherwise each join
-/// would cost a record and a response for every member at once, and other groups would wait.
+/// In a large group, members that only get a new epoch go on waiting. Otherwise each join would
+/// cost a record and a response for every member at once, and other groups would wait.
 pub(super) fn wake_long_polls(
     l: &mut LeaderState,
     id: &GroupId,
@@ -224,28 +247,51 @@ pub(super) fn wake_long_polls(
     limits: &Limits,
     now: Now,
 ) {
-    let is_large = |g: &&Group| g.members.len() * PARTITIONS_PER_HEARTBEAT > limits.step_partitions;
-    let Some(g) = group.filter(is_large) else { return requeue_long_polls(l, id, now) };
+    // With a limit on moves, the next target waits until every member has the epoch of this one.
+    let Some(g) = group.filter(|g| is_large(g, limits) && !g.target_inputs.moves_left) else {
+        return requeue_long_polls(l, id, now);
+    };
     let mut woken: Vec<MemberId> = changed.iter().cloned().collect();
     for (member, poll) in &mut l.group_mut(id).long_polls {
-        if poll.passed_over == Some(g.target_epoch) || has_its_target(g, member) {
-            poll.passed_over = Some(g.target_epoch);
-        } else {
-            woken.push(member.clone());
+        if poll.has_its_target && poll.passed_over == Some(g.target_epoch) {
+            continue;
+        }
+        match next_step(g, member) {
+            NextStep::Now => woken.push(member.clone()),
+            step => {
+                poll.has_its_target = step == NextStep::None;
+                poll.passed_over = Some(g.target_epoch);
+            }
         }
     }
     requeue(l, id, woken, now);
 }
 
-/// Whether a member of the consumer protocol has exactly the partitions of its target.
-fn has_its_target(g: &Group, id: &MemberId) -> bool {
-    g.members.get(id).is_some_and(|m| {
-        let target = g.target.get(id).into_iter().flat_map(|partitions| partitions.iter());
-        match m.kind() {
-            MemberKind::Consumer => m.state == MemberState::Stable && m.assigned.keys().eq(target),
-            MemberKind::Http | MemberKind::Classic(_) | MemberKind::Streams(_) => false,
-        }
-    })
+/// When the partitions of a member change next.
+#[derive(PartialEq)]
+enum NextStep {
+    /// It has exactly those of its target.
+    None,
+    /// When another member releases one of its target.
+    AfterRelease,
+    /// Now, or only a decision can tell.
+    Now,
+}
+
+fn next_step(g: &Group, id: &MemberId) -> NextStep {
+    let Some(m) = g.members.get(id).filter(|m| m.pending.is_empty()) else { return NextStep::Now };
+    let mut assigned = m.assigned.keys().peekable();
+    let target = g.target.get(id).into_iter().flat_map(|partitions| partitions.iter());
+    let mut missing = target.filter(|p| assigned.next_if_eq(p).is_none()).peekable();
+    let is_complete = missing.peek().is_none();
+    let can_grant = missing.any(|p| !g.owners.contains_key(p));
+    match m.kind() {
+        _ if can_grant || assigned.next().is_some() => NextStep::Now,
+        MemberKind::Http if is_complete => NextStep::None,
+        MemberKind::Http => NextStep::AfterRelease,
+        MemberKind::Consumer if is_complete && m.state == MemberState::Stable => NextStep::None,
+        MemberKind::Consumer | MemberKind::Classic(_) | MemberKind::Streams(_) => NextStep::Now,
+    }
 }
 
 /// Decides all long polls of a group again.

@@ -17,10 +17,11 @@ pub(super) fn reply(
 pub(super) fn pending_response(
     w: &Arc<QueuedCommand>,
     g: Option<&Group>,
+    limits: &Limits,
     result: Result<Response, GroupError>,
 ) -> Option<PendingResponse> {
     let CommandSource::Request(_) = &w.source else { return None };
-    let long_poll = long_poll_until(w, g, &result).map(|until| (Arc::clone(w), until));
+    let long_poll = long_poll_until(w, g, limits, &result).map(|until| (Arc::clone(w), until));
     Some(PendingResponse { ticket: w.ticket?, group: w.group.clone(), long_poll, result })
 }
 

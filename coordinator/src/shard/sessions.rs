@@ -23,7 +23,8 @@ pub(super) fn renew_session(
 ) {
     let member = match response {
         Some(Response::Heartbeat(v)) => &v.member,
-        // A static member that leaves temporarily keeps its running session.
+        // Streams members get this response too. A static member that leaves temporarily keeps
+        // its running session.
         Some(Response::ConsumerGroupHeartbeat(v)) if v.epoch >= 0 => &v.member,
         _ => return,
     };

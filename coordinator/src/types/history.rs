@@ -1,8 +1,7 @@
 //! The history of a group: why and when it changed.
 
-use super::ids::*;
+use super::{ids::*, shared_map::SharedMap};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// One change of a group.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
@@ -66,7 +65,7 @@ pub struct HistoryMark {
     pub next: u64,
     /// When a record last named each member, in wall-clock ms. Shows since when a member blocks a
     /// rebalance.
-    pub named: BTreeMap<MemberId, u64>,
+    pub named: SharedMap<MemberId, u64>,
 }
 
 #[cfg(test)]

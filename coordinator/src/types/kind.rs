@@ -149,11 +149,15 @@ impl Group {
             GroupKind::Consumer | GroupKind::Classic(_) => self.config.heartbeat_interval_ms,
         }
     }
-    /// The minimum time between two targets.
+    /// The minimum time between two targets. A target costs time in proportion to the members, so
+    /// the interval of a large group grows with them, unless it is set to 0.
     pub fn assignment_interval_ms(&self) -> u64 {
-        match self.kind() {
+        const MEMBERS_PER_MS: u64 = 20;
+        let configured = match self.kind() {
             GroupKind::Streams(_) => self.config.streams.assignment_interval_ms,
             GroupKind::Consumer | GroupKind::Classic(_) => self.config.assignment_interval_ms,
-        }
+        };
+        let by_size = self.members.len() as u64 / MEMBERS_PER_MS;
+        if configured == 0 { 0 } else { configured.max(by_size) }
     }
 }

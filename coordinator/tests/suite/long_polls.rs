@@ -30,9 +30,9 @@ fn long_poll_ends_when_the_assignment_changes_or_at_its_limit() {
     let mut wait = a.heartbeat_request();
     wait.wait_ms = 60_000;
     let t = w.send(Command::Heartbeat(wait));
-    w.advance(4_249);
+    w.advance(4_050);
     assert_eq!(w.response(t), None);
-    w.advance(1);
+    w.advance(200);
     assert!(
         matches!(w.response(t), Some(Ok(Response::Heartbeat(_)))),
         "limited to a third of the lease of 12,750 ms"
@@ -78,7 +78,7 @@ fn long_poll_is_ended_only_by_its_own_process() {
 fn long_poll_that_times_out_during_an_entry_ends_with_its_commit() {
     let (mut w, a, _) = two_stable_members(2);
     let long_poll = w.start_long_poll(&a, 2_000);
-    w.advance(1_900);
+    w.advance(1_850);
     w.auto_commit = false;
     let commit = w.first_commit(&a);
     w.send(commit);
@@ -104,4 +104,88 @@ fn canceled_long_poll_gets_no_response() {
     w.advance(10_000);
     assert!(w.response(gone).is_none(), "no response after the cancellation");
     assert!(w.response(stays).is_some());
+}
+
+#[test]
+fn long_polls_end_together_and_less_than_a_tenth_early() {
+    let (mut w, a, mut b) = two_stable_members(2);
+    for (wait_ms, step) in [(1, 1), (599, 1), (600, 50), (1_800, 100), (2_500, 200), (4_250, 200)] {
+        for _ in 0..20 {
+            w.advance(37);
+            w.renew(&mut b);
+            let arrived = w.now.mono_ms;
+            w.start_long_poll(&a, wait_ms);
+            let timers = w.shard.due_timers(u64::MAX);
+            let end = timers.iter().find(|(.., t)| matches!(t, Timer::EndLongPoll { .. }));
+            let end = end.expect("a timer").0;
+            assert!(end - arrived <= wait_ms && (end - arrived) * 10 > wait_ms * 9, "{wait_ms}");
+            assert_eq!(end % step, 0, "{wait_ms}");
+        }
+    }
+}
+
+/// Members `a` and `b` with two partitions and one, in a group that counts as large.
+fn large_group() -> (ShardHarness, HttpMember, HttpMember) {
+    let limits = Limits { step_partitions: 20, ..Limits::default() };
+    let mut w = ShardHarness::with_limits(&[("t", 3)], limits);
+    let (mut a, mut b) = (HttpMember::new("a", &["t"]), HttpMember::new("b", &["t"]));
+    w.join(&mut a);
+    w.join(&mut b);
+    w.advance(200);
+    w.settle(&mut [&mut a, &mut b]);
+    assert_eq!((a.owned.len(), b.owned.len()), (2, 1));
+    w.advance(200);
+    (w, a, b)
+}
+
+fn view(w: &mut ShardHarness, poll: Ticket) -> HeartbeatView {
+    match w.response(poll) {
+        Some(Ok(Response::Heartbeat(view))) => view,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_change_of_a_large_group_wakes_only_members_whose_partitions_move() {
+    let (mut w, mut a, b) = large_group();
+    let (a_waits, b_waits) = (w.start_long_poll(&a, 3_000), w.start_long_poll(&b, 3_000));
+    let mut c = HttpMember::new("c", &["t"]);
+    w.join(&mut c);
+    let c_waits = w.start_long_poll(&c, 3_000);
+    let revocation = view(&mut w, a_waits);
+    assert_eq!(revocation.pending_revocation.len(), 1);
+
+    // A member that waits for a release sleeps through other changes, and wakes with the release.
+    w.join(&mut HttpMember::new("d", &[]));
+    w.advance(200);
+    assert_eq!((w.response(b_waits), w.response(c_waits)), (None, None));
+    a.apply(&revocation);
+    w.renew(&mut a);
+    assert_eq!(view(&mut w, c_waits).assignment.map(|a| a.len()), Some(1));
+
+    assert_eq!(w.response(b_waits), None);
+    w.advance(3_000);
+    assert_eq!(view(&mut w, b_waits).member_epoch, w.group().epoch, "not the old response");
+}
+
+#[test]
+fn a_member_that_was_passed_over_wakes_with_a_target_that_concerns_it() {
+    let (mut w, a, b) = large_group();
+    let b_waits = w.start_long_poll(&b, 3_000);
+    w.join(&mut HttpMember::new("d", &[]));
+    w.advance(200);
+    assert_eq!(w.response(b_waits), None);
+    w.request(a.leave_request()).expect("a leaves");
+    w.advance(200);
+    assert_eq!(view(&mut w, b_waits).assignment.map(|a| a.len()), Some(3));
+}
+
+#[test]
+fn a_new_epoch_alone_is_no_news_in_a_large_group() {
+    let (mut w, _, b) = large_group();
+    w.join(&mut HttpMember::new("d", &[]));
+    let b_waits = w.start_long_poll(&b, 3_000);
+    assert_eq!(w.member("b").epoch, b.epoch + 1);
+    w.advance(3_000);
+    assert_eq!(view(&mut w, b_waits).member_epoch, b.epoch + 1);
 }

@@ -78,3 +78,14 @@ fn heartbeat_that_cannot_confirm_a_revocation_says_what_to_send() {
     assert_eq!(w.renew(&mut a).notices, []);
     assert!(w.member("a").pending.is_empty());
 }
+
+#[test]
+fn idle_member_that_omits_its_partitions_needs_no_advice() {
+    let (mut w, a, _) = two_stable_members(6);
+    let idle = Heartbeat { owned: None, wait_ms: 3_000, ..a.heartbeat_request() };
+    let long_poll = w.send(Command::Heartbeat(idle));
+    w.join(&mut HttpMember::new("c", &["t"]));
+    w.advance(200);
+    let Some(Ok(Response::Heartbeat(v))) = w.response(long_poll) else { panic!("no response") };
+    assert_eq!((v.pending_revocation.len(), v.notices), (1, vec![]));
+}

@@ -333,3 +333,21 @@ fn change_of_one_topic_keeps_the_tokens_of_all_other_partitions() {
     w.settle(&mut [&mut a]);
     assert_eq!(tokens(&w, "t", 6), t);
 }
+
+#[test]
+fn owned_is_needless_only_if_no_later_state_lets_it_confirm_anything() {
+    use baton_coordinator::reconcile::owned_is_needless;
+    let (mut w, mut a, _) = two_stable_members(6);
+    let (outdated, idle) = (w.group().clone(), a.heartbeat_request());
+    assert!(owned_is_needless(&outdated, &idle));
+    let give_up = [(Partition::new("t", 0), "it fails".to_string())].into();
+    for other in [Heartbeat { give_up, ..idle.clone() }, Heartbeat { epoch: 0, ..idle.clone() }] {
+        assert!(!owned_is_needless(&outdated, &other));
+    }
+    w.join(&mut HttpMember::new("c", &["t"]));
+    w.advance(200);
+    assert_eq!(w.renew(&mut a).pending_revocation.len(), 1);
+    let confirmation = a.heartbeat_request();
+    assert!(!owned_is_needless(&outdated, &confirmation));
+    assert!(!owned_is_needless(w.group(), &confirmation));
+}

@@ -41,7 +41,7 @@ pub fn record_statements(draft: &mut Draft, group: &GroupId, h: &Heartbeat) {
     let epoch = |draft: &Draft| draft.group().map(|g| g.epoch);
     let before = epoch(draft);
     if let Some(ms) = leaving_ms {
-        let cause = format!("{} leaves and can work for {ms} ms more", h.member);
+        let cause = format!("{} is leaving within {} s", h.member, ms.div_ceil(1_000));
         draft.bump_epoch("leaving", cause, Some(&h.member));
     }
     update_statements(draft, &h.member, |s| s.leaving_ms = s.leaving_ms.or(leaving_ms));

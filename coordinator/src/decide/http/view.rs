@@ -56,9 +56,13 @@ fn notices(g: &Group, m: &Member, h: &Heartbeat) -> Vec<Notice> {
     if !has_metadata(m, h) {
         notices.push(Notice::MetadataIgnored { epoch: m.epoch, revision });
     }
-    // A member that still uses a partition names it, and confirms later.
-    let unconfirmed = |p: &&Partition| h.owned.as_ref().is_none_or(|owned| !owned.contains(*p));
-    let partitions = m.pending.keys().filter(unconfirmed).count() as u64;
+    let unconfirmed = |(p, x): &(&Partition, &Pending)| match &h.owned {
+        // A member that still uses a partition names it, and confirms later.
+        Some(owned) => !owned.contains(*p),
+        // A member may omit `owned` until it learns of the revocation.
+        None => h.assignment_revision.0 == 0 || h.assignment_revision >= x.revoked_at,
+    };
+    let partitions = m.pending.iter().filter(unconfirmed).count() as u64;
     if partitions > 0 {
         notices.push(Notice::RevocationUnconfirmed { partitions, revision });
     }
