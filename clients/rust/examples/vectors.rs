@@ -154,8 +154,10 @@ impl Server {
             .flat_map(|o| o.partitions.iter().map(|p| Partition::new(o.topic.clone(), *p)))
             .collect();
         let seen = h.assignment_revision.unwrap_or(0);
-        self.pending.retain(|p, at| owned.contains(&part(*p)) || seen < *at);
-        self.taken.retain(|p| owned.contains(&part(*p)));
+        if h.owned.is_some() {
+            self.pending.retain(|p, at| owned.contains(&part(*p)) || seen < *at);
+            self.taken.retain(|p| owned.contains(&part(*p)));
+        }
         self.note_statements(h, &owned);
         let mut by: BTreeMap<String, Vec<AssignedPartition>> = BTreeMap::new();
         for (p, token) in &self.assigned {

@@ -19,7 +19,7 @@ use crate::{
     offsets::Identity,
     random::entropy,
 };
-use baton_api_types::{Notice, code, hex128};
+use baton_api_types::{Notice, NoticeCode, code, hex128};
 use hyper::Method;
 use std::{
     collections::VecDeque,
@@ -305,7 +305,10 @@ impl MemberDriver {
     /// Reports the notices that the previous response did not have.
     fn report_notices(&mut self, outcome: &HeartbeatOutcome) {
         let HeartbeatOutcome::Accepted(response) = outcome else { return };
-        for notice in response.notices.iter().filter(|n| !self.notices.contains(n)) {
+        // The member confirms revocations itself.
+        let for_user =
+            response.notices.iter().filter(|n| n.code != NoticeCode::RevocationUnconfirmed);
+        for notice in for_user.filter(|n| !self.notices.contains(n)) {
             self.context.log.warn(&notice.detail);
             self.context.emit(Event::Notice { at: clock::now(), text: notice.detail.clone() });
         }

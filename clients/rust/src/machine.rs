@@ -197,6 +197,8 @@ pub struct MemberStateMachine {
     unconfirmed: bool,
     /// Counts what the coordinator has to know: applied assignments and stopped partitions.
     news: u64,
+    /// The last response has listed partitions whose revocation the member has to confirm.
+    is_revoking: bool,
     statements: Statements,
     /// Minimum delay of the next join.
     rejoin_after_ms: u64,
@@ -231,6 +233,7 @@ impl MemberStateMachine {
             failed_polls: 0,
             unconfirmed: false,
             news: 0,
+            is_revoking: false,
             statements: Statements::default(),
             rejoin_after_ms: 0,
             effects: VecDeque::new(),
@@ -379,6 +382,7 @@ impl MemberStateMachine {
         if ticket.news == self.news {
             self.unconfirmed = false;
         }
+        self.is_revoking = !r.pending_revocation.is_empty() || !r.taken.is_empty();
         let has_stopped = self.note_accepted_fields(ticket, &r);
         // The caps of taken partitions come before the lease, because the renewal excludes them.
         let previous = self.deadline;

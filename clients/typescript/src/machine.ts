@@ -136,6 +136,8 @@ export class Machine {
   #news = 0;
   /** Something of it is not confirmed to the coordinator yet. */
   #unconfirmed = false;
+  /** The last response has listed partitions whose revocation the member has to confirm. */
+  #isRevoking = false;
   /** Whether the last response accepts statements. */
   #canState = false;
   /** When the process ends at the latest. Set when the member leaves. */
@@ -389,6 +391,7 @@ export class Machine {
     const epochChanged = response.member_epoch > this.#epoch;
     this.#epoch = Math.max(this.#epoch, response.member_epoch);
     if (ticket.news === this.#news) this.#unconfirmed = false;
+    this.#isRevoking = response.pending_revocation.length + response.taken.length > 0;
     const hasStopped = this.#noteAcceptedFields(ticket, response);
     // The caps of taken partitions come before the lease, because the renewal excludes them.
     this.#capTaken(response, this.#deadline ?? now);
@@ -572,19 +575,25 @@ export class Machine {
     };
   }
 
-  #body(ticket: Ticket, timeout: number): Record<string, unknown> {
-    const joins = this.#epoch === 0;
+  #ownedByTopic(): Topic[] {
     const topics = new Map<string, number[]>();
     for (const { topic, partition } of this.#sorted()) {
       const partitions = topics.get(topic);
       if (partitions) partitions.push(partition);
       else topics.set(topic, [partition]);
     }
+    return [...topics].map(([topic, partitions]) => ({ topic, partitions }));
+  }
+
+  #body(ticket: Ticket, timeout: number): Record<string, unknown> {
+    const joins = this.#epoch === 0;
+    // An idle member's heartbeat has the same size however many partitions it owns.
+    const isIdle = ticket.wait > 0 && !this.#isRevoking && this.#givenUp.size === 0;
     const config = this.config;
     return {
       member_epoch: this.#epoch,
       incarnation: hex128(this.incarnation),
-      owned: [...topics].map(([topic, partitions]) => ({ topic, partitions })),
+      ...(!isIdle && { owned: this.#ownedByTopic() }),
       assignment_revision: ticket.revision,
       wait_ms: ticket.wait,
       timeout_ms: timeout,

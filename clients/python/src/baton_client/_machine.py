@@ -188,6 +188,8 @@ class Machine:
     _news: int = 0
     # Something of it is not confirmed to the coordinator yet.
     _unconfirmed: bool = False
+    # The last response has listed partitions whose revocation the member has to confirm.
+    _is_revoking: bool = False
     # Whether the last response accepts statements.
     _can_state: bool = False
     # When the process ends at the latest. Set when the member leaves.
@@ -439,6 +441,7 @@ class Machine:
         self._epoch = max(self._epoch, response["member_epoch"])
         if ticket.news == self._news:
             self._unconfirmed = False
+        self._is_revoking = bool(response["pending_revocation"] or response["taken"])
         has_stopped = self._note_accepted_fields(ticket, response)
         # The caps of taken partitions come before the lease, because the renewal excludes them.
         self._cap_taken(response, self._deadline if self._deadline is not None else now)
@@ -608,17 +611,20 @@ class Machine:
 
     def _heartbeat_body(self, ticket: Ticket, timeout_ms: int) -> Json:
         config, joins = self.config, self._epoch == 0
-        owned: dict[str, list[int]] = {}
-        for topic, number in sorted(self._owned):
-            owned.setdefault(topic, []).append(number)
         body: Json = {
             "member_epoch": self._epoch,
             "incarnation": f"{self.incarnation:032x}",
-            "owned": [{"topic": t, "partitions": numbers} for t, numbers in owned.items()],
             "assignment_revision": ticket.revision,
             "wait_ms": ticket.wait_ms,
             "timeout_ms": timeout_ms,
         }
+        # An idle member's heartbeat has the same size however many partitions it owns.
+        is_idle = ticket.wait_ms > 0 and not self._is_revoking and not self._given_up
+        if not is_idle:
+            owned: dict[str, list[int]] = {}
+            for topic, number in sorted(self._owned):
+                owned.setdefault(topic, []).append(number)
+            body["owned"] = [{"topic": t, "partitions": numbers} for t, numbers in owned.items()]
         if joins:
             body["predecessor_dead"] = config.predecessor_dead
             body["rebalance_timeout_ms"] = config.rebalance_timeout_ms

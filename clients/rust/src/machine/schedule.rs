@@ -75,6 +75,9 @@ impl MemberStateMachine {
 
     fn heartbeat_body(&self, ticket: HeartbeatTicket, timeout_ms: u64) -> HeartbeatRequest {
         let (c, joins) = (&self.config, self.epoch == 0);
+        // An idle member's heartbeat has the same size however many partitions it owns.
+        let is_idle =
+            ticket.is_long_poll() && !self.is_revoking && self.statements.given_up.is_empty();
         HeartbeatRequest {
             member_epoch: self.epoch,
             incarnation: baton_api_types::hex128(self.incarnation),
@@ -84,7 +87,7 @@ impl MemberStateMachine {
             rebalance_timeout_ms: joins.then_some(c.rebalance_timeout_ms),
             subscribed_topics: joins.then(|| c.topics.clone()),
             assignor: c.assignor.clone().filter(|_| joins),
-            owned: Some(super::by_topic(self.owned.keys())),
+            owned: (!is_idle).then(|| super::by_topic(self.owned.keys())),
             assignment_revision: Some(ticket.revision),
             wait_ms: ticket.wait_ms,
             timeout_ms: Some(timeout_ms),

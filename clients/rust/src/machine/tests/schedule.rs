@@ -46,6 +46,21 @@ fn a_settled_member_long_polls_without_pause() {
 }
 
 #[test]
+fn a_long_poll_names_partitions_only_during_a_revocation() {
+    let (mut m, poll) = long_polling(300);
+    assert_eq!(poll.body.owned, None);
+    accept(&mut m, poll.ticket, ok(1, 11, &[(1, 6)], &[0]), 40);
+    let while_stopping = heartbeat(&mut m, 140);
+    assert!(while_stopping.body.wait_ms > 0);
+    assert_eq!(owned(&while_stopping), vec![0, 1]);
+    m.callback_finished(Callback::Revoke, &[(p(0), 5)], 150 * MS);
+    let confirm = heartbeat(&mut m, 150);
+    assert_eq!((confirm.body.wait_ms, owned(&confirm)), (0, vec![1]));
+    accept(&mut m, confirm.ticket, ok(2, 11, &[], &[]), 160);
+    assert_eq!(heartbeat(&mut m, 160).body.owned, None);
+}
+
+#[test]
 fn a_server_without_long_polls_causes_no_busy_loop() {
     // The server ignores `wait_ms` or waits too briefly. The member then uses the interval of 100
     // ms, minus up to a tenth.
