@@ -3,6 +3,7 @@
 //! axum's own server does not run on the simulated network, so this module has its own accept loop.
 //! No connection waits for another one.
 
+mod backlog;
 #[cfg(not(madsim))]
 mod reserved;
 
@@ -32,8 +33,8 @@ use tokio::{
     sync::Semaphore,
 };
 
-/// Maximum number of open connections. Above it, a node still answers health checks.
-pub const CONNECTIONS_MAX: usize = 10_000;
+/// The default maximum of open connections. Above it, a node still answers health checks.
+pub const CONNECTIONS_MAX: usize = 20_000;
 /// A connection that was used more recently is not closed for another client. A member sends its next
 /// long poll at once.
 const EVICT_AFTER: Duration = Duration::from_secs(1);
@@ -109,6 +110,7 @@ pub async fn serve_until(
     let mut reserved =
         reserved::ReservedConnections::new(router.clone(), tls.clone(), pool.clone());
     let mut shutdown = pin!(shutdown);
+    let mut backlog = backlog::Backlog::default();
     loop {
         let accepted = tokio::select! { biased;
             () = &mut shutdown => break,
@@ -116,7 +118,7 @@ pub async fn serve_until(
                 stop.leaving.close();
                 continue;
             }
-            accepted = listener.accept() => accepted,
+            accepted = backlog.accept(&listener) => accepted,
         };
         match accepted {
             Ok((stream, client)) => match pool.take(Some(client.ip()), 0).await {
@@ -339,7 +341,10 @@ async fn serve_http(
 fn too_many_connections(connections_max: usize, number: u64) -> Problem {
     Problem::new(
         code::TOO_MANY_CONNECTIONS,
-        format!("the node has {connections_max} open connections, its limit"),
+        format!(
+            "the node has {connections_max} open connections, its limit: raise \
+             --http-max-connections and the limit of open files"
+        ),
     )
     .at_limit("connections")
     .after(1_000 + number * 37 % 4_000)

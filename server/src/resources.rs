@@ -10,7 +10,8 @@ const FEW_CONNECTIONS: usize = 4_000;
 
 /// Raises the limit of open files as far as allowed. Returns the numbers of HTTP and of Kafka
 /// connections that it permits: without them, connections would take the files that the log needs.
-pub fn connection_limits(has_gateway: bool) -> (usize, usize) {
+/// `wanted` is the setting for HTTP connections.
+pub fn connection_limits(wanted: Option<usize>, has_gateway: bool) -> (usize, usize) {
     let mut files = libc::rlimit { rlim_cur: u64::MAX, rlim_max: u64::MAX };
     // SAFETY: both calls only access the struct, which lives longer.
     let open_files = unsafe {
@@ -19,8 +20,8 @@ pub fn connection_limits(has_gateway: bool) -> (usize, usize) {
         let is_raised = libc::setrlimit(libc::RLIMIT_NOFILE, &raised) == 0;
         if is_raised { files.rlim_max } else { files.rlim_cur }
     };
-    let (http, kafka) = share_files(open_files, has_gateway);
-    if http < FEW_CONNECTIONS {
+    let (http, kafka) = share_files(open_files, wanted, has_gateway);
+    if http < wanted.unwrap_or(FEW_CONNECTIONS) {
         tracing::warn!(
             open_files,
             connections = http,
@@ -32,10 +33,15 @@ pub fn connection_limits(has_gateway: bool) -> (usize, usize) {
     (http, kafka)
 }
 
-fn share_files(open_files: u64, has_gateway: bool) -> (usize, usize) {
+fn share_files(open_files: u64, wanted: Option<usize>, has_gateway: bool) -> (usize, usize) {
     let files = open_files.saturating_sub(OTHER_FILES).max(open_files / 4);
     let files = usize::try_from(files).unwrap_or(usize::MAX);
-    let http = baton_api::CONNECTIONS_MAX.min(if has_gateway { files / 4 } else { files });
+    let share = match (has_gateway, wanted) {
+        (false, _) => files,
+        (true, Some(_)) => files / 4 * 3,
+        (true, None) => files / 4,
+    };
+    let http = wanted.unwrap_or(baton_api::CONNECTIONS_MAX).min(share);
     // A Kafka client has a second connection, to the upstream.
     (http, baton_kafka::CONNECTIONS_MAX.min((files - http) / 2))
 }
@@ -93,9 +99,18 @@ mod tests {
 
     #[test]
     fn connections_leave_files_for_the_log() {
-        assert_eq!(share_files(65_536, true), (10_000, 20_000));
-        assert_eq!(share_files(4_096, true), (774, 1_161));
-        assert_eq!([4_096, 256].map(|files| share_files(files, false).0), [3_096, 64]);
+        assert_eq!(share_files(81_000, None, true), (20_000, 20_000));
+        assert_eq!(share_files(65_536, None, true), (16_134, 20_000));
+        assert_eq!(share_files(4_096, None, true), (774, 1_161));
+        assert_eq!([4_096, 256].map(|files| share_files(files, None, false).0), [3_096, 64]);
+    }
+
+    #[test]
+    fn the_setting_for_connections_counts_as_far_as_there_are_files() {
+        assert_eq!(share_files(65_536, Some(5), false).0, 5);
+        assert_eq!(share_files(65_536, Some(50_000), false).0, 50_000);
+        assert_eq!(share_files(65_536, Some(100_000), false).0, 64_536);
+        assert_eq!(share_files(65_536, Some(100_000), true), (48_402, 8_067));
     }
 
     #[test]

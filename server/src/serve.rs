@@ -48,6 +48,9 @@ pub struct Options {
         value_parser = config::address
     )]
     pub http: String,
+    /// Maximum number of HTTP connections; a worker needs one or two [default: 20000]
+    #[arg(long, value_name = "N", value_parser = settings::number(Unit::None, 10..=1_000_000))]
+    pub http_max_connections: Option<u64>,
     /// HTTP address that clients use, if it differs from --http
     #[arg(long, value_name = "HOST:PORT", value_parser = config::address)]
     pub advertise: Option<String>,
@@ -177,7 +180,11 @@ pub fn run(options: Options) -> Result<ExitCode> {
             dir.display()
         );
     }
-    let listener = TcpListener::bind(http).map_err(|e| bind_error("http", http, e))?;
+    let listener = listen(http).map_err(|e| bind_error("http", http, e))?;
+    let wanted = options.http_max_connections.map(|n| n as usize);
+    let (connections_max, kafka_max) = resources::connection_limits(wanted, gateway.is_some());
+    let gateway = gateway.map(|gateway| GatewayConfig { connections_max: kafka_max, ..gateway });
+    let port = HttpPort { listener, connections_max };
     // The node binds this port itself after its restart guard. This check reports a used port now.
     drop(TcpListener::bind(&peer).map_err(|e| bind_error("peer", &peer, e))?);
 
@@ -212,11 +219,25 @@ pub fn run(options: Options) -> Result<ExitCode> {
     tracing::info!(node = id, data = %dir.display(), %directory, http, peer, "starting");
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let process = Process { signals, delay: Duration::from_millis(options.stop_delay_ms), profile };
-    let served = serve(config, &data, backup, listener, security, gateway, process);
+    let served = serve(config, &data, backup, port, security, gateway, process);
     let result = runtime.block_on(served);
     panics::note_stop();
     runtime.shutdown_timeout(Duration::from_millis(500));
     result
+}
+
+struct HttpPort {
+    listener: TcpListener,
+    connections_max: usize,
+}
+
+/// Listens with room for as many waiting connections as the system allows. The standard library asks
+/// for 128, and a client that finds no room tries again only after a second.
+fn listen(address: &str) -> std::io::Result<TcpListener> {
+    let listener = TcpListener::bind(address)?;
+    socket2::SockRef::from(&listener).listen(i32::MAX)?;
+    listener.set_nonblocking(true)?;
+    Ok(listener)
 }
 
 fn profile_sources(options: &Options, data: &Path) -> profile::Sources {
@@ -325,7 +346,7 @@ async fn serve(
     config: NodeConfig,
     data: &DataDir,
     backup: Option<PathBuf>,
-    listener: TcpListener,
+    HttpPort { listener, connections_max }: HttpPort,
     security: Security,
     gateway: Option<GatewayConfig>,
     Process { profile, signals, delay }: Process,
@@ -337,9 +358,6 @@ async fn serve(
     };
     let (wal, snapshots) = (open(&data.wal)?, open(&data.snapshots)?);
     let state = SledLocation(data.state.clone());
-    listener.set_nonblocking(true)?;
-    let (connections_max, kafka_max) = resources::connection_limits(gateway.is_some());
-    let gateway = gateway.map(|gateway| GatewayConfig { connections_max: kafka_max, ..gateway });
     // Health checks are answered during the start too, which can last until all peers answer.
     let refusals = config.raft.refusals.clone();
     let (started, starting) = trigger();
