@@ -9,3 +9,4 @@ pub mod kafka;
 pub mod many_topics;
 pub mod serving;
 pub mod state;
+pub mod workers;

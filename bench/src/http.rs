@@ -1,6 +1,7 @@
 //! The load generator of `serving`: persistent connections with one request in flight each.
 
 use anyhow::{Context, Result, bail};
+use baton_api_types::LEADER_HEADER;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::{
@@ -17,6 +18,8 @@ use std::{
 pub struct Connection {
     sender: SendRequest<Full<Bytes>>,
     host: String,
+    /// The node that the last response has named as the leader.
+    pub leader: Option<String>,
 }
 
 impl Connection {
@@ -29,7 +32,7 @@ impl Connection {
         tokio::spawn(async move {
             let _ = connection.await;
         });
-        Ok(Connection { sender, host: address.into() })
+        Ok(Connection { sender, host: address.into(), leader: None })
     }
     pub async fn send(&mut self, method: &str, path: &str, body: Bytes) -> Result<(u16, Bytes)> {
         self.sender.ready().await?;
@@ -40,6 +43,8 @@ impl Connection {
             .header("content-type", "application/json")
             .body(Full::new(body))?;
         let (head, body) = self.sender.send_request(request).await?.into_parts();
+        let leader = head.headers.get(LEADER_HEADER).and_then(|value| value.to_str().ok());
+        self.leader = leader.map(String::from);
         Ok((head.status.as_u16(), body.collect().await?.to_bytes()))
     }
 }

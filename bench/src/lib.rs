@@ -12,6 +12,7 @@ mod load_members;
 mod memory;
 mod shard;
 mod shutdown;
+mod workers;
 
 use anyhow::Result;
 use clap::{CommandFactory, Parser, Subcommand};
@@ -41,6 +42,8 @@ enum Command {
     Core(commands::core::Options),
     /// Throughput and cost of a serving cluster
     Serving(commands::serving::Options),
+    /// Workers that send what the client libraries send: idle, and joining at once
+    Workers(commands::workers::Options),
     /// Two builds of the server on the same machine
     Compare(commands::compare::Options),
     /// Size of state/ and CPU time under continuous commits
@@ -63,6 +66,7 @@ pub fn main() -> Result<()> {
         Command::Assignors(options) => commands::assignors::run(options),
         Command::Core(options) => commands::core::run(options),
         Command::Serving(options) => commands::serving::run(options)?,
+        Command::Workers(options) => commands::workers::run(options)?,
         Command::Compare(options) => commands::compare::run(options)?,
         Command::State(options) => commands::state::run(options)?,
         Command::Kafka(options) => commands::kafka::run(options)?,

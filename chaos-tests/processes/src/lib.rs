@@ -202,9 +202,10 @@ impl ProcessCluster {
                 &self.peers[n - 1],
                 "--peers",
                 &self.peer_list(),
-                "--wal-segment-mib",
-                "1",
             ]);
+        if !host.env.iter().any(|(name, _)| name == "BATON_WAL_SEGMENT_MIB") {
+            c.args(["--wal-segment-mib", "1"]);
+        }
         if host.ip != "127.0.0.1" {
             c.arg("--insecure");
         }
