@@ -30,7 +30,6 @@ use baton_coordinator::{
 use baton_raft::{BoxFuture, NodeId};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use tokio::task::JoinSet;
 
 /// Time limit for a peer. Clients of the API wait 1.5 s before they try another node.
 const PEER_TIMEOUT: Duration = Duration::from_millis(1_100);
@@ -107,12 +106,10 @@ impl Node {
                 all.problems.push("a shard has no leader".into());
             }
             let ask = |leader| ask(self.0.clone(), leader, LagQuery::Totals(topic.clone()));
-            let mut asked = JoinSet::new();
-            for leader in leaders.into_iter().flatten() {
-                asked.spawn(ask(leader));
-            }
-            while let Some(answer) = asked.join_next().await {
-                match answer.unwrap_or_else(|e| Err(e.to_string())) {
+            let asked: Vec<_> =
+                leaders.into_iter().flatten().map(|leader| tokio::spawn(ask(leader))).collect();
+            for answer in asked {
+                match answer.await.unwrap_or_else(|e| Err(e.to_string())) {
                     Ok(LagAnswer::Totals(groups)) => all.groups.extend(groups),
                     Ok(LagAnswer::Group(_)) => {}
                     Err(problem) => all.problems.push(problem),
