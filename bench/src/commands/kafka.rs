@@ -140,7 +140,7 @@ fn join(rt: &Runtime, servers: &mut Servers) -> Result<()> {
     Ok(())
 }
 
-/// Heartbeats that change nothing, for each second of processor time of all servers. They are
+/// Heartbeats that change nothing, for each second of CPU time of all servers. They are
 /// not held, so that they come as fast as they can.
 fn heartbeats(rt: &Runtime, servers: &mut Servers) -> Result<()> {
     let sides = sides(servers);

@@ -1,4 +1,4 @@
-//! Three nodes of Baton in front of a large Kafka cluster.
+//! Three Baton nodes in front of a large Kafka cluster.
 //!
 //! By default the upstream is simulated. It answers only what Baton asks to follow brokers and
 //! topics.

@@ -190,7 +190,7 @@ fn heartbeats(rt: &Runtime, members: Option<usize>) -> Result<()> {
         let w = cluster(&format!("bench-heartbeats-{nodes}"), nodes, 1, LONG_SESSION)?;
         let steady = filled(rt, &w, members)?;
         let echo = Echo::start()?;
-        // For each side: request rates, and the processor time of each response, which is less
+        // For each side: request rates, and the CPU time of each response, which is less
         // affected by other load.
         let (mut ours, mut theirs) = ([vec![], vec![]], [vec![], vec![]]);
         for _ in 0..ROUNDS {
@@ -220,7 +220,7 @@ fn heartbeats(rt: &Runtime, members: Option<usize>) -> Result<()> {
         let ((_, r, _), (_, e, _), (_, c, _), (_, ec, _)) =
             (spread(rates), spread(echoes), spread(costs), spread(echo_costs));
         println!(
-            "{nodes} node(s), {members} members: {r:.0}/s, echo server {e:.0}/s: {mid:.0} % ({low:.0} to {high:.0} in {ROUNDS} rounds); processor time {c:.1} us, echo server {ec:.1} us: {share:.0} %"
+            "{nodes} node(s), {members} members: {r:.0}/s, echo server {e:.0}/s: {mid:.0} % ({low:.0} to {high:.0} in {ROUNDS} rounds); CPU time {c:.1} us, echo server {ec:.1} us: {share:.0} %"
         );
         w.delete_files();
     }
@@ -310,7 +310,7 @@ fn retries(rt: &Runtime, members: Option<usize>) -> Result<()> {
         format!("stable after {:.1} s", t.as_secs_f64())
     });
     println!(
-        "{members} members join 3 busy nodes: {when}; {attempts}; {:.1} s of processor time",
+        "{members} members join 3 busy nodes: {when}; {attempts}; {:.1} s of CPU time",
         (cpu - before) / 1_000.0
     );
     w.delete_files();
@@ -351,7 +351,7 @@ fn percentiles(what: &str, mut ms: Vec<f64>) -> String {
     )
 }
 
-/// Processor time of an idle cluster.
+/// CPU time of an idle cluster.
 fn idle(_: &Runtime, threads: Option<usize>) -> Result<()> {
     let bins = bins()?;
     let mut host = Host::loopback(&bins);

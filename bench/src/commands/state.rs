@@ -58,9 +58,7 @@ pub fn run(Options { seconds, baton }: Options) -> Result<()> {
         runs.into_iter().map(|run| run.join().expect("the measurement does not panic")).collect()
     });
     let mut exceeded = Vec::new();
-    println!(
-        "| build | groups | content | `state/`, at most | bound | processor time of a commit |"
-    );
+    println!("| build | groups | content | `state/`, at most | bound | CPU time of a commit |");
     println!("|---|---|---|---|---|---|");
     for ((build, (groups, partitions)), measured) in all.into_iter().zip(measured) {
         let measured = measured?;

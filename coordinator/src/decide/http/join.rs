@@ -192,7 +192,7 @@ fn record_join(
         ..MemberMetadata::default()
     });
     if let Some(stated) = &mut old.stated {
-        stated.leaving_ms = None; // a process that joins goes on
+        stated.leaving_ms = None; // a process that joins is not leaving
     }
     let new = stated_metadata(h).apply_to(&old);
     let is_first_by_name = before.is_none() && new.regex.is_none();
