@@ -110,7 +110,12 @@ impl Run {
 fn too_slow(steps: &[&str], direct: &Times, passed: &Times) -> Vec<String> {
     let calls = passed.calls.iter().zip(&direct.calls).enumerate();
     let calls = calls.map(|(i, ((name, baton), (_, kafka)))| {
-        let margin = if i == 0 && name != CLOSE { MARGIN + FIRST_LOCK } else { MARGIN };
+        let margin = match i {
+            0 if name != CLOSE => MARGIN + FIRST_LOCK,
+            // Baton stops holding heartbeats when the first commit has waited behind one.
+            1 if steps == [ONE_IN_FLIGHT] => MARGIN + PHASE,
+            _ => MARGIN,
+        };
         (format!("call {} ({name})", i + 1), *baton, *kafka, margin)
     });
     let steps = steps.iter().zip(passed.steps.iter().zip(&direct.steps));

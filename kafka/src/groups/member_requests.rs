@@ -43,6 +43,10 @@ pub trait MemberRequest: Request<Response: Send> + Send + Sync {
     }
     /// Asks Baton for a new member id.
     fn forget_member(&mut self) {}
+    /// Replaces an error that would end the client by one that makes it join again.
+    fn let_rejoin(&self, response: Self::Response) -> Self::Response {
+        response
+    }
 }
 
 /// The last version of JoinGroup in which a member gets its id and joins with one request.
@@ -87,7 +91,7 @@ impl NodeGroups {
             let request = R::decode(body, version)?;
             match self.is_for_upstream(&request, R::error(&response)).await {
                 Ok(true) => {}
-                Ok(false) => return Ok(encode(&response, version)),
+                Ok(false) => return Ok(encode(&request.let_rejoin(response), version)),
                 Err(e) => return Ok(encode(&request.refuse(e.code()), version)),
             }
         }
@@ -239,6 +243,14 @@ impl MemberRequest for ConsumerGroupHeartbeatRequest {
     }
     fn given_member(response: &ConsumerGroupHeartbeatResponse) -> Option<&str> {
         response.member_id.as_deref()
+    }
+    /// The member's group may have been at the upstream, or may have expired in Baton. Kafka would
+    /// still know it, and clients treat GROUP_ID_NOT_FOUND as fatal.
+    fn let_rejoin(&self, mut response: Self::Response) -> Self::Response {
+        if self.member_epoch > 0 && response.error_code == GROUP_ID_NOT_FOUND {
+            response.error_code = UNKNOWN_MEMBER_ID;
+        }
+        response
     }
     fn stop(&self, response: &mut ConsumerGroupHeartbeatResponse) -> bool {
         const INTERVAL_MS: i32 = 200;

@@ -36,3 +36,12 @@ async fn a_member_reads_the_offsets_of_a_group_that_only_the_upstream_has() {
     upstream.group().offsets.insert(0, 5);
     assert_eq!(fetch(&groups, 3).await, (0, Some(5)));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_of_a_group_that_baton_does_not_have_joins_again() {
+    let (groups, _upstream) = start().await;
+    let code = async || call(&groups, 1, &heartbeat(7)).await.error_code;
+    assert_eq!(code().await, UNKNOWN_MEMBER_ID);
+    assert_eq!(call(&groups, 3, &classic_join()).await.error_code, 0);
+    assert_eq!(code().await, UNKNOWN_MEMBER_ID, "a classic member was the first to join Baton");
+}
