@@ -159,6 +159,8 @@ mod tests {
             ("delete", "/v1/groups/{group}/members/{member}", Some(Role::Member)),
             ("put", "/v1/groups/{group}/offsets", Some(Role::Member)),
             ("post", "/v1/groups/{group}/plan", Some(Role::Read)),
+            ("patch", "/v1/groups/{group}/keys", Some(Role::Member)),
+            ("put", "/v1/groups/{group}/keys", Some(Role::Member)),
             ("get", "/healthz", None),
             ("get", "/readyz", None),
         ];

@@ -3,11 +3,12 @@
 use baton_api_types::{ClusterView, Outage};
 use baton_coordinator::{
     command::{GroupError, GroupState, HistoryRecord, Request, Response},
+    routes::Routes,
     types::ids::{GroupId, TopicName},
     types::state::ShardState,
     types::topics::{MetaCommand, MetaError, Metadata},
 };
-use baton_node::{GroupLag, GroupTotals, NodeChange, NodeChangeStatus, TopicOffsets};
+use baton_node::{GroupLag, GroupTotals, NodeChange, NodeChangeStatus, RoutesQuery, TopicOffsets};
 use futures_util::Stream;
 use prometheus_client::registry::Registry;
 use std::{future::Future, sync::Arc, time::Duration};
@@ -41,6 +42,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
         &self,
         group: GroupId,
     ) -> impl Future<Output = Result<Option<GroupLag>, BackendError>> + Send;
+    /// Which members work on the keys or partitions of a group.
+    fn routes(
+        &self,
+        query: RoutesQuery,
+    ) -> impl Future<Output = Result<Routes, BackendError>> + Send;
     /// The cached lag of all Kafka groups. With a topic: the groups of any kind that use it.
     fn lag_totals(&self, topic: Option<TopicName>) -> impl Future<Output = GroupTotals> + Send;
     /// The end offsets of a topic. None: it is no topic of the upstream.

@@ -46,19 +46,39 @@ pub fn by_topic(set: &BTreeSet<Partition>) -> Vec<api::TopicPartitions> {
             _ => out.push(api::TopicPartitions {
                 topic: p.topic.to_string(),
                 partitions: vec![p.partition],
+                keys: Vec::new(),
             }),
         }
     }
     out
 }
 
+/// The names of keys by their numbers.
+type KeyNames = BTreeMap<i32, KeyName>;
+
+fn key_of(p: &Partition, keys: &KeyNames) -> Option<String> {
+    keys.get(&p.partition).filter(|_| p.topic.is_keys()).map(KeyName::to_string)
+}
+
+/// As [`by_topic`], with the names of keys.
+fn with_keys(set: &BTreeSet<Partition>, keys: &KeyNames) -> Vec<api::TopicPartitions> {
+    let mut topics = by_topic(set);
+    if let Some(t) = topics.iter_mut().find(|t| t.topic == api::KEYS_TOPIC) {
+        let name = |number| keys.get(number).map(KeyName::to_string).unwrap_or_default();
+        t.keys = t.partitions.iter().map(name).collect();
+    }
+    topics
+}
+
 fn assignment(
     granted: &BTreeMap<Partition, FencingToken>,
     ids: &BTreeMap<TopicName, u128>,
+    keys: &KeyNames,
 ) -> Vec<api::AssignedTopic> {
     let mut out: Vec<api::AssignedTopic> = vec![];
     for (p, token) in granted {
-        let one = api::AssignedPartition { partition: p.partition, token: token.0 };
+        let one =
+            api::AssignedPartition { partition: p.partition, key: key_of(p, keys), token: token.0 };
         match out.last_mut() {
             Some(t) if t.topic == p.topic.as_str() => t.partitions.push(one),
             // A topic that was just deleted has no id. No topic has the id 0.
@@ -119,7 +139,7 @@ pub fn heartbeat(v: core::HeartbeatView) -> api::HeartbeatResponse {
         session_timeout_ms: v.session_timeout_ms,
         lease_ms: v.lease_ms,
         assignment_revision: v.assignment_revision.0,
-        assignment: v.assignment.as_ref().map(|a| assignment(a, &v.topic_ids)),
+        assignment: v.assignment.as_ref().map(|a| assignment(a, &v.topic_ids, &v.keys)),
         pending_revocation: by_topic(&v.pending_revocation),
         taken: by_topic(&v.taken),
         waited_at_most_ms: v.waited_at_most_ms,
@@ -138,6 +158,7 @@ fn notice(n: &core::Notice) -> api::Notice {
         core::Notice::RevocationUnconfirmed { .. } => api::NoticeCode::RevocationUnconfirmed,
         core::Notice::MissingTopics { .. } => api::NoticeCode::MissingTopics,
         core::Notice::RegexMatchesNothing { .. } => api::NoticeCode::RegexMatchesNothing,
+        core::Notice::NoKeys => api::NoticeCode::NoKeys,
     };
     api::Notice { code, detail: n.to_string() }
 }
@@ -160,6 +181,7 @@ pub fn offset(v: core::OffsetView) -> api::CommittedOffset {
     api::CommittedOffset {
         topic: v.partition.topic.to_string(),
         partition: v.partition.partition,
+        key: v.key.map(String::from),
         offset: v.offset,
         metadata: v.metadata,
         leader_epoch: v.leader_epoch,
@@ -167,8 +189,8 @@ pub fn offset(v: core::OffsetView) -> api::CommittedOffset {
     }
 }
 
-pub fn group(v: core::GroupView) -> api::GroupView {
-    let member = |m: core::MemberView| api::MemberView {
+fn member(m: core::MemberView, keys: &KeyNames) -> api::MemberView {
+    api::MemberView {
         kind: match &m.details {
             d if d.http => api::MemberType::Http,
             d if d.classic => api::MemberType::Classic,
@@ -176,6 +198,7 @@ pub fn group(v: core::GroupView) -> api::GroupView {
         },
         client_id: Some(m.details.client.id).filter(|id| !id.is_empty()),
         host: host(&m.details.client.host),
+        address: m.details.client.address,
         joined_at_ms: Some(m.details.joined_at_ms).filter(|at| *at > 0),
         since_heartbeat_ms: m.details.session_ms.saturating_sub(m.session_remaining_ms),
         standby: by_topic(&m.details.standby),
@@ -184,18 +207,22 @@ pub fn group(v: core::GroupView) -> api::GroupView {
         incarnation: m.incarnation.to_string(),
         member_epoch: m.member_epoch,
         member_state: member_state(m.member_state),
-        assigned: by_topic(&m.assigned),
-        pending_revocation: by_topic(&m.pending_revocation),
-        target: by_topic(&m.target),
+        assigned: with_keys(&m.assigned, keys),
+        pending_revocation: with_keys(&m.pending_revocation, keys),
+        target: with_keys(&m.target, keys),
         subscribed_topics: m.subscribed.iter().map(ToString::to_string).collect(),
         subscribed_regex: m.regex,
         rack: m.details.rack,
         draining: m.draining,
         session_remaining_ms: m.session_remaining_ms,
-    };
+    }
+}
+
+pub fn group(v: core::GroupView) -> api::GroupView {
     let hold = |h: core::HoldView| api::HoldView {
         topic: h.partition.topic.to_string(),
         partition: h.partition.partition,
+        key: key_of(&h.partition, &v.keys),
         member_id: h.member.to_string(),
         remaining_ms: h.remaining_ms,
     };
@@ -203,6 +230,7 @@ pub fn group(v: core::GroupView) -> api::GroupView {
         member_id: s.member.to_string(),
         topic: s.partition.topic.to_string(),
         partition: s.partition.partition,
+        key: key_of(&s.partition, &v.keys),
         since_ms: s.since_ms,
         at_most_ms: s.at_most_ms,
         reason: s.reason,
@@ -224,9 +252,10 @@ pub fn group(v: core::GroupView) -> api::GroupView {
         members: classic
             .into_iter()
             .flat_map(|c| classic_members(c, &v.classic_sessions))
-            .chain(v.members.into_iter().map(member))
+            .chain(v.members.into_iter().map(|m| member(m, &v.keys)))
             .collect(),
         missing_topics: v.missing_topics.into_iter().map(String::from).collect(),
+        keys: Some(v.keys.len() as u64).filter(|count| *count > 0),
         holds: v.holds.into_iter().map(hold).collect(),
         stuck_because: v.stuck_because.into_iter().map(stuck).collect(),
         quarantined: v.quarantined,
@@ -265,6 +294,7 @@ fn classic_members<'a>(
             kind: api::MemberType::Classic,
             client_id: Some(m.client_id.clone()).filter(|id| !id.is_empty()),
             host: host(&m.client_host),
+            address: None,
             joined_at_ms: None,
             since_heartbeat_ms: m.session_timeout_ms.saturating_sub(session_remaining_ms),
             member_id: id.to_string(),
@@ -287,18 +317,23 @@ fn classic_members<'a>(
     })
 }
 
-pub fn owner(o: core::OwnerView) -> api::OwnerView {
+pub fn owner(o: core::OwnerView, keys: &KeyNames) -> api::OwnerView {
     api::OwnerView {
         topic: o.partition.topic.to_string(),
         partition: o.partition.partition,
+        key: key_of(&o.partition, keys),
         owner: o.owner.map(String::from),
         token: o.token.map(|t| t.0),
-        state: match o.state {
-            core::OwnerState::Assigned => api::OwnerState::Assigned,
-            core::OwnerState::PendingRevocation => api::OwnerState::PendingRevocation,
-            core::OwnerState::Held => api::OwnerState::Held,
-            core::OwnerState::Free => api::OwnerState::Free,
-        },
+        state: owner_state(o.state),
+    }
+}
+
+pub fn owner_state(s: core::OwnerState) -> api::OwnerState {
+    match s {
+        core::OwnerState::Assigned => api::OwnerState::Assigned,
+        core::OwnerState::PendingRevocation => api::OwnerState::PendingRevocation,
+        core::OwnerState::Held => api::OwnerState::Held,
+        core::OwnerState::Free => api::OwnerState::Free,
     }
 }
 
@@ -306,6 +341,7 @@ fn moved(m: core::Moved) -> api::Moved {
     api::Moved {
         topic: m.partition.topic.to_string(),
         partition: m.partition.partition,
+        key: m.key.map(String::from),
         from: m.from.map(String::from),
         to: m.to.map(String::from),
     }
@@ -321,6 +357,7 @@ pub fn history(r: core::HistoryRecord) -> api::HistoryRecord {
         member_id: r.member.map(String::from),
         moved: r.moved.into_iter().map(moved).collect(),
         took_ms: r.took_ms,
+        keys: r.keys.into_iter().map(String::from).collect(),
     }
 }
 

@@ -85,6 +85,9 @@ fn group_problem(e: &G) -> Problem {
             problem(code::REBALANCING_PAUSED).after(*remaining_ms)
         }
         G::UpgradeIncomplete => problem(code::UPGRADE_INCOMPLETE).after(LIMIT_RETRY_MS),
+        G::UnknownKey { .. } => problem(code::UNKNOWN_KEY),
+        G::GroupHasKeys { .. } => problem(code::GROUP_HAS_KEYS),
+        G::TooManyKeysRemoved { .. } => problem(code::TOO_MANY_KEYS_REMOVED),
         G::Loading { .. } | G::Unavailable { .. } => problem(code::UNAVAILABLE).after(RETRY_MS),
     }
 }

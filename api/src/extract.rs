@@ -67,18 +67,24 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for InBody<T> {
 
 /// Bytes of bodies above [`BODY_MAX`] that a process works on at once. Further ones wait unread.
 static LARGE_BODIES: Semaphore = Semaphore::const_new(2 * LARGE_BODY_MAX);
+/// The same for bodies above [`LARGE_BODY_MAX`], by their number. Heartbeats never wait for them.
+static HUGE_BODIES: Semaphore = Semaphore::const_new(1);
 
-/// As [`InBody`], up to [`LARGE_BODY_MAX`]. The handler keeps the permit until it responds.
-pub(crate) struct InLargeBody<T>(pub T, pub Option<SemaphorePermit<'static>>);
-impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for InLargeBody<T> {
+/// As [`InBody`], up to `MAX` bytes. The handler keeps the permit until it responds.
+pub(crate) struct InLargeBody<T, const MAX: usize = LARGE_BODY_MAX>(
+    pub T,
+    pub Option<SemaphorePermit<'static>>,
+);
+impl<T: DeserializeOwned, S: Send + Sync, const MAX: usize> FromRequest<S> for InLargeBody<T, MAX> {
     type Rejection = ApiError;
     async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
         let length = content_length(&request);
-        let permit = match length.filter(|n| (BODY_MAX + 1..=LARGE_BODY_MAX).contains(n)) {
+        let permit = match length.filter(|n| (BODY_MAX + 1..=MAX).contains(n)) {
+            Some(length) if length > LARGE_BODY_MAX => HUGE_BODIES.acquire().await.ok(),
             Some(length) => LARGE_BODIES.acquire_many(length as u32).await.ok(),
             None => None,
         };
-        let max = if length.is_some() { LARGE_BODY_MAX } else { BODY_MAX };
+        let max = if length.is_some() { MAX } else { BODY_MAX };
         Ok(InLargeBody(parse(&bytes(request, max).await?)?, permit))
     }
 }

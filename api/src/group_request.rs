@@ -1,6 +1,11 @@
 //! Requests to the leader of a group.
 
-use crate::{backend::Backend, caller::Caller, error::ApiError, limits::time_limits};
+use crate::{
+    backend::Backend,
+    caller::Caller,
+    error::ApiError,
+    limits::{TIMEOUT_MS_MAX, time_limits},
+};
 use baton_api_types::MetaQuery;
 use baton_coordinator::{
     command::{Command, Request, Response},
@@ -26,6 +31,17 @@ pub(crate) async fn request_group_as<B: Backend>(
 ) -> Result<Response, ApiError> {
     let principal = caller.authenticated_name().map(String::from);
     send(node, Request { principal, ..request(group, command) }, None).await
+}
+
+/// Like `request_group_as`, with the longest time limit, for a command that may be large.
+pub(crate) async fn request_group_slowly<B: Backend>(
+    caller: &Caller,
+    node: &B,
+    group: String,
+    command: Command,
+) -> Result<Response, ApiError> {
+    let principal = caller.authenticated_name().map(String::from);
+    send(node, Request { principal, ..request(group, command) }, Some(TIMEOUT_MS_MAX)).await
 }
 
 /// As `request_group`, but the leader must know the revision of topics and settings in `q`.

@@ -71,8 +71,8 @@ pub async fn assignment<B: Backend>(
     InPath(group): InPath<String>,
     InQuery(q): InQuery<MetaQuery>,
 ) -> Result<Json<AssignmentResponse>, ApiError> {
-    let partitions =
-        view(&node, group, q).await?.partitions.into_iter().map(convert::owner).collect();
+    let View { partitions, keys, .. } = view(&node, group, q).await?;
+    let partitions = partitions.into_iter().map(|o| convert::owner(o, &keys)).collect();
     Ok(Json(AssignmentResponse { partitions }))
 }
 
@@ -230,7 +230,12 @@ pub async fn history<B: Backend>(
                     .iter()
                     .any(|m| m.from.as_deref() == Some(member) || m.to.as_deref() == Some(member))
         };
-        q.member.as_deref().is_none_or(about) && partition.as_ref().is_none_or(moves)
+        let names = |key: &String| {
+            r.keys.contains(key) || r.moved.iter().any(|m| m.key.as_ref() == Some(key))
+        };
+        q.member.as_deref().is_none_or(about)
+            && partition.as_ref().is_none_or(moves)
+            && q.key.as_ref().is_none_or(names)
     });
     Ok(Json(HistoryResponse { records: records.collect(), next, outages: node.outages(&id) }))
 }

@@ -19,6 +19,8 @@ mod group_request;
 mod groups;
 mod identity;
 mod json;
+mod key_routes;
+mod keys;
 mod lag;
 mod limits;
 mod line;

@@ -6,6 +6,8 @@ use std::time::Duration;
 pub const BODY_MAX: usize = 1 << 20;
 /// The same for a heartbeat or a layout with a `content-length`. They can list every partition.
 pub const LARGE_BODY_MAX: usize = 8 << 20;
+/// The same for keys: 100,000 names of the maximum length, with room for escapes.
+pub const KEYS_BODY_MAX: usize = 64 << 20;
 /// Maximum size of the request headers in bytes.
 pub const HEADERS_MAX: usize = 16 << 10;
 /// Number of items on a page of a list.

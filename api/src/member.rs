@@ -15,8 +15,10 @@ use baton_api_types::{HeartbeatRequest, HeartbeatResponse, LeaveQuery, MetaQuery
 use baton_coordinator::{
     command::{Command, Heartbeat, Leave, Request, Response},
     types::ids::{AssignmentRevision, GroupId, InstanceId, MemberId, TopicName},
+    types::keys::keys_topic,
     types::state::ClientInfo,
 };
+use std::collections::BTreeSet;
 
 pub async fn heartbeat<B: Backend>(
     State(node): State<B>,
@@ -47,18 +49,17 @@ pub async fn heartbeat<B: Backend>(
         rack: b.rack,
         capacity,
         rebalance_timeout_ms: b.rebalance_timeout_ms,
-        subscribed_topics: b
-            .subscribed_topics
-            .map(|t| t.into_iter().map(TopicName::from).collect()),
+        subscribed_topics: subscription(b.subscribed_topics, b.keys || b.singleton)?,
         subscribed_regex: b.subscribed_regex,
         assignor: b.assignor,
         owned: b.owned.map(convert::owned),
         assignment_revision: AssignmentRevision(b.assignment_revision.unwrap_or(0)),
         wait_ms: b.wait_ms,
-        client: ClientInfo { id: String::new(), host },
+        client: ClientInfo { id: String::new(), host, address: b.address },
         obeys_taken: b.obeys_taken,
         leaving_ms: b.leaving_ms,
         give_up: convert::give_up(b.give_up),
+        singleton: b.singleton,
     };
     let request = Request {
         group: GroupId::from(group),
@@ -71,6 +72,25 @@ pub async fn heartbeat<B: Backend>(
         Response::Heartbeat(view) => Ok(Json(convert::heartbeat(view))),
         _ => Err(ApiError::unexpected_response()),
     }
+}
+
+/// Only a member that sets `keys` gets any. Another one would not know their names, and would fence
+/// them by number.
+fn subscription(
+    topics: Option<Vec<String>>,
+    keys: bool,
+) -> Result<Option<BTreeSet<TopicName>>, ApiError> {
+    if topics.is_none() && !keys {
+        return Ok(None);
+    }
+    let mut topics: BTreeSet<_> = topics.into_iter().flatten().map(TopicName::from).collect();
+    if keys {
+        topics.insert(keys_topic().clone());
+    } else if topics.contains(keys_topic()) {
+        let detail = "@keys is no topic: set the option `keys`, which libraries have since 0.3";
+        return Err(ApiError::invalid_field("subscribed_topics", detail));
+    }
+    Ok(Some(topics))
 }
 
 /// Leave (`incarnation` and `assignment_revision`) or removal by an administrator (`force`). Other

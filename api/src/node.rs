@@ -4,13 +4,14 @@ use crate::backend::{Backend, BackendError, Event, GroupItem, GroupList};
 use baton_api_types as api;
 use baton_coordinator::{
     command::{Request, Response},
+    routes::Routes,
     types::ids::{GroupId, TopicName},
     types::state::ShardState,
     types::topics::{MetaCommand, MetaError, Metadata},
 };
 use baton_node::{
     ClusterStatus, GroupLag, GroupTotals, MetaRequestError, Node, NodeChange, NodeChangeStatus,
-    RequestError, ShardStatus, TopicOffsets,
+    RequestError, RoutesQuery, ShardStatus, TopicOffsets,
 };
 use futures_util::{Stream, stream};
 use prometheus_client::registry::Registry;
@@ -66,6 +67,9 @@ impl Backend for Node {
     }
     async fn fresh_metadata(&self) -> Result<Arc<Metadata>, BackendError> {
         Ok(Node::fresh_metadata(self).await?)
+    }
+    async fn routes(&self, query: RoutesQuery) -> Result<Routes, BackendError> {
+        Ok(Node::routes(self, query).await?)
     }
     async fn shard_state(&self, shard: u16) -> Result<ShardState, BackendError> {
         Ok(Node::shard_state(self, shard).await?)

@@ -12,8 +12,9 @@ use crate::{
 use axum::extract::State;
 use baton_api_types::*;
 use baton_coordinator::{
-    command::{self as core, Command, CommitMember, Response},
-    types::ids::{FencingToken, MemberId, Partition, TopicName},
+    command::{self as core, Command, CommitMember, KeysCommand, Response},
+    types::ids::{FencingToken, KeyName, MemberId, Partition, TopicName},
+    types::keys::key_partition,
 };
 
 pub async fn commit<B: Backend>(
@@ -27,24 +28,26 @@ pub async fn commit<B: Backend>(
         Some(member) => member.incarnation = caller.bind(member.incarnation),
         None => caller.require_admin(&format!("set offsets of group {group}"))?,
     }
+    let keys: Vec<KeyName> =
+        b.offsets.iter().flat_map(|o| o.key.as_deref()).map(Into::into).collect();
     let offsets = b
         .offsets
         .into_iter()
         .enumerate()
-        .map(|(i, o)| commit_offset(i, o, member.is_some()))
+        .map(|(i, o)| commit_offset(i, o, member.is_some(), !keys.is_empty()))
         .collect::<Result<_, _>>()?;
-    match request_group(
-        &node,
-        group,
-        Command::Commit(core::Commit { member, offsets }),
-        b.timeout_ms,
-    )
-    .await?
-    {
+    let commit = core::Commit { member, offsets };
+    let command = match keys.is_empty() {
+        true => Command::Commit(commit),
+        false => Command::Keys(KeysCommand::Commit { keys: keys.clone(), commit }),
+    };
+    match request_group(&node, group, command, b.timeout_ms).await? {
         Response::Committed(results) => {
+            let mut keys = keys.into_iter().map(String::from);
             let one = |(p, r): (Partition, Result<(), core::CommitError>)| CommitResult {
                 topic: p.topic.to_string(),
                 partition: p.partition,
+                key: keys.next(),
                 code: r.err().map(|e| convert::commit_code(e).to_string()),
             };
             Ok(Json(CommitResponse { results: results.into_iter().map(one).collect() }))
@@ -82,7 +85,17 @@ fn commit_offset(
     index: usize,
     o: CommitOffset,
     by_member: bool,
+    by_key: bool,
 ) -> Result<core::CommitOffset, ApiError> {
+    let partition = match (o.topic, o.partition, &o.key) {
+        (Some(topic), Some(number), None) if !by_key => Partition::new(topic, number),
+        (None, None, Some(_)) => key_partition(0),
+        (topic, ..) => {
+            let field = if by_key { "key" } else { topic.map_or("topic", |_| "partition") };
+            let detail = "each offset needs topic and partition, or each one needs only a key";
+            return Err(ApiError::invalid_field(&format!("offsets[{index}].{field}"), detail));
+        }
+    };
     let token = match (o.token, by_member) {
         (Some(token), true) => FencingToken(token),
         (None, false) => FencingToken(0),
@@ -100,7 +113,7 @@ fn commit_offset(
         }
     };
     Ok(core::CommitOffset {
-        partition: Partition::new(o.topic, o.partition),
+        partition,
         token,
         offset: o.offset,
         metadata: o.metadata.unwrap_or_default(),
@@ -116,8 +129,13 @@ pub async fn fetch<B: Backend>(
     if q.partition.is_some() && q.topic.is_none() {
         return Err(ApiError::invalid_field("topic", "it is required together with partition"));
     }
-    let command =
-        Command::FetchOffsets { topic: q.topic.map(TopicName::from), partition: q.partition };
+    let command = match (q.key, q.topic.map(TopicName::from)) {
+        (None, topic) => Command::FetchOffsets { topic, partition: q.partition },
+        (Some(key), None) => Command::Keys(KeysCommand::FetchOffset { key: key.into() }),
+        (Some(_), Some(_)) => {
+            return Err(ApiError::invalid_field("key", "it cannot be combined with topic"));
+        }
+    };
     match request_group(&node, group, command, None).await? {
         Response::Offsets(found) => {
             Ok(Json(OffsetsResponse { offsets: found.into_iter().map(convert::offset).collect() }))

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod groups;
+mod keys;
 
 use crate::{backend::Backend, extract::InQuery, ops::Document};
 use axum::{
@@ -85,7 +86,7 @@ const MIN_META_REVISION: Parameter = optional(
 
 impl<B: Backend> Operation<B> {
     pub fn all() -> impl Iterator<Item = &'static Operation<B>> {
-        Self::GROUPS.iter().chain(Self::CLUSTER)
+        Self::GROUPS.iter().chain(Self::KEYS).chain(Self::CLUSTER)
     }
 
     /// The route of this method. Routes with the same path add up.

@@ -61,6 +61,7 @@ mod tests {
             moved: Vec::new(),
             took_ms: None,
             silent_ms: None,
+            keys: Default::default(),
         };
         let mut records = vec![record("b", 0)];
         records.extend((1..=7).map(|n| record("a", n)));

@@ -149,8 +149,8 @@ fn reset(
         return declined(api);
     }
     let offset = |p: &i32| CommitOffset {
-        topic: topic.into(),
-        partition: *p,
+        topic: Some(topic.into()),
+        partition: Some(*p),
         offset: to,
         ..CommitOffset::default()
     };

@@ -201,6 +201,7 @@ mod tests {
         let of = |topic: &str, partitions: &[i32]| TopicPartitions {
             topic: topic.into(),
             partitions: partitions.to_vec(),
+            keys: Default::default(),
         };
         assert_eq!(partitions(&[of("a", &[3, 0, 1, 2, 7]), of("b", &[5])]), "6: a 0-3, 7; b 5");
         assert_eq!(partitions(&[of("a", &[])]), "0");

@@ -110,8 +110,11 @@ fn by_topic<'a>(moves: impl Iterator<Item = &'a Moved>) -> String {
     for m in moves {
         match topics.last_mut() {
             Some(t) if t.topic == m.topic => t.partitions.push(m.partition),
-            _ => topics
-                .push(TopicPartitions { topic: m.topic.clone(), partitions: vec![m.partition] }),
+            _ => topics.push(TopicPartitions {
+                topic: m.topic.clone(),
+                partitions: vec![m.partition],
+                keys: Default::default(),
+            }),
         }
     }
     if topics.is_empty() { String::new() } else { partitions(&topics) }

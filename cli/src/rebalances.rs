@@ -201,6 +201,7 @@ mod tests {
             partition: 0,
             from: from.map(String::from),
             to: to.map(String::from),
+            key: None,
         });
         HistoryRecord {
             revision: at_ms,
@@ -211,6 +212,7 @@ mod tests {
             moved: moved.collect(),
             took_ms: (kind == "stable").then_some(40),
             silent_ms: None,
+            keys: Default::default(),
         }
     }
 

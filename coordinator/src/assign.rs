@@ -25,6 +25,7 @@ pub use crate::types::config::ASSIGNOR_NAMES;
 
 use crate::{
     types::ids::*,
+    types::keys::key_partition,
     types::shared::PartitionSet,
     types::state::{Group, Member, TargetInputs},
     types::topics::{Metadata, TopicMetadata},
@@ -82,6 +83,8 @@ pub struct AssignmentInput {
     /// The id of each topic. Assignors visit topics in the order of their ids, as Kafka does.
     /// Topics without an id come first, by name.
     pub ids: BTreeMap<TopicName, u128>,
+    /// The numbers of the keys in ascending order. Other topics have no gaps in theirs.
+    pub key_numbers: Vec<i32>,
     /// The previous target.
     pub previous: Assignment,
     /// The instance id of each static member.
@@ -112,7 +115,10 @@ impl AssignmentInput {
             })
         };
         let partition = |t: &TopicName, p: usize| Partition::new(t.clone(), p as i32);
+        let keys = || g.keys.iter().flat_map(|table| table.all()).filter(|(_, k)| !k.is_removed);
+        let key_weights = keys().filter(|(_, key)| key.weight != 1);
         Self {
+            key_numbers: keys().map(|(number, _)| *number).collect(),
             zones: layouts()
                 .flat_map(|(t, l, n)| {
                     l.zones
@@ -126,6 +132,7 @@ impl AssignmentInput {
                 .flat_map(|(t, l, n)| {
                     l.weights.iter().take(n).enumerate().map(move |(p, w)| (partition(t, p), *w))
                 })
+                .chain(key_weights.map(|(number, key)| (key_partition(*number), key.weight)))
                 .collect(),
             capacities: g
                 .members

@@ -93,8 +93,8 @@ pub struct Before {
 impl Growth {
     pub fn before(g: Option<&Group>, record: &Record, room: &Room) -> Before {
         let partitions = match (g, record) {
-            (Some(g), Record::Target { .. }) => room.counted_partitions(g),
-            (Some(g), Record::Topics { .. }) => {
+            (Some(g), _) if record.is_target() => room.counted_partitions(g),
+            (Some(g), Record::Topics { .. } | Record::Keys(_)) => {
                 footprint::subscribed_partitions(g).max(room.counted_partitions(g))
             }
             _ => 0,
@@ -107,8 +107,12 @@ impl Growth {
         self.bytes += footprint::of_changed(g, record) as i64 - before.bytes as i64;
         let more = |count: fn(&Group) -> u64| g.map_or(0, count).saturating_sub(before.partitions);
         match record {
-            Record::Target { .. } => self.targeted += more(footprint::partitions),
+            _ if record.is_target() => self.targeted += more(footprint::partitions),
             Record::Topics { .. } => self.subscribed += more(footprint::subscribed_partitions),
+            Record::Keys(change) => {
+                self.subscribed += more(footprint::subscribed_partitions);
+                self.is_requested |= !change.put.is_empty();
+            }
             Record::Joined(_)
             | Record::MemberUpdated { .. }
             | Record::Offset(_)

@@ -3,6 +3,7 @@
 pub mod classic;
 mod error;
 pub mod kafka_errors;
+mod keys;
 mod offsets;
 mod plan;
 mod request;
@@ -14,7 +15,8 @@ pub use crate::types::{
     history::{HistoryRecord, Moved},
     state::{GroupState, MemberState, OwnerState},
 };
-pub use error::{Blockers, GroupError, NAMED_MAX, STATE_LIMIT, describe_missing};
+pub use error::{Blockers, GroupError, NAMED_MAX, STATE_LIMIT, describe_missing, list_names};
+pub use keys::*;
 pub use offsets::*;
 pub use plan::*;
 pub use request::*;

@@ -19,7 +19,7 @@
 //! | `target` | new target assignments |
 //! | `metadata` | changed topics and settings |
 //! | `conversion` | groups that change their kind |
-//! | `subscription` | changed metadata of a member |
+//! | `subscription`, `keys` | changed metadata of a member, changed keys of a group |
 //! | `removal` | expired sessions and rebalance timeouts, removed members, holds |
 //! | `kafka_member`, `kafka_offsets` | who a Kafka member is, and whether it may commit |
 //! | `http/` | Baton's own protocol |
@@ -41,6 +41,7 @@ mod http;
 mod joins;
 mod kafka_member;
 mod kafka_offsets;
+mod keys;
 mod metadata;
 pub mod offload;
 mod offsets;
@@ -87,6 +88,7 @@ pub fn decide_request(
             Command::Describe
                 | Command::FetchOffsets { .. }
                 | Command::History { .. }
+                | Command::Keys(KeysCommand::List { .. } | KeysCommand::FetchOffset { .. })
                 | Command::Repair
         )
     {
@@ -95,9 +97,7 @@ pub fn decide_request(
     match command {
         Command::Heartbeat(h) => http::heartbeat(draft, group, h),
         Command::Leave(l) => http::leave(draft, group, l),
-        Command::Commit(Commit { member: Some(member), offsets }) => {
-            http::commit(draft, group, member, offsets)
-        }
+        Command::Commit(c) => commit(draft, group, c),
         Command::ConsumerGroupHeartbeat(h) => consumer::heartbeat(draft, group, h),
         // The shard passes the requests to classic groups to `classic::decide_request`, together
         // with the members that wait.
@@ -106,9 +106,7 @@ pub fn decide_request(
         Command::DescribeStreams => streams::describe(draft, group),
         Command::KafkaCommit(c) => kafka_offsets::commit(draft, group, c),
         Command::KafkaFetch(f) => kafka_offsets::fetch(draft, group, f),
-        Command::Commit(Commit { member: None, offsets }) => {
-            offsets::commit_by_administrator(draft, group, offsets)
-        }
+        Command::Keys(c) => decide_keys(draft, group, c),
         Command::FetchOffsets { topic, partition } => {
             offsets::fetch(draft, group, topic.as_ref(), *partition)
         }
@@ -130,6 +128,31 @@ pub fn decide_request(
         }
         Command::History { .. } => require_group(draft, group)
             .map(|g| Response::HistoryAt { first: g.history.first, next: g.history.next }),
+    }
+}
+
+fn commit(draft: &mut Draft, group: &GroupId, c: &Commit) -> Result<Response, GroupError> {
+    match &c.member {
+        Some(member) => http::commit(draft, group, member, &c.offsets),
+        None => offsets::commit_by_administrator(draft, group, &c.offsets),
+    }
+}
+
+fn decide_keys(
+    draft: &mut Draft,
+    group: &GroupId,
+    command: &KeysCommand,
+) -> Result<Response, GroupError> {
+    match command {
+        KeysCommand::Change(change) => keys::change(draft, group, change),
+        KeysCommand::List { prefix, first, limit } => {
+            Ok(keys::list(require_group(draft, group)?, prefix, first, *limit))
+        }
+        KeysCommand::Commit { keys: names, commit: c } => {
+            let resolved = keys::resolve_commit(require_group(draft, group)?, names, c)?;
+            commit(draft, group, &resolved)
+        }
+        KeysCommand::FetchOffset { key } => keys::fetch_offset(require_group(draft, group)?, key),
     }
 }
 

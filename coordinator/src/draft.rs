@@ -211,16 +211,14 @@ impl<'a> Draft<'a> {
             ..self.history_record()
         });
     }
-    fn history_record(&self) -> HistoryRecord {
-        HistoryRecord {
-            revision: 0,
-            at_ms: self.context.wall_us / 1000,
-            kind: String::new(),
-            cause: String::new(),
-            member: None,
-            moved: Vec::new(),
-            took_ms: None,
+    /// Lets the history record that was just added name these keys.
+    pub fn name_keys(&mut self, keys: impl Iterator<Item = KeyName>) {
+        if let Some(Record::History(h)) = self.records.last_mut() {
+            h.keys = keys.take(NAMED_KEYS_MAX).collect();
         }
+    }
+    fn history_record(&self) -> HistoryRecord {
+        HistoryRecord { at_ms: self.context.wall_us / 1000, ..HistoryRecord::default() }
     }
     fn write(&mut self, h: HistoryRecord) {
         self.add_record(Record::History(Box::new(h)));

@@ -23,6 +23,8 @@ pub const PARTITION_BYTES: u64 = 512;
 pub const MEMBER_BYTES: u64 = 1_024;
 const GROUP_BYTES: u64 = 2_048;
 const OFFSET_BYTES: u64 = 128;
+/// A key in both maps of its table, without its name.
+const KEY_BYTES: u64 = 96;
 /// An entry of a map or a list, without its text.
 const ENTRY_BYTES: u64 = 64;
 /// A set of names that is not empty.
@@ -32,7 +34,9 @@ const SET_BYTES: u64 = 256;
 pub fn of_group(g: &Group) -> u64 {
     let offsets: u64 = g.offsets.values().map(|o| of_offset(&o.metadata)).sum();
     let regexes: u64 = g.regexes.keys().map(|r| Part::Regex(r).bytes(g)).sum();
-    counted(g) + of_members(g) + offsets + regexes + Part::Topics.bytes(g)
+    let keys = g.keys.iter().flat_map(|table| table.all().values());
+    let keys: u64 = keys.map(|key| KEY_BYTES + key.name.as_str().len() as u64).sum();
+    counted(g) + of_members(g) + offsets + regexes + keys + Part::Topics.bytes(g)
 }
 
 /// The part of [`of_group`] that the members take.
@@ -55,7 +59,10 @@ pub fn subscribed_partitions(g: &Group) -> u64 {
 pub fn change(before: Option<&Group>, after: Option<&Group>, records: &[Record]) -> i64 {
     let parts: BTreeSet<Part> = records.iter().flat_map(Part::changed_by).collect();
     let only_offsets = only_offsets(records);
-    let size = |g: &Group| match parts.contains(&Part::All) {
+    // A record that releases a removed key frees it, with its offset.
+    let keys = |g: Option<&Group>| g?.keys.as_ref().map(|table| table.all().len());
+    let is_all = parts.contains(&Part::All) || keys(before) != keys(after);
+    let size = |g: &Group| match is_all {
         true => of_group(g),
         false => {
             let counted = if only_offsets { 0 } else { counted(g) };
@@ -141,6 +148,7 @@ impl<'a> Part<'a> {
         let parts = match record {
             Record::Created
             | Record::Deleted
+            | Record::Keys(_)
             | Record::OffsetsRemoved { .. }
             | Record::OffsetsExpired { .. } => one(Part::All),
             Record::Joined(j) => one(Part::Member(&j.member)),
@@ -174,6 +182,7 @@ impl<'a> Part<'a> {
             | Record::Epoch { .. }
             | Record::RebalanceCompleted
             | Record::Target { .. }
+            | Record::TargetChanged(_)
             | Record::Config { .. }
             | Record::History(_)
             | Record::Quarantined { .. }

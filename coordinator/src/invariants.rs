@@ -2,7 +2,8 @@
 //! every draft before it proposes it, and the simulations check every applied entry.
 
 use crate::types::{
-    classic::ClassicPhase, ids::*, partition_map::PartitionMap, shared::Shared, state::*,
+    classic::ClassicPhase, ids::*, keys::key_partition, partition_map::PartitionMap,
+    shared::Shared, state::*,
 };
 use std::collections::BTreeMap;
 
@@ -12,6 +13,7 @@ pub fn check_group(g: &Group) -> Vec<String> {
     one_owner(g, &mut broken);
     epochs(g, &mut broken);
     classic_group(g, &mut broken);
+    keys(g, g.owners.keys(), &mut broken);
     broken
 }
 
@@ -24,6 +26,13 @@ pub fn check_change(before: &Group, after: &Group) -> Vec<String> {
     let mut broken = Vec::new();
     changed_owners(before, after, &mut broken);
     group_epochs(after, &mut broken);
+    let had = before.keys.iter().flat_map(|table| match &after.keys {
+        Some(now) => table.all().changed_since(now.all()).collect::<Vec<_>>(),
+        None => table.all().iter().collect(),
+    });
+    let had: Vec<Partition> = had.map(|(number, _)| key_partition(*number)).collect();
+    let granted = after.owners.changed_since(&before.owners).map(|(p, _)| p);
+    keys(after, granted.chain(&had), &mut broken);
     for (id, m) in changed_members(after, before) {
         member_epoch(after, id, m, &mut broken);
     }
@@ -152,6 +161,19 @@ fn member_epoch(g: &Group, id: &MemberId, m: &Member, broken: &mut Vec<String>) 
     if m.epoch > g.target_epoch || (m.epoch <= 0 && !has_left) {
         broken
             .push(format!("I4 epochs: member {id} at {} with target {}", m.epoch, g.target_epoch));
+    }
+}
+
+/// I1 one-owner for names: a key keeps its name while it has an owner, so the name cannot get a
+/// second number. Checks those of `partitions` that are keys.
+fn keys<'a>(g: &Group, partitions: impl Iterator<Item = &'a Partition>, broken: &mut Vec<String>) {
+    for p in partitions.filter(|p| p.topic.is_keys()) {
+        if g.key_of(p).is_none() && g.owners.contains_key(p) {
+            broken.push(format!("I1 one-owner: {p} has an owner, but no name"));
+        }
+    }
+    if g.keys.is_some() && g.kind() != GroupKind::Consumer {
+        broken.push("a classic or streams group has keys".into());
     }
 }
 

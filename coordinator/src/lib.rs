@@ -61,6 +61,7 @@
 //!
 //! [`consumer_protocol`] decodes what classic clients embed in their requests. [`footprint`]
 //! estimates the memory that a group takes, and [`budget`] decides whether it may grow.
+//! [`routes`] tells callers which member works on a key or a partition.
 //!
 //! # Where revocation is confirmed
 //!
@@ -86,6 +87,7 @@ pub mod panics;
 pub mod reconcile;
 pub mod records;
 pub mod replay;
+pub mod routes;
 pub mod shard;
 pub mod timer;
 pub mod types;

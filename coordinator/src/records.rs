@@ -2,8 +2,12 @@
 //! its replay needs, so that replay reads no clock, no metadata and no configuration.
 
 mod classic;
+mod keys;
+mod target;
 
 pub use classic::{ClassicRecord, ConvertedMember, DowngradedGroup};
+pub use keys::KeysChanged;
+pub use target::TargetChanged;
 
 use crate::types::{
     config::GroupConfig,
@@ -141,7 +145,19 @@ pub enum Record {
     PlaceTaken { from: MemberId, to: MemberId },
     /// These members hand their partitions over to others, or no longer do.
     Draining { members: Vec<MemberId>, draining: bool },
+    /// Keys were added, removed or reweighted. From feature level 5 on.
+    Keys(Box<KeysChanged>),
+    /// A new target assignment that differs little from the previous one. From feature level 5 on.
+    TargetChanged(Box<TargetChanged>),
 }
+
+impl Record {
+    /// Whether the record contains a new target assignment.
+    pub fn is_target(&self) -> bool {
+        matches!(self, Record::Target { .. } | Record::TargetChanged(_))
+    }
+}
+
 /// See [`Record::Joined`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Joined {

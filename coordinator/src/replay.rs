@@ -10,6 +10,7 @@
 
 mod assignment;
 mod classic;
+mod keys;
 mod membership;
 mod record;
 mod violation;

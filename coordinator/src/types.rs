@@ -4,6 +4,7 @@ pub mod encoding;
 mod group_encoding;
 pub mod history;
 pub mod ids;
+pub mod keys;
 mod kind;
 pub mod names;
 pub mod partition_list;

@@ -8,7 +8,8 @@ use baton_coordinator::{
     replay::HistoryChange,
     types::ids::GroupId,
 };
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use tokio::sync::watch;
 
 /// Maximum number of changes that a shard keeps.
 const CHANGES_MAX: usize = 4_096;
@@ -49,6 +50,8 @@ pub struct RecentChanges {
     kept_after: Position,
     /// The number of the last applied entry.
     sequence: u64,
+    /// Each is dropped at the next change of its group, which wakes its receivers.
+    watched: BTreeMap<GroupId, watch::Sender<()>>,
 }
 
 impl RecentChanges {
@@ -78,6 +81,7 @@ impl RecentChanges {
             {
                 self.kept_after = oldest.position;
             }
+            self.watched.remove(group);
             let position = (sequence, index);
             self.changes.push_back(Change { position, group: group.clone(), kind });
         }
@@ -86,7 +90,12 @@ impl RecentChanges {
 
     /// Starts again after entry `sequence`, because a checkpoint has replaced the state.
     pub fn reset(&mut self, sequence: u64) {
-        *self = Self { changes: VecDeque::new(), kept_after: end_of(sequence), sequence };
+        *self = Self { kept_after: end_of(sequence), sequence, ..Self::default() };
+    }
+
+    /// A channel that closes at the next change of an existing group.
+    pub fn watch(&mut self, group: &GroupId) -> watch::Receiver<()> {
+        self.watched.entry(group.clone()).or_default().subscribe()
     }
 
     /// The position after all changes.
@@ -139,6 +148,7 @@ mod tests {
             member: None,
             moved: vec![],
             took_ms: None,
+            keys: vec![],
         };
         let batch = |group: &&str| Batch {
             group: (*group).into(),

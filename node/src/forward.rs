@@ -11,12 +11,14 @@ use crate::{
     membership::{NodeChange, NodeChangeStatus},
     profile::NodeProfile,
     replicas::ShardReport,
+    routes::RoutesQuery,
     shard_reads::{ShardAnswer, ShardQuery},
     status::ClusterProblem,
 };
 use baton_coordinator::{
     command::{Command, GroupError, Request, Response},
     decide::Silence,
+    routes::Routes,
     types::encoding::{self, FeatureLevel},
     types::ids::{GroupId, Term},
     types::topics::{MetaCommand, MetaError},
@@ -130,6 +132,8 @@ pub enum PeerRequest {
     CancelDrain,
     /// Only for nodes that support feature level 5.
     Lag(LagQuery),
+    /// Only for nodes that support feature level 5.
+    Routes(RoutesQuery),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -148,6 +152,7 @@ pub enum PeerResponse {
     HasLeft(Option<Term>),
     Gateway(Vec<u8>),
     Lag(Result<LagAnswer, String>),
+    Routes(Result<Routes, GroupError>),
 }
 
 /// Why a call to a peer failed.
@@ -321,6 +326,7 @@ pub async fn handle_peer_request(inner: &Arc<Inner>, from: NodeId, body: Vec<u8>
         }
         PeerRequest::Gateway(message) => inner.answer_gateway_call(message).await,
         PeerRequest::Lag(query) => PeerResponse::Lag(inner.answer_lag_query(query).await),
+        PeerRequest::Routes(query) => PeerResponse::Routes(inner.hosted_routes(&query).await),
     };
     encode(level, &response)
 }

@@ -9,6 +9,7 @@ use crate::{
     outages::Outages,
     placement::Nodes,
     profile::NodeProfile,
+    routes::ServedVersions,
     state_machine::{SharedMetadata, SharedShard, lock},
     status::ClusterProblem,
 };
@@ -68,6 +69,7 @@ pub struct Inner {
     pub problems: Mutex<Vec<ClusterProblem>>,
     pub profile: Mutex<NodeProfile>,
     pub lag: LagCache,
+    pub served_routes: Mutex<ServedVersions>,
 }
 
 impl Inner {
@@ -99,6 +101,7 @@ impl Inner {
             problems: Mutex::default(),
             profile: Mutex::default(),
             lag: LagCache::default(),
+            served_routes: Mutex::default(),
             config,
         })
     }

@@ -11,12 +11,14 @@ use crate::{
     membership::{NodeChange, NodeChangeStatus},
     metrics::NodeMetrics,
     outages::Outage,
+    routes::RoutesQuery,
     state_machine::lock,
     status::{ClusterProblem, ClusterStatus, GroupInfo},
 };
 use baton_coordinator::{
     command::{Command, HistoryRecord, Request, Response},
     reconcile::owned_is_needless,
+    routes::Routes,
     shard::{Shard, shard_of},
     types::ids::{GroupId, MemberId, Millis, Term},
     types::state::{Group, ShardState},
@@ -169,6 +171,12 @@ impl Node {
     /// `cursor` of a reader on any node. With `group`, only what changes in this group.
     pub fn events(&self, group: Option<GroupId>, cursor: Option<&str>) -> EventReader {
         EventReader::new(self.0.clone(), group, cursor)
+    }
+
+    /// Which members work on the keys or partitions of a group, as applied on this node or on
+    /// another one with its data.
+    pub fn routes(&self, query: RoutesQuery) -> BoxFuture<'_, Result<Routes, RequestError>> {
+        Box::pin(async move { self.0.routes(query).await })
     }
 
     /// The cluster as this node sees it.

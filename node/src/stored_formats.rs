@@ -3,8 +3,10 @@
 use crate::forward::{NodeDetails, NodeStatus, PeerRequest, PeerResponse, Phase, decode, encode};
 use crate::{lag::LagQuery, replicas::ShardReport, shard_reads::ShardQuery};
 use baton_coordinator::{
+    command::KeysCommand,
     command::classic::{ClassicCode, ClassicCommand, ClassicResponse},
     command::{Command, CommitError, GroupError, GroupState, MemberState, OwnerState, Response},
+    routes::Selection,
     types::classic::ClassicPhase,
     types::config::Setting,
     types::encoding::FeatureLevel,
@@ -36,6 +38,8 @@ fn check(level: FeatureLevel) {
         .contains::<Phase>()
         .contains::<ShardQuery>()
         .contains::<LagQuery>()
+        .contains::<KeysCommand>()
+        .contains::<Selection>()
         .contains::<Setting>();
     macro_rules! add {
         ($($t:ty),* $(,)?) => {

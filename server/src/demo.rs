@@ -175,6 +175,7 @@ mod tests {
             owner: owner.map(String::from),
             token: None,
             state,
+            key: None,
         };
         let lines = rows(&[
             view(0, Some("w"), OwnerState::Assigned),

@@ -79,7 +79,7 @@ const MODULES: &[(&str, &[&str], Layers)] = &[
 
 const COORDINATOR_LAYERS: Layers = &[
     &["panics", "types"],
-    &["command", "consumer_protocol", "invariants", "timer"],
+    &["command", "consumer_protocol", "invariants", "routes", "timer"],
     &["records"],
     &["footprint", "replay"],
     &["budget"],
@@ -93,7 +93,7 @@ const DECIDE_LAYERS: Layers = &[
     &["errors", "given_up", "joins", "regexes", "sessions", "topics", "withheld"],
     &["offsets", "request_limits", "retention", "target"],
     &["conversion", "metadata"],
-    &["subscription"],
+    &["keys", "subscription"],
     &["removal"],
     &["kafka_member", "kafka_offsets"],
     // The protocols. None imports another.
@@ -153,6 +153,8 @@ const API_LAYERS: Layers = &[
         "dashboard",
         "events",
         "groups",
+        "key_routes",
+        "keys",
         "lag",
         "member",
         "metrics",

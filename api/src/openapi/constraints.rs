@@ -46,6 +46,7 @@ fn of_single_fields() -> Vec<(&'static str, &'static str, Value)> {
     let from_zero = || json!({"minimum": 0});
     let code = |schema| json!({"type": null, "$ref": reference(schema)["$ref"]});
     vec![
+        ("CommitOffset", "key", name()),
         ("CommitOffset", "offset", from_zero()),
         ("CommitOffset", "topic", name()),
         ("CommitRequest", "member_id", name()),
@@ -53,10 +54,15 @@ fn of_single_fields() -> Vec<(&'static str, &'static str, Value)> {
         ("CommittedOffset", "offset", from_zero()),
         ("GiveUp", "reason", json!({"maxLength": 1_024})),
         ("GiveUp", "topic", name()),
+        ("HeartbeatRequest", "address", name()),
         ("HeartbeatRequest", "instance_id", name()),
         ("HeartbeatRequest", "rack", name()),
         ("HeartbeatRequest", "subscribed_regex", json!({"maxLength": 16_384})),
         ("HeartbeatRequest", "subscribed_topics/items", name()),
+        ("KeysPatch", "remove/items", name()),
+        ("KeysRequest", "keys/items", name()),
+        ("NewKey", "key", name()),
+        ("NewKey", "weight", range(1, WEIGHT_MAX.into())),
         ("NodeView", "clock_offset_ms", json!({"format": null})),
         ("PauseRequest", "for_ms", range(1, PAUSE_MAX_MS)),
         ("PlanRequest", "partitions/additionalProperties", from_zero()),

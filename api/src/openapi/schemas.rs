@@ -28,6 +28,9 @@ fn requests(mut generator: SchemaGenerator) -> Schemas {
     generator.subschema_for::<DrainRequest>();
     generator.subschema_for::<GroupConfigPatch>();
     generator.subschema_for::<HeartbeatRequest>();
+    generator.subschema_for::<KeyHash>();
+    generator.subschema_for::<KeysPatch>();
+    generator.subschema_for::<KeysRequest>();
     generator.subschema_for::<NodeRequest>();
     generator.subschema_for::<PauseRequest>();
     generator.subschema_for::<PlanRequest>();
@@ -51,6 +54,7 @@ fn responses(mut generator: SchemaGenerator) -> Schemas {
     generator.subschema_for::<GroupView>();
     generator.subschema_for::<HeartbeatResponse>();
     generator.subschema_for::<HistoryResponse>();
+    generator.subschema_for::<KeysChangeResponse>();
     generator.subschema_for::<LagList>();
     generator.subschema_for::<NodeChangeResponse>();
     generator.subschema_for::<OffsetsResponse>();
@@ -58,12 +62,14 @@ fn responses(mut generator: SchemaGenerator) -> Schemas {
     generator.subschema_for::<PlanResponse>();
     generator.subschema_for::<Problem>();
     generator.subschema_for::<RebalanceResponse>();
+    generator.subschema_for::<RoutesResponse>();
     generator.subschema_for::<SettingList>();
     generator.subschema_for::<TopicStatus>();
     generator.subschema_for::<Whoami>();
     let codes: Vec<&str> = code::TABLE.iter().map(|row| row.code).collect();
     let named = [
         ("GroupPage", Page::<GroupSummary>::json_schema(&mut generator).to_value()),
+        ("KeyPage", Page::<KeyView>::json_schema(&mut generator).to_value()),
         ("TopicPage", Page::<TopicView>::json_schema(&mut generator).to_value()),
         ("ErrorCode", one_of(&codes, "Why a request failed.")),
         ("CommitErrorCode", one_of(code::COMMIT, "Why an offset of a commit is rejected.")),

@@ -70,6 +70,7 @@ impl<B: Backend> Operation<B> {
                     Type::Count,
                     "Only the offset of this partition; requires `topic`.",
                 ),
+                optional("key", Type::Text, "Only the offset of this key."),
             ],
         },
         Operation {
@@ -154,8 +155,8 @@ impl<B: Backend> Operation<B> {
             query: &[optional(
                 "force",
                 Type::Boolean,
-                "Delete the group although partitions are held. A removed member and a new owner \
-                 may then use the same partition.",
+                "Delete the group although it has keys, or partitions are held. A removed member \
+                 and a new owner may then use the same partition.",
             )],
         },
         Operation {
@@ -270,6 +271,11 @@ impl<B: Backend> Operation<B> {
                     "partition",
                     Type::Text,
                     "Only changes that move this partition, in the form topic:number.",
+                ),
+                optional(
+                    "key",
+                    Type::Text,
+                    "Only changes that add, remove, move or give up this key.",
                 ),
             ],
         },

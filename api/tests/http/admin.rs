@@ -129,6 +129,7 @@ async fn a_classic_group_is_described_with_generation_and_protocol() {
         members: vec![],
         holds: vec![],
         partitions: vec![],
+        keys: Default::default(),
     };
     let fake = Fake::default().respond(Ok(Response::Group(Box::new(group))));
     let at = start(&fake).await;
@@ -176,6 +177,7 @@ pub fn group_view() -> GroupView {
             token: Some(FencingToken(4)),
             state: OwnerState::PendingRevocation,
         }],
+        keys: Default::default(),
     }
 }
 
@@ -192,7 +194,9 @@ async fn groups_are_listed_and_described_and_their_history_is_filtered() {
             partition: Partition::new("t", p),
             from: None,
             to: Some(member.into()),
+            key: None,
         }],
+        keys: Default::default(),
     };
     let group = group_view();
     let fake = Fake::default()
@@ -338,7 +342,8 @@ async fn pages_of_other_nodes_may_read_and_foreign_ones_may_not() {
 
 #[tokio::test]
 async fn a_plan_has_the_changes_of_the_request_and_the_moves_of_the_response() {
-    let moved = Moved { partition: Partition::new("t", 3), from: Some("a".into()), to: None };
+    let moved =
+        Moved { partition: Partition::new("t", 3), from: Some("a".into()), to: None, key: None };
     let plan = PlanView {
         assignor: "range".into(),
         partitions: 4,

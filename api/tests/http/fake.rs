@@ -2,8 +2,10 @@
 
 use baton_api::*;
 use baton_api_types::{ClusterView, NodeView, Problem, hex128};
-use baton_coordinator::{command::*, types::ids::*, types::state::*, types::topics::*};
-use baton_node::{GroupLag, GroupTotals, NodeChange, NodeChangeStatus, TopicOffsets};
+use baton_coordinator::{
+    command::*, routes::Routes, types::ids::*, types::state::*, types::topics::*,
+};
+use baton_node::{GroupLag, GroupTotals, NodeChange, NodeChangeStatus, RoutesQuery, TopicOffsets};
 use futures_util::{Stream, StreamExt, stream};
 use prometheus_client::{metrics::gauge::ConstGauge, registry::Registry};
 use serde_json::{Value, json};
@@ -35,6 +37,9 @@ pub struct Inner {
     pub not_ready: bool,
     /// The lag of every group.
     pub lag: Option<GroupLag>,
+    /// The routes of every group, and the queries for them.
+    pub routes: Routes,
+    pub routes_queries: Vec<RoutesQuery>,
 }
 impl Fake {
     /// Adds a response.
@@ -118,6 +123,11 @@ impl Backend for Fake {
             as_of_index: Some(4),
         })
     }
+    async fn routes(&self, query: RoutesQuery) -> Result<Routes, BackendError> {
+        let mut i = self.0.lock().unwrap();
+        i.routes_queries.push(query);
+        Ok(i.routes.clone())
+    }
     async fn group_lag(&self, _: GroupId) -> Result<Option<GroupLag>, BackendError> {
         Ok(self.0.lock().unwrap().lag.clone())
     }
@@ -140,6 +150,7 @@ impl Backend for Fake {
             member: Some("m".into()),
             moved: vec![],
             took_ms: None,
+            keys: vec![],
         };
         // Only the stream of a single group is endless.
         let rest = stream::pending().take(usize::from(group.is_some()));
@@ -306,5 +317,6 @@ pub fn heartbeat_view() -> HeartbeatView {
             revision: AssignmentRevision(18),
         }],
         accepts_statements: false,
+        keys: Default::default(),
     }
 }

@@ -58,7 +58,7 @@ async fn a_heartbeat_is_translated_in_both_directions() {
             owned: Some([Partition::new("t", 0), Partition::new("t", 3)].into()),
             assignment_revision: AssignmentRevision(17),
             wait_ms: 400,
-            client: ClientInfo { id: "".into(), host: "127.0.0.1".into() },
+            client: ClientInfo { id: "".into(), host: "127.0.0.1".into(), address: None },
             ..Default::default()
         }
     );
@@ -120,6 +120,7 @@ async fn commits_and_fetches_of_offsets_are_translated() {
         metadata: "x".into(),
         leader_epoch: None,
         committed_at_ms: 9,
+        key: None,
     };
     let committed = vec![
         (Partition::new("t", 0), Ok(())),

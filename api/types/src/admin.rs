@@ -172,6 +172,9 @@ pub struct GroupView {
     /// Subscribed topics that do not exist.
     #[serde(default)]
     pub missing_topics: Vec<String>,
+    /// Number of keys, including removed ones that still have an owner; absent without keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys: Option<u64>,
     /// Partitions that removed members may still use.
     pub holds: Vec<HoldView>,
     /// Members that delay the rebalance, or send no heartbeats.
@@ -219,7 +222,7 @@ pub struct MemberView {
     pub pending_revocation: Vec<TopicPartitions>,
     /// Partitions that the member owns after the rebalance.
     pub target: Vec<TopicPartitions>,
-    /// The topics that the member subscribes to by name.
+    /// The topics that the member subscribes to by name; `@keys` stands for the group's keys.
     #[serde(default)]
     pub subscribed_topics: Vec<String>,
     /// Also subscribes to topics whose whole name matches.
@@ -242,6 +245,9 @@ pub struct MemberView {
     /// The address that the member joined from; null if it is unknown.
     #[serde(default)]
     pub host: Option<String>,
+    /// Where the member takes requests; absent if it has stated no address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
     /// Unix time of the last join in milliseconds; null if unknown.
     #[serde(default)]
     pub joined_at_ms: Option<u64>,
@@ -275,6 +281,9 @@ pub struct HoldView {
     pub topic: String,
     /// Number of the partition, from 0.
     pub partition: i32,
+    /// The name, if the partition is a key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
     /// The removed member that may still use the partition.
     pub member_id: String,
     /// The partition is free after this time.
@@ -292,6 +301,9 @@ pub struct StuckView {
     pub topic: String,
     /// Number of the partition, from 0.
     pub partition: i32,
+    /// The name, if the partition is a key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
     /// Time since the last change of this member, or since its last heartbeat if it is silent.
     pub since_ms: u64,
     /// Upper limit for the delay.
@@ -313,7 +325,8 @@ pub struct RebalanceResponse {
 /// Query of `DELETE /v1/groups/{group}`; the response has status 204.
 ///
 /// `force` deletes the group although partitions are held. A removed member and a new owner may
-/// then use the same partition. It also deletes a group whose members have all left temporarily.
+/// then use the same partition. It also deletes a group with keys, or one whose members have all
+/// left temporarily.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DeleteGroupQuery {
@@ -337,6 +350,9 @@ pub struct OwnerView {
     pub topic: String,
     /// Number of the partition, from 0.
     pub partition: i32,
+    /// The name, if the partition is a key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
     /// Member id; null if the partition has no owner.
     pub owner: Option<String>,
     /// Fencing token of the owner.
@@ -369,6 +385,9 @@ pub struct HistoryQuery {
     /// Only changes that move this partition, in the form `topic:number`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<String>,
+    /// Only changes that add, remove, move or give up this key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
 }
 
 /// The changes of a group and their causes, oldest first.
@@ -416,6 +435,9 @@ pub struct HistoryRecord {
     /// Set if the member's session expired: the time from its last heartbeat until `at_ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_ms: Option<u64>,
+    /// Keys that were added, removed, reweighted or given up, at most 1,000.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keys: Vec<String>,
 }
 
 /// A partition whose owner changed.
@@ -426,6 +448,9 @@ pub struct Moved {
     pub topic: String,
     /// Number of the partition, from 0.
     pub partition: i32,
+    /// The name, if the partition is a key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
     /// Previous owner; null if the partition had none.
     pub from: Option<String>,
     /// New owner; null if the partition has none.

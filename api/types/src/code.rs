@@ -65,7 +65,8 @@ codes! {
         "Retry, and send the body immediately after the headers."
     BODY_TOO_LARGE 413 false
         "The body is too large"
-        "Split the request. The limit is 1 MiB, and 8 MiB for heartbeats and layouts."
+        "Split the request. The limit is 1 MiB, 8 MiB for heartbeats and layouts, and 64 MiB for \
+         keys."
     HEADERS_TOO_LARGE 431 false
         "The headers are too large"
         "Send at most 16 KiB of headers."
@@ -79,6 +80,15 @@ codes! {
     UNKNOWN_TOPIC 404 false
         "The topic does not exist"
         "Create the topic with PUT /v1/topics/{topic}."
+    UNKNOWN_KEY 404 false
+        "The group does not have the key"
+        "Check the name, or add the key with `baton keys add` or PATCH /v1/groups/{group}/keys."
+    GROUP_HAS_KEYS 409 false
+        "The group has keys"
+        "Remove the keys first, or delete with force=true."
+    TOO_MANY_KEYS_REMOVED 409 false
+        "The replacement would remove more than half of the keys"
+        "Check that the list is complete. If it is, repeat the request with force=true."
     FENCED_MEMBER_EPOCH 409 false
         "The member epoch is not valid"
         "Stop using all partitions, then join with member_epoch 0."

@@ -11,6 +11,7 @@ pub mod backup;
 pub mod cluster;
 pub mod code;
 pub mod events;
+pub mod keys;
 pub mod lag;
 pub mod maintenance;
 pub mod member;
@@ -23,6 +24,7 @@ pub use admin::*;
 pub use backup::*;
 pub use cluster::*;
 pub use events::*;
+pub use keys::*;
 pub use lag::*;
 pub use maintenance::*;
 pub use member::*;
@@ -48,6 +50,9 @@ pub struct TopicPartitions {
     pub topic: String,
     /// Numbers of the partitions.
     pub partitions: Vec<i32>,
+    /// If the partitions are keys: their names, in the same order. A name is empty if its key is gone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keys: Vec<String>,
 }
 
 /// Formats a 128-bit id as 32 hexadecimal digits.

@@ -33,6 +33,26 @@ pub struct HeartbeatRequest {
     /// At most 100,000 topics; null leaves them unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subscribed_topics: Option<Vec<String>>,
+    /// Subscribes to the keys of the group, which are the partitions of the topic `@keys`. It is part
+    /// of `subscribed_topics`: a request with either field replaces both.
+    #[serde(
+        default,
+        deserialize_with = "null_as_default",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub keys: bool,
+    /// Only in a join: the member runs a singleton job. The group's name becomes its only key, and the
+    /// member subscribes to it.
+    #[serde(
+        default,
+        deserialize_with = "null_as_default",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub singleton: bool,
+    /// Only in a join: where the member takes requests, for example `10.0.3.4:8080`. Routes contain
+    /// this text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
     /// RE2 expression that subscribes to topics by their whole name, in addition to
     /// subscribed_topics. An empty string removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -184,6 +204,8 @@ pub enum NoticeCode {
     MissingTopics,
     /// The regular expression of the member matches no topic.
     RegexMatchesNothing,
+    /// The member subscribes to keys, and the group has none.
+    NoKeys,
     /// A kind that this version does not know.
     #[serde(other)]
     #[cfg_attr(feature = "schema", schemars(skip))]
@@ -213,11 +235,14 @@ pub struct AssignedTopic {
 }
 
 /// One granted partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AssignedPartition {
     /// Number of the partition, from 0.
     pub partition: i32,
+    /// The name, if the partition is a key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
     /// Fencing token; increases with every grant, below 2^53.
     pub token: u64,
 }

@@ -31,10 +31,16 @@ pub struct CommitRequest {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct CommitOffset {
-    /// Name of the topic.
-    pub topic: String,
-    /// Number of the partition, from 0.
-    pub partition: i32,
+    /// Name of the topic. Required without `key`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
+    /// Number of the partition, from 0. Required without `key`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition: Option<i32>,
+    /// Name of a key, in place of topic and partition. Either all offsets of a commit have one, or
+    /// none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
     /// Fencing token under which the member owns the partition; absent in an administrator's
     /// commit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -65,6 +71,9 @@ pub struct CommitResult {
     pub topic: String,
     /// Number of the partition, from 0.
     pub partition: i32,
+    /// The name, if the partition is a key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
     /// Why the offset is rejected; null if it is committed.
     pub code: Option<String>,
 }
@@ -78,6 +87,9 @@ pub struct OffsetsQuery {
     /// Requires `topic`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<i32>,
+    /// In place of `topic` and `partition`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
 }
 
 /// Committed offsets. Partitions without one are not listed.
@@ -96,6 +108,9 @@ pub struct CommittedOffset {
     pub topic: String,
     /// Number of the partition, from 0.
     pub partition: i32,
+    /// The name, if the partition is a key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
     /// Position in the partition. By convention, the next record to process.
     pub offset: i64,
     /// The text that was committed with the offset.

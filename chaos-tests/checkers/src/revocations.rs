@@ -69,10 +69,16 @@ fn always_in_target(
         Record::Target { assignment, .. } => {
             assignment.get(member).is_some_and(|partitions| partitions.contains(p))
         }
+        Record::TargetChanged(change) => {
+            let is_toggled = change.toggled.get(member).is_some_and(|toggled| toggled.contains(p));
+            !is_toggled && !change.dropped.contains(member)
+        }
+        Record::Keys(change) => !p.topic.is_keys() || !change.removed.contains(&p.partition),
         _ => true,
     });
     let same_topic = |id: Option<u128>| id == Some(pending.grant.topic_id);
     has(before)
+        && after.has_partition(p)
         && in_all_targets
         && has(&after.target)
         && same_topic(after.topics.get(&p.topic).map(|t| t.id))

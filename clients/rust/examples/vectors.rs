@@ -81,7 +81,9 @@ fn number(topic: &str, partition: i32) -> i32 {
 fn topics(parts: impl Iterator<Item = i32>) -> Vec<TopicPartitions> {
     let mut by: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     parts.map(part).for_each(|p| by.entry(p.topic).or_default().push(p.partition));
-    by.into_iter().map(|(topic, partitions)| TopicPartitions { topic, partitions }).collect()
+    by.into_iter()
+        .map(|(topic, partitions)| TopicPartitions { topic, partitions, keys: Default::default() })
+        .collect()
 }
 
 impl Server {
@@ -162,7 +164,11 @@ impl Server {
         let mut by: BTreeMap<String, Vec<AssignedPartition>> = BTreeMap::new();
         for (p, token) in &self.assigned {
             let Partition { topic, partition } = part(*p);
-            by.entry(topic).or_default().push(AssignedPartition { partition, token: *token });
+            by.entry(topic).or_default().push(AssignedPartition {
+                partition,
+                token: *token,
+                key: None,
+            });
         }
         let topic =
             |(topic, partitions)| AssignedTopic { topic, topic_id: String::new(), partitions };

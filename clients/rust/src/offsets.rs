@@ -69,12 +69,13 @@ impl Offsets {
             i.clone()
         });
         let offsets = offsets.iter().map(|o| CommitOffset {
-            topic: o.partition.topic.clone(),
-            partition: o.partition.partition,
+            topic: Some(o.partition.topic.clone()),
+            partition: Some(o.partition.partition),
             token: Some(o.token),
             offset: o.offset,
             metadata: o.metadata.clone(),
             leader_epoch: None,
+            key: None,
         });
         let request = CommitRequest {
             member_id: Some(identity.member_id),

@@ -84,9 +84,9 @@ fn previous(
             };
             last = Some((&p.topic, topic));
             if let Some((start, count)) = topic.map(|t| ranges[t as usize])
-                && (0..count).contains(&p.partition)
+                && let Some(index) = index_of(input, p).filter(|index| *index < count as usize)
             {
-                let owner = &mut previous[start + p.partition as usize];
+                let owner = &mut previous[start + index];
                 // If the target contains a partition twice, the first member keeps it.
                 if *owner == UNASSIGNED {
                     *owner = number;
@@ -95,6 +95,14 @@ fn previous(
         }
     }
     previous
+}
+
+/// The position of a partition in its topic. None if it cannot exist.
+fn index_of(input: &AssignmentInput, p: &Partition) -> Option<usize> {
+    match p.topic.is_keys() {
+        true => input.key_numbers.binary_search(&p.partition).ok(),
+        false => usize::try_from(p.partition).ok(),
+    }
 }
 
 /// Static members by instance id, then dynamic ones by member id.
@@ -152,21 +160,18 @@ fn loads(input: &AssignmentInput) -> Loads {
 }
 
 fn partitions(input: &AssignmentInput) -> impl Iterator<Item = Partition> + '_ {
-    in_order(input).into_iter().flat_map(|(t, n)| (0..n).map(|p| Partition::new(t.clone(), p)))
+    in_order(input).into_iter().flat_map(move |(topic, count)| {
+        let numbers = topic.is_keys().then_some(&input.key_numbers);
+        let number = move |index: i32| numbers.map_or(index, |numbers| numbers[index as usize]);
+        (0..count).map(move |index| Partition::new(topic.clone(), number(index)))
+    })
 }
 
 /// The assignment by name. Contains all members, also those without partitions.
 pub(super) fn named(input: &AssignmentInput, owners: &Owners) -> Assignment {
     let mut lists: Vec<Vec<Partition>> = vec![Vec::new(); input.subscriptions.len()];
-    let mut number = 0;
-    for (topic, count) in in_order(input) {
-        for p in 0..count {
-            let owner = owners.0[number];
-            if owner != UNASSIGNED {
-                lists[owner as usize].push(Partition::new(topic.clone(), p));
-            }
-            number += 1;
-        }
+    for (p, owner) in partitions(input).zip(&owners.0).filter(|(_, owner)| **owner != UNASSIGNED) {
+        lists[*owner as usize].push(p);
     }
     input
         .subscriptions

@@ -111,6 +111,12 @@ pub enum GroupError {
          `baton upgrade finish` when every node has the new version"
     )]
     UpgradeIncomplete,
+    #[error("the group has no key \"{key}\"")]
+    UnknownKey { key: KeyName },
+    #[error("deleting the group would delete its keys ({count}) and their offsets")]
+    GroupHasKeys { count: u64 },
+    #[error("the replacement would remove {removed} of {count} keys: nothing was changed")]
+    TooManyKeysRemoved { removed: u64, count: u64 },
 }
 
 /// The `limit` of `LimitReached` when the state budget is used up. Its `max` is in bytes.

@@ -64,7 +64,9 @@ impl GroupError {
             GroupError::UnsupportedAssignor { .. } => UNSUPPORTED_ASSIGNOR,
             GroupError::InvalidRegex { .. } => INVALID_REGULAR_EXPRESSION,
             GroupError::GroupFull { .. } => GROUP_MAX_SIZE_REACHED,
-            GroupError::NonEmptyGroup { .. } | GroupError::GroupDraining { .. } => NON_EMPTY_GROUP,
+            GroupError::NonEmptyGroup { .. }
+            | GroupError::GroupDraining { .. }
+            | GroupError::GroupHasKeys { .. } => NON_EMPTY_GROUP,
             GroupError::SubscribedToTopic { .. } => GROUP_SUBSCRIBED_TO_TOPIC,
             GroupError::Invalid { field, .. } if field == "group" => INVALID_GROUP_ID,
             GroupError::Invalid { field, .. } if field == INVALID_TOPOLOGY => {
@@ -78,6 +80,8 @@ impl GroupError {
             | GroupError::ClassicGroup { .. }
             | GroupError::RebalancingPaused { .. }
             | GroupError::UpgradeIncomplete
+            | GroupError::UnknownKey { .. }
+            | GroupError::TooManyKeysRemoved { .. }
             | GroupError::NotQuarantined => INVALID_REQUEST,
             GroupError::Loading { .. } => COORDINATOR_LOAD_IN_PROGRESS,
             GroupError::MemberIdInUse { .. }

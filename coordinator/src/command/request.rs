@@ -1,11 +1,11 @@
 //! Requests to a shard.
 
 use super::{
-    classic::ClassicCommand, offsets::*, plan::PlanChanges, streams::StreamsHeartbeat,
-    wire::StreamsPart,
+    classic::ClassicCommand, keys::KeysCommand, offsets::*, plan::PlanChanges,
+    streams::StreamsHeartbeat, wire::StreamsPart,
 };
 use crate::types::{
-    encoding::{since_level_2, since_v0_2},
+    encoding::{since_level_2, since_v0_2, since_v0_3},
     ids::*,
     state::ClientInfo,
 };
@@ -35,7 +35,7 @@ impl Request {
     }
 }
 
-/// All requests to a group. Nodes forward them to each other, so a new variant goes after `Drain`,
+/// All requests to a group. Nodes forward them to each other, so a new variant goes after `Keys`,
 /// before those that `wire` translates.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
 #[serde(remote = "Self")]
@@ -60,8 +60,8 @@ pub enum Command {
     FetchOffsets { topic: Option<TopicName>, partition: Option<i32> },
     /// Deletes the offsets of a topic. Refused while a member subscribes to it.
     DeleteOffsets { topic: TopicName },
-    /// Deletes an empty group. `force` also deletes a group with held partitions, which gives up
-    /// the guarantee of one believer for them.
+    /// Deletes an empty group. `force` also deletes a group with keys, or with held partitions,
+    /// which gives up the guarantee of one believer for them.
     DeleteGroup { force: bool },
     /// Lifts a quarantine. The group continues from its last valid state.
     Repair,
@@ -81,6 +81,8 @@ pub enum Command {
     Resume,
     /// Lets members hand their partitions over while they run.
     Drain(Drain),
+    /// A request about the named keys of the group.
+    Keys(KeysCommand),
     /// Kafka's StreamsGroupHeartbeat (KIP-1071): a member joins, sends a heartbeat or leaves.
     #[serde(skip)]
     StreamsHeartbeat(Box<StreamsHeartbeat>),
@@ -169,6 +171,9 @@ pub struct Heartbeat {
     /// Partitions that the process cannot work on, with the reasons.
     #[serde(default, with = "since_v0_2", skip_serializing_if = "BTreeMap::is_empty")]
     pub give_up: BTreeMap<Partition, String>,
+    /// The member joins for a singleton job: the group gets its name as its only key.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "std::ops::Not::not")]
+    pub singleton: bool,
 }
 
 impl Heartbeat {

@@ -3,6 +3,7 @@
 use super::{
     classic::ClassicResponse,
     error::describe_missing,
+    keys::{KeyView, KeysChangeView},
     offsets::*,
     plan::PlanView,
     request::PartitionsById,
@@ -10,7 +11,7 @@ use super::{
 };
 use crate::types::{
     classic::ClassicGroup,
-    encoding::{since_level_2, since_v0_2},
+    encoding::{since_level_2, since_v0_2, since_v0_3},
     history::HistoryRecord,
     ids::*,
     shared::Shared,
@@ -20,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use thiserror::Error;
 
-/// The response to an accepted request. A new variant goes after `Drained`, before the one that
+/// The response to an accepted request. A new variant goes after `Keys`, before the one that
 /// `wire` translates.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
 #[serde(remote = "Self")]
@@ -61,6 +62,8 @@ pub enum Response {
     Drained {
         members: Vec<MemberId>,
     },
+    KeysChanged(KeysChangeView),
+    Keys(Vec<KeyView>),
     #[serde(skip)]
     StreamsGroup(Box<StreamsGroupView>),
 }
@@ -95,6 +98,9 @@ pub struct HeartbeatView {
     /// The leader records what members state about their partitions.
     #[serde(default, with = "since_v0_2", skip_serializing_if = "std::ops::Not::not")]
     pub accepts_statements: bool,
+    /// The names of the keys in `assignment`, by number.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "BTreeMap::is_empty")]
+    pub keys: BTreeMap<i32, KeyName>,
 }
 
 /// Something that an accepted heartbeat did not achieve, and what to do.
@@ -119,6 +125,8 @@ pub enum Notice {
     MissingTopics { count: u64, first: Vec<TopicName> },
     #[error("the regular expression {regex} matches no topic: create one, or correct it")]
     RegexMatchesNothing { regex: String },
+    #[error("the group has no keys: add some with `baton keys add`")]
+    NoKeys,
 }
 
 /// The response to a heartbeat of the consumer or the Streams protocol.
@@ -177,6 +185,9 @@ pub struct GroupView {
     /// The group of a Kafka Streams application: its partitions are tasks.
     #[serde(default, with = "since_v0_2", skip_serializing_if = "std::ops::Not::not")]
     pub is_streams: bool,
+    /// The names of the keys by number, including removed keys that still have an owner.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "BTreeMap::is_empty")]
+    pub keys: BTreeMap<i32, KeyName>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]

@@ -171,7 +171,7 @@ mod tests {
             instance_id: Some("i".into()),
             rack: Some("r".into()),
             rebalance_timeout_ms: 3,
-            client: ClientInfo { id: "c".into(), host: "h".into() },
+            client: ClientInfo { id: "c".into(), host: "h".into(), address: None },
             topology: Some(Topology { epoch: 4, ..Topology::default() }),
             active: Some([task(0)].into()),
             standby: Some([task(1)].into()),

@@ -209,7 +209,11 @@ fn converted(draft: &Draft, c: &ClassicGroup) -> Result<Vec<ConvertedMember>, St
             subscribed: subscription.topics.into_iter().collect(),
             rack: subscription.rack,
             rebalance_timeout_ms: m.rebalance_timeout_ms,
-            client: ClientInfo { id: m.client_id.clone(), host: m.client_host.clone() },
+            client: ClientInfo {
+                id: m.client_id.clone(),
+                host: m.client_host.clone(),
+                address: None,
+            },
             ..MemberMetadata::default()
         };
         let classic_metadata = ClassicMemberMetadata {

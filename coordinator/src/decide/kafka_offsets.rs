@@ -108,7 +108,7 @@ pub fn fetch(draft: &mut Draft, group: &GroupId, f: &KafkaFetch) -> Result<Respo
         g.offsets
             .iter()
             .filter(|(p, _)| f.partitions.as_ref().is_none_or(|ps| ps.contains(*p)))
-            .map(|(p, o)| offset_view(p, o))
+            .map(|(p, o)| offset_view(g, p, o))
             .collect()
     };
     let member = match &f.member {

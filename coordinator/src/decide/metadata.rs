@@ -3,7 +3,7 @@
 use super::{
     retention::drop_offsets_of_deleted_topics,
     target::{changed_input, used_assignor},
-    topics::{missing_topics_note, topic_metadata},
+    topics::{current_topics, missing_topics_note},
 };
 use crate::{
     draft::Draft,
@@ -28,8 +28,8 @@ pub fn metadata_is_current(draft: &Draft, group: &GroupId, topics: &BTreeSet<Top
     draft.group().is_some_and(|g| {
         image.topics_made_at <= g.metadata_revision
             && g.config == image.config_of(group)
-            && g.topics.iter().all(|(t, f)| image.topics.get(t) == Some(f))
-            && topics.iter().all(|t| image.topics.get(t) == g.topics.get(t))
+            && g.topics.iter().all(|(t, f)| g.current_topic(image, t) == Some(f))
+            && topics.iter().all(|t| g.current_topic(image, t) == g.topics.get(t))
     })
 }
 
@@ -87,12 +87,14 @@ fn refresh_settings(draft: &mut Draft, group: &GroupId) -> Option<String> {
 fn refresh_topics(draft: &mut Draft, bump: Bump<'_>) -> Option<String> {
     let image = draft.context.metadata;
     let g = draft.group()?;
-    let mut topics = topic_metadata(image, &g.subscribed_topics());
+    let mut topics = current_topics(g, image);
     if topics == g.topics {
         return None;
     }
     let changed = match bump {
-        Bump::If(subscribed) => subscribed.iter().any(|t| g.topics.get(t) != image.topics.get(t)),
+        Bump::If(subscribed) => {
+            subscribed.iter().any(|t| g.topics.get(t) != g.current_topic(image, t))
+        }
         Bump::Done => true,
     };
     let deleted = deleted_topics(g, image);
@@ -120,7 +122,7 @@ fn refresh_topics(draft: &mut Draft, bump: Bump<'_>) -> Option<String> {
 fn deleted_topics(g: &Group, image: &Metadata) -> BTreeSet<TopicName> {
     g.topics
         .iter()
-        .filter(|(t, f)| image.topics.get(*t).is_none_or(|n| n.id != f.id))
+        .filter(|(t, f)| g.current_topic(image, t).is_none_or(|n| n.id != f.id))
         .map(|(t, _)| t.clone())
         .collect()
 }

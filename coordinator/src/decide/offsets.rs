@@ -39,8 +39,10 @@ pub fn group_with_offsets<'a>(draft: &'a Draft, group: &GroupId) -> Result<&'a G
     Ok(g)
 }
 
-/// Refuses the first Kafka member of a group whose offsets are here, for the same reason.
+/// Refuses the first Kafka member of a group whose offsets are here, for the same reason. A group
+/// with keys has only HTTP members.
 pub fn check_kafka_join(limits: &Limits, g: &Group) -> Result<(), GroupError> {
+    refuse_if(g.keys.is_some(), "it has keys, which Kafka clients cannot have: use another group")?;
     refuse_if(
         limits.external_offsets && !g.offsets.is_empty() && !g.has_kafka_members(),
         "its offsets are in Baton, where Kafka clients do not see them: delete them first",
@@ -160,17 +162,21 @@ pub fn check_offset(o: &CommitOffset) -> Result<(), CommitError> {
 }
 
 fn partition_exists(draft: &Draft, p: &Partition) -> bool {
+    if p.topic.is_keys() {
+        return draft.group().is_some_and(|g| g.has_partition(p));
+    }
     let topic = draft.context.metadata.topics.get(&p.topic);
     topic.is_some_and(|t| (0..t.partitions).contains(&p.partition))
 }
 
-pub fn offset_view(p: &Partition, o: &CommittedOffset) -> OffsetView {
+pub fn offset_view(g: &Group, p: &Partition, o: &CommittedOffset) -> OffsetView {
     OffsetView {
         partition: p.clone(),
         offset: o.offset,
         metadata: o.metadata.clone(),
         leader_epoch: o.leader_epoch,
         committed_at_ms: o.committed_at_ms,
+        key: g.key_of(p).cloned(),
     }
 }
 
@@ -184,7 +190,7 @@ pub fn fetch(
     let wanted = g.offsets.iter().filter(|(p, _)| {
         topic.is_none_or(|t| p.topic == *t) && partition.is_none_or(|n| p.partition == n)
     });
-    Ok(Response::Offsets(wanted.map(|(p, o)| offset_view(p, o)).collect()))
+    Ok(Response::Offsets(wanted.map(|(p, o)| offset_view(g, p, o)).collect()))
 }
 
 pub fn delete(

@@ -11,8 +11,10 @@ use crate::{
         classic::Opaque,
         config::Limits,
         ids::*,
+        keys::KEYS_MAX,
         names::{NAME_MAX, check_id, check_topic_name},
         streams::Topology,
+        topics::WEIGHT_MAX,
     },
 };
 use std::{
@@ -64,16 +66,13 @@ pub fn check_request(group: &GroupId, command: &Command, limits: &Limits) -> Che
             f.member.iter().try_for_each(|m| member_ids(m, None))?;
             count("partitions", f.partitions.as_ref().map_or(0, BTreeSet::len), KAFKA_OFFSETS_MAX)
         }
-        Command::Commit(c) => {
-            c.member.iter().try_for_each(|m| id("member_id", m.member.as_str()))?;
-            count("offsets", c.offsets.len(), OFFSETS_MAX)?;
-            c.offsets.iter().try_for_each(|o| topic("offsets", &o.partition.topic))
-        }
+        Command::Commit(c) => commit(c),
         Command::FetchOffsets { topic: name, .. } => {
             name.iter().try_for_each(|t| topic("topic", t))
         }
         Command::DeleteOffsets { topic: name } => topic("topic", name),
         Command::Classic(c) => classic(c, limits),
+        Command::Keys(c) => keys(c),
         Command::Plan(changes) => {
             selection(("without", &changes.without), ("without_racks", &changes.without_racks))?;
             plan(changes, limits)
@@ -88,6 +87,43 @@ pub fn check_request(group: &GroupId, command: &Command, limits: &Limits) -> Che
         | Command::DescribeStreams
         | Command::History { .. } => Ok(()),
     }
+}
+
+fn commit(c: &Commit) -> Check {
+    c.member.iter().try_for_each(|m| id("member_id", m.member.as_str()))?;
+    count("offsets", c.offsets.len(), OFFSETS_MAX)?;
+    c.offsets.iter().try_for_each(|o| topic("offsets", &o.partition.topic))
+}
+
+fn keys(command: &KeysCommand) -> Check {
+    match command {
+        KeysCommand::Change(c) => keys_change(c),
+        KeysCommand::List { prefix, first, .. } => {
+            text("prefix", prefix, NAME_MAX)?;
+            text("page", first.as_str(), NAME_MAX)
+        }
+        KeysCommand::Commit { keys, commit: c } => {
+            commit(c)?;
+            keys.iter().try_for_each(|key| id("key", key.as_str()))
+        }
+        KeysCommand::FetchOffset { key } => id("key", key.as_str()),
+    }
+}
+
+fn keys_change(c: &KeysChange) -> Check {
+    let field = if c.replaces { "keys" } else { "add" };
+    count(field, c.add.len(), KEYS_MAX)?;
+    count("remove", c.remove.len(), KEYS_MAX)?;
+    c.remove.iter().try_for_each(|key| id("remove", key.as_str()))?;
+    c.add.iter().try_for_each(|(key, weight)| {
+        id(field, key.as_str())?;
+        let detail = match weight.filter(|w| !(1..=WEIGHT_MAX).contains(w)) {
+            Some(w) => format!("the weight {w} of \"{key}\" is not in 1 to {WEIGHT_MAX}"),
+            None if c.remove.contains(key) => format!("\"{key}\" is also to be removed"),
+            None => return Ok(()),
+        };
+        Err(invalid(field, detail))
+    })
 }
 
 /// Members that are selected by id and by rack.
@@ -111,6 +147,7 @@ fn heartbeat(h: &Heartbeat, limits: &Limits) -> Check {
     id("member_id", h.member.as_str())?;
     h.instance_id.iter().try_for_each(|i| id("instance_id", i.as_str()))?;
     h.rack.iter().try_for_each(|r| id("rack", r))?;
+    h.client.address.iter().try_for_each(|a| id("address", a))?;
     h.assignor.iter().try_for_each(|a| id("assignor", a))?;
     subscription(h.subscribed_topics.as_ref(), h.subscribed_regex.as_deref(), limits)?;
     count("give_up", h.give_up.len(), GIVE_UP_MAX)?;
@@ -244,6 +281,9 @@ fn id(field: &str, name: &str) -> Check {
 }
 
 fn topic(field: &str, name: &TopicName) -> Check {
+    if name.is_keys() {
+        return Ok(());
+    }
     check_topic_name(name.as_str()).map_err(|detail| invalid(field, detail))
 }
 

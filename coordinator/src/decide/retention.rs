@@ -67,16 +67,17 @@ fn offsets_of_deleted_topics<'a>(
     g.offsets
         .iter()
         .filter(move |(p, o)| {
-            !behind && image.topics.get(&p.topic).is_none_or(|t| t.id != o.topic_id)
+            !behind && g.current_topic(image, &p.topic).is_none_or(|t| t.id != o.topic_id)
         })
         .map(|(p, _)| p)
 }
 
-/// Offsets whose retention has passed. Offsets of subscribed topics and of owned partitions are
-/// kept.
+/// Offsets whose retention has passed. Offsets of keys, of subscribed topics and of owned
+/// partitions are kept.
 fn expired(g: &Group, before: Option<u64>) -> Vec<&Partition> {
     let Some(before) = before else { return Vec::new() };
-    let is_old = |(_, o): &(&Partition, &CommittedOffset)| o.time_ms <= before;
+    let is_old =
+        |(p, o): &(&Partition, &CommittedOffset)| o.time_ms <= before && !p.topic.is_keys();
     let old: Vec<&Partition> = g.offsets.iter().filter(is_old).map(|(p, _)| p).collect();
     if old.is_empty() {
         return old; // most groups: their subscriptions are not needed
@@ -95,10 +96,11 @@ fn expired(g: &Group, before: Option<u64>) -> Vec<&Partition> {
     old.into_iter().filter(|p| !is_used(p)).collect()
 }
 
-/// Whether the group has been empty for its retention time: no members, holds or offsets.
+/// Whether the group has been empty for its retention time: no members, holds, keys or offsets.
 fn is_over(g: &Group, before: Option<u64>) -> bool {
     let empty = g.members_count() == 0
         && g.holds.is_empty()
+        && g.keys.is_none()
         && g.offsets.is_empty()
         && g.quarantined.is_none();
     empty && before.is_some_and(|b| g.changed_at_ms <= b)

@@ -6,7 +6,7 @@ use super::{
     metadata::start_rebalance,
     regexes,
     target::{assignor_changed, update_target, used_assignor},
-    topics::topic_metadata,
+    topics::current_topics,
 };
 use crate::{
     command::GroupError,
@@ -207,7 +207,7 @@ pub fn apply_resolved_regexes(
     // A member that changed its expression may have left topics that no member subscribes to.
     let image = draft.context.metadata;
     changed |= !draft.image_is_behind()
-        && draft.group().is_some_and(|g| topic_metadata(image, &g.subscribed_topics()) != g.topics);
+        && draft.group().is_some_and(|g| current_topics(g, image) != g.topics);
     if changed {
         let cause = "the regular expressions match other topics".into();
         start_rebalance(draft, group, "subscription", cause, None);

@@ -7,8 +7,8 @@ use super::{
 use crate::{
     assign::{AssignmentInput, Assignor, Targets, assignor_named, tasks::next_tasks, try_assignor},
     draft::Draft,
-    records::Record,
-    types::{config::Limits, ids::*, state::*, topics::Metadata},
+    records::{Record, TargetChanged},
+    types::{config::Limits, encoding::FeatureLevel, ids::*, state::*, topics::Metadata},
 };
 use std::collections::BTreeMap;
 
@@ -213,7 +213,13 @@ pub fn apply_computed_target(
         .iter()
         .filter_map(|(m, partitions)| Some((current_id(m)?, partitions.clone())))
         .collect();
-    draft.add_record(Record::Target { epoch, assignment, inputs: inputs.clone() });
+    // Otherwise each new key or member of a large group would write all partitions to the log.
+    let has_level = draft.context.metadata.feature_level >= FeatureLevel::V0_3;
+    let change = has_level.then(|| TargetChanged::between(&g.target, &assignment, epoch, inputs));
+    draft.add_record(match change.flatten() {
+        Some(change) => Record::TargetChanged(Box::new(change)),
+        None => Record::Target { epoch, assignment, inputs: inputs.clone() },
+    });
     explain_withheld(draft);
     bump_if_input_changed(draft);
 }

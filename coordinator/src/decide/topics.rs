@@ -6,6 +6,7 @@ use crate::{
     types::{
         classic::ClassicGroup,
         ids::*,
+        keys::keys_topic,
         state::*,
         topics::{Metadata, TopicMetadata},
     },
@@ -18,6 +19,13 @@ pub fn topic_metadata(
     topics: &BTreeSet<TopicName>,
 ) -> BTreeMap<TopicName, TopicMetadata> {
     topics.iter().filter_map(|t| image.topics.get(t).map(|f| (t.clone(), *f))).collect()
+}
+
+/// The metadata that the group should have recorded: that of its subscribed topics and its keys.
+pub fn current_topics(g: &Group, image: &Metadata) -> BTreeMap<TopicName, TopicMetadata> {
+    let mut topics = topic_metadata(image, &g.subscribed_topics());
+    topics.extend(g.topics.get(keys_topic()).map(|keys| (keys_topic().clone(), *keys)));
+    topics
 }
 
 /// The subscribed topics that do not exist, according to the metadata that the group has recorded.
@@ -35,7 +43,7 @@ pub fn missing_topics<'a>(
     let mut known = from.into_iter().flat_map(|t| existing.range(t..)).map(|(t, _)| t).peekable();
     subscribed.iter().filter(move |t| {
         while known.next_if(|k| k < t).is_some() {}
-        known.peek() != Some(t)
+        known.peek() != Some(t) && !t.is_keys()
     })
 }
 
@@ -45,7 +53,7 @@ pub fn missing_topics_note<'a>(
     subscribed: impl IntoIterator<Item = &'a TopicName>,
 ) -> String {
     let missing: Vec<&TopicName> =
-        subscribed.into_iter().filter(|t| !image.topics.contains_key(t)).collect();
+        subscribed.into_iter().filter(|t| !image.topics.contains_key(t) && !t.is_keys()).collect();
     match missing.len() {
         0 => String::new(),
         count => format!("; {}", describe_missing(missing, count as u64)),

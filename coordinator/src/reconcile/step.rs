@@ -20,7 +20,11 @@ impl<'a> ReachableTarget<'a> {
                 Some(same) if *same.0 == p.topic => same,
                 _ => *topic.insert((&p.topic, usable_partitions(g, m, &p.topic))),
             };
-            p.partition < partitions && !g.awaits_other_owner(m, p)
+            let exists = match g.keys.is_some() && p.topic.is_keys() {
+                true => partitions > 0 && g.has_partition(p),
+                false => p.partition < partitions,
+            };
+            exists && !g.awaits_other_owner(m, p)
         };
         Self(g.target.get(id).into_iter().flatten().filter(exists).collect())
     }
@@ -72,14 +76,11 @@ pub const MOVED_MAX: usize = 1_000;
 
 /// Records a step, and in the history the partitions that it moved.
 pub fn record_step(draft: &mut Draft, id: &MemberId, step: Reconciled) {
-    let granted = step.granted.iter().map(|(p, _)| (p, None, Some(id.clone())));
-    let released = step.released.iter().map(|p| (p, Some(id.clone()), None));
+    let Some(g) = draft.group() else { return };
+    let granted = step.granted.iter().map(|(p, _)| Moved::new(g, p, None, Some(id)));
+    let released = step.released.iter().map(|p| Moved::new(g, p, Some(id), None));
     let count = step.granted.len() + step.released.len();
-    let moved: Vec<Moved> = granted
-        .chain(released)
-        .take(MOVED_MAX)
-        .map(|(p, from, to)| Moved { partition: p.clone(), from, to })
-        .collect();
+    let moved: Vec<Moved> = granted.chain(released).take(MOVED_MAX).collect();
     let revoked = step.revoked.len();
     let largest = revoked.max(step.released.len()).max(step.granted.len());
     draft.unfinished |= largest >= draft.context.step_max;

@@ -1,6 +1,6 @@
 //! Replay of the records that change who owns a partition.
 
-use super::violation::*;
+use super::{keys::free_removed_keys, violation::*};
 use crate::{
     records::*,
     types::{ids::*, shared_map::SharedMap, state::*},
@@ -57,6 +57,7 @@ pub(super) fn reconciled(
         (s.standby, s.revoked_standby) = (step.assigned.clone(), step.revoked.clone());
         s.revoked_at = r.revision;
     }
+    free_removed_keys(g, r.released.iter());
     Ok(())
 }
 

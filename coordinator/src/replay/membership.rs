@@ -1,6 +1,6 @@
 //! Replay of records about members: joins, leaves, removals, and static members that return.
 
-use super::{assignment::regranted, violation::*};
+use super::{assignment::regranted, keys::free_removed_keys, violation::*};
 use crate::{
     records::*,
     types::{ids::*, state::*, streams::StreamsMember},
@@ -47,6 +47,7 @@ pub(super) fn removed(
             o.state = OwnerState::Held;
         }
     }
+    free_removed_keys(g, freed.iter());
     if g.pause.is_none() {
         g.target.remove(member);
     }
@@ -84,9 +85,11 @@ pub(super) fn static_member_left(g: &mut Group, member: &MemberId) -> Result<(),
         s.revoked_standby.clear();
     }
     let (is_kafka, incarnation) = (m.is_kafka(), m.incarnation);
-    for (p, _) in std::mem::take(&mut m.pending) {
-        g.owners.remove(&p);
+    let pending = std::mem::take(&mut m.pending);
+    for p in pending.keys() {
+        g.owners.remove(p);
     }
+    free_removed_keys(g, pending.keys());
     if !is_kafka {
         fence(g, member, incarnation); // a late copy of a join must not bring the process back
     }
@@ -196,6 +199,7 @@ pub(super) fn joined(g: &mut Group, j: &Joined, last_token: &mut u64) -> Result<
     }
     fence_earlier_incarnations(g, j);
     g.members.insert(j.member.clone(), m.into());
+    free_removed_keys(g, j.freed.iter());
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! Replay of one record: [`apply_record`] is the only way to change a [`Group`].
 
-use super::{assignment::*, classic::apply_classic_record, membership::*, violation::*};
+use super::{assignment::*, classic::apply_classic_record, keys::*, membership::*, violation::*};
 use crate::{
     records::*,
     types::{ids::*, shared::PartitionSet, state::*},
@@ -57,6 +57,8 @@ fn apply_to_group(g: &mut Group, r: &Record, last_token: &mut u64) -> Result<(),
         Record::Target { epoch, assignment, inputs } => {
             return target_computed(g, *epoch, assignment, inputs);
         }
+        Record::TargetChanged(change) => return target_changed(g, change),
+        Record::Keys(change) => return keys_changed(g, change),
         Record::OffsetsExpired { partitions } => return offsets_expired(g, partitions),
         Record::Classic(r) => return apply_classic_record(g, r, last_token),
         Record::Repaired => {
@@ -119,6 +121,7 @@ fn hold_released(g: &mut Group, p: &Partition, token: FencingToken) -> Result<()
     match g.holds.remove(p) {
         Some(h) if h.token == token => {
             g.owners.remove(p);
+            free_removed_keys(g, [p].into_iter());
             Ok(())
         }
         _ => Err(missing(format!("a hold of {p} under token {}", token.0))),
@@ -179,6 +182,35 @@ fn target_computed(
     assignment: &BTreeMap<MemberId, PartitionSet>,
     inputs: &TargetInputs,
 ) -> Result<(), Violation> {
+    begin_target(g, epoch, assignment, inputs)?;
+    // Most members keep their partitions. Reusing the set saves memory.
+    let set = |m: &MemberId, partitions: &PartitionSet| {
+        g.target.get(m).filter(|old| *old == partitions).unwrap_or(partitions).clone()
+    };
+    g.target = assignment.iter().map(|(m, ps)| (m.clone(), set(m, ps))).collect();
+    Ok(())
+}
+
+fn target_changed(g: &mut Group, change: &TargetChanged) -> Result<(), Violation> {
+    begin_target(g, change.epoch, &change.toggled, &change.inputs)?;
+    for m in &change.dropped {
+        g.target.remove(m).ok_or_else(|| missing(format!("the target of {m}")))?;
+    }
+    for (m, toggled) in &change.toggled {
+        let before = g.target.get(m);
+        let target = before.map_or_else(|| toggled.clone(), |b| b.symmetric_difference(toggled));
+        g.target.insert(m.clone(), target);
+    }
+    Ok(())
+}
+
+/// Applies what a new target changes besides the partitions of its `members`.
+fn begin_target(
+    g: &mut Group,
+    epoch: Epoch,
+    members: &BTreeMap<MemberId, PartitionSet>,
+    inputs: &TargetInputs,
+) -> Result<(), Violation> {
     if epoch > g.epoch || epoch < g.target_epoch {
         return Err(Violation::Epochs {
             what: format!(
@@ -187,14 +219,9 @@ fn target_computed(
             ),
         });
     }
-    if let Some(m) = assignment.keys().find(|m| !g.members.contains_key(*m)) {
+    if let Some(m) = members.keys().find(|m| !g.members.contains_key(*m)) {
         return Err(missing(format!("member {m} of the target")));
     }
-    // Most members keep their partitions. Reusing the set saves memory.
-    let set = |m: &MemberId, partitions: &PartitionSet| {
-        g.target.get(m).filter(|old| *old == partitions).unwrap_or(partitions).clone()
-    };
-    g.target = assignment.iter().map(|(m, ps)| (m.clone(), set(m, ps))).collect();
     (g.target_epoch, g.target_topics) = (epoch, g.topics.clone());
     g.metadata_revision = g.metadata_revision.max(inputs.metadata_revision);
     g.target_inputs = inputs.clone();

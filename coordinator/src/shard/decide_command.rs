@@ -340,7 +340,7 @@ fn add_to_entry(
     builder.spend(&w.group, growth);
     builder.remember(w, a.saved);
     builder.last_token = last_token;
-    if records.iter().any(|r| matches!(r, Record::Target { .. })) {
+    if records.iter().any(Record::is_target) {
         view.leader.group_mut(&w.group).assigned_at = Some(now_ms);
     }
     // The leader's volatile state of a classic group changes when a conversion is applied. Further

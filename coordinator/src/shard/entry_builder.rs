@@ -309,6 +309,7 @@ fn weight(records: &[Record]) -> usize {
         },
         // A partition costs less than its share of the bytes, but as much time as a small record.
         Record::Reconciled(r) => 50 * (r.released.len() + r.revoked.len() + r.granted.len()),
+        Record::Keys(k) => 50 * (k.put.len() + k.removed.len()),
         _ => 0,
     };
     records.len() + records.iter().map(bytes).sum::<usize>() / 200

@@ -41,6 +41,7 @@ impl CommandSource {
                     | Command::ConsumerGroupHeartbeat(_)
                     | Command::StreamsHeartbeat(_)
                     | Command::Commit(_)
+                    | Command::Keys(KeysCommand::Change(_))
                     | Command::KafkaCommit(_)
                     | Command::Classic(ClassicCommand::Join(_) | ClassicCommand::Commit(_))
             )

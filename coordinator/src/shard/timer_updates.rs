@@ -52,7 +52,7 @@ pub(super) fn refresh_group(
     let (has_http, waits) = (g.has_http_members(), l.has_long_poll(id));
     let topics_differ = || {
         (has_http || waits)
-            && g.subscribed_topics().iter().any(|t| image.topics.get(t) != g.topics.get(t))
+            && g.subscribed_topics().iter().any(|t| g.current_topic(image, t) != g.topics.get(t))
     };
     let regexes_are_old = (has_http || waits)
         && !g.regex_subscribers.is_empty()
@@ -231,6 +231,8 @@ pub(super) fn members_of(records: &[Record]) -> BTreeSet<MemberId> {
             | Record::HoldReleased { .. }
             | Record::Epoch { .. }
             | Record::Target { .. }
+            | Record::TargetChanged(_)
+            | Record::Keys(_)
             | Record::Topics { .. }
             | Record::Config { .. }
             | Record::Offset(_)

@@ -1,10 +1,10 @@
 //! The history of a group: why and when it changed.
 
-use super::{ids::*, shared_map::SharedMap};
+use super::{encoding::since_v0_3, ids::*, shared_map::SharedMap, state::Group};
 use serde::{Deserialize, Serialize};
 
 /// One change of a group.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq)]
 pub struct HistoryRecord {
     /// The group's revision after the change.
     pub revision: u64,
@@ -18,6 +18,9 @@ pub struct HistoryRecord {
     pub member: Option<MemberId>,
     pub moved: Vec<Moved>,
     pub took_ms: Option<u64>,
+    /// Keys that the change concerns without moving them.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "Vec::is_empty")]
+    pub keys: Vec<KeyName>,
 }
 
 /// Separates the member from the length of its session in the cause of an expired session.
@@ -55,6 +58,16 @@ pub struct Moved {
     pub partition: Partition,
     pub from: Option<MemberId>,
     pub to: Option<MemberId>,
+    /// The name, if the partition is a key. Its number may have another one later.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "Option::is_none")]
+    pub key: Option<KeyName>,
+}
+
+impl Moved {
+    pub fn new(g: &Group, p: &Partition, from: Option<&MemberId>, to: Option<&MemberId>) -> Self {
+        let (from, to) = (from.cloned(), to.cloned());
+        Self { partition: p.clone(), from, to, key: g.key_of(p).cloned() }
+    }
 }
 
 /// The part of a group's history that stays in memory. The numbers of its records go from `first`
@@ -73,9 +86,7 @@ mod tests {
     use super::*;
 
     fn silent_ms(kind: &str, cause: &str) -> Option<u64> {
-        let (kind, cause, moved) = (kind.into(), cause.into(), Vec::new());
-        HistoryRecord { revision: 1, at_ms: 1, kind, cause, member: None, moved, took_ms: None }
-            .silent_ms()
+        HistoryRecord { kind: kind.into(), cause: cause.into(), ..Default::default() }.silent_ms()
     }
 
     #[test]

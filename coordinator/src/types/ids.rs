@@ -75,6 +75,8 @@ name!(/// The id a static member keeps across restarts (KIP-345).
     InstanceId);
 name!(/// A topic's name. Ownership is keyed by it, never by the topic id.
     TopicName);
+name!(/// The name of a key, unique in its group.
+    KeyName);
 
 /// 128 random bits that an HTTP member draws at every process start. They distinguish two processes
 /// with the same member id.

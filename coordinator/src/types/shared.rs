@@ -75,6 +75,20 @@ impl PartitionSet {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+    /// The partitions that are in exactly one of the two sets.
+    pub fn symmetric_difference(&self, other: &Self) -> Self {
+        let (mut result, mut others) = (Vec::new(), other.iter().peekable());
+        for p in self {
+            while let Some(smaller) = others.next_if(|o| *o < p) {
+                result.push(smaller.clone());
+            }
+            if others.next_if_eq(&p).is_none() {
+                result.push(p.clone());
+            }
+        }
+        result.extend(others.cloned());
+        Self(result.into())
+    }
 }
 impl FromIterator<Partition> for PartitionSet {
     fn from_iter<I: IntoIterator<Item = Partition>>(i: I) -> Self {

@@ -4,10 +4,11 @@
 use super::{
     classic::{ClassicGroup, ClassicMemberMetadata, ClassicPhase},
     config::GroupConfig,
-    encoding::{since_level_2, since_v0_2},
+    encoding::{since_level_2, since_v0_2, since_v0_3},
     group_encoding,
     history::HistoryMark,
     ids::*,
+    keys::KeyTable,
     partition_map::PartitionMap,
     pause::Pause,
     shared::{PartitionSet, Shared},
@@ -118,6 +119,9 @@ pub struct Group {
     /// subtopologies, with the numbers of their tasks.
     #[serde(default, with = "since_v0_2", skip_serializing_if = "Option::is_none")]
     pub streams: Option<Box<StreamsGroup>>,
+    /// Set while the group has named keys. `topics` then contains their topic, with their count.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "Option::is_none")]
+    pub keys: Option<Box<KeyTable>>,
 }
 
 /// The owner of a partition.
@@ -208,11 +212,14 @@ pub struct Member {
     #[serde(default, with = "since_v0_2", skip_serializing_if = "Option::is_none")]
     pub streams: Option<Box<StreamsMember>>,
 }
-/// The names by which a Kafka client identifies itself.
+/// Where a member runs, and the name by which a Kafka client identifies itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientInfo {
     pub id: String,
     pub host: String,
+    /// Where an HTTP member takes requests for its partitions.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
 }
 /// A granted partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -282,6 +289,7 @@ impl Group {
             target_inputs: TargetInputs::default(),
             pause: None,
             streams: None,
+            keys: None,
         }
     }
     /// The state of the group in the terms of its protocol.
@@ -375,6 +383,12 @@ impl Group {
             .into_iter()
             .max_by(|a, b| a.1.cmp(&b.1).then(b.0.cmp(a.0)))
             .map_or(default, |(name, _)| name)
+    }
+    /// The member that may work on a partition now. One that left temporarily does not.
+    pub fn serving_member(&self, p: &Partition) -> Option<(&MemberId, &Member)> {
+        let owner = self.owners.get(p).filter(|o| o.state != OwnerState::Held)?;
+        let m = self.members.get(&owner.member).filter(|m| m.epoch != STATIC_LEAVE_EPOCH)?;
+        Some((&owner.member, m))
     }
     /// The holds of one process.
     pub fn holds_of<'a>(

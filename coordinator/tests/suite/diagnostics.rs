@@ -100,7 +100,7 @@ fn refusal_names_removed_members() {
 fn description_shows_where_a_member_runs_and_when_it_was_last_heard() {
     let mut w = ShardHarness::new(&[("t", 1)]);
     let mut a = HttpMember::new("a", &["t"]);
-    let from = |host: &str| ClientInfo { id: String::new(), host: host.into() };
+    let from = |host: &str| ClientInfo { id: String::new(), host: host.into(), address: None };
     let joined_at_ms = w.now.wall_us / 1_000;
     let joined = w.heartbeat(Heartbeat { client: from("10.0.0.1"), ..a.join_request() });
     a.apply(&joined.expect("the join is accepted"));

@@ -157,6 +157,7 @@ fn w_view(m: &HttpMember) -> HeartbeatView {
         waited_at_most_ms: 0,
         notices: Vec::new(),
         accepts_statements: true,
+        keys: Default::default(),
     }
 }
 

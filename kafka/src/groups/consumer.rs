@@ -80,7 +80,11 @@ fn command(caller: &Caller, h: Heartbeat) -> ConsumerHeartbeat {
         owned: h.topic_partitions.map(|topics| {
             topics.into_iter().map(|t| (t.topic_id, t.partitions.into_iter().collect())).collect()
         }),
-        client: ClientInfo { id: caller.client_id.clone(), host: caller.host.clone() },
+        client: ClientInfo {
+            id: caller.client_id.clone(),
+            host: caller.host.clone(),
+            address: None,
+        },
         streams: None,
         is_after_loss: h.member_epoch > 0 && !caller.heartbeats.have_begun(),
     }

@@ -37,13 +37,21 @@ fn topic(partitions: &[i32]) -> Vec<TopicPartitions> {
     if partitions.is_empty() {
         vec![]
     } else {
-        vec![TopicPartitions { topic: "t".into(), partitions: partitions.to_vec() }]
+        vec![TopicPartitions {
+            topic: "t".into(),
+            partitions: partitions.to_vec(),
+            keys: Default::default(),
+        }]
     }
 }
 fn ok(epoch: i32, revision: u64, assigned: &[(i32, u64)], pending: &[i32]) -> HeartbeatResponse {
     let partitions = assigned
         .iter()
-        .map(|(partition, token)| AssignedPartition { partition: *partition, token: *token })
+        .map(|(partition, token)| AssignedPartition {
+            partition: *partition,
+            token: *token,
+            key: None,
+        })
         .collect();
     HeartbeatResponse {
         member_id: "m".into(),

@@ -96,7 +96,11 @@ pub fn heartbeat(s: &TraceStep, topologies: &Map<String, Value>) -> Command {
         instance_id: s.maybe("inst").map(InstanceId::from),
         rack: s.maybe("rack").map(Into::into),
         rebalance_timeout_ms: s.fields.get("rt").and_then(Value::as_i64).unwrap_or(-1) as i32,
-        client: ClientInfo { id: format!("client-{}", s.text("m")), host: String::new() },
+        client: ClientInfo {
+            id: format!("client-{}", s.text("m")),
+            host: String::new(),
+            address: None,
+        },
         topology: s.maybe("topology").and_then(|t| topologies.get(t)).map(topology),
         active: list("active"),
         standby: list("standby"),

@@ -17,8 +17,8 @@ use crate::{
 };
 
 /// Deletes an empty group. Holds prevent the deletion unless `force` is set, which gives up the
-/// guarantee of one believer for the held partitions. `force` also deletes a group whose members
-/// have all left temporarily, because its partitions are not in use.
+/// guarantee of one believer for the held partitions. `force` also deletes a group with keys, and one
+/// whose members have all left temporarily, because its partitions are not in use.
 pub fn delete_group(
     draft: &mut Draft,
     group: &GroupId,
@@ -36,6 +36,9 @@ pub fn delete_group(
     }
     if !g.holds.is_empty() && !force {
         return Err(draining(draft, g));
+    }
+    if g.keys.is_some() && !force {
+        return Err(GroupError::GroupHasKeys { count: g.keys_count() as u64 });
     }
     for id in left {
         let Some(m) = draft.member(&id) else { continue };

@@ -8,7 +8,7 @@ use crate::{
         try_assignor,
     },
     command::*,
-    decide::topics::topic_metadata,
+    decide::topics::current_topics,
     footprint,
     types::{
         ids::*,
@@ -67,8 +67,7 @@ pub fn plan(
         let input = AssignmentInput::of(&planned, &planned.topics, image);
         try_assignor(assignor, &input).map_err(|reason| GroupError::Unavailable { reason })?
     };
-    let all = topics.iter().flat_map(|(t, x)| (0..x.partitions).map(|p| (t.clone(), p)));
-    let (moves, members) = compare(g, &target, all.map(|(t, p)| Partition::new(t, p)));
+    let (moves, members) = compare(g, &target, g.partitions_in(&topics));
     Ok(PlanView {
         assignor: assignor.into(),
         partitions: topics.values().map(|t| t.partitions as u64).sum(),
@@ -96,8 +95,7 @@ fn plan_tasks(g: &Group, s: &StreamsGroup, changes: &PlanChanges) -> Result<Plan
             .map(|(id, (active, _))| (id, active.into_iter().collect()))
             .collect(),
     };
-    let all = g.topics.iter().flat_map(|(t, x)| (0..x.partitions).map(|p| (t.clone(), p)));
-    let (moves, members) = compare(g, &target, all.map(|(t, p)| Partition::new(t, p)));
+    let (moves, members) = compare(g, &target, g.partitions_in(&g.topics));
     Ok(PlanView {
         assignor: ASSIGNOR.into(),
         partitions: g.topics.values().map(|t| t.partitions as u64).sum(),
@@ -127,7 +125,7 @@ fn compare(
             *after += 1;
         }
         if from != to {
-            moves.push(Moved { partition, from: from.cloned(), to: to.cloned() });
+            moves.push(Moved::new(g, &partition, from, to));
         }
     }
     let members = counts
@@ -145,9 +143,12 @@ fn planned_topics(
     changes: &PlanChanges,
 ) -> Result<BTreeMap<TopicName, TopicMetadata>, GroupError> {
     let subscribed = g.subscribed_topics();
-    let mut topics = topic_metadata(image, &subscribed);
+    let mut topics = current_topics(g, image);
     for (topic, partitions) in &changes.partitions {
         let invalid = |detail: String| GroupError::Invalid { field: "partitions".into(), detail };
+        if topic.is_keys() {
+            return Err(invalid("the number of keys cannot be planned".into()));
+        }
         if !subscribed.contains(topic) {
             return Err(invalid(format!("no member of the group subscribes to topic {topic}")));
         }

@@ -246,7 +246,11 @@ fn stated_metadata(j: &JoinGroup, s: &ConsumerProtocolSubscription) -> MetadataU
         regex: Some(String::new()),
         rack: s.rack.clone(),
         rebalance_timeout_ms: Some(j.rebalance_timeout_ms),
-        client: Some(ClientInfo { id: j.client_id.clone(), host: j.client_host.clone() }),
+        client: Some(ClientInfo {
+            id: j.client_id.clone(),
+            host: j.client_host.clone(),
+            address: None,
+        }),
         ..MetadataUpdate::default()
     }
 }

@@ -9,7 +9,7 @@ use crate::{
         streams,
         topics::{classic_subscriptions, missing_topics},
     },
-    types::{classic::ClassicGroup, ids::*, state::*, topics::Metadata},
+    types::{classic::ClassicGroup, ids::*, keys::keys_topic, state::*, topics::Metadata},
 };
 use std::collections::BTreeMap;
 
@@ -82,10 +82,8 @@ pub fn group_overview(g: &Group, image: &Metadata, times: OverviewTimes) -> Grou
 /// The number of partitions of the subscribed topics, and how many of them members have.
 fn consumer_partitions(g: &Group) -> (u64, u64) {
     let all = g.topics.values().map(|t| t.partitions as u64).sum();
-    let is_owned = |(p, o): &(&Partition, &Owner)| {
-        o.state != OwnerState::Held
-            && g.topics.get(&p.topic).is_some_and(|t| p.partition < t.partitions)
-    };
+    let is_owned =
+        |(p, o): &(&Partition, &Owner)| o.state != OwnerState::Held && g.has_partition(p);
     // In a stable group the owner map contains nothing else.
     let owned = if g.state() == GroupState::Stable && g.holds.is_empty() {
         g.owners.len()
@@ -114,6 +112,9 @@ fn find_problem(
     let (text, for_ms, tolerated_ms) = match g.state() {
         _ if g.quarantined.is_some() => {
             ("quarantined after a fault: `baton group repair` ends it".into(), None, 0)
+        }
+        GroupState::Empty if g.keys_count() > 0 => {
+            (format!("no members, but {}", count(g.keys_count(), "key")), last_change, EMPTY_MS)
         }
         GroupState::Empty if !g.is_blank() && !g.offsets.is_empty() => {
             let text = format!("no members, but {}", count(g.offsets.len(), "committed offset"));
@@ -146,6 +147,14 @@ fn permanent_defect(g: &Group, image: &Metadata, unowned: u64) -> Option<String>
     if !missing.is_empty() {
         let number = missing.len() as u64;
         return Some(describe_missing(missing, number));
+    }
+    match (g.keys_count(), subscribed.contains(keys_topic())) {
+        (0, true) => return Some("members wait for keys: add some with `baton keys add`".into()),
+        (keys @ 1.., false) => {
+            let keys = count(keys, "key");
+            return Some(format!("no member gets {keys}: start workers with the option `keys`"));
+        }
+        _ => {}
     }
     (unowned > 0).then(|| format!("no member gets {}", count(unowned as usize, "partition")))
 }

@@ -118,7 +118,7 @@ pub fn group_view(
         member_state: member_state(m),
         assigned: m.assigned.keys().cloned().collect(),
         pending_revocation: m.pending.keys().cloned().collect(),
-        target: g.target.get(id).into_iter().flatten().cloned().collect(),
+        target: target_of(g, id).cloned().collect(),
         session_remaining_ms: times.session_remaining(id),
         subscribed: m.subscribed.clone(),
         regex: m.regex.clone(),
@@ -132,9 +132,9 @@ pub fn group_view(
         remaining_ms: times.hold_remaining(&h.member, h.incarnation),
     });
     let (mut partitions, assignor) = match g.kind() {
-        GroupKind::Consumer => (free_partitions(&g.topics), g.assignor(default_assignor)),
-        GroupKind::Classic(c) => (classic_partitions(c, image), default_assignor),
-        GroupKind::Streams(_) => (free_partitions(&g.topics), ASSIGNOR),
+        GroupKind::Consumer => (free_partitions(g, &g.topics), g.assignor(default_assignor)),
+        GroupKind::Classic(c) => (classic_partitions(g, c, image), default_assignor),
+        GroupKind::Streams(_) => (free_partitions(g, &g.topics), ASSIGNOR),
     };
     for (p, o) in &g.owners {
         partitions.insert(
@@ -147,6 +147,7 @@ pub fn group_view(
             },
         );
     }
+    let keys = g.keys.iter().flat_map(|table| table.all());
     GroupView {
         group: group.clone(),
         state: g.state(),
@@ -164,11 +165,17 @@ pub fn group_view(
             .collect(),
         missing_topics: group_subscription(g)
             .into_iter()
-            .filter(|t| !image.topics.contains_key(t))
+            .filter(|t| !image.topics.contains_key(t) && !t.is_keys())
             .collect(),
         paused_for_ms: g.pause.map(|p| p.remaining_ms(times.now_ms)),
         is_streams: g.is_streams(),
+        keys: keys.map(|(number, key)| (*number, key.name.clone())).collect(),
     }
+}
+
+/// Without keys that were removed since the target was computed.
+fn target_of<'a>(g: &'a Group, id: &MemberId) -> impl Iterator<Item = &'a Partition> + use<'a> {
+    g.target.get(id).into_iter().flatten().filter(|p| !p.topic.is_keys() || g.has_partition(p))
 }
 
 /// A static member that has left for a while has nothing to give back (KAFKA-20641).
@@ -176,22 +183,25 @@ fn member_state(m: &Member) -> MemberState {
     if m.epoch == STATIC_LEAVE_EPOCH { MemberState::Stable } else { m.state }
 }
 
-fn free_partitions(topics: &BTreeMap<TopicName, TopicMetadata>) -> BTreeMap<Partition, OwnerView> {
+fn free_partitions(
+    g: &Group,
+    topics: &BTreeMap<TopicName, TopicMetadata>,
+) -> BTreeMap<Partition, OwnerView> {
     let free = |p: Partition| {
         (p.clone(), OwnerView { partition: p, owner: None, token: None, state: OwnerState::Free })
     };
-    topics
-        .iter()
-        .flat_map(|(t, f)| (0..f.partitions).map(|p| Partition::new(t.clone(), p)))
-        .map(free)
-        .collect()
+    g.partitions_in(topics).map(free).collect()
 }
 
 /// The partitions of the topics that classic consumers subscribe to. One of the members assigns
 /// them, without tokens.
-fn classic_partitions(c: &ClassicGroup, image: &Metadata) -> BTreeMap<Partition, OwnerView> {
+fn classic_partitions(
+    g: &Group,
+    c: &ClassicGroup,
+    image: &Metadata,
+) -> BTreeMap<Partition, OwnerView> {
     let Some(topics) = classic_subscriptions(c) else { return BTreeMap::new() };
-    let mut partitions = free_partitions(&topic_metadata(image, &topics));
+    let mut partitions = free_partitions(g, &topic_metadata(image, &topics));
     for (id, m) in &c.members {
         let assignment = ConsumerProtocolAssignment::decode(&m.assignment.0).unwrap_or_default();
         for partition in assignment.partitions {
@@ -222,12 +232,15 @@ fn group_subscription(g: &Group) -> BTreeSet<TopicName> {
 
 /// The partitions that keep members from reaching their targets, with their current owners.
 pub fn blocked_partitions(g: &Group) -> impl Iterator<Item = (&Partition, &Owner)> {
-    let missing: BTreeSet<&Partition> = g
+    let mut missing: BTreeSet<&Partition> = g
         .members
         .iter()
         .filter_map(|(id, m)| g.target.get(id).map(|t| (m, t)))
         .flat_map(|(m, t)| t.iter().filter(|p| !m.assigned.contains_key(p)))
         .collect();
+    // No member waits for a removed key, but its owner delays the rebalance all the same.
+    let pending = g.members.values().filter(|_| g.keys.is_some()).flat_map(|m| m.pending.keys());
+    missing.extend(pending.filter(|p| p.topic.is_keys() && !g.has_partition(p)));
     missing.into_iter().filter_map(|p| g.owners.get(p).map(|o| (p, o)))
 }
 
@@ -274,7 +287,7 @@ fn free_places<'a>(
     times: &'a LeaderTimes,
 ) -> impl Iterator<Item = StuckView> + use<'a> {
     let left = g.target.iter().filter(|(m, _)| g.pause.is_some() && !g.members.contains_key(m));
-    let free = left.flat_map(|(m, place)| place.iter().map(move |p| (m, p)));
+    let free = left.flat_map(|(m, _)| target_of(g, m).map(move |p| (m, p)));
     free.filter(|(_, p)| !g.owners.contains_key(p)).map(|(m, p)| StuckView {
         member: m.clone(),
         partition: p.clone(),

@@ -44,13 +44,7 @@ fn check_member_commit(
             }
         }
         Some(_) => return Err(CommitError::StaleToken),
-        None if g
-            .topics
-            .get(&o.partition.topic)
-            .is_none_or(|t| o.partition.partition >= t.partitions) =>
-        {
-            return Err(CommitError::UnknownPartition);
-        }
+        None if !g.has_partition(&o.partition) => return Err(CommitError::UnknownPartition),
         None => return Err(CommitError::StaleToken),
     }
     match g.offsets.get(&o.partition) {

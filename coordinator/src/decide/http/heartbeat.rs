@@ -15,13 +15,14 @@ use crate::{
         conversion,
         errors::*,
         given_up::accepts_statements,
+        keys,
         sessions::follow_session_setting,
         subscription::{RegexSnapshot, schedule_regex_refresh},
         target::update_target,
     },
     draft::Draft,
     reconcile,
-    types::{ids::*, state::*},
+    types::{ids::*, keys::keys_topic, state::*},
 };
 
 const REBALANCE_TIMEOUT_MS: std::ops::RangeInclusive<u64> = 1_000..=3_600_000;
@@ -42,6 +43,9 @@ pub fn heartbeat(
         JoinOutcome { released: renew(draft, group, h)?, unresolved: false }
     };
     unresolved |= update_subscription(draft, group, h)?;
+    if h.singleton {
+        keys::add_singleton(draft, group, &h.member)?;
+    }
     if converted {
         conversion::bump_if_unassigned(draft, unresolved);
     }
@@ -78,6 +82,7 @@ fn validate(draft: &Draft, h: &Heartbeat) -> Result<(), GroupError> {
         return invalid("capacity", format!("{c} is not in 0 to {CAPACITY_MAX}"));
     }
     validate_statements(h)?;
+    validate_keys(draft, h)?;
     check_assignor(draft.context.limits, h.assignor.as_ref())?;
     if h.epoch == 0
         && h.subscribed_topics.is_none()
@@ -90,6 +95,18 @@ fn validate(draft: &Draft, h: &Heartbeat) -> Result<(), GroupError> {
         );
     }
     Ok(())
+}
+
+fn validate_keys(draft: &Draft, h: &Heartbeat) -> Result<(), GroupError> {
+    let field = match (h.singleton, &h.client.address) {
+        (true, _) => Some("singleton"),
+        (false, address) => address.as_ref().map(|_| "address"),
+    };
+    if let Some(field) = field.filter(|_| h.epoch != 0) {
+        return invalid(field, "only a join states it");
+    }
+    let subscribes = h.subscribed_topics.as_ref().is_some_and(|t| t.contains(keys_topic()));
+    if field.is_some() || subscribes { keys::require_level(draft) } else { Ok(()) }
 }
 
 fn validate_statements(h: &Heartbeat) -> Result<(), GroupError> {

@@ -73,13 +73,15 @@ fn runs(h: &Heartbeat, p: &Partition) -> bool {
 /// Revokes the partitions, takes those whose work goes on, and lets other members go first. If none
 /// can have a partition, it returns to the member under a new token.
 fn give_up(draft: &mut Draft, h: &Heartbeat, partitions: &[Partition]) {
-    let (id, Some(first)) = (&h.member, partitions.first()) else { return };
-    let cause = describe(h, partitions);
+    let (id, Some(first), Some(g)) = (&h.member, partitions.first(), draft.group()) else { return };
+    let (cause, keys) = (describe(g, h, partitions), g.key_names(partitions.iter()).into_values());
     // During a pause no target follows that could find another owner.
     if draft.group().is_some_and(|g| g.pause.is_some()) {
         draft.add_history("given_up", cause, Some(id), Vec::new());
+        draft.name_keys(keys);
     } else {
         draft.bump_epoch("given_up", cause, Some(id));
+        draft.name_keys(keys);
         let epoch = draft.group().map_or(0, |g| g.epoch);
         let given_up = GivenUp { epoch, until_ms: draft.context.time_ms + GIVEN_UP_MS };
         update_statements(draft, id, |s| {
@@ -98,9 +100,9 @@ fn give_up(draft: &mut Draft, h: &Heartbeat, partitions: &[Partition]) {
 }
 
 /// The cause for the history, as one line: the reason is often the text of an exception.
-fn describe(h: &Heartbeat, partitions: &[Partition]) -> String {
+fn describe(g: &Group, h: &Heartbeat, partitions: &[Partition]) -> String {
     let named: Vec<String> =
-        partitions.iter().take(NAMED_PARTITIONS_MAX).map(Partition::to_string).collect();
+        partitions.iter().take(NAMED_PARTITIONS_MAX).map(|p| g.label(p)).collect();
     let more = match partitions.len() - named.len() {
         0 => String::new(),
         n => format!(" and {n} more"),
@@ -193,15 +195,14 @@ pub fn take_unconfirmed(draft: &mut Draft, id: &MemberId, revoked_at: Assignment
 /// One enforced session has passed since these partitions were taken: the member's last deadline for
 /// them has passed, so they are free.
 pub fn release_taken(draft: &mut Draft, id: &MemberId, at: AssignmentRevision) {
-    let Some(m) = draft.member(id) else { return };
+    let (Some(g), Some(m)) = (draft.group(), draft.member(id)) else { return };
     let ended = |p: &&Partition| m.taken(p).is_some_and(|t| t.at == at);
     let max = draft.context.step_max;
     let released: Vec<Partition> = m.pending.keys().filter(ended).take(max).cloned().collect();
     if released.is_empty() {
         return;
     }
-    let moved =
-        released.iter().map(|p| Moved { partition: p.clone(), from: Some(id.clone()), to: None });
+    let moved = released.iter().map(|p| Moved::new(g, p, Some(id), None));
     let (count, moved) = (released.len(), moved.take(MOVED_MAX).collect());
     let step = Reconciled { released, ..unchanged_step(id, m) };
     draft.unfinished = count >= max;

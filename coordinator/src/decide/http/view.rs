@@ -3,7 +3,7 @@
 use crate::{
     command::*,
     decide::{sessions::next_interval_ms, topics::missing_topics},
-    types::{config::lease_ms, ids::*, state::*},
+    types::{config::lease_ms, ids::*, keys::keys_topic, state::*},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +20,7 @@ pub fn heartbeat_view(g: &Group, m: &Member, h: &Heartbeat) -> HeartbeatView {
     let (taken, revoking): (Vec<_>, Vec<_>) = m.pending.keys().partition(|p| m.taken(p).is_some());
     let (taken, revoking) = (taken.into_iter(), revoking.into_iter());
     HeartbeatView {
+        keys: g.key_names(partitions.into_iter()),
         assignment,
         pending_revocation: revoking.cloned().collect(),
         taken: taken.cloned().collect(),
@@ -43,6 +44,7 @@ pub fn brief_heartbeat_view(g: &Group, m: &Member, h: &Heartbeat) -> HeartbeatVi
         pending_revocation: BTreeSet::new(),
         taken: BTreeSet::new(),
         topic_ids: BTreeMap::new(),
+        keys: BTreeMap::new(),
         waited_at_most_ms: h.wait_ms.min(wait_max_ms(m.session_advertised_ms)),
         notices: notices(g, m, h),
         accepts_statements: false, // the caller knows it
@@ -76,6 +78,9 @@ fn notices(g: &Group, m: &Member, h: &Heartbeat) -> Vec<Notice> {
         && g.regexes.get(regex).is_some_and(|resolved| resolved.topics.is_empty())
     {
         notices.push(Notice::RegexMatchesNothing { regex: regex.clone() });
+    }
+    if g.keys_count() == 0 && m.subscribed.contains(keys_topic()) {
+        notices.push(Notice::NoKeys);
     }
     notices
 }

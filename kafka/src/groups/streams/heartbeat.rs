@@ -53,7 +53,11 @@ pub fn command(
         instance_id: caller.instance(h.instance_id),
         rack: h.rack_id.as_deref().map(shortened),
         rebalance_timeout_ms: h.rebalance_timeout_ms,
-        client: ClientInfo { id: caller.client_id.clone(), host: caller.host.clone() },
+        client: ClientInfo {
+            id: caller.client_id.clone(),
+            host: caller.host.clone(),
+            address: None,
+        },
         topology: h.topology.map(topology).transpose()?,
         active: tasks(h.active_tasks),
         standby: tasks(h.standby_tasks),

@@ -1,0 +1,87 @@
+//! The operations for the keys and the routes of a group.
+
+use super::{Content::Json, Operation, PAGE, PREFIX, Type, optional};
+use crate::{backend::Backend, key_routes, keys};
+use axum::routing::on;
+use baton_security::Role::{Member, Read};
+
+impl<B: Backend> Operation<B> {
+    pub(super) const KEYS: &'static [Operation<B>] = &[
+        Operation {
+            method: "get",
+            path: "/v1/groups/{group}/keys",
+            role: Some(Read),
+            handler: |method, _| on(method, keys::list::<B>),
+            summary: "List the keys of a group by name, with their owners",
+            body: None,
+            response: Json("KeyPage"),
+            query: &[
+                PREFIX,
+                PAGE,
+                optional("limit", Type::Count, "Keys on a page; at most 1,000, the default."),
+            ],
+        },
+        Operation {
+            method: "get",
+            path: "/v1/groups/{group}/keys/{key}",
+            role: Some(Read),
+            handler: |method, _| on(method, keys::get::<B>),
+            summary: "Get a key with its owner. If a client or proxy rewrites slashes or dots in \
+                      the path, list the keys with the name as prefix",
+            body: None,
+            response: Json("KeyView"),
+            query: &[],
+        },
+        Operation {
+            method: "patch",
+            path: "/v1/groups/{group}/keys",
+            role: Some(Member),
+            handler: |method, _| on(method, keys::patch::<B>),
+            summary: "Add and remove keys, and change their weights. Creates the group",
+            body: Some("KeysPatch"),
+            response: Json("KeysChangeResponse"),
+            query: &[],
+        },
+        Operation {
+            method: "put",
+            path: "/v1/groups/{group}/keys",
+            role: Some(Member),
+            handler: |method, _| on(method, keys::put::<B>),
+            summary: "Replace all keys at once. Creates the group",
+            body: Some("KeysRequest"),
+            response: Json("KeysChangeResponse"),
+            query: &[
+                optional("force", Type::Boolean, "Allow removing more than half of the keys."),
+                optional("dry_run", Type::Boolean, "Only report what would change."),
+            ],
+        },
+        Operation {
+            method: "get",
+            path: "/v1/groups/{group}/routes",
+            role: Some(Read),
+            handler: |method, _| on(method, key_routes::get::<B>),
+            summary: "Get the owners of keys or partitions with their addresses, or wait for changes",
+            body: None,
+            response: Json("RoutesResponse"),
+            query: &[
+                optional("topic", Type::Text, "The partitions of this topic instead of the keys."),
+                optional(
+                    "key",
+                    Type::Text,
+                    "Only this key. With `topic`: only the partition that the key's hash selects.",
+                ),
+                optional("hash", Type::Schema("KeyHash"), "The hash; murmur2 if not set."),
+                optional(
+                    "since",
+                    Type::Count,
+                    "The `revision` of the previous response, to get only what has changed.",
+                ),
+                optional(
+                    "wait_ms",
+                    Type::Count,
+                    "With `since`: wait for a change for this time, at most 30,000.",
+                ),
+            ],
+        },
+    ];
+}

@@ -1,0 +1,238 @@
+//! Requests and responses for the named keys of a group, and for routes.
+
+use crate::OwnerState;
+use serde::{
+    Deserialize, Deserializer, Serialize,
+    de::{self, SeqAccess, Visitor},
+};
+use std::{fmt, marker::PhantomData};
+
+/// The topic whose partitions are the keys of a group. No other topic can have this name.
+pub const KEYS_TOPIC: &str = "@keys";
+/// Maximum number of keys of a group, and of each list in a request.
+pub const KEYS_MAX: usize = 100_000;
+
+/// Body of `PATCH /v1/groups/{group}/keys`. It applies as a whole or not at all, and can be retried.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct KeysPatch {
+    /// Keys to add. An existing key only gets the weight, if one is set.
+    #[serde(default, deserialize_with = "limited_or_null")]
+    pub add: Vec<NewKey>,
+    /// Keys to remove, with their offsets. Names that are no keys are ignored.
+    #[serde(default, deserialize_with = "limited_or_null")]
+    pub remove: Vec<String>,
+}
+
+/// A key to add.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewKey {
+    /// Any text of 1 to 249 bytes without control characters.
+    pub key: String,
+    /// The load of the key relative to the others; 1 if never set. Used by the assignor `weighted`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub weight: Option<u32>,
+}
+
+/// Body of `PUT /v1/groups/{group}/keys`, which replaces all keys at once.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct KeysRequest {
+    /// All keys of the group. Those that it has keep their owners, weights and offsets.
+    #[serde(deserialize_with = "limited")]
+    pub keys: Vec<String>,
+}
+
+/// Query of `PUT /v1/groups/{group}/keys`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SetKeysQuery {
+    /// Allows the request to remove more than half of the keys.
+    #[serde(default)]
+    pub force: bool,
+    /// Only reports what would change.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// What a change of the keys did. Each list has at most 1,000 names.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct KeysChangeResponse {
+    /// Number of keys afterwards.
+    pub count: u64,
+    /// The first of the new keys.
+    pub added: Vec<String>,
+    /// Number of new keys.
+    pub added_count: u64,
+    /// The first of the removed keys.
+    pub removed: Vec<String>,
+    /// Number of removed keys.
+    pub removed_count: u64,
+    /// The first of the existing keys that got another weight.
+    pub reweighted: Vec<String>,
+    /// Number of existing keys that got another weight.
+    pub reweighted_count: u64,
+}
+
+/// Query of `GET /v1/groups/{group}/keys`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct KeysQuery {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<String>,
+    /// The `next` of the previous page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub page: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<u32>,
+}
+
+/// A key with its owner.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct KeyView {
+    /// Name of the key.
+    pub key: String,
+    /// Its number: the key is this partition of the topic `@keys`.
+    pub partition: i32,
+    /// Used by the assignor `weighted`.
+    pub weight: u32,
+    /// Whether the key is in use, being revoked, held for a removed member, or free.
+    pub state: OwnerState,
+    /// The owner; null if the key has none.
+    pub member_id: Option<String>,
+    /// Where the owner takes requests; null if it has stated no address or does not run.
+    pub address: Option<String>,
+    /// Fencing token of the owner.
+    pub token: Option<u64>,
+    /// The committed offset; null if there is none.
+    pub offset: Option<i64>,
+}
+
+/// Query of `GET /v1/groups/{group}/routes`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RoutesQuery {
+    /// Routes for the partitions of this topic instead of the keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
+    /// Only the route of this key. With `topic`: of the partition that the key's hash selects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hash: Option<KeyHash>,
+    /// The `revision` of the previous response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wait_ms: Option<u64>,
+}
+
+/// How a key selects a partition of a topic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum KeyHash {
+    /// As the producers of Java, kafka-python, kafkajs and franz-go.
+    #[default]
+    Murmur2,
+    /// As the producers of librdkafka.
+    Crc32,
+}
+
+impl KeyHash {
+    /// The partition of a key in a topic with `partitions` partitions, 1 or more.
+    pub fn partition(self, key: &[u8], partitions: i32) -> i32 {
+        let hash = match self {
+            KeyHash::Murmur2 => murmur2(key) & 0x7fff_ffff,
+            KeyHash::Crc32 => crc32fast::hash(key),
+        };
+        (hash % partitions.max(1).unsigned_abs()) as i32
+    }
+}
+
+/// MurmurHash2 with the seed that Kafka uses.
+fn murmur2(bytes: &[u8]) -> u32 {
+    const M: u32 = 0x5bd1_e995;
+    let (words, tail) = bytes.as_chunks::<4>();
+    let mut hash = 0x9747_b28c ^ bytes.len() as u32;
+    for word in words {
+        let k = u32::from_le_bytes(*word).wrapping_mul(M);
+        hash = hash.wrapping_mul(M) ^ (k ^ k >> 24).wrapping_mul(M);
+    }
+    if !tail.is_empty() {
+        let rest = tail.iter().rev().fold(0, |rest, byte| rest << 8 | u32::from(*byte));
+        hash = (hash ^ rest).wrapping_mul(M);
+    }
+    hash = (hash ^ hash >> 13).wrapping_mul(M);
+    hash ^ hash >> 15
+}
+
+/// Where requests for keys or partitions go. A route can be outdated: the member that gets a request
+/// checks whether it is the owner.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RoutesResponse {
+    /// Value of `since` for the next request.
+    pub revision: u64,
+    /// True if `routes` replaces all earlier routes, which can happen at any request. False if it
+    /// has only the changes after `since`.
+    pub complete: bool,
+    /// A complete list has every key, or the partitions of the topic that have an owner.
+    pub routes: Vec<Route>,
+    /// Keys that were removed after `since`.
+    pub removed: Vec<String>,
+    /// Number of partitions of the topic; null for keys.
+    pub partitions: Option<i32>,
+}
+
+/// The member that works on a key or a partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Route {
+    /// Name of the key; absent for a partition of a topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// Number of the partition or the key.
+    pub partition: i32,
+    /// Null while no member works on it.
+    pub member_id: Option<String>,
+    /// What the member has stated as its `address`; null if it has stated none.
+    pub address: Option<String>,
+}
+
+/// Stops at the limit, because a large body of short names would take many times its size.
+fn limited<'de, D: Deserializer<'de>, T: Deserialize<'de>>(d: D) -> Result<Vec<T>, D::Error> {
+    struct Items<T>(PhantomData<T>);
+    impl<'de, T: Deserialize<'de>> Visitor<'de> for Items<T> {
+        type Value = Vec<T>;
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a sequence")
+        }
+        fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Vec<T>, A::Error> {
+            let mut all = Vec::new();
+            while let Some(item) = items.next_element()? {
+                if all.len() == KEYS_MAX {
+                    return Err(de::Error::custom(format!("at most {KEYS_MAX} keys are allowed")));
+                }
+                all.push(item);
+            }
+            Ok(all)
+        }
+    }
+    d.deserialize_seq(Items(PhantomData))
+}
+
+fn limited_or_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    d: D,
+) -> Result<Vec<T>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(transparent, bound = "T: Deserialize<'de>")]
+    struct Limited<T>(#[serde(deserialize_with = "limited")] Vec<T>);
+    Ok(Option::<Limited<T>>::deserialize(d)?.map(|list| list.0).unwrap_or_default())
+}

@@ -1,0 +1,83 @@
+//! Requests about the named keys of a group, and their responses.
+
+use super::offsets::Commit;
+use crate::types::{ids::*, state::OwnerState};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
+pub enum KeysCommand {
+    Change(KeysChange),
+    /// Returns at most `limit` keys, ordered by name: those with the prefix, from `first` on.
+    List {
+        prefix: String,
+        first: KeyName,
+        limit: u32,
+    },
+    /// A commit whose offsets belong to these keys, in order. Their partitions are ignored.
+    Commit {
+        keys: Vec<KeyName>,
+        commit: Commit,
+    },
+    FetchOffset {
+        key: KeyName,
+    },
+}
+
+/// A change of the keys. It applies as a whole or not at all, and creates the group if necessary.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq)]
+pub struct KeysChange {
+    /// The keys to add, with their weights. Without a weight, an existing key keeps its own.
+    pub add: BTreeMap<KeyName, Option<u32>>,
+    /// Names that are no keys are ignored.
+    pub remove: BTreeSet<KeyName>,
+    /// Removes all keys that are not in `add`.
+    pub replaces: bool,
+    /// Allows a replacement to remove more than half of the keys.
+    pub force: bool,
+    /// Only reports what would change.
+    pub dry_run: bool,
+}
+
+/// What a [`KeysChange`] did.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq)]
+pub struct KeysChangeView {
+    pub added: NamedKeys,
+    pub removed: NamedKeys,
+    /// Existing keys that got another weight.
+    pub reweighted: NamedKeys,
+    /// The number of keys afterwards.
+    pub count: u64,
+}
+
+/// The maximum number of names in [`NamedKeys`] and in a history record.
+pub const NAMED_KEYS_MAX: usize = 1_000;
+
+/// A number of keys, and the names of the first ones.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq)]
+pub struct NamedKeys {
+    pub count: u64,
+    pub first: Vec<KeyName>,
+}
+
+impl NamedKeys {
+    pub fn push(&mut self, name: &KeyName) {
+        self.count += 1;
+        if self.first.len() < NAMED_KEYS_MAX {
+            self.first.push(name.clone());
+        }
+    }
+}
+
+/// A key with its owner.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
+pub struct KeyView {
+    pub key: KeyName,
+    pub number: i32,
+    pub weight: u32,
+    pub state: OwnerState,
+    pub owner: Option<MemberId>,
+    pub address: Option<String>,
+    pub token: Option<FencingToken>,
+    pub offset: Option<i64>,
+}

@@ -1,0 +1,174 @@
+//! Named keys: changes of a group's table, and requests that name keys.
+//!
+//! A change only decides which keys exist. Targets and reconciliation then treat them like all
+//! partitions, and replay frees the number of a removed key when its owner has released it.
+
+use super::{
+    conversion,
+    errors::*,
+    metadata::{Bump, refresh_metadata},
+    offsets,
+    target::update_target,
+};
+use crate::{
+    command::*,
+    draft::Draft,
+    records::{KeysChanged, Record},
+    types::{encoding::FeatureLevel, ids::*, keys::*, state::*},
+};
+
+/// Refuses keys and addresses while a node may run a version that cannot read them.
+pub fn require_level(draft: &Draft) -> Result<(), GroupError> {
+    match draft.context.metadata.feature_level >= FeatureLevel::V0_3 {
+        true => Ok(()),
+        false => Err(GroupError::UpgradeIncomplete),
+    }
+}
+
+pub fn change(draft: &mut Draft, group: &GroupId, c: &KeysChange) -> Result<Response, GroupError> {
+    require_level(draft)?;
+    require_current_metadata(draft)?;
+    let none = KeyTable::default();
+    let table = draft.group().and_then(|g| g.keys.as_deref()).unwrap_or(&none);
+    let (record, view) = difference(table, c);
+    check_change(table, c, &view)?;
+    if view.added.count > 0 && draft.group().is_some_and(Group::has_kafka_members) {
+        return invalid("group", "it has Kafka members, which cannot have keys: use another group");
+    }
+    if !c.dry_run && (!record.put.is_empty() || !record.removed.is_empty()) {
+        if draft.group().is_none() {
+            draft.create_group(group);
+        }
+        conversion::upgrade(draft, group, 0)?;
+        let sender = draft.context.principal.unwrap_or("a client");
+        record_change(draft, group, record, &view, sender);
+        update_target(draft);
+    }
+    Ok(Response::KeysChanged(view))
+}
+
+fn difference(table: &KeyTable, c: &KeysChange) -> (KeysChanged, KeysChangeView) {
+    let (mut record, mut view) = (KeysChanged::default(), KeysChangeView::default());
+    let removed: Vec<(i32, &Key)> = match c.replaces {
+        true => table.live_from(&"".into()).filter(|(_, k)| !c.add.contains_key(&k.name)).collect(),
+        false => c.remove.iter().filter_map(|name| table.find(name)).collect(),
+    };
+    for (number, key) in removed.into_iter().filter(|(_, key)| !key.is_removed) {
+        record.removed.push(number);
+        view.removed.push(&key.name);
+    }
+    let mut free = table.free_numbers();
+    for (name, weight) in &c.add {
+        let known = table.find(name);
+        let weight = weight.or(known.map(|(_, key)| key.weight)).unwrap_or(1);
+        match known.filter(|(_, key)| !key.is_removed) {
+            Some((_, key)) if key.weight == weight => continue,
+            Some(_) => view.reweighted.push(name),
+            None => view.added.push(name),
+        }
+        // A key that returns before its owner has released it gets its number again.
+        let number = known.map(|(number, _)| number).or_else(|| free.next());
+        record.put.extend(number.map(|number| (number, name.clone(), weight)));
+    }
+    view.count = table.count() as u64 + view.added.count - view.removed.count;
+    record.is_singleton = table.is_singleton && view.removed.count == 0 && view.added.count == 0;
+    (record, view)
+}
+
+fn check_change(table: &KeyTable, c: &KeysChange, view: &KeysChangeView) -> Result<(), GroupError> {
+    let (count, removed) = (table.count() as u64, view.removed.count);
+    if view.count > KEYS_MAX as u64 {
+        let (limit, max) = ("keys of the group".into(), KEYS_MAX as u64);
+        return Err(GroupError::LimitReached { limit, max });
+    }
+    if table.is_singleton && view.added.count > 0 {
+        return invalid("group", "it runs a singleton job, which each further key would run again");
+    }
+    if c.replaces && !c.force && !c.dry_run && 2 * removed > count {
+        return Err(GroupError::TooManyKeysRemoved { removed, count });
+    }
+    Ok(())
+}
+
+fn record_change(
+    draft: &mut Draft,
+    group: &GroupId,
+    record: KeysChanged,
+    view: &KeysChangeView,
+    sender: &str,
+) {
+    let parts =
+        [("added", &view.added), ("removed", &view.removed), ("reweighted", &view.reweighted)];
+    let describe = |(verb, keys): &(&str, &NamedKeys)| {
+        let names = list_names(keys.first.iter().map(KeyName::as_str), keys.count);
+        format!("{verb} {} {names}", if keys.count == 1 { "key" } else { "keys" })
+    };
+    let texts: Vec<String> = parts.iter().filter(|(_, k)| k.count > 0).map(describe).collect();
+    draft.add_record(Record::Keys(Box::new(record)));
+    draft.bump_epoch("keys", format!("{sender} {}", texts.join("; ")), None);
+    draft.name_keys(parts.iter().flat_map(|(_, keys)| keys.first.iter().cloned()));
+    refresh_metadata(draft, group, Bump::Done);
+}
+
+/// A member joins for a singleton job. The job is the group's only key, and has the group's name.
+pub fn add_singleton(
+    draft: &mut Draft,
+    group: &GroupId,
+    member: &MemberId,
+) -> Result<(), GroupError> {
+    let (g, none) = (require_group(draft, group)?, KeyTable::default());
+    let (table, name) = (g.keys.as_deref().unwrap_or(&none), KeyName::from(group.as_str()));
+    if g.has_kafka_members() || table.all().values().any(|key| key.name != name) {
+        let detail = "the group of this name has keys or Kafka members: choose another name";
+        return invalid("singleton", detail);
+    }
+    let change = KeysChange { add: [(name, None)].into(), ..KeysChange::default() };
+    let (record, view) = difference(table, &change);
+    let record = KeysChanged { is_singleton: true, ..record };
+    if view.added.count > 0 {
+        record_change(draft, group, record, &view, member.as_str());
+    } else if !table.is_singleton {
+        draft.add_record(Record::Keys(Box::new(record)));
+    }
+    Ok(())
+}
+
+pub fn list(g: &Group, prefix: &str, first: &KeyName, limit: u32) -> Response {
+    let first = first.clone().max(prefix.into());
+    let keys = g.keys.iter().flat_map(|table| table.live_from(&first));
+    let keys = keys.take_while(|(_, key)| key.name.as_str().starts_with(prefix));
+    let view = |(number, key): (i32, &Key)| {
+        let p = key_partition(number);
+        let owner = g.owners.get(&p);
+        KeyView {
+            key: key.name.clone(),
+            number,
+            weight: key.weight,
+            state: owner.map_or(OwnerState::Free, |o| o.state),
+            owner: owner.map(|o| o.member.clone()),
+            address: g.serving_member(&p).and_then(|(_, m)| m.client.address.clone()),
+            token: owner.map(|o| o.token),
+            offset: g.offsets.get(&p).map(|o| o.offset),
+        }
+    };
+    Response::Keys(keys.take(limit as usize).map(view).collect())
+}
+
+/// The commit with the partitions of its keys. The last owner of a removed key may still commit.
+pub fn resolve_commit(g: &Group, keys: &[KeyName], commit: &Commit) -> Result<Commit, GroupError> {
+    let resolve = |(key, o): (&KeyName, &CommitOffset)| {
+        let found = g.keys.as_ref().and_then(|table| table.find(key));
+        let (number, _) = found.ok_or_else(|| GroupError::UnknownKey { key: key.clone() })?;
+        Ok(CommitOffset { partition: key_partition(number), ..o.clone() })
+    };
+    let offsets = keys.iter().zip(&commit.offsets).map(resolve).collect::<Result<_, _>>()?;
+    Ok(Commit { member: commit.member.clone(), offsets })
+}
+
+pub fn fetch_offset(g: &Group, key: &KeyName) -> Result<Response, GroupError> {
+    let found = g.keys.as_ref().and_then(|table| table.find(key));
+    let (number, _) = found.ok_or_else(|| GroupError::UnknownKey { key: key.clone() })?;
+    let p = key_partition(number);
+    let view = g.offsets.get(&p).map(|o| offsets::offset_view(g, &p, o));
+    Ok(Response::Offsets(view.into_iter().collect()))
+}

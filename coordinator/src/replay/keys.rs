@@ -1,0 +1,76 @@
+//! Replay of changes of a group's keys, and the end of keys that were removed.
+
+use super::violation::*;
+use crate::{
+    records::KeysChanged,
+    types::{ids::*, keys::*, state::Group, topics::TopicMetadata},
+};
+use std::collections::BTreeSet;
+
+pub(super) fn keys_changed(g: &mut Group, r: &KeysChanged) -> Result<(), Violation> {
+    let table = g.keys.get_or_insert_default();
+    let mut unused = Vec::new();
+    for number in &r.removed {
+        let key = table.live(*number).ok_or_else(|| missing(format!("key number {number}")))?;
+        table.put(*number, Key { is_removed: true, ..key.clone() });
+        // The name stays with its number for as long as an owner may use it (`safety.md` 40).
+        if !g.owners.contains_key(&key_partition(*number)) {
+            table.free(*number);
+            unused.push(*number);
+        }
+    }
+    for (number, name, weight) in &r.put {
+        match (table.find(name), table.all().get(number)) {
+            (None, None) => unused.push(*number),
+            (Some((own, _)), _) if own == *number => {}
+            _ => return Err(broken(format!("key {name:?} cannot have the number {number}"))),
+        }
+        table.put(*number, Key { name: name.clone(), weight: *weight, is_removed: false });
+    }
+    table.is_singleton = r.is_singleton;
+    forget_numbers(g, &unused);
+    Ok(())
+}
+
+/// These partitions have left the owner map. Frees the numbers of those that are removed keys.
+pub(super) fn free_removed_keys<'a>(g: &mut Group, released: impl Iterator<Item = &'a Partition>) {
+    let Some(table) = &mut g.keys else { return };
+    let numbers = released.filter(|p| p.topic.is_keys()).map(|p| p.partition);
+    let freed: Vec<i32> = numbers.filter(|number| table.free(*number)).collect();
+    if !freed.is_empty() {
+        forget_numbers(g, &freed);
+    }
+}
+
+/// Deletes what the group knows of these numbers, so that their next names inherit nothing. Also
+/// brings the topic of the keys up to date.
+fn forget_numbers(g: &mut Group, numbers: &[i32]) {
+    for number in numbers {
+        g.offsets.remove(&key_partition(*number));
+    }
+    forget_given_up(g, numbers);
+    g.keys.take_if(|table| table.all().is_empty());
+    match &g.keys {
+        Some(table) => {
+            let topic = TopicMetadata { id: KEYS_TOPIC_ID, partitions: table.count() as i32 };
+            g.topics.insert(keys_topic().clone(), topic)
+        }
+        None => g.topics.remove(keys_topic()),
+    };
+}
+
+fn forget_given_up(g: &mut Group, numbers: &[i32]) {
+    let numbers: BTreeSet<&i32> = numbers.iter().collect();
+    let is_forgotten = |p: &Partition| p.topic.is_keys() && numbers.contains(&p.partition);
+    let affected: Vec<MemberId> = g
+        .members
+        .iter()
+        .filter(|(_, m)| m.stated.as_ref().is_some_and(|s| s.given_up.keys().any(is_forgotten)))
+        .map(|(id, _)| id.clone())
+        .collect();
+    for id in affected {
+        if let Some(stated) = g.members.get_mut(&id).and_then(|m| m.stated.as_mut()) {
+            stated.given_up.retain(|p, _| !is_forgotten(p));
+        }
+    }
+}

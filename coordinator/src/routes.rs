@@ -1,0 +1,106 @@
+//! Routes: where requests for a key or a partition go. Any replica of a group can compute them.
+//!
+//! A route is a hint. It may be outdated when it is used, so the member that gets a request checks
+//! whether it owns the partition.
+
+use crate::types::{ids::*, keys::*, state::*};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// Which routes of a group a caller wants.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Selection {
+    /// All keys, or the partitions of a topic that have an owner.
+    Topic(TopicName),
+    Key(KeyName),
+    Partition(Partition),
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Route {
+    pub partition: i32,
+    pub key: Option<KeyName>,
+    /// None while no member works on the partition.
+    pub member: Option<MemberId>,
+    pub address: Option<String>,
+}
+
+/// The routes of a group at one of its revisions.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Routes {
+    pub revision: u64,
+    /// False if only the changes since an earlier revision are listed.
+    pub is_complete: bool,
+    pub routes: Vec<Route>,
+    /// Keys that no longer exist.
+    pub removed: Vec<KeyName>,
+}
+
+impl Routes {
+    pub fn of(g: &Group, selection: &Selection) -> Routes {
+        let partitions: Vec<Partition> = match selection {
+            Selection::Topic(topic) if topic.is_keys() => {
+                g.keys.iter().flat_map(|table| table.live_numbers()).map(key_partition).collect()
+            }
+            Selection::Topic(topic) => {
+                let owned = g.owners.iter_from(&Partition::new(topic.clone(), 0)).map(|(p, _)| p);
+                owned.take_while(|p| p.topic == *topic).cloned().collect()
+            }
+            Selection::Key(name) => g.number_of(name).map(key_partition).into_iter().collect(),
+            Selection::Partition(p) => vec![p.clone()],
+        };
+        let routes = partitions.iter().filter_map(|p| route(g, p)).collect();
+        Routes { revision: g.revision, is_complete: true, routes, removed: Vec::new() }
+    }
+
+    /// What has changed from `old` to `new`. Reads only what the two do not share.
+    pub fn changed(old: &Group, new: &Group, selection: &Selection) -> Routes {
+        let mut changes = Routes { revision: new.revision, ..Routes::default() };
+        for p in candidates(old, new).chain(candidates(new, old)).collect::<BTreeSet<_>>() {
+            let is_selected = |r: &Route| match selection {
+                Selection::Topic(topic) => p.topic == *topic,
+                Selection::Key(name) => r.key.as_ref() == Some(name),
+                Selection::Partition(only) => p == *only,
+            };
+            let (before, now) = (route(old, &p).filter(is_selected), route(new, &p));
+            changes.routes.extend(now.filter(|r| is_selected(r) && before.as_ref() != Some(r)));
+            changes
+                .removed
+                .extend(before.and_then(|r| r.key).filter(|k| new.number_of(k).is_none()));
+        }
+        changes
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.routes.is_empty() && self.removed.is_empty()
+    }
+}
+
+/// None for a key that does not exist.
+fn route(g: &Group, p: &Partition) -> Option<Route> {
+    let key = match p.topic.is_keys() {
+        true => Some(g.keys.as_ref()?.live(p.partition)?.name.clone()),
+        false => None,
+    };
+    let serving = g.serving_member(p);
+    Some(Route {
+        partition: p.partition,
+        key,
+        member: serving.map(|(id, _)| id.clone()),
+        address: serving.and_then(|(_, m)| m.client.address.clone()),
+    })
+}
+
+/// The partitions of `g` whose routes may differ in `other`.
+fn candidates<'a>(g: &'a Group, other: &'a Group) -> impl Iterator<Item = Partition> + 'a {
+    static NO_KEYS: std::sync::LazyLock<KeyTable> = std::sync::LazyLock::new(KeyTable::default);
+    let table = |g: &'a Group| g.keys.as_deref().unwrap_or(&NO_KEYS).all();
+    let keys = table(g).changed_since(table(other)).map(|(number, _)| key_partition(*number));
+    let reach = |m: &'a Member| (&m.client.address, m.epoch == STATIC_LEAVE_EPOCH);
+    let moved_members = g
+        .members
+        .changed_since(&other.members)
+        .filter(move |(id, m)| other.members.get(id).is_some_and(|o| reach(o) != reach(m)));
+    let of_members = moved_members.flat_map(|(_, m)| m.grants().map(|(p, ..)| p));
+    g.owners.changed_since(&other.owners).map(|(p, _)| p).chain(of_members).cloned().chain(keys)
+}

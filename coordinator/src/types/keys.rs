@@ -1,0 +1,219 @@
+//! The named keys of a group, from feature level 5 on.
+//!
+//! A key is a partition with a name: key number *n* is partition *n* of the topic `@keys`, which no
+//! other topic can be called. So keys have owners, tokens, holds and offsets like all partitions. A
+//! removed key keeps its number until its last owner has released it, and gets that number again if
+//! it returns before. Therefore a name never has two owners (`safety.md` 40).
+
+use super::{
+    ids::*,
+    shared_map::SharedMap,
+    state::Group,
+    topics::{Metadata, TopicMetadata},
+};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, sync::LazyLock};
+
+/// The name of the topic whose partitions are the keys.
+pub const KEYS_TOPIC: &str = "@keys";
+/// Its id in every group.
+pub const KEYS_TOPIC_ID: u128 = 1;
+/// Maximum number of keys of a group, without removed ones.
+pub const KEYS_MAX: usize = 100_000;
+
+/// [`KEYS_TOPIC`] as a name.
+pub fn keys_topic() -> &'static TopicName {
+    static NAME: LazyLock<TopicName> = LazyLock::new(|| KEYS_TOPIC.into());
+    &NAME
+}
+
+/// The partition of the key with this number.
+pub fn key_partition(number: i32) -> Partition {
+    Partition::new(keys_topic().clone(), number)
+}
+
+impl TopicName {
+    pub fn is_keys(&self) -> bool {
+        self.as_str() == KEYS_TOPIC
+    }
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Key {
+    pub name: KeyName,
+    pub weight: u32,
+    /// The key waits until its last owner has released it.
+    pub is_removed: bool,
+}
+
+/// The keys of a group. Never empty in a group.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(from = "StoredKeys", into = "StoredKeys")]
+pub struct KeyTable {
+    by_number: SharedMap<i32, Key>,
+    by_name: SharedMap<KeyName, i32>,
+    removed: usize,
+    /// The search for a free number starts here, so that numbers are reused as late as possible.
+    next: i32,
+    /// The only key is that of a singleton job. Each further one would run the job once more.
+    pub is_singleton: bool,
+}
+
+impl KeyTable {
+    /// The number of keys that are not removed.
+    pub fn count(&self) -> usize {
+        self.by_number.len() - self.removed
+    }
+    /// All keys by number, including removed ones.
+    pub fn all(&self) -> &SharedMap<i32, Key> {
+        &self.by_number
+    }
+    /// The key with this number, unless it is removed.
+    pub fn live(&self, number: i32) -> Option<&Key> {
+        self.by_number.get(&number).filter(|key| !key.is_removed)
+    }
+    /// The numbers of the keys that are not removed, in order.
+    pub fn live_numbers(&self) -> impl Iterator<Item = i32> + '_ {
+        self.by_number.iter().filter(|(_, key)| !key.is_removed).map(|(number, _)| *number)
+    }
+    /// The key with this name, which may be removed.
+    pub fn find(&self, name: &KeyName) -> Option<(i32, &Key)> {
+        let number = *self.by_name.get(name)?;
+        Some((number, self.by_number.get(&number)?))
+    }
+    /// The keys that are not removed, ordered by name, from `first` on.
+    pub fn live_from(&self, first: &KeyName) -> impl Iterator<Item = (i32, &Key)> + use<'_> {
+        self.by_name.iter_from(first).filter_map(|(_, number)| Some((*number, self.live(*number)?)))
+    }
+    /// The numbers for new keys, in the order of their use.
+    pub fn free_numbers(&self) -> impl Iterator<Item = i32> + '_ {
+        (self.next..i32::MAX).chain(0..self.next).filter(|n| !self.by_number.contains_key(n))
+    }
+
+    /// Adds a key, or replaces the one with the same name and number.
+    pub fn put(&mut self, number: i32, key: Key) {
+        self.removed += usize::from(key.is_removed);
+        let name = key.name.clone();
+        match self.by_number.insert(number, key) {
+            Some(old) => self.removed -= usize::from(old.is_removed),
+            None => {
+                self.by_name.insert(name, number);
+                self.next = number.saturating_add(1);
+            }
+        }
+    }
+    /// Frees the number of a removed key. Returns false for all other numbers.
+    pub fn free(&mut self, number: i32) -> bool {
+        let Some(key) = self.by_number.get(&number).filter(|key| key.is_removed) else {
+            return false;
+        };
+        self.by_name.remove(&key.name);
+        self.by_number.remove(&number);
+        self.removed -= 1;
+        true
+    }
+}
+
+/// Each key is its number, name, weight and whether it is removed.
+#[derive(Serialize, Deserialize)]
+struct StoredKeys {
+    keys: Vec<(i32, KeyName, u32, bool)>,
+    next: i32,
+    is_singleton: bool,
+}
+
+impl From<KeyTable> for StoredKeys {
+    fn from(table: KeyTable) -> Self {
+        let keys =
+            table.by_number.iter().map(|(n, k)| (*n, k.name.clone(), k.weight, k.is_removed));
+        Self { keys: keys.collect(), next: table.next, is_singleton: table.is_singleton }
+    }
+}
+
+impl From<StoredKeys> for KeyTable {
+    fn from(stored: StoredKeys) -> Self {
+        let mut table = KeyTable::default();
+        for (number, name, weight, is_removed) in stored.keys {
+            table.put(number, Key { name, weight, is_removed });
+        }
+        KeyTable { next: stored.next, is_singleton: stored.is_singleton, ..table }
+    }
+}
+
+impl Group {
+    /// The number of keys that are not removed.
+    pub fn keys_count(&self) -> usize {
+        self.keys.as_ref().map_or(0, |table| table.count())
+    }
+    /// The name of a partition that is a key, even if the key is removed.
+    pub fn key_of(&self, p: &Partition) -> Option<&KeyName> {
+        let table = self.keys.as_ref().filter(|_| p.topic.is_keys())?;
+        table.all().get(&p.partition).map(|key| &key.name)
+    }
+    /// The number of the key with this name, unless it is removed.
+    pub fn number_of(&self, name: &KeyName) -> Option<i32> {
+        let (number, key) = self.keys.as_ref()?.find(name)?;
+        (!key.is_removed).then_some(number)
+    }
+    /// The names of those partitions that are keys, by number.
+    pub fn key_names<'a>(
+        &self,
+        partitions: impl Iterator<Item = &'a Partition>,
+    ) -> BTreeMap<i32, KeyName> {
+        if self.keys.is_none() {
+            return BTreeMap::new();
+        }
+        partitions.filter_map(|p| Some((p.partition, self.key_of(p)?.clone()))).collect()
+    }
+    /// What a user calls the partition.
+    pub fn label(&self, p: &Partition) -> String {
+        self.key_of(p).map_or_else(|| p.to_string(), KeyName::to_string)
+    }
+    /// Whether the partition belongs to the group's topics, or is a key that is not removed.
+    pub fn has_partition(&self, p: &Partition) -> bool {
+        match &self.keys {
+            Some(table) if p.topic.is_keys() => table.live(p.partition).is_some(),
+            _ => self.topics.get(&p.topic).is_some_and(|t| p.partition < t.partitions),
+        }
+    }
+    /// The partitions of these topics in order. The numbers of keys have gaps.
+    pub fn partitions_in<'a>(
+        &'a self,
+        topics: &'a BTreeMap<TopicName, TopicMetadata>,
+    ) -> impl Iterator<Item = Partition> + 'a {
+        topics.iter().flat_map(|(name, topic)| {
+            let table = self.keys.as_ref().filter(|_| name.is_keys());
+            let dense = 0..if table.is_some() { 0 } else { topic.partitions };
+            let numbers = table.into_iter().flat_map(|table| table.live_numbers()).chain(dense);
+            numbers.map(|number| Partition::new(name.clone(), number))
+        })
+    }
+    /// A topic as it is now: the image has all except the keys.
+    pub fn current_topic<'a>(
+        &'a self,
+        image: &'a Metadata,
+        name: &TopicName,
+    ) -> Option<&'a TopicMetadata> {
+        if name.is_keys() { &self.topics } else { &image.topics }.get(name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(name: &str, is_removed: bool) -> Key {
+        Key { name: name.into(), weight: 1, is_removed }
+    }
+
+    #[test]
+    fn numbers_wrap_around_and_skip_those_in_use() {
+        let mut table = KeyTable::default();
+        table.put(0, key("first", true));
+        table.put(i32::MAX - 2, key("last", false));
+        assert_eq!(table.free_numbers().take(3).collect::<Vec<_>>(), [i32::MAX - 1, 1, 2]);
+        assert!(table.free(0) && !table.free(i32::MAX - 2));
+        assert_eq!(table.free_numbers().nth(1), Some(0));
+        assert_eq!((table.count(), table.find(&"first".into())), (1, None));
+    }
+}

@@ -1,0 +1,143 @@
+//! Reads of routes, which wait for a change. Every node that hosts the group serves them from its
+//! own replica, so routers cost the leader nothing.
+
+use crate::{
+    errors::RequestError,
+    forward::{self, PeerCallError, PeerRequest, PeerResponse},
+    inner::Inner,
+    state_machine::lock,
+};
+use baton_coordinator::{
+    command::GroupError,
+    routes::{Routes, Selection},
+    shard::shard_of,
+    types::{
+        ids::{GroupId, Millis},
+        state::Group,
+    },
+};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
+
+/// How many versions of a group are kept for callers that return, and for how long.
+const VERSIONS_MAX: usize = 16;
+const KEEP_MS: Millis = 10_000;
+/// A caller that waits is sent to another node this soon after this one has lost its quorum.
+const QUORUM_CHECK_MS: Millis = 2_000;
+/// Time for another node to respond, in addition to the wait.
+const FORWARD_MS: Millis = 5_000;
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RoutesQuery {
+    pub group: GroupId,
+    pub selection: Selection,
+    /// The revision that the caller has. If this node has not served it lately, it lists all routes.
+    pub since: Option<u64>,
+    /// How long to wait for a change after `since`.
+    pub wait_ms: Millis,
+}
+
+/// The versions of groups whose routes were served lately, oldest first. They share with the
+/// present group what has not changed.
+#[derive(Default)]
+pub struct ServedVersions(BTreeMap<GroupId, VecDeque<(Millis, Arc<Group>)>>);
+
+impl ServedVersions {
+    fn find(&self, group: &GroupId, revision: u64) -> Option<Arc<Group>> {
+        self.0.get(group)?.iter().map(|(_, g)| g).find(|g| g.revision == revision).cloned()
+    }
+
+    fn add(&mut self, group: &GroupId, g: Arc<Group>, now: Millis) {
+        let versions = self.0.entry(group.clone()).or_default();
+        versions.retain(|(_, other)| other.revision != g.revision);
+        if versions.len() == VERSIONS_MAX {
+            versions.pop_front();
+        }
+        versions.push_back((now, g));
+    }
+
+    pub fn expire(&mut self, now: Millis) {
+        self.0.retain(|_, versions| {
+            versions.retain(|(at, _)| now < at + KEEP_MS);
+            !versions.is_empty()
+        });
+    }
+}
+
+impl Inner {
+    pub async fn routes(&self, query: RoutesQuery) -> Result<Routes, RequestError> {
+        let no = shard_of(&query.group, self.config.shards) + 1;
+        let leader = self.leader(no).filter(|_| !self.hosts(no));
+        let result = match leader {
+            Some(leader) => self.forward_routes(leader, query).await,
+            None => self.hosted_routes(&query).await,
+        };
+        result.map_err(|error| match error {
+            GroupError::Unavailable { reason } => {
+                RequestError::Unavailable { reason, leader_http: None, retry_after_ms: 200 }
+            }
+            other => RequestError::Group(other),
+        })
+    }
+
+    async fn forward_routes(&self, node: u64, query: RoutesQuery) -> Result<Routes, GroupError> {
+        let timeout = Duration::from_millis(query.wait_ms + FORWARD_MS);
+        let reason = match forward::call(self, node, &PeerRequest::Routes(query), timeout).await {
+            Ok(PeerResponse::Routes(result)) => return result,
+            Ok(_) => forward::unexpected_response(node),
+            Err(PeerCallError::NotExecuted(why) | PeerCallError::OutcomeUnknown(why)) => why,
+        };
+        Err(GroupError::Unavailable { reason })
+    }
+
+    /// The routes in this node's replica.
+    pub async fn hosted_routes(&self, query: &RoutesQuery) -> Result<Routes, GroupError> {
+        let RoutesQuery { group, selection, since, wait_ms } = query;
+        let end = self.now() + wait_ms;
+        let mut known = since.and_then(|since| lock(&self.served_routes).find(group, since));
+        loop {
+            let (g, mut changed) = self.watch_group(group)?;
+            let routes = match known {
+                Some(old) => Routes::changed(&old, &g, selection),
+                None if *since == Some(g.revision) => Routes::changed(&g, &g, selection),
+                None => Routes::of(&g, selection),
+            };
+            let left = end.saturating_sub(self.now());
+            if routes.is_complete || !routes.is_empty() || left == 0 {
+                lock(&self.served_routes).add(group, g, self.now());
+                return Ok(routes);
+            }
+            known = Some(g);
+            let wait = Duration::from_millis(left.min(QUORUM_CHECK_MS));
+            let _ = tokio::time::timeout(wait, changed.changed()).await;
+        }
+    }
+
+    /// The group as applied here, and a channel that closes at its next change.
+    fn watch_group(
+        &self,
+        group: &GroupId,
+    ) -> Result<(Arc<Group>, tokio::sync::watch::Receiver<()>), GroupError> {
+        let shard = shard_of(group, self.config.shards);
+        let shared = &self.shards[usize::from(shard)];
+        // A replica that is cut off would serve outdated routes for as long as that lasts.
+        if !self.hosts(shard + 1) || !self.quorum_answers(shard + 1) || shared.stopped().is_some() {
+            let reason = format!("this node has no current replica of shard {shard}");
+            return Err(GroupError::Unavailable { reason });
+        }
+        // Replay notes its changes under the same lock.
+        let replica = shared.shard();
+        match replica.state().groups.get(group) {
+            None => Err(GroupError::UnknownGroup { group: group.clone() }),
+            Some(g) if g.is_classic() => {
+                let consequence = "Baton has no routes for it".into();
+                Err(GroupError::ClassicGroup { group: group.clone(), consequence })
+            }
+            Some(g) => Ok((g.clone(), lock(&shared.changes).watch(group))),
+        }
+    }
+}
