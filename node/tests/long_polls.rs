@@ -1,13 +1,15 @@
-//! Long polls when the leader changes.
+//! Long polls when the leader changes, and those for routes.
 #![cfg(not(madsim))]
 
 mod common;
 
 use baton_coordinator::{
     command::*,
+    routes::Selection,
     shard::{Timer, shard_of},
+    types::keys::keys_topic,
 };
-use baton_node::RequestError;
+use baton_node::{RequestError, RoutesQuery};
 use common::*;
 use std::time::Duration;
 use tokio::{task::JoinSet, time::sleep};
@@ -67,5 +69,37 @@ async fn all_long_polls_end_with_the_leadership() {
         })
     })
     .await;
+    w.stop_all().await;
+}
+
+/// With four nodes, one has no replica of the group.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn every_node_serves_routes_and_waits_for_their_changes() {
+    let w = NodeHarness::start(4).await;
+    let add = async |name: &str| {
+        let change = KeysChange { add: [(name.into(), None)].into(), ..KeysChange::default() };
+        let command = request("g", Command::Keys(KeysCommand::Change(change)));
+        let send = async || w.any(0).request(command.clone(), Duration::from_secs(5)).await;
+        eventually("the key is added", async || send().await.map_err(|e| format!("{e:?}"))).await;
+    };
+    add("first").await;
+    for (id, node) in &w.nodes {
+        let routes = async |since| {
+            let (group, selection) = ("g".into(), Selection::Topic(keys_topic().clone()));
+            let query = RoutesQuery { group, selection, since, wait_ms: 20_000 };
+            node.routes(query).await.map_err(|e| format!("{e:?}"))
+        };
+        let round = std::cell::Cell::new(0);
+        // A replica that lags or moves meanwhile responds with other keys.
+        eventually("only the new key is listed", async || {
+            let (all, key) = (routes(None).await?, format!("key-{id}-{}", round.get()));
+            round.set(round.get() + 1);
+            let (changes, ()) = tokio::join!(routes(Some(all.revision)), add(&key));
+            let listed: Vec<_> = changes?.routes.into_iter().map(|r| r.key).collect();
+            let is_right = all.is_complete && listed == [Some(key.into())];
+            is_right.then_some(()).ok_or(format!("{listed:?}"))
+        })
+        .await;
+    }
     w.stop_all().await;
 }

@@ -7,6 +7,7 @@ mod errors;
 mod events;
 mod fake;
 mod identity;
+mod keys;
 mod lag;
 mod members;
 mod openapi;

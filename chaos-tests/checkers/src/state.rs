@@ -6,6 +6,7 @@
 
 mod commits;
 mod group;
+mod keys;
 
 pub use group::{
     check_complete, check_history_complete, check_no_refused_batches, check_rejoin,
@@ -79,6 +80,7 @@ pub struct StateChecker {
     sinks: SinkChecker<GroupPartition>,
     revocations: RevocationChecker,
     batches: BatchChecker,
+    keys: keys::KeyChecker,
 }
 
 /// The whole state is checked after every n-th entry.
@@ -216,7 +218,7 @@ impl StateChecker {
             self.check_tokens(&batch.group, record)?;
             self.note_record(&batch.group, record, force);
         }
-        Ok(())
+        self.check_keys(batch, after)
     }
 
     /// Checks that a record grants partitions only under new tokens.
@@ -433,7 +435,7 @@ impl StateChecker {
         }
     }
     /// Checks that the grants in a heartbeat response are committed.
-    pub fn check_heartbeat_response(&self, group: &GroupId, v: &HeartbeatView) -> CheckResult {
+    pub fn check_heartbeat_response(&mut self, group: &GroupId, v: &HeartbeatView) -> CheckResult {
         match v
             .assignment
             .iter()
@@ -447,7 +449,7 @@ impl StateChecker {
                     v.member, t.0
                 ),
             ),
-            None => Ok(()),
+            None => self.keys.check_response(v),
         }
     }
 
@@ -460,19 +462,20 @@ impl StateChecker {
         conforming: bool,
         who: &str,
     ) -> Result<bool, InvariantViolation> {
+        let resource = &(partition.0.clone(), self.keys.resource(&partition.1, token).clone());
         if conforming
             && (self.waived.is_empty()
                 || !self.waived.contains(&(partition.0.clone(), partition.1.clone(), token)))
         {
-            return self.sinks.write_of_owner(partition, token, who).map(|()| true);
+            return self.sinks.write_of_owner(resource, token, who).map(|()| true);
         }
-        self.sinks.register(partition, token, who)
+        self.sinks.register(resource, token, who)
     }
 
     /// Checks that no two members believe that they own the same partition. `beliefs` yields
     /// (group, partition, token, member).
     pub fn check_believers<'a>(
-        &self,
+        &'a self,
         now: u64,
         beliefs: impl Iterator<Item = (&'a GroupId, &'a Partition, u64, &'a str)>,
     ) -> CheckResult {
@@ -483,7 +486,7 @@ impl StateChecker {
                     self.waived.is_empty()
                         || !self.waived.contains(&((*g).clone(), (*p).clone(), *token))
                 })
-                .map(|(g, p, token, who)| ((g, p), token, who)),
+                .map(|(g, p, token, who)| ((g, self.keys.resource(p, token)), token, who)),
         )
     }
 }

@@ -81,6 +81,8 @@ pub struct FaultPlan {
     pub small_steps: bool,
     /// Administrators pause and resume rebalancing and drain members.
     pub deployments: bool,
+    /// Changes of the first group's keys.
+    pub keys: u64,
 }
 
 impl FaultPlan {
@@ -148,12 +150,13 @@ impl FaultPlan {
             preferences: r.pct(40),
             small_steps: r.pct(30),
             deployments: r.pct(40),
+            keys: 0,
         }
     }
 }
 
 /// Events that must occur in every batch, because a fault that never occurs tests nothing.
-pub const REQUIRED_EVENTS: [&str; 112] = [
+pub const REQUIRED_EVENTS: [&str; 114] = [
     "old join after a subscription change",
     "session changes while a member is slow",
     "member removed after its session was lowered",
@@ -164,6 +167,8 @@ pub const REQUIRED_EVENTS: [&str; 112] = [
     "member drained",
     "drain ended by an administrator",
     "place taken during a pause",
+    "keys changed",
+    "removed key added while it has an owner",
     "layout changed",
     "limit on moves changed",
     "heartbeats on the fast path",

@@ -8,6 +8,7 @@ mod client_faults;
 mod clients;
 mod connections;
 mod faults;
+mod keys;
 mod member_faults;
 mod nodes;
 mod phases;
@@ -200,6 +201,7 @@ impl Simulation {
     fn new(seed: u64, keep_log: bool) -> Simulation {
         let mut r = Rng(seed.wrapping_mul(0x2545_F491_4F6C_DD1D) ^ 0xba70);
         let plan = streams::with_application(seed, FaultPlan::draw(&mut r));
+        let plan = keys::with_keys(seed, plan);
         let replicas = Replicas::new(&mut r, &plan);
         let groups = (0..plan.groups).map(|g| GroupId::from(format!("g{g}").as_str())).collect();
         let mut w = Simulation {

@@ -14,6 +14,7 @@ SUBSCRIPTION = struct.pack(">hih5si", 0, 1, 5, TOPIC.encode(), -1)
 ASSIGNMENT = struct.pack(">hii", 0, 0, -1)
 # The coordinator is loading, unavailable or elsewhere, or a transaction is just beginning.
 RETRIABLE = (14, 15, 16, 51)
+NOT_COORDINATOR = 16
 GROUP_RESOURCE = 32
 SETTING = {"Name": "consumer.session.timeout.ms", "Value": "50000"}
 # The heartbeat of each kind of group, and the field of its response that has the assignment.
@@ -49,10 +50,8 @@ class Group:
         self.cluster, self.member, self.epoch = cluster, "", -1
         self.name = f"g{uuid.uuid4().hex}" if name is None else name
         self.producer: Message = {}
-        version = 2 if is_anonymous else 3
-        while (found := cluster.call("FindCoordinator", version, {"Key": self.name}))["ErrorCode"]:
-            time.sleep(0.1)
-        self.connection = socket.create_connection((found["Host"], found["Port"]), 60)
+        self.is_anonymous = is_anonymous
+        self.connection = self._connect()
         if state == "classic":
             joined = self.until_done("JoinGroup", 3)
             self.member, self.epoch = joined["MemberId"], joined["GenerationId"]
@@ -66,6 +65,12 @@ class Group:
             self._configure(SETTING)
         if state not in ("unknown", "configured", "share"):
             self.until_done("OffsetCommit", 9)
+
+    def _connect(self) -> socket.socket:
+        version, key = 2 if self.is_anonymous else 3, {"Key": self.name}
+        while (found := self.cluster.call("FindCoordinator", version, key))["ErrorCode"]:
+            time.sleep(0.1)
+        return socket.create_connection((found["Host"], found["Port"]), 60)
 
     def _join(self, api: str, field: str) -> None:
         self.member, self.epoch = str(uuid.uuid4()), 0
@@ -115,9 +120,12 @@ class Group:
             response = self.call(api, version, self.request(api))
             result = response["Topics"][0]["Partitions"][0] if "Topics" in response else response
             if result["ErrorCode"] not in RETRIABLE:
-                assert result["ErrorCode"] == 0, f"{api} has failed: {response}"
+                assert result["ErrorCode"] == 0, f"{api} has failed for {self.name}: {response}"
                 return response
             time.sleep(0.1)
+            if result["ErrorCode"] == NOT_COORDINATOR:
+                self.connection.close()
+                self.connection = self._connect()
 
     def request(self, api: str) -> Message:
         """The fields of all versions. Each version takes those that it has."""

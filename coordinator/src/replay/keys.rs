@@ -13,7 +13,7 @@ pub(super) fn keys_changed(g: &mut Group, r: &KeysChanged) -> Result<(), Violati
     for number in &r.removed {
         let key = table.live(*number).ok_or_else(|| missing(format!("key number {number}")))?;
         table.put(*number, Key { is_removed: true, ..key.clone() });
-        // The name stays with its number for as long as an owner may use it (`safety.md` 40).
+        // The name stays with its number for as long as an owner may use it (`safety.md` 42).
         if !g.owners.contains_key(&key_partition(*number)) {
             table.free(*number);
             unused.push(*number);

@@ -3,7 +3,7 @@
 //! A key is a partition with a name: key number *n* is partition *n* of the topic `@keys`, which no
 //! other topic can be called. So keys have owners, tokens, holds and offsets like all partitions. A
 //! removed key keeps its number until its last owner has released it, and gets that number again if
-//! it returns before. Therefore a name never has two owners (`safety.md` 40).
+//! it returns before. Therefore a name never has two owners (`safety.md` 42).
 
 use super::{
     ids::*,

@@ -22,6 +22,7 @@ mod http_heartbeat;
 mod kafka_bugs;
 mod kafka_heartbeat;
 mod kafka_long_polls;
+mod keys;
 mod large_groups;
 mod leader_state;
 mod long_polls;

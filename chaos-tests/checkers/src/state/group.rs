@@ -2,7 +2,13 @@
 
 use crate::{CheckResult, violation};
 use baton_coordinator::{
-    command::*, records::ClassicRecord, records::*, shard::Shard, types::ids::*, types::state::*,
+    command::*,
+    records::ClassicRecord,
+    records::*,
+    shard::Shard,
+    types::ids::*,
+    types::keys::{key_partition, keys_topic},
+    types::state::*,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -142,8 +148,7 @@ pub(super) fn check_stable_members(id: &GroupId, g: &Group) -> CheckResult {
     }
     let there = |p: &Partition| {
         g.topics.get(&p.topic).is_some_and(|t| {
-            p.partition < t.partitions
-                && g.target_topics.get(&p.topic).is_some_and(|then| then.id == t.id)
+            g.has_partition(p) && g.target_topics.get(&p.topic).is_some_and(|then| then.id == t.id)
         })
     };
     for (m, x) in g.members.iter().filter(|(_, x)| {
@@ -190,11 +195,17 @@ pub fn check_complete(id: &GroupId, g: &Group, topics: &BTreeMap<TopicName, i32>
             ),
         );
     }
+    let keys = || g.keys.iter().flat_map(|table| table.all());
+    if let Some((_, key)) = keys().find(|(_, key)| key.is_removed) {
+        return violation("complete", format!("{id} keeps the removed key {}", key.name));
+    }
+    let wants_keys = g.subscribed_topics().contains(keys_topic());
     let expected: BTreeSet<Partition> = g
         .subscribed_topics()
         .iter()
         .filter_map(|t| topics.get(t).map(|n| (t, n)))
         .flat_map(|(t, n)| (0..*n).map(|p| Partition::new(t.clone(), p)))
+        .chain(keys().filter(|_| wants_keys).map(|(number, _)| key_partition(*number)))
         .collect();
     let owned: BTreeSet<Partition> =
         g.members.values().flat_map(|m| m.assigned.keys().cloned()).collect();

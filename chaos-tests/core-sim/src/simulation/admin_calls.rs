@@ -65,7 +65,7 @@ impl Simulation {
     }
 
     /// Sends a call to the leader or to a random node, sometimes twice.
-    fn send_offset_call(&mut self, group: &GroupId, command: Command) {
+    pub(super) fn send_offset_call(&mut self, group: &GroupId, command: Command) {
         let call = self.new_call(None, command);
         self.calls[call].group = group.clone();
         let node = self.admin_rng.pct(30).then(|| self.admin_rng.below(3) as usize);

@@ -10,6 +10,7 @@ impl Simulation {
         self.client_faults();
         self.admin_faults();
         self.offset_calls();
+        self.change_keys();
     }
 
     fn node_faults(&mut self) {

@@ -60,7 +60,7 @@ impl Simulation {
         self.incarnations += 1;
         let drift_per_mille = if self.plan.drift { self.rng.range(0, 100) as i64 - 50 } else { 0 };
         let clock = DriftingClock { offset: self.rng.below(1_000_000), drift_per_mille };
-        let subscribed = self.random_topics();
+        let subscribed = self.random_subscription();
         let name = format!(
             "{group}/{id}{}#{}",
             place.map(|i| format!("@{i}")).unwrap_or_default(),
@@ -271,7 +271,7 @@ impl Simulation {
         }
         if let Some(i) = self.random_member(plan.subscription) {
             self.event_counts.hit("subscription changed");
-            let topics = self.random_topics();
+            let topics = self.random_subscription();
             let regex = if self.rng.pct(plan.regex_pct) {
                 self.rng.pick(&clients::EXPRESSIONS).map(|e| e.to_string())
             } else {

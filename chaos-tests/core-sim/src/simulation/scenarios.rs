@@ -15,7 +15,7 @@ impl Simulation {
         }
         self.event_counts.hit("leader with outdated metadata");
         for i in self.live_members() {
-            let topics = self.random_topics();
+            let topics = self.random_subscription();
             let p = &mut self.processes[i];
             if p.phase == HttpMemberPhase::Steady {
                 p.subscribe(topics, p.regex.clone());

@@ -1,0 +1,60 @@
+//! Named keys that come and go while everything else fails.
+
+use super::*;
+use baton_coordinator::types::keys::{key_partition, keys_topic};
+
+/// The share of runs in which a first group of HTTP members has keys.
+const RUNS_PCT: u64 = 50;
+/// Few names, so that they return while they have owners, and so that numbers are reused.
+const NAMES: [&str; 4] = ["acme", "bolt", "cato", "dune"];
+
+/// Gives some runs keys. The others stay as the seed has drawn them.
+pub(super) fn with_keys(seed: u64, plan: FaultPlan) -> FaultPlan {
+    let mut r = Rng(seed ^ 0x6e75);
+    let has_keys = plan.mixes[0] == Mix::Http && r.pct(RUNS_PCT);
+    FaultPlan { keys: if has_keys { r.range(2_000, 20_000) } else { 0 }, ..plan }
+}
+
+impl Simulation {
+    /// The subscription of an HTTP member. In a run with keys, most members subscribe to them.
+    pub(super) fn random_subscription(&mut self) -> BTreeSet<TopicName> {
+        let mut topics = self.random_topics();
+        if self.plan.keys > 0 && self.rng.pct(85) {
+            topics.insert(keys_topic().clone());
+        }
+        topics
+    }
+
+    pub(super) fn change_keys(&mut self) {
+        if self.plan.keys == 0 || !self.rng.ppm(self.plan.keys) {
+            return;
+        }
+        let mut change =
+            KeysChange { replaces: self.rng.pct(20), force: true, ..Default::default() };
+        for name in NAMES.map(KeyName::from) {
+            match self.rng.below(10) {
+                0..3 => drop(change.add.insert(name, None)),
+                3 => drop(change.add.insert(name, Some(self.rng.range(1, 5) as u32))),
+                4..7 if !change.replaces => drop(change.remove.insert(name)),
+                _ => {}
+            }
+        }
+        let group = self.groups[0].clone();
+        let table = self.replicas.newest().shard.group(&group).and_then(|g| g.keys.as_ref());
+        let waits = |name| table.and_then(|t| t.find(name)).is_some_and(|(_, k)| k.is_removed);
+        if change.add.keys().any(waits) {
+            self.event_counts.hit("removed key added while it has an owner");
+        }
+        self.event_counts.hit("keys changed");
+        self.log_event(|_| format!("keys of {group}: {change:?}"));
+        self.send_offset_call(&group, Command::Keys(KeysCommand::Change(change)));
+    }
+
+    /// The offsets of these removed keys go some time later.
+    pub(super) fn record_removed_keys(&mut self, group: &GroupId, numbers: &[i32]) {
+        if !numbers.is_empty() {
+            let partitions = numbers.iter().copied().map(key_partition).collect();
+            self.record_expired_offsets(group.clone(), partitions);
+        }
+    }
+}
