@@ -143,6 +143,7 @@ fn path_parameter(name: &str) -> Value {
     let description = match name {
         "group" => "Id of the group.",
         "member" => "Id of the member.",
+        "key" => "Name of the key, percent-encoded.",
         "topic" => "Name of the topic.",
         "id" => "Id of the node.",
         _ => "",

@@ -294,10 +294,10 @@ async fn no_change_ignores_an_unknown_parameter() {
     for (path, operations) in openapi_document()["paths"].as_object().unwrap() {
         for method in operations.as_object().unwrap().keys() {
             if ["put", "post", "patch", "delete"].contains(&method.as_str()) {
-                let path = format!("{}?dry_run=true", path.replace("{id}", "1"));
+                let path = format!("{}?pretend=true", path.replace("{id}", "1"));
                 let a = call(at, &method.to_uppercase(), &path.replace(['{', '}'], ""), "{}").await;
                 assert!(
-                    a.status == 400 && a.body.contains("dry_run"),
+                    a.status == 400 && a.body.contains("pretend"),
                     "{method} {path}: {}",
                     a.body
                 );
