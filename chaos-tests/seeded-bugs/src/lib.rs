@@ -174,6 +174,12 @@ pub const BUGS: &[SeededBug] = &[
         found_by: Core(&["epochs", "complete"]),
     },
     SeededBug {
+        number: 206,
+        what: "a removed key loses its number while it has an owner",
+        rule: 42,
+        found_by: Core(&["one-owner", "one-believer", "fencing"]),
+    },
+    SeededBug {
         number: 7,
         what: "a leader responds after its lease has ended",
         rule: 3,
