@@ -42,7 +42,7 @@ enum Command {
     Core(commands::core::Options),
     /// Throughput and cost of a serving cluster
     Serving(commands::serving::Options),
-    /// Workers that send what the client libraries send: idle, and joining at once
+    /// Workers that send what the client libraries send: idle, joining at once, with keys
     Workers(commands::workers::Options),
     /// Two builds of the server on the same machine
     Compare(commands::compare::Options),

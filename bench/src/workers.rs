@@ -3,7 +3,7 @@
 
 use crate::http::Connection;
 use anyhow::Result;
-use baton_api_types::{HeartbeatRequest, Owned};
+use baton_api_types::{HeartbeatRequest, KEYS_TOPIC, Owned};
 use baton_client::{
     clock::{self, MS},
     machine::{Callback, Config, Effect, HeartbeatOutcome, MemberStateMachine, OutgoingHeartbeat},
@@ -23,6 +23,7 @@ use std::{
 pub struct Behaviour {
     /// The node that gets the first request.
     pub address: String,
+    /// `@keys` stands for the group's keys.
     pub topic: String,
     /// The number of partitions that each worker has in the end.
     pub share: usize,
@@ -41,6 +42,8 @@ pub struct Counts {
     /// Requests that were refused or got no response in time.
     pub failed: AtomicU64,
     pub request_bytes: AtomicU64,
+    /// Partitions that the workers have received.
+    pub grants: AtomicU64,
     /// Workers that have exactly their share.
     pub with_share: AtomicU64,
     /// How often a worker has lost its partitions without a revocation.
@@ -104,6 +107,9 @@ impl Worker {
 
     async fn send(&mut self, heartbeat: OutgoingHeartbeat) -> HeartbeatOutcome {
         let OutgoingHeartbeat { member_id, timeout_ms, mut body, .. } = heartbeat;
+        if self.behaviour.topic == KEYS_TOPIC && body.subscribed_topics.is_some() {
+            body.keys = true;
+        }
         if self.behaviour.always_sends_owned {
             let (topic, partitions) = (self.behaviour.topic.clone(), self.owned.iter().copied());
             body.owned = Some(vec![Owned { topic, partitions: partitions.collect() }]);
@@ -151,6 +157,7 @@ impl Worker {
         while let Some(effect) = self.machine.next_effect() {
             let (callback, stopped) = match effect {
                 Effect::Grant(granted) => {
+                    self.counts.grants.fetch_add(granted.len() as u64, Relaxed);
                     self.owned.extend(granted.iter().map(|(p, _)| p.partition));
                     continue;
                 }

@@ -1,10 +1,13 @@
 //! What workers cost a cluster of three nodes: when they are idle, and when many join at once.
 
+mod keys;
+
 use crate::{
     cluster::{ask, bins, cpu_ms, rss_kib},
     workers::{Behaviour, Counts, Worker},
 };
 use anyhow::{Context, Result, bail};
+use baton_api_types::KEYS_MAX;
 use baton_process_tests::{Host, ProcessCluster};
 use serde_json::json;
 use std::{
@@ -25,7 +28,7 @@ pub struct Options {
     /// What to measure
     #[arg(value_enum, default_value = "all")]
     measurement: Measurement,
-    /// Members in all [default: 1000 (idle), 100 (partitions), 1000, 3000 and 10000 (storm)]
+    /// Members in all [default: 1000 (idle), 100 (partitions, keys), 1000, 3000 and 10000 (storm)]
     members: Option<usize>,
     /// Where the workers send their requests [default: one run for each]
     #[arg(long, value_enum)]
@@ -33,7 +36,7 @@ pub struct Options {
     /// Name all partitions in every heartbeat, as the libraries of Baton 0.2 do
     #[arg(long)]
     always_owned: bool,
-    /// How long idle workers are measured
+    /// How long idle workers and changes of keys are measured
     #[arg(long, default_value = "15")]
     seconds: u64,
 }
@@ -47,6 +50,8 @@ enum Measurement {
     Partitions,
     /// The time in which a group forms, and the longest heartbeat of other groups meanwhile
     Storm,
+    /// The time until a new key is owned, and the cost of changing 200 or 100,000 keys
+    Keys,
 }
 
 #[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
@@ -73,6 +78,11 @@ pub fn run(options: Options) -> Result<()> {
             for members in options.members.map_or(vec![1_000, 3_000, 10_000], |n| vec![n]) {
                 storm(&options, route, members)?;
             }
+        }
+        if is_wanted(Measurement::Keys) {
+            let members = options.members.unwrap_or(100);
+            keys::run(&options, route, 4, 50)?;
+            keys::run(&options, route, members, KEYS_MAX / members)?;
         }
     }
     Ok(())
