@@ -10,15 +10,16 @@ use axum::{
     http::header,
     response::{IntoResponse, Response},
 };
-use baton_api_types::{BackupCount, BackupOffset, BackupQuery, BackupRecord, TopicLayout, hex128};
+use baton_api_types::{BackupCount, BackupKey, BackupOffset, BackupQuery, BackupRecord, TopicLayout, hex128};
 use baton_coordinator::types::{
     ids::{GroupId, Partition},
+    keys::key_partition,
     state::{CommittedOffset, Group, ShardState},
     topics::{Layout, Metadata},
 };
 use std::{convert::Infallible, sync::Arc};
 
-/// Maximum number of offsets in one record.
+/// Maximum number of offsets or keys in one record.
 const OFFSETS_PER_RECORD: usize = 1_000;
 
 pub async fn get<B: Backend>(
@@ -82,7 +83,7 @@ fn topic_layout(l: &Layout) -> TopicLayout {
     }
 }
 
-/// The counters of a shard, and then the offsets of its groups.
+/// The counters of a shard, and then the keys and offsets of its groups.
 pub fn shard_records(shard: u16, state: ShardState) -> impl Iterator<Item = BackupRecord> + Send {
     let groups = || state.groups.values();
     let totals = BackupRecord::Shard {
@@ -91,8 +92,11 @@ pub fn shard_records(shard: u16, state: ShardState) -> impl Iterator<Item = Back
         group_epoch: groups().map(|g| g.epoch).max().unwrap_or(0),
         session_timeout_ms: groups().map(|g| longest_session(g)).max().unwrap_or(0),
     };
-    let offsets = state.groups.into_iter().flat_map(|(id, g)| offset_records(&id, &g));
-    std::iter::once(totals).chain(offsets)
+    let of_groups = state.groups.into_iter().flat_map(|(id, g)| {
+        let offsets = offset_records(&id, &g);
+        key_records(id, g).chain(offsets)
+    });
+    std::iter::once(totals).chain(of_groups)
 }
 
 /// The longest session that a member of the group has, or that a new one gets.
@@ -102,8 +106,23 @@ fn longest_session(g: &Group) -> u64 {
     members.chain(holds).chain([g.config.session_timeout_ms]).max().unwrap_or(0)
 }
 
+/// The keys that are not removed, with their offsets.
+fn key_records(group: GroupId, g: Arc<Group>) -> impl Iterator<Item = BackupRecord> + Send {
+    let numbers: Vec<i32> = g.keys.iter().flat_map(|table| table.live_numbers()).collect();
+    let mut numbers = numbers.into_iter();
+    std::iter::from_fn(move || {
+        let key = |number| {
+            let (key, p) = (g.keys.as_ref()?.live(number)?, key_partition(number));
+            let offset = g.offsets.get(&p).map(|o| backup_offset(&p, o));
+            Some(BackupKey { key: key.name.to_string(), weight: key.weight, offset })
+        };
+        let keys: Vec<_> = numbers.by_ref().take(OFFSETS_PER_RECORD).filter_map(key).collect();
+        (!keys.is_empty()).then(|| BackupRecord::Keys { group: group.to_string(), keys })
+    })
+}
+
 fn offset_records(group: &GroupId, g: &Group) -> Vec<BackupRecord> {
-    let offsets: Vec<(&Partition, &CommittedOffset)> = g.offsets.iter().collect();
+    let offsets: Vec<(&Partition, &CommittedOffset)> = g.offsets.iter().filter(|(p, _)| !p.topic.is_keys()).collect();
     let by_topic = offsets.chunk_by(|a, b| a.0.topic == b.0.topic && a.1.topic_id == b.1.topic_id);
     by_topic
         .flat_map(|of_topic| of_topic.chunks(OFFSETS_PER_RECORD))

@@ -202,11 +202,18 @@ impl Api {
         path: &str,
         body: Option<&impl Serialize>,
     ) -> Result<Reply, Failure> {
-        let body = body
-            .map(serde_json::to_vec)
-            .transpose()
-            .map_err(|e| Failure::new(format!("cannot write the request: {e}")))?;
+        let body = body.map(serialize).transpose()?;
         Ok(self.run(self.http.call(method, path, body, TIMEOUT))?)
+    }
+
+    /// As [`call`](Self::call), with a time limit that grows with the body.
+    pub fn call_slowly(
+        &self,
+        method: Method,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<Reply, Failure> {
+        Ok(self.run(self.http.call_slowly(method, path, serialize(body)?))?)
     }
 
     /// Runs a request, and warns of addresses that lead to another cluster.
@@ -300,6 +307,10 @@ impl Api {
         let mut nodes = cluster.into_iter().flat_map(|c| c.nodes);
         nodes.any(|n| n.alive && n.http.as_deref() == Some(server))
     }
+}
+
+fn serialize(body: &impl Serialize) -> Result<Vec<u8>, Failure> {
+    serde_json::to_vec(body).map_err(|e| Failure::new(format!("cannot write the request: {e}")))
 }
 
 pub fn parse<T: DeserializeOwned>(reply: &Reply) -> Result<T, Failure> {

@@ -1,4 +1,4 @@
-//! `baton backup`: writes topics, settings and offsets of the cluster to a file.
+//! `baton backup`: writes topics, keys, settings and offsets of the cluster to a file.
 
 #[cfg(test)]
 mod tests;
@@ -52,10 +52,12 @@ impl Options {
         match self.connection.output {
             Format::Json => print_json(&serde_json::json!({
                 "file": file.to_string_lossy(), "bytes": bytes, "topics": topics, "groups": groups,
+                "keys": summary.keys,
             })),
             Format::Table => print(&format!(
-                "wrote {} ({bytes} bytes). Topics: {topics}. Groups with offsets: {groups}.",
-                file.display()
+                "wrote {} ({bytes} bytes). Topics: {topics}. Groups with offsets: {groups}.{}",
+                file.display(),
+                summary.describe_keys()
             )),
         }
     }

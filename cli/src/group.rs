@@ -9,7 +9,7 @@ use crate::{
     group_list::{Filter, list, path, word},
     lag, offsets,
     output::{
-        count, duration, partition_noun, partitions, print, print_json_line, print_raw, table,
+        count, duration, key_names, partition_noun, partitions, print, print_json_line, print_raw, table,
         time, time_of_day,
     },
     plan, rebalances,
@@ -19,7 +19,7 @@ use crate::{
 };
 use baton_api_types::{
     AssignmentResponse, GroupLagView, GroupType, GroupView, HistoryRecord, HistoryResponse,
-    MemberLag, MemberView, OffsetsResponse, OwnerState, OwnerView, PauseRequest, SubtopologyView,
+    KEYS_TOPIC, MemberLag, MemberView, OffsetsResponse, OwnerState, OwnerView, PauseRequest, SubtopologyView,
     TopicPartitions,
 };
 use baton_client::http::{Method, escape};
@@ -53,6 +53,9 @@ pub enum Command {
         /// Only changes of this partition
         #[arg(long, value_name = "TOPIC:N")]
         partition: Option<String>,
+        /// Only changes of this key
+        #[arg(long, value_name = "NAME", conflicts_with = "partition")]
+        key: Option<String>,
     },
     /// Show or change settings
     Config {
@@ -97,7 +100,7 @@ pub enum Command {
     Delete {
         #[arg(required = true, value_name = "GROUP")]
         groups: Vec<String>,
-        /// Also if removed members may still use partitions
+        /// Also if removed members may still use partitions, or if the group has keys, which are lost
         #[arg(long)]
         force: bool,
         /// Do not ask
@@ -115,11 +118,11 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
         Command::Why { group, since: None } => why::now(api, &group),
         Command::Why { group, since: Some(period_ms) } => past(api, &group, period_ms),
         Command::Watch { group } => watch(api, &group),
-        Command::History { group, member, partition } => {
+        Command::History { group, member, partition, key } => {
             let filter = |name: &str, v: Option<String>| {
                 v.map(|v| format!("&{name}={}", escape(&v))).unwrap_or_default()
             };
-            let query = filter("member", member) + &filter("partition", partition);
+            let query = filter("member", member) + &filter("partition", partition) + &filter("key", key);
             history(api, &group, &query)
         }
         Command::Config { group, set, unset } => group_config::run(api, &group, &set, &unset),
@@ -170,7 +173,9 @@ fn describe(api: &Api, group: &str) -> Result<Exit, Failure> {
     };
     let owned = all.partitions.iter().filter(works).count();
     let total = lag.iter().flat_map(|l| &l.total).map(|t| format!("   lag: {}", lag::total(t)));
-    print(&(summary(&g, owned, all.partitions.len()) + &total.collect::<String>()));
+    let noun = partition_noun(all.partitions.iter().map(|p| p.topic.as_str()));
+    let noun = if g.streams.is_some() { "task" } else { noun };
+    print(&(summary(&g, owned, &count(all.partitions.len(), noun)) + &total.collect::<String>()));
     if !g.members.is_empty() {
         let lags: BTreeMap<_, _> =
             lag.iter().flat_map(|l| &l.members).map(|m| (&m.member_id, m)).collect();
@@ -181,11 +186,12 @@ fn describe(api: &Api, group: &str) -> Result<Exit, Failure> {
             "INSTANCE",
             "CLIENT",
             "HOST",
+            "ADDRESS",
             "JOINED",
             "LAST HEARTBEAT",
             "LAG",
             "SUBSCRIBES",
-            if g.streams.is_some() { "TASKS" } else { "PARTITIONS" },
+            &format!("{}S", noun.to_uppercase()),
             "STANDBY",
             "REVOKING",
         ];
@@ -231,7 +237,7 @@ fn subtopology_row(s: &SubtopologyView) -> Vec<String> {
     ]
 }
 
-fn summary(g: &GroupView, owned: usize, total: usize) -> String {
+fn summary(g: &GroupView, owned: usize, total: &str) -> String {
     let epoch = match g.kind {
         GroupType::Consumer => format!("epoch {}", g.group_epoch),
         GroupType::Classic => format!("generation {}", g.generation.unwrap_or_default()),
@@ -240,10 +246,7 @@ fn summary(g: &GroupView, owned: usize, total: usize) -> String {
         g.group.clone(),
         word(g.state),
         count(g.members.len(), "member"),
-        format!(
-            "{owned} of {} owned",
-            count(total, if g.streams.is_some() { "task" } else { "partition" })
-        ),
+        format!("{owned} of {total} owned"),
         epoch,
         printable(g.protocol.as_ref().unwrap_or(&g.assignor)),
     ]
@@ -256,7 +259,8 @@ fn member_row(m: &MemberView, lag: Option<&MemberLag>) -> Vec<String> {
         false => partitions(all),
     };
     let regex = m.subscribed_regex.iter().map(|regex| format!("/{regex}/"));
-    let all: Vec<String> = m.subscribed_topics.iter().cloned().chain(regex).collect();
+    let name = |topic: &String| if topic == KEYS_TOPIC { "(keys)".into() } else { topic.clone() };
+    let all: Vec<String> = m.subscribed_topics.iter().map(name).chain(regex).collect();
     let subscribes = match all.len() {
         0..=3 => all.join(", "),
         more => format!("{} and {} more", all[..2].join(", "), more - 2),
@@ -266,6 +270,7 @@ fn member_row(m: &MemberView, lag: Option<&MemberLag>) -> Vec<String> {
         m.instance_id.clone().unwrap_or_default(),
         m.client_id.clone().unwrap_or_default(),
         m.host.clone().unwrap_or_default(),
+        m.address.clone().unwrap_or_default(),
         m.joined_at_ms.map(time_of_day).unwrap_or_default(),
         format!("{} ago", duration(m.since_heartbeat_ms)),
         lag.map(|l| lag::amount(l.lag, l.unknown_partitions)).unwrap_or_default(),
@@ -289,7 +294,10 @@ fn history(api: &Api, group: &str, filter: &str) -> Result<Exit, Failure> {
 fn history_line(r: &HistoryRecord) -> String {
     let took = r.took_ms.map(|ms| format!(" after {}", duration(ms)));
     let noun = partition_noun(r.moved.iter().map(|m| m.topic.as_str()));
-    let moved = (!r.moved.is_empty()).then(|| format!(" ({})", count(r.moved.len(), noun)));
+    let keys = || r.moved.iter().filter_map(|m| m.key.as_deref());
+    let names = keys().next().map(|_| format!(": {}", key_names(keys(), r.moved.len())));
+    let moved = (!r.moved.is_empty())
+        .then(|| format!(" ({}{})", count(r.moved.len(), noun), names.unwrap_or_default()));
     format!(
         "{}  {:<12} {}{}{}",
         time(r.at_ms),

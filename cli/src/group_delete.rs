@@ -18,7 +18,7 @@ const STAY: &str = "offsets stay in Kafka, where `kafka-consumer-groups --delete
 /// Asks once. A group that cannot be deleted does not keep the others from being deleted.
 pub fn run(api: &Api, groups: &[String], force: bool, yes: bool) -> Result<Exit, Failure> {
     let question = match groups {
-        [group] => question(api, group)?,
+        [group] => question(api, group, force)?,
         _ => Some(format!("Delete {} and their offsets in Baton?", count(groups.len(), "group"))),
     };
     if let Some(question) = question.filter(|_| !yes)
@@ -47,11 +47,14 @@ pub fn run(api: &Api, groups: &[String], force: bool, yes: bool) -> Result<Exit,
 }
 
 /// None if the group has members: the node refuses then, unless they have all left temporarily.
-fn question(api: &Api, group: &str) -> Result<Option<String>, Failure> {
+/// Without `force` it also refuses a group with keys.
+fn question(api: &Api, group: &str, force: bool) -> Result<Option<String>, Failure> {
     let g: GroupView = api.get(&path(group, ""))?;
-    Ok((g.state == GroupState::Empty).then(|| match has_kafka_offsets(api, group) {
+    let keys = g.keys.map(|n| format!(", its {}", count(n as usize, "key"))).unwrap_or_default();
+    let asks = g.state == GroupState::Empty && (force || g.keys.is_none());
+    Ok(asks.then(|| match has_kafka_offsets(api, group) {
         true => format!("Delete {group} ({})? Its {STAY}.", word(g.state)),
-        false => format!("Delete {group} ({}) and its offsets?", word(g.state)),
+        false => format!("Delete {group} ({}){keys} and its offsets?", word(g.state)),
     }))
 }
 

@@ -13,6 +13,8 @@ mod group_config;
 mod group_delete;
 mod group_list;
 mod health;
+mod key_list;
+mod keys;
 mod lag;
 mod member;
 mod node;
@@ -79,6 +81,14 @@ pub enum Command {
         #[command(subcommand)]
         command: topic::Command,
     },
+    /// Add, remove and list the named keys of a group, such as tenants
+    #[command(after_help = Exit::HELP)]
+    Keys {
+        #[command(flatten)]
+        connection: Connection,
+        #[command(subcommand)]
+        command: keys::Command,
+    },
     /// Show, set and delete committed offsets
     Offsets {
         #[command(flatten)]
@@ -94,7 +104,7 @@ pub enum Command {
         #[command(subcommand)]
         command: upgrade::Command,
     },
-    /// Write topics, settings and committed offsets to a file
+    /// Write topics, keys, settings and committed offsets to a file
     ///
     /// `baton restore` makes a new cluster from it.
     Backup(backup::Options),
@@ -118,6 +128,7 @@ fn dispatch(command: Command) -> Result<Exit, Failure> {
         Command::Group { connection, command } => group::run(&Api::new(connection)?, command),
         Command::Member { connection, command } => member::run(&Api::new(connection)?, command),
         Command::Topic { connection, command } => topic::run(&Api::new(connection)?, command),
+        Command::Keys { connection, command } => keys::run(&Api::new(connection)?, command),
         Command::Offsets { connection, command } => offsets::run(&Api::new(connection)?, command),
         Command::Upgrade { connection, command } => upgrade::run(&Api::new(connection)?, command),
         Command::Backup(options) => backup::run(&options),

@@ -6,10 +6,11 @@ use crate::{
     output::{count, print, table, time},
     question::confirm,
     report::{declined, done, note},
+    text::printable,
 };
 use baton_api_types::{
     CommitOffset, CommitRequest, CommitResponse, CommittedOffset, DeleteOffsetsResponse,
-    GroupLagView, OffsetsResponse, TopicView,
+    GroupLagView, KEYS_TOPIC, OffsetsResponse, TopicView,
 };
 use baton_client::http::{Method, escape};
 
@@ -21,12 +22,18 @@ pub enum Command {
         /// Only this topic
         #[arg(long)]
         topic: Option<String>,
+        /// Only this key
+        #[arg(long, value_name = "NAME", conflicts_with = "topic")]
+        key: Option<String>,
     },
-    /// Set the offsets of a topic; the group must have no members
+    /// Set the offsets of a topic or a key; the group must have no members
     Reset {
         group: String,
-        #[arg(long)]
-        topic: String,
+        #[arg(long, required_unless_present = "key")]
+        topic: Option<String>,
+        /// Set the offset of this key instead
+        #[arg(long, value_name = "NAME", conflicts_with_all = ["topic", "partitions"])]
+        key: Option<String>,
         /// New offset of every partition
         #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
         to: i64,
@@ -50,9 +57,16 @@ pub enum Command {
 
 pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
     match command {
-        Command::List { group, topic } => list(api, &group, topic.as_deref()),
-        Command::Reset { group, topic, to, partitions, yes } => {
-            reset(api, &group, &topic, to, &partitions, yes)
+        Command::List { group, key: Some(key), .. } => {
+            let found: OffsetsResponse = api.get(&key_path(&group, &key))?;
+            done(api, &found, &describe(&key, found.offsets.clone()))
+        }
+        Command::List { group, topic, .. } => list(api, &group, topic.as_deref()),
+        Command::Reset { group, key: Some(key), to, yes, .. } => {
+            reset_key(api, &group, key, to, yes)
+        }
+        Command::Reset { group, topic, to, partitions, yes, .. } => {
+            reset(api, &group, &topic.unwrap_or_default(), to, &partitions, yes)
         }
         Command::Delete { group, topic, yes } => delete(api, &group, &topic, yes),
     }
@@ -85,6 +99,10 @@ fn path(group: &str, topic: Option<&str>) -> String {
     format!("/v1/groups/{}/offsets{query}", escape(group))
 }
 
+fn key_path(group: &str, key: &str) -> String {
+    format!("{}?key={}", path(group, None), escape(key))
+}
+
 fn list(api: &Api, group: &str, topic: Option<&str>) -> Result<Exit, Failure> {
     if api.json {
         return api.print_json(&path(group, topic));
@@ -107,9 +125,13 @@ pub fn describe(group: &str, offsets: Vec<CommittedOffset>) -> String {
     }
     let row = |o: CommittedOffset| {
         let at = time(o.committed_at_ms);
-        vec![o.topic, o.partition.to_string(), o.offset.to_string(), at, o.metadata]
+        let (key, topic, partition) = match o.topic == KEYS_TOPIC {
+            true => (o.key.unwrap_or_else(|| "(removed)".into()), String::new(), String::new()),
+            false => (String::new(), o.topic, o.partition.to_string()),
+        };
+        vec![key, topic, partition, o.offset.to_string(), at, o.metadata]
     };
-    let header = ["TOPIC", "PARTITION", "CURRENT-OFFSET", "COMMITTED", "METADATA"];
+    let header = ["KEY", "TOPIC", "PARTITION", "CURRENT-OFFSET", "COMMITTED", "METADATA"];
     table(&header, &offsets.into_iter().map(row).collect::<Vec<_>>())
 }
 
@@ -154,17 +176,35 @@ fn reset(
         offset: to,
         ..CommitOffset::default()
     };
-    let request =
-        CommitRequest { offsets: chosen.iter().map(offset).collect(), ..CommitRequest::default() };
+    commit(api, group, chosen.iter().map(offset).collect())
+}
+
+/// Commits by name, because the key's number can change while the user reads the question.
+fn reset_key(api: &Api, group: &str, key: String, to: i64, yes: bool) -> Result<Exit, Failure> {
+    let before: OffsetsResponse = api.get(&key_path(group, &key))?;
+    let old = before.offsets.first().map_or("-".into(), |o| o.offset.to_string());
+    let rows = [vec![key.clone(), old, to.to_string()]];
+    note(api, &table(&["KEY", "CURRENT-OFFSET", "NEW-OFFSET"], &rows));
+    if !yes && !confirm(&format!("Set 1 offset of {group}?"))? {
+        return declined(api);
+    }
+    commit(api, group, vec![CommitOffset { key: Some(key), offset: to, ..CommitOffset::default() }])
+}
+
+fn commit(api: &Api, group: &str, offsets: Vec<CommitOffset>) -> Result<Exit, Failure> {
+    let request = CommitRequest { offsets, ..CommitRequest::default() };
     let response: CommitResponse =
         parse(&api.call(Method::PUT, &path(group, None), Some(&request))?)?;
     let refused: Vec<String> = response
         .results
         .iter()
-        .filter_map(|r| Some(format!("{}:{} {}", r.topic, r.partition, r.code.as_ref()?)))
+        .filter_map(|r| {
+            let name = r.key.clone().unwrap_or_else(|| format!("{}:{}", r.topic, r.partition));
+            Some(format!("{} {}", printable(&name), r.code.as_ref()?))
+        })
         .collect();
     if !refused.is_empty() {
         return Err(Failure::new(format!("some offsets were refused: {}", refused.join(", "))));
     }
-    done(api, &response, &format!("set {}", count(chosen.len(), "offset")))
+    done(api, &response, &format!("set {}", count(request.offsets.len(), "offset")))
 }

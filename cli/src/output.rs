@@ -4,7 +4,7 @@ use crate::{
     clock::now_ms,
     text::{printable, printable_json, printable_lines},
 };
-use baton_api_types::{TopicPartitions, streams::subtopology_of};
+use baton_api_types::{KEYS_TOPIC, TopicPartitions, streams::subtopology_of};
 use std::{
     io::{ErrorKind, Write},
     sync::OnceLock,
@@ -139,9 +139,36 @@ fn list_ranges(numbers: &[i32]) -> Vec<String> {
     out.iter().map(range).collect()
 }
 
-/// Partitions of a topic: `orders 0-3, 7`. Tasks have the names that Kafka Streams gives them: 1_0 to
-/// 1_3 and 1_7 are `1_0-3, 1_7`.
-pub fn partition_names(topic: &str, numbers: &[i32]) -> String {
+/// The first names of `total` keys: `acme, globex and 3 more`. An empty name is a key that is gone.
+pub fn key_names<'a>(names: impl IntoIterator<Item = &'a str>, total: usize) -> String {
+    const SHOWN_MAX: usize = 10;
+    let known = names.into_iter().filter(|name| !name.is_empty());
+    let shown: Vec<String> = known.take(SHOWN_MAX).map(printable).collect();
+    match total.saturating_sub(shown.len()) {
+        0 => shown.join(", "),
+        more if shown.is_empty() => count(more, "key"),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}
+
+/// Adds a partition to a list that is grouped by topic.
+pub fn add_partition(all: &mut Vec<TopicPartitions>, topic: &str, number: i32, key: Option<&str>) {
+    if all.last().is_none_or(|t| t.topic != topic) {
+        all.push(TopicPartitions { topic: topic.into(), partitions: vec![], keys: vec![] });
+    }
+    if let Some(last) = all.last_mut() {
+        last.partitions.push(number);
+        last.keys.extend(key.map(String::from));
+    }
+}
+
+/// Partitions of a topic: `orders 0-3, 7`. Keys appear by name. Tasks have the names that Kafka
+/// Streams gives them: 1_0 to 1_3 and 1_7 are `1_0-3, 1_7`.
+pub fn partition_names(t: &TopicPartitions) -> String {
+    let (topic, numbers) = (&t.topic, &t.partitions);
+    if topic == KEYS_TOPIC {
+        return key_names(t.keys.iter().map(String::as_str), numbers.len());
+    }
     match subtopology_of(topic) {
         Some(id) => {
             let tasks = list_ranges(numbers).into_iter().map(|range| format!("{id}_{range}"));
@@ -151,12 +178,16 @@ pub fn partition_names(topic: &str, numbers: &[i32]) -> String {
     }
 }
 
-/// What partitions of these topics are called: `partition` or `task`.
+/// What partitions of these topics are called: `partition`, `task` or `key`.
 pub fn partition_noun<'a>(topics: impl IntoIterator<Item = &'a str>) -> &'static str {
-    match topics.into_iter().any(|t| subtopology_of(t).is_some()) {
-        true => "task",
-        false => "partition",
+    let mut noun = None;
+    for topic in topics {
+        if subtopology_of(topic).is_some() {
+            return "task";
+        }
+        noun = if topic == KEYS_TOPIC { noun.or(Some("key")) } else { Some("partition") };
     }
+    noun.unwrap_or("partition")
 }
 
 /// The number of partitions and their ranges: `4: orders 0-3`.
@@ -165,7 +196,7 @@ pub fn partitions(topics: &[TopicPartitions]) -> String {
     let each: Vec<String> = topics
         .iter()
         .filter(|t| !t.partitions.is_empty())
-        .map(|t| partition_names(&t.topic, &t.partitions))
+        .map(partition_names)
         .collect();
     if each.is_empty() { "0".into() } else { format!("{total}: {}", each.join("; ")) }
 }
@@ -207,6 +238,18 @@ mod tests {
         assert_eq!(partitions(&[of("a", &[])]), "0");
         let tasks = [of("task/0", &[1, 3]), of("task/1", &[0, 1, 2])];
         assert_eq!(partitions(&tasks), "5: 0_1, 0_3; 1_0-2");
+    }
+
+    #[test]
+    fn keys_are_printed_by_name() {
+        let mut all = Vec::new();
+        for (number, key) in [(4, Some("acme")), (7, Some("a\u{202e}b")), (9, None)] {
+            add_partition(&mut all, KEYS_TOPIC, number, key);
+        }
+        add_partition(&mut all, "t", 0, None);
+        assert_eq!(partitions(&all), r"4: acme, a\u{202e}b and 1 more; t 0");
+        assert_eq!(partition_noun([KEYS_TOPIC]), "key");
+        assert_eq!(partition_noun(["t", KEYS_TOPIC]), "partition");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use crate::{
     api::{Api, Exit, Failure, parse},
     group_list::path,
-    output::{count, partition_noun, partitions, print, table},
+    output::{add_partition, count, partition_noun, partitions, print, table},
     text::printable,
 };
 use baton_api_types::{
@@ -108,14 +108,7 @@ fn describe_state(plan: &PlanResponse, g: &GroupView) -> String {
 fn by_topic<'a>(moves: impl Iterator<Item = &'a Moved>) -> String {
     let mut topics: Vec<TopicPartitions> = Vec::new();
     for m in moves {
-        match topics.last_mut() {
-            Some(t) if t.topic == m.topic => t.partitions.push(m.partition),
-            _ => topics.push(TopicPartitions {
-                topic: m.topic.clone(),
-                partitions: vec![m.partition],
-                keys: Default::default(),
-            }),
-        }
+        add_partition(&mut topics, &m.topic, m.partition, m.key.as_deref());
     }
     if topics.is_empty() { String::new() } else { partitions(&topics) }
 }

@@ -5,7 +5,7 @@ use crate::{
     clock::now_ms,
     given_up,
     group_list::{self, Filter, path},
-    output::{count, duration, partition_names, partition_noun, print},
+    output::{add_partition, count, duration, partition_names, partition_noun, print},
     text::{printable, suggest},
 };
 use baton_api_types::{
@@ -105,6 +105,7 @@ fn has_kafka_members(g: &GroupView) -> bool {
 fn settled(g: &GroupView) -> String {
     match g.state {
         GroupState::Empty => format!("{} has no members.", g.group),
+        _ if g.keys.is_some() => format!("{} waits for nothing: every member has its keys.", g.group),
         _ if g.streams.is_some() => {
             format!("{} waits for nothing: every member has its tasks.", g.group)
         }
@@ -156,9 +157,9 @@ fn pause(g: &GroupView) -> Option<String> {
         suggest("group resume", &[&g.group])
     );
     let mut free = Delay::default();
-    let mut left = BTreeSet::new();
-    for s in g.stuck_because.iter().filter(|s| is_free(g, s)) {
-        free.partitions.entry(&s.topic).or_default().push(s.partition);
+    let (mut left, held) = (BTreeSet::new(), held(g));
+    for s in g.stuck_because.iter().filter(|s| !is_held(&held, s) && has_left(g, s)) {
+        free.add(&s.topic, s.partition, s.key.as_deref());
         left.insert(s.member_id.as_str());
     }
     if !left.is_empty() {
@@ -168,15 +169,17 @@ fn pause(g: &GroupView) -> Option<String> {
     Some(text)
 }
 
-/// Whether the partition is free, because rebalancing is paused and its member has left.
-fn is_free(g: &GroupView, s: &StuckView) -> bool {
-    g.paused_for_ms.is_some()
-        && !g.members.iter().any(|m| m.member_id == s.member_id)
-        && !is_held(g, s)
+/// Whether rebalancing is paused and the partition's member has left.
+fn has_left(g: &GroupView, s: &StuckView) -> bool {
+    g.paused_for_ms.is_some() && !g.members.iter().any(|m| m.member_id == s.member_id)
 }
 
-fn is_held(g: &GroupView, s: &StuckView) -> bool {
-    g.holds.iter().any(|h| h.topic == s.topic && h.partition == s.partition)
+fn held(g: &GroupView) -> BTreeSet<(&str, i32)> {
+    g.holds.iter().map(|h| (h.topic.as_str(), h.partition)).collect()
+}
+
+fn is_held(held: &BTreeSet<(&str, i32)>, s: &StuckView) -> bool {
+    held.contains(&(s.topic.as_str(), s.partition))
 }
 
 /// The members that send no heartbeats, as the coordinator names them: nobody else waits for a
@@ -215,7 +218,7 @@ fn delays<'a>(stuck: impl Iterator<Item = &'a StuckView>) -> BTreeMap<&'a str, D
     let mut by_member: BTreeMap<&str, Delay> = BTreeMap::new();
     for s in stuck {
         let delay = by_member.entry(&s.member_id).or_default();
-        delay.partitions.entry(&s.topic).or_default().push(s.partition);
+        delay.add(&s.topic, s.partition, s.key.as_deref());
         delay.since_ms = delay.since_ms.max(s.since_ms);
         delay.at_most_ms = delay.at_most_ms.max(s.at_most_ms);
     }
@@ -224,9 +227,9 @@ fn delays<'a>(stuck: impl Iterator<Item = &'a StuckView>) -> BTreeMap<&'a str, D
 
 /// Members that were asked to release partitions and have not confirmed it.
 fn revocations(g: &GroupView) -> Vec<String> {
-    let silent = silent_members(g);
+    let (silent, held) = (silent_members(g), held(g));
     let waits =
-        |s: &&StuckView| !is_free(g, s) && !is_held(g, s) && !silent.contains(s.member_id.as_str());
+        |s: &&StuckView| !has_left(g, s) && !is_held(&held, s) && !silent.contains(s.member_id.as_str());
     delays(g.stuck_because.iter().filter(waits))
         .iter()
         .map(|(member, d)| {
@@ -249,7 +252,7 @@ fn holds(g: &GroupView) -> Vec<String> {
     let mut by_member: BTreeMap<&str, Delay> = BTreeMap::new();
     for h in &g.holds {
         let delay = by_member.entry(&h.member_id).or_default();
-        delay.partitions.entry(&h.topic).or_default().push(h.partition);
+        delay.add(&h.topic, h.partition, h.key.as_deref());
         delay.at_most_ms = delay.at_most_ms.max(h.remaining_ms);
     }
     by_member
@@ -305,24 +308,32 @@ fn waiting_phase(g: &GroupView) -> Option<String> {
 /// Partitions that one member delays.
 #[derive(Default)]
 struct Delay<'a> {
-    partitions: BTreeMap<&'a str, Vec<i32>>,
+    /// By topic: the numbers, with the names of keys.
+    partitions: BTreeMap<&'a str, BTreeMap<i32, Option<&'a str>>>,
     since_ms: u64,
     at_most_ms: u64,
 }
 
-impl Delay<'_> {
+impl<'a> Delay<'a> {
+    fn add(&mut self, topic: &'a str, number: i32, key: Option<&'a str>) {
+        self.partitions.entry(topic).or_default().insert(number, key);
+    }
+
     /// For example `3 partitions (orders 0-2)`.
     fn describe(&self) -> String {
-        let total = self.partitions.values().map(Vec::len).sum();
-        let each: Vec<String> =
-            self.partitions.iter().map(|(t, ps)| partition_names(t, ps)).collect();
+        let total = self.partitions.values().map(BTreeMap::len).sum();
+        let mut all = Vec::new();
+        for (topic, numbers) in &self.partitions {
+            numbers.iter().for_each(|(n, key)| add_partition(&mut all, topic, *n, *key));
+        }
+        let each: Vec<String> = all.iter().map(partition_names).collect();
         let noun = partition_noun(self.partitions.keys().copied());
         format!("{} ({})", count(total, noun), each.join("; "))
     }
 
     /// For example `3 partitions (orders 0-2) stand still`.
     fn describe_still(&self) -> String {
-        let one = self.partitions.values().map(Vec::len).sum::<usize>() == 1;
+        let one = self.partitions.values().map(BTreeMap::len).sum::<usize>() == 1;
         format!("{} {} still", self.describe(), if one { "stands" } else { "stand" })
     }
 
@@ -333,7 +344,7 @@ impl Delay<'_> {
                 && m.target.iter().any(|t| {
                     self.partitions
                         .get(t.topic.as_str())
-                        .is_some_and(|ps| ps.iter().any(|p| t.partitions.contains(p)))
+                        .is_some_and(|ps| t.partitions.iter().any(|p| ps.contains_key(p)))
                 })
         };
         let names: BTreeSet<&str> =

@@ -11,6 +11,9 @@ const FIELDS: &[(&str, &str)] = &[
     ("racks", "--rack"),
     ("partitions", "--partitions"),
     ("assignor", "--assignor"),
+    ("add", "a key"),
+    ("remove", "a key"),
+    ("key", "--key"),
     ("peer", "HOST:PORT"),
     ("group", "the name of the group"),
     ("topic", "the name of the topic"),
@@ -23,6 +26,16 @@ const ACTIONS: &[(&str, &str)] = &[
     (
         code::UNKNOWN_TOPIC,
         "`baton topic list` has all names, and `baton topic declare` creates one.",
+    ),
+    (code::UNKNOWN_KEY, "`baton keys list GROUP` has all names."),
+    (
+        code::GROUP_HAS_KEYS,
+        "Add --force to delete them with their weights and offsets. Workers do not add them again.",
+    ),
+    (
+        code::TOO_MANY_KEYS_REMOVED,
+        "A list that lacks more than half of the keys is often truncated. Check it with --dry-run, \
+         and add --force if it is complete.",
     ),
     (code::NON_EMPTY_GROUP, "Stop all members of the group first."),
     (code::GROUP_DRAINING, "Wait, or add --force if those members are certainly dead."),

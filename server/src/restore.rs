@@ -1,22 +1,22 @@
 //! `baton restore`, and the start of a cluster from a backup.
 //!
 //! The command puts the checked backup into an empty data directory. The node that starts there
-//! forms a new cluster with the other initial nodes, declares the topics and settings and commits
-//! the offsets. Only then it creates the cluster, and groups are served.
+//! forms a new cluster with the other initial nodes, declares the topics and settings, adds the keys
+//! and commits the offsets. Only then it creates the cluster, and groups are served.
 
 use crate::{
     data_dir::write_new,
     settings::{self, Unit},
 };
 use anyhow::{Context, Result, anyhow, bail};
-use baton_api_types::{BackupOffset, BackupRecord, TopicLayout, parse_hex128};
+use baton_api_types::{BackupKey, BackupOffset, BackupRecord, KEYS_TOPIC, TopicLayout, parse_hex128};
 use baton_cli::backup_file::{self, Reader, Summary};
 use baton_coordinator::{
-    command::{Command, Commit, CommitOffset, GroupError, Request, Response},
+    command::{Command, Commit, CommitOffset, GroupError, KeysChange, KeysCommand, Request, Response},
     types::{
         config::{GroupConfig, Setting},
         encoding::FeatureLevel,
-        ids::{FencingToken, Partition, TopicName},
+        ids::{FencingToken, KeyName, Partition, TopicName},
         topics::{CounterFloors, Layout, MetaCommand, Metadata},
     },
 };
@@ -85,11 +85,11 @@ pub fn run(options: Options) -> Result<ExitCode> {
     let copy = data.join(FILE_NAME);
     copy_file(&file, &copy).with_context(|| format!("cannot write {}", copy.display()))?;
     baton_cli::warn_of_deleted_topics(&summary);
-    let json = serde_json::json!({"topics": summary.topics.len(), "groups": summary.groups});
+    let json = serde_json::json!({"topics": summary.topics.len(), "groups": summary.groups, "keys": summary.keys});
     output.print(
         &json,
         &format!(
-            "{} is complete. Topics: {}. Groups with offsets: {}.\n\n\
+            "{} is complete. Topics: {}. Groups with offsets: {}.{}\n\n\
          1. Make sure that no node of the lost cluster runs, and never start one again.\n\
          2. Start the node with the lowest id on {}, and the others on empty data directories.\n   \
             All need the same --peers, and no --join.\n\n\
@@ -99,6 +99,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
             file.display(),
             summary.topics.len(),
             summary.groups,
+            summary.describe_keys(),
             data.display(),
             longest_session(&summary).as_secs(),
         ),
@@ -182,12 +183,12 @@ pub async fn run_until_failure(
 async fn restore(node: &Node, path: &Path, started: Instant) -> Result<()> {
     if fresh_metadata(node).await.cluster_id == 0 {
         tracing::info!(path = %path.display(), "restoring a backup");
-        leave_oldest_level(node).await;
         let summary = Summary::read(path)?;
+        raise_level(node, summary.keys > 0).await;
         let last_token = summary.last_token.max(token_floor(path)?);
         restore_metadata(node, path).await?;
         check_topics(&summary, &node.metadata())?;
-        restore_offsets(node, path, &summary).await?;
+        restore_groups(node, path, &summary).await?;
         let left = longest_session(&summary).saturating_sub(started.elapsed());
         tracing::info!(
             topics = summary.topics.len(),
@@ -211,9 +212,10 @@ async fn restore(node: &Node, path: &Path, started: Instant) -> Result<()> {
 }
 
 /// Earlier versions cannot read the command that creates a restored cluster. The new cluster has no
-/// earlier version to return to, so it need not wait.
-async fn leave_oldest_level(node: &Node) {
-    while node.metadata().feature_level == FeatureLevel::OLDEST {
+/// earlier version to return to, so it need not wait. Keys need the level of version 0.3.
+async fn raise_level(node: &Node, has_keys: bool) {
+    let is_too_low = |level| level == FeatureLevel::OLDEST || has_keys && level < FeatureLevel::V0_3;
+    while is_too_low(node.metadata().feature_level) {
         if let Some((level, _)) = node.cluster().next_feature_level {
             let _ = node.change_metadata(MetaCommand::RaiseFeatureLevel { level }).await;
         }
@@ -327,27 +329,46 @@ fn check_topics(summary: &Summary, image: &Metadata) -> Result<()> {
     Ok(())
 }
 
-async fn restore_offsets(node: &Node, path: &Path, summary: &Summary) -> Result<()> {
+async fn restore_groups(node: &Node, path: &Path, summary: &Summary) -> Result<()> {
     let (mut reader, mut steps) = (Reader::open(path)?, Steps::default());
     let image = node.metadata();
     while let Some(record) = reader.next_record()? {
-        let BackupRecord::Offsets { group, topic, topic_id, offsets } = record else { continue };
-        // The topic was deleted before the backup ended. `baton restore` has named it.
-        if !summary.has_topic(&topic, &topic_id) {
-            continue;
-        }
-        let offsets = offsets.into_iter().map(|o| commit_offset(&topic, o)).collect();
-        let request = Request {
-            group: group.as_str().into(),
-            command: Command::Commit(Commit { member: None, offsets }),
-            budget_ms: None,
-            min_meta_revision: image.revision,
-            principal: None,
+        let (group, commands) = match record {
+            BackupRecord::Keys { group, keys } => (group, key_commands(keys)),
+            // Otherwise the topic was deleted before the backup ended. `baton restore` has named it.
+            BackupRecord::Offsets { group, topic, topic_id, offsets }
+                if summary.has_topic(&topic, &topic_id) =>
+            {
+                let offsets = offsets.into_iter().map(|o| commit_offset(&topic, o)).collect();
+                (group, vec![Command::Commit(Commit { member: None, offsets })])
+            }
+            _ => continue,
         };
-        let node = node.clone();
-        steps.add(async move { commit(&node, request).await }).await?;
+        let (node, min_meta_revision) = (node.clone(), image.revision);
+        let step = async move {
+            for command in commands {
+                let group = group.as_str().into();
+                let request =
+                    Request { group, command, budget_ms: None, min_meta_revision, principal: None };
+                send(&node, request).await?;
+            }
+            Ok(())
+        };
+        steps.add(step).await?;
     }
     steps.finish().await
+}
+
+/// Adds the keys, and commits their offsets by name.
+fn key_commands(keys: Vec<BackupKey>) -> Vec<Command> {
+    let add = keys.iter().map(|k| (k.key.as_str().into(), Some(k.weight))).collect();
+    let mut commands = vec![KeysCommand::Change(KeysChange { add, ..KeysChange::default() })];
+    let committed = |k: BackupKey| Some((KeyName::from(k.key), commit_offset(KEYS_TOPIC, k.offset?)));
+    let (keys, offsets): (Vec<_>, Vec<_>) = keys.into_iter().filter_map(committed).unzip();
+    if !keys.is_empty() {
+        commands.push(KeysCommand::Commit { keys, commit: Commit { member: None, offsets } });
+    }
+    commands.into_iter().map(Command::Keys).collect()
 }
 
 fn commit_offset(topic: &str, o: BackupOffset) -> CommitOffset {
@@ -360,7 +381,7 @@ fn commit_offset(topic: &str, o: BackupOffset) -> CommitOffset {
     }
 }
 
-async fn commit(node: &Node, request: Request) -> Result<()> {
+async fn send(node: &Node, request: Request) -> Result<()> {
     loop {
         match node.request(request.clone(), TIMEOUT).await {
             Ok(Response::Committed(results)) => {
@@ -370,6 +391,7 @@ async fn commit(node: &Node, request: Request) -> Result<()> {
                     None => Ok(()),
                 };
             }
+            Ok(Response::KeysChanged(_)) => return Ok(()),
             Ok(_) => bail!("group {}: unexpected response", request.group),
             Err(RequestError::Group(GroupError::Loading { .. }))
             | Err(RequestError::Unavailable { .. }) => tokio::time::sleep(RETRY_INTERVAL).await,

@@ -131,14 +131,14 @@ const CLIENT_LAYERS: Layers = &[
 ];
 
 const CLI_LAYERS: Layers = &[
-    &["backup_file", "clock", "servers", "text"],
+    &["backup_file", "clock", "key_list", "servers", "text"],
     &["output"],
     &["words"],
     &["api", "rebalances"],
     &["lag"],
     &["group_list", "question", "report"],
     &["given_up", "group_config", "group_delete"],
-    &["backup", "cluster", "drain", "offsets", "plan", "topic", "upgrade", "why"],
+    &["backup", "cluster", "drain", "keys", "offsets", "plan", "topic", "upgrade", "why"],
     &["group", "health", "member", "node"],
 ];
 

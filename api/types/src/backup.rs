@@ -24,6 +24,8 @@ pub enum BackupRecord {
     Shard { shard: u16, last_token: u64, group_epoch: i32, session_timeout_ms: u64 },
     /// Committed offsets of one group for one topic.
     Offsets { group: String, topic: String, topic_id: String, offsets: Vec<BackupOffset> },
+    /// Keys of one group. Version 0.2 refuses to restore a file with this record.
+    Keys { group: String, keys: Vec<BackupKey> },
     Topic {
         topic: String,
         topic_id: String,
@@ -59,6 +61,15 @@ pub struct BackupOffset {
     pub metadata: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_epoch: Option<i32>,
+}
+
+/// A key. It may get another number in the restored cluster.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct BackupKey {
+    pub key: String,
+    pub weight: u32,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offset: Option<BackupOffset>,
 }
 
 /// Query of `GET /v1/backup`.

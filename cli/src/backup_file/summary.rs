@@ -13,6 +13,8 @@ pub struct Summary {
     pub topics: BTreeMap<String, (String, i32)>,
     /// The number of groups with offsets.
     pub groups: usize,
+    /// The number of keys of all groups.
+    pub keys: usize,
     pub last_token: u64,
     pub group_epoch: i32,
     /// The longest session timeout of any group.
@@ -45,6 +47,13 @@ impl Summary {
                     let highest = s.used.entry((topic, topic_id)).or_default();
                     *highest = offsets.iter().map(|o| o.partition).fold(*highest, i32::max);
                 }
+                BackupRecord::Keys { group, keys } => {
+                    s.keys += keys.len();
+                    if keys.iter().any(|key| key.offset.is_some()) {
+                        s.groups += usize::from(group != last_group);
+                        last_group = group;
+                    }
+                }
                 BackupRecord::Topic { topic, topic_id, partitions, .. } => {
                     let key = (topic, topic_id);
                     if s.used.get(&key).is_some_and(|highest| *highest >= partitions) {
@@ -65,6 +74,11 @@ impl Summary {
         }
         s.has_all_topics |= reader.has_all_topics;
         Ok(s)
+    }
+
+    /// A sentence to append to a report; empty without keys.
+    pub fn describe_keys(&self) -> String {
+        if self.keys == 0 { String::new() } else { format!(" Keys: {}.", self.keys) }
     }
 
     /// Whether the backup contains the topic with this id.

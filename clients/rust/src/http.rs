@@ -214,9 +214,28 @@ impl HttpClient {
         body: Option<Vec<u8>>,
         limit: Duration,
     ) -> Result<Reply, Error> {
+        self.retry(Outgoing::new(method, path, body), failure::ATTEMPT_TIMEOUT, limit).await
+    }
+    /// As [`call`](Self::call), for a change of many keys. An attempt has 10 s, and 2 s more for
+    /// each MiB of the body. There is time for three.
+    pub async fn call_slowly(
+        &self,
+        method: Method,
+        path: &str,
+        body: Vec<u8>,
+    ) -> Result<Reply, Error> {
+        let attempt = Duration::from_secs(10 + 2 * (body.len() as u64 >> 20));
+        self.retry(Outgoing::new(method, path, Some(body)), attempt, 3 * attempt).await
+    }
+    async fn retry(
+        &self,
+        request: Outgoing,
+        attempt_timeout: Duration,
+        limit: Duration,
+    ) -> Result<Reply, Error> {
         self.choose_cluster().await;
-        let request = Outgoing::new(method, path, body);
         let mut attempts = Attempts::new(self.selector().in_turn(), &request, limit);
+        attempts.attempt_timeout = attempt_timeout;
         loop {
             let address = self.target();
             let result = self.send(&address, &request, attempts.time_limit()).await;

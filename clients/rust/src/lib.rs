@@ -39,7 +39,7 @@ pub mod work;
 pub use admin::Admin;
 pub use baton_api_types::{CommitResult, CommittedOffset};
 #[doc(hidden)]
-pub use baton_security::read_text;
+pub use baton_security::{decode_text, read_text};
 pub use builder::Builder;
 pub use credentials::Credentials;
 pub use error::Error;

@@ -162,6 +162,8 @@ pub(super) enum Next {
 /// The attempts of one call.
 pub(super) struct Attempts {
     end: Nanos,
+    /// Time limit of one attempt at a request that can be repeated.
+    pub attempt_timeout: Duration,
     can_repeat: bool,
     /// The request deletes a topic, a group or a member.
     is_deletion: bool,
@@ -176,6 +178,7 @@ impl Attempts {
         let Outgoing { method, path, .. } = request;
         Attempts {
             end: clock::now().saturating_add(limit.as_nanos() as u64),
+            attempt_timeout: ATTEMPT_TIMEOUT,
             can_repeat: can_repeat(method, path),
             is_deletion: method == Method::DELETE && !path.contains("/offsets"),
             is_uncertain: false,
@@ -186,7 +189,7 @@ impl Attempts {
     /// Time limit of the next attempt. Nothing follows the only attempt, so it has all the time.
     pub fn time_limit(&self) -> Duration {
         let left = self.time_left();
-        if self.can_repeat { left.min(ATTEMPT_TIMEOUT) } else { left }
+        if self.can_repeat { left.min(self.attempt_timeout) } else { left }
     }
     /// The time until the limit of the call.
     pub fn time_left(&self) -> Duration {

@@ -1,0 +1,203 @@
+//! `baton keys`.
+
+use crate::{
+    api::{Api, Exit, Failure, parse, print_json},
+    group_list::path,
+    key_list,
+    output::{count, key_names, print, print_error, table},
+    report::done,
+    text::{printable, suggest},
+};
+use baton_api_types::{
+    GroupView, KeyView, KeysChangeResponse, KeysPatch, KeysRequest, NewKey, OwnerState,
+};
+use baton_client::http::{Method, escape};
+use serde::Serialize;
+use serde_json::json;
+use std::{
+    collections::BTreeSet,
+    fs::File,
+    io::Read,
+    path::{Path, PathBuf},
+};
+
+/// Twice the size of the longest list in UTF-16.
+const INPUT_MAX: u64 = 128 << 20;
+
+#[derive(clap::Subcommand, Debug)]
+pub enum Command {
+    /// Add keys, or change their weights; creates the group
+    Add {
+        group: String,
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+        /// Load of each key relative to the others, for the assignor `weighted`
+        #[arg(long, value_name = "N")]
+        weight: Option<u32>,
+    },
+    /// Remove keys with their offsets
+    Remove {
+        group: String,
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+    /// List keys with their owners
+    List {
+        group: String,
+        /// Only keys whose names begin with this text
+        #[arg(long)]
+        prefix: Option<String>,
+    },
+    /// Replace all keys with the names in a file, one in each line
+    ///
+    /// Keys that remain keep their owners, weights and offsets. Blank lines and duplicates are
+    /// skipped. Spaces around a name are part of it. The file is UTF-8 or UTF-16.
+    Set {
+        group: String,
+        /// The file, or - for standard input
+        file: PathBuf,
+        /// Allow removing more than half of the keys
+        #[arg(long)]
+        force: bool,
+        /// Only show what would change
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
+    match command {
+        Command::Add { group, names, weight } => add(api, &group, names, weight),
+        Command::Remove { group, names } => remove(api, &group, names),
+        Command::List { group, prefix } => list(api, &group, prefix.as_deref()),
+        Command::Set { group, file, force, dry_run } => set(api, &group, &file, force, dry_run),
+    }
+}
+
+fn change(
+    api: &Api,
+    method: Method,
+    path: &str,
+    body: &impl Serialize,
+) -> Result<KeysChangeResponse, Failure> {
+    parse(&api.call_slowly(method, path, body)?)
+}
+
+fn add(api: &Api, group: &str, names: Vec<String>, weight: Option<u32>) -> Result<Exit, Failure> {
+    let add = names.into_iter().map(|key| NewKey { key, weight }).collect();
+    let patch = KeysPatch { add, ..KeysPatch::default() };
+    let changed = change(api, Method::PATCH, &path(group, "/keys"), &patch)?;
+    let is_weighted =
+        || api.get::<GroupView>(&path(group, "")).is_ok_and(|g| g.assignor == "weighted");
+    if weight.is_some() && !is_weighted() {
+        let config = suggest("group config", &[group]);
+        print_error(&format!("note: only the assignor `weighted` uses weights; see {config}"));
+    }
+    done(api, &changed, &describe(group, &changed, false))
+}
+
+fn remove(api: &Api, group: &str, names: Vec<String>) -> Result<Exit, Failure> {
+    let mut unknown: BTreeSet<String> = names.iter().cloned().collect();
+    let unique = unknown.len();
+    let patch = KeysPatch { remove: names, ..KeysPatch::default() };
+    let changed = change(api, Method::PATCH, &path(group, "/keys"), &patch)?;
+    let unknown_count = unique.saturating_sub(changed.removed_count as usize);
+    for name in &changed.removed {
+        unknown.remove(name);
+    }
+    // The response names only the first of very many keys.
+    if unknown.len() != unknown_count {
+        unknown.clear();
+    }
+    let mut text = describe(group, &changed, false);
+    if unknown_count > 0 {
+        let names = key_names(unknown.iter().map(String::as_str), unknown_count);
+        text += &format!("\nnot among its keys: {names}");
+    }
+    let mut json = json!(changed);
+    (json["unknown"], json["unknown_count"]) = (json!(unknown), json!(unknown_count));
+    done(api, &json, &text)
+}
+
+fn set(api: &Api, group: &str, file: &Path, force: bool, dry_run: bool) -> Result<Exit, Failure> {
+    let request = KeysRequest { keys: read(file)? };
+    if request.keys.is_empty() {
+        print_error("warning: the input has no names. Has the command that writes it failed?");
+    }
+    let path = path(group, &format!("/keys?force={force}&dry_run={dry_run}"));
+    let changed = change(api, Method::PUT, &path, &request)?;
+    let before = changed.count + changed.removed_count - changed.added_count;
+    if dry_run && !force && 2 * changed.removed_count > before {
+        print_error("note: this removes more than half of the keys, so it needs --force");
+    }
+    done(api, &changed, &describe(group, &changed, dry_run))
+}
+
+fn read(file: &Path) -> Result<Vec<String>, Failure> {
+    let is_stdin = file == Path::new("-");
+    let source = if is_stdin { "standard input".into() } else { file.display().to_string() };
+    let source = printable(&source);
+    let mut bytes = Vec::new();
+    let size = match is_stdin {
+        true => std::io::stdin().take(INPUT_MAX).read_to_end(&mut bytes),
+        false => File::open(file).and_then(|f| f.take(INPUT_MAX).read_to_end(&mut bytes)),
+    };
+    if size.map_err(|e| Failure::new(format!("cannot read {source}: {e}")))? as u64 == INPUT_MAX {
+        return Err(Failure::new(format!("{source} is too large for a list of keys")));
+    }
+    let list = key_list::parse(&bytes)
+        .map_err(|problem| Failure::new(format!("{source}, {problem}. Nothing was changed")))?;
+    if let Some(first) = list.padded_lines.first() {
+        print_error(&format!(
+            "warning: spaces around a name are part of it ({}, the first in line {first})",
+            count(list.padded_lines.len(), "name")
+        ));
+    }
+    Ok(list.names.into_iter().collect())
+}
+
+fn describe(group: &str, c: &KeysChangeResponse, dry_run: bool) -> String {
+    let mut lines = Vec::new();
+    for (past, planned, names, total) in [
+        ("added", "would add", &c.added, c.added_count),
+        ("removed", "would remove", &c.removed, c.removed_count),
+        ("reweighted", "would reweight", &c.reweighted, c.reweighted_count),
+    ] {
+        if total > 0 {
+            let verb = if dry_run { planned } else { past };
+            let names = key_names(names.iter().map(String::as_str), total as usize);
+            lines.push(format!("{verb} {}: {names}", count(total as usize, "key")));
+        }
+    }
+    let unchanged = if lines.is_empty() { "no change: " } else { "" };
+    let (group, has) = (printable(group), if dry_run { "would have" } else { "has" });
+    lines.push(format!("{unchanged}{group} {has} {}", count(c.count as usize, "key")));
+    lines.join("\n")
+}
+
+fn list(api: &Api, group: &str, prefix: Option<&str>) -> Result<Exit, Failure> {
+    let query = prefix.map(|p| format!("prefix={}&", escape(p))).unwrap_or_default();
+    let keys: Vec<KeyView> = api.get_all(&path(group, "/keys"), &query)?;
+    if api.json {
+        print_json(&keys);
+    } else if keys.is_empty() {
+        let such = if prefix.is_some() { " with this prefix" } else { "" };
+        print(&format!("{} has no keys{such}", printable(group)));
+    } else {
+        let rows: Vec<Vec<String>> = keys.into_iter().map(row).collect();
+        print(&table(&["KEY", "OWNER", "ADDRESS", "WEIGHT", "OFFSET", "STATE"], &rows));
+    }
+    Ok(Exit::Success)
+}
+
+fn row(k: KeyView) -> Vec<String> {
+    let is_usual = matches!(k.state, OwnerState::Assigned | OwnerState::Free);
+    vec![
+        k.key,
+        k.member_id.unwrap_or_else(|| "-".into()),
+        k.address.unwrap_or_else(|| "-".into()),
+        k.weight.to_string(),
+        k.offset.map_or("-".into(), |offset| offset.to_string()),
+        if is_usual { String::new() } else { format!("{:?}", k.state).to_lowercase() },
+    ]
+}
