@@ -10,7 +10,9 @@ use axum::{
     http::header,
     response::{IntoResponse, Response},
 };
-use baton_api_types::{BackupCount, BackupKey, BackupOffset, BackupQuery, BackupRecord, TopicLayout, hex128};
+use baton_api_types::{
+    BackupCount, BackupKey, BackupOffset, BackupQuery, BackupRecord, TopicLayout, hex128,
+};
 use baton_coordinator::types::{
     ids::{GroupId, Partition},
     keys::key_partition,
@@ -122,7 +124,8 @@ fn key_records(group: GroupId, g: Arc<Group>) -> impl Iterator<Item = BackupReco
 }
 
 fn offset_records(group: &GroupId, g: &Group) -> Vec<BackupRecord> {
-    let offsets: Vec<(&Partition, &CommittedOffset)> = g.offsets.iter().filter(|(p, _)| !p.topic.is_keys()).collect();
+    let offsets: Vec<(&Partition, &CommittedOffset)> =
+        g.offsets.iter().filter(|(p, _)| !p.topic.is_keys()).collect();
     let by_topic = offsets.chunk_by(|a, b| a.0.topic == b.0.topic && a.1.topic_id == b.1.topic_id);
     by_topic
         .flat_map(|of_topic| of_topic.chunks(OFFSETS_PER_RECORD))

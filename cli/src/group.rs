@@ -9,8 +9,8 @@ use crate::{
     group_list::{Filter, list, path, word},
     lag, offsets,
     output::{
-        count, duration, key_names, partition_noun, partitions, print, print_json_line, print_raw, table,
-        time, time_of_day,
+        count, duration, key_names, partition_noun, partitions, print, print_json_line, print_raw,
+        table, time, time_of_day,
     },
     plan, rebalances,
     report::done,
@@ -19,8 +19,8 @@ use crate::{
 };
 use baton_api_types::{
     AssignmentResponse, GroupLagView, GroupType, GroupView, HistoryRecord, HistoryResponse,
-    KEYS_TOPIC, MemberLag, MemberView, OffsetsResponse, OwnerState, OwnerView, PauseRequest, SubtopologyView,
-    TopicPartitions,
+    KEYS_TOPIC, MemberLag, MemberView, OffsetsResponse, OwnerState, OwnerView, PauseRequest,
+    SubtopologyView, TopicPartitions,
 };
 use baton_client::http::{Method, escape};
 use serde_json::{Value, json};
@@ -122,7 +122,8 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
             let filter = |name: &str, v: Option<String>| {
                 v.map(|v| format!("&{name}={}", escape(&v))).unwrap_or_default()
             };
-            let query = filter("member", member) + &filter("partition", partition) + &filter("key", key);
+            let query =
+                filter("member", member) + &filter("partition", partition) + &filter("key", key);
             history(api, &group, &query)
         }
         Command::Config { group, set, unset } => group_config::run(api, &group, &set, &unset),

@@ -193,11 +193,8 @@ pub fn partition_noun<'a>(topics: impl IntoIterator<Item = &'a str>) -> &'static
 /// The number of partitions and their ranges: `4: orders 0-3`.
 pub fn partitions(topics: &[TopicPartitions]) -> String {
     let total: usize = topics.iter().map(|t| t.partitions.len()).sum();
-    let each: Vec<String> = topics
-        .iter()
-        .filter(|t| !t.partitions.is_empty())
-        .map(partition_names)
-        .collect();
+    let each: Vec<String> =
+        topics.iter().filter(|t| !t.partitions.is_empty()).map(partition_names).collect();
     if each.is_empty() { "0".into() } else { format!("{total}: {}", each.join("; ")) }
 }
 

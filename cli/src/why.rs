@@ -105,7 +105,9 @@ fn has_kafka_members(g: &GroupView) -> bool {
 fn settled(g: &GroupView) -> String {
     match g.state {
         GroupState::Empty => format!("{} has no members.", g.group),
-        _ if g.keys.is_some() => format!("{} waits for nothing: every member has its keys.", g.group),
+        _ if g.keys.is_some() => {
+            format!("{} waits for nothing: every member has its keys.", g.group)
+        }
         _ if g.streams.is_some() => {
             format!("{} waits for nothing: every member has its tasks.", g.group)
         }
@@ -228,8 +230,9 @@ fn delays<'a>(stuck: impl Iterator<Item = &'a StuckView>) -> BTreeMap<&'a str, D
 /// Members that were asked to release partitions and have not confirmed it.
 fn revocations(g: &GroupView) -> Vec<String> {
     let (silent, held) = (silent_members(g), held(g));
-    let waits =
-        |s: &&StuckView| !has_left(g, s) && !is_held(&held, s) && !silent.contains(s.member_id.as_str());
+    let waits = |s: &&StuckView| {
+        !has_left(g, s) && !is_held(&held, s) && !silent.contains(s.member_id.as_str())
+    };
     delays(g.stuck_because.iter().filter(waits))
         .iter()
         .map(|(member, d)| {

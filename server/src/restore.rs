@@ -9,10 +9,14 @@ use crate::{
     settings::{self, Unit},
 };
 use anyhow::{Context, Result, anyhow, bail};
-use baton_api_types::{BackupKey, BackupOffset, BackupRecord, KEYS_TOPIC, TopicLayout, parse_hex128};
+use baton_api_types::{
+    BackupKey, BackupOffset, BackupRecord, KEYS_TOPIC, TopicLayout, parse_hex128,
+};
 use baton_cli::backup_file::{self, Reader, Summary};
 use baton_coordinator::{
-    command::{Command, Commit, CommitOffset, GroupError, KeysChange, KeysCommand, Request, Response},
+    command::{
+        Command, Commit, CommitOffset, GroupError, KeysChange, KeysCommand, Request, Response,
+    },
     types::{
         config::{GroupConfig, Setting},
         encoding::FeatureLevel,
@@ -214,7 +218,8 @@ async fn restore(node: &Node, path: &Path, started: Instant) -> Result<()> {
 /// Earlier versions cannot read the command that creates a restored cluster. The new cluster has no
 /// earlier version to return to, so it need not wait. Keys need the level of version 0.3.
 async fn raise_level(node: &Node, has_keys: bool) {
-    let is_too_low = |level| level == FeatureLevel::OLDEST || has_keys && level < FeatureLevel::V0_3;
+    let is_too_low =
+        |level| level == FeatureLevel::OLDEST || has_keys && level < FeatureLevel::V0_3;
     while is_too_low(node.metadata().feature_level) {
         if let Some((level, _)) = node.cluster().next_feature_level {
             let _ = node.change_metadata(MetaCommand::RaiseFeatureLevel { level }).await;
@@ -363,7 +368,8 @@ async fn restore_groups(node: &Node, path: &Path, summary: &Summary) -> Result<(
 fn key_commands(keys: Vec<BackupKey>) -> Vec<Command> {
     let add = keys.iter().map(|k| (k.key.as_str().into(), Some(k.weight))).collect();
     let mut commands = vec![KeysCommand::Change(KeysChange { add, ..KeysChange::default() })];
-    let committed = |k: BackupKey| Some((KeyName::from(k.key), commit_offset(KEYS_TOPIC, k.offset?)));
+    let committed =
+        |k: BackupKey| Some((KeyName::from(k.key), commit_offset(KEYS_TOPIC, k.offset?)));
     let (keys, offsets): (Vec<_>, Vec<_>) = keys.into_iter().filter_map(committed).unzip();
     if !keys.is_empty() {
         commands.push(KeysCommand::Commit { keys, commit: Commit { member: None, offsets } });

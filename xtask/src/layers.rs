@@ -117,7 +117,7 @@ const STREAMS_LAYERS: Layers =
 
 const CLIENT_LAYERS: Layers = &[
     &["clock", "credentials", "error", "flush_on_write", "panics", "partition", "random"],
-    &["http", "lease_thread", "log", "machine", "signals"],
+    &["http", "keys", "lease_thread", "log", "machine", "signals"],
     &["admin", "event"],
     &["offsets"],
     &["guard"],
@@ -127,7 +127,7 @@ const CLIENT_LAYERS: Layers = &[
     &["builder"],
     &["member"],
     &["work"],
-    &["run"],
+    &["router", "run"],
 ];
 
 const CLI_LAYERS: Layers = &[

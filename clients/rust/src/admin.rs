@@ -1,11 +1,12 @@
-//! Client for topics, settings and the other administrative requests. It retries on the next node
-//! if one does not respond.
+//! Client for topics, keys, settings and the other administrative requests. It retries on the next
+//! node if one does not respond.
 
 use crate::{
     credentials::Credentials,
     error::Error,
     http::{HttpClient, Reply, escape},
 };
+use baton_api_types::{KeyView, KeysChangeResponse, KeysPatch, KeysRequest, NewKey, Page};
 use hyper::Method;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -25,7 +26,7 @@ pub(crate) fn read<T: DeserializeOwned>(reply: &Reply) -> Result<T, Error> {
 /// Client for administrative requests.
 #[derive(Clone)]
 pub struct Admin {
-    http: HttpClient,
+    pub(crate) http: HttpClient,
 }
 
 impl Admin {
@@ -83,4 +84,60 @@ impl Admin {
             .await
             .map(|_| ())
     }
+
+    /// Adds keys, and creates the group if necessary. Existing keys only get the weight, if one is
+    /// set. Only the assignor `weighted` uses weights.
+    pub async fn add_keys<S: Into<String>>(
+        &self,
+        group: &str,
+        names: impl IntoIterator<Item = S>,
+        weight: Option<u32>,
+    ) -> Result<KeysChangeResponse, Error> {
+        let add = names.into_iter().map(|key| NewKey { key: key.into(), weight }).collect();
+        let body = json(&KeysPatch { add, ..KeysPatch::default() })?;
+        self.change_keys(Method::PATCH, keys_path(group), body).await
+    }
+    /// Removes keys with their offsets. Names that are no keys are ignored.
+    pub async fn remove_keys<S: Into<String>>(
+        &self,
+        group: &str,
+        names: impl IntoIterator<Item = S>,
+    ) -> Result<KeysChangeResponse, Error> {
+        let remove = names.into_iter().map(Into::into).collect();
+        let body = json(&KeysPatch { remove, ..KeysPatch::default() })?;
+        self.change_keys(Method::PATCH, keys_path(group), body).await
+    }
+    /// Replaces all keys at once. Without `force` it refuses to remove more than half of them.
+    pub async fn replace_keys<S: Into<String>>(
+        &self,
+        group: &str,
+        names: impl IntoIterator<Item = S>,
+        force: bool,
+    ) -> Result<KeysChangeResponse, Error> {
+        let body = json(&KeysRequest { keys: names.into_iter().map(Into::into).collect() })?;
+        self.change_keys(Method::PUT, format!("{}?force={force}", keys_path(group)), body).await
+    }
+    /// All keys with their owners, ordered by name.
+    pub async fn list_keys(&self, group: &str) -> Result<Vec<KeyView>, Error> {
+        let (mut keys, mut path) = (Vec::new(), keys_path(group));
+        loop {
+            let page: Page<KeyView> =
+                read(&self.http.call(Method::GET, &path, None, TIMEOUT).await?)?;
+            keys.extend(page.items);
+            let Some(next) = page.next else { return Ok(keys) };
+            path = format!("{}?page={}", keys_path(group), escape(&next));
+        }
+    }
+    async fn change_keys(
+        &self,
+        method: Method,
+        path: String,
+        body: Vec<u8>,
+    ) -> Result<KeysChangeResponse, Error> {
+        read(&self.http.call_slowly(method, &path, body).await?)
+    }
+}
+
+fn keys_path(group: &str) -> String {
+    format!("/v1/groups/{}/keys", escape(group))
 }

@@ -4,7 +4,10 @@ use crate::{
     callbacks::{Listener, RETRY_PAUSE},
     context::EventHook,
     credentials::Credentials,
+    error::Error,
     event::Event,
+    http::HttpClient,
+    keys::KeyOptions,
     machine::Config,
 };
 use std::{path::PathBuf, sync::Arc, time::Duration};
@@ -23,6 +26,7 @@ pub(crate) struct Settings {
     pub group: String,
     pub member_id: Option<String>,
     pub config: Config,
+    pub key_options: KeyOptions,
     pub leave_timeout: Duration,
     pub shutdown_timeout: Duration,
     pub stall_timeout: Duration,
@@ -55,6 +59,7 @@ impl Settings {
             group,
             member_id: None,
             config,
+            key_options: KeyOptions::default(),
             leave_timeout: Duration::from_secs(5),
             // Kubernetes kills a process 30 s after SIGTERM.
             shutdown_timeout: Duration::from_secs(25),
@@ -64,6 +69,17 @@ impl Settings {
             hook: None,
             logs_to_stderr: false,
         }
+    }
+
+    pub fn http(&self) -> Result<HttpClient, Error> {
+        let mut http = HttpClient::new(self.nodes.clone(), &self.credentials)?.staying();
+        if let Some(id) = &self.cluster {
+            http = http.with_cluster(id)?;
+        }
+        if let Some(path) = &self.token_file {
+            http = http.with_token_file(path.clone())?;
+        }
+        Ok(http)
     }
 }
 
@@ -88,6 +104,22 @@ impl<L: Listener> Builder<L> {
     /// The topics to subscribe to.
     pub fn topics<S: Into<String>>(mut self, topics: impl IntoIterator<Item = S>) -> Self {
         self.settings.config.topics = topics.into_iter().map(Into::into).collect();
+        self
+    }
+    /// Subscribes to the named keys of the group, instead of or beside topics.
+    pub fn keys(mut self) -> Self {
+        self.settings.key_options.keys = true;
+        self
+    }
+    /// Makes the group's name its only key, so that the work runs in exactly one process. The member
+    /// ends if the group has other keys.
+    pub fn singleton(mut self) -> Self {
+        self.settings.key_options.singleton = true;
+        self.keys()
+    }
+    /// Where this process takes requests, for example `10.0.3.4:8080`. Routers return this text.
+    pub fn address(mut self, address: impl Into<String>) -> Self {
+        self.settings.key_options.address = Some(address.into());
         self
     }
     /// Sets a fixed member id. The default is a new random id at each start, which suits most

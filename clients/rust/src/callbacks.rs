@@ -257,7 +257,7 @@ impl<L: Listener> Callbacks<L> {
         // Fewer messages, the longer it lasts.
         if tries.is_power_of_two() {
             self.context.notice(format!(
-                "the listener cannot prepare {partition}: {error}. No member works on it; the next \
+                "the listener cannot prepare {guard}: {error}. No member works on it; the next \
                  attempt follows in {} s",
                 pause.as_secs()
             ));

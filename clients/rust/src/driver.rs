@@ -12,6 +12,7 @@ use crate::{
     error::Error,
     event::{EndReason, Event},
     heartbeat::send,
+    keys::{KeyNames, KeyOptions},
     log::list,
     machine::{
         Callback, Config, Effect, HeartbeatOutcome, HeartbeatTicket, MemberStateMachine, StopReason,
@@ -67,6 +68,11 @@ pub(crate) struct MemberDriver {
     pub notices: Vec<Notice>,
     /// For the next time that the member joins after it has stepped aside.
     pub config: Config,
+    pub key_options: KeyOptions,
+    /// Those of the newest assignment.
+    pub key_names: KeyNames,
+    /// Why the cluster refuses a singleton.
+    pub refusal: Option<String>,
     pub stall_timeout: Option<Duration>,
     pub progress_timeout: Option<Duration>,
     pub pace: Pace,
@@ -157,13 +163,17 @@ impl MemberDriver {
             self.check_progress();
             self.give_up_waiting();
             if !self.is_stalled()
-                && let Some(heartbeat) = self.machine.next_heartbeat(clock::now())
+                && let Some(mut heartbeat) = self.machine.next_heartbeat(clock::now())
             {
+                self.key_options.add_to(&mut heartbeat.body);
                 // This drops a replaced request, which closes its connection.
                 in_flight =
                     Some((heartbeat.ticket, Box::pin(send(self.context.clone(), heartbeat))));
             }
             self.carry_out_effects();
+            if let Some(text) = self.refusal.take() {
+                return Err(EndReason::Refused(text));
+            }
             if in_flight.as_ref().is_some_and(|(t, _)| self.machine.in_flight() != Some(*t)) {
                 in_flight = None;
             }
@@ -188,11 +198,23 @@ impl MemberDriver {
                 Some(first) = self.give_ups.recv(), if takes_batch => self.queue_give_ups(first),
                 (ticket, outcome) = response(&mut in_flight) => {
                     in_flight = None;
-                    self.report_notices(&outcome);
-                    self.machine.handle_response(ticket, outcome, clock::now());
+                    self.handle_response(ticket, outcome);
                 }
                 _ = sleep(pause) => {}
             }
+        }
+    }
+
+    fn handle_response(&mut self, ticket: HeartbeatTicket, outcome: HeartbeatOutcome) {
+        self.report_notices(&outcome);
+        let names = match &outcome {
+            HeartbeatOutcome::Accepted(response) => KeyNames::of(response),
+            _ => KeyNames::default(),
+        };
+        let seen = self.machine.seen();
+        self.machine.handle_response(ticket, outcome, clock::now());
+        if self.machine.seen() != seen {
+            self.key_names = names;
         }
     }
 
@@ -248,11 +270,12 @@ impl MemberDriver {
         while self.machine.given_up_count() < GIVE_UP_MAX
             && let Some(GiveUp { granted, reason, ended, reply }) = self.pace.give_ups.pop_front()
         {
+            let name = self.context.table.name(&granted);
             let done = self.machine.give_up(&granted, &reason, ended, clock::now());
             if done {
-                self.context.log.warn(&format!("giving up {}: {reason}", granted.0));
+                self.context.log.warn(&format!("giving up {name}: {reason}"));
             } else if reply.is_closed() {
-                self.context.notice(format!("{}: {reason}, and it cannot be moved", granted.0));
+                self.context.notice(format!("{name}: {reason}, and it cannot be moved"));
             }
             replies.push((reply, done));
         }
@@ -309,7 +332,10 @@ impl MemberDriver {
         let for_user =
             response.notices.iter().filter(|n| n.code != NoticeCode::RevocationUnconfirmed);
         for notice in for_user.filter(|n| !self.notices.contains(n)) {
-            self.context.log.warn(&notice.detail);
+            match notice.code {
+                NoticeCode::NoKeys => self.context.log.info(&notice.detail),
+                _ => self.context.log.warn(&notice.detail),
+            }
             self.context.emit(Event::Notice { at: clock::now(), text: notice.detail.clone() });
         }
         self.notices.clone_from(&response.notices);
@@ -331,8 +357,8 @@ impl MemberDriver {
                     for (partition, token) in &granted {
                         s.emit(Event::Granted { partition: partition.clone(), token: *token, at });
                     }
-                    s.log.info(&format!("granted {}", list(&granted)));
-                    let guards = s.table.grant(&granted);
+                    let guards = s.table.grant(&granted, &self.key_names);
+                    s.log.info(&format!("granted {}", list(&s.table.names(&granted))));
                     let _ = self.calls.send(ListenerCall::Assigned(guards));
                 }
                 Effect::Revoke(granted) => {
@@ -340,20 +366,18 @@ impl MemberDriver {
                     let _ = self.calls.send(ListenerCall::Revoked(granted));
                 }
                 Effect::Stop(granted) => {
+                    released.extend(s.table.names(&granted));
                     s.table.stop(&granted);
                     s.emit_stopped(&granted, clock::now(), StopReason::Revoked);
-                    released.extend(granted);
                 }
                 Effect::Lose { granted, reason, at } => {
+                    let names = s.table.names(&granted);
                     s.table.stop(&granted);
                     // After an expired lease the guards are invalid since the deadline, otherwise
                     // since now.
-                    s.emit_stopped(
-                        &granted,
-                        if reason == StopReason::Lapsed { at } else { clock::now() },
-                        reason,
-                    );
-                    s.log.warn(&format!("lost {}: {reason:?}", list(&granted)));
+                    let at = if reason == StopReason::Lapsed { at } else { clock::now() };
+                    s.emit_stopped(&granted, at, reason);
+                    s.log.warn(&format!("lost {}: {reason:?}", list(&names)));
                     let _ = self.calls.send(ListenerCall::Lost(granted));
                 }
                 Effect::Cap(granted, at) => s.table.cap(&granted, at),
@@ -370,6 +394,9 @@ impl MemberDriver {
                     });
                 }
                 Effect::Refused(problem) => {
+                    if self.key_options.singleton && problem.code == code::INVALID_FIELD {
+                        self.refusal = Some(problem.detail);
+                    }
                     s.emit(Event::Refused { at: clock::now(), code: problem.code });
                 }
             }

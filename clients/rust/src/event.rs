@@ -52,6 +52,9 @@ pub enum EndReason {
     /// The client library failed. Report it, and start the program again.
     #[error("the member has failed: {0}")]
     Failed(String),
+    /// The cluster refuses the member as a singleton, for example because the group has other keys.
+    #[error("{0}")]
+    Refused(String),
 }
 
 /// The text for users, as for [`Error`](crate::Error).

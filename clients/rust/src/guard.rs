@@ -48,6 +48,7 @@ pub struct Guard {
 #[derive(Debug)]
 struct Cell {
     token: u64,
+    key: Option<Arc<str>>,
     /// Whether the member hands out guards: from the end of `on_assigned` to the start of
     /// `on_revoked`.
     open: AtomicBool,
@@ -67,9 +68,10 @@ struct Cell {
 }
 
 impl Cell {
-    fn new(token: u64, cap: Nanos, stopped: bool) -> Arc<Cell> {
+    fn new(token: u64, key: Option<Arc<str>>, cap: Nanos, stopped: bool) -> Arc<Cell> {
         Arc::new(Cell {
             token,
+            key,
             open: AtomicBool::new(false),
             stopped: AtomicBool::new(stopped),
             cap: AtomicU64::new(cap),
@@ -126,6 +128,10 @@ struct Lease {
 impl Guard {
     pub fn partition(&self) -> &Partition {
         &self.partition
+    }
+    /// The name of the key. None for a partition of a topic.
+    pub fn key(&self) -> Option<&str> {
+        self.cell.key.as_deref()
     }
     /// The fencing token of the grant. It does not tell whether the grant is still valid.
     pub fn token(&self) -> u64 {
@@ -221,17 +227,24 @@ impl Guard {
     /// Commits an offset under the token of this grant, and retries until `limit`. If the server
     /// rejects it, [`Error::code`] says why.
     pub async fn commit(&self, offset: i64, limit: Duration) -> Result<(), Error> {
-        self.lease.offsets.commit_one(self.offset(offset), limit).await
+        self.lease.offsets.commit_one(self.offset(offset), &self.to_string(), limit).await
     }
     /// The committed offset of the partition, with its metadata. Retries until `limit`.
     pub async fn committed(&self, limit: Duration) -> Result<Option<CommittedOffset>, Error> {
+        if let Some(key) = self.key() {
+            return Ok(self.lease.offsets.fetch_key(key, limit).await?.pop());
+        }
         let Partition { topic, partition } = &self.partition;
         Ok(self.lease.offsets.fetch(Some(topic), Some(*partition), limit).await?.pop())
     }
     /// The name of the partition in a fence. It contains the group, because each group has tokens of
-    /// its own.
+    /// its own. A key is `group/@name`, with `%` and `/` in the name percent-encoded.
     pub fn resource(&self) -> String {
-        format!("{}/{}", self.lease.group, self.partition)
+        let group = &self.lease.group;
+        match self.key() {
+            Some(key) => format!("{group}/@{}", key.replace('%', "%25").replace('/', "%2F")),
+            None => format!("{group}/{}", self.partition),
+        }
     }
     /// When the permission ends without another renewal, in nanoseconds of CLOCK_BOOTTIME.
     pub fn deadline(&self) -> Nanos {
@@ -245,6 +258,9 @@ impl Guard {
 
 impl fmt::Display for Guard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.partition.fmt(f)
+        match self.key() {
+            Some(key) => f.pad(key),
+            None => self.partition.fmt(f),
+        }
     }
 }

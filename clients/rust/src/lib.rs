@@ -3,7 +3,8 @@
 //!
 //! A partition has one owner at a time only if the program does two things: it calls
 //! [`Guard::check`] before *each* use of a partition, and it passes the token to the sink.
-//! [`run`] is the shortest way to a worker; `examples/worker.rs` shows a member in a larger program.
+//! [`run_keys`] and [`run`] are the shortest ways to a worker; `examples/worker.rs` shows a member
+//! in a larger program.
 //!
 //! `machine` contains the rules, without clock and network. `driver` runs it on the lease thread.
 pub mod admin;
@@ -21,6 +22,7 @@ mod flush_on_write;
 pub mod guard;
 mod heartbeat;
 pub mod http;
+mod keys;
 mod lease_thread;
 mod log;
 #[doc(hidden)]
@@ -31,13 +33,15 @@ mod panics;
 pub mod partition;
 mod random;
 #[cfg(not(madsim))]
+mod router;
+#[cfg(not(madsim))]
 mod run;
 #[cfg(all(unix, not(madsim)))]
 mod signals;
 pub mod work;
 
 pub use admin::Admin;
-pub use baton_api_types::{CommitResult, CommittedOffset};
+pub use baton_api_types::{CommitResult, CommittedOffset, KeyHash, KeyView, KeysChangeResponse};
 #[doc(hidden)]
 pub use baton_security::{decode_text, read_text};
 pub use builder::Builder;
@@ -50,4 +54,6 @@ pub use machine::StopReason;
 pub use member::{EndReason, Event, Listener, ListenerError, Member};
 pub use partition::{Granted, Partition};
 #[cfg(not(madsim))]
-pub use run::run;
+pub use router::{NotOwner, Router, RouterBuilder};
+#[cfg(not(madsim))]
+pub use run::{run, run_keys, singleton};

@@ -1,6 +1,5 @@
 //! The log of a member.
 
-use crate::partition::Granted;
 use std::{
     collections::BTreeSet,
     io::Write,
@@ -67,7 +66,7 @@ impl Log {
 }
 
 /// For example `t:0 (token 5), t:1 (token 6) and 3 more`.
-pub(crate) fn list(granted: &[Granted]) -> String {
+pub(crate) fn list(granted: &[(String, u64)]) -> String {
     let named: Vec<String> =
         granted.iter().take(NAMED_MAX).map(|(p, token)| format!("{p} (token {token})")).collect();
     match granted.len() - named.len() {

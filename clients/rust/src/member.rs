@@ -7,6 +7,7 @@ pub use crate::{
 };
 
 use crate::{
+    admin::Admin,
     builder::Settings,
     callbacks::{CallQueue, Report},
     clock,
@@ -14,7 +15,7 @@ use crate::{
     driver::{Leave, MemberDriver, Pace},
     error::Error,
     guard::{Guard, Offset, Table},
-    http::HttpClient,
+    keys::KeyNames,
     lease_thread::{self, IS_SEPARATE, Task},
     log::Log,
     machine::MemberStateMachine,
@@ -23,7 +24,7 @@ use crate::{
     partition::Partition,
     random::entropy,
 };
-use baton_api_types::{CommitResult, CommittedOffset, hex128};
+use baton_api_types::{CommitResult, CommittedOffset, KEYS_TOPIC, KeysChangeResponse, hex128};
 use std::{
     future::Future,
     sync::{
@@ -75,6 +76,9 @@ impl<L: Listener> Builder<L> {
             leave_timeout: s.leave_timeout,
             notices: Vec::new(),
             config: s.config,
+            key_options: s.key_options,
+            key_names: KeyNames::default(),
+            refusal: None,
             stall_timeout,
             progress_timeout: s.progress_timeout,
             pace: Pace::default(),
@@ -100,6 +104,8 @@ fn validate(s: &Settings) -> Result<(), Error> {
         "the group id is empty"
     } else if s.config.member_id.is_empty() {
         "the member id is empty"
+    } else if s.config.topics.iter().any(|topic| topic == KEYS_TOPIC) {
+        "@keys is not a topic: use the option `keys`"
     } else if s.stall_timeout.is_zero() || s.progress_timeout.is_some_and(|t| t.is_zero()) {
         "the stall timeout and the progress timeout must be above zero"
     } else {
@@ -113,13 +119,7 @@ fn context(
     machine: &MemberStateMachine,
     give_ups: mpsc::UnboundedSender<GiveUp>,
 ) -> Result<MemberContext, Error> {
-    let mut http = HttpClient::new(s.nodes.clone(), &s.credentials)?.staying();
-    if let Some(id) = &s.cluster {
-        http = http.with_cluster(id)?;
-    }
-    if let Some(path) = &s.token_file {
-        http = http.with_token_file(path.clone())?;
-    }
+    let http = s.http()?;
     let (member_id, incarnation) = (machine.member_id().into(), machine.incarnation());
     let identity = Identity { member_id, incarnation, commit_seq: 0 };
     let offsets = Arc::new(Offsets::new(&s.group, http.clone(), identity));
@@ -206,7 +206,8 @@ impl Member {
     /// Returns when the member has ended, with the reason. The future does not borrow the member, so
     /// a program can keep it beyond [`leave`](Self::leave).
     ///
-    /// A member that cannot reach the cluster or is refused does not end: it tries again.
+    /// A member that cannot reach the cluster or is refused does not end: it tries again. Only
+    /// a refused [`singleton`](Builder::singleton) ends.
     pub fn ended(&self) -> impl Future<Output = EndReason> + Send + use<> {
         let mut ended = self.ended.clone();
         async move {
@@ -217,6 +218,29 @@ impl Member {
     /// The guard of a partition, if the member owns it now and `on_assigned` has returned.
     pub fn guard(&self, topic: &str, partition: i32) -> Option<Guard> {
         self.context.table.guard(&Partition::new(topic, partition))
+    }
+    /// The guard of a key, if the member owns it now with a valid lease and has not been asked to give
+    /// it back.
+    pub fn key_guard(&self, key: &str) -> Option<Guard> {
+        self.context.table.key_guard(key).filter(Guard::is_active)
+    }
+    /// [`Admin::add_keys`] for the member's group.
+    pub async fn add_keys<S: Into<String>>(
+        &self,
+        names: impl IntoIterator<Item = S>,
+        weight: Option<u32>,
+    ) -> Result<KeysChangeResponse, Error> {
+        self.admin().add_keys(&self.context.group, names, weight).await
+    }
+    /// [`Admin::remove_keys`] for the member's group.
+    pub async fn remove_keys<S: Into<String>>(
+        &self,
+        names: impl IntoIterator<Item = S>,
+    ) -> Result<KeysChangeResponse, Error> {
+        self.admin().remove_keys(&self.context.group, names).await
+    }
+    fn admin(&self) -> Admin {
+        Admin { http: self.context.offsets.http.clone() }
     }
     /// The guards of all partitions that the member owns now, as [`guard`](Self::guard).
     pub fn assignment(&self) -> Vec<Guard> {

@@ -38,7 +38,7 @@ pub(crate) struct Identity {
 
 pub(crate) struct Offsets {
     group: String,
-    http: HttpClient,
+    pub http: HttpClient,
     identity: Mutex<Identity>,
 }
 
@@ -90,17 +90,19 @@ impl Offsets {
     }
 
     /// Commits one offset. A rejection is an error with the server's code.
-    pub async fn commit_one(&self, offset: Offset, limit: Duration) -> Result<(), Error> {
+    pub async fn commit_one(
+        &self,
+        offset: Offset,
+        name: &str,
+        limit: Duration,
+    ) -> Result<(), Error> {
         let result = self.commit(std::slice::from_ref(&offset), limit).await?.pop();
         let result = result.ok_or_else(|| Error::Unreadable("it has no result".into()))?;
         let Some(code) = result.code else { return Ok(()) };
         Err(Error::Refused(Box::new(Problem {
             kind: format!("urn:baton:problem:{}", code.to_ascii_lowercase().replace('_', "-")),
             title: "The offset is not committed".into(),
-            detail: format!(
-                "offset {} of {} is rejected with {code}",
-                offset.offset, offset.partition
-            ),
+            detail: format!("offset {} of {name} is rejected with {code}", offset.offset),
             action: "Check the offset, and that the member still owns the partition".into(),
             code,
             ..Problem::new(code::INVALID_FIELD, "")
@@ -120,7 +122,20 @@ impl Offsets {
         if let (Some(_), Some(p)) = (topic, partition) {
             path.push_str(&format!("&partition={p}"));
         }
-        let reply = self.http.call(Method::GET, &path, None, limit).await?;
+        self.get(&path, limit).await
+    }
+
+    pub async fn fetch_key(
+        &self,
+        key: &str,
+        limit: Duration,
+    ) -> Result<Vec<CommittedOffset>, Error> {
+        let path = format!("/v1/groups/{}/offsets?key={}", escape(&self.group), escape(key));
+        self.get(&path, limit).await
+    }
+
+    async fn get(&self, path: &str, limit: Duration) -> Result<Vec<CommittedOffset>, Error> {
+        let reply = self.http.call(Method::GET, path, None, limit).await?;
         Ok(read::<OffsetsResponse>(&reply)?.offsets)
     }
 }

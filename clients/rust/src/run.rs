@@ -3,6 +3,7 @@
 #[cfg(unix)]
 use crate::signals::StopSignal;
 use crate::{
+    admin::Admin,
     builder::Builder,
     callbacks::{Listener, ListenerError},
     credentials::Credentials,
@@ -48,6 +49,31 @@ where
     W: Future<Output = Result<(), ListenerError>> + Send + 'static,
 {
     Member::from_env(group).topics([topic]).work(work).run().await
+}
+
+/// As [`run`], for each key of the group. [`Guard::key`] is its name.
+pub async fn run_keys<F, W>(group: impl Into<String>, work: F) -> Result<(), Error>
+where
+    F: Fn(Guard) -> W + Send + Sync + 'static,
+    W: Future<Output = Result<(), ListenerError>> + Send + 'static,
+{
+    Member::from_env(group).keys().work(work).run().await
+}
+
+/// As [`run`], for a job that runs in exactly one of the processes that use this name.
+pub async fn singleton<F, W>(name: impl Into<String>, work: F) -> Result<(), Error>
+where
+    F: Fn(Guard) -> W + Send + Sync + 'static,
+    W: Future<Output = Result<(), ListenerError>> + Send + 'static,
+{
+    Member::from_env(name).singleton().work(work).run().await
+}
+
+impl Admin {
+    /// A client with the settings of the command line, as [`Member::from_env`].
+    pub fn from_env() -> Result<Admin, Error> {
+        Ok(Admin { http: Member::from_env("").settings.http()? })
+    }
 }
 
 impl Member {

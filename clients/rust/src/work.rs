@@ -13,6 +13,7 @@ use crate::{
     panics::catch,
     partition::{Granted, Partition},
 };
+use baton_api_types::KEYS_MAX;
 use std::{
     collections::{BTreeMap, VecDeque},
     future::Future,
@@ -80,7 +81,7 @@ where
 
 /// A function that has not ended.
 struct Running {
-    token: u64,
+    guard: Guard,
     /// Drops the function at its next await.
     cancel: Arc<Notify>,
     /// What the driver waits for.
@@ -89,14 +90,14 @@ struct Running {
 
 /// Tells that a function and its blocking work have ended.
 struct Ending {
-    granted: Granted,
+    guard: Guard,
     /// Failures in a row.
     failures: u32,
-    queue: mpsc::UnboundedSender<(Granted, u32)>,
+    queue: mpsc::UnboundedSender<(Guard, u32)>,
 }
 impl Drop for Ending {
     fn drop(&mut self) {
-        let _ = self.queue.send((self.granted.clone(), self.failures));
+        let _ = self.queue.send((self.guard.clone(), self.failures));
     }
 }
 
@@ -105,14 +106,15 @@ struct Functions<F> {
     context: Arc<MemberContext>,
     reports: mpsc::UnboundedSender<Report>,
     retry_pause: Duration,
-    ended: mpsc::UnboundedSender<(Granted, u32)>,
+    ended: mpsc::UnboundedSender<(Guard, u32)>,
     running: BTreeMap<Partition, Running>,
     /// Lost grants whose functions were running, with the time until which the member waits.
     lost: VecDeque<(Nanos, Granted)>,
-    /// Functions that did not end after a loss, with the later grant that waits for them.
-    stuck: BTreeMap<Partition, (u64, Option<Guard>)>,
-    /// How often the function of a partition has failed in a row.
-    failures: BTreeMap<Partition, u32>,
+    /// Functions that did not end after a loss, with the later grant that waits for them. By
+    /// resource, because the number of a key can pass to another one.
+    stuck: BTreeMap<String, (u64, Option<Guard>)>,
+    /// How often the function of a resource has failed in a row.
+    failures: BTreeMap<String, u32>,
 }
 
 impl<F, W> Functions<F>
@@ -123,13 +125,13 @@ where
     async fn run(
         mut self,
         mut calls: mpsc::UnboundedReceiver<ListenerCall>,
-        mut endings: mpsc::UnboundedReceiver<(Granted, u32)>,
+        mut endings: mpsc::UnboundedReceiver<(Guard, u32)>,
     ) {
         loop {
             let limit = self.lost.front().map(|(until, _)| *until);
             let pause = limit.unwrap_or(Nanos::MAX).saturating_sub(clock::now());
             select! { biased;
-                Some((granted, failures)) = endings.recv() => self.function_ended(granted, failures),
+                Some((guard, failures)) = endings.recv() => self.function_ended(&guard, failures),
                 call = calls.recv() => match call {
                     Some(ListenerCall::Assigned(guards)) => {
                         self.context.table.open(&guards);
@@ -148,7 +150,7 @@ where
     }
 
     fn assign(&mut self, guard: Guard) {
-        let Some((_, waiting)) = self.stuck.get_mut(guard.partition()) else {
+        let Some((_, waiting)) = self.stuck.get_mut(&guard.resource()) else {
             return self.start(guard);
         };
         *waiting = Some(guard.clone());
@@ -161,12 +163,11 @@ where
     }
 
     fn start(&mut self, guard: Guard) {
-        let granted = (guard.partition().clone(), guard.token());
-        let failures = self.failures.get(&granted.0).copied().unwrap_or(0);
-        let mut ending = Ending { granted, failures, queue: self.ended.clone() };
+        let failures = self.failures.get(&guard.resource()).copied().unwrap_or(0);
+        let mut ending = Ending { guard: guard.clone(), failures, queue: self.ended.clone() };
         let (function, context) = (self.function.clone(), self.context.clone());
         let (cancel, pause) = (Arc::new(Notify::new()), self.retry_pause);
-        let running = Running { token: guard.token(), cancel: cancel.clone(), asked: None };
+        let running = Running { guard: guard.clone(), cancel: cancel.clone(), asked: None };
         self.running.insert(guard.partition().clone(), running);
         tokio::spawn(async move {
             select! { biased;
@@ -181,7 +182,7 @@ where
     /// The driver waits until the functions have ended. Their guards tell them.
     fn ask(&mut self, callback: Callback, granted: Vec<Granted>) {
         for (partition, token) in granted {
-            match self.running.get_mut(&partition).filter(|r| r.token == token) {
+            match self.running.get_mut(&partition).filter(|r| r.guard.token() == token) {
                 Some(running) => {
                     running.asked = Some(callback);
                     if callback == Callback::Lost {
@@ -194,18 +195,23 @@ where
         }
     }
 
-    fn function_ended(&mut self, granted: Granted, failures: u32) {
+    fn function_ended(&mut self, guard: &Guard, failures: u32) {
+        let (granted, resource) = ((guard.partition().clone(), guard.token()), guard.resource());
         let (partition, token) = &granted;
+        // Removed keys never succeed, so their entries would accumulate.
+        if self.failures.len() > KEYS_MAX {
+            self.failures.pop_first();
+        }
         match failures {
-            0 => self.failures.remove(partition),
-            _ => self.failures.insert(partition.clone(), failures),
+            0 => self.failures.remove(&resource),
+            _ => self.failures.insert(resource.clone(), failures),
         };
-        if self.stuck.get(partition).is_some_and(|(stuck, _)| stuck == token) {
-            let waiting = self.stuck.remove(partition).and_then(|(_, guard)| guard);
+        if self.stuck.get(&resource).is_some_and(|(stuck, _)| stuck == token) {
+            let waiting = self.stuck.remove(&resource).and_then(|(_, guard)| guard);
             if let Some(guard) = waiting.filter(Guard::is_active) {
                 self.start(guard);
             }
-        } else if self.running.get(partition).is_some_and(|r| r.token == *token)
+        } else if self.running.get(partition).is_some_and(|r| r.guard.token() == *token)
             && let Some(callback) = self.running.remove(partition).and_then(|r| r.asked)
         {
             self.report(callback, granted);
@@ -218,17 +224,18 @@ where
         let now = clock::now();
         while let Some((_, (partition, token))) = self.lost.pop_front_if(|(until, _)| *until <= now)
         {
-            if self.running.get(&partition).is_none_or(|r| r.token != token) {
+            if self.running.get(&partition).is_none_or(|r| r.guard.token() != token) {
                 continue;
             }
             let Some(running) = self.running.remove(&partition) else { continue };
             running.cancel.notify_one();
             self.context.log.error(&format!(
-                "the function of {partition} still runs {} s after the partition was lost",
+                "the function of {} still runs {} s after the partition was lost",
+                running.guard,
                 LOST_LIMIT_MS / 1_000
             ));
-            self.stuck.insert(partition.clone(), (running.token, None));
-            self.report(Callback::Lost, (partition, running.token));
+            self.stuck.insert(running.guard.resource(), (token, None));
+            self.report(Callback::Lost, (partition, token));
         }
     }
 

@@ -2,7 +2,7 @@
 
 mod common;
 
-use baton_client::{Guard, ListenerError, Member};
+use baton_client::{Guard, ListenerError, Member, NotOwner, Router};
 use common::{Reply, no_content, ok, serve};
 use serde_json::{Value, json};
 use std::{
@@ -118,4 +118,86 @@ async fn a_function_that_fails_three_times_gives_its_partition_up() {
     let count = |what: &str| log.lock().unwrap().iter().filter(|l| *l == what).count();
     assert_eq!((count("called for t:0"), count("called for t:1")), (3, 1));
     assert!(member.guard("t", 0).is_none() && member.guard("t", 1).is_some());
+}
+
+/// A response that grants key number 0.
+fn key_response(revision: u64, key: &str, token: u64) -> Reply {
+    let mut body = common::heartbeat_response("@keys", 1, revision, &[(0, token)], &[], 30_000);
+    body["assignment"][0]["partitions"][0]["key"] = json!(key);
+    ok(body)
+}
+
+#[tokio::test]
+async fn a_number_passes_nothing_from_one_key_to_the_next() {
+    let log = Log::default();
+    let seen = log.clone();
+    let node = serve(move |_, _, body| {
+        let mut log = seen.lock().unwrap();
+        let fields = format!("{} {} {}", body["keys"], body["address"], body["singleton"]);
+        log.push(format!("epoch {}: {fields}", body["member_epoch"]));
+        match log.iter().any(|line| line == "a/b/@c%2F100%25") {
+            false => key_response(10, "c/100%", 5),
+            true => key_response(11, "t:1", 6),
+        }
+    })
+    .await;
+    let seen = log.clone();
+    let builder = Member::builder([node], "a/b").keys().address("here:1");
+    // After a failure of its own, the second key would wait this long.
+    let builder = builder.retry_pause(Duration::from_secs(60)).work(move |guard: Guard| {
+        seen.lock().unwrap().push(guard.resource());
+        async move { if guard.key() == Some("t:1") { Ok(()) } else { Err("it fails".into()) } }
+    });
+    let member = builder.spawn().await.unwrap();
+    wait_for(&log, "a/b/@t:1").await;
+    assert_eq!(log.lock().unwrap()[0], r#"epoch 0: true "here:1" null"#);
+    wait_for(&log, "epoch 1: null null null").await;
+    let guard = member.key_guard("t:1").unwrap();
+    assert_eq!((guard.to_string(), guard.token()), ("t:1".into(), 6));
+    assert!(member.key_guard("c/100%").is_none());
+}
+
+#[tokio::test]
+async fn a_refused_singleton_ends_with_the_message_of_the_server() {
+    let node = serve(|_, _, body| {
+        let is_singleton = body["singleton"] == true;
+        common::problem(400, if is_singleton { "INVALID_FIELD" } else { "UNAVAILABLE" })
+    })
+    .await;
+    assert!(Member::builder([&node], "job").topics(["@keys"]).spawn().await.is_err());
+    let member = Member::builder([node], "job").singleton().spawn().await.unwrap();
+    let reason = timeout(Duration::from_secs(8), member.ended()).await.unwrap();
+    assert!(reason.to_string().contains("from the test script"), "{reason}");
+}
+
+#[tokio::test]
+async fn a_router_retries_until_it_reaches_the_new_owner() {
+    let log = Log::default();
+    let seen = log.clone();
+    let node = serve(move |_, path, _| {
+        let address = if seen.lock().unwrap().is_empty() { "old:1" } else { "new:1" };
+        let routes = json!([
+            {"key": "a b", "partition": 0, "member_id": "m", "address": address},
+            {"key": "mute", "partition": 1, "member_id": "n"},
+        ]);
+        let routes = match path.split_once("key=").map(|(_, key)| key) {
+            Some("a%20b") => json!([routes[0]]),
+            Some("mute") => json!([routes[1]]),
+            Some(_) => return common::problem(404, "UNKNOWN_KEY"),
+            None => routes,
+        };
+        ok(json!({"revision": 1, "complete": true, "routes": routes, "removed": []}))
+    })
+    .await;
+    let router = Router::builder([node], "g").spawn().await.unwrap();
+    let send = |address: String| {
+        log.lock().unwrap().push(address.clone());
+        async move { if address == "old:1" { Err(NotOwner.into()) } else { Ok(address) } }
+    };
+    assert_eq!(router.call("a b", send).await.unwrap(), "new:1");
+    assert_eq!(log.lock().unwrap()[0], "old:1");
+    let other = router.call::<(), _>("a b", |_| async { Err("other".into()) }).await;
+    assert_eq!(other.unwrap_err().to_string(), "other");
+    assert_eq!(router.address("x").await.unwrap_err().code(), Some("UNKNOWN_KEY"));
+    assert!(router.address("mute").await.unwrap_err().to_string().contains("`address`"));
 }

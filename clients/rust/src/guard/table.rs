@@ -3,6 +3,7 @@
 use super::{Cell, Guard, Lease};
 use crate::{
     clock::Nanos,
+    keys::KeyNames,
     offsets::Offsets,
     partition::{Granted, Partition},
 };
@@ -20,6 +21,8 @@ pub(crate) struct Table {
     lease: Arc<Lease>,
     closed: AtomicBool,
     cells: Mutex<BTreeMap<Partition, Arc<Cell>>>,
+    /// The partitions of the keys in `cells`. Do not lock `cells` while this is locked.
+    keys: Mutex<BTreeMap<Arc<str>, Partition>>,
 }
 
 impl Table {
@@ -32,7 +35,12 @@ impl Table {
             has_lapsed: AtomicBool::new(false),
             offsets: AssertUnwindSafe(offsets),
         };
-        Table { lease: Arc::new(lease), closed: AtomicBool::new(false), cells: Mutex::default() }
+        Table {
+            lease: Arc::new(lease),
+            closed: AtomicBool::new(false),
+            cells: Mutex::default(),
+            keys: Mutex::default(),
+        }
     }
     fn guard_of(&self, partition: &Partition, cell: &Arc<Cell>) -> Guard {
         Guard { partition: partition.clone(), cell: cell.clone(), lease: self.lease.clone() }
@@ -42,6 +50,20 @@ impl Table {
         let cells = self.cells();
         let cell = cells.get(partition).filter(|cell| cell.open.load(SeqCst))?;
         Some(self.guard_of(partition, cell))
+    }
+    pub fn key_guard(&self, key: &str) -> Option<Guard> {
+        let partition = self.keys().get(key).cloned()?;
+        self.guard(&partition).filter(|guard| guard.key() == Some(key))
+    }
+    /// What the log calls a grant that is not stopped yet.
+    pub fn name(&self, (p, token): &Granted) -> String {
+        let cells = self.cells();
+        let key = cells.get(p).filter(|cell| cell.token == *token).and_then(|c| c.key.as_deref());
+        key.map_or_else(|| p.to_string(), String::from)
+    }
+    /// As [`name`](Self::name), with the tokens.
+    pub fn names(&self, granted: &[Granted]) -> Vec<(String, u64)> {
+        granted.iter().map(|g| (self.name(g), g.1)).collect()
     }
     /// The guards of all partitions that the listener knows.
     pub fn guards(&self) -> Vec<Guard> {
@@ -56,12 +78,14 @@ impl Table {
         self.lease.deadline.store(deadline, SeqCst);
     }
     /// Adds grants. Their guards are only for `on_assigned`, until [`open`](Self::open).
-    pub fn grant(&self, granted: &[Granted]) -> Vec<Guard> {
+    pub fn grant(&self, granted: &[Granted], names: &KeyNames) -> Vec<Guard> {
         let mut cells = self.cells();
         granted
             .iter()
-            .map(|(p, token)| {
-                let cell = Cell::new(*token, Nanos::MAX, self.closed.load(SeqCst));
+            .map(|grant @ (p, token)| {
+                let key = names.get(grant);
+                self.keys().extend(key.clone().map(|key| (key, p.clone())));
+                let cell = Cell::new(*token, key, Nanos::MAX, self.closed.load(SeqCst));
                 if let Some(old) = cells.insert(p.clone(), cell.clone()) {
                     old.stop();
                 }
@@ -83,7 +107,7 @@ impl Table {
         let mut cells = self.cells();
         let cell = cells.get_mut(partition).filter(|cell| cell.token == *token)?;
         cell.stop();
-        *cell = Cell::new(*token, cell.cap.load(SeqCst), false);
+        *cell = Cell::new(*token, cell.key.clone(), cell.cap.load(SeqCst), false);
         Some(self.guard_of(partition, cell))
     }
     /// `on_revoked` begins: the member hands out no more guards of these grants. Existing guards
@@ -131,6 +155,11 @@ impl Table {
                 && let Some(cell) = cells.remove(p)
             {
                 cell.stop();
+                let mut keys = self.keys();
+                // The key may have returned under another number.
+                if let Some(key) = cell.key.as_ref().filter(|key| keys.get(*key) == Some(p)) {
+                    keys.remove(key);
+                }
             }
         }
     }
@@ -145,6 +174,9 @@ impl Table {
                 (p, cell.token)
             })
             .collect()
+    }
+    fn keys(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Partition>> {
+        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
     }
     fn cells(&self) -> MutexGuard<'_, BTreeMap<Partition, Arc<Cell>>> {
         self.cells.lock().unwrap_or_else(PoisonError::into_inner)
@@ -162,7 +194,7 @@ mod tests {
         let identity = Identity { member_id: "m".into(), incarnation: 1, commit_seq: 0 };
         let table = Table::new("g", true, Arc::new(Offsets::new("g", http, identity)));
         let granted = [(Partition::new("t", 0), 5)];
-        let guard = table.grant(&granted).remove(0);
+        let guard = table.grant(&granted, &KeyNames::default()).remove(0);
         assert!(guard.check().is_err());
         table.renew(Nanos::MAX);
         assert!(guard.check().is_err() && table.take_lapse());

@@ -1,0 +1,203 @@
+//! Finds the process that owns a key, to send it a request.
+
+mod routes;
+
+use crate::{
+    admin::read,
+    builder::Settings,
+    callbacks::ListenerError,
+    credentials::Credentials,
+    error::Error,
+    http::{HttpClient, Method, escape},
+    lease_thread::Task,
+    log::{Log, with_sources},
+    member::Member,
+};
+use baton_api_types::{KeyHash, Problem, Route, RoutesResponse, code};
+use routes::Routes;
+use std::{io, iter::successors, path::PathBuf, time::Duration};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout},
+};
+
+/// The pause before a retry doubles from the first value to the second.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+
+/// The error for [`Router::call`] if the service has responded with status 421.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the process does not own the key")]
+pub struct NotOwner;
+
+/// Settings of a router.
+pub struct RouterBuilder {
+    settings: Settings,
+    topic: Option<(String, KeyHash)>,
+    timeout: Duration,
+}
+
+impl RouterBuilder {
+    /// Routes to the partitions of this topic, by the hash of the key, instead of to named keys.
+    pub fn topic(mut self, topic: impl Into<String>, hash: KeyHash) -> Self {
+        self.topic = Some((topic.into(), hash));
+        self
+    }
+    /// How long `address` and `call` wait and retry. The default of 30 s outlasts the session of a
+    /// crashed owner.
+    pub fn timeout(mut self, limit: Duration) -> Self {
+        self.timeout = limit;
+        self
+    }
+    /// As [`Builder::credentials`](crate::Builder::credentials).
+    pub fn credentials(mut self, credentials: Credentials) -> Self {
+        self.settings.credentials = credentials;
+        self
+    }
+    /// As [`Builder::token_file`](crate::Builder::token_file).
+    pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.settings.token_file = Some(path.into());
+        self
+    }
+    /// As [`Builder::cluster`](crate::Builder::cluster).
+    pub fn cluster(mut self, id: impl Into<String>) -> Self {
+        self.settings.cluster = Some(id.into());
+        self
+    }
+    /// Starts the router on the current runtime.
+    pub async fn spawn(self) -> Result<Router, Error> {
+        let RouterBuilder { settings, topic, timeout } = self;
+        let http = settings.http()?;
+        let query = topic.iter().map(|(t, _)| format!("topic={}&", escape(t))).collect::<String>();
+        let path = format!("/v1/groups/{}/routes?{query}", escape(&settings.group));
+        let (sender, routes) = watch::channel(Routes::new(topic.as_ref().map(|(_, hash)| *hash)));
+        let log = Log::new(&settings.group, false);
+        let task = Task(tokio::spawn(routes::follow(http.clone(), path.clone(), sender, log)));
+        Ok(Router { http, path, routes, timeout, _task: task })
+    }
+}
+
+/// Knows the owners of a group's keys, and follows their changes until it is dropped.
+pub struct Router {
+    http: HttpClient,
+    /// Ends with `?` or `&`.
+    path: String,
+    routes: watch::Receiver<Routes>,
+    timeout: Duration,
+    _task: Task<()>,
+}
+
+impl Router {
+    /// Configures a router for `group`. `nodes` are the HTTP addresses of one or more nodes.
+    pub fn builder<S: Into<String>>(
+        nodes: impl IntoIterator<Item = S>,
+        group: impl Into<String>,
+    ) -> RouterBuilder {
+        Router::with(Member::builder(nodes, group).settings)
+    }
+    /// Configures a router from the environment, as [`Member::from_env`].
+    pub fn from_env(group: impl Into<String>) -> RouterBuilder {
+        Router::with(Member::from_env(group).settings)
+    }
+    fn with(settings: Settings) -> RouterBuilder {
+        RouterBuilder { settings, topic: None, timeout: Duration::from_secs(30) }
+    }
+
+    /// The address of the key's owner. Waits while the key has none. If the group does not have the
+    /// key, [`Error::code`] is `UNKNOWN_KEY`.
+    pub async fn address(&self, key: &str) -> Result<String, Error> {
+        self.find(key, Instant::now()).await
+    }
+
+    /// Calls `send` with the address of the key's owner, and returns its result. Retries until the
+    /// timeout if the error is or has the source [`NotOwner`] or a connection error. So after a
+    /// broken connection a request can arrive twice. `send` needs a time limit of its own.
+    pub async fn call<T, F>(
+        &self,
+        key: &str,
+        mut send: impl FnMut(String) -> F,
+    ) -> Result<T, ListenerError>
+    where
+        F: Future<Output = Result<T, ListenerError>>,
+    {
+        let (began, mut pause) = (Instant::now(), PAUSES.0);
+        loop {
+            let address = self.find(key, began).await?;
+            let route = self.routes.borrow().get(key);
+            let error = match send(address).await {
+                Err(error) if is_misdirected(&*error) => error,
+                result => return result,
+            };
+            self.wait_for_change(key, &route, pause.min(self.time_left(began))).await;
+            if self.time_left(began).is_zero() {
+                let (limit, cause) = (self.timeout, with_sources(&*error));
+                let text = format!("no owner of {key:?} responded within {limit:?}: {cause}");
+                return Err(io::Error::new(io::ErrorKind::TimedOut, text).into());
+            }
+            pause = (2 * pause).min(PAUSES.1);
+        }
+    }
+
+    async fn find(&self, key: &str, began: Instant) -> Result<String, Error> {
+        loop {
+            let known = self.routes.borrow().get(key);
+            let route = match known.clone() {
+                Some(route) => route,
+                None => self.look_up(key, self.time_left(began)).await?,
+            };
+            if let Some(owner) = route.member_id {
+                return route.address.ok_or_else(|| {
+                    Error::Invalid(format!(
+                        "{owner:?} owns {key:?}, but has no address: set its option `address`"
+                    ))
+                });
+            }
+            self.wait_for_change(key, &known, PAUSES.1.min(self.time_left(began))).await;
+            if self.time_left(began).is_zero() {
+                let text = format!("{key:?} had no owner for {:?}", self.timeout);
+                return Err(Error::Refused(Box::new(Problem {
+                    action: "Start a member of the group, or run `baton group why`.".into(),
+                    ..Problem::new(code::UNAVAILABLE, text)
+                })));
+            }
+        }
+    }
+
+    /// Asks for a key that the table lacks, because it may be new.
+    async fn look_up(&self, key: &str, limit: Duration) -> Result<Route, Error> {
+        let hash = self.routes.borrow().hash;
+        let query = if hash == Some(KeyHash::Crc32) { "&hash=crc32" } else { "" };
+        let path = format!("{}key={}{query}", self.path, escape(key));
+        match self.http.call(Method::GET, &path, None, limit).await {
+            Ok(reply) => Ok(read::<RoutesResponse>(&reply)?.routes.pop().unwrap_or_default()),
+            Err(e) if e.code() != Some(code::UNKNOWN_GROUP) => Err(e),
+            Err(_) if hash.is_some() => Ok(Route::default()),
+            Err(_) => {
+                let text = format!("the group does not exist, so it has no key {key:?}");
+                Err(Error::Refused(Box::new(Problem::new(code::UNKNOWN_KEY, text))))
+            }
+        }
+    }
+
+    async fn wait_for_change(&self, key: &str, route: &Option<Route>, limit: Duration) {
+        let mut routes = self.routes.clone();
+        let _ = timeout(limit, routes.wait_for(|routes| routes.get(key) != *route)).await;
+    }
+
+    fn time_left(&self, began: Instant) -> Duration {
+        self.timeout.saturating_sub(began.elapsed())
+    }
+}
+
+/// Whether another attempt may reach the owner.
+fn is_misdirected(error: &(dyn std::error::Error + 'static)) -> bool {
+    use io::ErrorKind::*;
+    successors(Some(error), |e| e.source()).any(|e| {
+        let kind = e.downcast_ref::<io::Error>().map(io::Error::kind);
+        let http = e.downcast_ref::<hyper::Error>();
+        e.is::<NotOwner>()
+            || http.is_some_and(|e| e.is_incomplete_message() || e.is_canceled() || e.is_closed())
+            || matches!(kind, Some(ConnectionRefused | ConnectionReset | ConnectionAborted))
+            || matches!(kind, Some(BrokenPipe | UnexpectedEof | NotConnected | TimedOut))
+            || matches!(kind, Some(HostUnreachable | NetworkUnreachable))
+    })
+}
