@@ -6,7 +6,7 @@ use crate::{
     key_list,
     output::{count, key_names, print, print_error, table},
     report::done,
-    text::{printable, suggest},
+    text::printable,
 };
 use baton_api_types::{
     GroupView, KeyView, KeysChangeResponse, KeysPatch, KeysRequest, NewKey, OwnerState,
@@ -90,8 +90,10 @@ fn add(api: &Api, group: &str, names: Vec<String>, weight: Option<u32>) -> Resul
     let is_weighted =
         || api.get::<GroupView>(&path(group, "")).is_ok_and(|g| g.assignor == "weighted");
     if weight.is_some() && !is_weighted() {
-        let config = suggest("group config", &[group]);
-        print_error(&format!("note: only the assignor `weighted` uses weights; see {config}"));
+        print_error(
+            "note: only the assignor `weighted` uses weights; workers select it with their option \
+             `assignor`",
+        );
     }
     done(api, &changed, &describe(group, &changed, false))
 }

@@ -67,6 +67,9 @@ const PARTIAL_FILE_NAME: &str = "restore.part";
 /// Maximum number of requests at the same time.
 const CONCURRENT: usize = 64;
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// For adding all keys of a group.
+const KEYS_TIMEOUT: Duration = Duration::from_secs(60);
+const OFFSETS_PER_COMMIT: usize = 1_000;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 pub fn run(options: Options) -> Result<ExitCode> {
@@ -336,10 +339,20 @@ fn check_topics(summary: &Summary, image: &Metadata) -> Result<()> {
 
 async fn restore_groups(node: &Node, path: &Path, summary: &Summary) -> Result<()> {
     let (mut reader, mut steps) = (Reader::open(path)?, Steps::default());
-    let image = node.metadata();
-    while let Some(record) = reader.next_record()? {
+    let mut next = reader.next_record()?;
+    while let Some(record) = next {
+        next = reader.next_record()?;
         let (group, commands) = match record {
-            BackupRecord::Keys { group, keys } => (group, key_commands(keys)),
+            BackupRecord::Keys { group, mut keys } => {
+                // One change for all keys of the group, because each costs time for the whole table.
+                while let Some(BackupRecord::Keys { group: same, keys: more }) = &mut next
+                    && *same == group
+                {
+                    keys.append(more);
+                    next = reader.next_record()?;
+                }
+                (group, key_commands(keys))
+            }
             // Otherwise the topic was deleted before the backup ended. `baton restore` has named it.
             BackupRecord::Offsets { group, topic, topic_id, offsets }
                 if summary.has_topic(&topic, &topic_id) =>
@@ -349,32 +362,25 @@ async fn restore_groups(node: &Node, path: &Path, summary: &Summary) -> Result<(
             }
             _ => continue,
         };
-        let (node, min_meta_revision) = (node.clone(), image.revision);
-        let step = async move {
-            for command in commands {
-                let group = group.as_str().into();
-                let request =
-                    Request { group, command, budget_ms: None, min_meta_revision, principal: None };
-                send(&node, request).await?;
-            }
-            Ok(())
-        };
-        steps.add(step).await?;
+        steps.add(send_all(node.clone(), group, commands)).await?;
     }
     steps.finish().await
 }
 
 /// Adds the keys, and commits their offsets by name.
 fn key_commands(keys: Vec<BackupKey>) -> Vec<Command> {
-    let add = keys.iter().map(|k| (k.key.as_str().into(), Some(k.weight))).collect();
-    let mut commands = vec![KeysCommand::Change(KeysChange { add, ..KeysChange::default() })];
-    let committed =
-        |k: BackupKey| Some((KeyName::from(k.key), commit_offset(KEYS_TOPIC, k.offset?)));
-    let (keys, offsets): (Vec<_>, Vec<_>) = keys.into_iter().filter_map(committed).unzip();
-    if !keys.is_empty() {
-        commands.push(KeysCommand::Commit { keys, commit: Commit { member: None, offsets } });
+    let (mut add, mut committed) = (BTreeMap::new(), Vec::new());
+    for BackupKey { key, weight, offset } in keys {
+        let key = KeyName::from(key);
+        committed.extend(offset.map(|o| (key.clone(), commit_offset(KEYS_TOPIC, o))));
+        add.insert(key, Some(weight));
     }
-    commands.into_iter().map(Command::Keys).collect()
+    let commits = committed.chunks(OFFSETS_PER_COMMIT).map(|chunk| {
+        let (keys, offsets) = chunk.iter().cloned().unzip();
+        KeysCommand::Commit { keys, commit: Commit { member: None, offsets } }
+    });
+    let change = KeysCommand::Change(KeysChange { add, ..KeysChange::default() });
+    [change].into_iter().chain(commits).map(Command::Keys).collect()
 }
 
 fn commit_offset(topic: &str, o: BackupOffset) -> CommitOffset {
@@ -387,9 +393,22 @@ fn commit_offset(topic: &str, o: BackupOffset) -> CommitOffset {
     }
 }
 
+async fn send_all(node: Node, group: String, commands: Vec<Command>) -> Result<()> {
+    let min_meta_revision = node.metadata().revision;
+    for command in commands {
+        let group = group.as_str().into();
+        let request =
+            Request { group, command, budget_ms: None, min_meta_revision, principal: None };
+        send(&node, request).await?;
+    }
+    Ok(())
+}
+
 async fn send(node: &Node, request: Request) -> Result<()> {
+    let is_large = matches!(request.command, Command::Keys(KeysCommand::Change(_)));
+    let timeout = if is_large { KEYS_TIMEOUT } else { TIMEOUT };
     loop {
-        match node.request(request.clone(), TIMEOUT).await {
+        match node.request(request.clone(), timeout).await {
             Ok(Response::Committed(results)) => {
                 let refused = results.into_iter().find_map(|(p, r)| Some((p, r.err()?)));
                 return match refused {

@@ -144,3 +144,20 @@ fn held_partitions_and_quarantine_are_explained_and_stable_groups_need_nothing()
     assert!(explain(&g).unwrap().contains("in the Kafka cluster"));
     assert_eq!(explain(&group(json!({}))), None);
 }
+
+#[test]
+fn every_reason_names_keys() {
+    let key = |member: &str, number: i32, name: &str| {
+        json!({
+            "member_id": member, "topic": "@keys", "partition": number, "key": name,
+            "since_ms": 1, "at_most_ms": 2, "remaining_ms": 3,
+        })
+    };
+    let stuck = [key("eve", 3, "revoked"), key("gone", 5, "free")];
+    let holds = [key("dead", 8, "held")];
+    let g = group(json!({ "stuck_because": stuck, "holds": holds, "paused_for_ms": 9 }));
+    let text = explain(&g).unwrap();
+    for part in ["1 key (revoked)", "1 key (free)", "1 key (held)"] {
+        assert!(text.contains(part) && !text.contains("@keys"), "{part}: {text}");
+    }
+}
