@@ -1,8 +1,8 @@
 //! `baton restore`, and the start of a cluster from a backup.
 //!
 //! The command puts the checked backup into an empty data directory. The node that starts there
-//! forms a new cluster with the other initial nodes, declares the topics and settings, adds the keys
-//! and commits the offsets. Only then it creates the cluster, and groups are served.
+//! forms a new cluster with the other initial nodes, declares the topics and settings, adds the
+//! keys and commits the offsets. Only then it creates the cluster, and groups are served.
 
 use crate::{
     data_dir::write_new,
@@ -219,7 +219,7 @@ async fn restore(node: &Node, path: &Path, started: Instant) -> Result<()> {
 }
 
 /// Earlier versions cannot read the command that creates a restored cluster. The new cluster has no
-/// earlier version to return to, so it need not wait. Keys need the level of version 0.3.
+/// earlier version to return to, so it need not wait. Keys need level 5.
 async fn raise_level(node: &Node, has_keys: bool) {
     let is_too_low =
         |level| level == FeatureLevel::OLDEST || has_keys && level < FeatureLevel::V0_3;
@@ -344,7 +344,7 @@ async fn restore_groups(node: &Node, path: &Path, summary: &Summary) -> Result<(
         next = reader.next_record()?;
         let (group, commands) = match record {
             BackupRecord::Keys { group, mut keys } => {
-                // One change for all keys of the group, because each costs time for the whole table.
+                // One change for all keys, because each costs time for the whole table.
                 while let Some(BackupRecord::Keys { group: same, keys: more }) = &mut next
                     && *same == group
                 {
@@ -353,7 +353,7 @@ async fn restore_groups(node: &Node, path: &Path, summary: &Summary) -> Result<(
                 }
                 (group, key_commands(keys))
             }
-            // Otherwise the topic was deleted before the backup ended. `baton restore` has named it.
+            // `baton restore` has named the topics that were deleted before the backup ended.
             BackupRecord::Offsets { group, topic, topic_id, offsets }
                 if summary.has_topic(&topic, &topic_id) =>
             {

@@ -219,8 +219,8 @@ impl Member {
     pub fn guard(&self, topic: &str, partition: i32) -> Option<Guard> {
         self.context.table.guard(&Partition::new(topic, partition))
     }
-    /// The guard of a key, if the member owns it now with a valid lease and has not been asked to give
-    /// it back.
+    /// The guard of a key, if the member owns it now with a valid lease and has not been asked to
+    /// give it back.
     pub fn key_guard(&self, key: &str) -> Option<Guard> {
         self.context.table.key_guard(key).filter(Guard::is_active)
     }
