@@ -117,7 +117,7 @@ const STREAMS_LAYERS: Layers =
 
 const CLIENT_LAYERS: Layers = &[
     &["clock", "credentials", "error", "flush_on_write", "panics", "partition", "random"],
-    &["http", "lease_thread", "log", "machine", "signals"],
+    &["http", "keys", "lease_thread", "log", "machine", "signals"],
     &["admin", "event"],
     &["offsets"],
     &["guard"],
@@ -127,18 +127,18 @@ const CLIENT_LAYERS: Layers = &[
     &["builder"],
     &["member"],
     &["work"],
-    &["run"],
+    &["router", "run"],
 ];
 
 const CLI_LAYERS: Layers = &[
-    &["backup_file", "clock", "servers", "text"],
+    &["backup_file", "clock", "key_list", "servers", "text"],
     &["output"],
     &["words"],
     &["api", "rebalances"],
     &["lag"],
     &["group_list", "question", "report"],
     &["given_up", "group_config", "group_delete"],
-    &["backup", "cluster", "drain", "offsets", "plan", "topic", "upgrade", "why"],
+    &["backup", "cluster", "drain", "keys", "offsets", "plan", "topic", "upgrade", "why"],
     &["group", "health", "member", "node"],
 ];
 
