@@ -13,7 +13,7 @@ export default ts.config(
     },
   },
   {
-    files: ['test/**/*.js', '*.js'],
+    files: ['test/**/*.js', 'examples/*.mjs', '*.js'],
     languageOptions: {
       globals: {
         process: 'readonly',
@@ -21,6 +21,7 @@ export default ts.config(
         performance: 'readonly',
         fetch: 'readonly',
         URL: 'readonly',
+        URLSearchParams: 'readonly',
         AbortController: 'readonly',
         AbortSignal: 'readonly',
       },

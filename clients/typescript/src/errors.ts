@@ -4,6 +4,7 @@ import { inspect } from 'node:util';
 
 const ERROR = Symbol.for('baton-client.BatonError');
 const LOST = Symbol.for('baton-client.Lost');
+const NOT_OWNER = Symbol.for('baton-client.NotOwner');
 
 /** The base of all errors of this library. */
 export class BatonError extends Error {
@@ -20,6 +21,7 @@ export class BatonError extends Error {
   static override [Symbol.hasInstance](value: unknown): boolean {
     if (this === BatonError) return hasMark(value, ERROR);
     if (this === (Lost as unknown)) return hasMark(value, LOST);
+    if (this === (NotOwner as unknown)) return hasMark(value, NOT_OWNER);
     return Function.prototype[Symbol.hasInstance].call(this, value);
   }
 }
@@ -31,6 +33,16 @@ export class Lost extends BatonError {
   constructor(message?: string, options?: { cause?: unknown }) {
     super('LOST', message, options);
     mark(this, LOST);
+  }
+}
+
+/** For `Router.call`: the process that got the request does not own the key, as with status 421. */
+export class NotOwner extends BatonError {
+  override name = 'NotOwner';
+
+  constructor(message = 'the process does not own the key', options?: { cause?: unknown }) {
+    super('NOT_OWNER', message, options);
+    mark(this, NOT_OWNER);
   }
 }
 

@@ -18,7 +18,7 @@ export interface Owner {
 }
 
 /**
- * Permission to use one partition, under one grant.
+ * Permission to use one key or partition, under one grant.
  *
  * Call `check` before every side effect. The token grows with each grant, so a store that remembers
  * the highest one can refuse every former owner.
@@ -36,6 +36,8 @@ export class Guard {
     readonly topic: string,
     readonly partition: number,
     readonly token: number,
+    /** The name of the key; undefined for a partition of a topic. */
+    readonly key?: string,
   ) {
     this.#owner = owner;
     mark(this, GUARD);
@@ -75,9 +77,11 @@ export class Guard {
     return this.#ending.signal;
   }
 
-  /** The name of the partition in a fence. Each group has tokens of its own. */
+  /** The name of the key or partition in a fence. Each group has tokens of its own. */
   get resource(): string {
-    return `${this.#owner.group}/${this.toString()}`;
+    // No topic starts with `@`, and the last slash always ends the group's name.
+    const name = this.key?.replaceAll('%', '%25').replaceAll('/', '%2F');
+    return `${this.#owner.group}/${name === undefined ? this.toString() : `@${name}`}`;
   }
 
   /** Stores how far the work is. Throws `Lost` if another process owns the partition. */
@@ -91,7 +95,7 @@ export class Guard {
   }
 
   toString(): string {
-    return `${this.topic}:${this.partition}`;
+    return this.key ?? `${this.topic}:${this.partition}`;
   }
 
   /** Asks the handler to return. */

@@ -89,6 +89,10 @@ export function readToken(file: string): string {
   return cleanToken(readFileSync(file, 'utf8'));
 }
 
+export function groupPath(group: string): string {
+  return `/v1/groups/${encodeURIComponent(group)}`;
+}
+
 export function noAnswer(message: string): { failure: Failure } {
   return { failure: { code: 'NO_ANSWER', message, retriable: true } };
 }
@@ -110,7 +114,11 @@ export class Client {
   /** Why the token file could not be read the last time. */
   tokenProblem: string | undefined;
 
-  constructor(private readonly settings: Settings) {
+  /** With `isBackground`, a request does not keep the process alive. */
+  constructor(
+    private readonly settings: Settings,
+    private readonly mode = { isBackground: false },
+  ) {
     this.#servers = settings.servers.map((text) => parseServer(text, settings.ca !== undefined));
     this.identity = new Identity(this.#servers.map(addressOf), settings.cluster);
     this.#token = settings.token;
@@ -134,6 +142,7 @@ export class Client {
     };
     // Not `AbortSignal.timeout`: the garbage collector can take its timer away.
     const timer = setTimeout(abort, timeout);
+    if (this.mode.isBackground) timer.unref();
     options.signal?.addEventListener('abort', abort);
     this.#readToken();
     const content = body === undefined ? '' : JSON.stringify(body);
@@ -161,10 +170,16 @@ export class Client {
   }
 
   /** Retries a request that may be carried out twice, for about `ms`. */
-  async persist(method: string, path: string, ms: number, body?: unknown): Promise<Answer> {
+  async persist(
+    method: string,
+    path: string,
+    ms: number,
+    body?: unknown,
+    attempt = ATTEMPT_MS,
+  ): Promise<Answer> {
     const end = performance.now() + ms;
     for (;;) {
-      const answer = await this.request(method, path, body, ATTEMPT_MS);
+      const answer = await this.request(method, path, body, attempt);
       if (!answer.failure?.retriable || performance.now() + RETRY_MS >= end) return answer;
       await delay(RETRY_MS);
     }
@@ -249,6 +264,7 @@ export class Client {
       const request = tls
         ? https.request({ ...options, agent: this.#agents.https, ca: this.settings.ca })
         : http.request({ ...options, agent: this.#agents.http });
+      if (this.mode.isBackground) request.on('socket', (socket) => socket.unref());
       request.on('response', resolve).on('error', reject).end(content);
     });
     const { socket } = response;

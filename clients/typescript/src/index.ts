@@ -1,6 +1,9 @@
-export { BatonError, Lost } from './errors.js';
+export { BatonError, Lost, NotOwner } from './errors.js';
 export { Guard, sleep } from './guard.js';
+export type { Hash } from './hash.js';
+export { Keys, type KeyInfo, type KeysChange, type Names } from './keys.js';
 export type { Logger } from './log.js';
 export { Member, type Handler } from './member.js';
-export type { Options } from './options.js';
-export { run } from './run.js';
+export type { Connection, Options } from './options.js';
+export { Router, type RouterOptions } from './router.js';
+export { run, singleton } from './run.js';

@@ -56,6 +56,7 @@ export async function consume<R extends { offset: string | number }>(
   if (!assigns && !hasMethods(consumer, 'run', 'on', 'pause')) {
     throw invalidSetting('the consumer must be one of kafkajs, or a KafkaConsumer of librdkafka');
   }
+  if (options.keys) throw invalidSetting('consume reads topics, and cannot use keys');
   if (options.startOffset && !hasMethods(options, 'startOffset')) {
     throw invalidSetting('startOffset must be a function');
   }
@@ -88,7 +89,7 @@ class Consumption {
     const settings = { ...options };
     delete settings.startOffset;
     this.#member = new Member((guard) => this.#hold(guard), settings);
-    const topics = [options.topic].flat();
+    const topics = [options.topic ?? []].flat();
     const health = (this.#health = new Health(this.#member, topics));
     this.#reader = createReader(topics, {
       receive: this.#receive.bind(this),

@@ -1,8 +1,8 @@
 // What a member tells its operator.
 import { inspect } from 'node:util';
-import type { Granted } from './machine.js';
+import type { Grant } from './shared.js';
 
-/** A line names at most so many ranges of partitions. */
+/** A line names at most so many keys and ranges of partitions. */
 const RANGES_MAX = 20;
 
 /** Receives one string for each event. `console` and the usual logging libraries fit. */
@@ -27,7 +27,7 @@ const STDERR: Logger = {
 
 /** @internal */
 export class Log {
-  readonly #batches = new Map<string, { level: keyof Logger; error: unknown; all: Granted[] }>();
+  readonly #batches = new Map<string, { level: keyof Logger; error: unknown; all: Grant[] }>();
 
   constructor(
     private readonly group: string,
@@ -47,7 +47,7 @@ export class Log {
   }
 
   /** Partitions with the same text share one line, which `flush` writes. */
-  collect(level: keyof Logger, granted: Granted, text: string, error?: unknown): void {
+  collect(level: keyof Logger, granted: Grant, text: string, error?: unknown): void {
     const batch = this.#batches.get(text) ?? { level, error, all: [] };
     batch.all.push(granted);
     this.#batches.set(text, batch);
@@ -61,21 +61,24 @@ export class Log {
   }
 }
 
-/** For example `orders:0-3, orders:7`. @internal */
-export function list(partitions: Granted[]): string {
-  const sorted = [...partitions].sort((a, b) =>
-    a[0] === b[0] ? a[1] - b[1] : a[0] < b[0] ? -1 : 1,
-  );
+/** For example `acme, orders:0-3, orders:7`. @internal */
+export function list(partitions: Grant[]): string {
+  const keys = partitions.flatMap(([, , , key]) => key ?? []);
+  const sorted = partitions
+    .filter(([, , , key]) => key === undefined)
+    .sort((a, b) => (a[0] === b[0] ? a[1] - b[1] : a[0] < b[0] ? -1 : 1));
   const ranges: { topic: string; first: number; last: number }[] = [];
   for (const [topic, partition] of sorted) {
     const range = ranges.at(-1);
     if (range?.topic === topic && partition <= range.last + 1) range.last = partition;
     else ranges.push({ topic, first: partition, last: partition });
   }
-  const names = ranges
-    .slice(0, RANGES_MAX)
-    .map(({ topic, first, last }) => `${topic}:${first}${last > first ? `-${last}` : ''}`);
-  if (ranges.length > RANGES_MAX) names.push(`... (${partitions.length} partitions)`);
+  const all = keys.concat(
+    ranges.map(({ topic, first, last }) => `${topic}:${first}${last > first ? `-${last}` : ''}`),
+  );
+  const names = all.slice(0, RANGES_MAX);
+  const noun = keys.length === 0 ? 'partitions' : sorted.length === 0 ? 'keys' : 'in all';
+  if (all.length > RANGES_MAX) names.push(`... (${partitions.length} ${noun})`);
   return names.join(', ');
 }
 

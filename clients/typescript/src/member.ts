@@ -5,11 +5,12 @@ import { Worker } from 'node:worker_threads';
 import { now, sharedClock, STEP } from './clock.js';
 import { adopt, BatonError, describe, hasMark, invalidSetting, Lost, mark } from './errors.js';
 import { sleep, TIMER_MAX, type Guard, type Owner } from './guard.js';
-import type { Answer } from './http.js';
+import type { Answer, Failure } from './http.js';
+import { Keys, type KeysChange, type Names } from './keys.js';
 import { list, Log } from './log.js';
 import type { Config } from './machine.js';
 import { checkOptions, httpSettings, type Options } from './options.js';
-import { SharedTimes } from './shared.js';
+import { KEYS_TOPIC, SharedTimes } from './shared.js';
 import type { FromThread, Question, ThreadData, ToThread } from './shared.js';
 import code from './thread-code.js';
 import { checkHandler, Handlers } from './work.js';
@@ -22,7 +23,7 @@ const ENDED: Answer = {
 };
 
 /**
- * Works on one partition until `guard.signal` aborts. What it returns is awaited. If it fails, it is
+ * Works on one key or partition until `guard.signal` aborts. What it returns is awaited. If it fails, it is
  * called again after a pause, and another process gets the partition after `maxFailures` failures.
  */
 export type Handler = (guard: Guard) => unknown;
@@ -40,6 +41,8 @@ export class Member {
   readonly #handlers: Handlers;
   readonly #answers = new Map<number, (answer: Answer) => void>();
   readonly #thread: Worker;
+  readonly #options: Options;
+  #keys: Keys | undefined;
   #requests = 0;
   #hasEnded = false;
   #hasLeft = false;
@@ -47,16 +50,22 @@ export class Member {
   #abandon: () => void = () => undefined;
 
   /** Joins the group. Throws INVALID_SETTING for a handler or an option that cannot work. */
-  constructor(handler: Handler, options: Options) {
+  constructor(handler: Handler, options: Options);
+  /** @internal */
+  // eslint-disable-next-line @typescript-eslint/unified-signatures -- users see only the first
+  constructor(handler: Handler, options: Options, singleton: true);
+  constructor(handler: Handler, options: Options, singleton?: true) {
     checkHandler(handler);
     const unknown = checkOptions(options);
     mark(this, MEMBER);
     this.group = options.group;
+    this.#options = { ...options };
     this.log = new Log(options.group, options.logger ?? undefined);
     for (const name of unknown) this.log.write('warn', `the option ${name} is unknown and ignored`);
     this.#times.loopRan = now();
     const workerData: ThreadData = {
       config: machineConfig(options),
+      join: { keys: options.keys || undefined, singleton, address: options.address ?? undefined },
       group: options.group,
       http: httpSettings(options),
       times: this.#times.buffer,
@@ -91,9 +100,26 @@ export class Member {
     return Function.prototype[Symbol.hasInstance].call(this, value);
   }
 
-  /** The partitions that this process owns now. */
+  /** The keys and partitions that this process owns now. */
   get guards(): Guard[] {
     return this.#handlers.guards;
+  }
+
+  /** The guard of a key, if this process owns the key now and has not been asked to give it back. */
+  guard(key: string): Guard | undefined {
+    return typeof key === 'string' ? this.#handlers.guard(key) : undefined;
+  }
+
+  /** As `Keys.add`, for the member's group. */
+  async addKeys(names: Names, options: { weight?: number | undefined } = {}): Promise<KeysChange> {
+    this.#keys ??= new Keys(this.group, this.#options);
+    return this.#keys.add(names, options);
+  }
+
+  /** As `Keys.remove`, for the member's group. */
+  async removeKeys(names: Names): Promise<KeysChange> {
+    this.#keys ??= new Keys(this.group, this.#options);
+    return this.#keys.remove(names);
   }
 
   /** Whether the member has a valid lease now, with or without partitions. For health probes. */
@@ -153,6 +179,7 @@ export class Member {
       this.#times.loopRan = now();
       this.#handlers.watch();
     }, interval).unref();
+    let refusal: Failure | undefined;
     try {
       await new Promise<void>((resolve, reject) => {
         this.#abandon = resolve;
@@ -164,7 +191,12 @@ export class Member {
           if (message.kind === 'joined') joined();
           else if (message.kind === 'log') this.log.write(message.level, message.text);
           else if (message.kind === 'answer') this.#answers.get(message.id)?.(message.answer);
-          else if (message.kind !== 'left') this.#handlers.apply(message);
+          else if (message.kind === 'refused') {
+            refusal = message.failure;
+            // Only a join is refused, so there is no session to leave.
+            this.#hasLeft = true;
+            resolve();
+          } else if (message.kind !== 'left') this.#handlers.apply(message);
           else {
             this.#hasLeft = true;
             resolve();
@@ -179,6 +211,7 @@ export class Member {
       clearInterval(beat);
       this.#end();
     }
+    if (refusal) throw new BatonError(refusal.code, refusal.message);
   }
 
   #end(): void {
@@ -201,8 +234,11 @@ export class Member {
       group: this.group,
       endOf: (guard) => this.endOf(guard),
       commit: (guard, offset, metadata, timeout) => this.#commit(guard, offset, metadata, timeout),
-      committed: async ({ topic, partition }, timeout) => {
-        const entry = await this.#ask({ kind: 'committed', topic, partition }, timeout);
+      committed: async ({ topic, partition, key }, timeout) => {
+        const entry = await this.#ask(
+          { kind: 'committed', place: { topic, partition, key } },
+          timeout,
+        );
         return entry['offset'] as number | undefined;
       },
       warn: (text) => {
@@ -218,6 +254,9 @@ export class Member {
     const code =
       malformed(offset, metadata) ?? (await this.#ask({ kind: 'commit', commit }, timeout))['code'];
     if (code === 'STALE_TOKEN') throw new Lost(`another process owns ${guard.toString()}: ${code}`);
+    if (code === 'UNKNOWN_TOPIC_OR_PARTITION' && guard.key !== undefined) {
+      throw new Lost(`the key ${guard.key} was removed`);
+    }
     if (typeof code === 'string') {
       const text = `the offset ${offset} of ${guard.toString()} is refused: ${code}`;
       throw adopt(new RangeError(text), code);
@@ -261,7 +300,7 @@ function malformed(offset: number, metadata: unknown): string | undefined {
 
 function machineConfig(options: Options): Config {
   return {
-    topics: [options.topic].flat(),
+    topics: [options.topic ?? [], options.keys ? KEYS_TOPIC : []].flat(),
     member_id: options.memberId ?? randomBytes(16).toString('hex'),
     member_id_is_random: !options.memberId,
     rebalance_timeout_ms: Math.ceil(options.rebalanceTimeout ?? 60_000),

@@ -3,7 +3,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { ATTEMPT_MS, noAnswer, RETRY_MS, type Answer, type Client, type Failure } from './http.js';
 import { hex128, key, type Machine } from './machine.js';
-import type { Commit } from './shared.js';
+import { idOf, type Commit, type Place } from './shared.js';
 
 /** Half of the server's limit for a body. */
 const BATCH_BYTES = 512 << 10;
@@ -13,8 +13,6 @@ const BATCH_COMMITS = 500;
 const TOPIC_READ_MS = 4_000;
 /** With more waiting partitions, the offsets of the whole topic are read. */
 const SINGLE_READS_MAX = 8;
-
-type Place = Pick<Commit, 'topic' | 'partition'>;
 
 /** Serves items in order and in batches, and retries each until its time is over. */
 class Queue<T extends Place> {
@@ -28,6 +26,8 @@ class Queue<T extends Place> {
     /** Resolves to an object with one entry for each partition in `field`. */
     private readonly send: (batch: T[]) => Promise<Answer>,
     private readonly field: string,
+    /** Equal for an item and its entry. */
+    private readonly id: (place: Place) => string,
   ) {}
 
   /** The answer's body is the partition's entry, or empty. */
@@ -58,9 +58,9 @@ class Queue<T extends Place> {
       const entries = answer.body?.[this.field];
       if (Array.isArray(entries)) {
         this.#failure = undefined;
-        const found = new Map((entries as Place[]).map((e) => [key(e.topic, e.partition), e]));
+        const found = new Map((entries as Place[]).map((e) => [this.id(e), e]));
         for (const item of batch) {
-          this.#waiting.get(item)?.({ body: { ...found.get(key(item.topic, item.partition)) } });
+          this.#waiting.get(item)?.({ body: { ...found.get(this.id(item)) } });
         }
         continue;
       }
@@ -74,8 +74,13 @@ class Queue<T extends Place> {
 }
 
 export class Offsets {
-  readonly commits = new Queue<Commit>(chooseCommits, (batch) => this.#commit(batch), 'results');
-  readonly reads = new Queue<Place>(chooseReads, (batch) => this.#read(batch), 'offsets');
+  readonly commits = new Queue<Commit>(
+    chooseCommits,
+    (batch) => this.#commit(batch),
+    'results',
+    (place) => key(place.topic, place.partition),
+  );
+  readonly reads = new Queue<Place>(chooseReads, (batch) => this.#read(batch), 'offsets', idOf);
   #sequence = 0;
 
   constructor(
@@ -97,8 +102,10 @@ export class Offsets {
   }
 
   #read([first, second]: Place[]): Promise<Answer> {
-    const query = new URLSearchParams({ topic: first?.topic ?? '' });
-    if (!second) query.set('partition', String(first?.partition));
+    const query = new URLSearchParams();
+    if (!second && first?.key !== undefined) query.set('key', first.key);
+    else query.set('topic', first?.topic ?? '');
+    if (!second && first?.key === undefined) query.set('partition', String(first?.partition));
     const path = `${this.groupPath}/offsets?${query.toString()}`;
     return this.client.request('GET', path, undefined, second ? TOPIC_READ_MS : ATTEMPT_MS);
   }

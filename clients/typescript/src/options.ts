@@ -1,16 +1,14 @@
 // The options of a member, and their validation.
 import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
+import { inspect } from 'node:util';
 import { describe, invalidSetting } from './errors.js';
 import { cleanToken, parseServer, readToken, type Settings } from './http.js';
 import type { Logger } from './log.js';
+import { KEYS_TOPIC } from './shared.js';
 
-/** Times are in milliseconds. */
-export interface Options {
-  /** The processes of one group share the partitions. */
-  group: string;
-  /** The topic or topics whose partitions the group works on. */
-  topic: string | string[];
+/** How to reach Baton. */
+export interface Connection {
   /**
    * Nodes or a load balancer, as `host:port` or as a URL, which can have a path. Default:
    * BATON_SERVERS, or `127.0.0.1:7600`.
@@ -24,6 +22,18 @@ export interface Options {
   tokenFile?: string | undefined;
   /** Use only the cluster with this id, which `baton cluster` shows. Default: BATON_CLUSTER. */
   cluster?: string | undefined;
+}
+
+/** Times are in milliseconds. */
+export interface Options extends Connection {
+  /** The processes of one group share the keys and partitions. */
+  group: string;
+  /** Work on the named keys of the group. */
+  keys?: boolean | undefined;
+  /** The topic or topics whose partitions the group works on. Required without `keys`. */
+  topic?: string | string[] | undefined;
+  /** Where this process takes requests, such as `10.0.3.4:8080`. A `Router` returns this text. */
+  address?: string | undefined;
   /** The name of this process in the group. Default: a random one. */
   memberId?: string | undefined;
   /** Makes the member static: its partitions wait for one session while it restarts. */
@@ -65,9 +75,11 @@ const TIME: Rule = [
 ];
 const RULES: Record<keyof Options, Rule> = {
   group: NAME,
+  keys: ['true or false', (value) => typeof value === 'boolean'],
+  address: NAME,
   topic: [
     'one or more names of 1 to 249 letters, digits, ".", "_" and "-"',
-    (value) => isOneOrMore(value, (name) => isText(name) && /^[\w.-]{1,249}$/.test(name)),
+    (value) => isOneOrMore(value, isTopic),
   ],
   servers: ['one or more addresses', (value) => isOneOrMore(value, isText)],
   ca: TEXT,
@@ -99,15 +111,41 @@ const RULES: Record<keyof Options, Rule> = {
 export function checkOptions(options: Options): string[] {
   const values = Object(options) as Record<string, unknown>;
   if (!values['group']) throw invalidSetting('the group needs a name');
-  for (const [name, [expected, isValid]] of Object.entries(RULES)) {
-    const isGiven = name === 'topic' || (values[name] ?? undefined) !== undefined;
-    if (isGiven && !isValid(values[name])) throw invalidSetting(`${name} must be ${expected}`);
+  if ([values['topic']].flat().includes(KEYS_TOPIC)) {
+    throw invalidSetting(`${KEYS_TOPIC} is not a topic: use the option \`keys: true\``);
   }
+  checkValues(values);
+  if (!values['keys'] && !values['topic']) throw invalidSetting('set `keys: true` or a `topic`');
   return Object.keys(values).filter((name) => !Object.hasOwn(RULES, name));
 }
 
+/** For those that are not members. @internal */
+export function checkConnection(group: string, options: Connection): void {
+  if (!NAME[1](group)) throw invalidSetting(`group must be ${NAME[0]}`);
+  const { servers, ca, token, tokenFile, cluster } = options;
+  checkValues({ servers, ca, token, tokenFile, cluster });
+}
+
+/** @internal */
+export function checkKey(key: unknown): void {
+  if (NAME[1](key)) return;
+  throw invalidSetting(`a key must be ${NAME[0]}, not ${inspect(key, { maxStringLength: 80 })}`);
+}
+
+/** @internal */
+export function isTopic(name: unknown): boolean {
+  return isText(name) && /^[\w.-]{1,249}$/.test(name);
+}
+
+function checkValues(values: Record<string, unknown>): void {
+  for (const [name, [expected, isValid]] of Object.entries(RULES)) {
+    const isGiven = (values[name] ?? undefined) !== undefined;
+    if (isGiven && !isValid(values[name])) throw invalidSetting(`${name} must be ${expected}`);
+  }
+}
+
 /** Reads the files and addresses, so that a wrong one is an error at the start. @internal */
-export function httpSettings(options: Options): Settings {
+export function httpSettings(options: Connection): Settings {
   const given = options.servers ?? variable('BATON_SERVERS') ?? '127.0.0.1:7600';
   const servers = (isText(given) ? given.split(',') : given).map((s) => s.trim()).filter(Boolean);
   if (servers.length === 0) {
@@ -129,7 +167,7 @@ export function hasMethods(value: unknown, ...names: string[]): boolean {
   return names.every((name) => typeof object[name] === 'function');
 }
 
-function credentials(options: Options): Pick<Settings, 'token' | 'tokenFile'> {
+function credentials(options: Connection): Pick<Settings, 'token' | 'tokenFile'> {
   const token = options.token ?? (options.tokenFile ? undefined : variable('BATON_TOKEN'));
   if (token !== undefined) return { token: load('the API token', () => cleanToken(token)) };
   const file = options.tokenFile || variable('BATON_TOKEN_FILE');

@@ -5,11 +5,24 @@ import type { Options } from './options.js';
 const SAME_CTRL_C_MS = 200;
 
 /**
- * Runs `handler` for each partition that this process owns, until SIGTERM, Ctrl-C or
+ * Runs `handler` for each key or partition that this process owns, until SIGTERM, Ctrl-C or
  * `options.signal`. A second Ctrl-C exits at once. Rejects if the member has ended by an error.
  */
 export async function run(handler: Handler, options: Options): Promise<void> {
   await leaveAtSignals(new Member(handler, options));
+}
+
+/**
+ * Like `run`, but `handler` runs in exactly one of the processes that use this name. Rejects with
+ * INVALID_FIELD if the group of this name has other keys.
+ */
+export async function singleton(
+  handler: Handler,
+  name: string,
+  options: Omit<Options, 'group' | 'keys' | 'topic'> = {},
+): Promise<void> {
+  const all = { ...options, group: name, keys: true, topic: undefined };
+  await leaveAtSignals(new Member(handler, all, true));
 }
 
 /** Waits for the end of the member, which SIGTERM and Ctrl-C start. @internal */

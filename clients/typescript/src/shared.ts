@@ -1,7 +1,9 @@
 // What the program and the lease thread share: memory that both read at any time, and messages.
-import type { Config, Granted } from './machine.js';
-import type { Answer, Settings } from './http.js';
+import type { Config } from './machine.js';
+import type { Answer, Failure, Settings } from './http.js';
 
+/** The keys of a group are the partitions of this topic. */
+export const KEYS_TOPIC = '@keys';
 /** The most partitions that one member can own. */
 const PARTITIONS_MAX = 100_000;
 const HEADER = 2;
@@ -53,8 +55,27 @@ export class SharedTimes {
   }
 }
 
+/** What the machine calls `Granted`, with the name if it is a key. */
+export type Grant = [topic: string, partition: number, token: number, key?: string | undefined];
+export interface Place {
+  topic: string;
+  partition: number;
+  key?: string | undefined;
+}
+
+/** Identifies a partition, or a key. A key's number does not: it can get another name later. */
+export function idOf({ topic, partition, key }: Place): string {
+  return key === undefined ? `${topic}:${partition}` : idOfKey(key);
+}
+
+export function idOfKey(key: string): string {
+  return `/${key}`;
+}
+
 export interface ThreadData {
   config: Config;
+  /** Fields of a join that the machine does not know. Undefined ones are not sent. */
+  join: { keys: true | undefined; singleton: true | undefined; address: string | undefined };
   group: string;
   http: Settings;
   times: SharedArrayBuffer;
@@ -71,22 +92,22 @@ export interface Commit {
 /** A request that the program waits for. */
 export type Question =
   | { kind: 'commit'; commit: Commit }
-  | { kind: 'committed'; topic: string; partition: number }
+  | { kind: 'committed'; place: Place }
   | { kind: 'topic'; topic: string };
 export interface GiveUp {
-  granted: Granted;
+  granted: Grant;
   reason: string;
 }
 export type ToThread =
   | { kind: 'ask'; id: number; question: Question; timeout: number }
   /** The handlers that have stopped, and the partitions that another member should get. */
-  | { kind: 'report'; finished: Granted[]; giveUp: GiveUp[] }
+  | { kind: 'report'; finished: Grant[]; giveUp: GiveUp[] }
   | { kind: 'leave'; limit: number };
 /** What happens to partitions. */
 export type Change =
-  | { kind: 'grant'; grants: { granted: Granted; slot: number }[] }
-  | { kind: 'revoke'; granted: Granted[] }
-  | { kind: 'lose'; granted: Granted[]; reason: string }
+  | { kind: 'grant'; grants: { granted: Grant; slot: number }[] }
+  | { kind: 'revoke'; granted: Grant[] }
+  | { kind: 'lose'; granted: Grant[]; reason: string }
   /** `done` is false if the cluster cannot move one partition, or if its use has ended. */
   | { kind: 'givenUp'; results: (GiveUp & { done: boolean })[] };
 export type FromThread =
@@ -94,4 +115,6 @@ export type FromThread =
   | { kind: 'answer'; id: number; answer: Answer }
   | { kind: 'joined' }
   | { kind: 'log'; level: 'info' | 'warn' | 'error'; text: string }
+  /** The group cannot run the singleton job. */
+  | { kind: 'refused'; failure: Failure }
   | { kind: 'left' };

@@ -1,16 +1,24 @@
 // For the unit tests of a function that works on a partition. No server is needed.
 import { Lost } from './errors.js';
 import { Guard, type Owner } from './guard.js';
+import { KEYS_TOPIC } from './shared.js';
 
-/** A partition that this process owns until `takeAway`. */
+/** A key or partition that this process owns until `takeAway`. */
 export class TestGuard extends Guard {
   readonly #owner: TestOwner;
 
   constructor(
-    options: { topic?: string; partition?: number; token?: number; group?: string } = {},
+    options: {
+      key?: string;
+      topic?: string;
+      partition?: number;
+      token?: number;
+      group?: string;
+    } = {},
   ) {
     const owner = new TestOwner(options.group ?? 'group');
-    super(owner, options.topic ?? 'topic', options.partition ?? 0, options.token ?? 1);
+    const topic = options.key === undefined ? (options.topic ?? 'topic') : KEYS_TOPIC;
+    super(owner, topic, options.partition ?? 0, options.token ?? 1, options.key);
     this.#owner = owner;
   }
 

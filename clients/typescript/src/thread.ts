@@ -2,12 +2,12 @@
 import { randomBytes } from 'node:crypto';
 import { parentPort, workerData } from 'node:worker_threads';
 import { now, useClock } from './clock.js';
-import { Client, noAnswer, type Answer, type Failure } from './http.js';
+import { Client, groupPath, noAnswer, type Answer, type Failure } from './http.js';
 import { hex128, Machine } from './machine.js';
 import type { Effect, Granted, Heartbeat, Outcome, Problem, Response } from './machine.js';
 import { Offsets } from './offsets.js';
-import { SharedTimes } from './shared.js';
-import type { FromThread, GiveUp, Question, ThreadData, ToThread } from './shared.js';
+import { KEYS_TOPIC, SharedTimes } from './shared.js';
+import type { FromThread, GiveUp, Grant, Question, ThreadData, ToThread } from './shared.js';
 
 const LEAVE_MS = 5_000;
 /** How soon the thread notices that a blocked event loop runs again. */
@@ -15,17 +15,18 @@ const STALLED_MS = 50;
 /** So many partitions are given up at a time. With their reasons they fit into a heartbeat. */
 const GIVE_UP_MAX = 500;
 
-const { config, group, http, times: buffer, clock, stallTimeout } = workerData as ThreadData;
+const { config, join, group, http, times: buffer, clock, stallTimeout } = workerData as ThreadData;
 if (!parentPort) throw new Error('this is the code of a worker thread');
 useClock(clock);
 const port = parentPort;
 const times = new SharedTimes(buffer);
 const client = new Client(http);
 const machine = new Machine(config, () => BigInt(`0x${randomBytes(16).toString('hex')}`));
-const groupPath = `/v1/groups/${encodeURIComponent(group)}`;
-const offsets = new Offsets(client, machine, groupPath);
-/** The slot of each grant whose handler runs, and the slots that are free again. */
-const slots = new Map<string, number>();
+const offsets = new Offsets(client, machine, groupPath(group));
+/** The names of the keys in the machine's assignment, by number. */
+let assignedKeys = new Map<number, string | undefined>();
+/** The slot and key of each grant whose handler runs, and the slots that are free again. */
+const slots = new Map<string, { slot: number; key: string | undefined }>();
 const free: number[] = [];
 let slotsUsed = 0;
 /** Grants that were lost before their handler has returned. */
@@ -43,10 +44,10 @@ function post(message: FromThread): void {
 }
 
 function memberPath(): string {
-  return `${groupPath}/members/${encodeURIComponent(machine.config.member_id)}`;
+  return `${groupPath(group)}/members/${encodeURIComponent(machine.config.member_id)}`;
 }
 
-function name([topic, partition, token]: Granted): string {
+function name([topic, partition, token]: Grant): string {
   return `${topic}:${partition}:${token}`;
 }
 
@@ -83,18 +84,32 @@ async function send(next: Heartbeat, signal: AbortSignal): Promise<void> {
   const limit = next.timeout_ms + Number(next.body['wait_ms']);
   const options = { hedged: next.hedged, signal };
   // A member joins only without a lease, and after it has stopped all partitions.
-  if (next.body['member_epoch'] === 0) client.identity.followMajority();
+  const joins = next.body['member_epoch'] === 0;
+  if (joins) client.identity.followMajority();
   const answer = await client.request(
     'POST',
     `${memberPath()}/heartbeat`,
-    next.body,
+    joins ? { ...next.body, ...join } : next.body,
     limit,
     options,
   );
   for (const text of client.identity.takeWarnings()) post({ kind: 'log', level: 'warn', text });
   if (signal.aborted) return;
+  if (joins && join.singleton && answer.failure?.code === 'INVALID_FIELD') {
+    post({ kind: 'refused', failure: answer.failure });
+    return;
+  }
+  const { seen } = machine;
   machine.handleResponse(next.ticket, outcome(answer), now());
+  // The machine can ignore a response, and then still grants from the assignment before it.
+  if (answer.body && machine.seen !== seen) assignedKeys = keysOf(answer.body);
   step();
+}
+
+function keysOf(body: Record<string, unknown>): typeof assignedKeys {
+  type Assigned = { topic: string; partitions: { partition: number; key?: string }[] }[] | null;
+  const keys = (body['assignment'] as Assigned)?.find(({ topic }) => topic === KEYS_TOPIC);
+  return new Map(keys?.partitions.map(({ partition, key }) => [partition, key]));
 }
 
 /** What an answer means to the machine. Logs what is new about it. */
@@ -135,7 +150,10 @@ function reportSuccess(body: Record<string, unknown>): void {
   // A revocation that is not confirmed yet is usual while a handler finishes.
   const found = list.filter((n) => n.code !== 'REVOCATION_UNCONFIRMED').map((n) => n.detail);
   if (client.tokenProblem) found.push(client.tokenProblem);
-  for (const text of found) if (!notices.includes(text)) post({ kind: 'log', level: 'warn', text });
+  const noKeys = list.find((n) => n.code === 'NO_KEYS')?.detail;
+  for (const text of found.filter((text) => !notices.includes(text))) {
+    post({ kind: 'log', level: text === noKeys ? 'info' : 'warn', text });
+  }
   notices = found;
 }
 
@@ -160,13 +178,10 @@ function apply(effect: Effect): void {
       times.deadline = effect[1];
       break;
     case 'grant':
-      post({
-        kind: 'grant',
-        grants: effect[1].map((granted) => ({ granted, slot: take(granted) })),
-      });
+      post({ kind: 'grant', grants: effect[1].map(take) });
       break;
     case 'revoke':
-      post({ kind: 'revoke', granted: effect[1] });
+      post({ kind: 'revoke', granted: effect[1].map(withKey) });
       break;
     case 'stop':
       for (const granted of effect[1]) setEnd(granted, -1);
@@ -176,7 +191,7 @@ function apply(effect: Effect): void {
         setEnd(granted, -1);
         lost.add(name(granted));
       }
-      post({ kind: 'lose', granted: effect[1], reason: effect[2] });
+      post({ kind: 'lose', granted: effect[1].map(withKey), reason: effect[2] });
       break;
     case 'cap':
       for (const granted of effect[1]) setEnd(granted, effect[2]);
@@ -187,15 +202,24 @@ function apply(effect: Effect): void {
   }
 }
 
-function take(granted: Granted): number {
+function take(granted: Granted): { granted: Grant; slot: number } {
   const slot = free.pop() ?? slotsUsed++;
   times.grant(slot, granted[2]);
-  slots.set(name(granted), slot);
-  return slot;
+  const key = granted[0] === KEYS_TOPIC ? assignedKeys.get(granted[1]) : undefined;
+  slots.set(name(granted), { slot, key });
+  return { granted: withKey(granted), slot };
+}
+
+function withKey(granted: Granted): Grant {
+  return [...granted, slots.get(name(granted))?.key];
+}
+
+function withoutKey([topic, partition, token]: Grant): Granted {
+  return [topic, partition, token];
 }
 
 function setEnd(granted: Granted, time: number): void {
-  const slot = slots.get(name(granted));
+  const slot = slots.get(name(granted))?.slot;
   if (slot !== undefined) times.setEnd(slot, time);
 }
 
@@ -209,7 +233,7 @@ function finish(all: Granted[]): void {
   for (const granted of all) {
     stopped[lost.delete(name(granted)) ? 'lost' : 'revoke'].push(granted);
     setEnd(granted, -1);
-    const slot = slots.get(name(granted));
+    const slot = slots.get(name(granted))?.slot;
     if (slot !== undefined) free.push(slot);
     slots.delete(name(granted));
   }
@@ -221,7 +245,10 @@ function finish(all: Granted[]): void {
 function giveUp(time: number): void {
   const results = toGiveUp
     .splice(0, GIVE_UP_MAX - machine.givenUpCount)
-    .map((item) => ({ ...item, done: machine.giveUp(item.granted, item.reason, false, time) }));
+    .map((item) => ({
+      ...item,
+      done: machine.giveUp(withoutKey(item.granted), item.reason, false, time),
+    }));
   if (results.length === 0) return;
   // The program learns first why a partition could not be given up.
   applyEffects();
@@ -262,7 +289,7 @@ function ask(question: Question, timeout: number): Promise<Answer> {
     case 'commit':
       return offsets.commits.add(question.commit, timeout);
     case 'committed':
-      return offsets.reads.add(question, timeout);
+      return offsets.reads.add(question.place, timeout);
     case 'topic':
       return client.persist('GET', `/v1/topics/${encodeURIComponent(question.topic)}`, timeout);
   }
@@ -276,7 +303,7 @@ port.on('message', (message: ToThread) => {
       });
       return;
     case 'report':
-      finish(message.finished);
+      finish(message.finished.map(withoutKey));
       toGiveUp = toGiveUp.concat(message.giveUp);
       break;
     case 'leave':

@@ -4,8 +4,9 @@ import { now, STEP } from './clock.js';
 import { describe, invalidSetting, Lost } from './errors.js';
 import { Guard, sleep, type Owner } from './guard.js';
 import { list, printable, type Log } from './log.js';
-import { key, REASON_CHARS, type Granted } from './machine.js';
-import type { Change, GiveUp, SharedTimes, ToThread } from './shared.js';
+import { REASON_CHARS } from './machine.js';
+import { idOf, idOfKey } from './shared.js';
+import type { Change, GiveUp, Grant, SharedTimes, ToThread } from './shared.js';
 
 const RETRY_MIN = 1_000;
 const RETRY_MAX = 60_000;
@@ -61,7 +62,7 @@ export class Handlers {
   readonly #work = new Map<string, Work>();
   /** Of partitions that were given up: they may come back at once. */
   readonly #backoffs = new Map<string, Work['backoff']>();
-  #finished: Granted[] = [];
+  #finished: Grant[] = [];
   #giveUps: GiveUp[] = [];
   #report: NodeJS.Timeout | undefined;
 
@@ -71,14 +72,20 @@ export class Handlers {
     return [...this.#work.values()].map(({ guard }) => guard).filter((guard) => guard.active);
   }
 
+  /** The active guard of a key, if there is one. */
+  guard(key: string): Guard | undefined {
+    const guard = this.#work.get(idOfKey(key))?.guard;
+    return guard?.active ? guard : undefined;
+  }
+
   /** Whether the caller is a handler that still runs. */
   get isCaller(): boolean {
     const work = current.getStore();
-    return work?.state === 'running' && this.#work.get(work.guard.toString()) === work;
+    return work?.state === 'running' && this.#work.get(idOf(work.guard)) === work;
   }
 
   endOf(guard: Guard): number {
-    const work = this.#work.get(guard.toString());
+    const work = this.#work.get(idOf(guard));
     return work ? this.context.times.endOf(work.slot, guard.token) : -1;
   }
 
@@ -110,6 +117,10 @@ export class Handlers {
   watch(): void {
     const { progressTimeout } = this.context;
     const time = now();
+    // Keys come and go, so their pauses must not pile up.
+    for (const [id, { until }] of this.#backoffs) {
+      if (performance.now() >= until + RETRY_MAX) this.#backoffs.delete(id);
+    }
     for (const work of this.#work.values()) {
       if (work.stop || time + STEP >= this.endOf(work.guard)) continue;
       const ms = performance.now() - work.guard.progressed;
@@ -125,7 +136,7 @@ export class Handlers {
   }
 
   /** The member has ended. Returns the partitions whose handlers still run. */
-  abandon(): Granted[] {
+  abandon(): Grant[] {
     clearTimeout(this.#report);
     this.context.log.flush();
     const all = [...this.#work.values()];
@@ -134,9 +145,9 @@ export class Handlers {
     return all.filter(({ state }) => state === 'running').map(({ guard }) => grantOf(guard));
   }
 
-  #start([topic, partition, token]: Granted, slot: number): void {
-    const guard = new Guard(this.context.owner, topic, partition, token);
-    const name = guard.toString();
+  #start([topic, partition, token, key]: Grant, slot: number): void {
+    const guard = new Guard(this.context.owner, topic, partition, token, key);
+    const name = idOf(guard);
     // The handler of an earlier grant may still run. Two of them must not work at once.
     const previous = Promise.resolve(this.#work.get(name)?.ended);
     const former = this.#backoffs.get(name);
@@ -190,8 +201,9 @@ export class Handlers {
   }
 
   #givenUp({ granted, reason }: GiveUp, done: boolean): void {
-    const name = key(granted[0], granted[1]);
-    const work = this.#work.get(name);
+    const work = this.#work.get(
+      idOf({ topic: granted[0], partition: granted[1], key: granted[3] }),
+    );
     if (done) this.context.log.collect('error', granted, `given up: ${reason}`);
     if (done || work?.guard.token !== granted[2] || work.stop) return;
     work.giveUp = 'impossible';
@@ -208,14 +220,14 @@ export class Handlers {
   }
 
   /** Asks handlers to return. Confirms each when it has, and a lost one after a limit too. */
-  #stop(all: Granted[], stop: 'revoked' | 'lost'): void {
+  #stop(all: Grant[], stop: 'revoked' | 'lost'): void {
     const reason =
       stop === 'lost'
         ? new Lost('the partition is lost')
         : new Error('the partition has to be given back');
     const open = new Set<Work>();
-    for (const [topic, partition, token] of all) {
-      const name = key(topic, partition);
+    for (const [topic, partition, token, key] of all) {
+      const name = idOf({ topic, partition, key });
       const work = this.#work.get(name);
       if (work?.guard.token !== token) continue;
       work.stop = stop;
@@ -297,6 +309,6 @@ function refuseGenerator(value: unknown): void {
   }
 }
 
-function grantOf({ topic, partition, token }: Guard): Granted {
-  return [topic, partition, token];
+function grantOf({ topic, partition, token, key }: Guard): Grant {
+  return [topic, partition, token, key];
 }

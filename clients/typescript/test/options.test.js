@@ -10,13 +10,15 @@ import { httpSettings } from '../dist/options.js';
 const path = (name) => fileURLToPath(new URL(name, import.meta.url));
 const read = (name) => readFileSync(path(name), 'utf8');
 const INVALID = {
-  group: ['', 'a\nb'],
-  topic: [undefined, [], 'a b'],
   servers: ['ftp://x', ' ', 'http://user:password@x', 7600],
   ca: [path('missing'), path('../package.json')],
   token: ['two\nlines'],
   tokenFile: [path('missing')],
   cluster: ['production', 7],
+  group: ['', 'a\nb'],
+  keys: [['acme']],
+  topic: [undefined, [], 'a b', '@keys'],
+  address: ['', 8080],
   memberId: [''],
   instanceId: ['x'.repeat(250)],
   rack: [1],

@@ -10,6 +10,7 @@ import { fileURLToPath } from 'node:url';
 import { buildSync } from 'esbuild';
 import kafkajs from 'kafkajs';
 import pg from 'pg';
+import { Keys } from '../dist/index.js';
 import { TABLE } from '../dist/postgres.js';
 import { freePort, lacks, missing, Server, until } from './server.js';
 
@@ -32,6 +33,8 @@ function execute(cwd, command, ...args) {
 }
 
 const node = (...args) => execute(project, process.execPath, ...args);
+
+const addKeys = (group, names) => new Keys(group, { servers: server.address }).add(names);
 
 function write(files) {
   for (const [name, text] of Object.entries(files)) fs.writeFileSync(join(project, name), text);
@@ -165,9 +168,10 @@ test('Jest with its defaults runs a member', { skip: missing }, () => {
 test('the first example runs as a bundle, and logs to stderr', { skip: missing }, async (t) => {
   const [entry, outfile] = [join(project, 'worker.mjs'), join(root, 'bundle.mjs')];
   buildSync({ entryPoints: [entry], outfile, bundle: true, platform: 'node', format: 'esm' });
-  const output = await runUntil(t, outfile, {}, (stdout) => stdout.includes('tenants:5'));
+  await addKeys('billing', ['acme', 'bolt', 'cato']);
+  const output = await runUntil(t, outfile, {}, (stdout) => stdout.includes('cato'));
   assert.match(output.stdout, /^(working on .*\n)+$/);
-  assert.match(output.stderr, /tenants:0-5: granted\n.*: released\n/s);
+  assert.match(output.stderr, /acme, bolt, cato: granted\n.*: released\n/s);
 });
 
 test('the example of a health probe', { skip: missing }, async (t) => {
@@ -187,7 +191,8 @@ for (const file of ['invoices.mjs', 'drizzle.mjs']) {
     const env = { DATABASE_URL: process.env.BATON_POSTGRES, PGOPTIONS: `-c search_path=${schema}` };
     const db = new pg.Pool({ connectionString: env.DATABASE_URL, options: env.PGOPTIONS });
     await db.query(`create schema ${schema}; ${TABLE};
-      create table account as select id, 0 as invoices from generate_series(0, 5) id`);
+      create table account as select name, 0 as invoices from unnest('{acme,a/b,100%}'::text[]) name`);
+    await addKeys(basename(file, '.mjs'), ['acme', 'a/b', '100%']);
     t.after(() => db.query(`drop schema ${schema} cascade`).finally(() => db.end()));
     const unbilled = async () =>
       (await db.query('select from account where invoices = 0')).rowCount;

@@ -1,0 +1,121 @@
+// Adds, removes and lists the keys of a group.
+import { BatonError, invalidSetting } from './errors.js';
+import { Client, groupPath, type Answer } from './http.js';
+import { checkConnection, checkKey, httpSettings, type Connection } from './options.js';
+
+/** A request is retried for this long. */
+const TIMEOUT_MS = 30_000;
+/** One attempt gets this time, and 1 ms more for every four names. */
+const ATTEMPT_MS = 5_000;
+
+/** One name, or any number of names. */
+export type Names = string | Iterable<string>;
+
+/** What a change did. Each list has the first 1,000 names. */
+export interface KeysChange {
+  /** The number of keys afterwards. */
+  count: number;
+  added: string[];
+  addedCount: number;
+  removed: string[];
+  removedCount: number;
+  /** Existing keys that got another weight. */
+  reweighted: string[];
+  reweightedCount: number;
+}
+
+/** A key with its owner. */
+export interface KeyInfo {
+  key: string;
+  weight: number;
+  state: 'assigned' | 'pending_revocation' | 'held' | 'free';
+  memberId: string | null;
+  address: string | null;
+  token: number | null;
+  offset: number | null;
+}
+
+/** The keys of a group, for a program that need not be a member. Each change is atomic. */
+export class Keys {
+  readonly #client: Client;
+  readonly #path: string;
+
+  constructor(
+    readonly group: string,
+    options: Connection = {},
+  ) {
+    checkConnection(group, options);
+    this.#client = new Client(httpSettings(options));
+    this.#path = `${groupPath(group)}/keys`;
+  }
+
+  /** Adds keys, and creates the group if necessary. An existing key only gets the weight. */
+  async add(names: Names, options: { weight?: number | undefined } = {}): Promise<KeysChange> {
+    const { weight } = options;
+    // JSON would turn NaN into null, which means no weight.
+    if (weight !== undefined && !Number.isInteger(weight)) {
+      throw invalidSetting('weight must be an integer');
+    }
+    const add = listOf(names).map((key) => ({ key, weight }));
+    return this.#change('PATCH', '', { add }, add.length);
+  }
+
+  /** Removes keys with their offsets. Unknown names are ignored. */
+  async remove(names: Names): Promise<KeysChange> {
+    const remove = listOf(names);
+    return this.#change('PATCH', '', { remove }, remove.length);
+  }
+
+  /** Replaces all keys. Removing more than half of them needs `force`. */
+  async replace(names: Names, options: { force?: boolean | undefined } = {}): Promise<KeysChange> {
+    const keys = listOf(names);
+    return this.#change('PUT', options.force === true ? '?force=true' : '', { keys }, keys.length);
+  }
+
+  /** All keys, ordered by name. A group that does not exist has none. */
+  async list(): Promise<KeyInfo[]> {
+    type Item = Omit<KeyInfo, 'memberId'> & { member_id: string | null };
+    const all: KeyInfo[] = [];
+    for (let query = ''; ;) {
+      const { body, failure } = await this.#send('GET', query, undefined, 0);
+      if (failure?.code === 'UNKNOWN_GROUP') return [];
+      if (failure) throw new BatonError(failure.code, failure.message);
+      for (const item of body['items'] as Item[]) {
+        const { key, weight, state, member_id: memberId, address, token, offset } = item;
+        all.push({ key, weight, state, memberId, address, token, offset });
+      }
+      if (typeof body['next'] !== 'string') return all;
+      query = `?page=${encodeURIComponent(body['next'])}`;
+    }
+  }
+
+  async #change(method: string, query: string, change: object, size: number): Promise<KeysChange> {
+    const { body, failure } = await this.#send(method, query, change, size);
+    if (failure) throw new BatonError(failure.code, failure.message);
+    return {
+      count: body['count'] as number,
+      added: body['added'] as string[],
+      addedCount: body['added_count'] as number,
+      removed: body['removed'] as string[],
+      removedCount: body['removed_count'] as number,
+      reweighted: body['reweighted'] as string[],
+      reweightedCount: body['reweighted_count'] as number,
+    };
+  }
+
+  #send(method: string, query: string, body: unknown, size: number): Promise<Answer> {
+    this.#client.identity.followMajority();
+    const attempt = ATTEMPT_MS + size / 4;
+    const timeout = Math.max(TIMEOUT_MS, 2 * attempt);
+    return this.#client.persist(method, this.#path + query, timeout, body, attempt);
+  }
+}
+
+function listOf(names: Names): string[] {
+  if (!(Symbol.iterator in Object(names))) {
+    throw invalidSetting('the keys must be a name, or an array or another iterable of names');
+  }
+  const all = typeof names === 'string' ? [names] : [...names];
+  all.forEach(checkKey);
+  return all;
+}

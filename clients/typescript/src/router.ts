@@ -1,0 +1,243 @@
+// Finds the owner of a key for a program that sends requests to it.
+import { setTimeout as delay } from 'node:timers/promises';
+import { BatonError, codeOf, describe, invalidSetting, NotOwner } from './errors.js';
+import { partitionOf, type Hash } from './hash.js';
+import { ATTEMPT_MS, Client, groupPath, noAnswer, type Failure } from './http.js';
+import { checkConnection, checkKey, httpSettings, isTopic, type Connection } from './options.js';
+
+/** Outlasts the session of an owner that has crashed. */
+const TIMEOUT_MS = 30_000;
+const POLL_MS = 20_000;
+/** The time for a response, which can have 100,000 routes. */
+const TABLE_MS = 5_000;
+const PAUSE_MIN = 50;
+const PAUSE_MAX = 1_000;
+/** The codes of Node.js, and of its `fetch`, for a connection that fails or breaks. */
+const CONNECTION_ERRORS = new Set<unknown>([
+  ...['ECONNREFUSED', 'ECONNRESET', 'EPIPE', 'ETIMEDOUT', 'ENOTFOUND', 'EAI_AGAIN'],
+  ...['EHOSTUNREACH', 'EHOSTDOWN', 'ENETUNREACH', 'UND_ERR_SOCKET', 'UND_ERR_CONNECT_TIMEOUT'],
+]);
+
+export interface RouterOptions extends Connection {
+  /** Routes to the owners of this topic's partitions, by the hash of the key. */
+  topic?: string | undefined;
+  /** With `topic`. Default: `murmur2`. */
+  hash?: Hash | undefined;
+}
+
+interface Route {
+  key?: string;
+  partition: number;
+  member_id: string | null;
+  address: string | null;
+}
+interface Routes {
+  revision: number;
+  complete: boolean;
+  routes: Route[];
+  removed: string[];
+  partitions: number | null;
+}
+
+/** Keeps the routes of a group current. It does not keep the process alive. */
+export class Router {
+  readonly #client: Client;
+  readonly #path: string;
+  readonly #topic: string | undefined;
+  readonly #hash: Hash;
+  readonly #closing = new AbortController();
+  /** By name, or with a topic by partition. */
+  readonly #table = new Map<string | number, Route>();
+  /** Each is called after every response. */
+  readonly #waiters = new Set<() => void>();
+  #partitions: number | null = null;
+  #hasPolled = false;
+  /** Why the last request has failed. */
+  #failure: Failure | undefined;
+
+  constructor(
+    readonly group: string,
+    options: RouterOptions = {},
+  ) {
+    checkConnection(group, options);
+    this.#topic = options.topic ?? undefined;
+    this.#hash = options.hash ?? 'murmur2';
+    if (this.#topic !== undefined && !isTopic(this.#topic)) {
+      throw invalidSetting('topic must be the name of a topic. Leave it out for named keys');
+    }
+    if (!['murmur2', 'crc32'].includes(this.#hash)) {
+      throw invalidSetting('hash must be murmur2 or crc32');
+    }
+    this.#client = new Client(httpSettings(options), { isBackground: true });
+    this.#path = `${groupPath(group)}/routes`;
+    void this.#follow();
+  }
+
+  /** The address of the key's owner. Waits while the key has none. */
+  async address(key: string, options: { timeout?: number } = {}): Promise<string> {
+    return this.#find(key, deadlineOf(options.timeout));
+  }
+
+  /**
+   * Resolves to the result of `send(address)`. If that throws `NotOwner` or a connection error, it
+   * is retried until the timeout. So a request can arrive twice after a broken connection.
+   */
+  async call<T>(
+    key: string,
+    send: (address: string) => T | PromiseLike<T>,
+    options: { timeout?: number } = {},
+  ): Promise<T> {
+    const end = deadlineOf(options.timeout);
+    for (let pause = PAUSE_MIN; ; pause = Math.min(2 * pause, PAUSE_MAX)) {
+      const address = await this.#find(key, end);
+      try {
+        return await send(address);
+      } catch (cause) {
+        if (!(cause instanceof NotOwner) && !isConnectionError(cause)) throw cause;
+        await this.#wait(pause, end, () => (this.#route(key)?.address ?? address) !== address);
+        if (performance.now() < end) continue;
+        const text = `no owner of ${key} has taken the request in time: ${address}`;
+        throw new BatonError('NO_OWNER', `${text}: ${describe(cause)}`, { cause });
+      }
+    }
+  }
+
+  /** Stops following the routes. Calls that wait, and later ones, reject with ROUTER_CLOSED. */
+  close(): void {
+    this.#closing.abort();
+    this.#client.close();
+    for (const wake of this.#waiters) wake();
+  }
+
+  get #isClosed(): boolean {
+    return this.#closing.signal.aborted;
+  }
+
+  async #find(key: string, end: number): Promise<string> {
+    if (this.#topic === undefined) checkKey(key);
+    else if (typeof key !== 'string') throw invalidSetting('a key must be a string');
+    await this.#wait(ATTEMPT_MS, end, () => this.#hasPolled);
+    for (;;) {
+      if (this.#isClosed) throw new BatonError('ROUTER_CLOSED', 'the router is closed');
+      const route = this.#route(key) ?? (await this.#findMissing(key, end));
+      if (route?.member_id) {
+        if (route.address) return route.address;
+        const text = `${route.member_id} owns ${key}, but has joined without the option address`;
+        throw new BatonError('NO_ADDRESS', text);
+      }
+      if (performance.now() >= end) {
+        const reason = this.#failure ? `: ${this.#failure.message}` : '';
+        throw new BatonError('NO_OWNER', `no owner of ${key} was found in time${reason}`);
+      }
+      await this.#wait(PAUSE_MAX, end, () => Boolean(this.#route(key)?.member_id));
+    }
+  }
+
+  #route(key: string): Route | undefined {
+    if (this.#topic === undefined) return this.#table.get(key);
+    if (!this.#partitions) return undefined;
+    return this.#table.get(partitionOf(key, this.#hash, this.#partitions));
+  }
+
+  /** Asks for a key that is not in the table, since it may be brand new. Throws for a refusal. */
+  async #findMissing(key: string, end: number): Promise<Route | undefined> {
+    let failure = this.#failure;
+    if (this.#topic === undefined) {
+      const path = `${this.#path}?key=${encodeURIComponent(key)}`;
+      const timeout = Math.min(ATTEMPT_MS, Math.max(end - performance.now(), PAUSE_MIN));
+      const answer = await this.#keepAlive(this.#client.request('GET', path, undefined, timeout));
+      if (answer.body) return (answer.body['routes'] as Route[] | undefined)?.[0];
+      failure = answer.failure;
+      if (failure.code === 'UNKNOWN_GROUP') {
+        throw new BatonError('UNKNOWN_KEY', `group ${this.group} does not have the key ${key}`);
+      }
+    }
+    if (!failure || failure.retriable || failure.code === 'UNKNOWN_GROUP') return undefined;
+    throw new BatonError(failure.code, failure.message);
+  }
+
+  /** A caller waits for this request, so the process must not exit. */
+  async #keepAlive<T>(request: Promise<T>): Promise<T> {
+    const timer = setInterval(() => undefined, TIMEOUT_MS);
+    try {
+      return await request;
+    } finally {
+      clearInterval(timer);
+    }
+  }
+
+  /** Waits until the condition holds, but at most `ms`, and not beyond `end`. */
+  async #wait(ms: number, end: number, isReady: () => boolean): Promise<void> {
+    if (this.#isClosed || isReady()) return;
+    await new Promise<void>((resolve) => {
+      const finish = (): void => {
+        clearTimeout(timer);
+        this.#waiters.delete(wake);
+        resolve();
+      };
+      const wake = (): void => {
+        if (this.#isClosed || isReady()) finish();
+      };
+      const timer = setTimeout(finish, Math.max(Math.min(ms, end - performance.now()), 1));
+      this.#waiters.add(wake);
+    });
+  }
+
+  async #follow(): Promise<void> {
+    const { identity } = this.#client;
+    const { signal } = this.#closing;
+    let since: number | undefined;
+    let pause = PAUSE_MIN;
+    while (!this.#isClosed) {
+      const { cluster } = identity;
+      identity.followMajority();
+      // The revisions of another cluster mean something else.
+      if (identity.cluster !== cluster) since = undefined;
+      const query = new URLSearchParams(this.#topic ? { topic: this.#topic } : {});
+      if (since !== undefined) query.set('since', String(since));
+      if (since !== undefined) query.set('wait_ms', String(POLL_MS));
+      const path = `${this.#path}?${query.toString()}`;
+      const timeout = TABLE_MS + (since === undefined ? 0 : POLL_MS);
+      const answer = await this.#client.request('GET', path, undefined, timeout, { signal });
+      if (Array.isArray(answer.body?.['routes'])) {
+        const routes = answer.body as unknown as Routes;
+        this.#apply(routes);
+        [since, pause, this.#failure] = [routes.revision, PAUSE_MIN, undefined];
+      } else {
+        this.#failure = answer.failure ?? noAnswer('the response is not one of Baton').failure;
+        if (this.#failure.code === 'UNKNOWN_GROUP') {
+          this.#table.clear();
+          since = undefined;
+        }
+      }
+      this.#hasPolled = true;
+      for (const wake of this.#waiters) wake();
+      if (!this.#failure) continue;
+      await delay(pause, undefined, { ref: false });
+      pause = Math.min(2 * pause, PAUSE_MAX);
+    }
+  }
+
+  #apply({ complete, routes, removed, partitions }: Routes): void {
+    if (complete) this.#table.clear();
+    for (const key of removed) this.#table.delete(key);
+    for (const route of routes) this.#table.set(route.key ?? route.partition, route);
+    this.#partitions = partitions;
+  }
+}
+
+function deadlineOf(timeout = TIMEOUT_MS): number {
+  if (typeof timeout !== 'number' || !(timeout > 0)) {
+    throw invalidSetting('timeout must be a positive number of milliseconds');
+  }
+  return performance.now() + timeout;
+}
+
+/** `fetch` and most HTTP clients wrap the socket's error in errors of their own. */
+function isConnectionError(error: unknown): boolean {
+  for (let depth = 0; depth < 5; depth += 1) {
+    if (CONNECTION_ERRORS.has(codeOf(error))) return true;
+    error = (Object(error) as { cause?: unknown }).cause;
+  }
+  return false;
+}
