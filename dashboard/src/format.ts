@@ -61,8 +61,28 @@ export const countPartitions = (topics: TopicPartitions[]) =>
 /** The id of the subtopology that a topic stands for: its partitions are tasks of Kafka Streams. */
 const subtopologyOf = (topic: string) => /^task\/(.*)$/s.exec(topic)?.[1];
 
-/** `orders 0-3, 7`. Tasks have the names that Kafka Streams gives them: `1_0-3, 1_7`. */
-export function nameOf(topic: string, partitions: number[]): string {
+/** The keys of a group are the partitions of this topic. Pages show their names instead. */
+export const KEYS_TOPIC = '@keys';
+export const isKeys = (t: { topic: string }) => t.topic === KEYS_TOPIC;
+/** A list names at most so many keys. */
+export const KEYS_LISTED = 10;
+
+export const keyName = (key: string | undefined) => key || 'a removed key';
+
+/** Identifies a partition, or a key. A key's number does not: it can get another name later. */
+export const idOf = (p: { topic: string; partition: number | null; key?: string }) =>
+  p.key ? `/${p.key}` : `${p.topic} ${p.partition}`;
+
+/**
+ * `orders 0-3, 7`, or for keys `acme, bolt and 5 more`. Tasks have the names that Kafka Streams
+ * gives them: `1_0-3, 1_7`.
+ */
+export function nameOf({ topic, partitions, keys }: TopicPartitions): string {
+  if (topic === KEYS_TOPIC) {
+    const names = partitions.slice(0, KEYS_LISTED).map((_, i) => keyName(keys?.[i]));
+    const more = partitions.length - names.length;
+    return names.join(', ') + (more ? ` and ${formatNumber(more)} more` : '');
+  }
   const id = subtopologyOf(topic);
   if (id === undefined) return `${topic} ${ranges(partitions)}`;
   return listRanges(partitions)
@@ -71,25 +91,26 @@ export function nameOf(topic: string, partitions: number[]): string {
 }
 
 /** What partitions of these topics are called. */
-export const nounOf = (topics: { topic: string }[]) =>
-  topics.some((t) => subtopologyOf(t.topic) !== undefined) ? 'task' : 'partition';
+export function nounOf(topics: { topic: string }[]) {
+  if (topics.length > 0 && topics.every(isKeys)) return 'key';
+  return topics.some((t) => subtopologyOf(t.topic) !== undefined) ? 'task' : 'partition';
+}
 
 /** `orders 0-3, 7; payments 2`. */
-export const listPartitions = (topics: TopicPartitions[]) =>
-  topics.map((t) => nameOf(t.topic, t.partitions)).join('; ');
+export const listPartitions = (topics: TopicPartitions[]) => topics.map(nameOf).join('; ');
 
 /** A text of the command line for a page: quotation marks instead of backticks. */
 export const plain = (text: string) => text.replace(/`([^`]*)`/g, '“$1”');
 
 /** Groups partitions by topic. */
-export function byTopic(partitions: { topic: string; partition: number }[]): TopicPartitions[] {
-  const topics = new Map<string, number[]>();
-  for (const p of partitions) {
-    const list = topics.get(p.topic);
-    if (list) list.push(p.partition);
-    else topics.set(p.topic, [p.partition]);
-  }
-  return [...topics].map(([topic, partitions]) => ({ topic, partitions }));
+export function byTopic(
+  partitions: { topic: string; partition: number; key?: string | undefined }[],
+): TopicPartitions[] {
+  return [...Map.groupBy(partitions, (p) => p.topic)].map(([topic, all]) => ({
+    topic,
+    partitions: all.map((p) => p.partition),
+    ...(topic === KEYS_TOPIC && { keys: all.map((p) => p.key ?? '') }),
+  }));
 }
 
 const STATES: Record<string, string> = {

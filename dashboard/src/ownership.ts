@@ -1,4 +1,5 @@
 // Who owned each partition over time, computed from the history of a group.
+import { KEYS_TOPIC, idOf } from './format.ts';
 import type {
   GroupView,
   HistoryRecord,
@@ -23,9 +24,7 @@ export interface Segment {
   member: string | null;
 }
 
-export interface Lane {
-  topic: string;
-  partitions: number[];
+export interface Lane extends TopicPartitions {
   segments: Segment[];
 }
 
@@ -75,12 +74,26 @@ const silenceOf = (removal: HistoryRecord, sessionMs: number) => removal.silent_
 
 class Builder {
   readonly lanes = new Map<string, Lane>();
+  /** Keys that may be new, and so need not have had an owner before. */
+  readonly added = new Set<string | undefined>();
 
-  lane(topic: string, partition: number): Lane {
-    const key = `${topic}:${partition}`;
-    let lane = this.lanes.get(key);
-    if (!lane) this.lanes.set(key, (lane = { topic, partitions: [partition], segments: [] }));
+  lane(p: Pick<OwnerView, 'topic' | 'partition' | 'key'>): Lane {
+    let lane = this.lanes.get(idOf(p));
+    if (!lane) {
+      const keys = p.key ? { keys: [p.key] } : {};
+      lane = { topic: p.topic, partitions: [p.partition], ...keys, segments: [] };
+      this.lanes.set(idOf(p), lane);
+    }
     return lane;
+  }
+
+  /** A key without an owner starts anew: it was not stalled while it did not exist. */
+  addKey(key: string, at: number) {
+    this.added.add(key);
+    const lane = this.lanes.get(idOf({ topic: KEYS_TOPIC, partition: null, key }));
+    if (lane?.segments.at(-1)?.kind !== 'unowned') return;
+    lane.segments = [];
+    this.change(lane, at, 'unowned', null);
   }
 
   /** Ends the last segment of a lane at `at` and starts another one. */
@@ -125,7 +138,7 @@ export function buildLanes(
   const joined = new Set<string>();
   /** Members that were removed in this rebalance and joined before the first record. */
   let removed: HistoryRecord[] = [];
-  for (const o of owners) b.lane(o.topic, o.partition);
+  for (const o of owners) b.lane(o);
   for (const r of records) {
     const member = r.member_id;
     if (r.kind === 'revoking' && member) revokingSince.set(member, r.at_ms);
@@ -133,6 +146,8 @@ export function buildLanes(
     else if (r.kind === 'stable') {
       revokingSince.clear();
       removed = [];
+    } else if (r.kind === 'keys') {
+      for (const key of r.keys ?? []) b.addKey(key, r.at_ms);
     } else if (member && REMOVALS.has(r.kind)) {
       for (const lane of b.ownedBy(member)) b.remove(lane, r, revokingSince.get(member), sessionMs);
       if (!joined.has(member)) removed.push(r);
@@ -142,9 +157,9 @@ export function buildLanes(
       for (const lane of b.lanes.values()) b.change(lane, r.at_ms, kind, null);
     }
     for (const m of r.moved) {
-      const lane = b.lane(m.topic, m.partition);
+      const lane = b.lane(m);
       if (lane.segments.length === 0 && m.from) b.change(lane, 0, 'owned', m.from);
-      if (lane.segments.length === 0 && removed.length === 1) {
+      if (lane.segments.length === 0 && removed.length === 1 && !b.added.has(m.key)) {
         // No record names the former owner, but it can only be this member.
         b.change(lane, 0, 'owned', removed[0]!.member_id);
         b.remove(lane, removed[0]!, undefined, sessionMs);
@@ -157,7 +172,7 @@ export function buildLanes(
     }
   }
   addCurrentState(b, view, owners, revokingSince, sessionMs, now);
-  return owners.map((o) => b.lane(o.topic, o.partition));
+  return owners.map((o) => b.lane(o));
 }
 
 /** The description of the group is newer than the history, and says more about the present. */
@@ -176,7 +191,7 @@ function addCurrentState(
       .map((m) => [m.member_id, now - lastHeartbeatAge(m, sessionMs)]),
   );
   for (const o of owners) {
-    const lane = b.lane(o.topic, o.partition);
+    const lane = b.lane(o);
     const last = lane.segments.at(-1);
     if (!o.owner || o.state === 'held' || o.state === 'free') {
       if (last?.kind !== 'unowned') b.change(lane, last ? now : 0, 'unowned', null);
@@ -200,8 +215,13 @@ export function foldLanes(lanes: Lane[]): Lane[] {
   for (const lane of lanes) {
     const key = JSON.stringify([lane.topic, lane.segments.map((s) => [s.from, s.kind, s.member])]);
     const same = folded.get(key);
-    if (same) same.partitions.push(...lane.partitions);
-    else folded.set(key, { ...lane, partitions: [...lane.partitions] });
+    if (same) {
+      same.partitions.push(...lane.partitions);
+      same.keys?.push(...(lane.keys ?? []));
+    } else {
+      const keys = lane.keys && { keys: [...lane.keys] };
+      folded.set(key, { ...lane, partitions: [...lane.partitions], ...keys });
+    }
   }
   return [...folded.values()];
 }

@@ -2,7 +2,17 @@
 // segments; only the rows on the screen are drawn.
 import { signal } from '@preact/signals';
 import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
-import { duration, listRanges, ranges, shortTime, time, nameOf, nounOf } from './format.ts';
+import {
+  KEYS_LISTED,
+  duration,
+  formatNumber,
+  listRanges,
+  ranges,
+  shortTime,
+  time,
+  nameOf,
+  nounOf,
+} from './format.ts';
 import { standsStill, type Lane, type Segment } from './ownership.ts';
 
 const ROW = 24;
@@ -116,7 +126,11 @@ class Painter {
   private label(lane: Lane, y: number, width: number) {
     const measure = (text: string) => this.ctx.measureText(text).width;
     if (nounOf([lane]) === 'task') {
-      this.ctx.fillText(this.shorten(nameOf(lane.topic, lane.partitions), width), 0, y + 16);
+      this.ctx.fillText(this.shorten(nameOf(lane), width), 0, y + 16);
+      return;
+    }
+    if (lane.keys) {
+      this.ctx.fillText(this.shortKeys(lane.keys, width), 0, y + 16);
       return;
     }
     const space = this.topics ? ' ' : '';
@@ -124,6 +138,16 @@ class Painter {
     const topic = this.topics ? this.shorten(lane.topic, Math.max(rest, width / 3)) : '';
     const numbers = shortRanges(lane.partitions, width - measure(topic + space), measure);
     this.ctx.fillText(topic + space + numbers, 0, y + 16);
+  }
+
+  /** As many names as fit into a width, and how many keys follow: `acme, bolt +12`. */
+  private shortKeys(keys: string[], width: number): string {
+    for (let shown = Math.min(keys.length, KEYS_LISTED); ; shown--) {
+      const more = keys.length > shown ? ` +${formatNumber(keys.length - shown)}` : '';
+      const names = keys.slice(0, shown).join(', ');
+      const fitting = this.shorten(names, width - this.ctx.measureText(more).width);
+      if (fitting === names || shown === 1) return fitting + more;
+    }
   }
 
   private segment(s: Segment, y: number) {
@@ -184,7 +208,7 @@ function labelWidth(lanes: Lane[], topics: boolean, width: number): number {
   const ctx = new OffscreenCanvas(1, 1).getContext('2d')!;
   ctx.font = LABEL_FONT;
   const label = (l: Lane) =>
-    topics || nounOf([l]) === 'task' ? nameOf(l.topic, l.partitions) : ranges(l.partitions);
+    topics || nounOf([l]) !== 'partition' ? nameOf(l) : ranges(l.partitions);
   const longest = Math.max(...lanes.map((l) => ctx.measureText(label(l)).width));
   return Math.min(Math.max(70, Math.ceil(longest) + 16), Math.max(84, width * 0.3));
 }
@@ -263,7 +287,7 @@ export function Timeline({ lanes, now, label }: Props) {
     );
     const s = hit ?? lane?.segments.find((s) => s.from <= at && at < s.to);
     if (!lane) return setTip(null);
-    const where = nameOf(lane.topic, lane.partitions);
+    const where = nameOf(lane);
     if (!s) return setTip({ x, y, text: where });
     const since =
       s.from > 0 ? ` ${time(s.from)}, for ${duration(Math.min(s.to, now) - s.from)}` : '';
@@ -283,7 +307,11 @@ export function Timeline({ lanes, now, label }: Props) {
         ref={scroller}
         class="scroller"
         style={{ height: `${height}px` }}
-        {...(full > height && { tabIndex: 0, role: 'group', 'aria-label': 'Partitions' })}
+        {...(full > height && {
+          tabIndex: 0,
+          role: 'group',
+          'aria-label': `All ${nounOf(lanes)}s`,
+        })}
       >
         <div style={{ height: `${full}px` }}>
           <canvas

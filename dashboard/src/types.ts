@@ -4,6 +4,8 @@
 export interface TopicPartitions {
   topic: string;
   partitions: number[];
+  /** If the partitions are keys: their names, in the same order. Empty for a key that is gone. */
+  keys?: string[];
 }
 
 export interface GroupSummary {
@@ -40,6 +42,8 @@ export interface MemberView {
   /** `http`, or the protocol of a Kafka client: `consumer` or `classic`. */
   type?: string;
   rack?: string | null;
+  /** Where the member takes requests. */
+  address?: string;
   draining?: boolean;
   /** Tasks of a Kafka Streams application that the member could take over. */
   standby?: TopicPartitions[];
@@ -66,6 +70,8 @@ export interface StuckView {
   member_id: string;
   topic: string;
   partition: number;
+  /** The name, if the partition is a key. */
+  key?: string;
   since_ms: number;
   at_most_ms: number;
   reason: string;
@@ -74,6 +80,8 @@ export interface StuckView {
 export interface HoldView {
   topic: string;
   partition: number;
+  /** The name, if the partition is a key. */
+  key?: string;
   member_id: string;
   remaining_ms: number;
 }
@@ -94,6 +102,8 @@ export interface GroupView {
   protocol_type: string | null;
   protocol: string | null;
   paused_for_ms?: number | null;
+  /** The number of keys; absent without keys. */
+  keys?: number;
   /** Null or absent in groups of other applications. */
   streams?: StreamsView | null;
 }
@@ -101,6 +111,8 @@ export interface GroupView {
 export interface OwnerView {
   topic: string;
   partition: number;
+  /** The name, if the partition is a key. */
+  key?: string;
   owner: string | null;
   token: number | null;
   state: 'assigned' | 'pending_revocation' | 'held' | 'free';
@@ -109,6 +121,8 @@ export interface OwnerView {
 export interface Moved {
   topic: string;
   partition: number;
+  /** The name, if the partition is a key. */
+  key?: string;
   from: string | null;
   to: string | null;
 }
@@ -120,6 +134,8 @@ export interface HistoryRecord {
   cause: string;
   member_id: string | null;
   moved: Moved[];
+  /** Keys that were added, removed, reweighted or given up. */
+  keys?: string[];
   took_ms: number | null;
   silent_ms?: number | null;
 }
@@ -176,6 +192,8 @@ export interface ClusterView {
 export interface CommittedOffset {
   topic: string;
   partition: number;
+  /** The name, if the partition is a key. */
+  key?: string;
   offset: number;
   metadata: string;
   committed_at_ms: number;

@@ -1,5 +1,5 @@
 // Why a group is not stable, and until when at most. The sentences say the same as `baton group why`.
-import { byTopic, count, duration, listPartitions, nounOf, plain } from './format.ts';
+import { KEYS_TOPIC, byTopic, count, duration, listPartitions, nounOf, plain } from './format.ts';
 import { lastHeartbeatAge, silentMembers } from './ownership.ts';
 import type { GroupDetail } from './store.ts';
 
@@ -78,6 +78,12 @@ export function explain(detail: GroupDetail, now: number): Reason[] {
     reasons.push({
       text: 'The leader of the group computes the assignment.',
       then: 'It is removed if it does not answer.',
+    });
+  }
+  if (g.keys && !g.members.some((m) => m.subscribed_topics.includes(KEYS_TOPIC))) {
+    reasons.push({
+      text: `No member works on the group’s ${count(g.keys, 'key')}.`,
+      then: 'Start workers with the option “keys”.',
     });
   }
   if (g.streams?.problem) {

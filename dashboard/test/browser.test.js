@@ -169,6 +169,46 @@ test('a Kafka Streams group shows its tasks, their standbys and what it waits fo
   await context.close();
 });
 
+test('keys are shown by name, and are deleted only after a warning', async () => {
+  const [group, odd] = ['/v1/groups/tenants', '<b>a/b & c</b>'];
+  const change = (body) => request(url, 'PATCH', `${group}/keys`, body);
+  await change({ add: [{ key: 'acme' }, { key: odd }, { key: 'gone' }] });
+  await request(url, 'PUT', `${group}/offsets`, { offsets: [{ key: odd, offset: 42 }] });
+  const page = await openPage(browser, `${url}/#/groups/tenants`);
+  await page.getByText('No member works on the group’s 3 keys.').waitFor(WAIT);
+  const joinsWith = { keys: true, address: '10.0.3.4:8080' };
+  const ann = new Member(url, 'tenants', 'ann', [], { joinsWith });
+  const running = ann.run(100);
+  await page.getByText('All 3 keys have an owner.').first().waitFor(WAIT);
+  await page.getByRole('cell', { name: joinsWith.address }).waitFor(WAIT);
+  await page.getByRole('row', { name: `${odd} 42` }).waitFor(WAIT);
+  await page.getByRole('button', { name: 'Table', exact: true }).click();
+  const owner = (key) => page.getByRole('row', { name: `${key} owned by ann` });
+  await owner('gone').waitFor(WAIT);
+  await change({ remove: ['gone'] });
+  await page.getByText('All 2 keys have an owner.').first().waitFor(WAIT);
+  await page.getByLabel('Search keys').fill('A/B');
+  await owner('acme').waitFor({ state: 'detached' });
+  await owner(odd).waitFor();
+  await page.getByLabel('these members left').fill('ann');
+  await page.getByRole('button', { name: 'Compute' }).click();
+  await page.getByText(/Keys that would move: .*acme/).waitFor(WAIT);
+  assert.doesNotMatch(await page.locator('main').innerHTML(), /(@|%40)keys/);
+  await page.getByLabel('History of a key').fill(odd);
+  await page.getByText(`${odd}: granted to ann`).waitFor(WAIT);
+  assert.equal(await page.locator('main b').count(), 0);
+  await assertNoProblems(page);
+
+  ann.stop();
+  await running;
+  await request(url, 'DELETE', `${group}/members/ann?incarnation=${ann.incarnation}`);
+  await page.getByRole('button', { name: 'Delete …' }).click(WAIT);
+  await page.getByRole('button', { name: 'Delete with 2 keys' }).click();
+  await page.getByRole('table', { name: 'Groups' }).waitFor(WAIT);
+  await assert.rejects(request(url, 'GET', group), /UNKNOWN_GROUP/);
+  await page.close();
+});
+
 testOffsets(() => [browser, url]);
 
 test('1,000 groups and a group of 200 members need few elements', async () => {

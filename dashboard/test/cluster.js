@@ -74,8 +74,8 @@ export const createTopic = (url, topic, partitions) =>
 
 /** A member that sends heartbeats. With `confirms: false` it never says that it released a partition. */
 export class Member {
-  constructor(url, group, id, topics, { confirms = true } = {}) {
-    Object.assign(this, { url, group, id, topics, confirms });
+  constructor(url, group, id, topics, { confirms = true, joinsWith = {} } = {}) {
+    Object.assign(this, { url, group, id, topics, confirms, joinsWith });
     this.incarnation = randomBytes(16).toString('hex');
     [this.epoch, this.revision, this.owned, this.running] = [0, 0, [], true];
   }
@@ -87,7 +87,7 @@ export class Member {
       member_epoch: this.epoch,
       incarnation: this.incarnation,
       wait_ms: waitMs,
-      ...(join && { subscribed_topics: this.topics }),
+      ...(join && { subscribed_topics: this.topics, ...this.joinsWith }),
       ...((join || this.confirms) && { owned: this.owned, assignment_revision: this.revision }),
     });
     this.epoch = response.member_epoch;

@@ -173,3 +173,23 @@ test('only the partitions of a silent member count as stalled', () => {
   const [last] = buildEpisodes(records, lanes, 31_000);
   assert.deepEqual([last.moved, last.stalled], [2, 1]);
 });
+
+test('a key is identified by its name, not by its number', () => {
+  const keyed = (item, key) => ({ ...item, topic: '@keys', key });
+  const move = (at, key, partition, from, to) => ({
+    ...record(at, 'moved', from ?? to),
+    moved: [keyed({ partition, from, to }, key)],
+  });
+  const records = [
+    move(1_000, 'old', 0, null, 'ann'),
+    move(2_000, 'old', 0, 'ann', null),
+    move(3_000, 'new', 0, null, 'ben'),
+    { ...record(8_000, 'keys', null), keys: ['old'] },
+    move(8_100, 'old', 1, null, 'ben'),
+  ];
+  const owners = [keyed(owner(0, 'ben'), 'new'), keyed(owner(1, 'ben'), 'old')];
+  const [first, second] = buildLanes(group(), owners, records, SESSION, 9_000);
+  assert.deepEqual([first.keys, segments(first)], [['new'], [[3_000, 'owned', 'ben']]]);
+  // The key was not stalled while it did not exist.
+  assert.deepEqual([...pauses(second, 9_000)], [{ from: 8_000, to: 8_100 }]);
+});

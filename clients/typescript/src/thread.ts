@@ -243,12 +243,10 @@ function finish(all: Granted[]): void {
 }
 
 function giveUp(time: number): void {
-  const results = toGiveUp
-    .splice(0, GIVE_UP_MAX - machine.givenUpCount)
-    .map((item) => ({
-      ...item,
-      done: machine.giveUp(withoutKey(item.granted), item.reason, false, time),
-    }));
+  const results = toGiveUp.splice(0, GIVE_UP_MAX - machine.givenUpCount).map((item) => ({
+    ...item,
+    done: machine.giveUp(withoutKey(item.granted), item.reason, false, time),
+  }));
   if (results.length === 0) return;
   // The program learns first why a partition could not be given up.
   applyEffects();

@@ -2,10 +2,18 @@
 import { signal } from '@preact/signals';
 import { useEffect, useState } from 'preact/hooks';
 import { call, curl, groupPath, has, memberPath } from '../api.ts';
-import { byTopic, count, countPartitions, duration, listPartitions, nounOf } from '../format.ts';
+import {
+  byTopic,
+  count,
+  countPartitions,
+  duration,
+  isKeys,
+  listPartitions,
+  nounOf,
+} from '../format.ts';
 import { Command, Dialog } from '../parts.tsx';
-import { refresh, type GroupDetail } from '../store.ts';
-import type { MemberView, Plan } from '../types.ts';
+import { detail as shownGroup, refresh, type GroupDetail } from '../store.ts';
+import type { GroupView, MemberView, Plan } from '../types.ts';
 import type { GroupOffsets } from './offsets.tsx';
 
 export type Action =
@@ -22,12 +30,13 @@ export interface PlanRequest {
 
 /** Who would give and get how many partitions. */
 export function Moves({ plan }: { plan: Plan }) {
+  const keys = listPartitions(byTopic(plan.moves.filter(isKeys)));
   const changes = new Map<string, number>();
   for (const m of plan.moves) {
     if (m.from) changes.set(m.from, (changes.get(m.from) ?? 0) - 1);
     if (m.to) changes.set(m.to, (changes.get(m.to) ?? 0) + 1);
   }
-  const noun = nounOf(plan.moves);
+  const noun = nounOf(shownGroup.value?.owners ?? plan.moves);
   const sorted = [...changes].sort((a, b) => b[1] - a[1]);
   return (
     <>
@@ -35,6 +44,7 @@ export function Moves({ plan }: { plan: Plan }) {
         <strong>
           {plan.moves.length} of {count(plan.partitions, noun)} would move.
         </strong>
+        {keys && ` Keys that would move: ${keys}.`}
       </p>
       <ul class="moves">
         {sorted.slice(0, 12).map(([member, n]) => (
@@ -72,12 +82,12 @@ const MEMBER_ACTIONS = {
   undrain: { name: 'Stop draining', method: 'DELETE', path: '/drain' },
 };
 
-function memberEffect(kind: keyof typeof MEMBER_ACTIONS, sessionMs: number): string {
-  if (kind === 'undrain') return 'It gets its share of the partitions again.';
+function memberEffect(kind: keyof typeof MEMBER_ACTIONS, sessionMs: number, noun: string): string {
+  if (kind === 'undrain') return `It gets its share of the ${noun}s again.`;
   if (kind === 'drain') {
-    return 'Its partitions move to other members one after the other. The process keeps running without partitions, and you can then stop it.';
+    return `Its ${noun}s move to other members one after the other. The process keeps running without ${noun}s, and you can then stop it.`;
   }
-  return `The process is not stopped. Its partitions stand still until it confirms that it stopped, or for at most ${duration(sessionMs)}. Other members then get them. A process that still runs can join again.`;
+  return `The process is not stopped. Its ${noun}s stand still until it confirms that it stopped, or for at most ${duration(sessionMs)}. Other members then get them. A process that still runs can join again.`;
 }
 
 function MemberDialog({
@@ -94,8 +104,8 @@ function MemberDialog({
   const path = memberPath(group, id, end);
   // It may still use what it was asked to release.
   const used = byTopic(
-    [...member.assigned, ...member.pending_revocation].flatMap(({ topic, partitions }) =>
-      partitions.map((partition) => ({ topic, partition })),
+    [...member.assigned, ...member.pending_revocation].flatMap(({ topic, partitions, keys }) =>
+      partitions.map((partition, i) => ({ topic, partition, key: keys?.[i] })),
     ),
   );
   const partitions = countPartitions(used);
@@ -108,10 +118,10 @@ function MemberDialog({
     >
       <p>
         {partitions === 0
-          ? 'It has no partitions.'
+          ? `It has no ${nounOf(detail.owners)}s.`
           : `It has ${count(partitions, nounOf(used))}: ${listPartitions(used)}.`}
       </p>
-      <p>{memberEffect(kind, detail.sessionMs)}</p>
+      <p>{memberEffect(kind, detail.sessionMs, nounOf(detail.owners))}</p>
       {kind !== 'undrain' && <Preview group={group} request={{ without: [id] }} />}
       <Command text={curl(path, method)} />
     </Dialog>
@@ -175,9 +185,14 @@ function GroupDialog({
   );
 }
 
-function DeleteDialog({ group, offsets }: { group: string; offsets: GroupOffsets }) {
+function DeleteDialog({ view, offsets }: { view: GroupView; offsets: GroupOffsets }) {
+  const { group } = view;
+  const keys = view.keys ? count(view.keys, 'key') : null;
+  // `force` would also delete the group while a process may use a key. The node refuses without it.
+  const isUnused = view.members.length === 0 && view.holds.length === 0;
+  const path = groupPath(group, keys && isUnused ? '?force=true' : '');
   const remove = async () => {
-    await call('DELETE', groupPath(group));
+    await call('DELETE', path);
     action.value = null;
     location.hash = '#/';
   };
@@ -185,7 +200,7 @@ function DeleteDialog({ group, offsets }: { group: string; offsets: GroupOffsets
   return (
     <Dialog
       title={`Delete ${group}?`}
-      confirm="Delete"
+      confirm={keys ? `Delete with ${keys}` : 'Delete'}
       action={remove}
       onClose={() => (action.value = null)}
     >
@@ -198,7 +213,13 @@ function DeleteDialog({ group, offsets }: { group: string; offsets: GroupOffsets
       ) : (
         <p>Baton deletes the group, its history and its {stored}. This cannot be undone.</p>
       )}
-      <Command text={curl(groupPath(group), 'DELETE')} />
+      {keys && (
+        <p>
+          <strong>It also deletes the group’s {keys}, with their weights.</strong> Workers get no
+          key until you add the keys again.
+        </p>
+      )}
+      <Command text={curl(path, 'DELETE')} />
     </Dialog>
   );
 }
@@ -206,7 +227,7 @@ function DeleteDialog({ group, offsets }: { group: string; offsets: GroupOffsets
 export function ActionDialog({ detail, offsets }: { detail: GroupDetail; offsets: GroupOffsets }) {
   const a = action.value;
   if (!a) return null;
-  if (a.kind === 'delete') return <DeleteDialog group={detail.view.group} offsets={offsets} />;
+  if (a.kind === 'delete') return <DeleteDialog view={detail.view} offsets={offsets} />;
   return 'member' in a ? (
     <MemberDialog detail={detail} member={a.member} kind={a.kind} />
   ) : (

@@ -1,8 +1,17 @@
 // One group: why it is not stable, who owned each partition when, members, history.
 import { signal } from '@preact/signals';
-import { useMemo } from 'preact/hooks';
+import { useMemo, useState } from 'preact/hooks';
 import { groupPath, has, mayAdminister } from '../api.ts';
-import { count, duration, formatNumber, nameOf, nounOf, stateText, time } from '../format.ts';
+import {
+  count,
+  duration,
+  formatNumber,
+  isKeys,
+  nameOf,
+  nounOf,
+  stateText,
+  time,
+} from '../format.ts';
 import {
   buildEpisodes,
   buildLanes,
@@ -67,10 +76,12 @@ const standbysOf = (d: GroupDetail, lane: Lane) =>
     )
     .map((m) => m.member_id);
 
-const ownerColumns = (d: GroupDetail): Column<Lane>[] => [
+const HEADS = { key: 'Key', task: 'Task', partition: 'Partition' };
+
+const ownerColumns = (d: GroupDetail, noun: keyof typeof HEADS): Column<Lane>[] => [
   {
-    head: d.view.streams ? 'Task' : 'Partition',
-    cell: (l) => nameOf(l.topic, l.partitions),
+    head: HEADS[noun],
+    cell: (l) => <span title={nameOf(l)}>{nameOf(l)}</span>,
   },
   {
     head: 'Now',
@@ -101,14 +112,27 @@ const ownerColumns = (d: GroupDetail): Column<Lane>[] => [
   },
 ];
 
+function ownershipTitle(lanes: Lane[]): string {
+  const noun = nounOf(lanes);
+  if (noun !== 'partition') return noun === 'task' ? 'Active tasks' : 'Keys';
+  if (lanes.some(isKeys)) return 'Keys, partitions';
+  const { topic } = lanes[0]!;
+  return lanes.every((l) => l.topic === topic) ? `Partitions of ${topic}` : 'Partitions';
+}
+
 function Ownership({ detail: d, lanes }: { detail: GroupDetail; lanes: Lane[] }) {
+  const [typed, setSearch] = useState('');
+  const hasKeys = lanes.some(isKeys);
+  const search = hasKeys ? typed.toLowerCase() : '';
   const rows = useMemo(() => {
-    const folded = foldLanes(lanes);
+    const found = search ? lanes.filter((l) => l.keys?.[0]?.toLowerCase().includes(search)) : lanes;
+    // A few keys have a row each, so that all their names can be read.
+    const isShort = found.length <= ROWS_IN_ORDER && found.every(isKeys);
+    const folded = isShort ? found : foldLanes(found);
     if (folded.length <= ROWS_IN_ORDER) return folded;
     const still = (l: Lane) => (standsStill(l.segments.at(-1)) ? 0 : 1);
     return folded.sort((a, b) => still(a) - still(b));
-  }, [lanes]);
-  const topics = [...new Set(lanes.map((l) => l.topic))];
+  }, [lanes, search]);
   const unowned = lanes.filter((l) => standsStill(l.segments.at(-1))).length;
   const noun = nounOf(lanes);
   const label = `Owners of ${count(lanes.length, noun)} over time. Now ${unowned ? `${unowned} stand still` : 'all have an owner'}. Choose “Table” for the details.`;
@@ -116,22 +140,27 @@ function Ownership({ detail: d, lanes }: { detail: GroupDetail; lanes: Lane[] })
   return (
     <section aria-labelledby="owners">
       <div class="title">
-        <h2 id="owners">
-          {noun === 'task'
-            ? 'Active tasks'
-            : topics.length === 1
-              ? `Partitions of ${topics[0]}`
-              : 'Partitions'}{' '}
-          and their owners
-        </h2>
+        <h2 id="owners">{ownershipTitle(lanes)} and their owners</h2>
+        {hasKeys && (
+          <input
+            type="search"
+            class="last"
+            aria-label="Search keys"
+            placeholder="Search keys"
+            value={typed}
+            onInput={(e) => setSearch(e.currentTarget.value)}
+          />
+        )}
         <button aria-pressed={asTable.value} onClick={() => (asTable.value = !asTable.value)}>
           Table
         </button>
       </div>
-      {asTable.value ? (
+      {rows.length === 0 ? (
+        <p class="dim">No key matches.</p>
+      ) : asTable.value ? (
         <Table
           label="Owners"
-          columns={ownerColumns(d)}
+          columns={ownerColumns(d, noun)}
           rows={rows}
           rowKey={(l) => `${l.topic} ${l.partitions[0]}`}
           empty=""
@@ -267,7 +296,12 @@ export function GroupPage({ group }: { group: string }) {
       <Offsets offsets={offsets} />
       <Members detail={d} lags={offsets.kafka?.members ?? []} />
       {d.view.streams && <Topology streams={d.view.streams} />}
-      <History episodes={episodes} running={!['stable', 'empty'].includes(d.view.state)} />
+      <History
+        episodes={episodes}
+        running={!['stable', 'empty'].includes(d.view.state)}
+        group={group}
+        hasKeys={!!d.view.keys || d.records.some((r) => r.keys)}
+      />
       {mayAdminister() &&
         has('post', '/v1/groups/{}/plan') &&
         d.view.type === 'consumer' &&

@@ -100,7 +100,7 @@ const COLUMNS: Column<GroupSummary>[] = [
     class: 'number',
   },
   {
-    head: 'Owned partitions',
+    head: 'Owned keys or partitions',
     cell: (g) =>
       g.partitions == null ? (
         '–'
@@ -169,7 +169,7 @@ export function GroupsPage() {
           empty={
             all.length
               ? 'No group has this name.'
-              : 'There are no groups yet. A group begins when its first member joins.'
+              : 'There are no groups yet. A group begins with its first key or member.'
           }
         />
       </section>

@@ -1,11 +1,15 @@
 // The rebalances of a group with their causes.
 import { useState } from 'preact/hooks';
-import { count, duration, nounOf, time } from '../format.ts';
+import { groupPath } from '../api.ts';
+import { byTopic, count, duration, isKeys, listPartitions, nounOf, time } from '../format.ts';
 import type { Episode } from '../ownership.ts';
+import { useResource } from '../resource.ts';
+import type { HistoryRecord, Moved } from '../types.ts';
 
 const SHOWN = 8;
 const MORE = 50;
 const CAUSES = 3;
+const POLL_MS = 3_000;
 
 function effects(e: Episode, running: boolean): string {
   const noun = nounOf(e.records.flatMap((r) => r.moved));
@@ -14,11 +18,70 @@ function effects(e: Episode, running: boolean): string {
   return moved + took + (e.done || !running ? '' : ' so far');
 }
 
-export function History({ episodes, running }: { episodes: Episode[]; running: boolean }) {
-  const [shown, setShown] = useState(SHOWN);
+interface Props {
+  group: string;
+  episodes: Episode[];
+  running: boolean;
+  hasKeys: boolean;
+}
+
+export function History({ group, episodes, running, hasKeys }: Props) {
+  const [key, setKey] = useState('');
   return (
     <section aria-labelledby="history">
-      <h2 id="history">What happened</h2>
+      <div class="title">
+        <h2 id="history">What happened</h2>
+        {(hasKeys || key) && (
+          <input
+            type="search"
+            aria-label="History of a key"
+            placeholder="Only this key (its full name)"
+            value={key}
+            onInput={(e) => setKey(e.currentTarget.value)}
+          />
+        )}
+      </div>
+      {key ? (
+        <KeyHistory group={group} name={key} />
+      ) : (
+        <Episodes episodes={episodes} running={running} />
+      )}
+    </section>
+  );
+}
+
+const moveText = ({ from, to }: Moved) =>
+  from && to
+    ? `moved from ${from} to ${to}`
+    : to
+      ? `granted to ${to}`
+      : `no longer owned by ${from}`;
+
+/** The changes of one key, the newest first. */
+function KeyHistory({ group, name }: { group: string; name: string }) {
+  const path = groupPath(group, `/history?${new URLSearchParams({ key: name })}`);
+  const { data, error } = useResource<{ records: HistoryRecord[] }>(path, POLL_MS);
+  if (!data) return <p class={error ? 'alert' : 'dim'}>{error ?? 'Loading …'}</p>;
+  if (data.records.length === 0) return <p class="dim">The history has no change of this key.</p>;
+  return (
+    <ol class="key-history">
+      {[...data.records].reverse().map((r, i) => {
+        const moves = r.moved.filter((m) => m.key === name).map(moveText);
+        return (
+          <li key={i}>
+            <time dateTime={new Date(r.at_ms).toISOString()}>{time(r.at_ms)}</time>{' '}
+            {moves.length > 0 ? `${name}: ${moves.join(', ')}` : r.cause}
+          </li>
+        );
+      })}
+    </ol>
+  );
+}
+
+function Episodes({ episodes, running }: Pick<Props, 'episodes' | 'running'>) {
+  const [shown, setShown] = useState(SHOWN);
+  return (
+    <>
       {episodes.length === 0 && <p class="dim">No member has joined yet.</p>}
       <ol class="history">
         {episodes.slice(0, shown).map((e, i) => (
@@ -49,8 +112,14 @@ export function History({ episodes, running }: { episodes: Episode[]; running: b
           Show {Math.min(MORE, episodes.length - shown)} older
         </button>
       )}
-    </section>
+    </>
   );
+}
+
+/** `2 partitions`, or `2 keys: acme, bolt`. */
+function movedText(moved: Moved[]): string {
+  const names = listPartitions(byTopic(moved.filter(isKeys)));
+  return count(moved.length, nounOf(moved)) + (names && `: ${names}`);
 }
 
 function Steps({ episode }: { episode: Episode }) {
@@ -60,7 +129,7 @@ function Steps({ episode }: { episode: Episode }) {
         <li key={i}>
           <time dateTime={new Date(r.at_ms).toISOString()}>+{duration(r.at_ms - episode.at)}</time>{' '}
           {r.cause}
-          {r.moved.length > 0 && ` (${count(r.moved.length, nounOf(r.moved))})`}
+          {r.moved.length > 0 && ` (${movedText(r.moved)})`}
         </li>
       ))}
     </ul>

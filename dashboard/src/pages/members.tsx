@@ -1,7 +1,15 @@
 // The members of a group.
 import { useState } from 'preact/hooks';
 import { has, mayAdminister } from '../api.ts';
-import { ago, byName, countPartitions, formatNumber, listPartitions, time } from '../format.ts';
+import {
+  KEYS_TOPIC,
+  ago,
+  byName,
+  countPartitions,
+  formatNumber,
+  listPartitions,
+  time,
+} from '../format.ts';
 import { amountText, lagOrder } from '../lag.tsx';
 import { lastHeartbeatAge, silentMembers } from '../ownership.ts';
 import { shownTime, type GroupDetail } from '../store.ts';
@@ -16,7 +24,10 @@ const hasTasks = (d: GroupDetail) =>
 const protocolOf = (m: MemberView, d: GroupDetail) =>
   (m.type ?? 'http') === 'http' ? 'HTTP' : `Kafka, ${hasTasks(d) ? 'streams' : m.type}`;
 const subscriptionOf = (m: MemberView) =>
-  [...m.subscribed_topics, m.subscribed_regex && `/${m.subscribed_regex}/`]
+  [
+    ...m.subscribed_topics.map((t) => (t === KEYS_TOPIC ? 'the group’s keys' : t)),
+    m.subscribed_regex && `/${m.subscribed_regex}/`,
+  ]
     .filter(Boolean)
     .join(', ');
 
@@ -41,6 +52,9 @@ function memberColumns(d: GroupDetail, lags: MemberLag[]): Column<MemberView>[] 
     lastHeartbeatAge(m, d.sessionMs) + Math.max(0, shownTime.value - d.readAt);
   const silent = silentMembers(d.view);
   const isStreams = hasTasks(d);
+  const isKeysOnly = d.view.members.every(
+    (m) => !m.subscribed_regex && m.subscribed_topics.join() === KEYS_TOPIC,
+  );
   const any = (has: (m: MemberView) => unknown) => d.view.members.some(has);
   const columns: (Column<MemberView> | false)[] = [
     {
@@ -60,6 +74,12 @@ function memberColumns(d: GroupDetail, lags: MemberLag[]): Column<MemberView>[] 
       head: 'Host',
       cell: (m) => m.host ?? '–',
       sort: (m) => m.host ?? '',
+      class: 'wide',
+    },
+    any((m) => m.address) && {
+      head: 'Address',
+      cell: (m) => <span title={m.address ?? ''}>{m.address ?? '–'}</span>,
+      sort: (m) => m.address ?? '',
       class: 'wide',
     },
     any((m) => m.client_id) && {
@@ -98,7 +118,7 @@ function memberColumns(d: GroupDetail, lags: MemberLag[]): Column<MemberView>[] 
       class: 'wide',
     },
     {
-      head: isStreams ? 'Active tasks' : 'Partitions',
+      head: isStreams ? 'Active tasks' : isKeysOnly ? 'Keys' : 'Partitions',
       cell: (m) => (
         <span title={listPartitions(m.assigned)}>{formatNumber(countPartitions(m.assigned))}</span>
       ),
@@ -131,7 +151,7 @@ function memberColumns(d: GroupDetail, lags: MemberLag[]): Column<MemberView>[] 
           ? `releases ${pending}`
           : m.member_state === 'stable'
             ? 'stable'
-            : `waits for ${isStreams ? 'tasks' : 'partitions'}`;
+            : `waits for ${isStreams ? 'tasks' : isKeysOnly ? 'keys' : 'partitions'}`;
       },
       class: 'wide',
     },
@@ -163,7 +183,9 @@ export function Members({ detail: d, lags }: { detail: GroupDetail; lags: Member
   const attention = (m: MemberView) =>
     silent.has(m.member_id) || m.pending_revocation.length > 0 ? 0 : 1;
   const found = members
-    .filter((m) => `${m.member_id} ${m.host ?? ''} ${m.client_id ?? ''}`.includes(search))
+    .filter((m) =>
+      `${m.member_id} ${m.host ?? ''} ${m.address ?? ''} ${m.client_id ?? ''}`.includes(search),
+    )
     .sort((a, b) => attention(a) - attention(b) || byName(a.member_id, b.member_id));
   if (members.length === 0) return null;
   return (

@@ -2,7 +2,7 @@
 import type { ComponentChildren } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
 import { groupPath, has, lacks } from '../api.ts';
-import { ago, duration, formatNumber, time } from '../format.ts';
+import { ago, duration, formatNumber, idOf, isKeys, keyName, nounOf, time } from '../format.ts';
 import { Bar, Notes, Reason, amountText } from '../lag.tsx';
 import { TopicLink } from '../parts.tsx';
 import { useResource } from '../resource.ts';
@@ -35,19 +35,22 @@ export function useOffsets(group: string): GroupOffsets {
   };
 }
 
-type Row = { topic: string; partition: number | null };
+type Row = { topic: string; partition: number | null; key?: string };
 
-const key = (p: Row) => `${p.topic} ${p.partition}`;
+const nameOfRow = (p: Row) => (isKeys(p) ? keyName(p.key) : `${p.topic} ${p.partition}`);
 const offset = (n: number | null) => (n === null ? <span class="dim">–</span> : formatNumber(n));
 
 const PARTITION: Column<Row> = {
   head: 'Partition',
-  cell: (p) => (
-    <span class="partition">
-      <TopicLink topic={p.topic} /> <span>{p.partition}</span>
-    </span>
-  ),
-  sort: key,
+  cell: (p) =>
+    isKeys(p) ? (
+      <span title={nameOfRow(p)}>{nameOfRow(p)}</span>
+    ) : (
+      <span class="partition">
+        <TopicLink topic={p.topic} /> <span>{p.partition}</span>
+      </span>
+    ),
+  sort: nameOfRow,
 };
 
 function lagColumns(partitions: PartitionLag[]): Column<PartitionLag>[] {
@@ -101,6 +104,8 @@ const STORED_COLUMNS: Column<CommittedOffset>[] = [
   },
 ];
 
+const KEY_COLUMNS = [{ ...PARTITION, head: 'Key' }, ...STORED_COLUMNS.slice(1)];
+
 /** Why the offsets cannot be read now. */
 function Problem({ total }: { total: Lag }) {
   if (total.problem === null) return null;
@@ -124,8 +129,9 @@ interface SectionProps<T> {
 
 function Section<T extends Row & { owner?: string | null }>(props: SectionProps<T>) {
   const [search, setSearch] = useState('');
+  const noun = nounOf(props.rows);
   const rows = useMemo(
-    () => props.rows.filter((p) => `${key(p)} ${p.owner ?? ''}`.includes(search)),
+    () => props.rows.filter((p) => `${nameOfRow(p)} ${p.owner ?? ''}`.includes(search)),
     [props.rows, search],
   );
   return (
@@ -136,7 +142,7 @@ function Section<T extends Row & { owner?: string | null }>(props: SectionProps<
           <input
             type="search"
             aria-label="Search offsets"
-            placeholder="Search partitions"
+            placeholder={`Search ${noun}s`}
             value={search}
             onInput={(e) => setSearch(e.currentTarget.value)}
           />
@@ -150,10 +156,10 @@ function Section<T extends Row & { owner?: string | null }>(props: SectionProps<
           label="Offsets"
           columns={props.columns}
           rows={rows}
-          rowKey={key}
+          rowKey={idOf}
           limit={SHOWN}
           sortedBy={props.sortedBy}
-          empty="No partition matches."
+          empty={`No ${noun} matches.`}
         />
       )}
     </section>
@@ -181,7 +187,7 @@ export function Offsets({ offsets: { kafka, stored, error } }: { offsets: GroupO
     <Section
       title="Offsets"
       rows={stored ?? []}
-      columns={STORED_COLUMNS}
+      columns={nounOf(stored ?? []) === 'key' ? KEY_COLUMNS : STORED_COLUMNS}
       empty={error ? '' : stored ? EMPTY : 'Loading …'}
     >
       {error && <p class="alert">The offsets cannot be read. {error}</p>}

@@ -1,6 +1,7 @@
 // "What would happen if …": the assignment that a change would lead to.
 import { useState } from 'preact/hooks';
 import { call, curl, groupPath } from '../api.ts';
+import { isKeys } from '../format.ts';
 import { Command } from '../parts.tsx';
 import type { GroupDetail } from '../store.ts';
 import type { Plan } from '../types.ts';
@@ -16,7 +17,7 @@ export function WhatIf({ detail }: { detail: GroupDetail }) {
   } | null>(null);
   const path = groupPath(detail.view.group, '/plan');
   const isStreams = !!detail.view.streams;
-  const topics = [...new Set(detail.owners.map((o) => o.topic))];
+  const topics = [...new Set(detail.owners.filter((o) => !isKeys(o)).map((o) => o.topic))];
   const submit = async (event: SubmitEvent) => {
     event.preventDefault();
     const form = new FormData(event.currentTarget as HTMLFormElement);
@@ -49,7 +50,7 @@ export function WhatIf({ detail }: { detail: GroupDetail }) {
           ))}
         </datalist>
         {/* The topics and the assignor of a Kafka Streams application cannot be planned. */}
-        {!isStreams && (
+        {!isStreams && topics.length > 0 && (
           <>
             <label>
               topic
@@ -63,16 +64,18 @@ export function WhatIf({ detail }: { detail: GroupDetail }) {
               had this many partitions
               <input name="partitions" type="number" min="1" placeholder="as now" />
             </label>
-            <label>
-              the assignor were
-              <select name="assignor">
-                <option value="">as now</option>
-                {ASSIGNORS.map((a) => (
-                  <option key={a}>{a}</option>
-                ))}
-              </select>
-            </label>
           </>
+        )}
+        {!isStreams && (
+          <label>
+            the assignor were
+            <select name="assignor">
+              <option value="">as now</option>
+              {ASSIGNORS.map((a) => (
+                <option key={a}>{a}</option>
+              ))}
+            </select>
+          </label>
         )}
         <button>Compute</button>
       </form>
