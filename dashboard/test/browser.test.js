@@ -201,7 +201,11 @@ test('keys are shown by name, and are deleted only after a warning', async () =>
 
   ann.stop();
   await running;
-  await request(url, 'DELETE', `${group}/members/ann?incarnation=${ann.incarnation}`);
+  await request(
+    url,
+    'DELETE',
+    `${group}/members/ann?incarnation=${ann.incarnation}&assignment_revision=${ann.revision}`,
+  );
   await page.getByRole('button', { name: 'Delete …' }).click(WAIT);
   await page.getByRole('button', { name: 'Delete with 2 keys' }).click();
   await page.getByRole('table', { name: 'Groups' }).waitFor(WAIT);

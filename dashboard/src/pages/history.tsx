@@ -62,7 +62,10 @@ function KeyHistory({ group, name }: { group: string; name: string }) {
   const path = groupPath(group, `/history?${new URLSearchParams({ key: name })}`);
   const { data, error } = useResource<{ records: HistoryRecord[] }>(path, POLL_MS);
   if (!data) return <p class={error ? 'alert' : 'dim'}>{error ?? 'Loading …'}</p>;
-  if (data.records.length === 0) return <p class="dim">The history has no change of this key.</p>;
+  if (data.records.length === 0)
+    return (
+      <p class="dim">No change names this key. A large change names only its first 1,000 keys.</p>
+    );
   return (
     <ol class="key-history">
       {[...data.records].reverse().map((r, i) => {
