@@ -309,3 +309,20 @@ def test_async_blocks_on_a_shared_connection_take_turns(
 
     assert asyncio.run(main()) == [OSError, type(None)]
     assert stored(connect) == 4
+
+
+def test_each_key_has_a_fence_of_its_own(connect):
+    names = ["acme", "Acme", "acme ", "a/b", "a%2Fb", "%s :p1 $1 '", "🦀", "/" * 249]
+    with closing(connect()) as connection:
+        # The tokens fall, so a shared fence would refuse the later key.
+        for number, name in enumerate(names):
+            former, owner = (
+                testing.guard(key=name, token=token - 2 * number, group="g" * 249)
+                for token in (100, 101)
+            )
+            postgres.register(connection, former)
+            postgres.register(connection, owner)
+            fenced_write(connection, owner, number)
+            with pytest.raises(baton.Lost):
+                fenced_write(connection, former, 99)
+            assert balance(connection) == number

@@ -11,13 +11,15 @@ import baton_client as baton
 from baton_client._access import Access, Server
 
 README = (Path(__file__).parents[1] / "README.md").read_text()
-OPTIONS = sorted(set(inspect.signature(baton.Member).parameters) - {"handler", "group", "topic"})
+WORK = {"handler", "group", "topic", "keys", "singleton"}
+OPTIONS = sorted(set(inspect.signature(baton.Member).parameters) - WORK)
 
 
 def test_every_option_is_typed_and_described():
     assert sorted(baton.Options.__annotations__) == OPTIONS
+    source = inspect.getsource(baton.ConnectionOptions) + inspect.getsource(baton.Options)
     for option in OPTIONS:
-        assert re.search(rf'\n    {option}: .*\n    """', inspect.getsource(baton.Options))
+        assert re.search(rf'\n    {option}: .*\n    """', source)
         assert f"\n| `{option}` |" in README
 
 

@@ -1,4 +1,4 @@
-"""Runs one function for each partition of a topic, in exactly one process at a time.
+"""Runs one function for each key or partition, in exactly one process at a time.
 
 import baton_client as baton
 
@@ -6,9 +6,10 @@ def work(tenant):
     while tenant.wait(1):
         print(f"working on {tenant} with token {tenant.check()}")
 
-baton.run(work, group="billing", topic="tenants")
+baton.run(work, group="billing", keys=True)
 """
 
+from ._access import ConnectionOptions
 from ._calls import Handler
 from ._errors import (
     BatonError,
@@ -19,33 +20,45 @@ from ._errors import (
     MemberEnded,
     MissingFile,
     NoAnswer,
+    NoRoute,
     NotCommitted,
     NotInTransaction,
+    NotOwner,
     OffsetRefused,
     Refused,
 )
 from ._guard import Guard
+from ._keys import KeyInfo, Keys, KeysChange
 from ._member import Member, Options, connected
-from ._run import run
+from ._router import Router
+from ._run import run, singleton
 
 __all__ = [
     "BatonError",
+    "ConnectionOptions",
     "FenceBlocked",
     "Guard",
     "Handler",
     "InvalidSetting",
     "KafkaError",
+    "KeyInfo",
+    "Keys",
+    "KeysChange",
     "Lost",
     "Member",
     "MemberEnded",
     "MissingFile",
     "NoAnswer",
+    "NoRoute",
     "NotCommitted",
     "NotInTransaction",
+    "NotOwner",
     "OffsetRefused",
     "Options",
     "Refused",
+    "Router",
     "connected",
     "run",
+    "singleton",
 ]
 __version__ = "0.3.0"

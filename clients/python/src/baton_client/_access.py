@@ -8,7 +8,7 @@ import ssl
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeAlias
+from typing import TypeAlias, TypedDict
 from urllib.parse import quote, urlsplit
 
 from ._errors import InvalidSetting, MissingFile
@@ -16,6 +16,21 @@ from ._errors import InvalidSetting, MissingFile
 DEFAULT_PORT = 7600
 
 File: TypeAlias = str | os.PathLike[str]
+
+
+class ConnectionOptions(TypedDict, total=False):
+    """The options of `Keys` and `Router`, which a member has too."""
+
+    servers: str | Sequence[str] | None
+    """Addresses of nodes, as `host:port` or URLs. Default: BATON_SERVERS, then 127.0.0.1:7600."""
+    ca: File | None
+    """A PEM file with the cluster's CA. It turns TLS on. Default: BATON_CA."""
+    token: str | None
+    """The API token. Default: BATON_TOKEN."""
+    token_file: File | None
+    """A file with the API token, read again when it is refused. Default: BATON_TOKEN_FILE."""
+    cluster: str | None
+    """Use only the cluster with this id, which `baton cluster` shows. Default: BATON_CLUSTER."""
 
 
 @dataclass(frozen=True)
@@ -64,10 +79,10 @@ class Access:
 
     def __init__(
         self,
-        servers: str | Sequence[str] | None,
-        ca: File | None,
-        token: str | None,
-        token_file: File | None,
+        servers: str | Sequence[str] | None = None,
+        ca: File | None = None,
+        token: str | None = None,
+        token_file: File | None = None,
         cluster: str | None = None,
     ) -> None:
         self.cluster = _cluster_id(cluster or os.environ.get("BATON_CLUSTER", ""))

@@ -50,6 +50,18 @@ class MemberEnded(BatonError, RuntimeError):
     code = "MEMBER_ENDED"
 
 
+class NotOwner(BatonError):
+    """Raise it in the `send` of `Router.call` if the service does not own the key (status 421)."""
+
+    code = "NOT_OWNER"
+
+
+class NoRoute(BatonError, TimeoutError):
+    """A router has found no owner in time, or none that took the request."""
+
+    code = "NO_OWNER"
+
+
 class NotCommitted(BatonError):
     """A `fenced` block finished, but its transaction had failed or was rolled back."""
 

@@ -24,6 +24,8 @@ T = TypeVar("T")
 
 # How long one call of `check` pauses at most to let a starved lease thread run.
 YIELD_SECONDS = 2.0
+# In the protocol, the keys of a group are the partitions of this topic.
+KEYS_TOPIC = "@keys"
 
 
 class Owner(Protocol):
@@ -41,13 +43,17 @@ class Owner(Protocol):
 
 
 class Guard:
-    """Permission to use one partition, under one grant.
+    """Permission to use one key or partition, under one grant.
 
     Call `check` before every side effect. Its fencing token grows with each grant, so a store that
     remembers the highest one can refuse every former owner.
     """
 
-    def __init__(self, owner: Owner, topic: str, partition: int, token: int) -> None:
+    def __init__(
+        self, owner: Owner, topic: str, partition: int, token: int, key: str | None = None
+    ) -> None:
+        # The name of the key; None for a partition of a topic.
+        self.key = key
         self.topic = topic
         self.partition = partition
         self.token = token
@@ -130,7 +136,10 @@ class Guard:
 
     @property
     def resource(self) -> str:
-        """The name of the partition in a fence. Each group has tokens of its own."""
+        """The name of the key or partition in a fence. Each group has tokens of its own."""
+        if self.key is not None:
+            # No topic starts with "@", and the last slash always ends the group's name.
+            return f"{self._owner.group}/@{self.key.replace('%', '%25').replace('/', '%2F')}"
         return f"{self._owner.group}/{self}"
 
     def commit(self, offset: int, metadata: str = "", timeout: float = 5.0) -> None:
@@ -139,7 +148,7 @@ class Guard:
 
     def committed(self, timeout: float = 5.0) -> int | None:
         """The offset that was committed last, by this owner or an earlier one."""
-        return self._call(Read(self.topic, self.partition), timeout).get("offset")
+        return self._call(self._read(), timeout).get("offset")
 
     async def commit_async(self, offset: int, metadata: str = "", timeout: float = 5.0) -> None:
         """`commit` for asyncio."""
@@ -147,10 +156,10 @@ class Guard:
 
     async def committed_async(self, timeout: float = 5.0) -> int | None:
         """`committed` for asyncio."""
-        return (await self._call_async(Read(self.topic, self.partition), timeout)).get("offset")
+        return (await self._call_async(self._read(), timeout)).get("offset")
 
     def __str__(self) -> str:
-        return f"{self.topic}:{self.partition}"
+        return f"{self.topic}:{self.partition}" if self.key is None else self.key
 
     def __repr__(self) -> str:
         return f"<Guard {self} token={self.token}>"
@@ -194,8 +203,11 @@ class Guard:
             except RuntimeError:
                 pass  # The event loop is closed.
 
+    def _read(self) -> Read:
+        return Read(self.topic, self.partition, self.key)
+
     def _commit(self, offset: int, metadata: str) -> Commit:
-        return Commit((self.topic, self.partition), self.token, offset, metadata)
+        return Commit((self.topic, self.partition), str(self), self.token, offset, metadata)
 
     def _submit(self, request: Read | Commit) -> Future[Json | BatonError]:
         if os.getpid() != self._process:

@@ -15,8 +15,8 @@ from urllib.parse import quote, urlencode
 
 from . import _clock, _native
 from ._access import Access
-from ._errors import Lost, NoAnswer
-from ._guard import Guard
+from ._errors import Lost, NoAnswer, Refused
+from ._guard import KEYS_TOPIC, Guard
 from ._http import Client, Response
 from ._log import names, printable
 from ._machine import (
@@ -27,6 +27,7 @@ from ._machine import (
     Granted,
     Heartbeat,
     Joined,
+    Json,
     Lease,
     Lose,
     Machine,
@@ -76,12 +77,23 @@ class LeaseKeeper:
     """Keeps a member in its group. The public methods may be called on any thread."""
 
     def __init__(
-        self, group: str, config: Config, access: Access, stall_timeout: float, listener: Listener
+        self,
+        group: str,
+        config: Config,
+        join_fields: Json,
+        access: Access,
+        stall_timeout: float,
+        listener: Listener,
     ) -> None:
         self.group = group
         self.deadline = 0
         self.due = NEVER
         self.guards: dict[Partition, Guard] = {}
+        self.guards_by_key: dict[str, Guard] = {}
+        # The state machine knows keys only as partitions. These two have the rest: the fields that
+        # each join has in addition, and the names in the newest assignment.
+        self._join_fields = join_fields
+        self._key_names: dict[Granted, str] = {}
         self._listener = listener
         self._stall_timeout = stall_timeout
         self._mailbox, self._poller = _native.Mailbox(), _native.Poller()
@@ -106,6 +118,10 @@ class LeaseKeeper:
     @property
     def connected(self) -> bool:
         return not self._has_ended and _clock.now() < (self._machine.deadline or 0)
+
+    @property
+    def cluster(self) -> str | None:
+        return self._http.identity.cluster
 
     def leave(self, seconds: float) -> None:
         self._mailbox.post(partial(self._begin_leave, seconds))
@@ -244,12 +260,11 @@ class LeaseKeeper:
         path = self._member_path(heartbeat.member_id) + "/heartbeat"
         seconds = (heartbeat.timeout_ms + heartbeat.ticket.wait_ms) / 1_000
         # A member joins only without a lease, and after it has stopped all partitions.
-        if heartbeat.body["member_epoch"] == 0:
+        if joins := heartbeat.body["member_epoch"] == 0:
             self._http.identity.follow_majority()
+        body = heartbeat.body | self._join_fields if joins else heartbeat.body
         try:
-            response = await self._http.request(
-                "POST", path, heartbeat.body, seconds, heartbeat.hedged
-            )
+            response = await self._http.request("POST", path, body, seconds, heartbeat.hedged)
             if "code" not in response.body and not all(
                 f in response.body for f in _RESPONSE_FIELDS
             ):
@@ -264,9 +279,23 @@ class LeaseKeeper:
         if response.status == 200:
             self._report_success(response)
             self._machine.handle_response(number, response.body, _clock.now())
+            self._note_key_names(response.body)
+        elif "singleton" in body and response.body.get("code") == "INVALID_FIELD":
+            raise Refused(response.body.get("detail"), code="INVALID_FIELD")
         else:
             self._report_problem(response)
             self._machine.handle_problem(number, response.body, _clock.now())
+
+    def _note_key_names(self, response: Json) -> None:
+        """Only of an assignment that the machine has taken, whose grants may start later."""
+        assignment = response.get("assignment")
+        if assignment is not None and response["assignment_revision"] == self._machine.seen:
+            self._key_names = {
+                ((KEYS_TOPIC, granted["partition"]), granted["token"]): granted["key"]
+                for topic in assignment
+                if topic["topic"] == KEYS_TOPIC
+                for granted in topic["partitions"]
+            }
 
     async def _send_leave(self) -> None:
         machine = self._machine
@@ -303,8 +332,12 @@ class LeaseKeeper:
         if isinstance(effect, Lease):
             self.deadline = effect.deadline
         elif isinstance(effect, Grant):
-            new = {p: Guard(self, *p, token) for p, token in effect.granted}
+            new = {
+                p: Guard(self, *p, token, self._key_names.get((p, token)))
+                for p, token in effect.granted
+            }
             self.guards.update(new)
+            self.guards_by_key.update((g.key, g) for g in new.values() if g.key is not None)
             listener.post(partial(listener.on_granted, list(new.values())))
         elif isinstance(effect, Revoke):
             guards = [self.guards[partition] for partition, _ in effect.granted]
@@ -325,6 +358,9 @@ class LeaseKeeper:
         guards = [self.guards.pop(partition) for partition, _ in granted]
         for guard in guards:
             guard._is_stopped = guard._is_ending = True
+            # A lost key can have returned under another number.
+            if guard.key is not None and self.guards_by_key.get(guard.key) is guard:
+                del self.guards_by_key[guard.key]
         return guards
 
     def _say(self, level: int, message: str) -> None:

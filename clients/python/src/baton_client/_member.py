@@ -7,15 +7,16 @@ import atexit
 import os
 import secrets
 import threading
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from concurrent.futures import wait
-from typing import TypedDict
 
 from . import _calls
-from ._access import Access, File
+from ._access import Access, ConnectionOptions, File
+from ._blocking import Caller
 from ._calls import Handler
 from ._errors import InvalidSetting, MemberEnded
-from ._guard import Guard
+from ._guard import KEYS_TOPIC, Guard
+from ._keys import Keys, KeysChange
 from ._lease import LeaseKeeper
 from ._log import log
 from ._machine import Config
@@ -28,23 +29,15 @@ LEAVE_SECONDS = 25.0
 _members: set[Member] = set()
 
 
-class Options(TypedDict, total=False):
+class Options(ConnectionOptions, total=False):
     """The options of `Member`, `run` and `consume`. Times are in seconds."""
 
-    servers: str | Sequence[str] | None
-    """Addresses of nodes, as `host:port` or URLs. Default: BATON_SERVERS, then 127.0.0.1:7600."""
-    ca: File | None
-    """A PEM file with the cluster's CA. It turns TLS on. Default: BATON_CA."""
-    token: str | None
-    """The API token. Default: BATON_TOKEN."""
-    token_file: File | None
-    """A file with the API token, read again when it is refused. Default: BATON_TOKEN_FILE."""
-    cluster: str | None
-    """Use only the cluster with this id, which `baton cluster` shows. Default: BATON_CLUSTER."""
     member_id: str | None
     """The member's name in the group, unique among running processes. Default: random."""
     instance_id: str | None
     """Makes the member static: it keeps its partitions if it restarts within one session."""
+    address: str | None
+    """Where this process takes requests, for example "10.0.3.4:8080". A `Router` returns it."""
     rack: str | None
     """The rack or zone of this process, for assignors that use it."""
     assignor: str | None
@@ -64,6 +57,9 @@ class Options(TypedDict, total=False):
 class Member:
     """A member of a group, to embed in a larger program. See `Options` for the options.
 
+    It works on the partitions of `topic`, on the group's `keys`, or on both. With `singleton`, it
+    works on one job that has the group's name.
+
     `handler` is called with a `Guard` for each partition that this process owns. A plain function
     runs on a thread of its own. A coroutine runs as a task in the event loop that creates the
     member, or in one of the library's if there is none.
@@ -78,7 +74,9 @@ class Member:
         handler: Handler,
         *,
         group: str,
-        topic: str | Sequence[str],
+        topic: str | Sequence[str] | None = None,
+        keys: bool = False,
+        singleton: bool = False,
         servers: str | Sequence[str] | None = None,
         ca: File | None = None,
         token: str | None = None,
@@ -86,6 +84,7 @@ class Member:
         cluster: str | None = None,
         member_id: str | None = None,
         instance_id: str | None = None,
+        address: str | None = None,
         rack: str | None = None,
         assignor: str | None = None,
         rebalance_timeout: float = 60.0,
@@ -97,9 +96,12 @@ class Member:
         _calls.check_handler(handler)
         if not group or not isinstance(group, str):
             raise InvalidSetting("the group needs a name")
-        topics = [topic] if isinstance(topic, str) else list(topic)
-        if not topics or not all(name and isinstance(name, str) for name in topics):
-            raise InvalidSetting("`topic` must be the name of a topic, or a list of names")
+        topics = _subscription(topic, keys, singleton)
+        if address is not None and not (address and isinstance(address, str)):
+            raise InvalidSetting(f'`address` must be text such as "10.0.3.4:8080", not {address!r}')
+        # Only what was asked for, because older servers refuse these fields.
+        asked = {"keys": keys, "singleton": singleton, "address": address}
+        join_fields = {name: value for name, value in asked.items() if value}
         _check_positive(rebalance_timeout=rebalance_timeout, stall_timeout=stall_timeout)
         if progress_timeout is not None:
             _check_positive(progress_timeout=progress_timeout)
@@ -121,7 +123,11 @@ class Member:
         self._process = os.getpid()
         self._has_timed_out = False
         self._supervisor = Supervisor(handler, max_failures, progress_timeout, cancel_timeout)
-        self._keeper = LeaseKeeper(group, config, access, stall_timeout, self._supervisor)
+        self._keeper = LeaseKeeper(
+            group, config, join_fields, access, stall_timeout, self._supervisor
+        )
+        keeper = self._keeper
+        self._keys = Keys._through(Caller(access, lambda: keeper.cluster), group)
         self._supervisor.start(self._keeper)
         _members.add(self)
         self._supervisor.ended.add_done_callback(lambda _: _members.discard(self))
@@ -130,6 +136,35 @@ class Member:
     def guards(self) -> list[Guard]:
         """The partitions that this process owns now."""
         return [guard for guard in self._keeper.guards.copy().values() if guard.active]
+
+    def guard(self, key: str) -> Guard | None:
+        """The key's guard, if this process owns the key now and has not been asked to give it back.
+
+        For request handlers, on any thread. The key's handler may not have started yet.
+        """
+        return _if_active(self._keeper.guards_by_key.get(key))
+
+    def guard_of(self, topic: str, partition: int) -> Guard | None:
+        """`guard` for a partition of a topic."""
+        return _if_active(self._keeper.guards.get((topic, partition)))
+
+    def add_keys(self, names: str | Iterable[str], weight: int | None = None) -> KeysChange:
+        """Adds keys to the group, as `Keys.add` does. Any member may get them."""
+        return self._keys.add(names, weight)
+
+    def remove_keys(self, names: str | Iterable[str]) -> KeysChange:
+        """Removes keys from the group, as `Keys.remove` does."""
+        return self._keys.remove(names)
+
+    async def add_keys_async(
+        self, names: str | Iterable[str], weight: int | None = None
+    ) -> KeysChange:
+        """`add_keys` for asyncio."""
+        return await self._keys.add_async(names, weight)
+
+    async def remove_keys_async(self, names: str | Iterable[str]) -> KeysChange:
+        """`remove_keys` for asyncio."""
+        return await self._keys.remove_async(names)
 
     @property
     def connected(self) -> bool:
@@ -206,6 +241,27 @@ def connected() -> bool:
     """
     members = _members.copy()
     return bool(members) and all(member.connected for member in members)
+
+
+def _if_active(guard: Guard | None) -> Guard | None:
+    return guard if guard is not None and guard.active else None
+
+
+def _subscription(topic: str | Sequence[str] | None, keys: bool, singleton: bool) -> list[str]:
+    if not isinstance(keys, bool):
+        raise InvalidSetting("`keys` is True or False. Add names with `Keys` or `baton keys add`")
+    if not isinstance(singleton, bool) or (singleton and (keys or topic is not None)):
+        raise InvalidSetting("`singleton` is True or False, and excludes `topic` and `keys`")
+    topics = [] if topic is None else [topic] if isinstance(topic, str) else list(topic)
+    if KEYS_TOPIC in topics:
+        raise InvalidSetting(f"{KEYS_TOPIC} is not a topic: pass `keys=True` to work on keys")
+    if not all(name and isinstance(name, str) for name in topics):
+        raise InvalidSetting("`topic` must be the name of a topic, or a list of names")
+    if keys or singleton:
+        topics.append(KEYS_TOPIC)
+    if not topics:
+        raise InvalidSetting("the member has nothing to work on: pass `keys=True` or a `topic`")
+    return topics
 
 
 def _check_positive(**options: float) -> None:

@@ -42,13 +42,15 @@ class Request:
 class Read(Request):
     """Reads the offset of a partition, or without one the description of the topic."""
 
-    def __init__(self, topic: str, partition: int | None = None) -> None:
-        self.topic, self.partition = topic, partition
+    def __init__(self, topic: str, partition: int | None = None, key: str | None = None) -> None:
+        self.topic, self.partition, self.key = topic, partition, key
 
 
 class Commit(Request):
-    def __init__(self, partition: Partition, token: int, offset: int, metadata: str) -> None:
-        self.partition = partition
+    def __init__(
+        self, partition: Partition, name: str, token: int, offset: int, metadata: str
+    ) -> None:
+        self.partition, self.name = partition, name
         self.item: Json = {
             "topic": partition[0],
             "partition": partition[1],
@@ -114,11 +116,15 @@ class Requests:
             if found := await self._try(batch, "GET", f"/v1/topics/{quote(topic, '')}"):
                 batch[0].answer(found)
             return
-        query = {"topic": topic} | ({"partition": batch[0].partition} if len(batch) == 1 else {})
+        query: Json = {"topic": topic}
+        if len(batch) == 1:
+            key = batch[0].key
+            query = query | {"partition": batch[0].partition} if key is None else {"key": key}
         if found := await self._try(batch, "GET", f"{self._path}?{urlencode(query)}"):
-            offsets = {entry["partition"]: entry for entry in found["offsets"]}
+            # A key is found by name: its number may belong to another key by now.
+            offsets = {entry.get("key") or entry["partition"]: entry for entry in found["offsets"]}
             for read in batch:
-                read.answer(offsets.get(read.partition, {}))
+                read.answer(offsets.get(read.key or read.partition, {}))
 
     async def _commit_all(self) -> None:
         while batch := self._next_batch():
@@ -180,9 +186,8 @@ class Requests:
 
 
 def _commit_error(request: Commit, code: str | None) -> BatonError | None:
-    name = "{}:{}".format(*request.partition)
     if code == "STALE_TOKEN":
-        return Lost(f"another process owns {name}", code=code)
+        return Lost(f"another process owns {request.name}", code=code)
     if code is not None:
-        return OffsetRefused(f"the offset of {name} is refused: {code}", code=code)
+        return OffsetRefused(f"the offset of {request.name} is refused: {code}", code=code)
     return None

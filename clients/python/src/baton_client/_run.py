@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from ._calls import Handler, is_async
+from ._errors import MemberEnded, Refused
 from ._log import default_logging
 from ._member import LEAVE_SECONDS, Member, Options
 from ._signals import Signals, Stop, stop_signals
@@ -24,19 +25,38 @@ def run(
     handler: Handler,
     *,
     group: str,
-    topic: str | Sequence[str],
+    topic: str | Sequence[str] | None = None,
+    keys: bool = False,
     stop: Stop | None = None,
     **options: Unpack[Options],
 ) -> None:
-    """Runs `handler` for each partition that this process owns, until SIGTERM, Ctrl-C or `stop`.
+    """Runs `handler` for each key or partition that this process owns.
 
-    Then the handlers have 25 s to return; a second Ctrl-C exits at once. Signals are handled only
-    on the main thread, and only without `stop`. See `Member` for what a handler is.
+    After SIGTERM, Ctrl-C or `stop` the handlers have 25 s to return; a second Ctrl-C exits at once.
+    Signals are handled only on the main thread, and only without `stop`. See `Member` for what a
+    handler is.
     """
+    _run(handler, partial(Member, handler, group=group, topic=topic, keys=keys, **options), stop)
+
+
+def singleton(
+    handler: Handler, name: str, *, stop: Stop | None = None, **options: Unpack[Options]
+) -> None:
+    """`run` for a job that exactly one process runs at a time. `name` becomes its group and key.
+
+    Raises `Refused` if a group with this name has other keys.
+    """
+    try:
+        _run(handler, partial(Member, handler, group=name, singleton=True, **options), stop)
+    except MemberEnded as error:
+        if isinstance(error.__cause__, Refused):
+            raise error.__cause__ from None
+        raise
+
+
+def _run(handler: Handler, create: Callable[[], Member], stop: Stop | None) -> None:
     with default_logging(), stop_signals(stop is None) as signals:
-        join = partial(
-            join_with, signals, partial(Member, handler, group=group, topic=topic, **options)
-        )
+        join = partial(join_with, signals, create)
         if is_async(handler):
             asyncio.run(_run_async(join, stop or signals))
             return

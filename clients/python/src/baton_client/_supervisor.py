@@ -18,12 +18,14 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from functools import partial
+from typing import TypeAlias
 
 from . import _calls, _clock
 from ._calls import Handler, TaskCall
+from ._errors import Refused
 from ._guard import Guard
 from ._lease import LeaseKeeper
-from ._log import log, names
+from ._log import log, names, printable
 from ._machine import Partition
 from ._native import Mailbox
 from ._work import RETRY_MAX_SECONDS, Work
@@ -35,6 +37,9 @@ EXIT_SECONDS = 10.0
 # How many threads are started together, and how many are woken together. See `_paced`.
 GATED_THREADS_MAX = 250
 THREADS_AT_ONCE = 20
+
+# A partition, or the name of a key: the number of a key can pass to another key.
+_Subject: TypeAlias = Partition | str
 
 
 class Supervisor:
@@ -68,11 +73,11 @@ class Supervisor:
         self._timer_numbers = itertools.count()
         self._gate, self._gated = threading.Event(), 0
         self._work: dict[Guard, Work] = {}
-        # Work that still runs although the member has moved on, and the work that waits for it.
-        self._stuck: dict[Partition, Work] = {}
-        self._waiting: dict[Partition, Work] = {}
+        # Work that still runs although its grant is lost, and the work that waits for it.
+        self._stuck: dict[_Subject, Work] = {}
+        self._waiting: dict[_Subject, Work] = {}
         # The last work on partitions that were given up, whose pauses continue if they return.
-        self._failed: dict[Partition, Work] = {}
+        self._failed: dict[_Subject, Work] = {}
         self._ran = self._loop_ran = _clock.now()
         self._is_pinging = False
 
@@ -174,17 +179,24 @@ class Supervisor:
         return loop
 
     def give_up(self, work: Work, reason: str) -> None:
-        self._failed[_partition(work.guard)] = work
+        self._failed[_subject(work.guard)] = work
+        self.later(2 * RETRY_MAX_SECONDS, partial(self._forget_failure, work))
         self.keeper.give_up(work.guard, reason)
 
+    def _forget_failure(self, work: Work) -> None:
+        subject = _subject(work.guard)
+        is_old = time.monotonic() - work.failed_at >= 2 * RETRY_MAX_SECONDS
+        if is_old and self._failed.get(subject) is work:
+            del self._failed[subject]
+
     def on_work_ended(self, work: Work) -> None:
-        partition = _partition(work.guard)
+        subject = _subject(work.guard)
         del self._work[work.guard]
-        if self._stuck.get(partition) is not work:
-            self.keeper.finish(work.guard)
+        self.keeper.finish(work.guard)
+        if self._stuck.get(subject) is not work:
             return
-        del self._stuck[partition]
-        if (waiting := self._waiting.pop(partition, None)) is not None:
+        del self._stuck[subject]
+        if (waiting := self._waiting.pop(subject, None)) is not None:
             waiting.begin()
 
     def say(self, level: int, message: str) -> None:
@@ -197,14 +209,14 @@ class Supervisor:
         self.say(logging.INFO, f"granted {names(guards)}")
         now = time.monotonic()
         for guard in guards:
-            partition = _partition(guard)
+            subject = _subject(guard)
             pause = delay = 0.0
-            failed = self._failed.pop(partition, None)
+            failed = self._failed.pop(subject, None)
             if failed is not None and now - failed.failed_at < 2 * RETRY_MAX_SECONDS:
                 pause, delay = failed.pause, failed.failed_at + failed.pause - now
             work = self._work[guard] = Work(guard, self, pause)
-            if partition in self._stuck:
-                self._waiting[partition] = work
+            if subject in self._stuck:
+                self._waiting[subject] = work
                 self.later(LOST_HANDLER_SECONDS, partial(self._give_up_if_waiting, work))
             elif delay > 0:
                 self.later(delay, work.begin)
@@ -212,7 +224,7 @@ class Supervisor:
                 work.begin()
 
     def _give_up_if_waiting(self, work: Work) -> None:
-        if self._waiting.get(_partition(work.guard)) is work:
+        if self._waiting.get(_subject(work.guard)) is work:
             self.give_up(work, "the handler of an earlier grant is still running")
 
     def on_revoked(self, guards: list[Guard]) -> None:
@@ -225,6 +237,7 @@ class Supervisor:
         seconds = max(LOST_HANDLER_SECONDS, (held_until - _clock.now()) / _clock.SECOND)
         for guard in self._paced(guards):
             if (work := self._work.get(guard)) is not None:
+                self._stuck.setdefault(_subject(guard), work)
                 work.stop(0)
                 self.later(seconds, partial(self._move_on, guard))
 
@@ -238,20 +251,21 @@ class Supervisor:
                 self._ran = _clock.now()
 
     def _move_on(self, guard: Guard) -> None:
-        if (work := self._work.get(guard)) is not None:
+        if guard in self._work:
             log.error(
                 "%s: the handler is still running after the partition was lost. This process "
                 "works on the partition again only after it has returned",
                 guard,
             )
-            self._stuck[_partition(guard)] = work
             self.keeper.finish(guard)
 
     def on_ended(self, error: BaseException | None) -> None:
         if self.ended.done():
             return
         if error is not None:
-            log.error("group %s: the member has stopped", self.keeper.group, exc_info=error)
+            trace = None if isinstance(error, Refused) else error
+            text = "group %s: the member has stopped: %s"
+            log.error(text, self.keeper.group, printable(error), exc_info=trace)
             self.keeper.leave(0)
         for work in list(self._work.values()):
             work.guard._is_stopped = True
@@ -259,5 +273,5 @@ class Supervisor:
         self.ended.set_result(error)
 
 
-def _partition(guard: Guard) -> Partition:
-    return guard.topic, guard.partition
+def _subject(guard: Guard) -> _Subject:
+    return (guard.topic, guard.partition) if guard.key is None else guard.key

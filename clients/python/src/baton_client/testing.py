@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ._errors import Lost
-from ._guard import Guard
+from ._guard import KEYS_TOPIC, Guard
 from ._machine import Json
 from ._requests import Commit, Read
 from ._tasks import NEVER
@@ -30,10 +30,17 @@ class _Owner:
         guard._wake()
 
 
-def guard(topic: str = "topic", partition: int = 0, token: int = 1, group: str = "group") -> Guard:
-    """A guard of a partition that this process owns until `take_away`."""
+def guard(
+    topic: str = "topic",
+    partition: int = 0,
+    token: int = 1,
+    group: str = "group",
+    *,
+    key: str | None = None,
+) -> Guard:
+    """A guard of a partition, or of `key`, that this process owns until `take_away`."""
     owner = _Owner(group)
-    owner.guard = Guard(owner, topic, partition, token)
+    owner.guard = Guard(owner, topic if key is None else KEYS_TOPIC, partition, token, key)
     return owner.guard
 
 

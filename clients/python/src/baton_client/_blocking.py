@@ -1,0 +1,117 @@
+"""Requests outside a member. They run on the caller's thread, so they delay no heartbeat."""
+
+from __future__ import annotations
+
+import os
+import selectors
+import weakref
+from collections import deque
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from typing import Any, TypeVar
+
+from . import _clock
+from ._access import Access
+from ._errors import NoAnswer, Refused
+from ._http import Client
+from ._log import log, printable
+from ._machine import Json
+from ._native import READ, Mailbox
+from ._requests import RETRY_SECONDS
+from ._tasks import Task, sleep, wait_for_any
+
+T = TypeVar("T")
+
+
+class Stopped(Exception):
+    """`block_on` was told to stop, or its greenlet is in a forked process."""
+
+
+def block_on(coroutine: Coroutine[Any, Any, T], stop: Mailbox | None = None) -> T:
+    """Runs a coroutine of `_tasks`. Under gevent it blocks only its greenlet."""
+    task, process = Task(coroutine), os.getpid()
+    try:
+        task.step(set())
+        while not task.is_done:
+            wait = wait_for_any([task], _clock.after(60))
+            events = {**wait.events, **({stop.fileno(): READ} if stop else {})}
+            with selectors.DefaultSelector() as selector:
+                for fd, event in events.items():
+                    kind = selectors.EVENT_READ if event == READ else selectors.EVENT_WRITE
+                    selector.register(fd, kind)
+                found = selector.select(max(wait.until - _clock.now(), 0) / _clock.SECOND)
+            ready = {key.fd for key, _ in found}
+            if os.getpid() != process or (stop and stop.fileno() in ready):
+                raise Stopped
+            task.step(ready)
+        return task.result
+    finally:
+        task.cancel()
+
+
+async def request_once(
+    client: Client, method: str, path: str, body: object, seconds: float
+) -> Json:
+    """Raises `NoAnswer` if a retry can help, and `Refused` if it cannot."""
+    try:
+        response = await client.request(method, path, body, seconds)
+    finally:
+        for warning in client.identity.take_warnings():
+            log.warning("%s", printable(warning))
+    if response.status == 200:
+        return response.body
+    detail = response.body.get("detail") or f"status {response.status}"
+    if response.body.get("retriable", response.status in (429, 502, 503, 504)):
+        raise NoAnswer(detail)
+    raise Refused(detail, code=response.body.get("code"))
+
+
+class Caller:
+    """Sends requests that are safe to retry. Any number of threads may share it."""
+
+    def __init__(self, access: Access, cluster: Callable[[], str | None] = lambda: None) -> None:
+        self._access, self._cluster = access, cluster
+        # With their processes: a forked child must not use its parent's connections.
+        self._idle: deque[tuple[int, Client]] = deque()
+        weakref.finalize(self, _close_all, self._idle)
+
+    def call(self, method: str, path: str, body: object, timeout: float, attempt: float) -> Json:
+        """Retries for `timeout` seconds. Each node has `attempt` seconds to answer."""
+        client = self._take()
+        try:
+            return block_on(self._retry(client, method, path, body, timeout, attempt))
+        finally:
+            self._idle.append((os.getpid(), client))
+
+    def close(self) -> None:
+        _close_all(self._idle)
+
+    def _take(self) -> Client:
+        with suppress(IndexError):
+            while True:
+                process, client = self._idle.pop()
+                if process == os.getpid():
+                    return client
+                client.close()
+        return Client(self._access)
+
+    async def _retry(
+        self, client: Client, method: str, path: str, body: object, timeout: float, attempt: float
+    ) -> Json:
+        end, cause = _clock.after(timeout), ""
+        while (left := (end - _clock.now()) / _clock.SECOND) > 0:
+            client.identity.follow_majority()
+            if cluster := self._cluster():
+                client.identity.cluster, client.identity.needs_survey = cluster, False
+            try:
+                return await request_once(client, method, path, body, min(left, attempt))
+            except NoAnswer as error:
+                cause = f": {error}"
+            await sleep(min(RETRY_SECONDS, left))
+        raise NoAnswer(f"no server has answered within {timeout:.3g} s{cause}")
+
+
+def _close_all(idle: deque[tuple[int, Client]]) -> None:
+    with suppress(IndexError):
+        while True:
+            idle.pop()[1].close()

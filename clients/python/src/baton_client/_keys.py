@@ -1,0 +1,165 @@
+"""Changes and lists the keys of a group."""
+
+from __future__ import annotations
+
+import asyncio
+import builtins
+from collections.abc import Iterable
+from dataclasses import dataclass, fields
+from typing import TYPE_CHECKING, Any, TypeVar
+from urllib.parse import quote, urlencode
+
+from ._access import Access, ConnectionOptions
+from ._blocking import Caller
+from ._errors import InvalidSetting, Refused
+from ._machine import Json
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+T = TypeVar("T")
+
+TIMEOUT_SECONDS = 30.0
+# A node gets this long to answer, and more for a change of many keys.
+ATTEMPT_SECONDS = 5.0
+SECONDS_PER_KEY = 250e-6
+
+
+@dataclass(frozen=True)
+class KeysChange:
+    """What a change did. Each list has at most 1,000 names; the counts are complete."""
+
+    count: int
+    """The number of keys afterwards."""
+    added: list[str]
+    added_count: int
+    removed: list[str]
+    removed_count: int
+    reweighted: list[str]
+    reweighted_count: int
+
+
+@dataclass(frozen=True)
+class KeyInfo:
+    """A key with its owner, as `Keys.list` returns it."""
+
+    key: str
+    weight: int
+    state: str
+    member_id: str | None
+    address: str | None
+    token: int | None
+    offset: int | None
+
+
+class Keys:
+    """The keys of a group, for a program that need not be a member. Threads may share it.
+
+    A change applies as a whole or not at all, and creates the group. It is retried until `timeout`;
+    if an earlier attempt has succeeded unnoticed, the result reports no change.
+    """
+
+    def __init__(self, group: str, **options: Unpack[ConnectionOptions]) -> None:
+        self._path = f"{group_path(group)}/keys"
+        self._caller = Caller(Access(**options))
+
+    @classmethod
+    def _through(cls, caller: Caller, group: str) -> Keys:
+        keys = cls.__new__(cls)
+        keys._path, keys._caller = f"{group_path(group)}/keys", caller
+        return keys
+
+    def add(
+        self,
+        names: str | Iterable[str],
+        weight: int | None = None,
+        timeout: float = TIMEOUT_SECONDS,
+    ) -> KeysChange:
+        """Adds one key or several. An existing key only gets the `weight`, if one is given."""
+        extra = {} if weight is None else {"weight": weight}
+        added = [{"key": name, **extra} for name in _names(names)]
+        return self._change("PATCH", "", "add", added, timeout)
+
+    def remove(self, names: str | Iterable[str], timeout: float = TIMEOUT_SECONDS) -> KeysChange:
+        """Removes one key or several, with their offsets. Unknown names are ignored."""
+        return self._change("PATCH", "", "remove", _names(names), timeout)
+
+    def replace(
+        self, names: str | Iterable[str], force: bool = False, timeout: float = TIMEOUT_SECONDS
+    ) -> KeysChange:
+        """Makes `names` the group's keys. Removing more than half of the keys needs `force`."""
+        return self._change("PUT", "?force=true" if force else "", "keys", _names(names), timeout)
+
+    def list(self, prefix: str = "", timeout: float = TIMEOUT_SECONDS) -> builtins.list[KeyInfo]:
+        """The keys, ordered by name. They are read in pages of 1,000, each within `timeout`."""
+        found: list[KeyInfo] = []
+        query = {"prefix": prefix}
+        while True:
+            path = f"{self._path}?{urlencode(query)}"
+            try:
+                page = self._caller.call("GET", path, None, timeout, ATTEMPT_SECONDS)
+            except Refused as error:
+                if error.code == "UNKNOWN_GROUP":
+                    return []
+                raise
+            found += (_parse(KeyInfo, item) for item in page["items"])
+            if page["next"] is None:
+                return found
+            query["page"] = page["next"]
+
+    async def add_async(
+        self,
+        names: str | Iterable[str],
+        weight: int | None = None,
+        timeout: float = TIMEOUT_SECONDS,
+    ) -> KeysChange:
+        """`add` for asyncio."""
+        return await asyncio.to_thread(self.add, _names(names), weight, timeout)
+
+    async def remove_async(
+        self, names: str | Iterable[str], timeout: float = TIMEOUT_SECONDS
+    ) -> KeysChange:
+        """`remove` for asyncio."""
+        return await asyncio.to_thread(self.remove, _names(names), timeout)
+
+    async def replace_async(
+        self, names: str | Iterable[str], force: bool = False, timeout: float = TIMEOUT_SECONDS
+    ) -> KeysChange:
+        """`replace` for asyncio."""
+        return await asyncio.to_thread(self.replace, _names(names), force, timeout)
+
+    async def list_async(
+        self, prefix: str = "", timeout: float = TIMEOUT_SECONDS
+    ) -> builtins.list[KeyInfo]:
+        """`list` for asyncio."""
+        return await asyncio.to_thread(self.list, prefix, timeout)
+
+    def _change(
+        self, method: str, query: str, field: str, items: builtins.list[Any], timeout: float
+    ) -> KeysChange:
+        attempt = ATTEMPT_SECONDS + len(items) * SECONDS_PER_KEY
+        done = self._caller.call(method, self._path + query, {field: items}, timeout, attempt)
+        return _parse(KeysChange, done)
+
+
+def group_path(group: str) -> str:
+    if not group or not isinstance(group, str):
+        raise InvalidSetting("the group needs a name")
+    return f"/v1/groups/{quote(group, '')}"
+
+
+def check_name(name: object) -> str:
+    if not isinstance(name, str):
+        raise InvalidSetting(f"a key is a string, not {type(name).__name__}: {name!r}")
+    return name
+
+
+def _names(names: str | Iterable[str]) -> list[str]:
+    if isinstance(names, str | bytes) or not isinstance(names, Iterable):
+        return [check_name(names)]
+    return [check_name(name) for name in names]
+
+
+def _parse(kind: type[T], found: Json) -> T:
+    """A newer server may send more fields."""
+    return kind(**{field.name: found.get(field.name) for field in fields(kind)})  # type: ignore[arg-type]
