@@ -93,6 +93,9 @@ class Server:
     def declare(self, topic, partitions):
         wait_until(lambda: self.call("PUT", f"/v1/topics/{topic}", {"partitions": partitions}))
 
+    def set_keys(self, group, keys):
+        wait_until(lambda: self.call("PUT", f"/v1/groups/{group}/keys", {"keys": keys}))
+
     def set_session(self, group, ms):
         setting = {"consumer.session.timeout.ms": ms}
         wait_until(lambda: self.call("PATCH", f"/v1/groups/{group}/config", setting))

@@ -5,6 +5,7 @@ import shutil
 import subprocess
 import sys
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -72,7 +73,7 @@ def install_python(folder):
         CLIENTS / "python",
     )
     run(*pip, "install", "--target", folder / "site", next(folder.glob("baton_client-*.whl")))
-    for worker in WORKERS.glob("*.py"):
+    for worker in [*WORKERS.glob("*.py"), CLIENTS / "python" / "examples" / "counters.py"]:
         shutil.copy(worker, folder)
     return Installation(folder, [sys.executable, "-u"], {"PYTHONPATH": str(folder / "site")})
 
@@ -89,17 +90,22 @@ def install_node(folder):
         link = folder / "node_modules" / name
         link.parent.mkdir(exist_ok=True)
         link.symlink_to(source / "node_modules" / name)
-    for worker in WORKERS.glob("*.mjs"):
+    for worker in [*WORKERS.glob("*.mjs"), source / "examples" / "counters.mjs"]:
         shutil.copy(worker, folder)
     return Installation(folder, ["node"])
 
 
-def install_rust(folder):
+def install_rust(example, folder):
     """An example is a crate of its own, so it sees only the public API."""
-    built = ROOT / "target" / "debug" / "examples" / "scenario"
+    built = ROOT / "target" / "debug" / "examples" / example
     if not built.exists():
-        skip("Rust is not tested: run `cargo build -p baton-client --example scenario`")
+        skip(f"Rust is not tested: run `cargo build -p baton-client --example {example}`")
     return Installation(folder, [shutil.copy(built, folder)])
 
 
-INSTALLERS = {"python": install_python, "node": install_node, "rust": install_rust}
+INSTALLERS = {
+    "python": install_python,
+    "node": install_node,
+    "rust": partial(install_rust, "scenario"),
+    "rust-counters": partial(install_rust, "counters"),
+}

@@ -1,11 +1,12 @@
 """Runs the examples of README.md and docs/ with the installed packages."""
 
+import os
 import re
 import urllib.request
 
 import pytest
 
-from cluster import ROOT, Server, free_port, wait_until
+from cluster import ROOT, Server, free_port, server_binary, wait_until
 from kafka_broker import Broker
 from libraries import for_soak, run
 
@@ -22,20 +23,27 @@ def snippets(page):
     return files, commands
 
 
-FILES, COMMANDS = snippets("docs/members.md")
-for page in ("README.md", "docs/fences.md", "docs/frameworks.md"):
-    FILES |= snippets(page)[0]
+FILES, COMMANDS = {}, []
+for page in ("README", "docs/members", "docs/keys", "docs/fences", "docs/frameworks"):
+    files, commands = snippets(f"{page}.md")
+    FILES |= files
+    COMMANDS += commands
+
+
+def run_command(server, part, **environment):
+    """Runs the first command of the pages that contains `part`."""
+    line = next(line for line in COMMANDS if part in line)
+    line = re.sub(r"\bbaton |cargo run -- ", lambda _: '"$BATON" ', line, count=1)
+    environment |= {"BATON": server_binary(), "BATON_SERVERS": server.address}
+    return run("sh", "-c", line, env=os.environ | environment)
 
 
 @pytest.fixture(scope="module")
 def pages_server(tmp_path_factory):
     """A node of its own, because the pages fix the names of topics and groups."""
     with Server(tmp_path_factory.mktemp("pages")) as server:
-        declared = [line for line in COMMANDS if line.startswith("curl")]
-        assert len(declared) == 2, declared
-        for line in declared:
-            run("sh", "-c", line.replace("localhost:7600", server.address))
-        server.declare("orders", 12)
+        run_command(server, "topic declare orders")
+        run_command(server, "keys add billing")
         yield server
 
 
@@ -60,8 +68,9 @@ def example(pages_server, installed, start):
 
 
 @pytest.fixture
-def accounts(database):
+def accounts(pages_server, database):
     database.execute(FILES["accounts.sql"])
+    run_command(pages_server, "| baton keys set billing", DATABASE_URL=database.url)
     return database
 
 
@@ -98,7 +107,7 @@ def test_the_fenced_table_has_every_update(example, accounts):
     wait_until(lambda: all(" has " in p.output for p in processes) and min(invoices(accounts)) > 1)
     for process in processes:
         process.stop()
-    printed = re.findall(r"tenants:(\d+) has (\d+) ", "".join(p.output for p in processes))
+    printed = re.findall(r" has \d+ invoices", "".join(p.output for p in processes))
     assert sum(invoices(accounts)) == len(printed) and len(invoices(accounts)) == 200
 
 
@@ -111,8 +120,19 @@ def test_sqlalchemy(example, accounts):
 @pytest.mark.parametrize("file", ["worker.py", "worker.mjs"])
 def test_the_workers_of_the_readme(example, file):
     process = example(file)
+    wait_until(lambda: all(f"working on {k} " in process.output for k in ("acme", "bolt", "cato")))
+    process.stop()
+
+
+def test_the_worker_for_a_topic(example):
+    process = example("shards.py")
     wait_until(lambda: "working on orders:11" in process.output)
     process.stop()
+
+
+def test_the_route_of_a_key(pages_server):
+    line = next(line for line in COMMANDS if "/routes?key=" in line)
+    assert '"key":"acme"' in run("sh", "-c", line.replace("localhost:7600", pages_server.address))
 
 
 def test_kafka_records(example):
@@ -148,10 +168,10 @@ def status(port, path):
 def test_fastapi(pages_server, example):
     port = free_port()
     process = example("uvicorn", "api:app", "--workers", 2, "--port", port, "--app-dir", "FOLDER")
-    wait_until(lambda: len(set(pages_server.owners("api").values())) == 2)
+    wait_until(lambda: len(set(pages_server.owners("billing").values())) == 2)
     wait_until(lambda: status(port, "/ready") == 200 and process.events("working"))
     process.stop()
-    assert pages_server.owners("api") == {}
+    assert pages_server.owners("billing") == {}
 
 
 DJANGO_PROJECT = {
@@ -172,7 +192,7 @@ application = get_wsgi_application()
     "shop/models.py": """
 from django.db import models
 class Account(models.Model):
-    id = models.IntegerField(primary_key=True)
+    name = models.TextField(primary_key=True)
     invoices = models.IntegerField()
     class Meta:
         db_table = "account"

@@ -14,6 +14,9 @@ from cluster import free_port, skip, wait_until
 from libraries import for_soak, run
 from test_pages import FILES
 
+# Names that a store could confuse, and the one with the longest resource.
+KEYS = ["acme", "Acme", "acme ", "ácme", "a/b", "a%2Fb", "..", "}{", "a?b#c+", "🦀", "/" * 249]
+
 
 def load(name):
     module = types.ModuleType(name)
@@ -62,13 +65,13 @@ def mysql_store(store, tmp_path, fence):
     db = pymysql.connect(host="127.0.0.1", port=port, user="root", database="test")
     with db.cursor() as cursor:
         cursor.execute(fence)
-        cursor.execute("create table account (id int primary key, total int not null)")
-        cursor.execute("insert into account values (17, 0)")
+        cursor.execute("create table account (name varbinary(249) primary key, total int not null)")
+        cursor.executemany("insert into account values (%s, 0)", KEYS)
     db.commit()
 
     def total(tenant):
         with db.cursor() as cursor:
-            cursor.execute("select total from account where id = %s", (tenant.partition,))
+            cursor.execute("select total from account where name = %s", (tenant.key,))
             return cursor.fetchone()[0]
 
     return db, total
@@ -97,17 +100,19 @@ def dynamodb_store(store):
 def check_fence(name, db, total):
     """A former owner registers no more and saves no more."""
     fence = load(name)
-    # Tokens are above 2^50, and neighbours of each other.
-    tokens = (1_798_000_000_000_001, 1_798_000_000_000_002)
-    former, owner = (testing.guard("tenants", 17, token) for token in tokens)
-    former_state = fence.register(db, former) or ()
-    former_state = fence.save(db, former, 1, *former_state) or ()
-    owner_state = fence.register(db, owner) or ()
-    with pytest.raises(Exception, match=r"FENCED|another process|[Cc]ondition"):
-        fence.save(db, former, 99, *former_state)
-    assert total(former) == 1
-    fence.save(db, owner, 2, *owner_state)
-    assert total(owner) == 2
+    for number, key in enumerate(KEYS):
+        # Tokens are above 2^50, and neighbours of each other. They fall from key to key, so two
+        # keys cannot share a fence.
+        first = 1_798_000_000_000_100 - 2 * number
+        former, owner = (testing.guard(key=key, token=first + n, group="g" * 249) for n in (0, 1))
+        former_state = fence.register(db, former) or ()
+        former_state = fence.save(db, former, 1, *former_state) or ()
+        owner_state = fence.register(db, owner) or ()
+        with pytest.raises(Exception, match=r"FENCED|another process|[Cc]ondition"):
+            fence.save(db, former, 99, *former_state)
+        assert total(former) == 1
+        fence.save(db, owner, 2, *owner_state)
+        assert total(owner) == 2
 
 
 def test_the_fence_for_redis(store):
@@ -120,7 +125,7 @@ def test_the_fence_for_mysql(store, tmp_path):
     db, total = mysql_store(store, tmp_path, fence.FENCE)
     check_fence("mysql_fence", db, total)
     # Another group has a fence of its own, and the connection may idle again.
-    other = testing.guard("tenants", 17, 1, group="GROUP")
+    other = testing.guard(key="acme", group="G" * 249)
     fence.register(db, other)
     fence.save(db, other, 3)
     with db.cursor() as cursor:

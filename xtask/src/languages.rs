@@ -19,7 +19,7 @@ use std::{
 const PYTHON: &str = "clients/python";
 const TYPESCRIPT: &str = "clients/typescript";
 const SCENARIOS: &str = "clients/scenarios";
-pub const RUST_WORKER: &str = "build -p baton-client --example scenario";
+pub const RUST_WORKER: &str = "build -p baton-client --example scenario --example counters";
 
 /// The variables of the tests, for example with the address of a server that runs.
 type Variables = Vec<(&'static str, String)>;

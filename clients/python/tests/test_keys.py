@@ -188,7 +188,7 @@ def test_the_router_follows_keys_and_owners(keys, join, router):
     with join():
         wait_until(lambda: code("acme") == "NO_ADDRESS")
     router.close()
-    assert code("acme") == "CLOSED"
+    assert code("acme") == "ROUTER_CLOSED"
     wait_until(lambda: "baton-router" not in [thread.name for thread in threading.enumerate()])
 
 

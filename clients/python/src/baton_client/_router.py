@@ -157,7 +157,7 @@ class Router:
         """None if the table does not know."""
         check_name(key)
         if self._is_closed:
-            raise NoRoute("the router is closed", code="CLOSED")
+            raise NoRoute("the router is closed", code="ROUTER_CLOSED")
         if self._table.process != os.getpid():
             self._start()  # A thread does not survive a fork.
         table = self._table
