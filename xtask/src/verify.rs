@@ -143,7 +143,7 @@ pub fn check_features() -> Result<()> {
     // `--workspace` needs all features, so it comes first.
     let commands = [BUILD, CRATES, BINARIES, PROCESSES, "build", KAFKA_CLIENTS]
         .into_iter()
-        .chain(["build -p baton-client --example worker", languages::RUST_WORKER])
+        .chain(["build -p baton-client --example tenants", languages::RUST_WORKER])
         .chain(["build -p baton-xtask"])
         .map(String::from)
         .chain(bugs::test_commands());

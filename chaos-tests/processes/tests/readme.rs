@@ -12,10 +12,10 @@ use std::{
 /// Each command line of the README, and what it must print. The commands of [`RUNNING`] do not end.
 const COMMANDS: [(&str, &str); 5] = [
     ("cargo run -- dev", "ready http="),
-    ("curl -X PUT localhost:7600/v1/topics/orders", "\"partitions\":12"),
-    ("cargo run -p baton-client --example worker", "assigned orders"),
-    ("curl localhost:7600/v1/groups/order-workers", "\"state\":\"stable\""),
-    ("cargo run -- status", "order-workers"),
+    ("cargo run -- keys add billing", "cato"),
+    ("cargo run -p baton-client --example tenants", "working on cato with token"),
+    ("cargo run -- keys list billing", "cato"),
+    ("cargo run -- status", "billing"),
 ];
 const RUNNING: [&str; 2] = [COMMANDS[0].0, COMMANDS[2].0];
 
@@ -106,18 +106,18 @@ fn every_command_of_the_readme_works() {
             std::thread::sleep(Duration::from_millis(500));
         }
     }
-    // Ctrl-C ends the worker, which leaves its group, and then the cluster.
+    // Ctrl-C ends the worker, which releases its tenants, and then the cluster.
     let worker = running.pop().expect("the worker runs");
     let output = worker.1.clone();
     drop(worker);
     let began = Instant::now();
     loop {
         let printed = fs::read_to_string(&output).expect("the output can be read");
-        if printed.ends_with("left\n") {
+        if printed.contains("released") {
             break;
         }
         let in_time = began.elapsed() < Duration::from_secs(10);
-        assert!(in_time, "the worker has not left its group:\n{printed}");
+        assert!(in_time, "the worker has not released its tenants:\n{printed}");
         std::thread::sleep(Duration::from_millis(100));
     }
     drop(running);
