@@ -66,7 +66,7 @@ def mysql_store(store, tmp_path, fence):
     with db.cursor() as cursor:
         cursor.execute(fence)
         cursor.execute("create table account (name varbinary(249) primary key, total int not null)")
-        cursor.executemany("insert into account values (%s, 0)", KEYS)
+        cursor.executemany("insert into account values (%s, 0)", [(key,) for key in KEYS])
     db.commit()
 
     def total(tenant):
