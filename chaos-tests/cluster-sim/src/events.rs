@@ -38,7 +38,8 @@ pub const OFTEN: [&str; 6] = [
     "answer about to leave",
 ];
 /// Events that must occur in every batch, because a fault that never occurs tests nothing.
-pub const REQUIRED_EVENTS: [&str; 93] = [
+pub const REQUIRED_EVENTS: [&str; 94] = [
+    "key removed and added again",
     "node returns with another address",
     "all nodes return with other addresses",
     "node replaced",

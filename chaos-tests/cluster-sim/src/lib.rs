@@ -16,6 +16,7 @@ mod events;
 mod harness;
 mod history;
 mod kafka;
+mod keys;
 mod members;
 mod node_commands;
 mod node_faults;

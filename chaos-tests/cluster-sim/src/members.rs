@@ -4,6 +4,7 @@
 
 use super::{
     harness::{Cluster, NODES, http},
+    keys::has_keys,
     plan::Ms,
 };
 use baton_checkers::{
@@ -291,11 +292,12 @@ async fn write_as_zombie(cluster: Arc<Cluster>, name: String, place: String, tok
 fn write(cluster: &Cluster, name: &str, group: &str, guard: &Guard) {
     let Ok(token) = guard.check() else { return };
     let place = format!("{group}/{}", guard.partition());
+    let resource = guard.key().map_or(place.clone(), |key| format!("{group}/@{key}"));
     let verdict = {
         let mut observed = cluster.observed();
         observed.work.uses += 1;
         let stopped = observed.processes.get(name).is_some_and(|p| p.clock_stopped);
-        if stopped && observed.checker.sink.highest(&place) > token {
+        if stopped && observed.checker.sink.highest(&resource) > token {
             observed.event_counts.hit("zombie refused by the sink");
             return;
         }
@@ -307,7 +309,7 @@ fn write(cluster: &Cluster, name: &str, group: &str, guard: &Guard) {
                 token,
             });
         }
-        observed.checker.sink.write_of_owner(&place, token, name)
+        observed.checker.sink.write_of_owner(&resource, token, name)
     };
     cluster.record_result(verdict);
 }
@@ -327,8 +329,8 @@ async fn run_member(
     if let Some((instance, dead)) = instance {
         builder = builder.instance_id(instance).predecessor_dead(dead);
     }
-    let member = builder
-        .topics([topic(g)])
+    let has_keys = has_keys(&cluster, &group(g));
+    let member = if has_keys { builder.keys() } else { builder.topics([topic(g)]) }
         .member_id(&member_id)
         .rebalance_timeout(Duration::from_secs(8))
         .long_poll(Duration::from_millis(cluster.plan.long_poll_ms))
@@ -349,9 +351,9 @@ async fn run_member(
         for guard in &guards {
             write(&cluster, &name, &group(g), guard);
         }
-        let Some(guard) = guards.get(thread_rng().gen_range(0..guards.len().max(1))) else {
-            continue;
-        };
+        // The checkers of offsets know partitions by number; the core simulation has those of keys.
+        let guard = guards.get(thread_rng().gen_range(0..guards.len().max(1)));
+        let Some(guard) = guard.filter(|_| !has_keys) else { continue };
         let place = format!("{}/{}", group(g), guard.partition());
         if fetched.insert(place.clone(), guard.token()) != Some(guard.token()) {
             fetch(&cluster, &name, &member, guard, &place).await;

@@ -50,6 +50,8 @@ pub struct Plan {
     pub single_kind: bool,
     /// Nodes join and leave, and the cluster distributes the shards over them.
     pub nodes_change: bool,
+    /// One more group has named keys.
+    pub has_keys: bool,
     /// Sorted by time.
     pub steps: Vec<(Ms, Step)>,
     /// No fault starts after this.
@@ -134,6 +136,7 @@ impl Plan {
             at_bound: false,
             single_kind: r.pct(45),
             nodes_change: false,
+            has_keys: false,
             steps: Vec::new(),
             faults_end: BEGIN + r.range(12_000, 28_000),
         };
@@ -153,6 +156,7 @@ impl Plan {
             plan.draw_single_kind(&mut r);
         } else {
             plan.draw_mixed(&mut r);
+            plan.has_keys = r.pct(50);
         }
         plan
     }

@@ -5,6 +5,7 @@ use super::{
     disks,
     harness::{Cluster, Observed, check_response_leases},
     history::HistoryRecorder,
+    keys,
     members::{self, Process, State},
     node_faults,
     plan::{Ms, Plan},
@@ -54,6 +55,9 @@ pub async fn run_cluster(plan: Plan, observed: Arc<Mutex<Observed>>) {
     }
     let topics = Arc::new(Mutex::new(BTreeMap::new()));
     if start_cluster(&cluster, &topics).await {
+        if cluster.plan.has_keys {
+            madsim::task::spawn(keys::change_keys(cluster.clone()));
+        }
         for (at, step) in cluster.plan.steps.clone() {
             wait_until(&cluster, at).await;
             if cluster.has_violation() {

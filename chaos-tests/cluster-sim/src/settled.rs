@@ -3,6 +3,7 @@
 use super::{
     checkers,
     harness::{Cluster, Observed},
+    keys::has_keys,
     members::{Process, State, group, topic as group_topic},
     plan::Ms,
     runner::{as_admin, pause},
@@ -124,7 +125,7 @@ fn check_settled(cluster: &Cluster, topics: &BTreeMap<TopicName, i32>) -> CheckR
     if cluster.plan.nodes_change {
         check_voters(&observed, &expected)?;
     }
-    for g in 0..cluster.plan.groups {
+    for g in 0..cluster.plan.groups + u64::from(cluster.plan.has_keys) {
         check_group_settled(cluster, &observed, &group(g), topics)?;
     }
     Ok(())
@@ -162,6 +163,7 @@ fn check_group_settled(
     // A valid lease is not enough: a member that commits often must have succeeded by now.
     let idle = |p: &Process| {
         cluster.plan.commit_pct >= 40
+            && !has_keys(cluster, group)
             && p.committed < cluster.healthy_since.load(SeqCst)
             && p.beliefs(now).next().is_some()
     };
