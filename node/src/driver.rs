@@ -14,7 +14,7 @@ use crate::{
     state_machine::{SharedMetadata, SharedShard},
 };
 use baton_coordinator::{
-    command::{Command, GroupError, Request, Response, classic::ClassicCommand},
+    command::{Command, GroupError, KeysCommand, Request, Response, classic::ClassicCommand},
     shard::{Now, Ticket},
     types::{
         ids::{GroupId, MemberId, Millis, Term},
@@ -146,7 +146,7 @@ pub struct ShardDriver {
     budget: Arc<NodeBudget>,
     /// The revision of the metadata that the shard has.
     metadata_revision: u64,
-    /// The cluster exists. Before that the shard accepts only offsets from a backup.
+    /// The cluster exists. Before that the shard accepts only keys and offsets from a backup.
     cluster_exists: bool,
     group: GroupHandle,
     clock: Clock,
@@ -334,7 +334,7 @@ impl ShardDriver {
             Some(Outcome::unknown(
                 "the timeout_ms of the request passed while it was queued: nothing was changed",
             ))
-        } else if !self.cluster_exists && !restores_offsets(&request.command) {
+        } else if !self.cluster_exists && !restores_backup(&request.command) {
             Some(Outcome::NotExecuted("the cluster is forming".into()))
         } else if self.lapsed {
             Some(Outcome::NotExecuted("the leader of the shard cannot reach a majority".into()))
@@ -399,8 +399,15 @@ impl ShardDriver {
 
 /// Whether the command can be part of the restore of a backup. Every other one needs the counters
 /// of the new cluster (`safety.md` 16).
-fn restores_offsets(command: &Command) -> bool {
-    matches!(command, Command::Commit(c) if c.member.is_none())
+fn restores_backup(command: &Command) -> bool {
+    match command {
+        Command::Commit(c) | Command::Keys(KeysCommand::Commit { commit: c, .. }) => {
+            c.member.is_none()
+        }
+        // A group without members gets no tokens.
+        Command::Keys(KeysCommand::Change(_)) => true,
+        _ => false,
+    }
 }
 
 /// Whether the command is a change. Reads and the heartbeats of current members are none, and a
