@@ -205,15 +205,12 @@ fn converted(draft: &Draft, c: &ClassicGroup) -> Result<Vec<ConvertedMember>, St
             }
             partitions.push((p, topic, FencingToken::default()));
         }
+        let (client_id, host) = (m.client_id.clone(), m.client_host.clone());
         let member_metadata = MemberMetadata {
             subscribed: subscription.topics.into_iter().collect(),
             rack: subscription.rack,
             rebalance_timeout_ms: m.rebalance_timeout_ms,
-            client: ClientInfo {
-                id: m.client_id.clone(),
-                host: m.client_host.clone(),
-                address: None,
-            },
+            client: ClientInfo { id: client_id, host, address: None },
             ..MemberMetadata::default()
         };
         let classic_metadata = ClassicMemberMetadata {
