@@ -71,7 +71,7 @@ fn difference(table: &KeyTable, c: &KeysChange) -> (KeysChanged, KeysChangeView)
         record.put.extend(number.map(|number| (number, name.clone(), weight)));
     }
     view.count = table.count() as u64 + view.added.count - view.removed.count;
-    record.is_singleton = table.is_singleton && view.removed.count == 0 && view.added.count == 0;
+    record.is_singleton = table.is_singleton;
     (record, view)
 }
 
@@ -81,8 +81,9 @@ fn check_change(table: &KeyTable, c: &KeysChange, view: &KeysChangeView) -> Resu
         let (limit, max) = ("keys of the group".into(), KEYS_MAX as u64);
         return Err(GroupError::LimitReached { limit, max });
     }
-    if table.is_singleton && view.added.count > 0 {
-        return invalid("group", "it runs a singleton job, which each further key would run again");
+    // The members would run the job once for each key.
+    if table.is_singleton && view.added.count + removed > 0 {
+        return invalid("group", "it belongs to a singleton job, whose only key cannot change");
     }
     if c.replaces && !c.force && !c.dry_run && 2 * removed > count {
         return Err(GroupError::TooManyKeysRemoved { removed, count });
