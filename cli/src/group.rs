@@ -9,8 +9,8 @@ use crate::{
     group_list::{Filter, list, path, word},
     lag, offsets,
     output::{
-        count, duration, key_names, partition_noun, partitions, print, print_json_line, print_raw,
-        table, time, time_of_day,
+        count, duration, key_names, partition_noun, partitions, print, print_json_line, print_note,
+        print_raw, table, time, time_of_day,
     },
     plan, rebalances,
     report::done,
@@ -122,9 +122,10 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
             let filter = |name: &str, v: Option<String>| {
                 v.map(|v| format!("&{name}={}", escape(&v))).unwrap_or_default()
             };
-            let query =
-                filter("member", member) + &filter("partition", partition) + &filter("key", key);
-            history(api, &group, &query)
+            let query = filter("member", member)
+                + &filter("partition", partition)
+                + &filter("key", key.clone());
+            history(api, &group, &query, key.as_deref())
         }
         Command::Config { group, set, unset } => group_config::run(api, &group, &set, &unset),
         Command::Rebalance { group } => {
@@ -282,23 +283,33 @@ fn member_row(m: &MemberView, lag: Option<&MemberLag>) -> Vec<String> {
     ]
 }
 
-fn history(api: &Api, group: &str, filter: &str) -> Result<Exit, Failure> {
+fn history(api: &Api, group: &str, filter: &str, key: Option<&str>) -> Result<Exit, Failure> {
     let path = path(group, &format!("/history?since=0{filter}"));
     if api.json {
         return api.print_json(&path);
     }
     let found: HistoryResponse = api.get(&path)?;
-    found.records.iter().for_each(|r| print(&history_line(r)));
+    if let Some(key) = key.filter(|_| found.records.is_empty()) {
+        print_note(&printable(&format!("the history of {group} does not mention the key {key}")));
+    }
+    found.records.iter().for_each(|r| print(&history_line(r, key)));
     Ok(Exit::Success)
 }
 
-fn history_line(r: &HistoryRecord) -> String {
+/// With `key`, the line says what happened to that key, instead of listing all that moved.
+fn history_line(r: &HistoryRecord, key: Option<&str>) -> String {
     let took = r.took_ms.map(|ms| format!(" after {}", duration(ms)));
     let noun = partition_noun(r.moved.iter().map(|m| m.topic.as_str()));
     let keys = || r.moved.iter().filter_map(|m| m.key.as_deref());
     let names = keys().next().map(|_| format!(": {}", key_names(keys(), r.moved.len())));
-    let moved = (!r.moved.is_empty())
-        .then(|| format!(" ({}{})", count(r.moved.len(), noun), names.unwrap_or_default()));
+    let moved = match r.moved.iter().find(|m| key.is_some() && m.key.as_deref() == key) {
+        Some(m) => {
+            let [from, to] = [&m.from, &m.to].map(|member| member.as_deref().unwrap_or("nobody"));
+            Some(printable(&format!(" (owner: from {from} to {to})")))
+        }
+        None => (!r.moved.is_empty())
+            .then(|| format!(" ({}{})", count(r.moved.len(), noun), names.unwrap_or_default())),
+    };
     format!(
         "{}  {:<12} {}{}{}",
         time(r.at_ms),
@@ -342,8 +353,11 @@ fn watch(api: &Api, group: &str) -> Result<Exit, Failure> {
     found.records.drain(..shown);
     loop {
         for r in &found.records {
-            let printed =
-                if api.json { print_json_line(r) } else { print_raw(&printable(&history_line(r))) };
+            let printed = if api.json {
+                print_json_line(r)
+            } else {
+                print_raw(&printable(&history_line(r, None)))
+            };
             if printed.is_err() {
                 return Ok(Exit::Success);
             }

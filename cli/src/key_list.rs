@@ -16,8 +16,13 @@ pub struct KeyList {
 pub fn parse(bytes: &[u8]) -> Result<KeyList, String> {
     let text = baton_client::decode_text(bytes);
     let is_utf8 = str::from_utf8(bytes).is_ok();
-    if matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) && bytes.len() % 2 == 1 {
-        return Err(format!("line {}: the UTF-16 text is truncated", text.lines().count()));
+    // Appended single-byte text would be read as other characters, and its keys would be removed.
+    let is_utf16 = matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+    if is_utf16 && (bytes.len() % 2 == 1 || bytes.ends_with(b"\n") && !text.ends_with('\n')) {
+        let line = text.lines().count();
+        return Err(format!(
+            "line {line}: the UTF-16 text is truncated or ends in another encoding"
+        ));
     }
     let mut list = KeyList::default();
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
@@ -82,6 +87,8 @@ mod tests {
             format!("a\n{}", "é".repeat(125)).into_bytes(),
             [&start[..], &[0x00, 0xd8]].concat(),
             [&start[..], &[0x61]].concat(),
+            [&utf16("a\r\n", u16::to_le_bytes)[..], b"cato\r\n"].concat(),
+            [&utf16("a\r\n", u16::to_be_bytes)[..], b"cato\r\n"].concat(),
         ] {
             assert!(parse(&bytes).unwrap_err().starts_with("line 2: "), "{bytes:?}");
         }
