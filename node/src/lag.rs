@@ -155,7 +155,7 @@ async fn ask(inner: Arc<Inner>, node: NodeId, query: LagQuery) -> Result<LagAnsw
 }
 
 impl Inner {
-    fn newest_level_of(&self, peer: NodeId) -> Option<FeatureLevel> {
+    pub fn newest_level_of(&self, peer: NodeId) -> Option<FeatureLevel> {
         crate::state_machine::lock(&self.peers).get(&peer).map(|p| p.status.newest_level)
     }
 

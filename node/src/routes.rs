@@ -1,5 +1,5 @@
 //! Reads of routes, which wait for a change. Every node that hosts the group serves them from its
-//! own replica, so routers cost the leader nothing.
+//! own replica, and asks the leader only before it says that a key does not exist.
 
 use crate::{
     errors::RequestError,
@@ -12,6 +12,7 @@ use baton_coordinator::{
     routes::{Routes, Selection},
     shard::shard_of,
     types::{
+        encoding::FeatureLevel,
         ids::{GroupId, Millis},
         state::Group,
     },
@@ -68,12 +69,24 @@ impl ServedVersions {
     }
 }
 
+fn lacks_key(query: &RoutesQuery, result: &Result<Routes, GroupError>) -> bool {
+    matches!(query.selection, Selection::Key(_))
+        && match result {
+            Ok(routes) => routes.is_complete && routes.routes.is_empty(),
+            Err(error) => matches!(error, GroupError::UnknownGroup { .. }),
+        }
+}
+
 impl Inner {
     pub async fn routes(&self, query: RoutesQuery) -> Result<Routes, RequestError> {
         let no = shard_of(&query.group, self.config.shards) + 1;
-        let leader = self.leader(no).filter(|_| !self.hosts(no));
-        let result = match leader {
-            Some(leader) => self.forward_routes(leader, query).await,
+        let result = match self.leader(no).filter(|leader| *leader != self.config.node) {
+            Some(leader) if !self.hosts(no) => self.forward_routes(leader, query).await,
+            Some(leader) => match self.hosted_routes(&query).await {
+                // The caller may have added the key just now, and this replica may lag.
+                result if lacks_key(&query, &result) => self.forward_routes(leader, query).await,
+                result => result,
+            },
             None => self.hosted_routes(&query).await,
         };
         result.map_err(|error| match error {
@@ -85,6 +98,10 @@ impl Inner {
     }
 
     async fn forward_routes(&self, node: u64, query: RoutesQuery) -> Result<Routes, GroupError> {
+        if self.newest_level_of(node).is_some_and(|level| level < FeatureLevel::V0_3) {
+            let reason = format!("node {node} runs an older version, which has no routes");
+            return Err(GroupError::Unavailable { reason });
+        }
         let timeout = Duration::from_millis(query.wait_ms + FORWARD_MS);
         let reason = match forward::call(self, node, &PeerRequest::Routes(query), timeout).await {
             Ok(PeerResponse::Routes(result)) => return result,

@@ -100,6 +100,13 @@ async fn every_node_serves_routes_and_waits_for_their_changes() {
             is_right.then_some(()).ok_or(format!("{listed:?}"))
         })
         .await;
+        for key in (0..10).map(|n| format!("new-{id}-{n}")) {
+            add(&key).await;
+            let selection = Selection::Key(key.as_str().into());
+            let query = RoutesQuery { group: "g".into(), selection, since: None, wait_ms: 0 };
+            let found = eventually("the node responds", async || node.routes(query.clone()).await);
+            assert_eq!(found.await.routes.len(), 1, "node {id} knows {key} at once");
+        }
     }
     w.stop_all().await;
 }
