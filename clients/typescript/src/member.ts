@@ -254,9 +254,6 @@ export class Member {
     const code =
       malformed(offset, metadata) ?? (await this.#ask({ kind: 'commit', commit }, timeout))['code'];
     if (code === 'STALE_TOKEN') throw new Lost(`another process owns ${guard.toString()}: ${code}`);
-    if (code === 'UNKNOWN_TOPIC_OR_PARTITION' && guard.key !== undefined) {
-      throw new Lost(`the key ${guard.key} was removed`);
-    }
     if (typeof code === 'string') {
       const text = `the offset ${offset} of ${guard.toString()} is refused: ${code}`;
       throw adopt(new RangeError(text), code);

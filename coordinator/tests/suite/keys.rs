@@ -125,7 +125,11 @@ fn the_next_name_of_a_number_inherits_nothing() {
         send(&mut h, change(&[], &["old"])).unwrap();
         let accepted = Ok(Response::Committed(vec![(p.clone(), Ok(()))]));
         assert_eq!(commit(&mut h, &a, "old"), accepted, "the last owner may commit");
+        let token = h.group().owners[&p].token;
+        let late = CommitOffset { token, ..commit_offset(KEYS_TOPIC, p.partition, 8) };
         release(&mut h, &mut a);
+        let stale = Ok(Response::Committed(vec![(p.clone(), Err(CommitError::StaleToken))]));
+        assert_eq!(h.request(a.commit_request(2, vec![late])), stale, "release {n}");
         assert!(h.group().keys.is_none() && h.group().offsets.is_empty(), "release {n}");
         send(&mut h, change(&["new"], &[])).unwrap();
         let g = h.group();
@@ -215,7 +219,10 @@ fn a_singleton_job_has_one_key_and_never_shares_a_group_with_others() {
     b.apply(&h.heartbeat(join(&b)).unwrap());
     h.settle(&mut [&mut a, &mut b]);
     assert_eq!((names(&h, &a), b.owned.len()), (vec![GROUP.to_string()], 0));
-    assert!(matches!(send(&mut h, change(&["acme"], &[])), Err(GroupError::Invalid { .. })));
+    let empty = KeysChange { replaces: true, force: true, ..KeysChange::default() };
+    for change in [change(&["acme"], &[]), change(&[], &[GROUP]), empty] {
+        assert!(matches!(send(&mut h, change), Err(GroupError::Invalid { .. })));
+    }
     let (mut tenants, _) = start(&["acme"]);
     assert!(matches!(tenants.heartbeat(join(&b)), Err(GroupError::Invalid { .. })));
     assert!(!tenants.group().has_member(&b.id));

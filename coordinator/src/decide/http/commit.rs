@@ -44,7 +44,10 @@ fn check_member_commit(
             }
         }
         Some(_) => return Err(CommitError::StaleToken),
-        None if !g.has_partition(&o.partition) => return Err(CommitError::UnknownPartition),
+        // The former owner of a removed key has lost it, as if it had moved.
+        None if !g.has_partition(&o.partition) && !o.partition.topic.is_keys() => {
+            return Err(CommitError::UnknownPartition);
+        }
         None => return Err(CommitError::StaleToken),
     }
     match g.offsets.get(&o.partition) {
