@@ -138,7 +138,7 @@ impl ClientHistory {
                     let number = o.token.zip(request.commit_seq);
                     let value =
                         Value { offset: o.offset, metadata: o.metadata.unwrap_or_default() };
-                    let partition = partition_name(group, &o.topic, o.partition);
+                    let partition = partition_name(group, o.topic.as_ref()?, o.partition?);
                     let op = match number {
                         Some((token, seq)) => {
                             let key = (partition.clone(), token);
