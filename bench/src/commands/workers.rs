@@ -214,7 +214,7 @@ fn other_groups(w: &ProcessCluster, like: &Behaviour) -> Result<Fleet> {
         let interval = json!({"consumer.heartbeat.interval.ms": 100}).to_string();
         ask(&w.http[0], "PATCH", &format!("/v1/groups/{name}/config"), &interval)?;
     }
-    let behaviour = Behaviour { topic: "other".into(), long_poll_ms: 0, ..like.clone() };
+    let behaviour = Behaviour { topic: "other".into(), share: 1, long_poll_ms: 0, ..like.clone() };
     let fleet = Fleet::start(names, behaviour)?;
     fleet.wait_for_shares()?;
     sleep(Duration::from_secs(1));

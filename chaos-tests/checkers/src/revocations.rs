@@ -73,7 +73,11 @@ fn always_in_target(
             let is_toggled = change.toggled.get(member).is_some_and(|toggled| toggled.contains(p));
             !is_toggled && !change.dropped.contains(member)
         }
-        Record::Keys(change) => !p.topic.is_keys() || !change.removed.contains(&p.partition),
+        // A key that returns in this batch was still removed when it was revoked.
+        Record::Keys(change) if p.topic.is_keys() => {
+            let returns = change.put.iter().any(|(number, ..)| *number == p.partition);
+            !returns && !change.removed.contains(&p.partition)
+        }
         _ => true,
     });
     let same_topic = |id: Option<u128>| id == Some(pending.grant.topic_id);
