@@ -110,6 +110,15 @@ const COMMANDS: &[(&str, i32)] = &[
     ("offsets reset idle --topic t --to 1 --yes", 0),
     ("offsets list idle", 0),
     ("group why idle", 0),
+    ("keys add named acme bolt a/b", 0),
+    ("keys remove named a/b", 0),
+    ("keys set named names --dry-run", 0),
+    ("keys set named names", 1),
+    ("keys set named names --force", 0),
+    ("keys list named", 0),
+    ("offsets reset named --key cato --to 1 --yes", 0),
+    ("group history named --key cato", 0),
+    ("group delete named --yes", 1),
     ("backup saved", 0),
     ("restore saved --data restored", 0),
     ("offsets delete idle --topic t", 1),
@@ -141,6 +150,7 @@ const NOT_FOUND: &[&str] = &[
     "group repair x",
     "group drain x --rack r",
     "group delete x --yes",
+    "keys list x",
     "member drain g x",
     "member remove g x",
     "offsets list x",
@@ -158,6 +168,7 @@ fn every_subcommand_prints_json_and_has_the_documented_exit_codes() {
     let (_node, http) = Node::single(&dir);
     let mut s = Sweep { dir: &dir, servers: format!("HTTP://{http}"), left: subcommands(&dir) };
     fs::write(dir.0.join("node.toml"), "node-id = 1\ndata = 'd'\npeers = '1=127.0.0.1:1'").unwrap();
+    fs::write(dir.0.join("names"), "cato\r\n").unwrap();
     s.run("topic declare t --partitions 2", 0);
     drop(s.start("worker --group other --topic t"));
     let join = json!({"member_epoch": 0, "incarnation": "1".repeat(32), "rack": "r",
