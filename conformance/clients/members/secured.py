@@ -155,8 +155,9 @@ def read(address, group, user, protocol, topic="orders", count=6, password="secr
     settings = config(address, user, password, enable_auto_commit=False, **settings)
 
     def note(error):
-        # librdkafka can report a bootstrap connection that it closes itself as a failed login.
-        if "handle destroyed" not in error.str():
+        # librdkafka reports a connection that closes during the login as a failed login, even if
+        # it closes the connection itself, and then retries. A refusal has the broker's error.
+        if "Local: Broker" not in error.str():
             errors.append(error.name())
         if error.name() == "_AUTHENTICATION" and password == "secret":
             print(f"{address} {group}: {error.str()}", file=sys.stderr)
