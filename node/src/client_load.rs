@@ -15,7 +15,10 @@ use std::{
     time::Duration,
 };
 
-/// Clients that may wait for a shard before joins are refused.
+/// Clients that may wait for a shard before the first join is refused. Joins that return later cost
+/// further rebalances, so a burst that the shard can decide in time is admitted whole.
+const BURST_MAX: usize = 3_000;
+/// The same while other clients have been asked to return.
 const WAITING_MAX: usize = 1_000;
 /// The longest time for which clients are asked to wait before they repeat a join.
 const JOIN_RETRY_AFTER_MS: Millis = 10_000;
@@ -52,7 +55,8 @@ impl ClientLoad {
         if is_long_poll || matches!(command, Command::Heartbeat(h) if h.wait_ms > 0) {
             return Some(WaitingClient(None));
         }
-        if self.waiting.load(Relaxed) >= WAITING_MAX && is_join(command) {
+        let max = if self.returning.load(Relaxed) == 0 { BURST_MAX } else { WAITING_MAX };
+        if self.waiting.load(Relaxed) >= max && is_join(command) {
             return None;
         }
         self.waiting.fetch_add(1, Relaxed);
@@ -120,6 +124,13 @@ impl Inner {
 mod tests {
     use super::*;
     use baton_coordinator::command::Heartbeat;
+
+    #[test]
+    fn a_burst_of_joins_is_admitted_while_no_client_has_to_return() {
+        let (load, join) = (ClientLoad::default(), Command::Heartbeat(Heartbeat::default()));
+        let waiting: Vec<_> = (0..=BURST_MAX).map(|_| load.admit(&join, false)).collect();
+        assert_eq!(waiting.iter().flatten().count(), BURST_MAX);
+    }
 
     #[tokio::test]
     async fn joins_are_refused_while_many_clients_wait() {
