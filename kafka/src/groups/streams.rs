@@ -18,7 +18,10 @@ use crate::{
 use baton_coordinator::{
     command::{Command, GroupError, Response, StreamsGroupView, StreamsStatus},
     types::{
-        encoding::FeatureLevel, ids::Partition, names::check_topic_name, streams::subtopology_of,
+        encoding::FeatureLevel,
+        ids::Partition,
+        names::{check_id, check_topic_name},
+        streams::subtopology_of,
     },
 };
 use baton_node::RequestError;
@@ -90,6 +93,9 @@ impl NodeGroups {
             return Err((INVALID_REQUEST, "the group id must not be empty".into()));
         }
         caller.check(group).map_err(|e| (e.code(), e.to_string()))?;
+        // The upstream coordinates a group with such an id, but Streams requests are not passed on.
+        check_id(group)
+            .map_err(|message| (INVALID_GROUP_ID, format!("the group id: {message}")))?;
         topology_topics(&request).try_for_each(|name| check_topology_topic(name))?;
         if let Some(code) = caller.denied.topics.values().next() {
             return Err((*code, "the client may not describe a topic of the topology".into()));

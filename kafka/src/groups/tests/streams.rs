@@ -145,3 +145,10 @@ async fn a_topology_with_an_internal_or_invalid_topic_is_refused() {
         assert_eq!(call(&groups, 0, &join).await.error_code, 130, "{name}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_application_with_too_long_an_id_is_refused_instead_of_waiting() {
+    let groups = start_for_streams().await;
+    let join = StreamsGroupHeartbeatRequest { group_id: "g".repeat(250), ..streams_heartbeat(0) };
+    assert_eq!(call(&groups, 0, &join).await.error_code, crate::error_codes::INVALID_GROUP_ID);
+}
