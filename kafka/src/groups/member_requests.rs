@@ -43,8 +43,9 @@ pub trait MemberRequest: Request<Response: Send> + Send + Sync {
     }
     /// Asks Baton for a new member id.
     fn forget_member(&mut self) {}
-    /// Replaces an error that would end the client by one that makes it join again.
-    fn let_rejoin(&self, response: Self::Response) -> Self::Response {
+    /// Replaces an error that would end or stall the client by one that makes it join again.
+    /// `has_stopped`: Baton has taken the group over from this member.
+    fn let_rejoin(&self, response: Self::Response, _has_stopped: bool) -> Self::Response {
         response
     }
 }
@@ -91,7 +92,11 @@ impl NodeGroups {
             let request = R::decode(body, version)?;
             match self.is_for_upstream(&request, R::error(&response)).await {
                 Ok(true) => {}
-                Ok(false) => return Ok(encode(&request.let_rejoin(response), version)),
+                Ok(false) => {
+                    let lane = self.lanes.find(request.group());
+                    let has_stopped = lane.is_some_and(|l| l.members.has_stopped(request.member()));
+                    return Ok(encode(&request.let_rejoin(response, has_stopped), version));
+                }
                 Err(e) => return Ok(encode(&request.refuse(e.code()), version)),
             }
         }
@@ -245,10 +250,13 @@ impl MemberRequest for ConsumerGroupHeartbeatRequest {
         response.member_id.as_deref()
     }
     /// The member's group may have been at the upstream, or may have expired in Baton. Kafka would
-    /// still know it, and clients treat GROUP_ID_NOT_FOUND as fatal.
-    fn let_rejoin(&self, mut response: Self::Response) -> Self::Response {
-        if self.member_epoch > 0 && response.error_code == GROUP_ID_NOT_FOUND {
-            response.error_code = UNKNOWN_MEMBER_ID;
+    /// still know it, and clients treat GROUP_ID_NOT_FOUND as fatal. @platformatic/kafka does not
+    /// join again after UNKNOWN_MEMBER_ID either.
+    fn let_rejoin(&self, mut response: Self::Response, has_stopped: bool) -> Self::Response {
+        let code = response.error_code;
+        let is_lost = code == GROUP_ID_NOT_FOUND || has_stopped && code == UNKNOWN_MEMBER_ID;
+        if self.member_epoch > 0 && is_lost {
+            response.error_code = Self::JOIN_AGAIN;
         }
         response
     }

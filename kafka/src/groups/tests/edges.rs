@@ -1,7 +1,10 @@
 //! Unusual requests that Kafka accepts.
 
 use super::*;
-use crate::error_codes::UNKNOWN_MEMBER_ID;
+use crate::{
+    error_codes::{FENCED_MEMBER_EPOCH, UNKNOWN_MEMBER_ID},
+    groups::member_requests::MemberRequest,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leave_group_removes_a_member_of_the_consumer_protocol() {
@@ -41,7 +44,16 @@ async fn a_member_reads_the_offsets_of_a_group_that_only_the_upstream_has() {
 async fn a_member_of_a_group_that_baton_does_not_have_joins_again() {
     let (groups, _upstream) = start().await;
     let code = async || call(&groups, 1, &heartbeat(7)).await.error_code;
-    assert_eq!(code().await, UNKNOWN_MEMBER_ID);
+    assert_eq!(code().await, FENCED_MEMBER_EPOCH);
     assert_eq!(call(&groups, 3, &classic_join()).await.error_code, 0);
-    assert_eq!(code().await, UNKNOWN_MEMBER_ID, "a classic member was the first to join Baton");
+    assert_eq!(code().await, FENCED_MEMBER_EPOCH, "a classic member was the first to join Baton");
+}
+
+#[test]
+fn an_unknown_member_is_fenced_only_if_baton_has_taken_its_group_over() {
+    let code = |has_stopped| {
+        let request = heartbeat(7);
+        request.let_rejoin(request.refuse(UNKNOWN_MEMBER_ID), has_stopped).error_code
+    };
+    assert_eq!([code(true), code(false)], [FENCED_MEMBER_EPOCH, UNKNOWN_MEMBER_ID]);
 }
