@@ -100,7 +100,7 @@ pub enum Command {
     Delete {
         #[arg(required = true, value_name = "GROUP")]
         groups: Vec<String>,
-        /// Also if it has keys, which are lost, or if removed members may still use partitions
+        /// Delete the group even if it has keys, or if removed members may still use partitions
         #[arg(long)]
         force: bool,
         /// Do not ask
