@@ -4,11 +4,13 @@ use baton_api_types::{ClusterView, Outage};
 use baton_coordinator::{
     command::{GroupError, GroupState, HistoryRecord, Request, Response},
     routes::Routes,
-    types::ids::{GroupId, TopicName},
+    types::ids::{GroupId, MemberId, PollId, TopicName},
     types::state::ShardState,
     types::topics::{MetaCommand, MetaError, Metadata},
 };
-use baton_node::{GroupLag, GroupTotals, NodeChange, NodeChangeStatus, RoutesQuery, TopicOffsets};
+use baton_node::{
+    GroupLag, GroupTotals, NodeChange, NodeChangeStatus, OnAbort, RoutesQuery, TopicOffsets,
+};
 use futures_util::Stream;
 use prometheus_client::registry::Registry;
 use std::{future::Future, sync::Arc, time::Duration};
@@ -21,6 +23,9 @@ pub trait Backend: Clone + Send + Sync + 'static {
         request: Request,
         deadline: Duration,
     ) -> impl Future<Output = Result<Response, BackendError>> + Send;
+    /// Gives a long poll an id, and returns what to call if its client aborts it. None if the group
+    /// has no quick takeover.
+    fn watch_poll(&self, group: &GroupId, member: &MemberId) -> Option<(PollId, OnAbort)>;
     /// Changes topics or settings. Returns the revision that contains the change.
     fn change_metadata(
         &self,

@@ -4,9 +4,13 @@ use crate::error::ApiError;
 use axum::{extract::FromRequestParts, http::request::Parts};
 use baton_api_types::{Whoami, code};
 use baton_coordinator::types::ids::Incarnation;
-use baton_node::Pool;
+use baton_node::{OnAbort, Pool};
 use baton_security::{Principal, Role};
-use std::{convert::Infallible, net::SocketAddr, sync::Arc};
+use std::{
+    convert::Infallible,
+    net::SocketAddr,
+    sync::{Arc, Mutex, PoisonError},
+};
 
 /// What is known about the sender from its connection.
 #[derive(Clone, Default)]
@@ -16,6 +20,21 @@ pub(crate) struct Connection {
     pub certificate_names: Arc<[String]>,
     /// All connections of the server.
     pub pool: Option<Arc<Pool>>,
+    pub on_abort: AbortHook,
+}
+
+/// What to do if the client closes the connection before the open request has its response.
+#[derive(Clone, Default)]
+pub(crate) struct AbortHook(Arc<Mutex<Option<OnAbort>>>);
+
+impl AbortHook {
+    pub fn set(&self, on_abort: OnAbort) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(on_abort);
+    }
+
+    pub fn take(&self) -> Option<OnAbort> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
 }
 
 /// The sender of a request.

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub mod lag;
 pub mod streams;
+pub mod upcoming;
 
 pub fn incarnation(text: &str) -> Result<Incarnation, ApiError> {
     api::parse_hex128(text)
@@ -144,6 +145,7 @@ pub fn heartbeat(v: core::HeartbeatView) -> api::HeartbeatResponse {
         taken: by_topic(&v.taken),
         waited_at_most_ms: v.waited_at_most_ms,
         notices: v.notices.iter().map(notice).collect(),
+        upcoming: upcoming::topics(v.upcoming, &v.topic_ids, &v.keys),
         accepts: if v.accepts_statements { STATEMENTS.to_vec() } else { Vec::new() },
     }
 }
@@ -202,6 +204,10 @@ fn member(m: core::MemberView, keys: &KeyNames) -> api::MemberView {
         joined_at_ms: Some(m.details.joined_at_ms).filter(|at| *at > 0),
         since_heartbeat_ms: m.details.session_ms.saturating_sub(m.session_remaining_ms),
         standby: by_topic(&m.details.standby),
+        prepares: m.details.profile.prepares,
+        max_partitions: m.details.profile.max_partitions,
+        handing_over: m.details.hands_over,
+        upcoming: m.details.upcoming.iter().map(|x| upcoming::preparation(x, keys)).collect(),
         member_id: m.member.to_string(),
         instance_id: m.instance_id.map(String::from),
         incarnation: m.incarnation.to_string(),
@@ -256,6 +262,7 @@ pub fn group(v: core::GroupView) -> api::GroupView {
             .collect(),
         missing_topics: v.missing_topics.into_iter().map(String::from).collect(),
         keys: Some(v.keys.len() as u64).filter(|count| *count > 0),
+        unplaced: Some(v.unplaced).filter(|count| *count > 0),
         holds: v.holds.into_iter().map(hold).collect(),
         stuck_because: v.stuck_because.into_iter().map(stuck).collect(),
         quarantined: v.quarantined,
@@ -313,6 +320,10 @@ fn classic_members<'a>(
             draining: false,
             session_remaining_ms,
             standby: vec![],
+            prepares: false,
+            max_partitions: None,
+            handing_over: false,
+            upcoming: vec![],
         }
     })
 }
@@ -356,6 +367,7 @@ pub fn history(r: core::HistoryRecord) -> api::HistoryRecord {
         cause: r.cause,
         member_id: r.member.map(String::from),
         moved: r.moved.into_iter().map(moved).collect(),
+        planned: r.planned.into_iter().map(moved).collect(),
         took_ms: r.took_ms,
         keys: r.keys.into_iter().map(String::from).collect(),
     }
@@ -395,6 +407,9 @@ pub fn config(c: &GroupConfig) -> api::GroupConfig {
         moves_max: c.moves_max,
         disconnect_timeout_ms: Some(c.disconnect_timeout.0),
         heartbeat_hold: Some(c.heartbeat_hold.0),
+        prepare_timeout_ms: Some(c.prepare_timeout.0),
+        standby_replicas: Some(c.standby_replicas),
+        takeover_timeout_ms: Some(c.takeover_timeout_ms),
         streams_session_timeout_ms: Some(c.streams.session_timeout_ms),
         streams_heartbeat_interval_ms: Some(c.streams.heartbeat_interval_ms),
         streams_initial_delay_ms: Some(c.streams.initial_delay_ms),
@@ -416,6 +431,9 @@ pub fn patch(p: &api::GroupConfigPatch) -> BTreeMap<Setting, Option<u64>> {
         (Setting::MovesMax, p.moves_max),
         (Setting::DisconnectTimeout, p.disconnect_timeout_ms),
         (Setting::HeartbeatHold, p.heartbeat_hold),
+        (Setting::PrepareTimeout, p.prepare_timeout_ms),
+        (Setting::StandbyReplicas, p.standby_replicas),
+        (Setting::TakeoverTimeout, p.takeover_timeout_ms),
         (Setting::StreamsSessionTimeout, p.streams_session_timeout_ms),
         (Setting::StreamsHeartbeatInterval, p.streams_heartbeat_interval_ms),
         (Setting::StreamsInitialDelay, p.streams_initial_delay_ms),

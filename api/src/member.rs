@@ -17,6 +17,7 @@ use baton_coordinator::{
     types::ids::{AssignmentRevision, GroupId, InstanceId, MemberId, TopicName},
     types::keys::keys_topic,
     types::state::ClientInfo,
+    types::upcoming::Profile,
 };
 use std::collections::BTreeSet;
 
@@ -37,10 +38,18 @@ pub async fn heartbeat<B: Backend>(
         })
         .transpose()?;
     let (budget_ms, deadline) = time_limits(b.timeout_ms, b.wait_ms);
-    let host = connection.filter(|_| b.member_epoch == 0).and_then(|Extension(c)| c.address);
+    let (group, member) = (GroupId::from(group), MemberId::from(member));
+    let connection = connection.map(|Extension(c)| c);
+    let watched = connection.as_ref().filter(|_| b.wait_ms > 0);
+    let poll = watched.and_then(|c| {
+        let (poll, on_abort) = node.watch_poll(&group, &member)?;
+        c.on_abort.set(on_abort);
+        Some(poll)
+    });
+    let host = connection.filter(|_| b.member_epoch == 0).and_then(|c| c.address);
     let host = host.map(|address| address.ip().to_canonical().to_string()).unwrap_or_default();
     let command = Heartbeat {
-        member: MemberId::from(member),
+        member,
         incarnation: caller.bind(convert::incarnation(&b.incarnation)?),
         epoch: b.member_epoch,
         predecessor_dead: b.predecessor_dead,
@@ -60,9 +69,13 @@ pub async fn heartbeat<B: Backend>(
         leaving_ms: b.leaving_ms,
         give_up: convert::give_up(b.give_up),
         singleton: b.singleton,
+        profile: Profile { prepares: b.prepares, max_partitions: b.max_partitions },
+        hands_over: b.handing_over,
+        prepared: convert::upcoming::reports(b.prepared),
+        poll,
     };
     let request = Request {
-        group: GroupId::from(group),
+        group,
         command: Command::Heartbeat(command),
         budget_ms: Some(budget_ms),
         min_meta_revision: q.min_meta_revision.unwrap_or(0),

@@ -5,13 +5,13 @@ use baton_api_types as api;
 use baton_coordinator::{
     command::{Request, Response},
     routes::Routes,
-    types::ids::{GroupId, TopicName},
+    types::ids::{GroupId, MemberId, PollId, TopicName},
     types::state::ShardState,
     types::topics::{MetaCommand, MetaError, Metadata},
 };
 use baton_node::{
     ClusterStatus, GroupLag, GroupTotals, MetaRequestError, Node, NodeChange, NodeChangeStatus,
-    RequestError, RoutesQuery, ShardStatus, TopicOffsets,
+    OnAbort, RequestError, RoutesQuery, ShardStatus, TopicOffsets,
 };
 use futures_util::{Stream, stream};
 use prometheus_client::registry::Registry;
@@ -45,6 +45,9 @@ impl Backend for Node {
         deadline: Duration,
     ) -> Result<Response, BackendError> {
         Ok(Node::request(self, request, deadline).await?)
+    }
+    fn watch_poll(&self, group: &GroupId, member: &MemberId) -> Option<(PollId, OnAbort)> {
+        Node::watch_poll(self, group, member)
     }
     async fn change_metadata(&self, command: MetaCommand) -> Result<u64, BackendError> {
         let topic = match &command {

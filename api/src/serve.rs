@@ -300,8 +300,10 @@ async fn serve_http(
         request.extensions_mut().insert(client.clone());
         keep_alive.has_served.store(true, Ordering::Relaxed);
         let (busy, response, stop) = (slot.map(Slot::busy), router.call(request), &stop);
+        let on_abort = &client.on_abort;
         async move {
             let mut response = response.await;
+            on_abort.take();
             if let Ok(response) = &mut response
                 && stop.is_leaving()
             {
@@ -323,7 +325,7 @@ async fn serve_http(
         tokio::select! { biased;
             _ = graceful.as_mut() => break,
             // An error means that the peer has disconnected or did not send HTTP.
-            _ = conn.as_mut() => return,
+            _ = conn.as_mut() => return client.on_abort.take().map_or((), |report| report()),
             // Each pass through the loop polls `conn`, which then checks its deadlines (see
             // `timer`).
             () = idle_check.as_mut() => idle_check.set(next_idle_check(limits)),

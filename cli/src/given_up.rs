@@ -62,6 +62,7 @@ mod tests {
             took_ms: None,
             silent_ms: None,
             keys: Default::default(),
+            planned: Default::default(),
         };
         let mut records = vec![record("b", 0)];
         records.extend((1..=7).map(|n| record("a", n)));

@@ -213,6 +213,7 @@ mod tests {
             took_ms: (kind == "stable").then_some(40),
             silent_ms: None,
             keys: Default::default(),
+            planned: Default::default(),
         }
     }
 

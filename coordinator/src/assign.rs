@@ -12,16 +12,20 @@
 pub mod client;
 mod given_up;
 mod id_mapping;
+mod maximum;
 pub mod preferences;
 pub mod rack_aware;
 pub mod range;
 pub mod spec;
+mod staging;
+mod standbys;
 mod subscribers;
 pub mod tasks;
 pub mod uniform;
 pub mod weighted;
 
 pub use crate::types::config::ASSIGNOR_NAMES;
+pub use staging::Planned;
 
 use crate::{
     types::ids::*,
@@ -101,6 +105,8 @@ pub struct AssignmentInput {
     pub moves_max: Option<usize>,
     /// Partitions that members cannot work on. They get one only if no other member can have it.
     pub given_up: BTreeMap<MemberId, BTreeSet<Partition>>,
+    /// The most partitions of each member that has a limit.
+    pub maximums: BTreeMap<MemberId, usize>,
     /// The group's members use both names and regular expressions, or several expressions.
     pub mixed: bool,
     /// The metadata revision of the zones and weights.
@@ -117,7 +123,7 @@ impl AssignmentInput {
         let partition = |t: &TopicName, p: usize| Partition::new(t.clone(), p as i32);
         let keys = || g.keys.iter().flat_map(|table| table.all()).filter(|(_, k)| !k.is_removed);
         let key_weights = keys().filter(|(_, key)| key.weight != 1);
-        Self {
+        let mut input = Self {
             key_numbers: keys().map(|(number, _)| *number).collect(),
             zones: layouts()
                 .flat_map(|(t, l, n)| {
@@ -134,11 +140,7 @@ impl AssignmentInput {
                 })
                 .chain(key_weights.map(|(number, key)| (key_partition(*number), key.weight)))
                 .collect(),
-            capacities: g
-                .members
-                .iter()
-                .filter_map(|(id, m)| Some((id.clone(), m.capacity?)))
-                .collect(),
+            capacities: by_member(g, |m| m.capacity),
             moves_max: usize::try_from(g.config.moves_max).ok().filter(|n| *n > 0),
             subscriptions: subscriptions(g),
             topics: topics.iter().map(|(t, f)| (t.clone(), f.partitions)).collect(),
@@ -148,23 +150,28 @@ impl AssignmentInput {
             mixed: !g.regex_subscribers.is_empty()
                 && (g.members.values().any(|m| !m.subscribed.is_empty())
                     || g.regex_subscribers.values().next() != Some(&(g.members.len() as u64))),
-            instances: g
-                .members
-                .iter()
-                .filter_map(|(id, m)| Some((id.clone(), m.instance_id.clone()?)))
-                .collect(),
-            given_up: g
-                .members
-                .iter()
-                .filter_map(|(id, m)| Some((id.clone(), given_up(m)?)))
-                .collect(),
-            racks: g
-                .members
-                .iter()
-                .filter_map(|(id, m)| Some((id.clone(), m.rack.clone()?)))
-                .collect(),
-        }
+            instances: by_member(g, |m| m.instance_id.clone()),
+            given_up: by_member(g, given_up),
+            racks: by_member(g, |m| m.rack.clone()),
+            maximums: by_member(g, |m| Some(m.profile.max_partitions? as usize)),
+        };
+        staging::anticipate(g, &mut input);
+        input
     }
+
+    /// Whether a member with `count` partitions may get another one.
+    fn has_room(&self, m: &MemberId, count: usize) -> bool {
+        self.maximums.get(m).is_none_or(|max| count < *max)
+    }
+
+    fn has_given_up(&self, m: &MemberId, p: &Partition) -> bool {
+        self.given_up.get(m).is_some_and(|partitions| partitions.contains(p))
+    }
+}
+
+/// A value for each member that has one.
+fn by_member<T>(g: &Group, value: impl Fn(&Member) -> Option<T>) -> BTreeMap<MemberId, T> {
+    g.members.iter().filter_map(|(id, m)| Some((id.clone(), value(m)?))).collect()
 }
 
 /// The partitions that the member has given up without an excuse. None if there are none.
@@ -176,7 +183,7 @@ fn given_up(m: &Member) -> Option<BTreeSet<Partition>> {
 /// The topics of each member that stays. A draining member has only those that no other member
 /// subscribes to.
 fn subscriptions(g: &Group) -> BTreeMap<MemberId, BTreeSet<TopicName>> {
-    let members = || g.members.iter().filter(|(_, m)| !m.is_leaving());
+    let members = || g.members.iter().filter(|(_, m)| m.stays());
     let mut all: BTreeMap<MemberId, BTreeSet<TopicName>> =
         members().map(|(id, m)| (id.clone(), g.subscription_of(m))).collect();
     let draining: Vec<&MemberId> =
@@ -186,7 +193,7 @@ fn subscriptions(g: &Group) -> BTreeMap<MemberId, BTreeSet<TopicName>> {
         return drained.into_iter().collect();
     }
     for (id, mut topics) in drained {
-        topics.retain(|t| g.members.iter().all(|(_, m)| m.draining || !g.subscribes(m, t)));
+        topics.retain(|t| members().all(|(_, m)| m.draining || !g.subscribes(m, t)));
         if !topics.is_empty() {
             all.insert(id, topics);
         }
@@ -196,9 +203,7 @@ fn subscriptions(g: &Group) -> BTreeMap<MemberId, BTreeSet<TopicName>> {
 
 /// The previous target without topics that were deleted and created again since.
 fn sticky(g: &Group) -> Assignment {
-    let same = |p: &&Partition| {
-        g.target_topics.get(&p.topic).map(|t| t.id) == g.topics.get(&p.topic).map(|t| t.id)
-    };
+    let same = |p: &&Partition| g.is_as_targeted(p);
     g.target.iter().map(|(m, ps)| (m.clone(), ps.iter().filter(same).cloned().collect())).collect()
 }
 
@@ -229,7 +234,10 @@ pub fn compute_target(name: &str, input: &AssignmentInput) -> (Assignment, Targe
     inputs.moves_left = input.moves_max.is_some() && assignor.has_moves_left(&spec, &owners);
     let mut target = id_mapping::named(input, &owners);
     let exchanges = input.moves_max.is_none() && !assignor.keeps_numbers_together();
-    if given_up::correct(input, &mut target, exchanges) {
+    let has_moved = given_up::correct(input, &mut target, exchanges);
+    let unplaced = maximum::correct(input, &mut target);
+    inputs.unplaced = unplaced.unwrap_or(0);
+    if has_moved || unplaced.is_some() {
         // The assignor would move them back again and again.
         inputs.moves_left = false;
     }
@@ -241,11 +249,37 @@ pub fn try_assignor(
     assignor: &str,
     input: &AssignmentInput,
 ) -> Result<(Targets, TargetInputs), String> {
-    let run = || {
+    catch(assignor, || {
         let (assignment, inputs) = compute_target(assignor, input);
-        let shared = |(m, partitions): (_, BTreeSet<_>)| (m, partitions.into_iter().collect());
-        (assignment.into_iter().map(shared).collect(), inputs)
-    };
+        (shared(assignment), inputs)
+    })
+}
+
+/// A target, and what the members prepare under it.
+#[derive(Clone, Debug)]
+pub struct NextTarget {
+    pub assignment: Targets,
+    pub inputs: TargetInputs,
+    pub planned: Planned,
+    /// The static members when it was computed. One may return under another id.
+    pub instances: BTreeMap<MemberId, InstanceId>,
+}
+
+/// Computes the next target of a group. Partitions that members have to prepare do not move yet.
+pub fn next_target(assignor: &str, g: &Group, image: &Metadata) -> Result<NextTarget, String> {
+    catch(assignor, || {
+        let input = AssignmentInput::of(g, &g.topics, image);
+        let (mut assignment, inputs) = compute_target(assignor, &input);
+        let planned = staging::stage(g, &input, &mut assignment);
+        NextTarget { assignment: shared(assignment), inputs, planned, instances: input.instances }
+    })
+}
+
+fn shared(assignment: Assignment) -> Targets {
+    assignment.into_iter().map(|(m, partitions)| (m, partitions.into_iter().collect())).collect()
+}
+
+fn catch<T>(assignor: &str, run: impl FnOnce() -> T) -> Result<T, String> {
     crate::panics::catch(run).map_err(|_| format!("the assignor {assignor} failed"))
 }
 

@@ -14,6 +14,7 @@
 //! | `sessions` | session timeouts and heartbeat intervals |
 //! | `joins` | new Kafka members, new tokens for a process that returns |
 //! | `given_up`, `withheld` | partitions that a member gave up, or that the budget has no room for |
+//! | `upcoming` | what members prepare, and the moves that follow |
 //! | `request_limits` | which requests are too large, or have invalid names |
 //! | `offsets`, `retention` | how offsets are stored, read and deleted, and when they expire |
 //! | `target` | new target assignments |
@@ -54,6 +55,7 @@ mod streams;
 mod subscription;
 mod target;
 mod topics;
+mod upcoming;
 mod withheld;
 
 pub use describe::*;
@@ -166,6 +168,10 @@ pub fn decide_timer(draft: &mut Draft, group: &GroupId, timer: &Timer) {
         Timer::Disconnected { member, after_ms, .. } => {
             removal::expire_disconnected(draft, group, member, *after_ms)
         }
+        Timer::Takeover { member, .. } => removal::take_over(draft, group, member),
+        Timer::ExpirePreparation { member, asked_at } => {
+            upcoming::expire_preparations(draft, member, *asked_at)
+        }
         // A client that makes statements loses only what it has not confirmed (`safety.md` 14).
         Timer::ExpireRebalance { member, revoked_at } => {
             match draft.member(member).and_then(|m| m.statements()) {
@@ -221,8 +227,8 @@ fn refresh_group(draft: &mut Draft, group: &GroupId) {
 pub fn decide_job_output(draft: &mut Draft, group: &GroupId, output: &offload::JobOutput) {
     let Some(g) = draft.group().filter(|g| g.quarantined.is_none()) else { return };
     match output {
-        offload::JobOutput::Target { epoch, assignment, inputs, instances } => {
-            target::apply_computed_target(draft, *epoch, assignment, inputs, instances)
+        offload::JobOutput::Target { epoch, target } => {
+            target::apply_computed_target(draft, *epoch, target)
         }
         // Resolved on older metadata than the group has seen. The next refresh resolves again.
         offload::JobOutput::Topics { revision, .. } if *revision < g.metadata_revision => {}

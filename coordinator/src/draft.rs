@@ -217,6 +217,12 @@ impl<'a> Draft<'a> {
             h.keys = keys.take(NAMED_KEYS_MAX).collect();
         }
     }
+    /// Lets the history record that was just added name these planned moves.
+    pub fn name_planned(&mut self, moves: Vec<Moved>) {
+        if let Some(Record::History(h)) = self.records.last_mut() {
+            h.planned = moves;
+        }
+    }
     fn history_record(&self) -> HistoryRecord {
         HistoryRecord { at_ms: self.context.wall_us / 1000, ..HistoryRecord::default() }
     }

@@ -183,6 +183,8 @@ impl<'a> Part<'a> {
             | Record::RebalanceCompleted
             | Record::Target { .. }
             | Record::TargetChanged(_)
+            | Record::Upcoming(_)
+            | Record::Prepared(_)
             | Record::Config { .. }
             | Record::History(_)
             | Record::Quarantined { .. }
@@ -220,7 +222,9 @@ impl<'a> Part<'a> {
 /// What follows from the lengths of the group's maps.
 fn counted(g: &Group) -> u64 {
     let former_members = (g.fenced.len() + g.departed.len()) as u64;
-    GROUP_BYTES + partitions(g) * PARTITION_BYTES + former_members * 2 * ENTRY_BYTES
+    // At most one for each partition. The members are not searched, and moves end soon.
+    let standbys = g.config.standby_replicas * ENTRY_BYTES;
+    GROUP_BYTES + partitions(g) * (PARTITION_BYTES + standbys) + former_members * 2 * ENTRY_BYTES
 }
 
 fn of_member(m: &Member) -> u64 {

@@ -73,6 +73,7 @@ fn has_reached_target(g: &Group, m: &Member) -> bool {
         && m.epoch == g.target_epoch
         && g.epoch == g.target_epoch
         && m.pending.is_empty()
+        && !m.hands_over()
         && m.regex.as_ref().is_none_or(|r| g.regexes.contains_key(r))
 }
 

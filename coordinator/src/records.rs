@@ -4,10 +4,12 @@
 mod classic;
 mod keys;
 mod target;
+mod upcoming;
 
 pub use classic::{ClassicRecord, ConvertedMember, DowngradedGroup};
 pub use keys::KeysChanged;
 pub use target::TargetChanged;
+pub use upcoming::{PreparationsEnded, UpcomingChanged};
 
 use crate::types::{
     config::GroupConfig,
@@ -149,6 +151,10 @@ pub enum Record {
     Keys(Box<KeysChanged>),
     /// A new target assignment that differs little from the previous one. From feature level 5 on.
     TargetChanged(Box<TargetChanged>),
+    /// A member is asked to prepare other partitions. From feature level 5 on.
+    Upcoming(Box<UpcomingChanged>),
+    /// A member has prepared partitions, or has failed to. From feature level 5 on.
+    Prepared(Box<PreparationsEnded>),
 }
 
 impl Record {

@@ -13,6 +13,7 @@ mod classic;
 mod keys;
 mod membership;
 mod record;
+mod upcoming;
 mod violation;
 
 pub use record::apply_record;

@@ -26,6 +26,7 @@ mod memory;
 mod replica;
 mod responses;
 mod sessions;
+mod takeover;
 mod timer_updates;
 mod timers;
 

@@ -46,6 +46,10 @@ pub enum Timer {
     /// The connection of a Kafka member has closed, and nothing was heard of it for `after_ms`: its
     /// session still has the deadline and the number of renewals in `session`.
     Disconnected { member: MemberId, session: (Millis, u64), after_ms: u64 },
+    /// The member did not prepare in time the moves that were planned at this revision.
+    ExpirePreparation { member: MemberId, asked_at: AssignmentRevision },
+    /// The takeover timeout has passed since this long poll of an HTTP member was aborted.
+    Takeover { member: MemberId, poll: PollId },
     /// The member's long poll gets its response. The shard does this without a decision.
     EndLongPoll { member: MemberId },
 }
@@ -97,6 +101,8 @@ impl Timer {
             | Timer::EndPause { .. }
             | Timer::Sweep
             | Timer::Disconnected { .. }
+            | Timer::ExpirePreparation { .. }
+            | Timer::Takeover { .. }
             | Timer::EndLongPoll { .. } => false,
         }
     }

@@ -149,6 +149,7 @@ mod tests {
             moved: vec![],
             took_ms: None,
             keys: vec![],
+            planned: Default::default(),
         };
         let batch = |group: &&str| Batch {
             group: (*group).into(),

@@ -14,7 +14,9 @@ use crate::{
     state_machine::{SharedMetadata, SharedShard},
 };
 use baton_coordinator::{
-    command::{Command, GroupError, KeysCommand, Request, Response, classic::ClassicCommand},
+    command::{
+        AbortedPoll, Command, GroupError, KeysCommand, Request, Response, classic::ClassicCommand,
+    },
     shard::{Now, Ticket},
     types::{
         ids::{GroupId, MemberId, Millis, Term},
@@ -86,6 +88,7 @@ pub enum ShardMessage {
         member: MemberId,
         heard_at: Millis,
     },
+    PollAborted(AbortedPoll),
 }
 
 /// A request in the queue of a shard.
@@ -322,6 +325,7 @@ impl ShardDriver {
             ShardMessage::ConnectionEnded { group, member, heard_at } => {
                 self.shared.shard().connection_ended(&group, &member, heard_at, now)
             }
+            ShardMessage::PollAborted(aborted) => self.shared.shard().poll_aborted(&aborted, now),
         }
     }
 

@@ -16,7 +16,7 @@ use crate::{
     status::ClusterProblem,
 };
 use baton_coordinator::{
-    command::{Command, GroupError, Request, Response},
+    command::{AbortedPoll, Command, GroupError, Request, Response},
     decide::Silence,
     routes::Routes,
     types::encoding::{self, FeatureLevel},
@@ -134,6 +134,8 @@ pub enum PeerRequest {
     Lag(LagQuery),
     /// Only for nodes that support feature level 5.
     Routes(RoutesQuery),
+    /// From feature level 5 on.
+    PollAborted(AbortedPoll),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -153,6 +155,7 @@ pub enum PeerResponse {
     Gateway(Vec<u8>),
     Lag(Result<LagAnswer, String>),
     Routes(Result<Routes, GroupError>),
+    Noted,
 }
 
 /// Why a call to a peer failed.
@@ -327,6 +330,10 @@ pub async fn handle_peer_request(inner: &Arc<Inner>, from: NodeId, body: Vec<u8>
         PeerRequest::Gateway(message) => inner.answer_gateway_call(message).await,
         PeerRequest::Lag(query) => PeerResponse::Lag(inner.answer_lag_query(query).await),
         PeerRequest::Routes(query) => PeerResponse::Routes(inner.hosted_routes(&query).await),
+        PeerRequest::PollAborted(aborted) => {
+            inner.poll_aborted(aborted);
+            PeerResponse::Noted
+        }
     };
     encode(level, &response)
 }

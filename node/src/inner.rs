@@ -18,7 +18,10 @@ use baton_raft::{GroupHandle, NodeId, RaftNode};
 use std::{
     collections::BTreeMap,
     future::Future,
-    sync::{Arc, Mutex, OnceLock, atomic::AtomicBool},
+    sync::{
+        Arc, Mutex, OnceLock,
+        atomic::{AtomicBool, AtomicU64},
+    },
 };
 use tokio::{sync::Notify, task::JoinHandle};
 
@@ -70,6 +73,8 @@ pub struct Inner {
     pub profile: Mutex<NodeProfile>,
     pub lag: LagCache,
     pub served_routes: Mutex<ServedVersions>,
+    /// The number of long polls that were given an id.
+    pub watched_polls: AtomicU64,
 }
 
 impl Inner {
@@ -102,6 +107,7 @@ impl Inner {
             profile: Mutex::default(),
             lag: LagCache::default(),
             served_routes: Mutex::default(),
+            watched_polls: AtomicU64::new(0),
             config,
         })
     }

@@ -34,6 +34,7 @@
 //! those of its peers. `stopped.rs` reads the storage of stopped nodes, and `lag.rs` the offsets of
 //! Kafka groups.
 
+mod aborted_polls;
 mod addresses;
 mod balance;
 mod bootstrap;
@@ -78,6 +79,7 @@ mod stored_formats;
 mod upgrade;
 mod wall_clock;
 
+pub use aborted_polls::OnAbort;
 pub use baton_raft::PeerError;
 pub use budget::state_budget;
 pub use clock::Clock;

@@ -90,7 +90,7 @@ const COORDINATOR_LAYERS: Layers = &[
 ];
 
 const DECIDE_LAYERS: Layers = &[
-    &["errors", "given_up", "joins", "regexes", "sessions", "topics", "withheld"],
+    &["errors", "given_up", "joins", "regexes", "sessions", "topics", "upcoming", "withheld"],
     &["offsets", "request_limits", "retention", "target"],
     &["conversion", "metadata"],
     &["keys", "subscription"],
@@ -102,8 +102,11 @@ const DECIDE_LAYERS: Layers = &[
     &["offload"],
 ];
 
-const HTTP_LAYERS: Layers =
-    &[&["commit", "leave", "metadata", "statements", "view"], &["join"], &["heartbeat"]];
+const HTTP_LAYERS: Layers = &[
+    &["commit", "leave", "metadata", "prepared", "statements", "view"],
+    &["join"],
+    &["heartbeat"],
+];
 
 const CLASSIC_LAYERS: Layers = &[
     &["generation", "in_consumer_group", "returned"],

@@ -8,8 +8,9 @@ use std::{
 };
 
 /// Each file, and what its coordinator accepts. The second one is for clients that make statements
-/// about their partitions.
-const FILES: [(&str, &str); 2] = [("member", "plain"), ("member-partitions", "statements")];
+/// about their partitions, the third one for those that also prepare partitions.
+const FILES: [(&str, &str); 3] =
+    [("member", "plain"), ("member-partitions", "statements"), ("member-upcoming", "upcoming")];
 
 /// Writes the files in `clients/vectors/`.
 pub fn write() -> Result<()> {

@@ -130,6 +130,7 @@ async fn a_classic_group_is_described_with_generation_and_protocol() {
         holds: vec![],
         partitions: vec![],
         keys: Default::default(),
+        unplaced: Default::default(),
     };
     let fake = Fake::default().respond(Ok(Response::Group(Box::new(group))));
     let at = start(&fake).await;
@@ -178,6 +179,7 @@ pub fn group_view() -> GroupView {
             state: OwnerState::PendingRevocation,
         }],
         keys: Default::default(),
+        unplaced: Default::default(),
     }
 }
 
@@ -197,6 +199,7 @@ async fn groups_are_listed_and_described_and_their_history_is_filtered() {
             key: None,
         }],
         keys: Default::default(),
+        planned: Default::default(),
     };
     let group = group_view();
     let fake = Fake::default()

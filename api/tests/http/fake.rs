@@ -70,6 +70,9 @@ impl Backend for Fake {
             }))
         })
     }
+    fn watch_poll(&self, _: &GroupId, _: &MemberId) -> Option<(PollId, baton_node::OnAbort)> {
+        None
+    }
     async fn change_metadata(&self, command: MetaCommand) -> Result<u64, BackendError> {
         self.0.lock().unwrap().metadata.apply(&command).map_err(BackendError::Meta)
     }
@@ -151,6 +154,7 @@ impl Backend for Fake {
             moved: vec![],
             took_ms: None,
             keys: vec![],
+            planned: Default::default(),
         };
         // Only the stream of a single group is endless.
         let rest = stream::pending().take(usize::from(group.is_some()));
@@ -318,5 +322,6 @@ pub fn heartbeat_view() -> HeartbeatView {
         }],
         accepts_statements: false,
         keys: Default::default(),
+        upcoming: Default::default(),
     }
 }

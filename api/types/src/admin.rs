@@ -1,8 +1,11 @@
 //! Requests and responses for topics, groups, settings and the cluster.
 
-pub use crate::settings::{GroupConfig, GroupConfigPatch, SettingList, SettingView};
+pub use crate::{
+    history::*,
+    settings::{GroupConfig, GroupConfigPatch, SettingList, SettingView},
+};
 
-use crate::{StreamsView, TopicPartitions, member::MemberState, null_as_default};
+use crate::{PreparationView, StreamsView, TopicPartitions, member::MemberState, null_as_default};
 use serde::{Deserialize, Serialize};
 
 /// Body of `PUT /v1/topics/{topic}`, which creates a topic or adds partitions to it.
@@ -175,6 +178,10 @@ pub struct GroupView {
     /// Number of keys, including removed ones that still have an owner; absent without keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<u64>,
+    /// Number of partitions that are unowned because every member is at its `max_partitions`; absent
+    /// if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unplaced: Option<u64>,
     /// Partitions that removed members may still use.
     pub holds: Vec<HoldView>,
     /// Members that delay the rebalance, or send no heartbeats.
@@ -257,6 +264,18 @@ pub struct MemberView {
     /// Tasks of a Kafka Streams application whose state the member follows, to take them over.
     #[serde(default)]
     pub standby: Vec<TopicPartitions>,
+    /// The member prepares partitions before they move to it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub prepares: bool,
+    /// The most partitions that the member takes; absent without a limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_partitions: Option<u32>,
+    /// The process stops, and works until the next owners of its partitions are prepared.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub handing_over: bool,
+    /// The planned moves to the member, and the partitions that it is the standby of.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub upcoming: Vec<PreparationView>,
 }
 
 /// The protocol of a member.
@@ -370,91 +389,6 @@ pub enum OwnerState {
     PendingRevocation,
     Held,
     Free,
-}
-
-/// Query of `GET /v1/groups/{group}/history`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct HistoryQuery {
-    /// First revision to return: the `next` of the previous response.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub since: Option<u64>,
-    /// Only changes that concern this member.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub member: Option<String>,
-    /// Only changes that move this partition, in the form `topic:number`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub partition: Option<String>,
-    /// Only changes that add, remove, move or give up this key.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub key: Option<String>,
-}
-
-/// The changes of a group and their causes, oldest first.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct HistoryResponse {
-    /// The changes, oldest first.
-    pub records: Vec<HistoryRecord>,
-    /// Value of `since` to continue after this response.
-    pub next: u64,
-    /// When no quorum answered for the group, so that nothing could change: the newest 20 times since
-    /// the start of the responding node.
-    #[serde(default)]
-    pub outages: Vec<Outage>,
-}
-
-/// A time in which no quorum of the nodes answered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Outage {
-    /// Start of the outage, as Unix time in milliseconds.
-    pub from_ms: u64,
-    /// End of the outage; null while it continues.
-    pub until_ms: Option<u64>,
-}
-
-/// A change of a group.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct HistoryRecord {
-    /// Revision of the group after the change.
-    pub revision: u64,
-    /// Time of the change, as Unix time in milliseconds.
-    pub at_ms: u64,
-    /// Kind of the change, for example `joined`, `left`, `expired`, `moved` or `stable`.
-    pub kind: String,
-    /// Reason for the change, as a sentence for operators.
-    pub cause: String,
-    /// The member that the change concerns.
-    pub member_id: Option<String>,
-    /// Partitions whose owner changed, at most 1,000.
-    pub moved: Vec<Moved>,
-    /// Duration of a completed rebalance.
-    pub took_ms: Option<u64>,
-    /// Set if the member's session expired: the time from its last heartbeat until `at_ms`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub silent_ms: Option<u64>,
-    /// Keys that were added, removed, reweighted or given up, at most 1,000.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub keys: Vec<String>,
-}
-
-/// A partition whose owner changed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Moved {
-    /// Name of the topic.
-    pub topic: String,
-    /// Number of the partition, from 0.
-    pub partition: i32,
-    /// The name, if the partition is a key.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub key: Option<String>,
-    /// Previous owner; null if the partition had none.
-    pub from: Option<String>,
-    /// New owner; null if the partition has none.
-    pub to: Option<String>,
 }
 
 /// Response of `GET /v1/whoami`.

@@ -11,6 +11,7 @@ pub mod backup;
 pub mod cluster;
 pub mod code;
 pub mod events;
+mod history;
 pub mod keys;
 pub mod lag;
 pub mod maintenance;
@@ -19,6 +20,7 @@ pub mod offsets;
 mod problem;
 pub mod settings;
 pub mod streams;
+pub mod upcoming;
 
 pub use admin::*;
 pub use backup::*;
@@ -31,6 +33,7 @@ pub use member::*;
 pub use offsets::*;
 pub use problem::{InvalidField, OutOfRange, PROBLEM_JSON, Problem};
 pub use streams::{StreamsView, SubtopologyView};
+pub use upcoming::*;
 
 use serde::{Deserialize, Deserializer, Serialize};
 

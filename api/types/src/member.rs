@@ -1,6 +1,6 @@
 //! Requests and responses of group members: heartbeat and leave.
 
-use crate::{TopicPartitions, null_as_default};
+use crate::{Prepared, TopicPartitions, UpcomingTopic, null_as_default};
 use serde::{Deserialize, Serialize};
 
 /// Body of `POST /v1/groups/{group}/members/{member}/heartbeat`. It joins the group, renews the
@@ -95,6 +95,29 @@ pub struct HeartbeatRequest {
     /// not for ten minutes.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     pub give_up: Vec<GiveUp>,
+    /// Only in a join: the member loads the partitions in `upcoming` and reports them in `prepared`.
+    /// Their owners work until then.
+    #[serde(
+        default,
+        deserialize_with = "null_as_default",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub prepares: bool,
+    /// Only in a join: the member gets at most this many partitions. Those that no member has room
+    /// for stay unowned.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_partitions: Option<u32>,
+    /// The preparations that have ended since the last accepted heartbeat, at most 1,000.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    pub prepared: Vec<Prepared>,
+    /// The process stops. It gets nothing more, and each of its partitions is revoked when the next
+    /// owner is prepared. Send `leaving_ms` to stop waiting. Requires `obeys_taken`.
+    #[serde(
+        default,
+        deserialize_with = "null_as_default",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub handing_over: bool,
 }
 
 /// A partition that a member gives up.
@@ -167,6 +190,10 @@ pub struct HeartbeatResponse {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub accepts: Vec<RequestField>,
+    /// All partitions that the member is asked to prepare; absent if there are none, or if
+    /// `assignment` is null. The member must not use them until they are in `assignment`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub upcoming: Vec<UpcomingTopic>,
 }
 
 /// A field of [`HeartbeatRequest`] that older servers refuse.

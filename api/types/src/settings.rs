@@ -43,6 +43,31 @@ pub struct GroupConfig {
     /// speeds up rebalances. 0: it is sent at once.
     #[serde(rename = "consumer.heartbeat.hold", default, skip_serializing_if = "Option::is_none")]
     pub heartbeat_hold: Option<u64>,
+    /// A partition moves cold if its next owner has not prepared it within this time.
+    #[serde(
+        rename = "consumer.prepare.timeout.ms",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub prepare_timeout_ms: Option<u64>,
+    /// 1: for each partition, another member with `prepare` keeps its state loaded and takes over if
+    /// the owner dies. 0: no standbys.
+    #[serde(
+        rename = "consumer.standby.replicas",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub standby_replicas: Option<u64>,
+    /// A worker whose connection closes is removed if it sends no heartbeat within this time; 0 turns
+    /// it off, otherwise 100 up to the session timeout. A worker that is only cut off may then go on
+    /// working until its lease expires, so set it only if all side effects are fenced. Static members
+    /// are never removed early.
+    #[serde(
+        rename = "consumer.takeover.timeout.ms",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub takeover_timeout_ms: Option<u64>,
     /// A member of a Kafka Streams application without a heartbeat for this long is removed.
     #[serde(
         rename = "streams.session.timeout.ms",
@@ -158,6 +183,27 @@ pub struct GroupConfigPatch {
         skip_serializing_if = "Option::is_none"
     )]
     pub heartbeat_hold: Option<Option<u64>>,
+    #[serde(
+        rename = "consumer.prepare.timeout.ms",
+        default,
+        deserialize_with = "null_is_a_value",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub prepare_timeout_ms: Option<Option<u64>>,
+    #[serde(
+        rename = "consumer.standby.replicas",
+        default,
+        deserialize_with = "null_is_a_value",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub standby_replicas: Option<Option<u64>>,
+    #[serde(
+        rename = "consumer.takeover.timeout.ms",
+        default,
+        deserialize_with = "null_is_a_value",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub takeover_timeout_ms: Option<Option<u64>>,
     #[serde(
         rename = "streams.session.timeout.ms",
         default,

@@ -380,6 +380,7 @@ impl MemberDriver {
                     s.log.warn(&format!("lost {}: {reason:?}", list(&names)));
                     let _ = self.calls.send(ListenerCall::Lost(granted));
                 }
+                Effect::Prepare(_) | Effect::Use(_) | Effect::Discard(_) => {}
                 Effect::Cap(granted, at) => s.table.cap(&granted, at),
                 Effect::IncarnationChanged { member_id, incarnation } => {
                     s.offsets.identity(|i| *i = Identity { member_id, incarnation, commit_seq: 0 })

@@ -11,12 +11,16 @@
 //!   partitions.
 
 mod assignment;
+mod effect;
 mod schedule;
 mod statements;
 #[cfg(test)]
 mod tests;
+mod upcoming;
 
 pub use assignment::by_topic;
+pub use effect::{Callback, Effect, StopReason};
+pub use upcoming::{Preparation, PreparationId};
 
 use crate::{
     clock::{MS, Nanos},
@@ -25,6 +29,7 @@ use crate::{
 use baton_api_types::{HeartbeatRequest, HeartbeatResponse, Problem, code};
 use statements::Statements;
 use std::collections::{BTreeMap, VecDeque};
+use upcoming::Upcoming;
 
 /// Settings of a member.
 #[derive(Clone, Debug)]
@@ -44,61 +49,6 @@ pub struct Config {
     pub request_timeout_ms: u64,
     /// Whether the member stops at its deadline. False only in tests that show why it must.
     pub self_fencing: bool,
-}
-
-/// Why the use of a partition ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StopReason {
-    /// The coordinator revoked it, and the listener has stopped it.
-    Revoked,
-    /// The lease expired.
-    Lapsed,
-    /// The coordinator rejected the member epoch.
-    Fenced,
-    /// An administrator or a timeout removed the member.
-    Removed,
-    /// The member is not in the group.
-    UnknownMember,
-    /// Another process uses the member id.
-    Replaced,
-    /// The coordinator reassigned it without a revocation.
-    Taken,
-    /// The coordinator rejected a request of the member.
-    Refused,
-    /// The member was dropped, or it has failed.
-    Crashed,
-}
-
-/// An action for the driver. The driver carries out effects in order and without delay.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Effect {
-    /// The lease is valid until `deadline`.
-    Lease { deadline: Nanos },
-    /// The partitions may be used from now on. Call `on_assigned`.
-    Grant(Vec<Granted>),
-    /// Call `on_revoked`, then `callback_finished`. The partitions may be used until then, or until
-    /// their cap.
-    Revoke(Vec<Granted>),
-    /// The listener has stopped the partitions. Their use ends now.
-    Stop(Vec<Granted>),
-    /// The use ended at `at`. Call `on_lost`, then `callback_finished`.
-    Lose { granted: Vec<Granted>, reason: StopReason, at: Nanos },
-    /// The use of the partition ends at this time, even if the lease is renewed.
-    Cap(Granted, Nanos),
-    /// A new incarnation began. Commits are numbered from 1 again.
-    IncarnationChanged { member_id: String, incarnation: u128 },
-    /// The member has joined the group.
-    Joined,
-    /// The coordinator rejects the member with an error that a retry does not solve. The member
-    /// retries slowly.
-    Refused(Problem),
-}
-
-/// A callback of the listener.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Callback {
-    Revoke,
-    Lost,
 }
 
 /// A heartbeat to send now.
@@ -200,6 +150,7 @@ pub struct MemberStateMachine {
     /// The last response has listed partitions whose revocation the member has to confirm.
     is_revoking: bool,
     statements: Statements,
+    upcoming: Upcoming,
     /// Minimum delay of the next join.
     rejoin_after_ms: u64,
     effects: VecDeque<Effect>,
@@ -235,6 +186,7 @@ impl MemberStateMachine {
             news: 0,
             is_revoking: false,
             statements: Statements::default(),
+            upcoming: Upcoming::default(),
             rejoin_after_ms: 0,
             effects: VecDeque::new(),
         }
@@ -277,14 +229,19 @@ impl MemberStateMachine {
         } else {
             Nanos::MAX
         };
-        heartbeat.min(expiry)
+        heartbeat.min(expiry).min(self.upcoming.hand_over.map_or(Nanos::MAX, |h| h.until))
+    }
+
+    /// Does what is due at this time.
+    pub fn tick(&mut self, now: Nanos) {
+        if self.config.self_fencing {
+            self.expire(now);
+        }
+        self.continue_hand_over(now);
     }
 
     /// Ends the use of all partitions if the lease has expired, and of each partition at its cap.
-    pub fn tick(&mut self, now: Nanos) {
-        if !self.config.self_fencing {
-            return;
-        }
+    fn expire(&mut self, now: Nanos) {
         if let Some(deadline) = self.deadline
             && now >= deadline
         {
@@ -352,6 +309,8 @@ impl MemberStateMachine {
     /// has stopped them. `can_leave` tells when the leave can be sent.
     pub fn leave(&mut self) {
         self.phase = Phase::Leaving;
+        self.upcoming.hand_over = None;
+        self.discard_preparations();
         self.assignment.clear();
         self.statements.given_up.clear();
         self.revoke_where(|_, o| o.state == Use::Active);
@@ -401,6 +360,7 @@ impl MemberStateMachine {
             }
         }
         self.confirm_stopped(has_stopped, now);
+        self.note_accepted_reports(ticket, now);
         if self.unconfirmed || self.should_long_poll(ticket, epoch_changed, now) {
             self.due = now;
         }
@@ -454,6 +414,7 @@ impl MemberStateMachine {
         self.unconfirmed = false;
         self.assignment.clear();
         self.statements.given_up.clear();
+        self.discard_preparations();
         self.rejoin_after_ms = rejoin_after_ms;
         let granted: Vec<Granted> = self
             .owned

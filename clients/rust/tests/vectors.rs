@@ -1,6 +1,6 @@
 //! The recorded steps in `clients/vectors/` are those of this state machine.
 
-#[path = "../examples/vectors.rs"]
+#[path = "../examples/vectors/main.rs"]
 mod generator;
 
 use std::process::Command;
@@ -15,11 +15,13 @@ fn recorded(name: &str) -> Vec<String> {
 
 #[test]
 fn recorded_steps_are_up_to_date() {
-    for (name, statements) in [("member", false), ("member-partitions", true)] {
+    use generator::Kind::*;
+    for (name, kind) in
+        [("member", Plain), ("member-partitions", Statements), ("member-upcoming", Upcoming)]
+    {
         let recorded = recorded(name);
         assert!(recorded.len() >= 40, "{name} has {} walks", recorded.len());
-        for (line, walk) in recorded.iter().zip(generator::walks(statements, recorded.len() as u64))
-        {
+        for (line, walk) in recorded.iter().zip(generator::walks(kind, recorded.len() as u64)) {
             let same = *line == walk;
             assert!(same, "{name}: the state machine has changed; run `cargo xtask vectors`");
         }

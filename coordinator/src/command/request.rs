@@ -8,6 +8,7 @@ use crate::types::{
     encoding::{since_level_2, since_v0_2, since_v0_3},
     ids::*,
     state::ClientInfo,
+    upcoming::Profile,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -174,6 +175,36 @@ pub struct Heartbeat {
     /// The member joins for a singleton job: the group gets its name as its only key.
     #[serde(default, with = "since_v0_3", skip_serializing_if = "std::ops::Not::not")]
     pub singleton: bool,
+    /// Only joins state it.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "Profile::is_default")]
+    pub profile: Profile,
+    /// The process stops, but keeps each partition until its next owner is prepared.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "std::ops::Not::not")]
+    pub hands_over: bool,
+    /// The preparations that have ended.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "BTreeMap::is_empty")]
+    pub prepared: BTreeMap<Partition, PreparationReport>,
+    /// Set if a node tells the leader when the client aborts this long poll.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "Option::is_none")]
+    pub poll: Option<PollId>,
+}
+
+/// How the preparation of a partition has ended.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
+pub struct PreparationReport {
+    pub id: AssignmentRevision,
+    /// None: the member is prepared.
+    pub error: Option<String>,
+}
+
+/// A long poll whose connection the client has closed.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
+pub struct AbortedPoll {
+    pub group: GroupId,
+    pub member: MemberId,
+    pub poll: PollId,
+    /// The time from its arrival at the client's node until it was closed.
+    pub open_ms: u64,
 }
 
 impl Heartbeat {

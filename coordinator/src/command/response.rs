@@ -11,11 +11,12 @@ use super::{
 };
 use crate::types::{
     classic::ClassicGroup,
-    encoding::{since_level_2, since_v0_2, since_v0_3},
+    encoding::{is_zero, since_level_2, since_v0_2, since_v0_3},
     history::HistoryRecord,
     ids::*,
     shared::Shared,
     state::*,
+    upcoming::{Profile, Readiness},
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,7 +89,7 @@ pub struct HeartbeatView {
     /// Partitions whose lease is not renewed: the member must stop at their last deadline
     /// (`safety.md` 14).
     pub taken: BTreeSet<Partition>,
-    /// The ids of the topics in `assignment`.
+    /// The ids of the topics in `assignment` and `upcoming`.
     pub topic_ids: BTreeMap<TopicName, u128>,
     /// The longest time that this response may have waited as a long poll, ms.
     pub waited_at_most_ms: u64,
@@ -98,9 +99,31 @@ pub struct HeartbeatView {
     /// The leader records what members state about their partitions.
     #[serde(default, with = "since_v0_2", skip_serializing_if = "std::ops::Not::not")]
     pub accepts_statements: bool,
-    /// The names of the keys in `assignment`, by number.
+    /// The names of the keys in `assignment` and `upcoming`, by number.
     #[serde(default, with = "since_v0_3", skip_serializing_if = "BTreeMap::is_empty")]
     pub keys: BTreeMap<i32, KeyName>,
+    /// All partitions that the member is asked to prepare, if `assignment` is set.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "BTreeMap::is_empty")]
+    pub upcoming: BTreeMap<Partition, UpcomingView>,
+}
+
+/// A partition that a member is asked to prepare.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
+pub struct UpcomingView {
+    pub id: AssignmentRevision,
+    pub is_standby: bool,
+    /// The address of the member that works on it.
+    pub from: Option<String>,
+}
+
+/// The same, as shown to operators.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
+pub struct PreparationView {
+    pub partition: Partition,
+    pub is_standby: bool,
+    pub state: Readiness,
+    /// The time until a move that waits happens cold.
+    pub remaining_ms: Option<u64>,
 }
 
 /// Something that an accepted heartbeat did not achieve, and what to do.
@@ -188,6 +211,9 @@ pub struct GroupView {
     /// The names of the keys by number, including removed keys that still have an owner.
     #[serde(default, with = "since_v0_3", skip_serializing_if = "BTreeMap::is_empty")]
     pub keys: BTreeMap<i32, KeyName>,
+    /// The number of partitions that no member has room for.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "is_zero")]
+    pub unplaced: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
@@ -230,6 +256,13 @@ pub struct MemberDetails {
     /// The standby tasks of a member of a Kafka Streams application.
     #[serde(default, with = "since_v0_2", skip_serializing_if = "BTreeSet::is_empty")]
     pub standby: BTreeSet<Partition>,
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "Profile::is_default")]
+    pub profile: Profile,
+    /// The process stops, but keeps each partition until its next owner is prepared.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "std::ops::Not::not")]
+    pub hands_over: bool,
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "Vec::is_empty")]
+    pub upcoming: Vec<PreparationView>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]

@@ -10,6 +10,7 @@ mod heartbeat;
 mod join;
 mod leave;
 mod metadata;
+mod prepared;
 mod statements;
 mod view;
 

@@ -17,7 +17,7 @@ use crate::{
     types::{encoding::FeatureLevel, ids::*, keys::*, state::*},
 };
 
-/// Refuses keys and addresses while a node may run a version that cannot read them.
+/// Refuses what needs feature level 5 while a node may run a version that cannot read it.
 pub fn require_level(draft: &Draft) -> Result<(), GroupError> {
     match draft.context.metadata.feature_level >= FeatureLevel::V0_3 {
         true => Ok(()),

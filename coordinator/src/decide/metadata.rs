@@ -79,8 +79,12 @@ fn refresh_settings(draft: &mut Draft, group: &GroupId) -> Option<String> {
     let g = draft.group().filter(|g| g.config != config)?;
     let (before, after) = (g.config.moves_max, config.moves_max);
     let bump = before != after && used_assignor(g, draft.context.limits).uses_loads();
+    let standbys = config.standby_replicas;
+    let changes_standbys = g.config.standby_replicas != standbys;
     draft.record_settings(group);
-    bump.then(|| format!("the limit on moves changed from {before} to {after}"))
+    bump.then(|| format!("the limit on moves changed from {before} to {after}")).or_else(|| {
+        changes_standbys.then(|| format!("the number of standbys changed to {standbys}"))
+    })
 }
 
 /// Returns the cause of a new target, if topics changed that the group subscribed to.

@@ -9,13 +9,9 @@ use super::{
     regexes,
 };
 use crate::{
-    assign::{self, Targets, try_assignor},
+    assign::{NextTarget, next_target},
     command::{GroupError, PlanChanges, Response},
-    types::{
-        ids::*,
-        state::{Group, TargetInputs},
-        topics::Metadata,
-    },
+    types::{ids::*, state::Group, topics::Metadata},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -73,18 +69,8 @@ pub struct JobResult {
 }
 #[derive(Clone, Debug)]
 pub enum JobOutput {
-    /// `instances` are the static members at the start of the job. One may have returned under
-    /// another id since.
-    Target {
-        epoch: Epoch,
-        assignment: Targets,
-        inputs: TargetInputs,
-        instances: BTreeMap<MemberId, InstanceId>,
-    },
-    Topics {
-        revision: u64,
-        topics: BTreeMap<String, BTreeSet<TopicName>>,
-    },
+    Target { epoch: Epoch, target: Box<NextTarget> },
+    Topics { revision: u64, topics: BTreeMap<String, BTreeSet<TopicName>> },
     Response(Result<Response, GroupError>),
 }
 
@@ -104,13 +90,8 @@ impl Job {
         let kind = task.kind();
         let result = match task {
             Task::Assign { assignor, epoch, group, image } => {
-                let input = assign::AssignmentInput::of(&group, &group.topics, &image);
-                try_assignor(&assignor, &input).map(|(assignment, inputs)| JobOutput::Target {
-                    epoch,
-                    assignment,
-                    inputs,
-                    instances: input.instances,
-                })
+                let output = |target| JobOutput::Target { epoch, target: Box::new(target) };
+                next_target(&assignor, &group, &image).map(output)
             }
             Task::Resolve { expressions, image } => {
                 let topics = expressions

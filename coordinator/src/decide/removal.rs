@@ -84,6 +84,19 @@ pub fn expire_disconnected(draft: &mut Draft, group: &GroupId, member: &MemberId
     remove_and_rebalance(draft, group, member, removal, "expired", cause);
 }
 
+/// The member's long poll was aborted, and no heartbeat has followed. Its lease may still be valid,
+/// but the group has stated that fencing tokens protect it (`safety.md` 44).
+pub fn take_over(draft: &mut Draft, group: &GroupId, member: &MemberId) {
+    let after_ms = draft.group().map_or(0, |g| g.config.takeover_timeout_ms);
+    let m = draft.member(member).filter(|m| after_ms > 0 && m.instance_id.is_none());
+    let Some(removal) = m.map(Removal::stopped) else { return };
+    let cause = format!(
+        "the connection of {member} closed and no heartbeat followed within {after_ms} ms: others \
+         take over before its session expires"
+    );
+    remove_and_rebalance(draft, group, member, removal, "takeover", cause);
+}
+
 /// The member did not confirm a revocation in time. It still sends heartbeats, so it may be using
 /// its partitions: all are held, and its next heartbeat is refused (`safety.md` 12).
 pub fn expire_rebalance(

@@ -30,6 +30,8 @@ const KAFKA_OFFSETS_MAX: usize = 100_000;
 const OWNED_MAX: usize = 1_000_000;
 /// Maximum number of partitions that a member gives up at once.
 const GIVE_UP_MAX: usize = 1_000;
+/// The preparations that one heartbeat reports.
+const PREPARED_MAX: usize = 1_000;
 /// Maximum length of the reason for a join or leave, or for giving a partition up, bytes. Kafka
 /// clients send up to 255 characters.
 const REASON_MAX: usize = 1_024;
@@ -154,6 +156,11 @@ fn heartbeat(h: &Heartbeat, limits: &Limits) -> Check {
     for (p, reason) in &h.give_up {
         topic("give_up", &p.topic)?;
         text("give_up", reason, REASON_MAX)?;
+    }
+    count("prepared", h.prepared.len(), PREPARED_MAX)?;
+    for (p, report) in &h.prepared {
+        topic("prepared", &p.topic)?;
+        text("prepared", report.error.as_deref().unwrap_or_default(), REASON_MAX)?;
     }
     let Some(owned) = &h.owned else { return Ok(()) };
     count("owned", owned.len(), OWNED_MAX)?;

@@ -12,7 +12,7 @@ use crate::{
     command::GroupError,
     draft::Draft,
     records::*,
-    types::{config::Limits, ids::*, state::*, streams::StreamsMetadata},
+    types::{config::Limits, ids::*, state::*, streams::StreamsMetadata, upcoming::Profile},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +28,7 @@ pub struct MetadataUpdate {
     pub rebalance_timeout_ms: Option<u64>,
     pub client: Option<ClientInfo>,
     pub streams: Option<Box<StreamsMetadata>>,
+    pub profile: Option<Profile>,
 }
 
 impl MetadataUpdate {
@@ -43,6 +44,7 @@ impl MetadataUpdate {
             client: self.client.unwrap_or_else(|| before.client.clone()),
             stated: before.stated.clone(),
             streams: self.streams.or_else(|| before.streams.clone()),
+            profile: self.profile.unwrap_or(before.profile),
         }
     }
 }
@@ -119,8 +121,12 @@ fn changed_preference(
         && used_assignor(g, limits).uses_loads()
     {
         Some("capacity")
-    } else if before.rack != now.rack && used_assignor(g, limits).uses_zones() {
+    } else if before.rack != now.rack
+        && (used_assignor(g, limits).uses_zones() || g.config.standby_replicas > 0)
+    {
         Some("rack")
+    } else if before.profile != now.profile {
+        Some("options")
     } else {
         None
     }

@@ -2,10 +2,11 @@
 
 use super::{
     given_up::forget_given_up,
+    upcoming::{OutdatedTopics, move_prepared, record_planned},
     withheld::{explain_withheld, group_to_assign},
 };
 use crate::{
-    assign::{AssignmentInput, Assignor, Targets, assignor_named, tasks::next_tasks, try_assignor},
+    assign::{Assignor, NextTarget, Planned, assignor_named, next_target, tasks::next_tasks},
     draft::Draft,
     records::{Record, TargetChanged},
     types::{config::Limits, encoding::FeatureLevel, ids::*, state::*, topics::Metadata},
@@ -117,18 +118,24 @@ fn compute_partition_target(draft: &mut Draft) {
         return;
     }
     let Some(g) = group_to_assign(draft) else { return };
-    let input = AssignmentInput::of(&g, &g.topics, draft.context.metadata);
-    let (epoch, target) = (g.epoch, try_assignor(g.assignor(limits.default_assignor()), &input));
+    let target = next_target(g.assignor(limits.default_assignor()), &g, draft.context.metadata);
+    let epoch = g.epoch;
     // While the group is shared, the next record would copy it.
     drop(g);
     match target {
-        Ok((assignment, inputs)) => {
-            draft.add_record(Record::Target { epoch, assignment, inputs });
-            explain_withheld(draft);
+        Ok(NextTarget { assignment, inputs, planned, .. }) => {
+            record_target(draft, Record::Target { epoch, assignment, inputs }, &planned)
         }
         // The old target stays in force until the assignment interval has passed.
         Err(_) => draft.assignor_failed = true,
     }
+}
+
+fn record_target(draft: &mut Draft, target: Record, planned: &Planned) {
+    let Some(outdated) = draft.group().map(OutdatedTopics::of) else { return };
+    draft.add_record(target);
+    record_planned(draft, planned, &outdated);
+    explain_withheld(draft);
 }
 
 /// Records the target of a streams group for the present group epoch.
@@ -181,17 +188,11 @@ fn fill_places(draft: &mut Draft) {
 /// Records a target that a job computed for `epoch`.
 ///
 /// If the group epoch has grown since, the target is still newer than the recorded one. Members
-/// that left since are omitted; reconciliation respects changed subscriptions. `instances` are the
-/// static members at the start of the job: one that returned since under another member id receives
-/// the part of its old id, because its return raises no epoch. If an input has changed since the
-/// start of the job, the next target follows.
-pub fn apply_computed_target(
-    draft: &mut Draft,
-    epoch: Epoch,
-    assignment: &Targets,
-    inputs: &TargetInputs,
-    instances: &BTreeMap<MemberId, InstanceId>,
-) {
+/// that left since are omitted; reconciliation respects changed subscriptions. A static member
+/// that returned since under another member id receives the part of its old id, because its return
+/// raises no epoch. If an input has changed since the start of the job, the next target follows.
+pub fn apply_computed_target(draft: &mut Draft, epoch: Epoch, target: &NextTarget) {
+    let NextTarget { assignment, inputs, planned, instances } = target;
     let Some(g) = draft.group() else { return };
     let is_paused = g.pause.is_some();
     if epoch <= g.target_epoch || epoch > g.epoch || g.members.is_empty() || is_paused {
@@ -216,10 +217,12 @@ pub fn apply_computed_target(
     // Otherwise each new key or member of a large group would write all partitions to the log.
     let has_level = draft.context.metadata.feature_level >= FeatureLevel::V0_3;
     let change = has_level.then(|| TargetChanged::between(&g.target, &assignment, epoch, inputs));
-    draft.add_record(match change.flatten() {
+    let record = match change.flatten() {
         Some(change) => Record::TargetChanged(Box::new(change)),
         None => Record::Target { epoch, assignment, inputs: inputs.clone() },
-    });
-    explain_withheld(draft);
+    };
+    record_target(draft, record, planned);
+    // Members may have finished preparing while the job ran.
+    move_prepared(draft, None);
     bump_if_input_changed(draft);
 }

@@ -1,6 +1,6 @@
 //! Replay of the records that change who owns a partition.
 
-use super::{keys::free_removed_keys, violation::*};
+use super::{keys::free_removed_keys, upcoming::use_preparation, violation::*};
 use crate::{
     records::*,
     types::{ids::*, shared_map::SharedMap, state::*},
@@ -50,6 +50,7 @@ pub(super) fn reconciled(
         let grant =
             Grant { token: *token, granted_at: r.revision, topic_id: topic.id, epoch: r.epoch };
         m.assigned.insert(p.clone(), grant);
+        use_preparation(m, p, r.revision);
     }
     (m.epoch, m.previous_epoch, m.state, m.assignment_revision) =
         (r.epoch, r.previous_epoch, r.state, r.revision);

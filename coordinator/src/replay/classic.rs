@@ -248,6 +248,8 @@ fn converted_member(
         draining: false,
         stated: None,
         streams: None,
+        profile: Default::default(),
+        upcoming: Default::default(),
     }
 }
 

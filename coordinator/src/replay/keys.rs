@@ -1,6 +1,6 @@
 //! Replay of changes of a group's keys, and the end of keys that were removed.
 
-use super::violation::*;
+use super::{upcoming::void_preparations, violation::*};
 use crate::{
     records::KeysChanged,
     types::{ids::*, keys::*, state::Group, topics::TopicMetadata},
@@ -45,9 +45,11 @@ pub(super) fn free_removed_keys<'a>(g: &mut Group, released: impl Iterator<Item 
 /// Deletes what the group knows of these numbers, so that their next names inherit nothing. Also
 /// brings the topic of the keys up to date.
 fn forget_numbers(g: &mut Group, numbers: &[i32]) {
-    for number in numbers {
-        g.offsets.remove(&key_partition(*number));
+    let partitions: Vec<Partition> = numbers.iter().copied().map(key_partition).collect();
+    for p in &partitions {
+        g.offsets.remove(p);
     }
+    void_preparations(g, &partitions);
     forget_given_up(g, numbers);
     g.keys.take_if(|table| table.all().is_empty());
     match &g.keys {

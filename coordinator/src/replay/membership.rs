@@ -75,7 +75,7 @@ pub(super) fn static_member_left(g: &mut Group, member: &MemberId) -> Result<(),
             what: format!("{member} left as a static member, but it has no instance id"),
         });
     }
-    m.epoch = STATIC_LEAVE_EPOCH;
+    (m.epoch, m.upcoming) = (STATIC_LEAVE_EPOCH, Default::default());
     // KIP-1251: the process that takes this place may commit at any of its epochs. Late commits
     // under the old member id are refused because of the id.
     for x in m.assigned.values_mut() {
@@ -114,7 +114,7 @@ pub(super) fn replaced(g: &mut Group, r: &Replaced, last_token: &mut u64) -> Res
         g.instances.insert(i.clone(), r.new.clone());
     }
     (m.epoch, m.previous_epoch, m.joined_at) = (0, 0, r.revision);
-    (m.incarnation, m.draining) = (r.incarnation, false);
+    (m.incarnation, m.draining, m.upcoming) = (r.incarnation, false, Default::default());
     (m.session_advertised_ms, m.session_enforced_ms) = (r.session_ms, r.session_ms);
     g.members.insert(r.new.clone(), m);
     regranted(g, &r.new, r.revision, &r.tokens, last_token)
@@ -178,6 +178,8 @@ pub(super) fn joined(g: &mut Group, j: &Joined, last_token: &mut u64) -> Result<
         draining: false,
         stated: None,
         streams: None,
+        profile: Default::default(),
+        upcoming: Default::default(),
     };
     set_metadata(&mut m, &j.metadata);
     if let Some(other) = g.members.values().next().filter(|o| o.subscribed == m.subscribed) {
@@ -288,7 +290,7 @@ fn set_metadata(m: &mut Member, new: &MemberMetadata) {
         m.subscribed = new.subscribed.clone().into();
     }
     (m.regex, m.assignor, m.rack) = (new.regex.clone(), new.assignor.clone(), new.rack.clone());
-    m.stated = new.stated.clone();
+    (m.stated, m.profile) = (new.stated.clone(), new.profile);
     m.streams = new.streams.as_deref().map(|metadata| {
         let before = m.streams.take().unwrap_or_default();
         Box::new(StreamsMember { metadata: metadata.clone(), ..*before })

@@ -1,6 +1,8 @@
 //! Replay of one record: [`apply_record`] is the only way to change a [`Group`].
 
-use super::{assignment::*, classic::apply_classic_record, keys::*, membership::*, violation::*};
+use super::{
+    assignment::*, classic::apply_classic_record, keys::*, membership::*, upcoming::*, violation::*,
+};
 use crate::{
     records::*,
     types::{ids::*, shared::PartitionSet, state::*},
@@ -58,6 +60,8 @@ fn apply_to_group(g: &mut Group, r: &Record, last_token: &mut u64) -> Result<(),
             return target_computed(g, *epoch, assignment, inputs);
         }
         Record::TargetChanged(change) => return target_changed(g, change),
+        Record::Upcoming(change) => return upcoming_changed(g, change, last_token),
+        Record::Prepared(ended) => return preparations_ended(g, ended),
         Record::Keys(change) => return keys_changed(g, change),
         Record::OffsetsExpired { partitions } => return offsets_expired(g, partitions),
         Record::Classic(r) => return apply_classic_record(g, r, last_token),

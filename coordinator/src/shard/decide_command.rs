@@ -2,8 +2,8 @@
 
 use super::{
     classic, effects::apply_effects, entry_builder::*, leader_state::*,
-    long_polls::respond_or_wait, responses::*, sessions::renew_session, timer_updates::arm_assign,
-    *,
+    long_polls::respond_or_wait, responses::*, sessions::renew_session, takeover::is_cleared,
+    timer_updates::arm_assign, *,
 };
 use crate::{
     budget::GROUP_PARTITIONS_MAX,
@@ -89,7 +89,7 @@ pub(super) fn decide_command(
         return !builder.is_unchecked(&w.group)
             && classic::decide(view, builder, commit.as_ref().unwrap_or(w));
     }
-    if view.leader.timer_was_renewed(w) {
+    if view.leader.timer_was_renewed(w) || is_cleared(view.leader, w, group, builder.now) {
         return true;
     }
     if let Some(error) = builder.refusal(view.state, view.limits, w, group) {

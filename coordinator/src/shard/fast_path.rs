@@ -1,7 +1,7 @@
 //! The fast path for requests that change nothing: most heartbeats, and commits of Kafka clients
 //! whose offsets another system stores. In a healthy cluster this is most of the traffic.
 
-use super::{leader_state::*, sessions::renew_session, *};
+use super::{leader_state::*, sessions::renew_session, takeover::note_heartbeat, *};
 use crate::{
     decide::{self, classic::Transition},
     draft::{Context, Draft, Effect},
@@ -52,6 +52,7 @@ impl Shard {
             return None;
         }
         self.stats.heartbeats += 1;
+        note_heartbeat(l, &self.state, request, now);
         renew_session(l, group, now.mono_ms, Some(g), Some(&response));
         Some(response)
     }

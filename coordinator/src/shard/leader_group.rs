@@ -1,7 +1,7 @@
 //! What a leader remembers about one group. A new leader starts without it, and it is dropped with
 //! the group. The group's timers are in `timers`, which orders those of all groups.
 
-use super::long_polls::LongPoll;
+use super::{long_polls::LongPoll, takeover::Contacts};
 use crate::{
     decide::{classic::VolatileState, offload::JobKind},
     types::{ids::*, streams::StreamsMemory},
@@ -18,6 +18,7 @@ pub(super) struct LeaderGroup {
     /// Members whose clients have sent another request before their heartbeat was decided, so that
     /// it must not become a long poll.
     pub(super) released: BTreeSet<MemberId>,
+    pub(super) contacts: Contacts,
     /// When the target was last computed.
     pub(super) assigned_at: Option<Millis>,
     /// The metadata revision that the group was last compared with.
@@ -45,6 +46,7 @@ impl LeaderGroup {
         long_polls: BTreeMap::new(),
         answered_polls: BTreeMap::new(),
         released: BTreeSet::new(),
+        contacts: Contacts::NEW,
         assigned_at: None,
         checked_revision: None,
         has_pending_metadata: false,
@@ -60,6 +62,7 @@ impl LeaderGroup {
     pub(super) fn forget_member(&mut self, member: &MemberId) {
         self.answered_polls.remove(member);
         self.released.remove(member);
+        self.contacts.forget(member);
     }
 
     /// Forgets all members except those for which `stays` is true.

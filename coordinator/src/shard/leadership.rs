@@ -2,8 +2,8 @@
 //! jobs, and the time. [`Shard::poll`] does the work.
 
 use super::{
-    effects::restart_armed_timers, leader_state::*, long_polls::*, responses::*, timer_updates::*,
-    timers::Timers, *,
+    effects::restart_armed_timers, leader_state::*, long_polls::*, responses::*,
+    takeover::note_heartbeat, timer_updates::*, timers::Timers, *,
 };
 use crate::decide::{self, offload::JobResult};
 
@@ -133,6 +133,7 @@ impl Shard {
         if let Err(error) = decide::check_request(&request.group, &request.command, &self.limits) {
             return reply(&mut self.out, Some(ticket), Err(error));
         }
+        note_heartbeat(l, &self.state, &request, now);
         if wait_ms == 0 && self.copies.add(ticket, &request, now) {
             return;
         }

@@ -256,7 +256,11 @@ pub(super) fn wake_long_polls(
         if poll.has_its_target && poll.passed_over == Some(g.target_epoch) {
             continue;
         }
-        match next_step(g, member) {
+        let has_news = match (&poll.response, g.members.get(member)) {
+            (Response::Heartbeat(v), Some(m)) => v.assignment_revision != m.assignment_revision,
+            _ => false,
+        };
+        match if has_news { NextStep::Now } else { next_step(g, member) } {
             NextStep::Now => woken.push(member.clone()),
             step => {
                 poll.has_its_target = step == NextStep::None;
@@ -279,7 +283,9 @@ enum NextStep {
 }
 
 fn next_step(g: &Group, id: &MemberId) -> NextStep {
-    let Some(m) = g.members.get(id).filter(|m| m.pending.is_empty()) else { return NextStep::Now };
+    let Some(m) = g.members.get(id).filter(|m| m.pending.is_empty() && !m.hands_over()) else {
+        return NextStep::Now;
+    };
     let mut assigned = m.assigned.keys().peekable();
     let target = g.target.get(id).into_iter().flat_map(|partitions| partitions.iter());
     let mut missing = target.filter(|p| assigned.next_if_eq(p).is_none()).peekable();

@@ -79,6 +79,10 @@ pub(super) fn arm_group(l: &mut LeaderState, id: &GroupId, g: &Group, now: Now) 
         let session = member.session_enforced_ms;
         l.timers.arm(id, Timer::ExpireSession { member: m.clone() }, now.mono_ms + session);
         arm_member(l, id, m, member, now);
+        for x in member.upcoming.moves.values().filter(|x| !x.has_ended()) {
+            let timer = Timer::ExpirePreparation { member: m.clone(), asked_at: x.asked_at };
+            l.timers.arm_if_absent(id, timer, now.mono_ms + g.config.prepare_timeout.0);
+        }
     }
     for (t, hold_ms) in hold_timers(g) {
         l.timers.arm(id, t, now.mono_ms + hold_ms);
@@ -227,7 +231,10 @@ pub(super) fn members_of(records: &[Record]) -> BTreeSet<MemberId> {
                 ClassicRecord::MemberProtocolChanged { member, .. } => out.insert(member.clone()),
                 _ => false,
             },
-            Record::Created
+            // A member that is asked to prepare may be dead, so its session must not restart.
+            Record::Upcoming(_)
+            | Record::Prepared(_)
+            | Record::Created
             | Record::HoldReleased { .. }
             | Record::Epoch { .. }
             | Record::Target { .. }

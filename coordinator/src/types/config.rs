@@ -1,6 +1,6 @@
 //! Group settings and limits. Values are checked where they enter the system.
 
-use super::encoding::{since_v0_2, since_v0_3};
+use super::encoding::{is_zero, since_v0_2, since_v0_3};
 pub use super::{setting::Setting, streams::StreamsConfig};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -30,6 +30,34 @@ pub struct GroupConfig {
     pub disconnect_timeout: DisconnectTimeout,
     #[serde(default, with = "since_v0_3", skip_serializing_if = "HeartbeatHold::is_on")]
     pub heartbeat_hold: HeartbeatHold,
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "PrepareTimeout::is_default")]
+    pub prepare_timeout: PrepareTimeout,
+    /// `consumer.standby.replicas`: 1 if another member keeps each partition prepared.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "is_zero")]
+    pub standby_replicas: u64,
+    /// `consumer.takeover.timeout.ms`: an HTTP member whose long poll was aborted is removed if it
+    /// sends no heartbeat within this time (`safety.md` 44). 0 disables it.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "is_zero")]
+    pub takeover_timeout_ms: u64,
+}
+
+/// The shortest `consumer.takeover.timeout.ms`. A live member needs this long to retry.
+const TAKEOVER_MIN_MS: u64 = 100;
+
+/// `consumer.prepare.timeout.ms`: a partition moves cold if its next owner has not prepared it
+/// within this time.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PrepareTimeout(pub u64);
+
+impl PrepareTimeout {
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+impl Default for PrepareTimeout {
+    fn default() -> Self {
+        Self(600_000)
+    }
 }
 
 /// `consumer.heartbeat.hold`: 1 if a Kafka member's heartbeat may become a long poll, 0 if its
@@ -76,6 +104,9 @@ impl Default for GroupConfig {
             streams: StreamsConfig::default(),
             disconnect_timeout: DisconnectTimeout::default(),
             heartbeat_hold: HeartbeatHold::default(),
+            prepare_timeout: PrepareTimeout::default(),
+            standby_replicas: 0,
+            takeover_timeout_ms: 0,
         }
     }
 }
@@ -114,6 +145,13 @@ impl GroupConfig {
                 self.session_timeout_ms, self.heartbeat_interval_ms
             );
             return Err((Setting::SessionTimeout.name().into(), detail));
+        }
+        let (takeover, session) = (self.takeover_timeout_ms, self.session_timeout_ms);
+        if takeover > 0 && !(TAKEOVER_MIN_MS..=session).contains(&takeover) {
+            let detail = format!(
+                "{takeover} is neither 0 nor in {TAKEOVER_MIN_MS} to {session}, the session timeout"
+            );
+            return Err((Setting::TakeoverTimeout.name().into(), detail));
         }
         Ok(())
     }

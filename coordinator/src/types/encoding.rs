@@ -160,6 +160,11 @@ fields_since!(
     FeatureLevel::V0_3
 );
 
+/// For `skip_serializing_if`.
+pub fn is_zero(number: &u64) -> bool {
+    *number == 0
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -21,6 +21,9 @@ pub struct HistoryRecord {
     /// Keys that the change concerns without moving them.
     #[serde(default, with = "since_v0_3", skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<KeyName>,
+    /// Moves that a member prepares, or has failed to prepare. They have not happened yet.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "Vec::is_empty")]
+    pub planned: Vec<Moved>,
 }
 
 /// Separates the member from the length of its session in the cause of an expired session.

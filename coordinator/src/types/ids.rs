@@ -168,3 +168,10 @@ impl MemberId {
         ))
     }
 }
+
+/// Identifies a long poll whose connection a node watches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PollId {
+    pub node: u64,
+    pub number: u64,
+}

@@ -169,6 +169,15 @@ impl Group {
     pub fn label(&self, p: &Partition) -> String {
         self.key_of(p).map_or_else(|| p.to_string(), KeyName::to_string)
     }
+    /// Lists partitions in the cause of a history record. Names at most ten of them.
+    pub fn labels(&self, partitions: &[Partition]) -> String {
+        const NAMED_MAX: usize = 10;
+        let named: Vec<String> = partitions.iter().take(NAMED_MAX).map(|p| self.label(p)).collect();
+        match partitions.len() - named.len() {
+            0 => named.join(", "),
+            more => format!("{} and {more} more", named.join(", ")),
+        }
+    }
     /// Whether the partition belongs to the group's topics, or is a key that is not removed.
     pub fn has_partition(&self, p: &Partition) -> bool {
         match &self.keys {

@@ -29,6 +29,9 @@ pub enum Setting {
     StreamsRecoveryLag,
     DisconnectTimeout,
     HeartbeatHold,
+    PrepareTimeout,
+    StandbyReplicas,
+    TakeoverTimeout,
 }
 
 /// The names of the variants, in their order.
@@ -48,6 +51,9 @@ const VARIANTS: &[&str] = &[
     "StreamsRecoveryLag",
     "DisconnectTimeout",
     "HeartbeatHold",
+    "PrepareTimeout",
+    "StandbyReplicas",
+    "TakeoverTimeout",
 ];
 
 impl Setting {
@@ -70,16 +76,23 @@ impl Setting {
         Setting::StreamsOffsetInterval,
         Setting::StreamsRecoveryLag,
     ];
+    /// The settings that feature level 5 adds.
+    const SINCE_V0_3: [Setting; 4] = [
+        Setting::HeartbeatHold,
+        Setting::PrepareTimeout,
+        Setting::StandbyReplicas,
+        Setting::TakeoverTimeout,
+    ];
     /// All settings, in the order of the variants.
     pub fn all() -> impl Iterator<Item = Setting> {
         let earlier = Setting::CONSUMER.into_iter().chain(Setting::STREAMS);
-        earlier.chain([Setting::DisconnectTimeout, Setting::HeartbeatHold])
+        earlier.chain([Setting::DisconnectTimeout]).chain(Setting::SINCE_V0_3)
     }
     /// Whether every node of a cluster with this feature level can read the setting.
     pub fn is_known_at(self, level: FeatureLevel) -> bool {
-        match self {
-            Setting::HeartbeatHold => level >= FeatureLevel::V0_3,
-            _ => level >= FeatureLevel::V0_2 || Setting::CONSUMER.contains(&self),
+        match Setting::SINCE_V0_3.contains(&self) {
+            true => level >= FeatureLevel::V0_3,
+            false => level >= FeatureLevel::V0_2 || Setting::CONSUMER.contains(&self),
         }
     }
     /// The name in configuration files and the API.
@@ -100,6 +113,9 @@ impl Setting {
             Setting::StreamsRecoveryLag => "streams.acceptable.recovery.lag",
             Setting::DisconnectTimeout => "consumer.disconnect.timeout.ms",
             Setting::HeartbeatHold => "consumer.heartbeat.hold",
+            Setting::PrepareTimeout => "consumer.prepare.timeout.ms",
+            Setting::StandbyReplicas => "consumer.standby.replicas",
+            Setting::TakeoverTimeout => "consumer.takeover.timeout.ms",
         }
     }
     /// The setting with this name.
@@ -121,8 +137,9 @@ impl Setting {
             Setting::StreamsAssignmentInterval => 0..=15_000,
             Setting::StreamsStandbys => 0..=2,
             Setting::StreamsOffsetInterval => 15_000..=INT_MAX,
-            Setting::DisconnectTimeout => 0..=1_800_000,
-            Setting::HeartbeatHold => 0..=1,
+            Setting::DisconnectTimeout | Setting::TakeoverTimeout => 0..=1_800_000,
+            Setting::HeartbeatHold | Setting::StandbyReplicas => 0..=1,
+            Setting::PrepareTimeout => 1_000..=86_400_000,
         }
     }
     pub(super) fn of(self, c: &mut GroupConfig) -> &mut u64 {
@@ -142,6 +159,9 @@ impl Setting {
             Setting::StreamsRecoveryLag => &mut c.streams.recovery_lag,
             Setting::DisconnectTimeout => &mut c.disconnect_timeout.0,
             Setting::HeartbeatHold => &mut c.heartbeat_hold.0,
+            Setting::PrepareTimeout => &mut c.prepare_timeout.0,
+            Setting::StandbyReplicas => &mut c.standby_replicas,
+            Setting::TakeoverTimeout => &mut c.takeover_timeout_ms,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! What HTTP members state about their partitions, from feature level 4 on.
 
 use super::{
+    encoding::since_v0_3,
     ids::*,
     state::{Group, Member, MemberState},
 };
@@ -20,6 +21,9 @@ pub struct Statements {
     pub taken: BTreeMap<Partition, Taken>,
     /// Partitions that the process cannot work on.
     pub given_up: BTreeMap<Partition, GivenUp>,
+    /// The process stops, but keeps each partition until its next owner is prepared.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "std::ops::Not::not")]
+    pub hands_over: bool,
 }
 
 /// A partition whose lease is not renewed any more.

@@ -1,6 +1,9 @@
 //! What a target assignment was computed from, as far as no other record contains it.
 
-use super::{encoding::since_v0_2, streams::StandbyTarget};
+use super::{
+    encoding::{is_zero, since_v0_2, since_v0_3},
+    streams::StandbyTarget,
+};
 use serde::{Deserialize, Serialize};
 
 /// Inputs of a target besides members, topics and settings. A record that changes one of those
@@ -16,4 +19,7 @@ pub struct TargetInputs {
     /// The standby tasks that belong to the target of a streams group.
     #[serde(default, with = "since_v0_2", skip_serializing_if = "StandbyTarget::is_empty")]
     pub standbys: StandbyTarget,
+    /// The number of partitions that no member has room for under its `max_partitions`.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "is_zero")]
+    pub unplaced: u64,
 }

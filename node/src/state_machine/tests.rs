@@ -242,6 +242,7 @@ fn raised_feature_level_writes_the_whole_shard_again() {
             moved: vec![],
             took_ms: None,
             keys: vec![],
+            planned: Default::default(),
         };
         let records = vec![Record::Created, Record::History(Box::new(record))];
         let entry = entry(3, sequence, group, records);

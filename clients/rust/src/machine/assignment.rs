@@ -45,6 +45,7 @@ impl MemberStateMachine {
         let mentioned: BTreeSet<Partition> =
             partitions(&r.pending_revocation).chain(partitions(&r.taken)).collect();
         self.seen = r.assignment_revision;
+        self.take_upcoming(&r);
         self.assignment = r
             .assignment
             .into_iter()
@@ -89,6 +90,7 @@ impl MemberStateMachine {
             self.effects.push_back(Effect::Grant(new));
         }
         self.assignment = assignment;
+        self.start_preparations();
         let is_settled = self.is_settled();
         if self.applied != self.seen && (is_settled || self.statements.are_accepted) {
             self.applied = self.seen;

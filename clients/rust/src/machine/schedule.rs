@@ -69,7 +69,11 @@ impl MemberStateMachine {
             member_id: self.config.member_id.clone(),
             timeout_ms,
             hedged: wait_ms == 0 && at_risk,
-            body: self.heartbeat_body(ticket, timeout_ms),
+            body: HeartbeatRequest {
+                prepared: self.upcoming.send_reports(ticket.number),
+                handing_over: states && self.upcoming.hand_over.is_some(),
+                ..self.heartbeat_body(ticket, timeout_ms)
+            },
         })
     }
 

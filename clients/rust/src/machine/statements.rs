@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 /// After so many failures in a row the member leaves without having said it.
 const FAILURES_BEFORE_LEAVE: u32 = 3;
 /// A longer reason is cut off.
-const REASON_CHARS: usize = 200;
+pub(super) const REASON_CHARS: usize = 200;
 
 #[derive(Default)]
 pub(super) struct Statements {

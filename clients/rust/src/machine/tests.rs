@@ -72,6 +72,7 @@ fn ok(epoch: i32, revision: u64, assigned: &[(i32, u64)], pending: &[i32]) -> He
         waited_at_most_ms: 0,
         notices: vec![],
         accepts: vec![],
+        upcoming: Default::default(),
     }
 }
 fn accept(

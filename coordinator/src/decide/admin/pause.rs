@@ -6,7 +6,7 @@
 
 use crate::{
     command::*,
-    decide::{errors::*, target::update_target},
+    decide::{errors::*, target::update_target, upcoming::move_prepared},
     draft::Draft,
     records::Record,
     types::{
@@ -53,6 +53,7 @@ pub fn expire_pause(draft: &mut Draft, until_ms: u64) {
 fn end_pause(draft: &mut Draft, cause: String) {
     draft.add_record(Record::Resumed);
     draft.add_history("resumed", cause, None, Vec::new());
+    move_prepared(draft, None);
     update_target(draft);
 }
 

@@ -156,6 +156,13 @@ fn permanent_defect(g: &Group, image: &Metadata, unowned: u64) -> Option<String>
         }
         _ => {}
     }
+    if g.target_inputs.unplaced > 0 {
+        let noun = if g.topics.keys().all(TopicName::is_keys) { "key" } else { "partition" };
+        return Some(format!(
+            "no member has room for {}: start more workers, or raise their `max_partitions`",
+            count(g.target_inputs.unplaced as usize, noun)
+        ));
+    }
     (unowned > 0).then(|| format!("no member gets {}", count(unowned as usize, "partition")))
 }
 

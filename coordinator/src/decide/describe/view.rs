@@ -12,6 +12,7 @@ use crate::{
         ids::*,
         state::*,
         topics::{Metadata, TopicMetadata},
+        upcoming::Preparation,
     },
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +29,8 @@ pub struct LeaderTimes {
     revocations: BTreeMap<(MemberId, AssignmentRevision), u64>,
     /// The remaining time of the holds of each removed process.
     holds: BTreeMap<(MemberId, Incarnation), u64>,
+    /// The remaining time for the moves that were planned at each revision.
+    preparations: BTreeMap<AssignmentRevision, Option<u64>>,
 }
 
 impl LeaderTimes {
@@ -37,8 +40,12 @@ impl LeaderTimes {
             let process = (h.member.clone(), h.incarnation);
             holds.entry(process).or_insert_with(|| timing.hold_remaining(&h.member, h.incarnation));
         }
-        let mut revocations = BTreeMap::new();
+        let (mut revocations, mut preparations) = (BTreeMap::new(), BTreeMap::new());
         for (id, m) in &g.members {
+            for asked_at in m.upcoming.moves.values().map(|x| x.asked_at) {
+                let timer = || Timer::ExpirePreparation { member: id.clone(), asked_at };
+                preparations.entry(asked_at).or_insert_with(|| timing.remaining(&timer()));
+            }
             for (p, x) in m.pending.iter() {
                 let at = m.taken(p).map_or(x.revoked_at, |taken| taken.at);
                 revocations.entry((id.clone(), at)).or_insert_with(|| {
@@ -53,6 +60,7 @@ impl LeaderTimes {
             sessions: sessions.map(|(id, ms)| (id.clone(), ms)).collect(),
             silent: silent_members(g, timing),
             revocations,
+            preparations,
             holds,
         }
     }
@@ -90,7 +98,22 @@ fn joined_at_ms(m: &Member, times: &LeaderTimes, image: &Metadata) -> u64 {
     if is_restored || is_future { 0 } else { revision / 1_000 }
 }
 
-fn details(m: &Member, times: &LeaderTimes, image: &Metadata) -> MemberDetails {
+fn preparations(g: &Group, m: &Member, times: &LeaderTimes) -> Vec<PreparationView> {
+    let view = |(p, x, is_standby): (&Partition, &Preparation, bool)| PreparationView {
+        partition: p.clone(),
+        is_standby,
+        state: x.state,
+        remaining_ms: match is_standby || x.has_ended() {
+            true => None,
+            false => times.preparations.get(&x.asked_at).copied().flatten(),
+        },
+    };
+    // A member does not prepare what it works on.
+    let is_shown = |p: &Partition| g.preparation(m, p).is_some() && !m.assigned.contains_key(p);
+    m.upcoming.iter().filter(|(p, ..)| is_shown(p)).map(view).collect()
+}
+
+fn details(g: &Group, m: &Member, times: &LeaderTimes, image: &Metadata) -> MemberDetails {
     MemberDetails {
         client: m.client.clone(),
         rack: m.rack.clone(),
@@ -99,6 +122,9 @@ fn details(m: &Member, times: &LeaderTimes, image: &Metadata) -> MemberDetails {
         joined_at_ms: joined_at_ms(m, times, image),
         session_ms: m.session_enforced_ms,
         standby: m.as_streams().map(|s| s.standby.clone()).unwrap_or_default(),
+        profile: m.profile,
+        hands_over: m.hands_over(),
+        upcoming: preparations(g, m, times),
     }
 }
 
@@ -122,7 +148,7 @@ pub fn group_view(
         session_remaining_ms: times.session_remaining(id),
         subscribed: m.subscribed.clone(),
         regex: m.regex.clone(),
-        details: details(m, times, image),
+        details: details(g, m, times, image),
         draining: m.draining,
     });
     let classic_members = g.as_classic().into_iter().flat_map(|classic| &classic.members);
@@ -170,6 +196,7 @@ pub fn group_view(
         paused_for_ms: g.pause.map(|p| p.remaining_ms(times.now_ms)),
         is_streams: g.is_streams(),
         keys: keys.map(|(number, key)| (*number, key.name.clone())).collect(),
+        unplaced: g.target_inputs.unplaced,
     }
 }
 

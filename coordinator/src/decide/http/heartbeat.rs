@@ -6,6 +6,7 @@
 use super::{
     join::{JoinOutcome, fenced_removed, join},
     metadata::update_subscription,
+    prepared::record_prepared,
     statements::record_statements,
     view::{brief_heartbeat_view, heartbeat_view},
 };
@@ -52,6 +53,7 @@ pub fn heartbeat(
     let session_ms = draft.context.metadata.config_of(group).session_timeout_ms;
     follow_session_setting(draft, &h.member, session_ms);
     record_statements(draft, group, h);
+    record_prepared(draft, h);
     update_target(draft);
     reconcile::reconcile(draft, &h.member, released);
     schedule_regex_refresh(draft, &regexes, unresolved);
@@ -82,7 +84,7 @@ fn validate(draft: &Draft, h: &Heartbeat) -> Result<(), GroupError> {
         return invalid("capacity", format!("{c} is not in 0 to {CAPACITY_MAX}"));
     }
     validate_statements(h)?;
-    validate_keys(draft, h)?;
+    validate_level_5(draft, h)?;
     check_assignor(draft.context.limits, h.assignor.as_ref())?;
     if h.epoch == 0
         && h.subscribed_topics.is_none()
@@ -97,16 +99,24 @@ fn validate(draft: &Draft, h: &Heartbeat) -> Result<(), GroupError> {
     Ok(())
 }
 
-fn validate_keys(draft: &Draft, h: &Heartbeat) -> Result<(), GroupError> {
-    let field = match (h.singleton, &h.client.address) {
-        (true, _) => Some("singleton"),
-        (false, address) => address.as_ref().map(|_| "address"),
-    };
+/// Checks the fields that nodes of version 0.2 cannot read.
+fn validate_level_5(draft: &Draft, h: &Heartbeat) -> Result<(), GroupError> {
+    let of_joins = [
+        ("singleton", h.singleton),
+        ("address", h.client.address.is_some()),
+        ("prepares", h.profile.prepares),
+        ("max_partitions", h.profile.max_partitions.is_some()),
+    ];
+    let field = of_joins.into_iter().find(|(_, is_set)| *is_set).map(|(field, _)| field);
     if let Some(field) = field.filter(|_| h.epoch != 0) {
         return invalid(field, "only a join states it");
     }
+    if h.profile.max_partitions == Some(0) {
+        return invalid("max_partitions", "it must be at least 1");
+    }
     let subscribes = h.subscribed_topics.as_ref().is_some_and(|t| t.contains(keys_topic()));
-    if field.is_some() || subscribes { keys::require_level(draft) } else { Ok(()) }
+    let is_new = field.is_some() || subscribes || h.hands_over;
+    if is_new { keys::require_level(draft) } else { Ok(()) }
 }
 
 fn validate_statements(h: &Heartbeat) -> Result<(), GroupError> {
@@ -115,6 +125,7 @@ fn validate_statements(h: &Heartbeat) -> Result<(), GroupError> {
             return invalid("leaving_ms", format!("{ms} is not in 0 to {LEAVING_MAX_MS}"));
         }
         Some(_) => "leaving_ms",
+        None if h.hands_over => "handing_over",
         None if h.give_up.is_empty() => return Ok(()),
         None => "give_up",
     };

@@ -6,7 +6,7 @@ use crate::{
     decide::{
         errors::*,
         joins::replace_static_member,
-        metadata::{Bump, metadata_is_current, refresh_metadata},
+        metadata::{Bump, metadata_is_current, refresh_metadata, start_rebalance},
         removal::{Removal, partitions_of, release_holds, remove_member},
         subscription::update_member_metadata,
         topics::missing_topics_note,
@@ -173,7 +173,12 @@ fn rejoin_static_member(
     holder: &MemberId,
 ) -> Result<JoinOutcome, GroupError> {
     replace_static_member(draft, group, holder, &h.member, h.incarnation);
-    Ok(JoinOutcome { released: Vec::new(), unresolved: update_metadata(draft, group, h)? })
+    let unresolved = update_metadata(draft, group, h)?;
+    if h.profile.prepares {
+        let cause = format!("{} has returned and has prepared nothing yet", h.member);
+        start_rebalance(draft, group, "returned", cause, Some(&h.member));
+    }
+    Ok(JoinOutcome { released: Vec::new(), unresolved })
 }
 
 /// Records an accepted join. The member receives all partitions under new tokens (`safety.md` 7).
@@ -192,7 +197,7 @@ fn record_join(
         ..MemberMetadata::default()
     });
     if let Some(stated) = &mut old.stated {
-        stated.leaving_ms = None; // a process that joins is not leaving
+        (stated.leaving_ms, stated.hands_over) = (None, false); // a process that joins stays
     }
     let new = stated_metadata(h).apply_to(&old);
     let is_first_by_name = before.is_none() && new.regex.is_none();
@@ -201,8 +206,8 @@ fn record_join(
         |m: &Member| h.instance_id.is_none() || m.instance_id.as_ref() == h.instance_id.as_ref();
     let unchanged = replaces.is_none()
         && before.is_some_and(|m| {
-            // The target has nothing for a process that leaves.
-            let had_place = same_place(m) && !m.is_leaving();
+            // The target has nothing for a process that leaves, and a join ends all preparations.
+            let had_place = same_place(m) && m.stays() && !m.profile.prepares;
             *m.subscribed == new.subscribed && m.regex == new.regex && had_place
         });
     let joined = Joined {

@@ -19,6 +19,7 @@ pub fn stated_metadata(h: &Heartbeat) -> MetadataUpdate {
         rebalance_timeout_ms: h.rebalance_timeout_ms,
         client: (h.epoch == 0).then(|| h.client.clone()),
         streams: None,
+        profile: (h.epoch == 0).then_some(h.profile),
     }
 }
 

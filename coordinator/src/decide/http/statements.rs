@@ -22,8 +22,6 @@ pub const GIVEN_UP_MS: u64 = 600_000;
 /// Members that give partitions up within this time fail together, ms. A member that stays broken
 /// after an outage keeps its partitions this much longer.
 const TOGETHER_MS: u64 = 60_000;
-/// The number of partitions that a history record names.
-const NAMED_PARTITIONS_MAX: usize = 10;
 
 /// Records what a heartbeat of a current member states, if it is new.
 pub fn record_statements(draft: &mut Draft, group: &GroupId, h: &Heartbeat) {
@@ -33,7 +31,9 @@ pub fn record_statements(draft: &mut Draft, group: &GroupId, h: &Heartbeat) {
     let Some(m) = draft.member(&h.member) else { return };
     let leaving_ms = h.leaving_ms.filter(|_| !m.is_leaving());
     let given_up = newly_given_up(m, h);
-    let is_new = m.statements().is_none() || leaving_ms.is_some() || !given_up.is_empty();
+    let hands_over = h.hands_over && leaving_ms.is_none() && m.stays();
+    let is_new =
+        m.statements().is_none() || leaving_ms.is_some() || hands_over || !given_up.is_empty();
     // A late copy from before the last join says nothing about the partitions since.
     if !is_new || h.assignment_revision < m.joined_at {
         return;
@@ -44,7 +44,15 @@ pub fn record_statements(draft: &mut Draft, group: &GroupId, h: &Heartbeat) {
         let cause = format!("{} is leaving within {} s", h.member, ms.div_ceil(1_000));
         draft.bump_epoch("leaving", cause, Some(&h.member));
     }
-    update_statements(draft, &h.member, |s| s.leaving_ms = s.leaving_ms.or(leaving_ms));
+    if hands_over {
+        let cause =
+            format!("{} is stopping, and works until its successors are prepared", h.member);
+        draft.bump_epoch("handing_over", cause, Some(&h.member));
+    }
+    update_statements(draft, &h.member, |s| {
+        s.leaving_ms = s.leaving_ms.or(leaving_ms);
+        s.hands_over |= hands_over;
+    });
     if !given_up.is_empty() {
         give_up(draft, h, &given_up);
     }
@@ -101,15 +109,9 @@ fn give_up(draft: &mut Draft, h: &Heartbeat, partitions: &[Partition]) {
 
 /// The cause for the history, as one line: the reason is often the text of an exception.
 fn describe(g: &Group, h: &Heartbeat, partitions: &[Partition]) -> String {
-    let named: Vec<String> =
-        partitions.iter().take(NAMED_PARTITIONS_MAX).map(|p| g.label(p)).collect();
-    let more = match partitions.len() - named.len() {
-        0 => String::new(),
-        n => format!(" and {n} more"),
-    };
     let reason = partitions.first().and_then(|p| h.give_up.get(p)).map_or("", String::as_str);
     let reason = reason.replace(char::is_control, " ");
-    format!("{} gives up {}{more}: {reason}", h.member, named.join(", "))
+    format!("{} gives up {}: {reason}", h.member, g.labels(partitions))
 }
 
 /// If all members that work on the topic fail together, the cause is not in any of them. What they
@@ -131,8 +133,7 @@ fn excuse_common_failure(draft: &mut Draft, topic: &TopicName) {
 /// topic. Two of them must have given up several partitions: one partition may fail wherever it
 /// runs, and one member may be broken.
 fn failing_together(g: &Group, topic: &TopicName, time_ms: u64) -> Vec<MemberId> {
-    let subscribers =
-        || g.members.iter().filter(|(_, m)| !m.is_leaving() && g.subscribes(m, topic));
+    let subscribers = || g.members.iter().filter(|(_, m)| m.stays() && g.subscribes(m, topic));
     let target = |id: &MemberId| g.target.get(id).map_or(0, |partitions| partitions.len());
     let total: usize = subscribers().map(|(id, _)| target(id)).sum();
     let enough = (total / subscribers().count().max(1)).div_ceil(2).max(1);

@@ -3,7 +3,7 @@
 use crate::{
     command::*,
     decide::{sessions::next_interval_ms, topics::missing_topics},
-    types::{config::lease_ms, ids::*, keys::keys_topic, state::*},
+    types::{config::lease_ms, ids::*, keys::keys_topic, state::*, upcoming::Preparation},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,9 @@ pub fn heartbeat_view(g: &Group, m: &Member, h: &Heartbeat) -> HeartbeatView {
     let current = h.epoch > 0 && h.assignment_revision == m.assignment_revision;
     let assignment: Option<BTreeMap<Partition, FencingToken>> =
         (!current).then(|| m.assigned.iter().map(|(p, x)| (p.clone(), x.token)).collect());
-    let partitions: Vec<&Partition> = assignment.iter().flat_map(BTreeMap::keys).collect();
+    let upcoming = if current { BTreeMap::new() } else { upcoming(g, m) };
+    let partitions: Vec<&Partition> =
+        assignment.iter().flat_map(BTreeMap::keys).chain(upcoming.keys()).collect();
     let topic_ids = partitions
         .chunk_by(|a, b| a.topic == b.topic)
         .filter_map(|part| g.topics.get(&part[0].topic).map(|t| (part[0].topic.clone(), t.id)))
@@ -25,8 +27,17 @@ pub fn heartbeat_view(g: &Group, m: &Member, h: &Heartbeat) -> HeartbeatView {
         pending_revocation: revoking.cloned().collect(),
         taken: taken.cloned().collect(),
         topic_ids,
+        upcoming,
         ..brief_heartbeat_view(g, m, h)
     }
+}
+
+fn upcoming(g: &Group, m: &Member) -> BTreeMap<Partition, UpcomingView> {
+    let view = |(p, x, is_standby): (&Partition, &Preparation, bool)| {
+        let from = g.serving_member(p).and_then(|(_, owner)| owner.client.address.clone());
+        (p.clone(), UpcomingView { id: x.id, is_standby, from })
+    };
+    m.upcoming.iter().filter(|(p, ..)| g.preparation(m, p).is_some()).map(view).collect()
 }
 
 /// The response without partitions.
@@ -45,6 +56,7 @@ pub fn brief_heartbeat_view(g: &Group, m: &Member, h: &Heartbeat) -> HeartbeatVi
         taken: BTreeSet::new(),
         topic_ids: BTreeMap::new(),
         keys: BTreeMap::new(),
+        upcoming: BTreeMap::new(),
         waited_at_most_ms: h.wait_ms.min(wait_max_ms(m.session_advertised_ms)),
         notices: notices(g, m, h),
         accepts_statements: false, // the caller knows it

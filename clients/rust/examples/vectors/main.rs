@@ -4,9 +4,13 @@
 //! `cargo xtask vectors` writes the files in `clients/vectors/`. To look at some walks: `cargo run -p
 //! baton-client --example vectors -- statements 3`.
 
+mod server;
+mod upcoming;
+
 use baton_api_types::*;
 use baton_client::{Granted, Partition, clock::MS, machine::*};
 use serde_json::{Value, json};
+use server::Server;
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},
@@ -15,7 +19,16 @@ use std::{
 /// The walks of a file, and the steps of each.
 const WALKS: u64 = 40;
 const STEPS: usize = 500;
-const TOPICS: [&str; 2] = ["a", "b"];
+
+/// What the coordinator of a walk supports. Each kind includes those before it.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+pub enum Kind {
+    Plain,
+    /// What members state about their partitions.
+    Statements,
+    /// Partitions that members prepare.
+    Upcoming,
+}
 
 /// SplitMix64.
 struct Rng(u64);
@@ -54,150 +67,9 @@ fn effect(e: &Effect) -> Value {
         }
         Effect::Joined => json!(["joined"]),
         Effect::Refused(p) => json!(["refused", p.code]),
-    }
-}
-
-/// What the coordinator knows of the member. Not a model of the real one: it only has to lead the
-/// member into every state, valid or not.
-#[derive(Default)]
-struct Server {
-    /// It accepts what members state about their partitions.
-    statements: bool,
-    epoch: i32,
-    revision: u64,
-    next: u64,
-    assigned: BTreeMap<i32, u64>,
-    pending: BTreeMap<i32, u64>,
-    taken: Vec<i32>,
-}
-
-fn part(n: i32) -> Partition {
-    Partition::new(TOPICS[(n % 2) as usize], n / 2)
-}
-fn number(topic: &str, partition: i32) -> i32 {
-    2 * partition + i32::from(topic == TOPICS[1])
-}
-
-fn topics(parts: impl Iterator<Item = i32>) -> Vec<TopicPartitions> {
-    let mut by: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-    parts.map(part).for_each(|p| by.entry(p.topic).or_default().push(p.partition));
-    by.into_iter()
-        .map(|(topic, partitions)| TopicPartitions { topic, partitions, keys: Default::default() })
-        .collect()
-}
-
-impl Server {
-    fn token(&mut self) -> u64 {
-        self.next += 1;
-        self.next
-    }
-
-    /// Changes the assignment without a request.
-    fn change(&mut self, r: &mut Rng) {
-        let p = r.below(6) as i32;
-        match r.below(8) {
-            0..=2 if !self.pending.contains_key(&p) => {
-                let token = self.token();
-                self.assigned.insert(p, token);
-            }
-            3 | 4 if self.assigned.remove(&p).is_some() => {
-                let at = self.token();
-                self.pending.insert(p, at);
-            }
-            5 if self.pending.remove(&p).is_some() => {
-                let token = self.token();
-                self.assigned.insert(p, token);
-            }
-            3..=5 => {}
-            6 if r.chance(30) => self.taken.extend(self.assigned.remove(&p).map(|_| p)),
-            7 if r.chance(20) => drop(self.assigned.remove(&p)),
-            _ => return,
-        }
-        self.revision = self.token();
-        self.epoch += r.below(2) as i32;
-    }
-
-    /// Takes what the heartbeat states about partitions.
-    fn note_statements(&mut self, h: &HeartbeatRequest, owned: &[Partition]) {
-        let leaving = self.assigned.keys().filter(|_| h.leaving_ms.is_some()).copied();
-        let given_up = h.give_up.iter().map(|g| number(&g.topic, g.partition));
-        let given_up = given_up.filter(|p| self.assigned.contains_key(p));
-        let (leaving, given_up): (Vec<i32>, Vec<i32>) = (leaving.collect(), given_up.collect());
-        if leaving.is_empty() && given_up.is_empty() {
-            return;
-        }
-        self.revision = self.token();
-        for p in leaving.into_iter().chain(given_up.iter().copied()) {
-            self.assigned.remove(&p);
-            if given_up.contains(&p) && owned.contains(&part(p)) {
-                self.taken.push(p);
-            } else {
-                self.pending.insert(p, self.revision);
-            }
-        }
-    }
-
-    fn answer(&mut self, h: &HeartbeatRequest, r: &mut Rng) -> HeartbeatResponse {
-        if h.member_epoch == 0 {
-            self.epoch = self.epoch.max(0) + 1;
-            self.pending.clear();
-            self.taken.clear();
-            let next = &mut self.next;
-            self.assigned.values_mut().for_each(|token| {
-                *next += 1;
-                *token = *next;
-            });
-            self.revision = self.token();
-        }
-        let owned: Vec<Partition> = h
-            .owned
-            .iter()
-            .flatten()
-            .flat_map(|o| o.partitions.iter().map(|p| Partition::new(o.topic.clone(), *p)))
-            .collect();
-        let seen = h.assignment_revision.unwrap_or(0);
-        if h.owned.is_some() {
-            self.pending.retain(|p, at| owned.contains(&part(*p)) || seen < *at);
-            self.taken.retain(|p| owned.contains(&part(*p)));
-        }
-        self.note_statements(h, &owned);
-        let mut by: BTreeMap<String, Vec<AssignedPartition>> = BTreeMap::new();
-        for (p, token) in &self.assigned {
-            let Partition { topic, partition } = part(*p);
-            by.entry(topic).or_default().push(AssignedPartition {
-                partition,
-                token: *token,
-                key: None,
-            });
-        }
-        let topic =
-            |(topic, partitions)| AssignedTopic { topic, topic_id: String::new(), partitions };
-        let full = seen != self.revision || h.member_epoch == 0 || r.chance(10);
-        let heartbeat_interval_ms = [100, 1_000][r.below(2) as usize];
-        let lease_ms = [1_000, 2_550, 12_750][r.below(3) as usize];
-        let assignment = (full && !r.chance(2)).then(|| by.into_iter().map(topic).collect());
-        // Sometimes an older node answers.
-        let accepts = if self.statements && !r.chance(4) {
-            vec![RequestField::ObeysTaken, RequestField::LeavingMs, RequestField::GiveUp]
-        } else {
-            Vec::new()
-        };
-        HeartbeatResponse {
-            member_id: "m".into(),
-            member_epoch: self.epoch,
-            group_epoch: self.epoch,
-            member_state: MemberState::Stable,
-            heartbeat_interval_ms,
-            session_timeout_ms: 3_000,
-            lease_ms,
-            assignment_revision: self.revision,
-            assignment,
-            pending_revocation: topics(self.pending.keys().copied()),
-            taken: topics(self.taken.iter().copied()),
-            waited_at_most_ms: h.wait_ms,
-            notices: vec![],
-            accepts,
-        }
+        Effect::Prepare(all) => json!(["prepare", upcoming::preparations(all)]),
+        Effect::Use(ids) => json!(["use", upcoming::ids(ids)]),
+        Effect::Discard(ids) => json!(["discard", upcoming::ids(ids)]),
     }
 }
 
@@ -252,6 +124,7 @@ struct Walk {
     calls: Vec<(Callback, Vec<Granted>)>,
     /// The partitions that the member may use.
     used: BTreeMap<Partition, u64>,
+    preparing: Vec<PreparationId>,
     /// A heartbeat on its way.
     sent: Option<(HeartbeatTicket, HeartbeatRequest)>,
     /// The last response, which can arrive again.
@@ -299,6 +172,8 @@ impl Walk {
                     "do": "finished", "now": now, "callback": callback, "granted": granted
                 }))
             }
+            _ if self.server.asked.is_some() && self.rng.chance(75) => self.report_prepared(),
+            _ if self.server.asked.is_some() && self.rng.chance(25) => Some(self.hand_over()),
             _ if self.server.statements && self.rng.chance(40) => self.give_up(),
             _ if self.rng.chance(if self.server.statements { 8 } else { 2 }) => Some(self.leave()),
             _ => None,
@@ -369,7 +244,8 @@ impl Walk {
                 (HeartbeatOutcome::Accepted(Box::new(again.clone())), v)
             }
             _ => {
-                let answer = self.server.answer(&body, r);
+                let mut answer = self.server.answer(&body, r);
+                self.server.asked.iter().for_each(|asked| asked.add_to(&mut answer));
                 self.old = Some((ticket, answer.clone()));
                 let v = json!({"response": answer});
                 (HeartbeatOutcome::Accepted(Box::new(answer)), v)
@@ -393,14 +269,14 @@ impl Walk {
                 Effect::Stop(g) => self.used.retain(|p, _| !g.iter().any(|(x, _)| x == p)),
                 _ => {}
             }
+            self.note_preparations(&e);
             effects.push(effect(&e));
         }
         effects
     }
 }
 
-/// One walk. With `statements` the coordinator accepts what members state about their partitions.
-pub fn walk(seed: u64, steps: usize, statements: bool) -> Value {
+pub fn walk(seed: u64, steps: usize, kind: Kind) -> Value {
     let mut rng = Rng(seed);
     let drawn: Arc<Mutex<Vec<u64>>> = Arc::default();
     let (log, mut entropy) = (drawn.clone(), Rng(seed ^ 0x00ab_cdef));
@@ -416,9 +292,9 @@ pub fn walk(seed: u64, steps: usize, statements: bool) -> Value {
     );
     let take = || std::mem::take(&mut *drawn.lock().expect("no thread has panicked"));
     let first = take();
-    let server = Server { statements, next: 10, ..Server::default() };
-    let (calls, used, now) = (Vec::new(), BTreeMap::new(), 1_000 * MS);
-    let mut w = Walk { rng, machine, server, now, calls, used, sent: None, old: None };
+    let server = Server::new(kind);
+    let (calls, preparing, used, now) = (Vec::new(), Vec::new(), BTreeMap::new(), 1_000 * MS);
+    let mut w = Walk { rng, machine, server, now, calls, used, preparing, sent: None, old: None };
     let mut out = Vec::new();
     for _ in 0..steps {
         if w.rng.chance(25) {
@@ -440,14 +316,18 @@ pub fn walk(seed: u64, steps: usize, statements: bool) -> Value {
 }
 
 /// The lines of a file in `clients/vectors/`.
-pub fn walks(statements: bool, count: u64) -> impl Iterator<Item = String> {
-    (1..=count).map(move |seed| walk(seed, STEPS, statements).to_string())
+pub fn walks(kind: Kind, count: u64) -> impl Iterator<Item = String> {
+    (1..=count).map(move |seed| walk(seed, STEPS, kind).to_string())
 }
 
 #[allow(dead_code, reason = "the test of the files has another main function")]
 fn main() {
     let mut args = std::env::args().skip(1);
-    let statements = args.next().is_some_and(|kind| kind == "statements");
+    let kind = match args.next().as_deref() {
+        Some("statements") => Kind::Statements,
+        Some("upcoming") => Kind::Upcoming,
+        _ => Kind::Plain,
+    };
     let count = args.next().and_then(|n| n.parse().ok()).unwrap_or(WALKS);
-    walks(statements, count).for_each(|line| println!("{line}"));
+    walks(kind, count).for_each(|line| println!("{line}"));
 }

@@ -1,0 +1,84 @@
+//! Partitions that a member prepares while another one owns them.
+
+use serde::{Deserialize, Serialize};
+
+/// The partitions of one topic that a member is asked to prepare.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct UpcomingTopic {
+    /// Name of the topic.
+    pub topic: String,
+    /// 32 hexadecimal digits. Prepared state is valid only for a grant with the same id.
+    pub topic_id: String,
+    /// The partitions to prepare.
+    pub partitions: Vec<UpcomingPartition>,
+}
+
+/// One partition that a member is asked to prepare.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct UpcomingPartition {
+    /// Number of the partition, from 0.
+    pub partition: i32,
+    /// The name, if the partition is a key. Prepared state is valid only for a grant of this name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// Identifies this preparation; below 2^53. With another id the member starts again.
+    pub id: u64,
+    /// The member gets the partition only if its owner disappears. Absent for a planned move.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub standby: bool,
+    /// The `address` of the member that works on the partition, to copy state from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+}
+
+/// A preparation that has ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct Prepared {
+    /// Name of the topic.
+    pub topic: String,
+    /// Number of the partition, from 0.
+    pub partition: i32,
+    /// The `id` in `upcoming`.
+    pub id: u64,
+    /// Why the preparation failed; absent if the member is prepared. The partition then moves cold,
+    /// and the history of the group contains the text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+/// A partition that a member of a described group prepares or has prepared.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct PreparationView {
+    /// Name of the topic.
+    pub topic: String,
+    /// Number of the partition, from 0.
+    pub partition: i32,
+    /// The name, if the partition is a key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// True if the member is its standby, false if it moves to the member.
+    pub standby: bool,
+    /// How far the member is.
+    pub state: PreparationState,
+    /// Time until a move that waits for the member happens cold; absent for others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remaining_ms: Option<u64>,
+}
+
+/// How far a member is with a preparation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(inline))]
+#[serde(rename_all = "snake_case")]
+pub enum PreparationState {
+    /// The member loads the partition, or has not started yet.
+    Preparing,
+    /// The member can start to work at once.
+    Prepared,
+    /// The member has reported an error, or has exceeded `consumer.prepare.timeout.ms`.
+    Failed,
+}

@@ -1,0 +1,106 @@
+//! Turns the assignment that an assignor wants into a target and planned moves (`safety.md` 43).
+//!
+//! A partition stays with a member that works on it until its next owner is prepared. If nobody
+//! works on it, it goes to a member that is prepared, and moves on from there.
+
+use super::{Assignment, AssignmentInput, standbys};
+use crate::types::{ids::*, state::Group, upcoming::Readiness};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What the members prepare under a target.
+#[derive(Clone, Debug, Default)]
+pub struct Planned {
+    /// Partitions that are in another member's target until this member is prepared.
+    pub moves: Assignment,
+    pub standbys: Assignment,
+}
+
+/// Lets the previous target look as if all planned moves were done, and as if standbys had taken
+/// over from members that are gone. A sticky assignor then keeps to both.
+pub(super) fn anticipate(g: &Group, input: &mut AssignmentInput) {
+    let AssignmentInput { previous, subscriptions, given_up, .. } = input;
+    let preparing = || g.members.iter().filter(|(_, m)| !m.upcoming.is_empty());
+    if preparing().next().is_none() {
+        return;
+    }
+    let can_have = |m: &MemberId, p: &Partition| {
+        subscriptions.get(m).is_some_and(|topics| topics.contains(&p.topic))
+            && given_up.get(m).is_none_or(|partitions| !partitions.contains(p))
+    };
+    let mut holders: BTreeMap<Partition, MemberId> = BTreeMap::new();
+    for (m, partitions) in std::mem::take(previous) {
+        holders.extend(partitions.into_iter().map(|p| (p, m.clone())));
+    }
+    // Standbys first, so that a planned move wins.
+    for is_standby in [true, false] {
+        for (id, m) in preparing() {
+            let entries = if is_standby { &m.upcoming.standbys } else { &m.upcoming.moves };
+            for p in entries.keys().filter(|p| g.preparation(m, p).is_some() && can_have(id, p)) {
+                if !is_standby || holders.get(p).is_none_or(|holder| !can_have(holder, p)) {
+                    holders.insert(p.clone(), id.clone());
+                }
+            }
+        }
+    }
+    for (p, m) in holders {
+        previous.entry(m).or_default().insert(p);
+    }
+}
+
+/// Changes `target` from what the assignor wants to what members get now. Returns the rest.
+pub(super) fn stage(g: &Group, input: &AssignmentInput, target: &mut Assignment) -> Planned {
+    let mut planned = Planned::default();
+    if !g.members.values().any(|m| m.profile.prepares) {
+        return planned;
+    }
+    if g.config.standby_replicas > 0 {
+        planned.standbys = standbys::choose(g, input, target);
+    }
+    let prepared = prepared_members(g, input);
+    // A partition counts at both members until it has moved, so no move exceeds a maximum.
+    let mut counts: BTreeMap<&MemberId, usize> =
+        g.members.keys().map(|m| (m, target.get(m).map_or(0, BTreeSet::len))).collect();
+    let mut waiting: Vec<(Partition, &MemberId, &MemberId)> = Vec::new();
+    for (next, m) in g.members.iter().filter(|(_, m)| m.profile.prepares) {
+        for p in target.get(next).into_iter().flatten().filter(|p| !m.assigned.contains_key(p)) {
+            let is_move = m.upcoming.moves.contains_key(p);
+            // A standby that has failed gets another attempt.
+            let is_ready = g
+                .preparation(m, p)
+                .is_some_and(|x| x.state == Readiness::Prepared || (is_move && x.has_ended()));
+            let meanwhile = g.working_member(p).or_else(|| prepared.get(p).copied());
+            let Some(holder) = meanwhile.filter(|_| !is_ready) else { continue };
+            let count = counts.entry(holder).or_default();
+            if input.has_room(holder, *count) {
+                *count += 1;
+                waiting.push((p.clone(), holder, next));
+            }
+        }
+    }
+    for (p, holder, next) in waiting {
+        target.entry(next.clone()).or_default().remove(&p);
+        target.entry(holder.clone()).or_default().insert(p.clone());
+        planned.moves.entry(next.clone()).or_default().insert(p);
+    }
+    planned
+}
+
+/// For each partition a member that could start to work on it at once.
+fn prepared_members<'a>(
+    g: &'a Group,
+    input: &AssignmentInput,
+) -> BTreeMap<&'a Partition, &'a MemberId> {
+    let mut prepared = BTreeMap::new();
+    for (id, m) in &g.members {
+        let Some(topics) = input.subscriptions.get(id) else { continue };
+        for (p, ..) in m.upcoming.iter().filter(|(p, ..)| topics.contains(&p.topic)) {
+            let is_prepared = g.preparation(m, p).is_some_and(|x| x.state == Readiness::Prepared);
+            // The one that is about to get it goes first.
+            let is_first = !prepared.contains_key(p) || g.targets(id, p);
+            if is_prepared && is_first && !input.has_given_up(id, p) {
+                prepared.insert(p, id);
+            }
+        }
+    }
+    prepared
+}

@@ -1,0 +1,179 @@
+//! Planned moves and standbys: what members are asked to prepare, and the moves that follow when they
+//! are done (`safety.md` 43).
+//!
+//! A move changes only the target. Revocation and grant follow as after any other target.
+
+use crate::{
+    assign::Planned,
+    draft::{Draft, Effect},
+    reconcile::MOVED_MAX,
+    records::*,
+    timer::Timer,
+    types::{history::Moved, ids::*, shared::PartitionSet, state::*, upcoming::*},
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The preparations of a group that were meant for earlier topics. Only the target before the next
+/// one can tell.
+pub struct OutdatedTopics(BTreeSet<TopicName>);
+
+impl OutdatedTopics {
+    pub fn of(g: &Group) -> Self {
+        let is_outdated = |t: &&TopicName| !g.is_as_targeted(&Partition::new((*t).clone(), 0));
+        Self(g.target_topics.keys().filter(is_outdated).cloned().collect())
+    }
+}
+
+/// Tells the members what to prepare under the target that was just recorded.
+pub fn record_planned(draft: &mut Draft, planned: &Planned, outdated: &OutdatedTopics) {
+    let Some(g) = draft.group() else { return };
+    let preparing = g.members.iter().filter(|(_, m)| m.profile.prepares);
+    let changes: Vec<_> =
+        preparing.filter_map(|(id, m)| difference(g, id, m, planned, outdated)).collect();
+    let timeout_ms = g.config.prepare_timeout.0;
+    for mut change in changes {
+        change.revision = AssignmentRevision(draft.next_token(0));
+        let (member, asked_at) = (change.member.clone(), change.revision);
+        let Some(g) = draft.group() else { return };
+        let waits = |p: &&Partition| !g.targets(&member, p);
+        let waiting: Vec<&Partition> = change.moves.iter().filter(waits).collect();
+        let moved = |p: &&Partition| Moved::new(g, p, g.working_member(p), Some(&member));
+        let (count, moved) = (waiting.len(), waiting.iter().take(MOVED_MAX).map(moved).collect());
+        if !change.moves.is_empty() {
+            let timer = Timer::ExpirePreparation { member: member.clone(), asked_at };
+            draft.effects.push(Effect::Arm(timer, timeout_ms));
+        }
+        draft.add_record(Record::Upcoming(Box::new(change)));
+        if count > 0 {
+            let cause = format!("{member} prepares {count} partitions while their owners work");
+            draft.add_history("preparing", cause, Some(&member), Vec::new());
+            draft.name_planned(moved);
+        }
+    }
+}
+
+/// How the member's preparations have to change. The caller sets the revision.
+fn difference(
+    g: &Group,
+    id: &MemberId,
+    m: &Member,
+    planned: &Planned,
+    outdated: &OutdatedTopics,
+) -> Option<UpcomingChanged> {
+    let none = BTreeSet::new();
+    let moves = planned.moves.get(id).unwrap_or(&none);
+    let standbys = planned.standbys.get(id).unwrap_or(&none);
+    // A job may have planned for partitions that are gone, or for a process that has changed since.
+    let is_wanted = |p: &Partition| m.stays() && g.has_partition(p) && g.subscribes(m, &p.topic);
+    let is_move = |p: &Partition| moves.contains(p) && is_wanted(p);
+    let is_standby = |p: &Partition| standbys.contains(p) && is_wanted(p);
+    // The member keeps what it has prepared until it gets the partition.
+    let is_arriving = |p: &Partition| g.targets(id, p) && !m.assigned.contains_key(p);
+    let mut dropped = BTreeSet::new();
+    let (mut to_moves, mut to_standbys) = (BTreeSet::new(), BTreeSet::new());
+    for (p, x, was_standby) in m.upcoming.iter() {
+        let is_valid = x.state != Readiness::Void && !outdated.0.contains(&p.topic);
+        let is_retried = was_standby && x.state == Readiness::Failed && is_move(p);
+        if !is_valid || is_retried || !(is_move(p) || is_standby(p) || is_arriving(p)) {
+            dropped.insert(p);
+        } else if was_standby && !is_standby(p) {
+            to_moves.insert(p);
+        } else if !was_standby && is_standby(p) {
+            to_standbys.insert(p);
+        }
+    }
+    let is_new =
+        |p: &&Partition| is_wanted(p) && (m.upcoming.get(p).is_none() || dropped.contains(p));
+    to_moves.extend(moves.iter().filter(is_new));
+    to_standbys.extend(standbys.iter().filter(is_new));
+    let list = |partitions: BTreeSet<&Partition>| partitions.into_iter().cloned().collect();
+    let is_changed = !(dropped.is_empty() && to_moves.is_empty() && to_standbys.is_empty());
+    is_changed.then(|| UpcomingChanged {
+        member: id.clone(),
+        revision: AssignmentRevision::default(),
+        dropped: list(dropped),
+        moves: list(to_moves),
+        standbys: list(to_standbys),
+    })
+}
+
+/// Carries out the planned moves that wait no longer: to `member`, or to any member. The assignor
+/// does not run again, so it cannot change its mind about a move that was prepared.
+///
+/// If a new target is due or the group is paused, that target or the end of the pause does it.
+pub fn move_prepared(draft: &mut Draft, member: Option<&MemberId>) {
+    let Some(g) = draft.group().filter(|g| g.epoch == g.target_epoch && g.pause.is_none()) else {
+        return;
+    };
+    let members: Vec<_> = match member {
+        Some(id) => g.members.get(id).map(|m| (id, m)).into_iter().collect(),
+        None => g.members.iter().collect(),
+    };
+    let mut toggled: BTreeMap<MemberId, Vec<Partition>> = BTreeMap::new();
+    let (mut count, mut has_all_holders) = (0, true);
+    for (id, m) in members {
+        let ended = m.upcoming.moves.iter().filter(|(p, x)| x.has_ended() && !g.targets(id, p));
+        for (p, _) in ended {
+            let holder = g.owners.get(p).map(|o| &o.member).filter(|h| g.targets(h, p));
+            has_all_holders &= holder.is_some();
+            for member in holder.into_iter().chain([id]) {
+                toggled.entry(member.clone()).or_default().push(p.clone());
+            }
+            count += 1;
+        }
+    }
+    if count == 0 {
+        return;
+    }
+    let inputs = g.target_inputs.clone();
+    let cause = format!("{count} partitions move: their next owners have finished preparing");
+    draft.bump_epoch("prepared", cause, member);
+    // A partition on its way to a standby has no owner yet. The next target finds its place.
+    if has_all_holders {
+        let epoch = draft.group().map_or(0, |g| g.epoch);
+        let toggled = toggled.into_iter().map(|(m, list)| (m, PartitionSet::from_iter(list)));
+        let change = TargetChanged { epoch, toggled: toggled.collect(), dropped: vec![], inputs };
+        draft.add_record(Record::TargetChanged(Box::new(change)));
+    }
+}
+
+/// The member has not prepared the moves of this revision in time. They wait no longer.
+pub fn expire_preparations(draft: &mut Draft, id: &MemberId, asked_at: AssignmentRevision) {
+    let (Some(g), Some(m)) = (draft.group(), draft.member(id)) else { return };
+    let is_late = |(_, x): &(&Partition, &Preparation)| {
+        x.asked_at == asked_at && x.state == Readiness::Preparing
+    };
+    let late: Vec<Partition> =
+        m.upcoming.moves.iter().filter(is_late).map(|(p, _)| p.clone()).collect();
+    let reason = format!("not prepared within {} ms", g.config.prepare_timeout.0);
+    record_failed(draft, id, late, &reason);
+    move_prepared(draft, Some(id));
+}
+
+/// Records that a member has not prepared these partitions, and why.
+pub fn record_failed(draft: &mut Draft, id: &MemberId, failed: Vec<Partition>, reason: &str) {
+    let (Some(g), Some(m)) = (draft.group(), draft.member(id)) else { return };
+    let (moves, standbys): (Vec<_>, Vec<_>) =
+        failed.iter().cloned().partition(|p| m.upcoming.moves.contains_key(p));
+    // The reason is often the text of an exception.
+    let reason = reason.replace(char::is_control, " ");
+    let mut history = Vec::new();
+    for (kind, partitions, what) in [
+        ("cold", moves, "gets a cold move of"),
+        ("standby_failed", standbys, "cannot stand by for"),
+    ] {
+        let named = |p: &Partition| Moved::new(g, p, g.working_member(p), Some(id));
+        let named: Vec<Moved> = partitions.iter().take(MOVED_MAX).map(named).collect();
+        if !named.is_empty() {
+            history.push((kind, format!("{id} {what} {}: {reason}", g.labels(&partitions)), named));
+        }
+    }
+    if !failed.is_empty() {
+        let ended = PreparationsEnded { member: id.clone(), prepared: Vec::new(), failed };
+        draft.add_record(Record::Prepared(Box::new(ended)));
+    }
+    for (kind, cause, named) in history {
+        draft.add_history(kind, cause, Some(id), Vec::new());
+        draft.name_planned(named);
+    }
+}

@@ -1,0 +1,126 @@
+//! Quick takeover: an HTTP member whose long poll was aborted is removed before its session expires,
+//! if its group has set `consumer.takeover.timeout.ms` (`safety.md` 44).
+//!
+//! The kernel closes the connections of a process that crashes. A live member closes them too, so
+//! the rules here look for every reason to let the session decide instead.
+
+use super::{leader_state::*, *};
+
+/// After most members of a group were cut off, sessions decide for this time, ms. The members return
+/// one by one, and their proxy may close further connections.
+const COMMON_CAUSE_MS: Millis = 5_000;
+/// A request that was closed sooner after its arrival may have been delayed on its way, and its
+/// sender may have sent others since, ms.
+const OPEN_MIN_MS: Millis = 5;
+
+/// What a leader knows about the connections of a group's members.
+#[derive(Clone)]
+pub(super) struct Contacts {
+    newest: BTreeMap<MemberId, NewestHeartbeat>,
+    /// The members whose newest heartbeat was aborted.
+    suspects: BTreeSet<MemberId>,
+    /// No member is removed early until then.
+    trusted_from: Millis,
+}
+
+#[derive(Clone)]
+struct NewestHeartbeat {
+    poll: Option<PollId>,
+    arrived: Millis,
+    /// Until then the member has no reason of its own to abort it.
+    conclusive_until: Millis,
+}
+
+impl Contacts {
+    pub(super) const NEW: Contacts =
+        Contacts { newest: BTreeMap::new(), suspects: BTreeSet::new(), trusted_from: 0 };
+
+    pub(super) fn forget(&mut self, member: &MemberId) {
+        self.newest.remove(member);
+        self.suspects.remove(member);
+    }
+}
+
+/// Notes a heartbeat that has arrived. It clears its member of any suspicion.
+pub(super) fn note_heartbeat(l: &mut LeaderState, state: &ShardState, r: &Request, now: Now) {
+    let Command::Heartbeat(h) = &r.command else { return };
+    let Some(g) = state.groups.get(&r.group) else { return };
+    let is_watched = g.config.takeover_timeout_ms > 0;
+    if !is_watched && l.group(&r.group).contacts.newest.is_empty() {
+        return;
+    }
+    // A process that waits for the member id says nothing about the one that has it.
+    if g.members.get(&h.member).is_none_or(|m| m.incarnation != h.incarnation) {
+        return;
+    }
+    let known = l.group_mut(&r.group);
+    let previous = known.contacts.newest.get(&h.member).map(|x| x.arrived);
+    known.contacts.forget(&h.member);
+    if !is_watched {
+        return;
+    }
+    // The member sent this heartbeat after the last response, and waits at least this long. One that
+    // displaces a long poll may be older than that poll.
+    let sent_after = previous.max(known.answered_polls.get(&h.member).copied());
+    let conclusive_until = match sent_after.filter(|_| !known.long_polls.contains_key(&h.member)) {
+        Some(sent_after) => now.mono_ms.min(sent_after + r.budget_ms.unwrap_or(0)) + h.wait_ms,
+        None => 0,
+    };
+    let newest = NewestHeartbeat { poll: h.poll, arrived: now.mono_ms, conclusive_until };
+    known.contacts.newest.insert(h.member.clone(), newest);
+}
+
+/// Whether the command is the timer of a takeover that must not happen any more.
+pub(super) fn is_cleared(l: &LeaderState, w: &QueuedCommand, g: Option<&Group>, now: Now) -> bool {
+    let CommandSource::Timer(Timer::Takeover { member, poll }) = &w.source else { return false };
+    !g.is_some_and(|g| has_crashed(l, &w.group, g, (member, *poll), now.mono_ms))
+}
+
+fn has_crashed(
+    l: &LeaderState,
+    group: &GroupId,
+    g: &Group,
+    (member, poll): (&MemberId, PollId),
+    now: Millis,
+) -> bool {
+    let known = l.group(group);
+    let Contacts { newest, suspects, trusted_from } = &known.contacts;
+    // A member that was between two long polls when the others were cut off has aborted none.
+    let is_missing = |(m, x): &(&MemberId, &NewestHeartbeat)| {
+        let last = known.answered_polls.get(*m).map_or(x.arrived, |at| x.arrived.max(*at));
+        let is_overdue = now >= last + g.config.takeover_timeout_ms / 2;
+        suspects.contains(*m)
+            || (x.poll.is_some() && is_overdue && !known.long_polls.contains_key(*m))
+    };
+    suspects.contains(member)
+        && newest.get(member).is_some_and(|x| x.poll == Some(poll))
+        && now >= *trusted_from
+        && !is_most(newest.iter().filter(is_missing).count(), g)
+}
+
+fn is_most(members: usize, g: &Group) -> bool {
+    2 * members > g.members.len()
+}
+
+impl Shard {
+    /// The client of an HTTP member has closed the connection of a long poll that was open for
+    /// `open_ms`.
+    pub fn poll_aborted(&mut self, aborted: &AbortedPoll, now: Now) {
+        let AbortedPoll { group, member, poll, open_ms } = aborted;
+        let (Some(l), Some(g)) = (&mut self.leader_state, self.state.groups.get(group)) else {
+            return;
+        };
+        let newest = l.group(group).contacts.newest.get(member);
+        let Some(newest) = newest.filter(|x| x.poll == Some(*poll)) else { return };
+        let is_conclusive = *open_ms >= OPEN_MIN_MS && now.mono_ms < newest.conclusive_until;
+        let contacts = &mut l.group_mut(group).contacts;
+        contacts.suspects.insert(member.clone());
+        let after_ms = g.config.takeover_timeout_ms;
+        if is_most(contacts.suspects.len(), g) {
+            contacts.trusted_from = now.mono_ms + after_ms + COMMON_CAUSE_MS;
+        } else if is_conclusive && after_ms > 0 && now.mono_ms >= contacts.trusted_from {
+            let timer = Timer::Takeover { member: member.clone(), poll: *poll };
+            l.timers.arm_if_absent(group, timer, now.mono_ms + after_ms);
+        }
+    }
+}
