@@ -171,11 +171,14 @@ fn grant_free_partitions(
     let (mut granted, mut unreleased) = (Vec::new(), false);
     let is_released = |p: &Partition| released.binary_search(p).is_ok();
     let mut is_assigned = contains_in_order(m.assigned.keys());
+    // During a pause the target may be that of a process with a higher maximum.
+    let max = m.profile.max_partitions.map_or(usize::MAX, |max| max as usize);
     for p in target.iter().filter(|p| !is_assigned(p)) {
         // I1 one-owner: a partition with an entry in the owner map is not free, unless this step
         // releases it or it is pending at this member, and was not taken from it.
         let returns = || m.pending.contains_key(p) && m.taken(p).is_none();
         let free = !g.owners.contains_key(p) || is_released(p) || returns();
+        let free = free && (m.assigned.len() + granted.len() < max || returns());
         if free && granted.len() == draft.context.step_max {
             unreleased = true; // the rest follows in the next entry
             break;

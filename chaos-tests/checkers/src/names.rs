@@ -34,7 +34,7 @@ const fn i(
 }
 
 /// All invariants, sorted by number.
-pub const ALL: [Invariant; 19] = [
+pub const ALL: [Invariant; 22] = [
     i(
         "I1",
         "one-owner",
@@ -160,6 +160,30 @@ pub const ALL: [Invariant; 19] = [
         "A partition is revoked only if the member must not keep it: it is not in the member's \
          target, the member does not subscribe to the topic, or the topic was deleted and created \
          again.",
+    ),
+    i(
+        "I20",
+        "warm",
+        &[Core, Cluster],
+        "A partition that its owner can keep moves to a member that prepares only after that \
+         member has finished, has failed or has exceeded the timeout. At rest no move is \
+         planned, and with standbys each partition has a prepared one, in another rack if there \
+         is one.",
+    ),
+    i(
+        "I21",
+        "maximum",
+        &[Core],
+        "No target gives a member more partitions than its `max_partitions`.",
+    ),
+    i(
+        "I22",
+        "takeover",
+        &[Core, Cluster],
+        "A member is removed before its session expires only if its group has a takeover \
+         timeout, its newest heartbeat was aborted that long ago, it is not static, and most \
+         members were not cut off with it. Only then does `one-believer` not hold, until the \
+         member's own deadline.",
     ),
 ];
 

@@ -7,6 +7,7 @@
 mod commits;
 mod group;
 mod keys;
+mod upcoming;
 
 pub use group::{
     check_complete, check_history_complete, check_no_refused_batches, check_rejoin,
@@ -75,12 +76,14 @@ pub struct StateChecker {
     /// The number of deletions of offsets in each group. A commit response that was on its way
     /// during one proves nothing.
     pub deletions: BTreeMap<GroupId, u64>,
-    /// Grants whose holds were released by force. They are exempt from `one-believer`.
+    /// Grants that are exempt from `one-believer`: their holds were released by force, or their
+    /// member was removed early.
     pub waived: BTreeSet<(GroupId, Partition, u64)>,
     sinks: SinkChecker<GroupPartition>,
     revocations: RevocationChecker,
     batches: BatchChecker,
     keys: keys::KeyChecker,
+    upcoming: upcoming::UpcomingChecker,
 }
 
 /// The whole state is checked after every n-th entry.
@@ -218,6 +221,7 @@ impl StateChecker {
             self.check_tokens(&batch.group, record)?;
             self.note_record(&batch.group, record, force);
         }
+        self.check_upcoming(batch)?;
         self.check_keys(batch, after)
     }
 

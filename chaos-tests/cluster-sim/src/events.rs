@@ -38,7 +38,7 @@ pub const OFTEN: [&str; 6] = [
     "answer about to leave",
 ];
 /// Events that must occur in every batch, because a fault that never occurs tests nothing.
-pub const REQUIRED_EVENTS: [&str; 94] = [
+pub const REQUIRED_EVENTS: [&str; 97] = [
     "key removed and added again",
     "node returns with another address",
     "all nodes return with other addresses",
@@ -133,6 +133,9 @@ pub const REQUIRED_EVENTS: [&str; 94] = [
     "snapshot installed during a rebalance",
     "log purged",
     "log purged during a rebalance",
+    "owner wrote during prepare",
+    "planned move carried out",
+    "member removed early",
 ];
 /// The number of runs after which all required events must have occurred.
 pub const BATCH: u64 = 200;

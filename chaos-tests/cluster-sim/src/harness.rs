@@ -53,6 +53,7 @@ pub struct Observed {
     pub deletions: u64,
     /// The number of deletions in progress. Commits acknowledged in the meantime may be lost.
     pub deleting: u64,
+    pub warm: super::warm::WarmGroup,
 }
 impl Observed {
     /// Whether no deletion has started or been in progress since there were `deletions` of them.

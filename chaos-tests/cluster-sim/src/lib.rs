@@ -27,6 +27,7 @@ mod settled;
 pub mod soak;
 mod step;
 mod timers;
+mod warm;
 mod workload;
 
 pub use baton_checkers::{InvariantViolation, linear::Report};

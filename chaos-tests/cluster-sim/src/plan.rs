@@ -52,6 +52,8 @@ pub struct Plan {
     pub nodes_change: bool,
     /// One more group has named keys.
     pub has_keys: bool,
+    /// One more group has planned moves, standbys and quick takeover.
+    pub has_warm_group: bool,
     /// Sorted by time.
     pub steps: Vec<(Ms, Step)>,
     /// No fault starts after this.
@@ -137,6 +139,7 @@ impl Plan {
             single_kind: r.pct(45),
             nodes_change: false,
             has_keys: false,
+            has_warm_group: false,
             steps: Vec::new(),
             faults_end: BEGIN + r.range(12_000, 28_000),
         };
@@ -158,6 +161,7 @@ impl Plan {
             plan.draw_mixed(&mut r);
             plan.has_keys = r.pct(50);
         }
+        plan.has_warm_group = r.pct(35);
         plan
     }
 

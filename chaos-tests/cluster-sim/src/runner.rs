@@ -12,6 +12,7 @@ use super::{
     scenarios::failpoints,
     settled::{check_work, settle},
     timers::Departure,
+    warm,
     workload::{self, Topics, declare, session},
 };
 use baton_checkers::{CheckResult, belief, violation, worker_log::WorkerLog};
@@ -57,6 +58,9 @@ pub async fn run_cluster(plan: Plan, observed: Arc<Mutex<Observed>>) {
     if start_cluster(&cluster, &topics).await {
         if cluster.plan.has_keys {
             madsim::task::spawn(keys::change_keys(cluster.clone()));
+        }
+        if cluster.plan.has_warm_group {
+            madsim::task::spawn(warm::run(cluster.clone()));
         }
         for (at, step) in cluster.plan.steps.clone() {
             wait_until(&cluster, at).await;

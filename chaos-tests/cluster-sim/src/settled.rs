@@ -7,6 +7,7 @@ use super::{
     members::{Process, State, group, topic as group_topic},
     plan::Ms,
     runner::{as_admin, pause},
+    warm,
     workload::{Topics, admin, declare},
 };
 use baton_checkers::{CheckResult, state, violation};
@@ -118,7 +119,7 @@ async fn check_ready(cluster: &Cluster) -> CheckResult {
 /// exactly the partitions in the state, and every partition is owned.
 fn check_settled(cluster: &Cluster, topics: &BTreeMap<TopicName, i32>) -> CheckResult {
     let expected = cluster.members();
-    let observed = cluster.observed();
+    let mut observed = cluster.observed();
     if observed.nodes.keys().copied().collect::<BTreeSet<u64>>() != expected {
         return violation("live", format!("only nodes {:?} are up", observed.nodes.keys()));
     }
@@ -128,7 +129,7 @@ fn check_settled(cluster: &Cluster, topics: &BTreeMap<TopicName, i32>) -> CheckR
     for g in 0..cluster.plan.groups + u64::from(cluster.plan.has_keys) {
         check_group_settled(cluster, &observed, &group(g), topics)?;
     }
-    Ok(())
+    warm::check_settled(&mut observed, cluster.plan.shards)
 }
 
 /// Three nodes are left, and all of them have a vote in every shard.

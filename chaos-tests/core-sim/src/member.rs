@@ -4,12 +4,14 @@
 //! joins again with epoch 0 after its lease has expired. A *zombie* ignores its lease.
 
 mod statements;
+mod upcoming;
 
 use crate::plan::Ms;
 use baton_coordinator::{command::*, types::ids::*, types::state::MemberMetadata};
 use baton_testkit::Rng;
 use statements::Statements;
 use std::collections::{BTreeMap, BTreeSet};
+use upcoming::Upcoming;
 
 /// A clock with a constant drift.
 #[derive(Clone, Copy, Debug, Default)]
@@ -107,6 +109,7 @@ pub struct HttpMember {
     pub paused: Ms,
     pub commit_seq: u64,
     pub statements: Statements,
+    pub upcoming: Upcoming,
 }
 
 impl HttpMember {
@@ -160,6 +163,7 @@ impl HttpMember {
             paused: 0,
             commit_seq: 0,
             statements: Statements::default(),
+            upcoming: Upcoming::default(),
         }
     }
     /// Changes the subscription.
@@ -208,6 +212,7 @@ impl HttpMember {
     pub fn start_over(&mut self, phase: HttpMemberPhase) {
         let leaves = self.is_leaving() && phase == HttpMemberPhase::Joining;
         self.forget_statements();
+        self.upcoming.discard();
         self.owned.clear();
         self.target.clear();
         self.stopping = false;
@@ -274,6 +279,7 @@ impl HttpMember {
                     subscribed_regex: Some(regex.unwrap_or_default()),
                     owned: Some(BTreeSet::new()),
                     assignment_revision: revision,
+                    profile: self.upcoming.profile,
                     ..Heartbeat::default()
                 }))
             }
@@ -315,6 +321,7 @@ impl HttpMember {
             subscribed_regex,
             instance_id: self.instance.clone(),
             wait_ms: self.wait_ms,
+            prepared: self.upcoming.reports(local_now),
             ..Heartbeat::default()
         };
         let heartbeat = self.add_statements(heartbeat, local_now);
@@ -406,6 +413,7 @@ impl HttpMember {
         {
             self.target = a.iter().map(|(p, t)| (p.clone(), t.0)).collect();
             self.received = v.assignment_revision.0;
+            self.upcoming.follow(v, local_now, r);
             if self.makes_statements() {
                 self.apply_singly(local_now, r);
                 self.next_send = self.next_send.min(local_now + self.interval);

@@ -83,6 +83,10 @@ pub struct FaultPlan {
     pub deployments: bool,
     /// Changes of the first group's keys.
     pub keys: u64,
+    /// Most HTTP members prepare partitions, and some have a maximum.
+    pub warm: bool,
+    /// The takeover timeout of all groups. 0: none.
+    pub takeover_ms: u64,
 }
 
 impl FaultPlan {
@@ -151,12 +155,14 @@ impl FaultPlan {
             small_steps: r.pct(30),
             deployments: r.pct(40),
             keys: 0,
+            warm: false,
+            takeover_ms: 0,
         }
     }
 }
 
 /// Events that must occur in every batch, because a fault that never occurs tests nothing.
-pub const REQUIRED_EVENTS: [&str; 114] = [
+pub const REQUIRED_EVENTS: [&str; 124] = [
     "old join after a subscription change",
     "session changes while a member is slow",
     "member removed after its session was lowered",
@@ -273,6 +279,17 @@ pub const REQUIRED_EVENTS: [&str; 114] = [
     "heartbeat of a Kafka client held",
     "held heartbeat released by another request",
     "client without a connection expired",
+    // Planned moves, standbys and quick takeover.
+    "proxy restarted",
+    "proxy cuts off a member",
+    "abort of an earlier long poll",
+    "member removed early",
+    "live member removed early",
+    "move planned",
+    "planned move carried out",
+    "cold move",
+    "standby failed",
+    "member hands over",
 ];
 /// The number of runs after which all required events must have occurred.
 pub const BATCH: u64 = 200;

@@ -1,6 +1,7 @@
 //! Runs one seed: members, network, nodes and sinks around the replicas. After the faults have
 //! ended, every group must settle.
 
+mod aborted_polls;
 mod admin_calls;
 mod admin_faults;
 mod client_checks;
@@ -17,6 +18,7 @@ mod requests;
 mod scenarios;
 mod settled;
 pub mod streams;
+mod upcoming;
 
 use crate::{
     client::KafkaClient, client_checker::ClientChecker, member::*, plan::*, replicas::Replicas,
@@ -87,6 +89,10 @@ enum Event {
         image: Arc<Metadata>,
     },
     CrashLeader,
+    PollAborted {
+        call: usize,
+        open_ms: Ms,
+    },
     JobDone {
         node: usize,
         done: Box<baton_coordinator::decide::offload::JobResult>,
@@ -131,6 +137,8 @@ pub struct Simulation {
     digest: u64,
     /// The arrival time of the last successful heartbeat of each process.
     last_heartbeats: BTreeMap<(GroupId, MemberId, Incarnation), Ms>,
+    /// By process.
+    contacts: BTreeMap<usize, aborted_polls::Contact>,
     /// The last batch that each node proposed: term, base sequence, groups.
     proposed: BTreeMap<usize, (Term, u64, BTreeSet<GroupId>)>,
     offsets: BTreeMap<GroupPartition, i64>,
@@ -201,7 +209,7 @@ impl Simulation {
     fn new(seed: u64, keep_log: bool) -> Simulation {
         let mut r = Rng(seed.wrapping_mul(0x2545_F491_4F6C_DD1D) ^ 0xba70);
         let plan = streams::with_application(seed, FaultPlan::draw(&mut r));
-        let plan = keys::with_keys(seed, plan);
+        let plan = upcoming::with_options(seed, keys::with_keys(seed, plan));
         let replicas = Replicas::new(&mut r, &plan);
         let groups = (0..plan.groups).map(|g| GroupId::from(format!("g{g}").as_str())).collect();
         let mut w = Simulation {
@@ -230,6 +238,7 @@ impl Simulation {
             timeline: Timeline::default(),
             digest: 0,
             last_heartbeats: BTreeMap::new(),
+            contacts: BTreeMap::new(),
             proposed: BTreeMap::new(),
             offsets: BTreeMap::new(),
             commit_numbers: BTreeMap::new(),
@@ -275,6 +284,7 @@ impl Simulation {
         for g in self.groups.clone() {
             self.set_session(&g, self.plan.session_ms);
             self.set_up_application(&g);
+            self.set_up_options(&g);
             let mix = self.plan.mixes[self.groups.iter().position(|x| *x == g).unwrap_or(0)];
             for m in 0..self.plan.members {
                 match mix {
@@ -378,6 +388,7 @@ impl Simulation {
         self.drive_shards()?;
         for i in 0..self.processes.len() {
             if self.processes[i].alive() && self.now >= self.processes[i].paused {
+                self.end_hand_over(i);
                 self.send_next_request(i, None);
             }
         }
@@ -435,6 +446,7 @@ impl Simulation {
                         self.replicas.nodes[node].shard.complete_job(*done, clocks);
                     }
                 }
+                Event::PollAborted { call, open_ms } => self.deliver_abort(call, open_ms),
                 Event::CrashLeader => {
                     if self.replicas.healthy() {
                         self.event_counts.hit("leader crashed after a metadata change");

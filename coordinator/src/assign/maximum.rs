@@ -111,8 +111,8 @@ fn fill<'a>(
     }
 }
 
-/// A partition that had an owner does not lose its place to one that had none. `left` are of one
-/// topic.
+/// A partition that had an owner does not lose its place to one of its topic that had none. `left`
+/// are of one topic.
 fn displace_new(
     input: &AssignmentInput,
     target: &mut Assignment,
@@ -125,7 +125,7 @@ fn displace_new(
     for m in subscribers(input, &topic) {
         let Some(own) = target.get_mut(m) else { continue };
         let had = own.len();
-        let new = own.iter().filter(|p| !holders.contains_key(p)).take(wanted);
+        let new = own.iter().filter(|p| p.topic == topic && !holders.contains_key(p)).take(wanted);
         for p in new.cloned().collect::<Vec<_>>() {
             own.remove(&p);
         }

@@ -87,7 +87,9 @@ pub fn expire_disconnected(draft: &mut Draft, group: &GroupId, member: &MemberId
 /// The member's long poll was aborted, and no heartbeat has followed. Its lease may still be valid,
 /// but the group has stated that fencing tokens protect it (`safety.md` 44).
 pub fn take_over(draft: &mut Draft, group: &GroupId, member: &MemberId) {
-    let after_ms = draft.group().map_or(0, |g| g.config.takeover_timeout_ms);
+    // Kafka clients have no tokens.
+    let fenced = draft.group().filter(|g| !g.has_kafka_members());
+    let after_ms = fenced.map_or(0, |g| g.config.takeover_timeout_ms);
     let m = draft.member(member).filter(|m| after_ms > 0 && m.instance_id.is_none());
     let Some(removal) = m.map(Removal::stopped) else { return };
     let cause = format!(

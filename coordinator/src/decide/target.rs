@@ -173,7 +173,10 @@ fn fill_places(draft: &mut Draft) {
         if g.target.contains_key(to) || m.draining || m.epoch == STATIC_LEAVE_EPOCH {
             continue;
         }
-        let fits = free.iter().position(|(_, p)| p.iter().all(|p| g.subscribes(m, &p.topic)));
+        let fits = free.iter().position(|(_, place)| {
+            m.profile.max_partitions.is_none_or(|max| place.len() <= max as usize)
+                && place.iter().all(|p| g.subscribes(m, &p.topic))
+        });
         if let Some(at) = fits {
             taken.push((free.remove(at).0.clone(), to.clone()));
         }

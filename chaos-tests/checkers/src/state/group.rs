@@ -1,5 +1,6 @@
 //! Checks of one state of a group, or of one record, that need no earlier state.
 
+use super::upcoming::{check_at_rest, has_room};
 use crate::{CheckResult, violation};
 use baton_coordinator::{
     command::*,
@@ -174,7 +175,7 @@ pub(super) fn check_stable_members(id: &GroupId, g: &Group) -> CheckResult {
 }
 
 /// Checks a group at rest: every partition of every existing subscribed topic is owned exactly
-/// once, and no other partition is owned.
+/// once if a member has room for it, and no other partition is owned.
 pub fn check_complete(id: &GroupId, g: &Group, topics: &BTreeMap<TopicName, i32>) -> CheckResult {
     if g.state() != GroupState::Stable || g.epoch != g.target_epoch || !g.holds.is_empty() {
         let states: Vec<String> = g
@@ -209,8 +210,12 @@ pub fn check_complete(id: &GroupId, g: &Group, topics: &BTreeMap<TopicName, i32>
         .collect();
     let owned: BTreeSet<Partition> =
         g.members.values().flat_map(|m| m.assigned.keys().cloned()).collect();
-    if expected != owned {
+    // A member that is drained takes nothing that another one subscribes to.
+    let fits = |p: &Partition| g.members.values().any(|m| !m.draining && has_room(g, m, p));
+    let unowned: Vec<&Partition> = expected.difference(&owned).collect();
+    let is_explained = unowned.len() as u64 == g.target_inputs.unplaced;
+    if !owned.is_subset(&expected) || unowned.into_iter().any(fits) || !is_explained {
         return violation("complete", format!("{id}: expected {expected:?}, owned are {owned:?}"));
     }
-    Ok(())
+    check_at_rest(id, g)
 }

@@ -64,6 +64,7 @@ impl HttpMember {
         let reason = |p: &Partition| (p.clone(), "it fails".to_string());
         Heartbeat {
             obeys_taken: true,
+            hands_over: self.upcoming.hands_over_until.is_some(),
             leaving_ms: s.leaving_until.map(|until| until.saturating_sub(local_now)),
             give_up: s.given_up.keys().map(reason).collect(),
             ..h

@@ -11,6 +11,8 @@ impl Simulation {
         self.admin_faults();
         self.offset_calls();
         self.change_keys();
+        self.upcoming_faults();
+        self.cut_connections();
     }
 
     fn node_faults(&mut self) {

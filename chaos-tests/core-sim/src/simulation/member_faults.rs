@@ -81,7 +81,9 @@ impl Simulation {
         p.slow_pct = self.plan.slow_pct;
         p.slow_ms = *self.rng.pick(&[200, 1_500, 6_000]).unwrap_or(&200);
         p.rebalance_ms = *self.rng.pick(&[1_000, 3_000, 10_000]).unwrap_or(&3_000);
-        p.wait_ms = if self.plan.wait && self.rng.pct(50) { 800 } else { 0 };
+        let long_polls_pct = if self.plan.takeover_ms > 0 { 90 } else { 50 };
+        p.wait_ms = if self.plan.wait && self.rng.pct(long_polls_pct) { 800 } else { 0 };
+        p.upcoming.profile = self.random_profile();
         p.predecessor_dead = predecessor_dead;
         p.instance = place.map(InstanceId::from);
         p.preferences = self.random_preferences();
@@ -152,6 +154,7 @@ impl Simulation {
 
     pub(super) fn kill(&mut self, i: usize) {
         self.log_event(|w| format!("{} is killed", w.processes[i].name));
+        self.abort_poll(i);
         self.processes[i].start_over(HttpMemberPhase::Gone);
     }
 

@@ -34,6 +34,7 @@ impl Simulation {
         }
         let clocks = self.replicas.clocks(n, self.now);
         self.record_arrival(call);
+        self.note_contact(n, call);
         let request = self.request(call);
         self.add_to_digest(call as u64);
         self.log_message(|w| {
@@ -78,9 +79,13 @@ impl Simulation {
                 | Command::DeleteOffsets { .. }
                 | Command::DeleteGroup { .. }
         );
+        let mut command = c.command.clone();
+        if let Command::Heartbeat(h) = &mut command {
+            h.poll = self.poll_id(call);
+        }
         Request {
             group: c.group.clone(),
-            command: c.command.clone(),
+            command,
             budget_ms: Some(if http { self.plan.timeout_ms } else { 5_000 }),
             min_meta_revision: 0,
             principal: None,

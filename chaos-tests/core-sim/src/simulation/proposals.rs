@@ -7,6 +7,18 @@ use baton_coordinator::{
     records::{Batch, Joined, LogEntry, Reconciled, Record},
 };
 
+/// The kinds of history records that count as events.
+const COUNTED_KINDS: [(&str, &str); 8] = [
+    ("leaving", "member says that it leaves"),
+    ("taken", "rebalance timeout takes partitions"),
+    ("takeover", "member removed early"),
+    ("preparing", "move planned"),
+    ("prepared", "planned move carried out"),
+    ("cold", "cold move"),
+    ("standby_failed", "standby failed"),
+    ("handing_over", "member hands over"),
+];
+
 /// What a proposed entry changes, for the scenarios that react to it.
 #[derive(Default)]
 struct ProposedChanges {
@@ -118,7 +130,16 @@ impl Simulation {
         changes: &ProposedChanges,
     ) -> CheckResult {
         let Some(m) = &h.member else { return Ok(()) };
+        if let Some((_, event)) = COUNTED_KINDS.iter().find(|(kind, _)| h.kind == *kind) {
+            self.event_counts.hit(event);
+        }
         match h.kind.as_str() {
+            "takeover" => {
+                if self.steady_member(&b.group, m).is_some() {
+                    self.event_counts.hit("live member removed early");
+                }
+                self.check_takeover(n, &b.group, m)
+            }
             "expired" if h.cause.contains("sent no heartbeat for its session") => {
                 self.event_counts.hit("sessions expired");
                 self.check_expiry(n, &b.group, m, None)
@@ -133,10 +154,6 @@ impl Simulation {
                 }
                 _ => Ok(()),
             },
-            "leaving" => {
-                self.event_counts.hit("member says that it leaves");
-                Ok(())
-            }
             "given_up" => {
                 self.event_counts.hit("partition given up");
                 let mut updates = b.records.iter().filter_map(|r| match r {
@@ -146,10 +163,6 @@ impl Simulation {
                 if updates.any(|s| s.given_up.values().any(|x| x.is_excused())) {
                     self.event_counts.hit("all members fail together");
                 }
-                Ok(())
-            }
-            "taken" => {
-                self.event_counts.hit("rebalance timeout takes partitions");
                 Ok(())
             }
             "moved" if h.cause.contains("one session ago") => {

@@ -1,0 +1,53 @@
+//! Members with `max_partitions`.
+
+use crate::{common::*, upcoming::*};
+use baton_coordinator::{assign::compute_target, decide::*};
+
+#[test]
+fn what_does_not_fit_stays_unowned_and_the_overview_says_why() {
+    let mut w = harness(5);
+    let two = |h: &mut Heartbeat| h.profile.max_partitions = Some(2);
+    let [mut a, mut b] = ["a", "b"].map(|id| Worker::join_with(&mut w, id, two));
+    prepare(&mut w, &mut [&mut a, &mut b]);
+    assert_eq!((a.member.owned.len(), b.member.owned.len()), (2, 2));
+    let overview =
+        group_overview(w.group(), &w.metadata, OverviewTimes { wall_ms: 0, shard_ms: 0 });
+    let text =
+        "no member has room for 1 partition: start more workers, or raise their `max_partitions`";
+    assert_eq!(overview.problem.unwrap().text, text);
+    let mut c = Worker::join_with(&mut w, "c", two);
+    prepare(&mut w, &mut [&mut a, &mut b, &mut c]);
+    assert_eq!((w.group().owners.len(), w.group().target_inputs.unplaced), (5, 0));
+}
+
+/// For every assignor: no maximum is exceeded, room is used, and no partition loses its owner to one
+/// that had none. With `uniform` the others are even, and the next target is the same.
+#[test]
+fn every_assignor_respects_random_maximums() {
+    for (seed, name) in (0..800).zip(ASSIGNOR_NAMES.into_iter().cycle()) {
+        let mut r = Rng(seed);
+        let count = r.range(1, 30) as usize;
+        let topics_of = [("t".into(), count as i32)].into();
+        let mut input = AssignmentInput { topics: topics_of, ..Default::default() };
+        for m in (0..r.range(1, 6)).map(|n| MemberId::from(format!("m{n}"))) {
+            input.maximums.extend(r.pct(60).then(|| (m.clone(), r.range(1, 8) as usize)));
+            input.subscriptions.insert(m, topics(&["t"]));
+            let (target, inputs) = compute_target(name, &input);
+            let max = |m| input.maximums.get(m).copied().unwrap_or(count);
+            let room: usize = target.keys().map(max).sum();
+            let placed: BTreeSet<&Partition> = target.values().flatten().collect();
+            assert!(target.iter().all(|(m, own)| own.len() <= max(m)), "{seed}");
+            assert_eq!(target.values().flatten().count(), count.min(room), "{seed}");
+            assert_eq!(placed.len() + inputs.unplaced as usize, count, "{seed}");
+            assert!(input.previous.values().flatten().all(|p| placed.contains(p)), "{seed}");
+            let most = target.values().map(BTreeSet::len).max().unwrap();
+            let is_even =
+                target.iter().all(|(m, own)| own.len() == max(m) || own.len() + 1 >= most);
+            input.previous = target;
+            if name == "uniform" {
+                assert!(is_even, "{seed}: {:?}", input.previous);
+                assert_eq!(compute_target(name, &input).0, input.previous, "{seed}");
+            }
+        }
+    }
+}
