@@ -119,17 +119,18 @@ const STREAMS_LAYERS: Layers =
     &[&["endpoints", "memory", "reconciliation", "topology"], &["view"], &["heartbeat"]];
 
 const CLIENT_LAYERS: Layers = &[
-    &["clock", "credentials", "error", "flush_on_write", "panics", "partition", "random"],
-    &["http", "keys", "lease_thread", "log", "machine", "signals"],
-    &["admin", "event"],
+    &["clock", "credentials", "error", "flush_on_write", "fork", "panics", "partition", "random"],
+    &["http", "join_options", "keys", "lease_thread", "log", "machine", "signals"],
+    &["admin", "event", "upcoming"],
     &["offsets"],
     &["guard"],
     &["context"],
     &["callbacks", "heartbeat"],
-    &["driver"],
+    &["driver", "preparations"],
     &["builder"],
     &["member"],
     &["work"],
+    &["prepare"],
     &["router", "run"],
 ];
 

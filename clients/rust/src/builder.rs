@@ -7,7 +7,7 @@ use crate::{
     error::Error,
     event::Event,
     http::HttpClient,
-    keys::KeyOptions,
+    join_options::JoinOptions,
     machine::Config,
 };
 use std::{path::PathBuf, sync::Arc, time::Duration};
@@ -26,9 +26,11 @@ pub(crate) struct Settings {
     pub group: String,
     pub member_id: Option<String>,
     pub config: Config,
-    pub key_options: KeyOptions,
+    pub join_options: JoinOptions,
     pub leave_timeout: Duration,
     pub shutdown_timeout: Duration,
+    pub finish_timeout: Duration,
+    pub prepare_concurrency: usize,
     pub stall_timeout: Duration,
     pub progress_timeout: Option<Duration>,
     pub retry_pause: Duration,
@@ -59,10 +61,12 @@ impl Settings {
             group,
             member_id: None,
             config,
-            key_options: KeyOptions::default(),
+            join_options: JoinOptions::default(),
             leave_timeout: Duration::from_secs(5),
             // Kubernetes kills a process 30 s after SIGTERM.
             shutdown_timeout: Duration::from_secs(25),
+            finish_timeout: Duration::from_secs(10),
+            prepare_concurrency: 4,
             stall_timeout: Duration::from_secs(30),
             progress_timeout: None,
             retry_pause: RETRY_PAUSE,
@@ -83,7 +87,7 @@ impl Settings {
     }
 }
 
-impl<L: Listener> Builder<L> {
+impl<L> Builder<L> {
     /// For a cluster with TLS or authentication.
     pub fn credentials(mut self, credentials: Credentials) -> Self {
         self.settings.credentials = credentials;
@@ -108,18 +112,18 @@ impl<L: Listener> Builder<L> {
     }
     /// Subscribes to the named keys of the group, instead of or beside topics.
     pub fn keys(mut self) -> Self {
-        self.settings.key_options.keys = true;
+        self.settings.join_options.keys = true;
         self
     }
     /// Makes the group's name its only key, so that the work runs in exactly one process. The member
     /// ends if the group has other keys.
     pub fn singleton(mut self) -> Self {
-        self.settings.key_options.singleton = true;
+        self.settings.join_options.singleton = true;
         self.keys()
     }
     /// Where this process takes requests, for example `10.0.3.4:8080`. Routers return this text.
     pub fn address(mut self, address: impl Into<String>) -> Self {
-        self.settings.key_options.address = Some(address.into());
+        self.settings.join_options.address = Some(address.into());
         self
     }
     /// Sets a fixed member id. The default is a new random id at each start, which suits most
@@ -156,7 +160,8 @@ impl<L: Listener> Builder<L> {
         self
     }
     /// Enables long polls: the server delays a response until something changes, at most this long
-    /// and at most a fifth of the lease. Rebalances are faster then. Off by default.
+    /// and at most a fifth of the lease. Rebalances are faster then, and a quick takeover after a
+    /// crash needs them. Off by default; [`Member::from_env`](crate::Member::from_env) enables them.
     pub fn long_poll(mut self, wait: Duration) -> Self {
         self.settings.config.long_poll_ms = wait.as_millis() as u64;
         self
@@ -176,6 +181,22 @@ impl<L: Listener> Builder<L> {
         self.settings.shutdown_timeout = limit;
         self
     }
+    /// A member with [`prepare`](Builder::prepare) that leaves keeps working until its successors are
+    /// prepared, but leaves its handlers at least this part of the shutdown timeout; default 10 s.
+    pub fn finish_timeout(mut self, limit: Duration) -> Self {
+        self.settings.finish_timeout = limit;
+        self
+    }
+    /// How many upcoming partitions are [prepared](Builder::prepare) at a time; default 4.
+    pub fn prepare_concurrency(mut self, limit: usize) -> Self {
+        self.settings.prepare_concurrency = limit;
+        self
+    }
+    /// The most partitions and keys that this member owns. What fits on no member stays unowned.
+    pub fn max_partitions(mut self, limit: u32) -> Self {
+        self.settings.join_options.max_partitions = Some(limit);
+        self
+    }
     /// If the program's runtime runs no task for this long, the member stops renewing its lease, and
     /// others take over; default 30 s.
     pub fn stall_timeout(mut self, limit: Duration) -> Self {
@@ -183,7 +204,8 @@ impl<L: Listener> Builder<L> {
         self
     }
     /// Gives a partition up if its [`work`](Self::work) function runs this long without a call of
-    /// [`Guard::progress`](crate::Guard::progress). Off by default.
+    /// [`Guard::progress`](crate::Guard::progress). The time in `prepare` does not count. Off by
+    /// default.
     pub fn progress_timeout(mut self, limit: Duration) -> Self {
         self.settings.progress_timeout = Some(limit);
         self
@@ -206,8 +228,12 @@ impl<L: Listener> Builder<L> {
         self.settings.retry_pause = pause;
         self
     }
-    /// Sets the listener for changes of the assignment.
-    pub fn listener<M: Listener>(self, listener: M) -> Builder<M> {
+}
+
+impl<L: Listener> Builder<L> {
+    /// Sets the listener for changes of the assignment. It replaces `prepare` and `work`.
+    pub fn listener<M: Listener>(mut self, listener: M) -> Builder<M> {
+        self.settings.join_options.prepares = false;
         Builder { settings: self.settings, listener }
     }
 }

@@ -13,7 +13,7 @@ use crate::{
     context::MemberContext,
     guard::Guard,
     log::with_sources,
-    machine::Callback,
+    machine::{Callback, Preparation, PreparationId},
     panics::catch,
     partition::{Granted, Partition},
 };
@@ -99,11 +99,16 @@ pub(crate) enum ListenerCall {
     Assigned(Vec<Guard>),
     Revoked(Vec<Granted>),
     Lost(Vec<Granted>),
+    Prepare(Vec<Preparation>),
+    Use(Vec<PreparationId>),
+    Discard(Vec<PreparationId>),
 }
 
 /// What the driver learns from the callbacks.
 pub(crate) enum Report {
     Finished(Callback, Vec<Granted>),
+    /// A preparation has ended, perhaps with an error.
+    Prepared(PreparationId, Option<String>),
     /// No partition of the member can be prepared.
     StepAside(Duration),
     /// The task that calls the listener has panicked.
@@ -132,11 +137,12 @@ pub struct CallQueue {
     pub(crate) calls: mpsc::UnboundedReceiver<ListenerCall>,
     pub(crate) reports: mpsc::UnboundedSender<Report>,
     pub(crate) retry_pause: Duration,
+    pub(crate) prepare_concurrency: usize,
 }
 
 /// Calls the listener until the driver ends.
 pub(crate) async fn call_listener<L: Listener>(listener: L, queue: CallQueue) {
-    let CallQueue { context, calls, reports, retry_pause } = queue;
+    let CallQueue { context, calls, reports, retry_pause, .. } = queue;
     let unprepared = BTreeMap::new();
     Callbacks { listener, context, reports, unprepared, times_aside: 0, retry_pause }
         .run(calls)
@@ -179,6 +185,10 @@ impl<L: Listener> Callbacks<L> {
                     }
                     self.report(Report::Finished(Callback::Lost, granted));
                 }
+                // A member with a listener has no upcoming partitions.
+                Some(
+                    ListenerCall::Prepare(_) | ListenerCall::Use(_) | ListenerCall::Discard(_),
+                ) => {}
                 None => return,
             }
         }
@@ -251,7 +261,7 @@ impl<L: Listener> Callbacks<L> {
     }
 
     fn record_failure(&mut self, guard: &Guard, tries: u32, error: &str) {
-        let pause = self.retry_pause * (1 << (tries - 1).min(16)).min(RETRY_PAUSES_MAX);
+        let pause = pause_after(tries, self.retry_pause);
         let retry_at = after(pause);
         let partition = guard.partition().clone();
         // Fewer messages, the longer it lasts.
@@ -327,6 +337,11 @@ impl<L: Listener> Callbacks<L> {
             "{callback} has panicked: {error}. The member no longer uses these partitions"
         ));
     }
+}
+
+/// The pause after so many failures in a row.
+pub(crate) fn pause_after(failures: u32, first_pause: Duration) -> Duration {
+    first_pause * (1 << failures.saturating_sub(1).min(16)).min(RETRY_PAUSES_MAX)
 }
 
 fn after(pause: Duration) -> Nanos {

@@ -12,7 +12,8 @@ use crate::{
     error::Error,
     event::{EndReason, Event},
     heartbeat::send,
-    keys::{KeyNames, KeyOptions},
+    join_options::JoinOptions,
+    keys::KeyNames,
     log::list,
     machine::{
         Callback, Config, Effect, HeartbeatOutcome, HeartbeatTicket, MemberStateMachine, StopReason,
@@ -64,11 +65,13 @@ pub(crate) struct MemberDriver {
     pub leaves: mpsc::Receiver<Leave>,
     pub give_ups: mpsc::UnboundedReceiver<GiveUp>,
     pub leave_timeout: Duration,
+    /// Set if the member hands its partitions over when it leaves.
+    pub finish_timeout: Option<Duration>,
     /// The notices of the last response, which were reported.
     pub notices: Vec<Notice>,
     /// For the next time that the member joins after it has stepped aside.
     pub config: Config,
-    pub key_options: KeyOptions,
+    pub join_options: JoinOptions,
     /// Those of the newest assignment.
     pub key_names: KeyNames,
     /// Why the cluster refuses a singleton.
@@ -153,6 +156,9 @@ impl MemberDriver {
     /// listener has ended.
     async fn run_until_departure(&mut self) -> Result<Departure, EndReason> {
         let mut in_flight: Option<(HeartbeatTicket, InFlight)> = None;
+        // A replaced long poll stays open until the coordinator has the next heartbeat. A closed
+        // connection would look like a crash.
+        let mut replaced = None;
         let mut departure: Option<Departure> = None;
         loop {
             self.machine.tick(clock::now());
@@ -165,10 +171,10 @@ impl MemberDriver {
             if !self.is_stalled()
                 && let Some(mut heartbeat) = self.machine.next_heartbeat(clock::now())
             {
-                self.key_options.add_to(&mut heartbeat.body);
-                // This drops a replaced request, which closes its connection.
-                in_flight =
-                    Some((heartbeat.ticket, Box::pin(send(self.context.clone(), heartbeat))));
+                self.join_options.add_to(&mut heartbeat.body);
+                let ticket = heartbeat.ticket;
+                replaced =
+                    in_flight.replace((ticket, Box::pin(send(self.context.clone(), heartbeat))));
             }
             self.carry_out_effects();
             if let Some(text) = self.refusal.take() {
@@ -196,8 +202,9 @@ impl MemberDriver {
                     }
                 }
                 Some(first) = self.give_ups.recv(), if takes_batch => self.queue_give_ups(first),
+                _ = response(&mut replaced) => replaced = None,
                 (ticket, outcome) = response(&mut in_flight) => {
-                    in_flight = None;
+                    (in_flight, replaced) = (None, None);
                     self.handle_response(ticket, outcome);
                 }
                 _ = sleep(pause) => {}
@@ -231,11 +238,14 @@ impl MemberDriver {
     }
 
     fn begin_leave(&mut self, within: Duration) {
-        if self.is_static() {
+        let ms = |time: Duration| time.min(LEAVING_MAX).as_millis() as u64;
+        if let Some(finish) = self.finish_timeout {
+            self.machine.hand_over(ms(within), ms(finish), clock::now());
+        } else if self.is_static() {
             // If it said that it leaves, other members would get its partitions.
             self.machine.leave();
         } else {
-            self.machine.leave_within(within.min(LEAVING_MAX).as_millis() as u64, clock::now());
+            self.machine.leave_within(ms(within), clock::now());
         }
     }
 
@@ -246,6 +256,9 @@ impl MemberDriver {
             match report {
                 Report::Finished(Callback::Revoke, granted) => revoked.extend(granted),
                 Report::Finished(Callback::Lost, granted) => lost.extend(granted),
+                Report::Prepared(id, error) => {
+                    self.machine.prepared(&id, error.as_deref(), clock::now())
+                }
                 Report::StepAside(pause) => aside = aside.or(Some(pause)),
                 Report::Failed(panic) => return Err(EndReason::Failed(panic)),
             }
@@ -380,7 +393,9 @@ impl MemberDriver {
                     s.log.warn(&format!("lost {}: {reason:?}", list(&names)));
                     let _ = self.calls.send(ListenerCall::Lost(granted));
                 }
-                Effect::Prepare(_) | Effect::Use(_) | Effect::Discard(_) => {}
+                Effect::Prepare(new) => drop(self.calls.send(ListenerCall::Prepare(new))),
+                Effect::Use(ids) => drop(self.calls.send(ListenerCall::Use(ids))),
+                Effect::Discard(ids) => drop(self.calls.send(ListenerCall::Discard(ids))),
                 Effect::Cap(granted, at) => s.table.cap(&granted, at),
                 Effect::IncarnationChanged { member_id, incarnation } => {
                     s.offsets.identity(|i| *i = Identity { member_id, incarnation, commit_seq: 0 })
@@ -395,7 +410,7 @@ impl MemberDriver {
                     });
                 }
                 Effect::Refused(problem) => {
-                    if self.key_options.singleton && problem.code == code::INVALID_FIELD {
+                    if self.join_options.singleton && problem.code == code::INVALID_FIELD {
                         self.refusal = Some(problem.detail);
                     }
                     s.emit(Event::Refused { at: clock::now(), code: problem.code });

@@ -220,6 +220,13 @@ impl Guard {
         let renew = |last| (last != Nanos::MAX).then(clock::now);
         let _ = self.cell.progressed.fetch_update(SeqCst, SeqCst, renew);
     }
+    /// Whether the member hands out this guard. It never does once the work has to end.
+    pub(crate) fn set_open(&self, on: bool) {
+        self.cell.open.store(on, SeqCst);
+        if self.cell.ending.load(SeqCst) {
+            self.cell.open.store(false, SeqCst);
+        }
+    }
     /// Starts or stops the progress timeout.
     pub(crate) fn expect_progress(&self, on: bool) {
         self.cell.progressed.store(if on { clock::now() } else { Nanos::MAX }, SeqCst);

@@ -1,26 +1,8 @@
-//! What named keys add to heartbeats. The state machine sees a key as a partition of `@keys`.
+//! The names of granted keys. The state machine sees a key as a partition of `@keys`.
 
 use crate::partition::Granted;
-use baton_api_types::{HeartbeatRequest, HeartbeatResponse, KEYS_TOPIC};
+use baton_api_types::{HeartbeatResponse, KEYS_TOPIC};
 use std::{collections::BTreeMap, sync::Arc};
-
-/// The options that the state machine does not know. Servers of version 0.2 refuse them.
-#[derive(Clone, Default)]
-pub(crate) struct KeyOptions {
-    pub keys: bool,
-    pub singleton: bool,
-    pub address: Option<String>,
-}
-
-impl KeyOptions {
-    pub fn add_to(&self, request: &mut HeartbeatRequest) {
-        request.keys = self.keys && request.subscribed_topics.is_some();
-        if request.member_epoch == 0 {
-            request.singleton = self.singleton;
-            request.address.clone_from(&self.address);
-        }
-    }
-}
 
 /// The names in an assignment, by number and token. A number alone can get another name.
 #[derive(Default)]

@@ -45,6 +45,8 @@ fn start() -> std::io::Result<Handle> {
     // The thread builds the runtime, because tokio panics if one is dropped inside another.
     let (sender, built) = std::sync::mpsc::channel();
     std::thread::Builder::new().name("baton-lease".into()).spawn(move || {
+        #[cfg(unix)]
+        crate::fork::watch_this_thread();
         let mut builder = tokio::runtime::Builder::new_current_thread();
         match builder.enable_all().thread_name("baton-lookup").build() {
             Ok(runtime) => {

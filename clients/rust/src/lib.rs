@@ -19,9 +19,12 @@ mod event;
 #[cfg(madsim)]
 #[path = "../../../api/src/flush_on_write.rs"]
 mod flush_on_write;
+#[cfg(all(unix, not(madsim)))]
+mod fork;
 pub mod guard;
 mod heartbeat;
 pub mod http;
+mod join_options;
 mod keys;
 mod lease_thread;
 mod log;
@@ -31,6 +34,8 @@ pub mod member;
 mod offsets;
 mod panics;
 pub mod partition;
+mod preparations;
+pub mod prepare;
 mod random;
 #[cfg(not(madsim))]
 mod router;
@@ -38,6 +43,7 @@ mod router;
 mod run;
 #[cfg(all(unix, not(madsim)))]
 mod signals;
+mod upcoming;
 pub mod work;
 
 pub use admin::Admin;
@@ -57,3 +63,4 @@ pub use partition::{Granted, Partition};
 pub use router::{NotOwner, Router, RouterBuilder};
 #[cfg(not(madsim))]
 pub use run::{run, run_keys, singleton};
+pub use upcoming::Upcoming;

@@ -49,7 +49,9 @@ impl<L: Listener> Builder<L> {
         let machine = MemberStateMachine::new(s.config.clone(), Box::new(entropy));
         let (give_ups, give_up_queue) = mpsc::unbounded_channel();
         let context = Arc::new(context(&s, &machine, give_ups)?);
+        let hands_over = s.join_options.prepares && s.config.instance_id.is_none();
         let rebalance_timeout = Duration::from_millis(s.config.rebalance_timeout_ms);
+        let leave_limit = if hands_over { s.shutdown_timeout } else { rebalance_timeout };
         let (calls, call_queue) = mpsc::unbounded_channel();
         let (report_queue, reports) = mpsc::unbounded_channel();
         let (leave, leaves) = mpsc::channel(1);
@@ -58,6 +60,7 @@ impl<L: Listener> Builder<L> {
             calls: call_queue,
             reports: report_queue.clone(),
             retry_pause: s.retry_pause,
+            prepare_concurrency: s.prepare_concurrency,
         };
         let mut tasks = vec![Task(tokio::spawn(async move {
             if let Err(panic) = catch(listener.serve(queue)).await {
@@ -74,9 +77,10 @@ impl<L: Listener> Builder<L> {
             leaves,
             give_ups: give_up_queue,
             leave_timeout: s.leave_timeout,
+            finish_timeout: hands_over.then_some(s.finish_timeout),
             notices: Vec::new(),
             config: s.config,
-            key_options: s.key_options,
+            join_options: s.join_options,
             key_names: KeyNames::default(),
             refusal: None,
             stall_timeout,
@@ -95,7 +99,7 @@ impl<L: Listener> Builder<L> {
             }
             end.send_replace(Some(reason));
         })));
-        Ok(Member { context, leave, rebalance_timeout, tasks, ended })
+        Ok(Member { context, leave, leave_limit, tasks, ended })
     }
 }
 
@@ -108,6 +112,8 @@ fn validate(s: &Settings) -> Result<(), Error> {
         "@keys is not a topic: use the option `keys`"
     } else if s.stall_timeout.is_zero() || s.progress_timeout.is_some_and(|t| t.is_zero()) {
         "the stall timeout and the progress timeout must be above zero"
+    } else if s.prepare_concurrency == 0 || s.join_options.max_partitions == Some(0) {
+        "prepare_concurrency and max_partitions must be at least 1"
     } else {
         return Ok(());
     };
@@ -164,7 +170,8 @@ async fn pulse(context: Arc<MemberContext>, stall_timeout: Duration) {
 pub struct Member {
     pub(crate) context: Arc<MemberContext>,
     leave: mpsc::Sender<Leave>,
-    rebalance_timeout: Duration,
+    /// The time that `leave` announces.
+    leave_limit: Duration,
     tasks: Vec<Task<()>>,
     ended: watch::Receiver<Option<EndReason>>,
 }
@@ -215,7 +222,8 @@ impl Member {
             reason.ok().and_then(|reason| reason.clone()).unwrap_or(EndReason::Dropped)
         }
     }
-    /// The guard of a partition, if the member owns it now and `on_assigned` has returned.
+    /// The guard of a partition, if the member owns it now and `on_assigned` has returned, or
+    /// `work` has its prepared state.
     pub fn guard(&self, topic: &str, partition: i32) -> Option<Guard> {
         self.context.table.guard(&Partition::new(topic, partition))
     }
@@ -274,8 +282,11 @@ impl Member {
     /// Calls `on_revoked` for all partitions, then leaves the group, so that other members get them
     /// immediately. After an error they are free when the session expires. A member with an
     /// instance id keeps its place for one session instead.
+    ///
+    /// A member with [`prepare`](Builder::prepare) first keeps working until its successors are
+    /// prepared, within the [`shutdown_timeout`](Builder::shutdown_timeout).
     pub async fn leave(self) -> Result<(), Error> {
-        self.request_leave(self.rebalance_timeout).await
+        self.request_leave(self.leave_limit).await
     }
 
     /// [`leave`](Self::leave) for a process that will be ended after this time. Then all guards are

@@ -109,6 +109,7 @@ impl<L: Listener> Builder<L> {
         let stop = StopSignal::listen().map_err(no_signals)?;
         self.settings.logs_to_stderr = true;
         let limit = self.settings.shutdown_timeout;
+        let action = if self.settings.join_options.prepares { "handing over" } else { "releasing" };
         let member = self.spawn().await?;
         // The program's runtime may be too busy to notice a signal or a time limit.
         let mut task = Task(lease_thread::runtime()?.spawn(async move {
@@ -116,7 +117,10 @@ impl<L: Listener> Builder<L> {
                 received = stop.received() => received.map_err(no_signals)?,
                 reason = member.ended() => return Err(Error::ended(reason)),
             }
-            member.context.log.info("stopping: releasing all partitions; Ctrl-C exits at once");
+            member
+                .context
+                .log
+                .info(&format!("stopping: {action} all partitions; Ctrl-C exits at once"));
             member.leave_within(limit).await
         }));
         (&mut task.0).await.unwrap_or_else(|e| Err(Error::ended(e)))

@@ -4,7 +4,7 @@
 
 use crate::{
     builder::Builder,
-    callbacks::{CallQueue, Listener, ListenerCall, ListenerError, Report},
+    callbacks::{CallQueue, Listener, ListenerCall, ListenerError, Report, pause_after},
     clock::{self, MS, Nanos},
     context::MemberContext,
     guard::{Guard, Lost},
@@ -12,8 +12,10 @@ use crate::{
     machine::Callback,
     panics::catch,
     partition::{Granted, Partition},
+    preparations::{Attempt, Load, Preparations, Progress, Queue},
 };
 use baton_api_types::KEYS_MAX;
+use futures_util::{FutureExt, future::BoxFuture};
 use std::{
     collections::{BTreeMap, VecDeque},
     future::Future,
@@ -28,8 +30,8 @@ use tokio::{
 
 /// From this failure in a row on, the member gives the partition up.
 const FAILURES_MAX: u32 = 3;
-/// The pause after a failure doubles from one second up to this.
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// A failure after this much work counts as the first one.
+const WORKED_MIN: Duration = Duration::from_secs(60);
 /// The member waits this long for functions of lost partitions before it joins again.
 const LOST_LIMIT_MS: u64 = 10_000;
 
@@ -61,22 +63,70 @@ where
     F: Fn(Guard) -> W + Send + Sync + 'static,
     W: Future<Output = Result<(), ListenerError>> + Send + 'static,
 {
-    async fn serve(self, queue: CallQueue) {
-        let CallQueue { context, calls, reports, retry_pause } = queue;
-        let (ended, endings) = mpsc::unbounded_channel();
-        let functions = Functions {
-            function: Arc::new(self.0),
-            context,
-            reports,
-            retry_pause,
-            ended,
-            running: BTreeMap::new(),
-            lost: VecDeque::new(),
-            stuck: BTreeMap::new(),
-            failures: BTreeMap::new(),
-        };
-        functions.run(calls, endings).await;
+    fn serve(self, queue: CallQueue) -> impl Future<Output = ()> + Send {
+        serve(Handler::Plain(Arc::new(move |guard| self.0(guard).boxed())), queue)
     }
+}
+
+type PlainWork = dyn Fn(Guard) -> BoxFuture<'static, Result<(), ListenerError>> + Send + Sync;
+
+/// What runs for each partition.
+#[derive(Clone)]
+pub(crate) enum Handler {
+    Plain(Arc<PlainWork>),
+    Prepared(Load),
+}
+
+impl Handler {
+    /// `attempt` is the preparation that began before the grant.
+    async fn call(
+        &self,
+        group: &str,
+        guard: &Guard,
+        attempt: Option<Attempt>,
+    ) -> Result<(), ListenerError> {
+        match self {
+            Handler::Plain(function) => {
+                guard.expect_progress(true);
+                function(guard.clone()).await
+            }
+            Handler::Prepared(load) => {
+                attempt.unwrap_or_else(|| Attempt::cold(load, group, guard)).work(guard).await
+            }
+        }
+    }
+}
+
+/// Carries out the calls until the driver ends.
+pub(crate) fn serve(handler: Handler, queue: CallQueue) -> BoxFuture<'static, ()> {
+    let CallQueue { context, calls, reports, retry_pause, prepare_concurrency } = queue;
+    let (ended, endings) = mpsc::unbounded_channel();
+    let (progress, progress_queue) = mpsc::unbounded_channel();
+    let preparations = match &handler {
+        Handler::Plain(_) => None,
+        Handler::Prepared(load) => Some(Preparations {
+            load: load.clone(),
+            concurrency: prepare_concurrency,
+            context: context.clone(),
+            reports: reports.clone(),
+            progress,
+            retry_pause,
+            state: Queue::default(),
+        }),
+    };
+    let functions = Functions {
+        handler,
+        preparations,
+        context,
+        reports,
+        retry_pause,
+        ended,
+        running: BTreeMap::new(),
+        lost: VecDeque::new(),
+        stuck: BTreeMap::new(),
+        failures: BTreeMap::new(),
+    };
+    functions.run(calls, endings, progress_queue).boxed()
 }
 
 /// A function that has not ended.
@@ -101,8 +151,10 @@ impl Drop for Ending {
     }
 }
 
-struct Functions<F> {
-    function: Arc<F>,
+struct Functions {
+    handler: Handler,
+    /// None without a `prepare` function.
+    preparations: Option<Preparations>,
     context: Arc<MemberContext>,
     reports: mpsc::UnboundedSender<Report>,
     retry_pause: Duration,
@@ -117,31 +169,22 @@ struct Functions<F> {
     failures: BTreeMap<String, u32>,
 }
 
-impl<F, W> Functions<F>
-where
-    F: Fn(Guard) -> W + Send + Sync + 'static,
-    W: Future<Output = Result<(), ListenerError>> + Send + 'static,
-{
+impl Functions {
     async fn run(
         mut self,
         mut calls: mpsc::UnboundedReceiver<ListenerCall>,
         mut endings: mpsc::UnboundedReceiver<(Guard, u32)>,
+        mut progress: mpsc::UnboundedReceiver<Progress>,
     ) {
         loop {
             let limit = self.lost.front().map(|(until, _)| *until);
             let pause = limit.unwrap_or(Nanos::MAX).saturating_sub(clock::now());
             select! { biased;
                 Some((guard, failures)) = endings.recv() => self.function_ended(&guard, failures),
+                // Before the calls, so that a grant knows whether its preparation has failed.
+                Some(progress) = progress.recv() => self.prepare(|p| p.note(progress)),
                 call = calls.recv() => match call {
-                    Some(ListenerCall::Assigned(guards)) => {
-                        self.context.table.open(&guards);
-                        guards.into_iter().for_each(|guard| self.assign(guard));
-                    }
-                    Some(ListenerCall::Revoked(granted)) => {
-                        self.context.table.close(&granted);
-                        self.ask(Callback::Revoke, granted);
-                    }
-                    Some(ListenerCall::Lost(granted)) => self.ask(Callback::Lost, granted),
+                    Some(call) => self.carry_out(call),
                     None => return,
                 },
                 () = sleep(Duration::from_nanos(pause)), if limit.is_some() => self.abandon_lost(),
@@ -149,10 +192,37 @@ where
         }
     }
 
+    fn carry_out(&mut self, call: ListenerCall) {
+        match call {
+            ListenerCall::Assigned(guards) => {
+                if self.preparations.is_none() {
+                    self.context.table.open(&guards);
+                }
+                guards.into_iter().for_each(|guard| self.assign(guard));
+            }
+            ListenerCall::Revoked(granted) => {
+                self.context.table.close(&granted);
+                self.ask(Callback::Revoke, granted);
+            }
+            ListenerCall::Lost(granted) => self.ask(Callback::Lost, granted),
+            ListenerCall::Prepare(new) => self.prepare(|p| p.add(new)),
+            ListenerCall::Use(ids) => self.prepare(|p| p.keep_for_grant(ids)),
+            ListenerCall::Discard(ids) => self.prepare(|p| p.discard(ids)),
+        }
+    }
+
+    fn prepare(&mut self, change: impl FnOnce(&mut Preparations)) {
+        if let Some(preparations) = &mut self.preparations {
+            change(preparations);
+        }
+    }
+
     fn assign(&mut self, guard: Guard) {
+        let attempt = self.preparations.as_mut().and_then(|p| p.take(guard.partition()));
         let Some((_, waiting)) = self.stuck.get_mut(&guard.resource()) else {
-            return self.start(guard);
+            return self.start(guard, attempt);
         };
+        attempt.into_iter().for_each(Attempt::discard);
         *waiting = Some(guard.clone());
         let context = self.context.clone();
         tokio::spawn(async move {
@@ -162,17 +232,17 @@ where
         });
     }
 
-    fn start(&mut self, guard: Guard) {
+    fn start(&mut self, guard: Guard, attempt: Option<Attempt>) {
         let failures = self.failures.get(&guard.resource()).copied().unwrap_or(0);
         let mut ending = Ending { guard: guard.clone(), failures, queue: self.ended.clone() };
-        let (function, context) = (self.function.clone(), self.context.clone());
+        let (handler, context) = (self.handler.clone(), self.context.clone());
         let (cancel, pause) = (Arc::new(Notify::new()), self.retry_pause);
         let running = Running { guard: guard.clone(), cancel: cancel.clone(), asked: None };
         self.running.insert(guard.partition().clone(), running);
         tokio::spawn(async move {
             select! { biased;
                 () = cancel.notified() => {}
-                () = repeat(&*function, &guard, &context, pause, &mut ending) => {}
+                () = repeat(&handler, attempt, &context, pause, &mut ending) => {}
             }
             guard.idle().await;
             drop(ending);
@@ -209,7 +279,7 @@ where
         if self.stuck.get(&resource).is_some_and(|(stuck, _)| stuck == token) {
             let waiting = self.stuck.remove(&resource).and_then(|(_, guard)| guard);
             if let Some(guard) = waiting.filter(Guard::is_active) {
-                self.start(guard);
+                self.start(guard, None);
             }
         } else if self.running.get(partition).is_some_and(|r| r.guard.token() == *token)
             && let Some(callback) = self.running.remove(partition).and_then(|r| r.asked)
@@ -247,24 +317,24 @@ where
 
 /// Calls the function until it succeeds, the partition has to be given back, or the member has given
 /// it up.
-async fn repeat<F, W>(
-    function: &F,
-    guard: &Guard,
+async fn repeat(
+    handler: &Handler,
+    mut attempt: Option<Attempt>,
     context: &MemberContext,
     first_pause: Duration,
     ending: &mut Ending,
-) where
-    F: Fn(Guard) -> W + Send + Sync + 'static,
-    W: Future<Output = Result<(), ListenerError>> + Send + 'static,
-{
+) {
+    let guard = &ending.guard.clone();
     loop {
-        let pause = first_pause.saturating_mul(1 << ending.failures.saturating_sub(1).min(16));
-        if ending.failures > 0 && !guard.sleep(pause.min(PAUSE_MAX)).await {
-            return;
+        if ending.failures > 0 && !guard.sleep(pause_after(ending.failures, first_pause)).await {
+            return attempt.into_iter().for_each(Attempt::discard);
         }
         let began = clock::now();
-        guard.expect_progress(true);
-        let result = catch(async { function(guard.clone()).await }).await;
+        let result = catch(handler.call(&context.group, guard, attempt.take())).await;
+        if matches!(handler, Handler::Prepared(_)) && !matches!(result, Ok(Ok(()))) {
+            // The state is gone.
+            guard.set_open(false);
+        }
         guard.idle().await;
         guard.expect_progress(false);
         let (error, is_loss) = match result {
@@ -281,7 +351,7 @@ async fn repeat<F, W>(
             }
             return;
         }
-        let worked = clock::now().saturating_sub(began) > PAUSE_MAX.as_nanos() as u64;
+        let worked = clock::now().saturating_sub(began) > WORKED_MIN.as_nanos() as u64;
         ending.failures = if worked { 1 } else { ending.failures + 1 };
         let failures = ending.failures;
         let text = format!("the function of {guard} has failed {failures} times in a row: {error}");

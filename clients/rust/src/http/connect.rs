@@ -22,6 +22,8 @@ pub(super) async fn connect(
     let open = async {
         let stream = connect_host(&address.host, turn).await.map_err(not_sent)?;
         let _ = stream.set_nodelay(true);
+        #[cfg(all(unix, not(madsim)))]
+        crate::fork::note_connection(&stream);
         #[cfg(madsim)]
         let stream = crate::flush_on_write::FlushOnWrite::new(stream);
         let stream: BoxStream = match tls {
