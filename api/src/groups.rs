@@ -222,16 +222,18 @@ pub async fn history<B: Backend>(
     let next = records.last().map_or(since, |r| r.revision.saturating_add(1));
     let records = records.into_iter().map(convert::history).filter(|r| {
         let moves = |(topic, number): &(&str, i32)| {
-            r.moved.iter().any(|m| m.topic == *topic && m.partition == *number)
+            r.moved.iter().chain(&r.planned).any(|m| m.topic == *topic && m.partition == *number)
         };
         let about = |member: &str| {
             r.member_id.as_deref() == Some(member)
                 || r.moved
                     .iter()
+                    .chain(&r.planned)
                     .any(|m| m.from.as_deref() == Some(member) || m.to.as_deref() == Some(member))
         };
         let names = |key: &String| {
-            r.keys.contains(key) || r.moved.iter().any(|m| m.key.as_ref() == Some(key))
+            r.keys.contains(key)
+                || r.moved.iter().chain(&r.planned).any(|m| m.key.as_ref() == Some(key))
         };
         q.member.as_deref().is_none_or(about)
             && partition.as_ref().is_none_or(moves)

@@ -180,6 +180,48 @@ pub const BUGS: &[SeededBug] = &[
         found_by: Core(&["one-owner", "one-believer", "fencing"]),
     },
     SeededBug {
+        number: 207,
+        what: "a partition moves to a member that is not prepared",
+        rule: 43,
+        found_by: Core(&["warm"]),
+    },
+    SeededBug {
+        number: 208,
+        what: "a report of an earlier preparation counts",
+        rule: 43,
+        found_by: Core(&["warm"]),
+    },
+    SeededBug {
+        number: 209,
+        what: "a standby stays in the rack of the owner",
+        rule: 43,
+        found_by: Core(&["warm"]),
+    },
+    SeededBug {
+        number: 210,
+        what: "an owner keeps a planned partition beyond its maximum",
+        rule: 43,
+        found_by: Core(&["maximum"]),
+    },
+    SeededBug {
+        number: 211,
+        what: "the abort of an earlier long poll removes a member",
+        rule: 44,
+        found_by: Core(&["takeover"]),
+    },
+    SeededBug {
+        number: 212,
+        what: "members are removed early although most were cut off",
+        rule: 44,
+        found_by: Core(&["takeover"]),
+    },
+    SeededBug {
+        number: 213,
+        what: "a static member is removed early",
+        rule: 44,
+        found_by: Core(&["takeover"]),
+    },
+    SeededBug {
         number: 7,
         what: "a leader responds after its lease has ended",
         rule: 3,

@@ -36,16 +36,17 @@ pub fn record_planned(draft: &mut Draft, planned: &Planned, outdated: &OutdatedT
         let (member, asked_at) = (change.member.clone(), change.revision);
         let Some(g) = draft.group() else { return };
         let waits = |p: &&Partition| !g.targets(&member, p);
-        let waiting: Vec<&Partition> = change.moves.iter().filter(waits).collect();
-        let moved = |p: &&Partition| Moved::new(g, p, g.working_member(p), Some(&member));
-        let (count, moved) = (waiting.len(), waiting.iter().take(MOVED_MAX).map(moved).collect());
+        let waiting: Vec<Partition> = change.moves.iter().filter(waits).cloned().collect();
+        let moved = |p: &Partition| Moved::new(g, p, g.working_member(p), Some(&member));
+        let (names, moved) =
+            (g.labels(&waiting), waiting.iter().take(MOVED_MAX).map(moved).collect());
         if !change.moves.is_empty() {
             let timer = Timer::ExpirePreparation { member: member.clone(), asked_at };
             draft.effects.push(Effect::Arm(timer, timeout_ms));
         }
         draft.add_record(Record::Upcoming(Box::new(change)));
-        if count > 0 {
-            let cause = format!("{member} prepares {count} partitions while their owners work");
+        if !waiting.is_empty() {
+            let cause = format!("{member} prepares {names} while the present owners work");
             draft.add_history("preparing", cause, Some(&member), Vec::new());
             draft.name_planned(moved);
         }
@@ -110,7 +111,7 @@ pub fn move_prepared(draft: &mut Draft, member: Option<&MemberId>) {
         None => g.members.iter().collect(),
     };
     let mut toggled: BTreeMap<MemberId, Vec<Partition>> = BTreeMap::new();
-    let (mut count, mut has_all_holders) = (0, true);
+    let (mut moving, mut has_all_holders) = (Vec::new(), true);
     for (id, m) in members {
         let ended = m.upcoming.moves.iter().filter(|(p, x)| x.has_ended() && !g.targets(id, p));
         for (p, _) in ended {
@@ -119,14 +120,14 @@ pub fn move_prepared(draft: &mut Draft, member: Option<&MemberId>) {
             for member in holder.into_iter().chain([id]) {
                 toggled.entry(member.clone()).or_default().push(p.clone());
             }
-            count += 1;
+            moving.push(p.clone());
         }
     }
-    if count == 0 {
+    if moving.is_empty() {
         return;
     }
     let inputs = g.target_inputs.clone();
-    let cause = format!("{count} partitions move: their next owners have finished preparing");
+    let cause = format!("the preparation of {} has ended: the move follows", g.labels(&moving));
     draft.bump_epoch("prepared", cause, member);
     // A partition on its way to a standby has no owner yet. The next target finds its place.
     if has_all_holders {

@@ -95,7 +95,10 @@ fn has_crashed(
     suspects.contains(member)
         && newest.get(member).is_some_and(|x| x.poll == Some(poll))
         && now >= *trusted_from
-        && !is_most(newest.iter().filter(is_missing).count(), g)
+        && !is_most(
+            newest.iter().filter(is_missing).filter(|(m, _)| g.members.contains_key(m)).count(),
+            g,
+        )
 }
 
 fn is_most(members: usize, g: &Group) -> bool {
