@@ -15,6 +15,7 @@ use baton_coordinator::{
 use std::collections::{BTreeMap, BTreeSet};
 
 pub mod lag;
+pub mod load;
 pub mod streams;
 pub mod upcoming;
 
@@ -146,7 +147,9 @@ pub fn heartbeat(v: core::HeartbeatView) -> api::HeartbeatResponse {
         waited_at_most_ms: v.waited_at_most_ms,
         notices: v.notices.iter().map(notice).collect(),
         upcoming: upcoming::topics(v.upcoming, &v.topic_ids, &v.keys),
-        accepts: if v.accepts_statements { STATEMENTS.to_vec() } else { Vec::new() },
+        accepts: (STATEMENTS.into_iter().filter(|_| v.accepts_statements))
+            .chain(v.accepts_load.then_some(api::RequestField::Load))
+            .collect(),
     }
 }
 
@@ -161,6 +164,7 @@ fn notice(n: &core::Notice) -> api::Notice {
         core::Notice::MissingTopics { .. } => api::NoticeCode::MissingTopics,
         core::Notice::RegexMatchesNothing { .. } => api::NoticeCode::RegexMatchesNothing,
         core::Notice::NoKeys => api::NoticeCode::NoKeys,
+        core::Notice::LoadIgnored => api::NoticeCode::LoadIgnored,
     };
     api::Notice { code, detail: n.to_string() }
 }
@@ -394,6 +398,7 @@ pub fn plan(v: core::PlanView) -> api::PlanResponse {
         moves: v.moves.into_iter().map(moved).collect(),
         members: v.members.into_iter().map(member).collect(),
         moves_left: v.moves_left,
+        by_load: v.by_load.into_iter().map(load::moved).collect(),
     }
 }
 
@@ -410,6 +415,8 @@ pub fn config(c: &GroupConfig) -> api::GroupConfig {
         prepare_timeout_ms: Some(c.prepare_timeout.0),
         standby_replicas: Some(c.standby_replicas),
         takeover_timeout_ms: Some(c.takeover_timeout_ms),
+        assignor: c.chosen_assignor().map(String::from),
+        move_price: Some(c.move_price.0),
         streams_session_timeout_ms: Some(c.streams.session_timeout_ms),
         streams_heartbeat_interval_ms: Some(c.streams.heartbeat_interval_ms),
         streams_initial_delay_ms: Some(c.streams.initial_delay_ms),
@@ -421,7 +428,12 @@ pub fn config(c: &GroupConfig) -> api::GroupConfig {
 }
 
 /// The settings that a patch changes.
-pub fn patch(p: &api::GroupConfigPatch) -> BTreeMap<Setting, Option<u64>> {
+pub fn patch(p: &api::GroupConfigPatch) -> Result<BTreeMap<Setting, Option<u64>>, ApiError> {
+    let number =
+        |name: &Option<String>| name.as_deref().map(|n| Setting::Assignor.parse(n)).transpose();
+    let assignor = p.assignor.as_ref().map(number).transpose();
+    let assignor =
+        assignor.map_err(|why| ApiError::invalid_field(Setting::Assignor.name(), why))?;
     let fields = [
         (Setting::SessionTimeout, p.session_timeout_ms),
         (Setting::HeartbeatInterval, p.heartbeat_interval_ms),
@@ -434,6 +446,8 @@ pub fn patch(p: &api::GroupConfigPatch) -> BTreeMap<Setting, Option<u64>> {
         (Setting::PrepareTimeout, p.prepare_timeout_ms),
         (Setting::StandbyReplicas, p.standby_replicas),
         (Setting::TakeoverTimeout, p.takeover_timeout_ms),
+        (Setting::Assignor, assignor),
+        (Setting::MovePrice, p.move_price),
         (Setting::StreamsSessionTimeout, p.streams_session_timeout_ms),
         (Setting::StreamsHeartbeatInterval, p.streams_heartbeat_interval_ms),
         (Setting::StreamsInitialDelay, p.streams_initial_delay_ms),
@@ -442,5 +456,5 @@ pub fn patch(p: &api::GroupConfigPatch) -> BTreeMap<Setting, Option<u64>> {
         (Setting::StreamsOffsetInterval, p.streams_offset_interval_ms),
         (Setting::StreamsRecoveryLag, p.streams_recovery_lag),
     ];
-    fields.into_iter().filter_map(|(s, v)| v.map(|v| (s, v))).collect()
+    Ok(fields.into_iter().filter_map(|(s, v)| v.map(|v| (s, v))).collect())
 }

@@ -269,6 +269,7 @@ pub async fn settings<B: Backend>(
             .then(|| defaults.kafka_session_ms(&group)),
         min: *setting.range().start(),
         max: *setting.range().end(),
+        choices: setting.choices().iter().map(|name| name.to_string()).collect(),
     };
     Ok(Json(SettingList { settings: Setting::all().map(view).collect() }))
 }
@@ -282,7 +283,7 @@ pub async fn patch_config<B: Backend>(
     let group = GroupId::from(group);
     let image = change_metadata(
         &node,
-        MetaCommand::SetGroupConfig { group: group.clone(), settings: convert::patch(&patch) },
+        MetaCommand::SetGroupConfig { group: group.clone(), settings: convert::patch(&patch)? },
     )
     .await?;
     Ok(with_revision(&image, Json(convert::config(&image.config_of(&group)))))

@@ -24,6 +24,7 @@ mod keys;
 mod lag;
 mod limits;
 mod line;
+mod load;
 mod member;
 mod metadata;
 mod metrics;

@@ -73,6 +73,7 @@ pub async fn heartbeat<B: Backend>(
         hands_over: b.handing_over,
         prepared: convert::upcoming::reports(b.prepared),
         poll,
+        load: b.load.map(|report| convert::load::report(report).into()),
     };
     let request = Request {
         group,

@@ -168,6 +168,7 @@ fn type_of(parameter: &Type) -> Value {
     match parameter {
         Type::Text => string(),
         Type::Count => count(),
+        Type::Number => json!({"type": "number", "exclusiveMinimum": 0}),
         Type::Boolean => json!({"type": "boolean"}),
         Type::Id => json!({"type": "string", "pattern": ID_PATTERN}),
         Type::Schema(name) => reference(name),

@@ -64,6 +64,7 @@ pub struct Parameter {
 pub enum Type {
     Text,
     Count,
+    Number,
     Boolean,
     /// 128 bits in hexadecimal digits.
     Id,

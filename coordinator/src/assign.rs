@@ -12,6 +12,7 @@
 pub mod client;
 mod given_up;
 mod id_mapping;
+pub mod load;
 mod maximum;
 pub mod preferences;
 pub mod rack_aware;
@@ -30,10 +31,12 @@ pub use staging::Planned;
 use crate::{
     types::ids::*,
     types::keys::key_partition,
+    types::load::LOAD_ASSIGNOR,
     types::shared::PartitionSet,
     types::state::{Group, Member, TargetInputs},
     types::topics::{Metadata, TopicMetadata},
 };
+use load::{Explanation, Measurements, Weighed};
 use spec::{GroupSpec, Owners};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,8 +77,8 @@ pub trait Assignor: Sync {
 }
 
 /// The assignors that members can request. The first is the default; the first two are Kafka's.
-pub const SERVER_ASSIGNORS: [&dyn Assignor; 4] =
-    [&uniform::Uniform, &range::Range, &rack_aware::RackAware, &weighted::Weighted];
+pub const SERVER_ASSIGNORS: [&dyn Assignor; 5] =
+    [&uniform::Uniform, &range::Range, &rack_aware::RackAware, &weighted::Weighted, &load::Load];
 
 /// The input of an assignor, by name.
 #[derive(Clone, Debug, Default)]
@@ -220,6 +223,16 @@ pub fn run_assignor(name: &str, input: &AssignmentInput) -> Assignment {
 
 /// Runs the assignor with this name. Also returns what a later change is compared with.
 pub fn compute_target(name: &str, input: &AssignmentInput) -> (Assignment, TargetInputs) {
+    let (assignment, inputs, _) = balance(name, input, None);
+    (assignment, inputs)
+}
+
+/// The same with the group's load, if the assignor uses it and any is known.
+fn balance(
+    name: &str,
+    input: &AssignmentInput,
+    load: Option<(&Group, &Measurements)>,
+) -> (Assignment, TargetInputs, Explanation) {
     let assignor = assignor_named(name);
     let uses_layouts = assignor.uses_zones() || assignor.uses_loads();
     let metadata_revision = if uses_layouts { input.metadata_revision } else { 0 };
@@ -227,13 +240,22 @@ pub fn compute_target(name: &str, input: &AssignmentInput) -> (Assignment, Targe
         TargetInputs { assignor: name.into(), metadata_revision, ..Default::default() };
     // All members leave.
     if input.subscriptions.is_empty() {
-        return (Assignment::new(), inputs);
+        return (Assignment::new(), inputs, Explanation::default());
     }
     let spec = id_mapping::spec(input);
-    let owners = assignor.assign(&spec);
-    inputs.moves_left = input.moves_max.is_some() && assignor.has_moves_left(&spec, &owners);
+    let load = load.filter(|_| name == LOAD_ASSIGNOR);
+    let weighed = load.and_then(|(g, measurements)| Weighed::of(g, input, measurements));
+    let (owners, explanation) = match &weighed {
+        Some(weighed) => weighed.assign(&spec),
+        None => (assignor.assign(&spec), Explanation::default()),
+    };
+    inputs.load = weighed.as_ref().map(|weighed| weighed.recorded().into());
+    // With measurements, the next slot continues and evens out.
+    let counts = weighed.is_none();
+    inputs.moves_left =
+        counts && input.moves_max.is_some() && assignor.has_moves_left(&spec, &owners);
     let mut target = id_mapping::named(input, &owners);
-    let exchanges = input.moves_max.is_none() && !assignor.keeps_numbers_together();
+    let exchanges = counts && input.moves_max.is_none() && !assignor.keeps_numbers_together();
     let has_moved = given_up::correct(input, &mut target, exchanges);
     let unplaced = maximum::correct(input, &mut target);
     inputs.unplaced = unplaced.unwrap_or(0);
@@ -241,7 +263,7 @@ pub fn compute_target(name: &str, input: &AssignmentInput) -> (Assignment, Targe
         // The assignor would move them back again and again.
         inputs.moves_left = false;
     }
-    (target, inputs)
+    (target, inputs, explanation)
 }
 
 /// Runs an assignor. A panic becomes an error, so that it does not stop the shard.
@@ -261,17 +283,40 @@ pub struct NextTarget {
     pub assignment: Targets,
     pub inputs: TargetInputs,
     pub planned: Planned,
+    pub explanation: Explanation,
     /// The static members when it was computed. One may return under another id.
     pub instances: BTreeMap<MemberId, InstanceId>,
 }
 
 /// Computes the next target of a group. Partitions that members have to prepare do not move yet.
-pub fn next_target(assignor: &str, g: &Group, image: &Metadata) -> Result<NextTarget, String> {
+pub fn next_target(
+    assignor: &str,
+    g: &Group,
+    image: &Metadata,
+    load: &Measurements,
+) -> Result<NextTarget, String> {
+    catch(assignor, || target_of(assignor, g, AssignmentInput::of(g, &g.topics, image), load))
+}
+
+/// The same for an input that the caller has.
+pub fn target_of(name: &str, g: &Group, input: AssignmentInput, load: &Measurements) -> NextTarget {
+    let (mut assignment, inputs, explanation) = balance(name, &input, Some((g, load)));
+    let planned = staging::stage(g, &input, &mut assignment);
+    let (assignment, instances) = (shared(assignment), input.instances);
+    NextTarget { assignment, inputs, planned, explanation, instances }
+}
+
+/// Where the partitions of a group would end up when all moves are done.
+pub fn final_target(
+    assignor: &str,
+    g: &Group,
+    image: &Metadata,
+    load: &Measurements,
+) -> Result<(Targets, TargetInputs, Explanation), String> {
     catch(assignor, || {
         let input = AssignmentInput::of(g, &g.topics, image);
-        let (mut assignment, inputs) = compute_target(assignor, &input);
-        let planned = staging::stage(g, &input, &mut assignment);
-        NextTarget { assignment: shared(assignment), inputs, planned, instances: input.instances }
+        let (assignment, inputs, explanation) = balance(assignor, &input, Some((g, load)));
+        (shared(assignment), inputs, explanation)
     })
 }
 

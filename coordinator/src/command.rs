@@ -4,6 +4,7 @@ pub mod classic;
 mod error;
 pub mod kafka_errors;
 mod keys;
+mod load;
 mod offsets;
 mod plan;
 mod request;
@@ -17,6 +18,7 @@ pub use crate::types::{
 };
 pub use error::{Blockers, GroupError, NAMED_MAX, STATE_LIMIT, describe_missing, list_names};
 pub use keys::*;
+pub use load::*;
 pub use offsets::*;
 pub use plan::*;
 pub use request::*;

@@ -14,6 +14,7 @@
 //! | `sessions` | session timeouts and heartbeat intervals |
 //! | `joins` | new Kafka members, new tokens for a process that returns |
 //! | `given_up`, `withheld` | partitions that a member gave up, or that the budget has no room for |
+//! | `load` | the end of a slot of measured load |
 //! | `upcoming` | what members prepare, and the moves that follow |
 //! | `request_limits` | which requests are too large, or have invalid names |
 //! | `offsets`, `retention` | how offsets are stored, read and deleted, and when they expire |
@@ -43,6 +44,7 @@ mod joins;
 mod kafka_member;
 mod kafka_offsets;
 mod keys;
+mod load;
 mod metadata;
 pub mod offload;
 mod offsets;
@@ -60,10 +62,11 @@ mod withheld;
 
 pub use describe::*;
 pub use http::GIVEN_UP_MS;
+pub use load::ClosedSlot;
 pub use offsets::check_kafka_join;
 pub use request_limits::check_request;
 pub use retention::to_sweep;
-pub use target::changed_input;
+pub use target::{changed_input, measurements};
 pub use withheld::group_to_assign;
 
 use crate::{
@@ -120,8 +123,10 @@ pub fn decide_request(
         Command::Pause { for_ms } => admin::pause(draft, group, *for_ms),
         Command::Resume => admin::resume(draft, group),
         Command::Drain(d) => admin::drain(draft, group, d),
-        // A job computes the plan for an existing group, see `shard::decide_command`.
-        Command::Plan(_) => Err(GroupError::UnknownGroup { group: group.clone() }),
+        // A job responds for an existing group, see `shard::decide_command`.
+        Command::Plan(_) | Command::Load { .. } => {
+            Err(GroupError::UnknownGroup { group: group.clone() })
+        }
         Command::Describe => {
             let (g, c) = (require_group(draft, group)?, draft.context);
             let times = LeaderTimes::of(g, c.wall_us, c.timing);
@@ -198,7 +203,7 @@ pub fn decide_timer(draft: &mut Draft, group: &GroupId, timer: &Timer) {
         Timer::Sweep => retention::expire_offsets(draft, group),
         // The shard passes these to `classic::decide_timer`.
         Timer::ExpireClassicSession { .. } | Timer::EndJoinPhase | Timer::EndSyncPhase => {}
-        Timer::EndLongPoll { .. } => {}
+        Timer::CloseSlot | Timer::EndLongPoll { .. } => {}
     }
 }
 
@@ -229,6 +234,11 @@ pub fn decide_job_output(draft: &mut Draft, group: &GroupId, output: &offload::J
     match output {
         offload::JobOutput::Target { epoch, target } => {
             target::apply_computed_target(draft, *epoch, target)
+        }
+        offload::JobOutput::Slot(closed) => {
+            if let Some((epoch, target)) = &closed.target {
+                target::apply_moves_by_load(draft, *epoch, target)
+            }
         }
         // Resolved on older metadata than the group has seen. The next refresh resolves again.
         offload::JobOutput::Topics { revision, .. } if *revision < g.metadata_revision => {}

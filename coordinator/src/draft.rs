@@ -3,6 +3,7 @@
 use crate::{
     budget::{Growth, Room},
     command::*,
+    load::Measured,
     panics,
     records::*,
     replay,
@@ -10,6 +11,7 @@ use crate::{
     timer::{Timer, Timing},
     types::config::Limits,
     types::ids::*,
+    types::load::LoadId,
     types::state::*,
     types::streams::StreamsMemory,
     types::topics::Metadata,
@@ -43,6 +45,8 @@ pub struct Context<'a> {
     pub timing: &'a dyn Timing,
     /// What the leader remembers of a streams group.
     pub streams: Option<&'a StreamsMemory>,
+    /// What the leader has measured of the group's load.
+    pub load: Option<&'a Measured>,
     /// How much the group may grow.
     pub room: Room<'a>,
 }
@@ -271,4 +275,6 @@ pub enum Effect {
     RenewSession(MemberId),
     /// Replace what the leader remembers of a streams group.
     RememberStreams(Box<StreamsMemory>),
+    /// These partitions move away from these members by load.
+    NoteMoves(Vec<(LoadId, MemberId)>),
 }

@@ -61,7 +61,8 @@
 //!
 //! [`consumer_protocol`] decodes what classic clients embed in their requests. [`footprint`]
 //! estimates the memory that a group takes, and [`budget`] decides whether it may grow.
-//! [`routes`] tells callers which member works on a key or a partition.
+//! [`load`] is what a leader remembers of measured load. [`routes`] tells callers which member works
+//! on a key or a partition.
 //!
 //! # Where revocation is confirmed
 //!
@@ -83,6 +84,7 @@ pub mod decide;
 pub mod draft;
 pub mod footprint;
 pub mod invariants;
+pub mod load;
 pub mod panics;
 pub mod reconcile;
 pub mod records;

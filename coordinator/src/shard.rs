@@ -21,6 +21,7 @@ mod group_timers;
 mod leader_group;
 mod leader_state;
 mod leadership;
+mod load;
 mod long_polls;
 mod memory;
 mod replica;

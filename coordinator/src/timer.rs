@@ -50,6 +50,8 @@ pub enum Timer {
     ExpirePreparation { member: MemberId, asked_at: AssignmentRevision },
     /// The takeover timeout has passed since this long poll of an HTTP member was aborted.
     Takeover { member: MemberId, poll: PollId },
+    /// The load of the last 20 s is added to the history. A job does this without a decision.
+    CloseSlot,
     /// The member's long poll gets its response. The shard does this without a decision.
     EndLongPoll { member: MemberId },
 }
@@ -103,6 +105,7 @@ impl Timer {
             | Timer::Disconnected { .. }
             | Timer::ExpirePreparation { .. }
             | Timer::Takeover { .. }
+            | Timer::CloseSlot
             | Timer::EndLongPoll { .. } => false,
         }
     }

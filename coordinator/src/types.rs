@@ -6,6 +6,7 @@ pub mod history;
 pub mod ids;
 pub mod keys;
 mod kind;
+pub mod load;
 mod member;
 pub mod names;
 pub mod partition_list;

@@ -428,6 +428,7 @@ fn needs_space(command: &Command) -> bool {
         | Command::Describe
         | Command::DescribeStreams
         | Command::History { .. }
+        | Command::Load { .. }
         | Command::Plan(_) => false,
         _ => true,
     }

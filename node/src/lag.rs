@@ -2,9 +2,10 @@
 //!
 //! The leader of a group reads its offsets through an [`OffsetSource`] and caches them (`cache.rs`).
 //! Other nodes ask the leader. So each group is read, and reported as a metric, by one node. The
-//! values are for display: they never reach a member (`safety.md` 31).
+//! values are for display and for the assignor `load`: they never reach a member (`safety.md` 31).
 
 mod cache;
+mod load;
 mod offsets;
 mod readers;
 

@@ -6,6 +6,7 @@
 
 mod groups;
 mod lag;
+mod load;
 
 use crate::{
     inner::{Inner, META},
@@ -52,6 +53,7 @@ impl Collector for NodeMetrics {
         add_shards(&mut samples, inner)?;
         GroupTotals::of(inner).add_to(&mut samples)?;
         lag::add_lag(&mut samples, inner)?;
+        load::add_load(&mut samples, inner)?;
         add_counters(&mut samples, inner)?;
         add_latencies(&mut samples, inner)
     }
@@ -65,11 +67,11 @@ impl Samples<'_> {
         self.0.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)
     }
 
-    fn labeled_gauge<L: EncodeLabelSet>(
+    fn labeled_gauge<L: EncodeLabelSet, V: EncodeGaugeValue>(
         &mut self,
         name: &str,
         help: &str,
-        values: impl IntoIterator<Item = (L, u64)>,
+        values: impl IntoIterator<Item = (L, V)>,
     ) -> Result {
         let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for (labels, value) in values {
@@ -83,6 +85,21 @@ impl Samples<'_> {
         let name = name.strip_suffix("_total").unwrap_or(name);
         let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Counter)?;
         metric.encode_counter(&value, None::<&Exemplar<[(&str, &str); 0], u64>>)
+    }
+
+    fn labeled_counter<L: EncodeLabelSet>(
+        &mut self,
+        name: &str,
+        help: &str,
+        values: impl IntoIterator<Item = (L, u64)>,
+    ) -> Result {
+        let name = name.strip_suffix("_total").unwrap_or(name);
+        let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Counter)?;
+        for (labels, value) in values {
+            let mut sample = metric.encode_family(&labels)?;
+            sample.encode_counter(&value, None::<&Exemplar<[(&str, &str); 0], u64>>)?;
+        }
+        Ok(())
     }
 
     fn histogram(&mut self, name: &str, help: &str, observed: &Observations) -> Result {

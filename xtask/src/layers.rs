@@ -71,7 +71,7 @@ const MODULES: &[(&str, &[&str], Layers)] = &[
     ("coordinator", &["decide", "classic"], CLASSIC_LAYERS),
     ("coordinator", &["decide", "streams"], STREAMS_LAYERS),
     ("coordinator", &["decide", "admin"], &[&["pause"], &["drain", "group"], &["plan"]]),
-    ("coordinator", &["decide", "describe"], &[&["silence"], &["view"], &["overview"]]),
+    ("coordinator", &["decide", "describe"], &[&["load", "silence"], &["view"], &["overview"]]),
     ("clients/rust", &[], CLIENT_LAYERS),
     ("cli", &[], CLI_LAYERS),
     ("api", &[], API_LAYERS),
@@ -79,7 +79,7 @@ const MODULES: &[(&str, &[&str], Layers)] = &[
 
 const COORDINATOR_LAYERS: Layers = &[
     &["panics", "types"],
-    &["command", "consumer_protocol", "invariants", "routes", "timer"],
+    &["command", "consumer_protocol", "invariants", "load", "routes", "timer"],
     &["records"],
     &["footprint", "replay"],
     &["budget"],
@@ -90,7 +90,10 @@ const COORDINATOR_LAYERS: Layers = &[
 ];
 
 const DECIDE_LAYERS: Layers = &[
-    &["errors", "given_up", "joins", "regexes", "sessions", "topics", "upcoming", "withheld"],
+    &[
+        "errors", "given_up", "joins", "load", "regexes", "sessions", "topics", "upcoming",
+        "withheld",
+    ],
     &["offsets", "request_limits", "retention", "target"],
     &["conversion", "metadata"],
     &["keys", "subscription"],
@@ -160,6 +163,7 @@ const API_LAYERS: Layers = &[
         "key_routes",
         "keys",
         "lag",
+        "load",
         "member",
         "metrics",
         "nodes",

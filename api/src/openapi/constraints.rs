@@ -30,14 +30,18 @@ pub fn add(schemas: &mut Map<String, Value>) {
     }
     // This server sends every setting, though older ones do not. A patch has the same fields.
     for setting in Setting::all() {
-        let limits = range(*setting.range().start(), *setting.range().end());
+        let limits = match setting.choices() {
+            [] => range(*setting.range().start(), *setting.range().end()),
+            names => json!({"enum": names}),
+        };
         let current = field(schemas, "GroupConfig", setting.name());
         merge(current, limits);
         merge(current, json!({"nullable": null}));
         let current = current.clone();
         *field(schemas, "GroupConfigPatch", setting.name()) = current;
     }
-    schemas["GroupConfig"]["required"] = Setting::all().map(Setting::name).collect();
+    let numbers = Setting::all().filter(|setting| setting.choices().is_empty());
+    schemas["GroupConfig"]["required"] = numbers.map(Setting::name).collect();
 }
 
 /// Schema, path of the field, and the keywords to add. Null removes a keyword.

@@ -51,6 +51,7 @@ fn responses(mut generator: SchemaGenerator) -> Schemas {
     generator.subschema_for::<GroupConfig>();
     generator.subschema_for::<GroupDeletedEvent>();
     generator.subschema_for::<GroupLagView>();
+    generator.subschema_for::<GroupLoad>();
     generator.subschema_for::<GroupView>();
     generator.subschema_for::<HeartbeatResponse>();
     generator.subschema_for::<HistoryResponse>();

@@ -4,7 +4,7 @@ use super::{
     Content::{Empty, Json},
     MIN_META_REVISION, Operation, PAGE, PREFIX, Parameter, Type, optional,
 };
-use crate::{backend::Backend, groups, lag, member, offsets};
+use crate::{backend::Backend, groups, lag, load, member, offsets};
 use axum::routing::on;
 use baton_security::Role::{Admin, Member, Read};
 
@@ -251,6 +251,21 @@ impl<B: Backend> Operation<B> {
             body: None,
             response: Json("AssignmentResponse"),
             query: &[MIN_META_REVISION],
+        },
+        Operation {
+            method: "get",
+            path: "/v1/groups/{group}/load",
+            role: Some(Read),
+            handler: |method, _| on(method, load::of_group::<B>),
+            summary: "Get the measured load of a group with the assignor load",
+            body: None,
+            response: Json("GroupLoad"),
+            query: &[optional(
+                "per_member",
+                Type::Number,
+                "The load that one member should carry. The response then has `members_needed`, or \
+                 the status 503 until a minute has been measured.",
+            )],
         },
         Operation {
             method: "get",

@@ -322,6 +322,5 @@ pub fn heartbeat_view() -> HeartbeatView {
         }],
         accepts_statements: false,
         keys: Default::default(),
-        upcoming: Default::default(),
-    }
+        upcoming: Default::default(), accepts_load: Default::default()}
 }

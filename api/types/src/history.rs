@@ -68,8 +68,8 @@ pub struct HistoryRecord {
     /// Keys that were added, removed, reweighted or given up, at most 1,000.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<String>,
-    /// Moves that the member begins to prepare (`preparing`) or has not prepared (`cold`,
-    /// `standby_failed`), at most 1,000. `from` works on the partition meanwhile.
+    /// Moves that were decided by load (`load`), that the member begins to prepare (`preparing`) or
+    /// has not prepared (`cold`, `standby_failed`), at most 1,000.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub planned: Vec<Moved>,
 }

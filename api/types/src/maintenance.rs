@@ -1,6 +1,6 @@
 //! Requests and responses for planned changes of a group: pauses, drains and plans.
 
-use crate::{admin::Moved, null_as_default};
+use crate::{LoadMove, admin::Moved, null_as_default};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -58,13 +58,13 @@ pub struct PlanRequest {
     /// Number of partitions by topic. The topic may not exist yet.
     #[serde(default, deserialize_with = "null_as_default")]
     pub partitions: BTreeMap<String, i32>,
-    /// uniform, range, rack-aware or weighted.
+    /// uniform, range, rack-aware, weighted or load.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assignor: Option<String>,
 }
 
 /// Response of `POST /v1/groups/{group}/plan`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PlanResponse {
     /// The assignor that computed the plan.
@@ -77,6 +77,9 @@ pub struct PlanResponse {
     pub members: Vec<PlannedMember>,
     /// Whether consumer.assignment.moves.max delays further moves until these are done.
     pub moves_left: bool,
+    /// The figures of the moves by load, at most 1,000, and of the best ones that do not pay yet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub by_load: Vec<LoadMove>,
 }
 
 /// How many partitions a member has, and would have.

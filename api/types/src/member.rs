@@ -1,6 +1,6 @@
 //! Requests and responses of group members: heartbeat and leave.
 
-use crate::{Prepared, TopicPartitions, UpcomingTopic, null_as_default};
+use crate::{LoadReport, Prepared, TopicPartitions, UpcomingTopic, null_as_default};
 use serde::{Deserialize, Serialize};
 
 /// Body of `POST /v1/groups/{group}/members/{member}/heartbeat`. It joins the group, renews the
@@ -24,7 +24,7 @@ pub struct HeartbeatRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
     /// Share of the load relative to the other members, 0 to 1,000,000; 1 if never set. Used by the
-    /// assignor `weighted`.
+    /// assignors `weighted` and `load`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity: Option<u64>,
     /// Maximum time to confirm a revocation, 1,000 to 3,600,000; 60,000 if not set at the join.
@@ -57,7 +57,8 @@ pub struct HeartbeatRequest {
     /// subscribed_topics. An empty string removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subscribed_regex: Option<String>,
-    /// uniform, range, rack-aware or weighted. The group uses the one that most members name.
+    /// uniform, range, rack-aware, weighted or load. The group uses the one that most members name,
+    /// unless it has the setting `consumer.assignor`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assignor: Option<String>,
     /// The partitions that the member uses now. If absent, the heartbeat confirms no revocation:
@@ -118,6 +119,9 @@ pub struct HeartbeatRequest {
         skip_serializing_if = "std::ops::Not::not"
     )]
     pub handing_over: bool,
+    /// The member's load. Send it every 10 s while `accepts` names `load`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load: Option<LoadReport>,
 }
 
 /// A partition that a member gives up.
@@ -186,7 +190,7 @@ pub struct HeartbeatResponse {
     #[serde(default)]
     pub notices: Vec<Notice>,
     /// The newer fields that the next heartbeat may contain: `obeys_taken`, `leaving_ms`,
-    /// `give_up`.
+    /// `give_up`, `load`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub accepts: Vec<RequestField>,
@@ -203,6 +207,7 @@ pub enum RequestField {
     ObeysTaken,
     LeavingMs,
     GiveUp,
+    Load,
     /// A field that this version does not know.
     #[serde(other)]
     Other,
@@ -233,6 +238,8 @@ pub enum NoticeCode {
     RegexMatchesNothing,
     /// The member subscribes to keys, and the group has none.
     NoKeys,
+    /// The load report has invalid values, and was ignored.
+    LoadIgnored,
     /// A kind that this version does not know.
     #[serde(other)]
     #[cfg_attr(feature = "schema", schemars(skip))]

@@ -26,8 +26,8 @@ pub struct GroupConfig {
     /// empty group after its last change.
     #[serde(rename = "offsets.retention.minutes")]
     pub offsets_retention_minutes: u64,
-    /// Maximum number of partitions that one run of the assignor weighted moves away from an owner
-    /// that could keep them; 0 for no limit.
+    /// Maximum number of partitions that one run of the assignor weighted or load moves away from an
+    /// owner that could keep them; 0 for no limit.
     #[serde(rename = "consumer.assignment.moves.max", default)]
     pub moves_max: u64,
     /// A Kafka client whose connection has ended is removed if it does not return within this time;
@@ -68,6 +68,14 @@ pub struct GroupConfig {
         skip_serializing_if = "Option::is_none"
     )]
     pub takeover_timeout_ms: Option<u64>,
+    /// The assignor of the group; absent if its members vote. Members that request `range` win over
+    /// it.
+    #[serde(rename = "consumer.assignor", default, skip_serializing_if = "Option::is_none")]
+    pub assignor: Option<String>,
+    /// What a move of the assignor `load` has to gain, in percent of the usual price. A higher one
+    /// makes fewer moves and a less even group.
+    #[serde(rename = "consumer.load.move.price", default, skip_serializing_if = "Option::is_none")]
+    pub move_price: Option<u64>,
     /// A member of a Kafka Streams application without a heartbeat for this long is removed.
     #[serde(
         rename = "streams.session.timeout.ms",
@@ -205,6 +213,20 @@ pub struct GroupConfigPatch {
     )]
     pub takeover_timeout_ms: Option<Option<u64>>,
     #[serde(
+        rename = "consumer.assignor",
+        default,
+        deserialize_with = "null_is_a_value",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub assignor: Option<Option<String>>,
+    #[serde(
+        rename = "consumer.load.move.price",
+        default,
+        deserialize_with = "null_is_a_value",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub move_price: Option<Option<u64>>,
+    #[serde(
         rename = "streams.session.timeout.ms",
         default,
         deserialize_with = "null_is_a_value",
@@ -279,4 +301,7 @@ pub struct SettingView {
     pub min: u64,
     /// The highest allowed value.
     pub max: u64,
+    /// Set if `GroupConfig` has a name for the setting. The values from 1 on stand for these names.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub choices: Vec<String>,
 }

@@ -159,7 +159,7 @@ fn loads(input: &AssignmentInput) -> Loads {
     }
 }
 
-fn partitions(input: &AssignmentInput) -> impl Iterator<Item = Partition> + '_ {
+pub(super) fn partitions(input: &AssignmentInput) -> impl Iterator<Item = Partition> + '_ {
     in_order(input).into_iter().flat_map(move |(topic, count)| {
         let numbers = topic.is_keys().then_some(&input.key_numbers);
         let number = move |index: i32| numbers.map_or(index, |numbers| numbers[index as usize]);

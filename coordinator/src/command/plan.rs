@@ -1,6 +1,7 @@
 //! Plans: what would move if a group changed.
 
-use crate::types::{history::Moved, ids::*};
+use super::load::LoadMove;
+use crate::types::{encoding::since_v0_3, history::Moved, ids::*};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +29,9 @@ pub struct PlanView {
     pub members: Vec<PlannedMember>,
     /// The limit on moves delays further moves until these are done.
     pub moves_left: bool,
+    /// The moves by load among `moves`, and the best ones that do not pay yet.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "Vec::is_empty")]
+    pub by_load: Vec<LoadMove>,
 }
 
 /// The number of partitions of a member.

@@ -7,6 +7,8 @@ use super::{
 use crate::types::{
     encoding::{since_level_2, since_v0_2, since_v0_3},
     ids::*,
+    load::LoadReport,
+    shared::Shared,
     state::ClientInfo,
     upcoming::Profile,
 };
@@ -36,7 +38,7 @@ impl Request {
     }
 }
 
-/// All requests to a group. Nodes forward them to each other, so a new variant goes after `Keys`,
+/// All requests to a group. Nodes forward them to each other, so a new variant goes after `Load`,
 /// before those that `wire` translates.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
 #[serde(remote = "Self")]
@@ -84,6 +86,8 @@ pub enum Command {
     Drain(Drain),
     /// A request about the named keys of the group.
     Keys(KeysCommand),
+    /// Returns the measured load, and how many members it needs if each carries `per_member`.
+    Load { per_member: Option<f64> },
     /// Kafka's StreamsGroupHeartbeat (KIP-1071): a member joins, sends a heartbeat or leaves.
     #[serde(skip)]
     StreamsHeartbeat(Box<StreamsHeartbeat>),
@@ -187,6 +191,9 @@ pub struct Heartbeat {
     /// Set if a node tells the leader when the client aborts this long poll.
     #[serde(default, with = "since_v0_3", skip_serializing_if = "Option::is_none")]
     pub poll: Option<PollId>,
+    /// The leader keeps it in memory. It changes nothing of the member.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "Option::is_none")]
+    pub load: Option<Shared<LoadReport>>,
 }
 
 /// How the preparation of a partition has ended.

@@ -4,6 +4,7 @@ use super::{
     classic::ClassicResponse,
     error::describe_missing,
     keys::{KeyView, KeysChangeView},
+    load::LoadView,
     offsets::*,
     plan::PlanView,
     request::PartitionsById,
@@ -22,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use thiserror::Error;
 
-/// The response to an accepted request. A new variant goes after `Keys`, before the one that
+/// The response to an accepted request. A new variant goes after `Load`, before the one that
 /// `wire` translates.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
 #[serde(remote = "Self")]
@@ -65,6 +66,7 @@ pub enum Response {
     },
     KeysChanged(KeysChangeView),
     Keys(Vec<KeyView>),
+    Load(Box<LoadView>),
     #[serde(skip)]
     StreamsGroup(Box<StreamsGroupView>),
 }
@@ -105,6 +107,9 @@ pub struct HeartbeatView {
     /// All partitions that the member is asked to prepare, if `assignment` is set.
     #[serde(default, with = "since_v0_3", skip_serializing_if = "BTreeMap::is_empty")]
     pub upcoming: BTreeMap<Partition, UpcomingView>,
+    /// The group is balanced by load, so the member should report it.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_load: bool,
 }
 
 /// A partition that a member is asked to prepare.
@@ -150,6 +155,8 @@ pub enum Notice {
     RegexMatchesNothing { regex: String },
     #[error("the group has no keys: add some with `baton keys add`")]
     NoKeys,
+    #[error("the load report was ignored: it may name 1000 partitions, with values from 0 to 1e12")]
+    LoadIgnored,
 }
 
 /// The response to a heartbeat of the consumer or the Streams protocol.

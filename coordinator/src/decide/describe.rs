@@ -1,9 +1,11 @@
 //! Descriptions of groups of any kind, for operators. Read-only.
 
+mod load;
 mod overview;
 mod silence;
 mod view;
 
+pub use load::load_view;
 pub use overview::{GroupOverview, GroupProblem, OverviewTimes, group_overview};
 pub use silence::{Silence, group_silence};
 pub use view::{LeaderTimes, group_view};

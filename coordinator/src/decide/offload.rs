@@ -1,16 +1,19 @@
 //! Jobs: long computations that run outside the shard. These are the targets and descriptions of
-//! large groups, plans, and the topics of regular expressions.
+//! large groups, plans, measured load, and the topics of regular expressions.
 //!
 //! A job is pure and can run anywhere. The shard decides its result on the group as it is by then.
 
 use super::{
     admin::plan,
-    describe::{LeaderTimes, group_view},
+    describe::{LeaderTimes, group_view, load_view},
+    load::{ClosedSlot, close_slot},
     regexes,
 };
 use crate::{
-    assign::{NextTarget, next_target},
+    assign::{NextTarget, load::Measurements, next_target},
     command::{GroupError, PlanChanges, Response},
+    load::OpenSlot,
+    panics,
     types::{ids::*, state::Group, topics::Metadata},
 };
 use std::{
@@ -29,7 +32,28 @@ pub struct Job {
 #[derive(Clone, Debug)]
 pub enum Task {
     /// Computes the target of `epoch`.
-    Assign { assignor: String, epoch: Epoch, group: Arc<Group>, image: Arc<Metadata> },
+    Assign {
+        assignor: String,
+        epoch: Epoch,
+        group: Arc<Group>,
+        image: Arc<Metadata>,
+        measurements: Measurements,
+    },
+    /// Adds a slot to the history of the load, and looks for moves that pay.
+    CloseSlot {
+        group: Arc<Group>,
+        image: Arc<Metadata>,
+        open: OpenSlot,
+        measurements: Measurements,
+    },
+    /// Describes the load.
+    Load {
+        group: Arc<Group>,
+        default_assignor: String,
+        image: Arc<Metadata>,
+        measurements: Measurements,
+        per_member: Option<f64>,
+    },
     /// Finds the topics that these expressions match.
     Resolve { expressions: BTreeSet<String>, image: Arc<Metadata> },
     /// Describes a large group for operators.
@@ -47,6 +71,7 @@ pub enum Task {
         image: Arc<Metadata>,
         /// The most partitions that the node has memory for.
         partitions_max: u64,
+        measurements: Measurements,
     },
 }
 /// A group has at most one job of each kind.
@@ -54,6 +79,7 @@ pub enum Task {
 pub enum JobKind {
     Assign,
     Resolve,
+    Slot,
     /// Several can run: each responds to one request.
     Respond,
 }
@@ -71,6 +97,7 @@ pub struct JobResult {
 pub enum JobOutput {
     Target { epoch: Epoch, target: Box<NextTarget> },
     Topics { revision: u64, topics: BTreeMap<String, BTreeSet<TopicName>> },
+    Slot(Box<ClosedSlot>),
     Response(Result<Response, GroupError>),
 }
 
@@ -79,7 +106,8 @@ impl Task {
         match self {
             Task::Assign { .. } => JobKind::Assign,
             Task::Resolve { .. } => JobKind::Resolve,
-            Task::Describe { .. } | Task::Plan { .. } => JobKind::Respond,
+            Task::CloseSlot { .. } => JobKind::Slot,
+            Task::Describe { .. } | Task::Plan { .. } | Task::Load { .. } => JobKind::Respond,
         }
     }
 }
@@ -89,9 +117,19 @@ impl Job {
         let Job { group, run, task } = self;
         let kind = task.kind();
         let result = match task {
-            Task::Assign { assignor, epoch, group, image } => {
+            Task::Assign { assignor, epoch, group, image, measurements } => {
                 let output = |target| JobOutput::Target { epoch, target: Box::new(target) };
-                next_target(&assignor, &group, &image).map(output)
+                next_target(&assignor, &group, &image, &measurements).map(output)
+            }
+            Task::CloseSlot { group, image, open, measurements } => {
+                let closed = panics::catch(|| close_slot(&group, &image, &open, measurements));
+                closed
+                    .map(|c| JobOutput::Slot(Box::new(c)))
+                    .map_err(|_| "the assignor load failed".into())
+            }
+            Task::Load { group, default_assignor, image, measurements, per_member } => {
+                let view = load_view(&group, &default_assignor, &image, &measurements, per_member);
+                Ok(JobOutput::Response(Ok(Response::Load(Box::new(view)))))
             }
             Task::Resolve { expressions, image } => {
                 let topics = expressions
@@ -107,8 +145,23 @@ impl Job {
                 let view = group_view(&group, &g, &default_assignor, &times, &image);
                 Ok(JobOutput::Response(Ok(Response::Group(Box::new(view)))))
             }
-            Task::Plan { group: g, default_assignor, changes, image, partitions_max } => {
-                let planned = plan(&group, &g, &default_assignor, &image, &changes, partitions_max);
+            Task::Plan {
+                group: g,
+                default_assignor,
+                changes,
+                image,
+                partitions_max,
+                measurements,
+            } => {
+                let planned = plan(
+                    &group,
+                    &g,
+                    &default_assignor,
+                    &image,
+                    &changes,
+                    partitions_max,
+                    &measurements,
+                );
                 Ok(JobOutput::Response(planned.map(|p| Response::Plan(Box::new(p)))))
             }
         };

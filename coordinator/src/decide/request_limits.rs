@@ -80,7 +80,11 @@ pub fn check_request(group: &GroupId, command: &Command, limits: &Limits) -> Che
             plan(changes, limits)
         }
         Command::Drain(d) => selection(("members", &d.members), ("racks", &d.racks)),
-        Command::DeleteGroup { .. }
+        Command::Load { per_member: Some(load) } if !(load.is_finite() && *load > 0.0) => {
+            Err(invalid("per_member", format!("{load} is not a number above 0")))
+        }
+        Command::Load { .. }
+        | Command::DeleteGroup { .. }
         | Command::Repair
         | Command::Rebalance
         | Command::Pause { .. }

@@ -2,11 +2,14 @@
 
 use super::{
     given_up::forget_given_up,
+    load::record_moves,
     upcoming::{OutdatedTopics, move_prepared, record_planned},
     withheld::{explain_withheld, group_to_assign},
 };
 use crate::{
-    assign::{Assignor, NextTarget, Planned, assignor_named, next_target, tasks::next_tasks},
+    assign::{
+        Assignor, NextTarget, assignor_named, load::Measurements, next_target, tasks::next_tasks,
+    },
     draft::Draft,
     records::{Record, TargetChanged},
     types::{config::Limits, encoding::FeatureLevel, ids::*, state::*, topics::Metadata},
@@ -118,23 +121,32 @@ fn compute_partition_target(draft: &mut Draft) {
         return;
     }
     let Some(g) = group_to_assign(draft) else { return };
-    let target = next_target(g.assignor(limits.default_assignor()), &g, draft.context.metadata);
+    let (name, image) = (g.assignor(limits.default_assignor()), draft.context.metadata);
+    let target = next_target(name, &g, image, &measurements(draft));
     let epoch = g.epoch;
     // While the group is shared, the next record would copy it.
     drop(g);
     match target {
-        Ok(NextTarget { assignment, inputs, planned, .. }) => {
-            record_target(draft, Record::Target { epoch, assignment, inputs }, &planned)
+        Ok(target) => {
+            let (assignment, inputs) = (target.assignment.clone(), target.inputs.clone());
+            record_target(draft, Record::Target { epoch, assignment, inputs }, &target)
         }
         // The old target stays in force until the assignment interval has passed.
         Err(_) => draft.assignor_failed = true,
     }
 }
 
-fn record_target(draft: &mut Draft, target: Record, planned: &Planned) {
+/// What the leader has measured of the drafted group.
+pub fn measurements(draft: &Draft) -> Measurements {
+    let measured = draft.context.load.cloned().unwrap_or_default();
+    Measurements { measured, wall_ms: draft.context.wall_us / 1_000 }
+}
+
+fn record_target(draft: &mut Draft, record: Record, target: &NextTarget) {
     let Some(outdated) = draft.group().map(OutdatedTopics::of) else { return };
-    draft.add_record(target);
-    record_planned(draft, planned, &outdated);
+    draft.add_record(record);
+    record_moves(draft, &target.explanation.moves);
+    record_planned(draft, &target.planned, &outdated);
     explain_withheld(draft);
 }
 
@@ -188,6 +200,21 @@ fn fill_places(draft: &mut Draft) {
     }
 }
 
+/// Records the target with which a slot has ended, unless the group has changed since `epoch`.
+pub fn apply_moves_by_load(draft: &mut Draft, epoch: Epoch, target: &NextTarget) {
+    let partitions = target.assignment.values().map(|set| set.len() as u64).sum();
+    let is_current = |g: &&Group| {
+        (g.epoch, g.target_epoch) == (epoch, epoch)
+            && g.balances_by_load()
+            && g.pause.is_none()
+            && draft.context.room.fits_partitions(g, partitions)
+    };
+    if draft.group().filter(is_current).is_some() && !draft.image_is_behind() {
+        draft.bump_epoch("balancing", "the measured load is uneven".into(), None);
+        apply_computed_target(draft, draft.group().map_or(epoch, |g| g.epoch), target);
+    }
+}
+
 /// Records a target that a job computed for `epoch`.
 ///
 /// If the group epoch has grown since, the target is still newer than the recorded one. Members
@@ -195,7 +222,7 @@ fn fill_places(draft: &mut Draft) {
 /// that returned since under another member id receives the part of its old id, because its return
 /// raises no epoch. If an input has changed since the start of the job, the next target follows.
 pub fn apply_computed_target(draft: &mut Draft, epoch: Epoch, target: &NextTarget) {
-    let NextTarget { assignment, inputs, planned, instances } = target;
+    let NextTarget { assignment, inputs, instances, .. } = target;
     let Some(g) = draft.group() else { return };
     let is_paused = g.pause.is_some();
     if epoch <= g.target_epoch || epoch > g.epoch || g.members.is_empty() || is_paused {
@@ -224,7 +251,7 @@ pub fn apply_computed_target(draft: &mut Draft, epoch: Epoch, target: &NextTarge
         Some(change) => Record::TargetChanged(Box::new(change)),
         None => Record::Target { epoch, assignment, inputs: inputs.clone() },
     };
-    record_target(draft, record, planned);
+    record_target(draft, record, target);
     // Members may have finished preparing while the job ran.
     move_prepared(draft, None);
     bump_if_input_changed(draft);

@@ -151,7 +151,7 @@ fn respond_in_job(
     let g = state.groups.get(&w.group)?;
     let is_long = match command {
         Command::Describe => g.size() >= view.limits.offload_from,
-        Command::Plan(_) => true,
+        Command::Plan(_) | Command::Load { .. } => true,
         _ => false,
     };
     if !is_long {
@@ -168,6 +168,14 @@ fn respond_in_job(
             changes: changes.clone(),
             image: view.metadata.clone(),
             partitions_max: GROUP_PARTITIONS_MAX.min(builder.budget.limit / PARTITION_BYTES),
+            measurements: view.leader.measurements(&w.group, builder.now),
+        },
+        Command::Load { per_member } => Task::Load {
+            group: g.clone(),
+            default_assignor: view.limits.default_assignor().into(),
+            image: view.metadata.clone(),
+            measurements: view.leader.measurements(&w.group, builder.now),
+            per_member: *per_member,
         },
         _ => view.description(&w.group, g, builder.now),
     };
@@ -205,6 +213,7 @@ fn decide_on_draft(
         continues: a.continues,
         timing: &l.timing(id, now_ms),
         streams: known.streams.as_deref(),
+        load: known.load.as_ref().map(|memory| &memory.measured),
         room,
     };
     let mut draft = Draft::of(slot, builder.last_token, &context);
@@ -284,6 +293,7 @@ fn requested_jobs(draft: &mut Draft, image: &Arc<Metadata>) -> Vec<Task> {
         epoch: g.epoch,
         group: g,
         image: image.clone(),
+        measurements: decide::measurements(draft),
     });
     let resolve = draft
         .regexes_to_resolve

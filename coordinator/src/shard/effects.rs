@@ -42,6 +42,12 @@ pub(super) fn apply_effects(
                 }
             }
             Effect::RememberStreams(memory) => view.leader.group_mut(id).streams = Some(memory),
+            Effect::NoteMoves(moves) => {
+                let memory = view.leader.group_mut(id).load.get_or_insert_default();
+                memory.moves += moves.len() as u64;
+                let left = moves.into_iter().map(|(p, from)| (p, (from, builder.now.mono_ms)));
+                memory.measured.left.extend(left);
+            }
         }
     }
 }

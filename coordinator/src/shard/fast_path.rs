@@ -53,6 +53,7 @@ impl Shard {
         }
         self.stats.heartbeats += 1;
         note_heartbeat(l, &self.state, request, now);
+        load::note_report(l, &self.state, request);
         renew_session(l, group, now.mono_ms, Some(g), Some(&response));
         Some(response)
     }

@@ -4,6 +4,7 @@
 use super::{long_polls::LongPoll, takeover::Contacts};
 use crate::{
     decide::{classic::VolatileState, offload::JobKind},
+    load::LoadMemory,
     types::{ids::*, streams::StreamsMemory},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +39,8 @@ pub(super) struct LeaderGroup {
     pub(super) classic: Option<Box<VolatileState>>,
     /// What the members of a streams group have reported.
     pub(super) streams: Option<Box<StreamsMemory>>,
+    /// Set while the group is balanced by load.
+    pub(super) load: Option<Box<LoadMemory>>,
 }
 
 impl LeaderGroup {
@@ -57,6 +60,7 @@ impl LeaderGroup {
         grown: 0,
         classic: None,
         streams: None,
+        load: None,
     };
 
     pub(super) fn forget_member(&mut self, member: &MemberId) {

@@ -273,6 +273,7 @@ pub(super) fn plain_context<'a>(
         continues: false,
         timing: &NoTimers,
         streams: None,
+        load: None,
         room: Room::UNLIMITED,
     }
 }

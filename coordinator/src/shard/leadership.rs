@@ -134,6 +134,7 @@ impl Shard {
             return reply(&mut self.out, Some(ticket), Err(error));
         }
         note_heartbeat(l, &self.state, &request, now);
+        load::note_report(l, &self.state, &request);
         if wait_ms == 0 && self.copies.add(ticket, &request, now) {
             return;
         }
@@ -172,9 +173,10 @@ impl Shard {
             JobKind::Resolve => g.regexes_at = Some(now.mono_ms),
             // The heartbeats that are queued before the result must not start the next job.
             JobKind::Assign => g.assigned_at = Some(now.mono_ms),
-            JobKind::Respond => {}
+            JobKind::Slot | JobKind::Respond => {}
         }
         match result {
+            Ok(JobOutput::Slot(closed)) if !load::take_slot(l, &group, &closed) => {}
             Ok(output) => l.enqueue_internal(&group, CommandSource::JobOutput(output), now),
             Err(_) => assignor_failed(l, &self.state, &mut self.stats, &group, now),
         }
@@ -204,12 +206,14 @@ impl Shard {
         if now.mono_ms >= l.sweep_at {
             sweep_retention(l, &self.state, &self.metadata, now);
         }
-        while let Some((group, timer)) = l.timers.pop_due(now.mono_ms) {
+        let Some(mut view) = self.leader_view() else { return };
+        while let Some((group, timer)) = view.leader.timers.pop_due(now.mono_ms) {
             match timer {
                 Timer::EndLongPoll { member } => {
-                    end_long_poll(l, &mut self.out, &group, &member, now)
+                    end_long_poll(view.leader, view.out, &group, &member, now)
                 }
-                timer => l.queue_timer(&group, timer, now),
+                Timer::CloseSlot => load::close_slot(&mut view, &group, now),
+                timer => view.leader.queue_timer(&group, timer, now),
             }
         }
     }

@@ -88,6 +88,7 @@ pub(super) fn arm_group(l: &mut LeaderState, id: &GroupId, g: &Group, now: Now) 
         l.timers.arm(id, t, now.mono_ms + hold_ms);
     }
     arm_pause(l, id, g, now);
+    load::arm_slot(l, id, g, now);
     arm_assign(l, id, Some(g), now.mono_ms);
 }
 
@@ -203,6 +204,7 @@ pub(super) fn follow_group(
         }
     }
     arm_pause(l, id, g, now);
+    load::arm_slot(l, id, g, now);
     for (timer, hold_ms) in hold_timers(g) {
         l.timers.arm_if_absent(id, timer, now.mono_ms + hold_ms);
     }

@@ -20,8 +20,8 @@ pub struct GroupConfig {
     /// `offsets.retention.minutes`: how long an offset is kept after its commit once no member
     /// subscribes to its topic, and an empty group after its last change.
     pub offsets_retention_minutes: u64,
-    /// `consumer.assignment.moves.max`: how many partitions the assignor `weighted` may move at
-    /// once although their owner could keep them. 0 means no limit.
+    /// `consumer.assignment.moves.max`: how many partitions the assignors `weighted` and `load` may
+    /// move at once although their owner could keep them. 0 means no limit.
     pub moves_max: u64,
     /// Those of groups of Kafka Streams applications.
     #[serde(default, with = "since_v0_2", skip_serializing_if = "StreamsConfig::is_default")]
@@ -39,6 +39,26 @@ pub struct GroupConfig {
     /// sends no heartbeat within this time (`safety.md` 44). 0 disables it.
     #[serde(default, with = "since_v0_3", skip_serializing_if = "is_zero")]
     pub takeover_timeout_ms: u64,
+    /// `consumer.assignor`: the position of a name in [`ASSIGNOR_NAMES`], from 1. 0: members vote.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "is_zero")]
+    pub assignor: u64,
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "MovePrice::is_default")]
+    pub move_price: MovePrice,
+}
+
+/// `consumer.load.move.price`: what a move by load has to gain, in percent of the usual price.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct MovePrice(pub u64);
+
+impl MovePrice {
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+impl Default for MovePrice {
+    fn default() -> Self {
+        Self(100)
+    }
 }
 
 /// The shortest `consumer.takeover.timeout.ms`. A live member needs this long to retry.
@@ -107,6 +127,8 @@ impl Default for GroupConfig {
             prepare_timeout: PrepareTimeout::default(),
             standby_replicas: 0,
             takeover_timeout_ms: 0,
+            assignor: 0,
+            move_price: MovePrice::default(),
         }
     }
 }
@@ -126,6 +148,10 @@ impl GroupConfig {
     /// The value of a setting.
     pub fn get(&self, setting: Setting) -> u64 {
         *setting.of(&mut self.clone())
+    }
+    /// The assignor that an operator has chosen.
+    pub fn chosen_assignor(&self) -> Option<&'static str> {
+        Setting::Assignor.choice(self.assignor)
     }
     /// Checks all ranges. The error contains the name of the setting and what is allowed.
     pub fn validate(&self) -> Result<(), (String, String)> {
@@ -285,5 +311,6 @@ impl Default for ClassicConfig {
     }
 }
 
-/// The names of the assignors in [`assign`](crate::assign). The first is the default.
-pub const ASSIGNOR_NAMES: [&str; 4] = ["uniform", "range", "rack-aware", "weighted"];
+/// The names of the assignors in [`assign`](crate::assign). The first is the default. Settings store
+/// their positions, so a new one goes to the end.
+pub const ASSIGNOR_NAMES: [&str; 5] = ["uniform", "range", "rack-aware", "weighted", "load"];

@@ -1,7 +1,7 @@
 //! The names and ranges of group settings.
 
 use super::{
-    config::GroupConfig,
+    config::{ASSIGNOR_NAMES, GroupConfig},
     encoding::{FeatureLevel, current_level},
 };
 use serde::{
@@ -32,6 +32,8 @@ pub enum Setting {
     PrepareTimeout,
     StandbyReplicas,
     TakeoverTimeout,
+    Assignor,
+    MovePrice,
 }
 
 /// The names of the variants, in their order.
@@ -54,6 +56,8 @@ const VARIANTS: &[&str] = &[
     "PrepareTimeout",
     "StandbyReplicas",
     "TakeoverTimeout",
+    "Assignor",
+    "MovePrice",
 ];
 
 impl Setting {
@@ -77,11 +81,13 @@ impl Setting {
         Setting::StreamsRecoveryLag,
     ];
     /// The settings that feature level 5 adds.
-    const SINCE_V0_3: [Setting; 4] = [
+    const SINCE_V0_3: [Setting; 6] = [
         Setting::HeartbeatHold,
         Setting::PrepareTimeout,
         Setting::StandbyReplicas,
         Setting::TakeoverTimeout,
+        Setting::Assignor,
+        Setting::MovePrice,
     ];
     /// All settings, in the order of the variants.
     pub fn all() -> impl Iterator<Item = Setting> {
@@ -116,11 +122,32 @@ impl Setting {
             Setting::PrepareTimeout => "consumer.prepare.timeout.ms",
             Setting::StandbyReplicas => "consumer.standby.replicas",
             Setting::TakeoverTimeout => "consumer.takeover.timeout.ms",
+            Setting::Assignor => "consumer.assignor",
+            Setting::MovePrice => "consumer.load.move.price",
         }
     }
     /// The setting with this name.
     pub fn named(name: &str) -> Option<Setting> {
         Setting::all().find(|s| s.name() == name)
+    }
+    /// The names that the values from 1 on stand for. Empty if the setting is a number.
+    pub fn choices(self) -> &'static [&'static str] {
+        if self == Setting::Assignor { &ASSIGNOR_NAMES } else { &[] }
+    }
+    /// The name that a value stands for.
+    pub fn choice(self, value: u64) -> Option<&'static str> {
+        self.choices().get(usize::try_from(value.checked_sub(1)?).ok()?).copied()
+    }
+    /// The value that a user has written. The error says what is expected.
+    pub fn parse(self, text: &str) -> Result<u64, String> {
+        match self.choices() {
+            [] => text.trim().parse().map_err(|_| format!("{text} is not a number")),
+            names => (1..)
+                .zip(names)
+                .find(|(_, name)| **name == text.trim())
+                .map(|(n, _)| n)
+                .ok_or_else(|| format!("{text} is not one of {}", names.join(", "))),
+        }
     }
     /// The allowed values.
     pub fn range(self) -> RangeInclusive<u64> {
@@ -140,6 +167,8 @@ impl Setting {
             Setting::DisconnectTimeout | Setting::TakeoverTimeout => 0..=1_800_000,
             Setting::HeartbeatHold | Setting::StandbyReplicas => 0..=1,
             Setting::PrepareTimeout => 1_000..=86_400_000,
+            Setting::Assignor => 0..=ASSIGNOR_NAMES.len() as u64,
+            Setting::MovePrice => 25..=1_000,
         }
     }
     pub(super) fn of(self, c: &mut GroupConfig) -> &mut u64 {
@@ -162,6 +191,8 @@ impl Setting {
             Setting::PrepareTimeout => &mut c.prepare_timeout.0,
             Setting::StandbyReplicas => &mut c.standby_replicas,
             Setting::TakeoverTimeout => &mut c.takeover_timeout_ms,
+            Setting::Assignor => &mut c.assignor,
+            Setting::MovePrice => &mut c.move_price.0,
         }
     }
 }

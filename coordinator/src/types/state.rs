@@ -285,7 +285,9 @@ impl Group {
             && !self.members.is_empty()
             && !self.has_planned_moves()
     }
-    /// The assignor that most members prefer, or else `default`. On a tie the smaller name wins.
+    /// The assignor of the group's setting, or the one that most members prefer, or else `default`.
+    /// On a tie the smaller name wins. Members that prefer `range` win over the setting, because
+    /// their joins of topics would give wrong results otherwise.
     pub fn assignor<'a>(&'a self, default: &'a str) -> &'a str {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for m in self.members.values() {
@@ -293,10 +295,10 @@ impl Group {
                 *votes.entry(a).or_default() += 1;
             }
         }
-        votes
-            .into_iter()
-            .max_by(|a, b| a.1.cmp(&b.1).then(b.0.cmp(a.0)))
-            .map_or(default, |(name, _)| name)
+        let voted = votes.into_iter().max_by(|a, b| a.1.cmp(&b.1).then(b.0.cmp(a.0)));
+        let voted = voted.map(|(name, _)| name);
+        let chosen = self.config.chosen_assignor().filter(|_| voted != Some("range"));
+        chosen.or(voted).unwrap_or(default)
     }
     /// The member that may work on a partition now. One that left temporarily does not.
     pub fn serving_member(&self, p: &Partition) -> Option<(&MemberId, &Member)> {

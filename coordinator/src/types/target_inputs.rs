@@ -2,6 +2,8 @@
 
 use super::{
     encoding::{is_zero, since_v0_2, since_v0_3},
+    load::RecordedLoad,
+    shared::Shared,
     streams::StandbyTarget,
 };
 use serde::{Deserialize, Serialize};
@@ -22,4 +24,7 @@ pub struct TargetInputs {
     /// The number of partitions that no member has room for under its `max_partitions`.
     #[serde(default, with = "since_v0_3", skip_serializing_if = "is_zero")]
     pub unplaced: u64,
+    /// The measured loads, if the assignor has used any.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "Option::is_none")]
+    pub load: Option<Shared<RecordedLoad>>,
 }

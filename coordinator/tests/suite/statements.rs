@@ -158,8 +158,7 @@ fn w_view(m: &HttpMember) -> HeartbeatView {
         notices: Vec::new(),
         accepts_statements: true,
         keys: Default::default(),
-        upcoming: Default::default(),
-    }
+        upcoming: Default::default(), accepts_load: Default::default()}
 }
 
 #[test]

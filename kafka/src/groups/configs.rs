@@ -16,7 +16,8 @@ pub const GROUP: i8 = 32;
 /// Sources of a value, as Kafka's `DescribeConfigsResponse.ConfigSource`.
 const DEFAULT_CONFIG: i8 = 5;
 pub const GROUP_CONFIG: i8 = 8;
-/// Kafka's type `INT`.
+/// Kafka's types of values.
+const STRING: i8 = 2;
 const INT: i8 = 3;
 
 /// The operations of IncrementalAlterConfigs.
@@ -57,9 +58,12 @@ impl NodeGroups {
                 let is_changed = changed.is_some_and(|c| c.contains_key(&s));
                 DescribeConfigsResponseDescribeConfigsResourceResult {
                     name: s.name().into(),
-                    value: Some(config.get(s).to_string()),
+                    value: match s.choices() {
+                        [] => Some(config.get(s).to_string()),
+                        _ => s.choice(config.get(s)).map(String::from),
+                    },
                     config_source: if is_changed { GROUP_CONFIG } else { DEFAULT_CONFIG },
-                    config_type: INT,
+                    config_type: if s.choices().is_empty() { INT } else { STRING },
                     read_only: s == Setting::OffsetsRetention,
                     ..Default::default()
                 }
@@ -199,9 +203,8 @@ impl NodeGroups {
                           setting of its brokers says";
             return Err((INVALID_CONFIG, format!("{name}: {detail}")));
         }
-        let value = value.map(|v| {
-            v.trim().parse().map_err(|_| (INVALID_CONFIG, format!("{name}: {v} is not a number")))
-        });
+        let value =
+            value.map(|v| known.parse(v).map_err(|e| (INVALID_CONFIG, format!("{name}: {e}"))));
         Ok((known, value.transpose()?))
     }
 }

@@ -1,6 +1,7 @@
 //! The offsets that this node has read for the groups that it leads.
 
 use super::{
+    load,
     offsets::{
         GroupLag, GroupTotal, LagTotal, OffsetSource, TopicOffsets, UnknownOffset, WantedOffsets,
     },
@@ -145,6 +146,7 @@ pub async fn refresh_regularly(inner: Arc<Inner>) {
         let ids: BTreeSet<&GroupId> = groups.iter().map(|(id, _)| id).collect();
         lock(&inner.lag.groups).retain(|id, _| ids.contains(id));
         inner.lag.refresh(&groups, began).await;
+        groups.iter().filter(|(_, g)| g.balances_by_load()).for_each(|(id, _)| inner.pass_load(id));
         let now = inner.now();
         due = now + ((now - began) * REST).clamp(INTERVAL_MS, INTERVAL_MAX_MS);
     }
@@ -154,6 +156,14 @@ impl Inner {
     /// The shards (from 0) that this node leads with a quorum.
     fn led_shards(&self) -> Vec<u16> {
         (0..self.config.shards).filter(|s| self.leads(s + 1) && self.has_quorum(s + 1)).collect()
+    }
+
+    fn pass_load(&self, id: &GroupId) {
+        let Some(Reading { topics, read_at, problem, .. }) = self.lag.get(id) else { return };
+        let reading = load::reading(&topics, read_at.unwrap_or(0), problem.as_deref());
+        self.shards[usize::from(shard_of(id, self.config.shards))]
+            .shard()
+            .note_offsets(id, reading);
     }
 
     /// Copies only references, so that no heartbeat waits for the lock of its shard.

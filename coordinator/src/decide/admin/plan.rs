@@ -3,13 +3,14 @@
 use super::drain::select_members;
 use crate::{
     assign::{
-        AssignmentInput, Targets,
+        Targets, final_target,
+        load::Measurements,
         tasks::{ASSIGNOR, next_tasks},
-        try_assignor,
     },
     command::*,
     decide::topics::current_topics,
     footprint,
+    reconcile::MOVED_MAX,
     types::{
         ids::*,
         state::{Group, GroupKind},
@@ -27,6 +28,7 @@ pub fn plan(
     image: &Metadata,
     changes: &PlanChanges,
     partitions_max: u64,
+    load: &Measurements,
 ) -> Result<PlanView, GroupError> {
     let application = match g.kind() {
         GroupKind::Consumer => None,
@@ -61,11 +63,11 @@ pub fn plan(
     planned.config = image.config_of(group);
     let assignor =
         changes.assignor.as_deref().unwrap_or_else(|| planned.assignor(default_assignor));
-    let (target, inputs) = if planned.members.is_empty() {
+    let (target, inputs, explanation) = if planned.members.is_empty() {
         Default::default()
     } else {
-        let input = AssignmentInput::of(&planned, &planned.topics, image);
-        try_assignor(assignor, &input).map_err(|reason| GroupError::Unavailable { reason })?
+        final_target(assignor, &planned, image, load)
+            .map_err(|reason| GroupError::Unavailable { reason })?
     };
     let (moves, members) = compare(g, &target, g.partitions_in(&topics));
     Ok(PlanView {
@@ -74,6 +76,7 @@ pub fn plan(
         moves,
         members,
         moves_left: inputs.moves_left,
+        by_load: explanation.moves.into_iter().take(MOVED_MAX).chain(explanation.unpaid).collect(),
     })
 }
 
@@ -102,6 +105,7 @@ fn plan_tasks(g: &Group, s: &StreamsGroup, changes: &PlanChanges) -> Result<Plan
         moves,
         members,
         moves_left: false,
+        by_load: Vec::new(),
     })
 }
 

@@ -62,7 +62,9 @@ pub fn heartbeat(
     // The response of an unfinished command is not sent.
     let response = if draft.unfinished { brief_heartbeat_view } else { heartbeat_view };
     let accepts_statements = accepts_statements(draft);
-    Ok(Response::Heartbeat(HeartbeatView { accepts_statements, ..response(g, m, h) }))
+    let mut view = HeartbeatView { accepts_statements, ..response(g, m, h) };
+    view.accepts_load &= keys::require_level(draft).is_ok();
+    Ok(Response::Heartbeat(view))
 }
 
 fn validate(draft: &Draft, h: &Heartbeat) -> Result<(), GroupError> {

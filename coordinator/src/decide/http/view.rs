@@ -57,6 +57,7 @@ pub fn brief_heartbeat_view(g: &Group, m: &Member, h: &Heartbeat) -> HeartbeatVi
         topic_ids: BTreeMap::new(),
         keys: BTreeMap::new(),
         upcoming: BTreeMap::new(),
+        accepts_load: g.balances_by_load(),
         waited_at_most_ms: h.wait_ms.min(wait_max_ms(m.session_advertised_ms)),
         notices: notices(g, m, h),
         accepts_statements: false, // the caller knows it
@@ -93,6 +94,9 @@ fn notices(g: &Group, m: &Member, h: &Heartbeat) -> Vec<Notice> {
     }
     if g.keys_count() == 0 && m.subscribed.contains(keys_topic()) {
         notices.push(Notice::NoKeys);
+    }
+    if h.load.as_ref().is_some_and(|report| !report.is_valid()) {
+        notices.push(Notice::LoadIgnored);
     }
     notices
 }

@@ -1,0 +1,39 @@
+//! The handler for the measured load of a group.
+
+use crate::{
+    backend::{Backend, BackendError},
+    convert,
+    error::ApiError,
+    extract::{InPath, InQuery},
+    group_request::request_group,
+    json::Json,
+};
+use axum::extract::State;
+use baton_api_types::{GroupLoad, LoadQuery, Problem, code};
+use baton_coordinator::{
+    command::{Command, GroupError, Response},
+    load::SLOT_MS,
+    types::encoding::FeatureLevel,
+};
+
+pub async fn of_group<B: Backend>(
+    State(node): State<B>,
+    InPath(group): InPath<String>,
+    InQuery(LoadQuery { per_member }): InQuery<LoadQuery>,
+) -> Result<Json<GroupLoad>, ApiError> {
+    // The leader may run a version that cannot read the command.
+    if node.metadata().feature_level < FeatureLevel::V0_3 {
+        return Err(BackendError::Group(GroupError::UpgradeIncomplete).into());
+    }
+    let command = Command::Load { per_member };
+    let Response::Load(view) = request_group(&node, group, command, None).await? else {
+        return Err(ApiError::unexpected_response());
+    };
+    // An autoscaler keeps its workers after an error, and would stop them after a 0.
+    if per_member.is_some() && view.members_needed.is_none() {
+        let why = view.problems.first().map_or("it needs a minute of measurements", |p| &p.detail);
+        let detail = format!("the load of the group is not known: {why}");
+        return Err(Problem::new(code::UNAVAILABLE, detail).after(SLOT_MS).into());
+    }
+    Ok(Json(convert::load::group(*view)))
+}

@@ -1,0 +1,155 @@
+//! The description of a group's load.
+
+use crate::{
+    assign::{
+        AssignmentInput,
+        load::{Measurements, Weighed},
+    },
+    command::*,
+    load::{History, RECENT_SLOTS, Row, SLOT_MS},
+    types::{history::list_members, ids::*, load::*, state::*, topics::Metadata},
+};
+
+/// A member with more shares than this is overloaded, and so is any member of such a partition.
+const OVERLOADED: f32 = 1.25;
+/// The partitions that are listed.
+const LARGEST_MAX: usize = 500;
+/// The hot partitions that are named as problems.
+const HOT_MAX: usize = 10;
+
+/// `per_member` is the load that one member should carry.
+pub fn load_view(
+    g: &Group,
+    default_assignor: &str,
+    image: &Metadata,
+    of: &Measurements,
+    per_member: Option<f64>,
+) -> LoadView {
+    if let Some(problem) = unused(g, default_assignor) {
+        return LoadView { problems: vec![problem], ..LoadView::default() };
+    }
+    let history = &of.measured.history;
+    let mut view = LoadView { problems: missing_measurements(g, of), ..LoadView::default() };
+    let input = AssignmentInput::of(g, &g.topics, image);
+    let Some(w) = Weighed::of(g, &input, of) else { return view };
+    let owners = w.present_owners();
+    view.unit = Some(w.shares.unit);
+    view.total = w.shares.recent.iter().map(|load| f64::from(*load)).sum();
+    view.members = members(&w, &owners, history);
+    view.largest = largest(g, &w, &owners);
+    view.peaks = history.slots.iter().rev().map(|slot| (slot.ended_ms, slot.peak)).collect();
+    let is_known =
+        history.slots.iter().take(RECENT_SLOTS).filter(|s| s.is_reported).count() == RECENT_SLOTS;
+    view.members_needed = per_member.filter(|_| is_known).map(|per_member| {
+        // One hot partition asks for one member.
+        let needs = w.shares.recent.iter().map(|load| (f64::from(*load) / per_member).min(1.0));
+        ((needs.sum::<f64>() - 1e-3).ceil() as u64).max(1)
+    });
+    let hot = view.largest.iter().take(HOT_MAX).filter(|x| x.share > OVERLOADED);
+    view.problems.extend(hot.map(|x| LoadProblem {
+        kind: LoadProblemKind::HotPartition,
+        detail: format!(
+            "{} alone has {:.2} of a member's share: no move and no further member helps, split it",
+            g.label(&x.partition),
+            x.share
+        ),
+    }));
+    view
+}
+
+fn members(w: &Weighed, owners: &[Option<usize>], history: &History) -> Vec<MemberLoad> {
+    let rows = w.member_rows(owners.iter().copied());
+    let view = |(member, row): (&&MemberId, &Row)| {
+        let slots = history.slots.iter().zip(row);
+        let overloaded = slots.take_while(|(_, share)| **share > OVERLOADED).last();
+        MemberLoad {
+            member: (*member).clone(),
+            load: 0.0,
+            share: w.shares.recent_mean(row),
+            partitions: 0,
+            overloaded_since_ms: overloaded.map(|(slot, _)| slot.ended_ms.saturating_sub(SLOT_MS)),
+            limit: history.limit_of(member),
+        }
+    };
+    let mut members: Vec<MemberLoad> = w.members.iter().zip(&rows).map(view).collect();
+    for (m, load) in owners.iter().zip(&w.shares.recent).filter_map(|(m, x)| Some(((*m)?, x))) {
+        members[m].load += load;
+        members[m].partitions += 1;
+    }
+    members
+}
+
+fn largest(g: &Group, w: &Weighed, owners: &[Option<usize>]) -> Vec<PartitionLoad> {
+    let shares = w.shares.rows.iter().map(|row| w.shares.recent_mean(row));
+    let mut ranked: Vec<(usize, f32)> = shares.enumerate().collect();
+    ranked.sort_by(|a, b| b.1.total_cmp(&a.1));
+    let view = |(i, share): (usize, f32)| PartitionLoad {
+        partition: w.partitions[i].clone(),
+        key: g.key_of(&w.partitions[i]).cloned(),
+        member: owners[i].map(|m| w.members[m].clone()),
+        load: w.shares.recent[i],
+        share,
+    };
+    ranked.into_iter().take(LARGEST_MAX).map(view).collect()
+}
+
+/// Why the group is not balanced by load.
+fn unused(g: &Group, default_assignor: &str) -> Option<LoadProblem> {
+    use LoadProblemKind::*;
+    let (kind, detail) = match (g.kind(), g.assignor(default_assignor)) {
+        (GroupKind::Classic(_), _) => (
+            ClientsAssign,
+            "it is a classic group, whose clients assign the partitions: set \
+             group.protocol=consumer in the consumers to balance by load"
+                .into(),
+        ),
+        (GroupKind::Streams(_), _) => {
+            (OtherAssignor, "a Kafka Streams application has an assignor of its own".into())
+        }
+        (GroupKind::Consumer, LOAD_ASSIGNOR) => return None,
+        (GroupKind::Consumer, name) if g.config.chosen_assignor() == Some(LOAD_ASSIGNOR) => (
+            OtherAssignor,
+            format!("its members request the assignor {name}, which joins of topics depend on"),
+        ),
+        (GroupKind::Consumer, name) => (
+            OtherAssignor,
+            format!("it uses the assignor {name}: set consumer.assignor=load to measure its load"),
+        ),
+    };
+    Some(LoadProblem { kind, detail })
+}
+
+fn missing_measurements(g: &Group, of: &Measurements) -> Vec<LoadProblem> {
+    let history = &of.measured.history;
+    let problem = |kind, detail| LoadProblem { kind, detail };
+    if g.has_kafka_members() {
+        let detail = |why| format!("the load of the consumers is unknown: {why}");
+        let unreadable = |why| problem(LoadProblemKind::OffsetsUnreadable, detail(why));
+        return history.offsets_problem().map(unreadable).into_iter().collect();
+    }
+    let (mut silent, mut other) = (Vec::new(), Vec::new());
+    for (id, m) in g.members.iter().filter(|(_, m)| !m.assigned.is_empty()) {
+        // A member is judged when two slots have ended since its join.
+        let is_new = (of.wall_ms.saturating_sub(2 * SLOT_MS)..=of.wall_ms + SLOT_MS)
+            .contains(&(m.joined_at.0 / 1_000));
+        match history.reporters.get(id) {
+            None if history.closed >= 2 && !is_new => silent.push(id.clone()),
+            Some((unit, _)) if Some(*unit) != history.unit => other.push(id.clone()),
+            _ => {}
+        }
+    }
+    let silent = (!silent.is_empty()).then(|| {
+        let detail =
+            format!("no load reports from {}: they need a library of 0.3", list_members(&silent));
+        problem(LoadProblemKind::NoReports, detail)
+    });
+    let other = (!other.is_empty()).then(|| {
+        let members = list_members(&other);
+        let detail = format!(
+            "the reports of {members} are ignored, because most members use another unit: call \
+             add_load in all workers or in none"
+        );
+        problem(LoadProblemKind::OtherUnit, detail)
+    });
+    silent.into_iter().chain(other).collect()
+}
