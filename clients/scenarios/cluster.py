@@ -96,9 +96,18 @@ class Server:
     def set_keys(self, group, keys):
         wait_until(lambda: self.call("PUT", f"/v1/groups/{group}/keys", {"keys": keys}))
 
+    def configure(self, group, settings):
+        wait_until(lambda: self.call("PATCH", f"/v1/groups/{group}/config", settings))
+
     def set_session(self, group, ms):
-        setting = {"consumer.session.timeout.ms": ms}
-        wait_until(lambda: self.call("PATCH", f"/v1/groups/{group}/config", setting))
+        self.configure(group, {"consumer.session.timeout.ms": ms})
+
+    def describe(self, group):
+        return wait_until(lambda: self.call("GET", f"/v1/groups/{group}"))
+
+    def history(self, group, kind):
+        records = wait_until(lambda: self.call("GET", f"/v1/groups/{group}/history"))["records"]
+        return [record for record in records if record["kind"] == kind]
 
     def shorten_sessions(self, group):
         """A member that is silent loses its partitions after 3 s."""

@@ -61,15 +61,19 @@ def name():
 
 @pytest.fixture
 def start(server, installed, tmp_path):
-    """Starts a program with an installed package. It is killed at the end of the test."""
+    """Starts a program with an installed package. It is killed at the end of the test.
+
+    `create` names empty files in its working directory.
+    """
     running = []
 
-    def start(package, files, *arguments, **environment):
+    def start(package, files, *arguments, create=(), **environment):
         installation = installed(package)
         paths = [installation.folder / file for file in files]
         environment = {"BATON_SERVERS": server.addresses} | installation.environment | environment
         command = [*installation.command, *paths, *arguments]
-        running.append(Process(command, tmp_path / f"process-{len(running)}", environment))
+        folder = tmp_path / f"process-{len(running)}"
+        running.append(Process(command, folder, environment, create))
         return running[-1]
 
     yield start

@@ -14,6 +14,7 @@ from cluster import ROOT, skip
 
 CLIENTS = ROOT / "clients"
 WORKERS = Path(__file__).parent / "workers"
+RELEASE_0_2_0 = "ae72b757"
 IS_SOAK = bool(os.environ.get("BATON_SOAK"))
 for_soak = pytest.mark.skipif(not IS_SOAK, reason="a part of the soak")
 # They need a native build, which `npm run soak` in clients/typescript makes.
@@ -78,6 +79,16 @@ def install_python(folder):
     return Installation(folder, [sys.executable, "-u"], {"PYTHONPATH": str(folder / "site")})
 
 
+def install_released_python(folder: Path) -> Installation:
+    """The library of Baton 0.2.0, from the repository's history."""
+    archive = ["git", "archive", "-o", folder / "src.tar", f"{RELEASE_0_2_0}:clients/python/src"]
+    if subprocess.run(archive, cwd=ROOT, capture_output=True).returncode:
+        skip("the library of 0.2.0 is not tested: it needs the whole history of the repository")
+    run("tar", "-xf", "src.tar", cwd=folder)
+    shutil.copy(WORKERS / "worker_0_2_0.py", folder)
+    return Installation(folder, [sys.executable, "-u"])
+
+
 def install_node(folder):
     source = CLIENTS / "typescript"
     if shutil.which("npm") is None or not (source / "node_modules").exists():
@@ -105,6 +116,7 @@ def install_rust(example, folder):
 
 INSTALLERS = {
     "python": install_python,
+    "python-0.2.0": install_released_python,
     "node": install_node,
     "rust": partial(install_rust, "scenario"),
     "rust-counters": partial(install_rust, "counters"),

@@ -11,9 +11,11 @@ from cluster import wait_until
 class Process:
     """A program with a working directory of its own."""
 
-    def __init__(self, command, folder, environment):
+    def __init__(self, command, folder, environment, files=()):
         self.folder = Path(folder)
         self.folder.mkdir()
+        for name in files:
+            self.create(name)
         inherited = {k: v for k, v in os.environ.items() if not k.startswith(("BATON", "PYTHON"))}
         with (self.folder / "out").open("w") as out, (self.folder / "log").open("w") as log:
             self.process = subprocess.Popen(

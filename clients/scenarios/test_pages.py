@@ -24,7 +24,8 @@ def snippets(page):
 
 
 FILES, COMMANDS = {}, []
-for page in ("README", "docs/members", "docs/keys", "docs/fences", "docs/frameworks"):
+PAGES = ("members", "keys", "fences", "frameworks", "warm-handover")
+for page in ("README", *(f"docs/{name}" for name in PAGES)):
     files, commands = snippets(f"{page}.md")
     FILES |= files
     COMMANDS += commands
@@ -109,6 +110,27 @@ def test_the_fenced_table_has_every_update(example, accounts):
         process.stop()
     printed = re.findall(r" has \d+ invoices", "".join(p.output for p in processes))
     assert sum(invoices(accounts)) == len(printed) and len(invoices(accounts)) == 200
+
+
+@pytest.mark.parametrize("file", ["ledger.py", "ledger.mjs"])
+def test_a_prepared_worker_catches_up(pages_server, example, accounts, file):
+    accounts.execute(FILES["entries.sql"])
+    run_command(pages_server, "keys add ledger")
+    first = example(file, DATABASE_URL=accounts.url)
+    first.wait_for("balance", 4)
+    second = example(file, DATABASE_URL=accounts.url)
+    second.wait_for("balance")
+    first.stop()
+    wait_until(lambda: len({words[1] for words in second.events("balance")}) == 3)
+    second.stop()
+    # Each entry adds 1, so a worker that misses one prints a balance twice.
+    printed = [(w[1], int(w[3])) for process in (first, second) for w in process.events("balance")]
+    stored = "select tenant, row_number() over (partition by tenant) from entry"
+    assert sorted(printed) == sorted(accounts.execute(stored))
+
+
+def test_the_settings_for_standbys(pages_server):
+    run_command(pages_server, "consumer.standby.replicas")
 
 
 def test_sqlalchemy(example, accounts):

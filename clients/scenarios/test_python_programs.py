@@ -250,7 +250,18 @@ async def work(tenant: baton.Guard) -> None:
         same.upper()
 
 baton.run(work, group="g", topic=["t"], progress_timeout=3)
-baton.run(work, group="g", topic="t", progres_timeout=3)  # type: ignore[call-arg]
+baton.run(work, group="g", topic="t", progres_timeout=3)  # type: ignore[call-overload]
+
+async def load(upcoming: baton.Upcoming) -> int:
+    return upcoming.partition
+
+def count(tenant: baton.Guard, state: int) -> None: ...
+
+baton.run(count, group="g", keys=True, prepare=load, discard=print)
+baton.Member(count, group="g", keys=True, prepare=lambda upcoming: upcoming.partition)
+baton.singleton(count, "g", prepare=load, finish_timeout=3)
+baton.run(count, group="g", keys=True)  # type: ignore[arg-type]
+baton.run(work, group="g", keys=True, prepare=load)  # type: ignore[arg-type]
 kafka.consume(None, print, group="g", topic="t", servers=1)  # type: ignore[arg-type]
 """
 

@@ -8,10 +8,12 @@ from pathlib import Path
 import pytest
 
 from baton_client import _machine as m
+from baton_client._upcoming import Discard, Prepare, Use
 
 VECTORS = Path(__file__).parents[2] / "vectors"
-# With a coordinator that does not accept statements about partitions, and with one that does.
-FILES = ["member", "member-partitions"]
+# With a coordinator that does not accept statements about partitions, with one that does, and with
+# one that also asks for preparations.
+FILES = ["member", "member-partitions", "member-upcoming"]
 
 
 def plain(effect):
@@ -32,6 +34,10 @@ def plain(effect):
             return [name, member_id, f"{incarnation:032x}"]
         case m.Refused(problem):
             return [name, problem["code"]]
+        case Prepare(items):
+            return [name, [[*x.partition, x.id, x.key, x.is_standby, x.source] for x in items]]
+        case Use(ids) | Discard(ids):
+            return [name, granted(ids)]
         case m.Joined():
             return [name]
     return [name, granted(effect.granted)]
@@ -66,6 +72,11 @@ def carry_out(machine, step):
     elif step["do"] == "give_up":
         topic, number, token = step["granted"]
         return machine.give_up(((topic, number), token), step["reason"], step["ended"], now)
+    elif step["do"] == "prepared":
+        topic, number, preparation = step["preparation"]
+        machine.prepared(((topic, number), preparation), step["error"], now)
+    elif step["do"] == "hand_over":
+        machine.hand_over(step["can_work_ms"], step["finish_ms"], now)
     elif "can_work_ms" in step:
         machine.leave_within(step["can_work_ms"], now)
     else:

@@ -16,6 +16,7 @@ from baton_client import kafka, postgres
 INTERVAL = int(os.environ.get("INTERVAL_MS", 100)) / 1_000
 MONTH = 30 * 86_400
 POLL = 0.05
+JOURNAL = os.environ.get("JOURNAL")
 LARGE_RESULT = "select pg_sleep(0.01), repeat('x', 1000000) from generate_series(1, 300)"
 
 
@@ -23,11 +24,21 @@ def seconds(option, variable):
     return {option: int(os.environ[variable]) / 1_000} if variable in os.environ else {}
 
 
+def count(option: str) -> dict[str, int]:
+    return {option: int(os.environ[option.upper()])} if option.upper() in os.environ else {}
+
+
 OPTIONS = {
     "group": os.environ["GROUP"],
-    "topic": os.environ["TOPIC"],
+    **({"topic": os.environ["TOPIC"]} if os.environ["TOPIC"] else {"keys": True}),
+    "rack": os.environ.get("RACK"),
+    "address": os.environ.get("ADDRESS"),
     "instance_id": os.environ.get("INSTANCE_ID"),
     **seconds("progress_timeout", "PROGRESS_TIMEOUT_MS"),
+    **seconds("shutdown_timeout", "SHUTDOWN_TIMEOUT_MS"),
+    **seconds("finish_timeout", "FINISH_TIMEOUT_MS"),
+    **count("max_partitions"),
+    **count("prepare_concurrency"),
 }
 IDLE = seconds("idle_timeout", "IDLE_TIMEOUT_MS")
 REGISTER = seconds("timeout", "REGISTER_TIMEOUT_MS")
@@ -104,6 +115,55 @@ def offsets(guard):
     except baton.BatonError as error:
         say("error", guard.partition, error.code)
     monthly(guard)
+
+
+def journal_size() -> int:
+    return os.path.getsize(JOURNAL) if JOURNAL and os.path.exists(JOURNAL) else 0
+
+
+def begin_prepare(upcoming: baton.Upcoming) -> tuple[int, int]:
+    state = upcoming.partition, journal_size()
+    kind = "standby" if upcoming.standby else "move"
+    say("prepare", upcoming.partition, kind, upcoming.source or "none", upcoming.key or "none")
+    if Path("broken").exists():
+        raise FileNotFoundError("the snapshot is missing")
+    return state
+
+
+def is_held() -> bool:
+    return Path("hold").exists()
+
+
+def prepare(upcoming: baton.Upcoming) -> tuple[int, int]:
+    state = begin_prepare(upcoming)
+    while is_held():
+        time.sleep(POLL)
+    say("prepared", *state)
+    return state
+
+
+def discard(state: tuple[int, int]) -> None:
+    say("discard", *state)
+
+
+def begin_warm(guard: baton.Guard, state: tuple[int, int]) -> None:
+    say("start", guard.partition, guard.token)
+    say("state", *state, journal_size())
+
+
+def use_warm(guard: baton.Guard) -> None:
+    fail_during_outage()
+    if JOURNAL:
+        with open(JOURNAL, "ab") as journal:
+            journal.write(b".")
+    say("use", guard.partition, guard.token)
+
+
+def warm(guard: baton.Guard, state: tuple[int, int]) -> None:
+    begin_warm(guard, state)
+    while guard.wait(INTERVAL):
+        use_warm(guard)
+    say("end", guard.partition)
 
 
 def execute(db, statement):
@@ -234,6 +294,8 @@ if __name__ == "__main__":
     with exiting_on_error():
         if sys.argv[1] == "kafka":
             read_kafka()
+        elif sys.argv[1] == "warm":
+            baton.run(warm, prepare=prepare, discard=discard, **OPTIONS)
         elif sys.argv[1] == "probe":
             with baton.Member(work, **OPTIONS) as embedded:
                 for _ in probe(embedded):

@@ -60,6 +60,28 @@ async def offsets(guard):
     await monthly(guard)
 
 
+async def prepare(upcoming: baton.Upcoming) -> tuple[int, int]:
+    state = plain.begin_prepare(upcoming)
+    while plain.is_held():
+        with suppress(asyncio.CancelledError):
+            await asyncio.sleep(POLL)
+    say("prepared", *state)
+    return state
+
+
+async def discard(state: tuple[int, int]) -> None:
+    plain.discard(state)
+
+
+async def warm(guard: baton.Guard, state: tuple[int, int]) -> None:
+    plain.begin_warm(guard, state)
+    try:
+        while await guard.wait_async(plain.INTERVAL):
+            plain.use_warm(guard)
+    finally:
+        say("end", guard.partition)
+
+
 @asynccontextmanager
 async def own_transaction(db, commits):
     transaction = db
@@ -150,6 +172,8 @@ async def work(guard):
 with plain.exiting_on_error():
     if sys.argv[1] == "kafka":
         asyncio.run(read_kafka())
+    elif sys.argv[1] == "warm":
+        baton.run(warm, prepare=prepare, discard=discard, **OPTIONS)
     elif sys.argv[1] == "probe":
         asyncio.run(probe())
     else:

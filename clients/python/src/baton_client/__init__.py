@@ -29,6 +29,7 @@ from ._errors import (
 )
 from ._guard import Guard
 from ._keys import KeyInfo, Keys, KeysChange
+from ._loading import Upcoming
 from ._member import Member, Options, connected
 from ._router import Router
 from ._run import run, singleton
@@ -57,6 +58,7 @@ __all__ = [
     "Options",
     "Refused",
     "Router",
+    "Upcoming",
     "connected",
     "run",
     "singleton",

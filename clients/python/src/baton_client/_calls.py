@@ -13,6 +13,7 @@ from typing import Any, Protocol, TypeAlias
 
 from ._errors import InvalidSetting
 from ._guard import Guard
+from ._waitable import Waitable
 
 Handler: TypeAlias = Callable[[Guard], Awaitable[object] | object]
 
@@ -23,7 +24,8 @@ SHUTDOWN_SECONDS = 0.2
 class Observer(Protocol):
     """Learns what a call does. The methods are called on any thread."""
 
-    guard: Guard
+    @property
+    def subject(self) -> Waitable: ...
 
     def call_awaits(self, start: Callable[[], Awaitable[object]]) -> None: ...
 
@@ -43,12 +45,23 @@ def is_async(handler: object) -> bool:
     return any(map(inspect.iscoroutinefunction, _functions_of(handler)))
 
 
-def check_handler(handler: object) -> None:
+def check_handler(handler: object, name: str = "the handler") -> None:
     if not callable(handler):
-        raise InvalidSetting(f"the handler must be callable, not {type(handler).__name__}")
+        raise InvalidSetting(f"{name} must be callable, not {type(handler).__name__}")
     for function in _functions_of(handler):
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-            raise InvalidSetting("the handler is a generator, so nothing would run: remove `yield`")
+            raise InvalidSetting(f"{name} is a generator, so nothing would run: remove `yield`")
+
+
+def check_arguments(function: Callable[..., object], count: int, problem: str) -> None:
+    try:
+        signature = inspect.signature(function, follow_wrapped=False)
+    except (TypeError, ValueError):
+        return  # Some built-in functions have none.
+    try:
+        signature.bind(*[None] * count)
+    except TypeError:
+        raise InvalidSetting(problem) from None
 
 
 def _functions_of(handler: object) -> tuple[object, object]:
@@ -62,14 +75,14 @@ def check_result(result: object) -> None:
         raise TypeError("the handler returned a generator, which nothing runs")
 
 
-def call_on_thread(handler: Handler, observer: Observer, gate: threading.Event) -> None:
-    """The handler begins when `gate` is set. An awaitable result continues as a task."""
+def call_on_thread(start: Callable[[], object], observer: Observer, gate: threading.Event) -> None:
+    """The call begins when `gate` is set. An awaitable result continues as a task."""
 
     def run() -> None:
         gate.wait()
         current.set(observer)
         try:
-            result = handler(observer.guard) if observer.guard.active else None
+            result = start()
             while isinstance(result, Future):
                 result = result.result()
             if inspect.isawaitable(result):
@@ -82,7 +95,7 @@ def call_on_thread(handler: Handler, observer: Observer, gate: threading.Event) 
         else:
             observer.call_ended(None)
 
-    threading.Thread(target=run, name=str(observer.guard), daemon=True).start()
+    threading.Thread(target=run, name=str(observer.subject), daemon=True).start()
 
 
 class TaskCall:
@@ -98,7 +111,7 @@ class TaskCall:
         self._observer, self._loop = observer, loop
         self._task: asyncio.Task[BaseException | None] | None = None
         self._is_cancelled = False
-        observer.guard._loop = loop
+        observer.subject._loop = loop
         self._soon(partial(context.copy().run, self._create, start))
 
     def cancel(self) -> None:
@@ -115,7 +128,7 @@ class TaskCall:
     def _create(self, start: Callable[[], object]) -> None:
         _track_executor_jobs(self._loop)
         current.set(self._observer)
-        self._task = self._loop.create_task(self._run(start), name=str(self._observer.guard))
+        self._task = self._loop.create_task(self._run(start), name=str(self._observer.subject))
         # Also called for a task that is cancelled before it begins.
         self._task.add_done_callback(self._done)
 

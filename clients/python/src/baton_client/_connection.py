@@ -10,6 +10,7 @@ import socket
 import ssl
 from functools import partial
 from typing import Any
+from weakref import WeakSet
 
 from . import _native
 from ._native import READ, WRITE
@@ -64,6 +65,10 @@ class Resolver:
             self._is_busy = False
             if not self._requests.get():
                 return
+
+
+class Socket(_socket.socket):
+    """Unlike its base class, it can be in a `WeakSet`."""
 
 
 class Connection:
@@ -152,8 +157,11 @@ class TlsConnection(Connection):
         return self._incoming.write(await super()._receive()) > 0
 
 
-async def connect(resolver: Resolver, tls: ssl.SSLContext | None, host: str) -> Connection:
-    attempts = [partial(_connect_to, address) for address in await resolver.addresses()]
+async def connect(
+    resolver: Resolver, tls: ssl.SSLContext | None, host: str, sockets: WeakSet[Socket]
+) -> Connection:
+    """Adds each socket to `sockets` as soon as it exists."""
+    attempts = [partial(_connect_to, address, sockets) for address in await resolver.addresses()]
     connected = await first_success(attempts, NEXT_ADDRESS_SECONDS)
     if tls is None:
         return Connection(connected)
@@ -166,9 +174,10 @@ async def connect(resolver: Resolver, tls: ssl.SSLContext | None, host: str) -> 
         raise
 
 
-async def _connect_to(address: Any) -> _socket.socket:
+async def _connect_to(address: Any, sockets: WeakSet[Socket]) -> _socket.socket:
     family, kind, protocol, _, target = address
-    opened = _socket.socket(family, kind, protocol)
+    opened = Socket(family, kind, protocol)
+    sockets.add(opened)
     try:
         opened.setblocking(False)
         opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

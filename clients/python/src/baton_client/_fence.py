@@ -14,6 +14,7 @@ from typing import Any, Literal, TypeAlias, TypeVar
 
 from ._errors import FenceBlocked, InvalidSetting, Lost, NotCommitted, NotInTransaction
 from ._guard import Guard
+from ._loading import Upcoming
 from ._log import log, names
 
 T = TypeVar("T")
@@ -87,6 +88,7 @@ Steps: TypeAlias = Generator[Step, list[Any], T]
 
 
 def register(guard: Guard, timeout: float) -> Steps[None]:
+    _refuse_upcoming(guard)
     limit = _milliseconds("timeout", timeout)
     # A failed attempt is rolled back, which must not take the caller's earlier work with it.
     yield "commit"
@@ -136,6 +138,7 @@ def _terminate_former_owners(guard: Guard) -> Steps[None]:
 
 def lock(guard: Guard, idle_timeout: float | None) -> Steps[int]:
     """Checks the token and locks the fence. Returns the id of the transaction."""
+    _refuse_upcoming(guard)
     limit = "0" if idle_timeout is None else _milliseconds("idle_timeout", idle_timeout)
     found = yield Statement(_CHECK, (limit, guard.resource, guard.resource, guard.check()))
     if not found:
@@ -185,6 +188,14 @@ def refuse_orm(database: object) -> None:
         raise InvalidSetting(
             "`fenced` takes a driver's connection. With an ORM, begin its own transaction and "
             "call `fence` in it"
+        )
+
+
+def _refuse_upcoming(guard: object) -> None:
+    if isinstance(guard, Upcoming):
+        raise InvalidSetting(
+            f"`prepare` must not write: another process may still own {guard}. Use the fence in "
+            "the handler, with its guard"
         )
 
 

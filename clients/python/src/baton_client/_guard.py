@@ -3,24 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import contextvars
 import os
-import threading
 import time
-from collections.abc import Callable
 from concurrent.futures import Future, wait
-from functools import partial
-from typing import ParamSpec, Protocol, TypeVar
+from typing import Protocol
 
 from . import _clock
 from ._errors import BatonError, Lost, NoAnswer
-from ._log import log
 from ._machine import Json
 from ._requests import Commit, Read
 from ._tasks import NEVER
-
-P = ParamSpec("P")
-T = TypeVar("T")
+from ._waitable import Waitable
 
 # How long one call of `check` pauses at most to let a starved lease thread run.
 YIELD_SECONDS = 2.0
@@ -42,7 +35,7 @@ class Owner(Protocol):
     def report_expiry(self, guard: Guard) -> None: ...
 
 
-class Guard:
+class Guard(Waitable):
     """Permission to use one key or partition, under one grant.
 
     Call `check` before every side effect. Its fencing token grows with each grant, so a store that
@@ -52,25 +45,15 @@ class Guard:
     def __init__(
         self, owner: Owner, topic: str, partition: int, token: int, key: str | None = None
     ) -> None:
-        # The name of the key; None for a partition of a topic.
-        self.key = key
-        self.topic = topic
-        self.partition = partition
+        super().__init__(topic, partition, key)
         self.token = token
         self._owner = owner
         self._process = os.getpid()
-        # The lease thread sets these three, because it must not take the lock of an event.
+        # The lease thread sets these two and `_is_ending`: it must not take the lock of an event.
         self._cap = NEVER
         self._is_stopped = False
-        self._is_ending = False
-        self._ending = threading.Event()
-        self._async_waiters: set[asyncio.Future[None]] = set()
-        # The event loop that runs the handler, if it is async.
-        self._loop: asyncio.AbstractEventLoop | None = None
-        self._has_waited_async = False
-        self._has_blocked_loop = False
-        # On the clock of `time.monotonic`.
-        self._progressed = time.monotonic()
+        # In a member with `prepare`: whether the handler has got its state.
+        self._is_loaded = False
 
     def check(self) -> int:
         """The fencing token, if this process may use the partition now. Raises `Lost` otherwise.
@@ -85,54 +68,6 @@ class Guard:
     def active(self) -> bool:
         """False as soon as the partition has to be given back."""
         return not self._is_ending and self._is_valid()
-
-    def wait(self, seconds: float | None) -> bool:
-        """Sleeps, but at most until the partition has to be given back. Returns `active`.
-
-        It blocks the thread. An async handler uses `wait_async`.
-        """
-        if seconds and self._loop is not None and asyncio._get_running_loop() is self._loop:
-            self._report_blocked_loop()
-        self._ending.wait(None if seconds is None or seconds > threading.TIMEOUT_MAX else seconds)
-        return self.active
-
-    async def wait_async(self, seconds: float | None) -> bool:
-        """`wait` for asyncio.
-
-        A handler that uses it is not cancelled at once when its partition moves: it has the
-        member's `cancel_timeout` to finish its step and return.
-        """
-        self._has_waited_async = True
-        waiter = asyncio.get_running_loop().create_future()
-        self._async_waiters.add(waiter)
-        try:
-            await asyncio.wait([waiter], timeout=seconds if self.active else 0)
-        finally:
-            self._async_waiters.discard(waiter)
-        return self.active
-
-    async def to_thread(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """`asyncio.to_thread`, except that a cancellation waits until the function has returned.
-
-        So the handler does not clean up what the function still uses.
-        """
-        call = partial(contextvars.copy_context().run, function, *args, **kwargs)
-        running = asyncio.get_running_loop().run_in_executor(None, call)
-        cancelled = None
-        while not running.done():
-            try:
-                await asyncio.wait([running])
-            except asyncio.CancelledError as error:
-                cancelled = error
-        result = running.result()
-        if cancelled is not None:
-            raise cancelled
-        return result
-
-    def progress(self) -> None:
-        """Reports that the work advances. A handler that does not call it within the member's
-        `progress_timeout` loses its partition to another process."""
-        self._progressed = time.monotonic()
 
     @property
     def resource(self) -> str:
@@ -158,9 +93,6 @@ class Guard:
         """`committed` for asyncio."""
         return (await self._call_async(self._read(), timeout)).get("offset")
 
-    def __str__(self) -> str:
-        return f"{self.topic}:{self.partition}" if self.key is None else self.key
-
     def __repr__(self) -> str:
         return f"<Guard {self} token={self.token}>"
 
@@ -183,25 +115,6 @@ class Guard:
         end = min(_clock.after(YIELD_SECONDS), self._owner.deadline)
         while self._owner.due < _clock.now() < end:
             time.sleep(0.02)
-
-    def _report_blocked_loop(self) -> None:
-        if not self._has_blocked_loop:
-            self._has_blocked_loop = True
-            log.error(
-                "%s: `wait` blocks the event loop and with it all other partitions. In an async "
-                "handler, use `await tenant.wait_async(seconds)`",
-                self,
-            )
-
-    def _wake(self) -> None:
-        """Ends all waits, because the partition has to be given back."""
-        self._is_ending = True
-        self._ending.set()
-        for waiter in self._async_waiters.copy():
-            try:
-                waiter.get_loop().call_soon_threadsafe(waiter.cancel)
-            except RuntimeError:
-                pass  # The event loop is closed.
 
     def _read(self) -> Read:
         return Read(self.topic, self.partition, self.key)

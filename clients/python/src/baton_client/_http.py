@@ -12,10 +12,11 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
+from weakref import WeakSet
 
 from . import _clock
 from ._access import Access, Server
-from ._connection import Connection, Resolver, connect
+from ._connection import Connection, Resolver, Socket, connect
 from ._errors import NoAnswer
 from ._identity import HEADER, Identity
 from ._tasks import first_success
@@ -50,6 +51,7 @@ class Client:
         self.identity = Identity(self._servers, access.cluster)
         self._turn = 0
         self._kept: dict[Server, list[Connection]] = {server: [] for server in self._servers}
+        self._sockets: WeakSet[Socket] = WeakSet()
 
     async def request(
         self, method: str, path: str, body: object, seconds: float, hedged: bool = False
@@ -88,6 +90,11 @@ class Client:
             while connections:
                 connections.pop().close()
 
+    def close_inherited(self) -> None:
+        """Closes a forked child's copies of all connections. The parent's copies stay open."""
+        for inherited in self._sockets:
+            inherited.close()
+
     async def _survey(self) -> None:
         """Asks all servers for their cluster at the same time."""
         answers: dict[Server, str | None] = {}
@@ -113,7 +120,7 @@ class Client:
 
     async def _connect(self, server: Server) -> Connection:
         tls = self._access.tls if server.tls else None
-        return await connect(self._resolvers[server], tls, server.host)
+        return await connect(self._resolvers[server], tls, server.host, self._sockets)
 
     async def _send(self, server: Server, method: str, path: str, content: bytes) -> Response:
         lines = [

@@ -37,6 +37,7 @@ from ._machine import (
 )
 from ._requests import RETRY_SECONDS, Commit, Read, Requests
 from ._tasks import NEVER, Task, Wait, sleep, wait_for_any
+from ._upcoming import PreparationId, UpcomingEffect
 
 LEAVE_SECONDS = 5.0
 # The thread wakes at least this often, so guards can tell when it is starved.
@@ -63,6 +64,8 @@ class Listener(Protocol):
     def say(self, level: int, message: str) -> None: ...
 
     def on_joined(self) -> None: ...
+
+    def on_upcoming(self, effect: UpcomingEffect) -> None: ...
 
     def on_granted(self, guards: list[Guard]) -> None: ...
 
@@ -101,8 +104,13 @@ class LeaseKeeper:
         self._http = Client(access)
         self._tasks: list[Task[None]] = []
         self._heartbeat: Task[None] | None = None
+        # The heartbeat whose outcome counts. A replaced long poll runs out, because the cluster can
+        # take a closed connection for a crash.
+        self._awaited: Heartbeat | None = None
+        self._leaves_by = NEVER
         self._requests = Requests(group, self._http, self._machine, self._spawn)
-        # Handlers that have ended and partitions that are given up, until `_confirm_at`.
+        # Handlers and preparations that have ended, and what is given up, until `_confirm_at`.
+        self._prepared: list[tuple[PreparationId, str | None]] = []
         self._finished: list[Granted] = []
         self._given_up: dict[Guard, str] = {}
         self._confirm_at = 0
@@ -123,8 +131,16 @@ class LeaseKeeper:
     def cluster(self) -> str | None:
         return self._http.identity.cluster
 
-    def leave(self, seconds: float) -> None:
-        self._mailbox.post(partial(self._begin_leave, seconds))
+    def leave(self, seconds: float, finish_seconds: float | None = None) -> None:
+        """With `finish_seconds`, works while successors prepare, until only that time is left."""
+        self._mailbox.post(partial(self._begin_leave, seconds, finish_seconds))
+
+    def prepared(self, preparation: PreparationId, error: str | None) -> None:
+        self._mailbox.post(lambda: self._prepared.append((preparation, error)))
+
+    def close_inherited(self) -> None:
+        """In a forked child, which would keep the long poll of a crashed parent open."""
+        self._http.close_inherited()
 
     def finish(self, guard: Guard) -> None:
         """Nothing uses the partition any more."""
@@ -151,8 +167,7 @@ class LeaseKeeper:
         try:
             while not self._machine.can_leave():
                 self._turn()
-            if self._heartbeat is not None:
-                self._heartbeat.cancel()
+            self._awaited = None
             leave = self._spawn(self._send_leave())
             while not leave.is_done:
                 self._wait(NEVER)
@@ -174,8 +189,7 @@ class LeaseKeeper:
             machine.tick(now)
         else:
             if heartbeat := machine.next_heartbeat(now):
-                if self._heartbeat is not None:
-                    self._heartbeat.cancel()
+                self._awaited = heartbeat
                 self._heartbeat = self._spawn(self._send(heartbeat))
             until = machine.next_wakeup() or NEVER
         self._apply_effects()
@@ -218,16 +232,22 @@ class LeaseKeeper:
         )
         return True
 
-    def _begin_leave(self, seconds: float) -> None:
-        if self._machine.config.instance_id is None:
-            self._machine.leave_within(int(min(seconds, 86_400) * 1_000), _clock.now())
-        else:
+    def _begin_leave(self, seconds: float, finish_seconds: float | None) -> None:
+        now = _clock.now()
+        if self._machine.config.instance_id is not None:
             # Announcing the leave would move the partitions that a static member keeps.
             self._machine.leave()
+        elif finish_seconds is None:
+            self._machine.leave_within(_milliseconds(seconds), now)
+        else:
+            # A second call does not extend the time that the first one has allowed.
+            self._leaves_by = min(self._leaves_by, now + _milliseconds(seconds) * _clock.MS)
+            ms = max(self._leaves_by - now, 0) // _clock.MS
+            self._machine.hand_over(ms, _milliseconds(finish_seconds), now)
 
     def _has_news(self) -> bool:
         can_give_up = self._machine.given_up_count < GIVE_UP_MAX
-        return bool(self._finished or (self._given_up and can_give_up))
+        return bool(self._finished or self._prepared or (self._given_up and can_give_up))
 
     def _confirm(self) -> None:
         now = _clock.now()
@@ -242,6 +262,9 @@ class LeaseKeeper:
                 self._say(logging.ERROR, f"giving up {guard}: {printable(reason)}")
             elif not guard._is_ending:
                 self._say(logging.ERROR, f"keeping {guard}: this cluster cannot move it alone")
+        for preparation, error in self._prepared:
+            self._machine.prepared(preparation, error, now)
+        self._prepared = []
         finished, self._finished = self._finished, []
         if finished:
             # The machine takes from each call what is in that state.
@@ -270,12 +293,15 @@ class LeaseKeeper:
             ):
                 raise NoAnswer("a server that is not Baton: check the addresses")
         except NoAnswer as error:
-            self._report_failure(f"no answer from {error}")
-            self._machine.handle_silence(number, _clock.now())
+            if heartbeat is self._awaited:
+                self._report_failure(f"no answer from {error}")
+                self._machine.handle_silence(number, _clock.now())
             return
         finally:
             for warning in self._http.identity.take_warnings():
                 self._say(logging.WARNING, printable(warning))
+        if heartbeat is not self._awaited:
+            return
         if response.status == 200:
             self._report_success(response)
             self._machine.handle_response(number, response.body, _clock.now())
@@ -353,6 +379,8 @@ class LeaseKeeper:
             self.guards[effect.granted[0]]._cap = effect.at
         elif isinstance(effect, Joined):
             listener.post(listener.on_joined)
+        elif isinstance(effect, UpcomingEffect):
+            listener.post(partial(listener.on_upcoming, effect))
 
     def _stop(self, granted: list[Granted]) -> list[Guard]:
         guards = [self.guards.pop(partition) for partition, _ in granted]
@@ -403,6 +431,10 @@ class LeaseKeeper:
             if notice not in self._notices:
                 self._say(logging.WARNING, printable(notice))
         self._notices = notices
+
+
+def _milliseconds(seconds: float) -> int:
+    return int(min(seconds, 86_400) * 1_000)
 
 
 def _granted(guard: Guard) -> Granted:

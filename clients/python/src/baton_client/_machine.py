@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, TypeAlias
 
 from ._clock import MS
+from ._upcoming import PreparationId, Preparations, UpcomingEffect
 
 RETRY_MIN_MS = 50
 RETRY_MAX_MS = 1_000
@@ -122,7 +123,7 @@ class Refused:
 
 Effect: TypeAlias = (
     Lease | Grant | Revoke | Stop | Lose | Cap | IncarnationChanged | Joined | Refused
-)
+) | UpcomingEffect
 
 
 @dataclass(frozen=True)
@@ -156,6 +157,15 @@ class Heartbeat:
 class _Owned:
     token: int
     state: Literal["active", "revoking", "lost"] = "active"
+
+
+@dataclass(frozen=True)
+class _HandOver:
+    """The member stops, and works until its successors are prepared."""
+
+    # When it stops waiting for them, and when the process ends at the latest.
+    until: int
+    works_until: int
 
 
 @dataclass
@@ -197,6 +207,8 @@ class Machine:
     _has_said_that_it_leaves: bool = False
     # The grants that the member has given up, with the reasons. It never starts them again.
     _given_up: dict[Partition, tuple[int, str]] = field(default_factory=dict)
+    _preparations: Preparations = field(default_factory=Preparations)
+    _hand_over: _HandOver | None = None
     _rejoin_after_ms: int = 0
     _effects: list[Effect] = field(default_factory=list)
 
@@ -236,16 +248,19 @@ class Machine:
         times = list(self._caps.values())
         if self._deadline is not None:
             times.append(self._deadline)
+        if self._hand_over is not None:
+            times.append(self._hand_over.until)
         if self.in_flight is None and self._should_heartbeat():
             times.append(self._due)
         return min(times, default=None)
 
     def tick(self, now: int) -> None:
-        """Ends the use of all partitions at the end of the lease, and of each one at its cap."""
+        """Does what is due: the end of the lease, of capped partitions and of a hand-over."""
         if self._deadline is not None and now >= self._deadline:
             self._lose_all("lapsed", self._deadline, now, 0)
         for partition, cap in sorted(item for item in self._caps.items() if now >= item[1]):
             self._lose([(partition, self._owned[partition].token)], "taken", cap)
+        self._continue_hand_over(now)
 
     def expire(self, now: int) -> None:
         """Ends the lease early. The member joins again when it has stopped all partitions."""
@@ -331,6 +346,8 @@ class Machine:
     def leave(self) -> None:
         """Starts to leave. The lease is renewed until the program has stopped all partitions."""
         self._phase = "leaving"
+        self._hand_over = None
+        self._effects += self._preparations.discard_all()
         self._assignment = {}
         self._given_up = {}
         self._revoke_where(lambda _, owned: owned.state == "active")
@@ -341,6 +358,21 @@ class Machine:
         self.leave()
         self._works_until = now + ms * MS
         if self._can_state:
+            self._report_news(now)
+
+    def hand_over(self, ms: int, finish_ms: int, now: int) -> None:
+        """Like `leave_within`, but keeps each partition until its next owner is prepared. It waits
+        no longer when only `finish_ms` of the `ms` are left."""
+        self._hand_over = _HandOver(now + max(ms - finish_ms, 0) * MS, now + ms * MS)
+        self._effects += self._preparations.discard_all()
+        self._continue_hand_over(now)
+        if self._hand_over is not None:
+            self._report_news(now)
+
+    def prepared(self, preparation: PreparationId, error: str | None, now: int) -> None:
+        """Reports that a preparation has succeeded, or why it has failed. It can still succeed
+        after a failure. Does nothing if the preparation was used or discarded."""
+        if self._preparations.report(preparation, error and error[:REASON_CHARS]):
             self._report_news(now)
 
     def give_up(self, granted: Granted, reason: str, ended: bool, now: int) -> bool:
@@ -364,6 +396,16 @@ class Machine:
             self._effects.append(Revoke([granted]))
         self._report_news(now)
         return True
+
+    def _continue_hand_over(self, now: int) -> None:
+        """Leaves if the hand-over has nothing to wait for any more."""
+        if self._hand_over is not None and not (
+            now < self._hand_over.until
+            and self._phase == "joined"
+            and self._can_state
+            and any(owned.state == "active" for owned in self._owned.values())
+        ):
+            self.leave_within(max(self._hand_over.works_until - now, 0) // MS, now)
 
     def _release(self, partition: Partition) -> None:
         del self._owned[partition]
@@ -455,6 +497,9 @@ class Machine:
                 self._take_assignment(response, now)
             self._apply_assignment_step(now)
         self._confirm_stopped(has_stopped, now)
+        self._preparations.note_accepted_reports()
+        if self._preparations.has_reports:
+            self._report_news(now)
         if self._unconfirmed or self._should_long_poll(ticket, epoch_changed, now):
             self._due = now
 
@@ -498,6 +543,7 @@ class Machine:
         self._unconfirmed = False
         self._assignment = {}
         self._given_up = {}
+        self._effects += self._preparations.discard_all()
         self._rejoin_after_ms = rejoin_after_ms
         granted = [(p, o.token) for p, o in sorted(self._owned.items()) if o.state != "lost"]
         if granted:
@@ -526,6 +572,7 @@ class Machine:
     def _take_assignment(self, response: Json, now: int) -> None:
         """Stores a newer assignment. What the response does not mention at all is lost."""
         self.seen = response["assignment_revision"]
+        self._effects += self._preparations.take(response, self._hand_over is None)
         self._assignment = {
             (topic["topic"], partition["partition"]): partition["token"]
             for topic in response["assignment"]
@@ -562,6 +609,7 @@ class Machine:
             self._owned[partition] = _Owned(token)
         if new:
             self._effects.append(Grant(new))
+        self._effects += self._preparations.start(self._owned, self._assignment)
         # An assignment is applied when all revocations and losses are complete, or at once if the
         # coordinator learns of each of them alone.
         is_settled = self._is_settled()
@@ -597,9 +645,13 @@ class Machine:
     def _statements(self, ticket: Ticket) -> Json:
         """Fields that older servers refuse."""
         fields: Json = {}
+        if reports := self._preparations.send_reports():
+            fields["prepared"] = reports
         if not ticket.states:
             return fields
         fields["obeys_taken"] = True
+        if self._hand_over is not None:
+            fields["handing_over"] = True
         if ticket.leaves and self._works_until is not None:
             fields["leaving_ms"] = max(self._works_until - ticket.sent_at, 0) // MS
         if self._given_up:

@@ -7,8 +7,9 @@ import atexit
 import os
 import secrets
 import threading
-from collections.abc import Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import wait
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar, overload
 
 from . import _calls
 from ._access import Access, ConnectionOptions, File
@@ -18,9 +19,18 @@ from ._errors import InvalidSetting, MemberEnded
 from ._guard import KEYS_TOPIC, Guard
 from ._keys import Keys, KeysChange
 from ._lease import LeaseKeeper
+from ._loading import Upcoming
 from ._log import log
 from ._machine import Config
+from ._preparer import Preparing
 from ._supervisor import EXIT_SECONDS, Supervisor
+from ._work import Work
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+State = TypeVar("State")
+Prepare: TypeAlias = Callable[[Upcoming], Awaitable[State]] | Callable[[Upcoming], State]
 
 # Kubernetes kills a process 30 s after SIGTERM.
 LEAVE_SECONDS = 25.0
@@ -52,6 +62,14 @@ class Options(ConnectionOptions, total=False):
     """Time for a handler that uses `wait_async` to return before it is cancelled. Default: 10."""
     max_failures: int | None
     """Give a partition up after so many failures of its handler; None: never. Default: 3."""
+    max_partitions: int | None
+    """The most keys and partitions that this process takes. Default: no limit."""
+    prepare_concurrency: int
+    """How many partitions of other processes `prepare` loads at once. Default: 4."""
+    shutdown_timeout: float
+    """How long the member may take to leave, after SIGTERM or `leave`. Default: 25."""
+    finish_timeout: float
+    """The part of `shutdown_timeout` that is not spent waiting for `prepare`. Default: 10."""
 
 
 class Member:
@@ -67,11 +85,42 @@ class Member:
     The handler has to return when its partition moves: `Guard.wait` returns False, or its task is
     cancelled. If it returns earlier, it is finished. Any other exit is a failure, and it is called
     again after a pause.
+
+    With `prepare`, a partition stays with its owner until `prepare(upcoming)` has returned here,
+    and the handler is called as `handler(guard, state)` with the result. That state is stale: the
+    handler registers its token at the fence, then catches up. `discard(state)` is called for each
+    state that no handler gets.
     """
 
+    @overload
     def __init__(
         self,
         handler: Handler,
+        *,
+        group: str,
+        topic: str | Sequence[str] | None = None,
+        keys: bool = False,
+        singleton: bool = False,
+        **options: Unpack[Options],
+    ) -> None: ...
+
+    @overload
+    def __init__(
+        self,
+        handler: Callable[[Guard, State], object],
+        *,
+        group: str,
+        topic: str | Sequence[str] | None = None,
+        keys: bool = False,
+        singleton: bool = False,
+        prepare: Prepare[State],
+        discard: Callable[[State], object] | None = None,
+        **options: Unpack[Options],
+    ) -> None: ...
+
+    def __init__(
+        self,
+        handler: Callable[..., object],
         *,
         group: str,
         topic: str | Sequence[str] | None = None,
@@ -92,15 +141,30 @@ class Member:
         progress_timeout: float | None = None,
         cancel_timeout: float = 10.0,
         max_failures: int | None = 3,
+        max_partitions: int | None = None,
+        prepare: Prepare[Any] | None = None,
+        discard: Callable[[Any], object] | None = None,
+        prepare_concurrency: int = 4,
+        shutdown_timeout: float = LEAVE_SECONDS,
+        finish_timeout: float = 10.0,
     ) -> None:
         _calls.check_handler(handler)
+        preparing = _preparing(handler, prepare, discard, prepare_concurrency)
         if not group or not isinstance(group, str):
             raise InvalidSetting("the group needs a name")
         topics = _subscription(topic, keys, singleton)
         if address is not None and not (address and isinstance(address, str)):
             raise InvalidSetting(f'`address` must be text such as "10.0.3.4:8080", not {address!r}')
+        if max_partitions is not None:
+            _check_count(max_partitions=max_partitions)
         # Only what was asked for, because older servers refuse these fields.
-        asked = {"keys": keys, "singleton": singleton, "address": address}
+        asked = {
+            "keys": keys,
+            "singleton": singleton,
+            "address": address,
+            "prepares": preparing is not None,
+            "max_partitions": max_partitions,
+        }
         join_fields = {name: value for name, value in asked.items() if value}
         _check_positive(rebalance_timeout=rebalance_timeout, stall_timeout=stall_timeout)
         if progress_timeout is not None:
@@ -109,6 +173,9 @@ class Member:
             _check_positive(max_failures=max_failures)
         if cancel_timeout != 0:
             _check_positive(cancel_timeout=cancel_timeout)
+        if finish_timeout != 0:
+            _check_positive(finish_timeout=finish_timeout)
+        _check_positive(shutdown_timeout=shutdown_timeout)
         config = Config(
             topics=topics,
             member_id=member_id or secrets.token_hex(16),
@@ -122,7 +189,11 @@ class Member:
         self.group = group
         self._process = os.getpid()
         self._has_timed_out = False
-        self._supervisor = Supervisor(handler, max_failures, progress_timeout, cancel_timeout)
+        self._shutdown_timeout = shutdown_timeout
+        self._finish_timeout = None if preparing is None else finish_timeout
+        self._supervisor = Supervisor(
+            handler, preparing, max_failures, progress_timeout, cancel_timeout
+        )
         self._keeper = LeaseKeeper(
             group, config, join_fields, access, stall_timeout, self._supervisor
         )
@@ -140,13 +211,14 @@ class Member:
     def guard(self, key: str) -> Guard | None:
         """The key's guard, if this process owns the key now and has not been asked to give it back.
 
-        For request handlers, on any thread. The key's handler may not have started yet.
+        For request handlers, on any thread. The key's handler may not have started yet. With
+        `prepare` it is None until the handler has got its state.
         """
-        return _if_active(self._keeper.guards_by_key.get(key))
+        return self._if_ready(self._keeper.guards_by_key.get(key))
 
     def guard_of(self, topic: str, partition: int) -> Guard | None:
         """`guard` for a partition of a topic."""
-        return _if_active(self._keeper.guards.get((topic, partition)))
+        return self._if_ready(self._keeper.guards.get((topic, partition)))
 
     def add_keys(self, names: str | Iterable[str], weight: int | None = None) -> KeysChange:
         """Adds keys to the group, as `Keys.add` does. Any member may get them."""
@@ -184,8 +256,11 @@ class Member:
             raise MemberEnded(f"the member of group {self.group} has ended: {error!r}") from error
         return True
 
-    def leave(self, timeout: float = LEAVE_SECONDS) -> bool:
-        """Gives all partitions back and leaves. Other members get them at once.
+    def leave(self, timeout: float | None = None) -> bool:
+        """Gives all partitions back and leaves, within `timeout` or `shutdown_timeout`.
+
+        Other members get them at once. With `prepare`, the handlers continue until their successors
+        are prepared, or until only `finish_timeout` is left.
 
         Returns False if a handler has not returned in time; its partition is free when the lease
         expires. Called in a handler, or in the event loop that runs the handlers, it would wait
@@ -193,18 +268,18 @@ class Member:
         """
         if self._process != os.getpid():
             return True  # The parent process continues. This one owns nothing.
-        self._keeper.leave(timeout)
+        timeout = self._begin_leave(timeout)
         loop = self._supervisor.loop
         if self._is_in_handler() or (loop is not None and loop is asyncio._get_running_loop()):
             return False
         wait([self._supervisor.ended], min(timeout, threading.TIMEOUT_MAX))
         return self._has_left(timeout)
 
-    async def leave_async(self, timeout: float = LEAVE_SECONDS) -> bool:
+    async def leave_async(self, timeout: float | None = None) -> bool:
         """`leave` for asyncio."""
         if self._process != os.getpid():
             return True
-        self._keeper.leave(timeout)
+        timeout = self._begin_leave(timeout)
         if self._is_in_handler():
             return False
         await asyncio.wait([asyncio.wrap_future(self._supervisor.ended)], timeout=timeout)
@@ -222,9 +297,19 @@ class Member:
     async def __aexit__(self, *_: object) -> None:
         await self.leave_async()
 
+    def _begin_leave(self, timeout: float | None = None) -> float:
+        timeout = self._shutdown_timeout if timeout is None else timeout
+        self._keeper.leave(timeout, self._finish_timeout)
+        return timeout
+
+    def _if_ready(self, guard: Guard | None) -> Guard | None:
+        if guard is None or not guard.active:
+            return None
+        return guard if guard._is_loaded or self._supervisor.preparer is None else None
+
     def _is_in_handler(self) -> bool:
         work = _calls.current.get()
-        return work is not None and work.guard._owner is self._keeper
+        return isinstance(work, Work) and work.guard._owner is self._keeper
 
     def _has_left(self, timeout: float) -> bool:
         if self._supervisor.ended.done():
@@ -243,8 +328,26 @@ def connected() -> bool:
     return bool(members) and all(member.connected for member in members)
 
 
-def _if_active(guard: Guard | None) -> Guard | None:
-    return guard if guard is not None and guard.active else None
+def _preparing(
+    handler: Callable[..., object],
+    prepare: Prepare[Any] | None,
+    discard: Callable[[Any], object] | None,
+    concurrency: int,
+) -> Preparing | None:
+    _check_count(prepare_concurrency=concurrency)
+    if prepare is None:
+        if discard is not None:
+            raise InvalidSetting("`discard` closes the result of `prepare`: pass `prepare` too")
+        return None
+    _calls.check_handler(prepare, "`prepare`")
+    _calls.check_arguments(prepare, 1, "`prepare` takes one argument: `prepare(upcoming)`")
+    _calls.check_arguments(
+        handler, 2, "with `prepare`, the handler takes two arguments: `handler(guard, state)`"
+    )
+    if discard is not None:
+        _calls.check_handler(discard, "`discard`")
+        _calls.check_arguments(discard, 1, "`discard` takes one argument: `discard(state)`")
+    return Preparing(prepare, discard, concurrency)
 
 
 def _subscription(topic: str | Sequence[str] | None, keys: bool, singleton: bool) -> list[str]:
@@ -270,6 +373,17 @@ def _check_positive(**options: float) -> None:
             raise InvalidSetting(f"`{name}` must be a number above 0, not {value!r}")
 
 
+def _check_count(**options: int) -> None:
+    for name, value in options.items():
+        if not isinstance(value, int) or isinstance(value, bool) or not 0 < value < 1 << 32:
+            raise InvalidSetting(f"`{name}` must be a whole number above 0, not {value!r}")
+
+
+def _forget_in_child() -> None:
+    while _members:
+        _members.pop()._keeper.close_inherited()
+
+
 def _leave_at_exit() -> None:
     members = [member for member in _members.copy() if not member._has_timed_out]
     for member in members:
@@ -280,4 +394,4 @@ def _leave_at_exit() -> None:
 
 atexit.register(_leave_at_exit)
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_members.clear)
+    os.register_at_fork(after_in_child=_forget_in_child)

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, overload
 
 from ._calls import Handler, is_async
-from ._errors import MemberEnded, Refused
+from ._errors import InvalidSetting, MemberEnded, Refused
+from ._guard import Guard
 from ._log import default_logging
-from ._member import LEAVE_SECONDS, Member, Options
+from ._member import Member, Options, Prepare, State
 from ._signals import Signals, Stop, stop_signals
 
 if TYPE_CHECKING:
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
 POLL_SECONDS = 0.1
 
 
+@overload
 def run(
     handler: Handler,
     *,
@@ -29,18 +31,61 @@ def run(
     keys: bool = False,
     stop: Stop | None = None,
     **options: Unpack[Options],
+) -> None: ...
+
+
+@overload
+def run(
+    handler: Callable[[Guard, State], object],
+    *,
+    group: str,
+    topic: str | Sequence[str] | None = None,
+    keys: bool = False,
+    stop: Stop | None = None,
+    prepare: Prepare[State],
+    discard: Callable[[State], object] | None = None,
+    **options: Unpack[Options],
+) -> None: ...
+
+
+def run(
+    handler: Callable[..., object],
+    *,
+    group: str,
+    topic: str | Sequence[str] | None = None,
+    keys: bool = False,
+    stop: Stop | None = None,
+    **options: Any,
 ) -> None:
     """Runs `handler` for each key or partition that this process owns.
 
-    After SIGTERM, Ctrl-C or `stop` the handlers have 25 s to return; a second Ctrl-C exits at once.
-    Signals are handled only on the main thread, and only without `stop`. See `Member` for what a
-    handler is.
+    After SIGTERM, Ctrl-C or `stop` the member has `shutdown_timeout` to leave; a second Ctrl-C
+    exits at once. Signals are handled only on the main thread, and only without `stop`. See
+    `Member` for what a handler is, and for `prepare`.
     """
     _run(handler, partial(Member, handler, group=group, topic=topic, keys=keys, **options), stop)
 
 
+@overload
 def singleton(
     handler: Handler, name: str, *, stop: Stop | None = None, **options: Unpack[Options]
+) -> None: ...
+
+
+@overload
+def singleton(
+    handler: Callable[[Guard, State], object],
+    name: str,
+    *,
+    stop: Stop | None = None,
+    prepare: Prepare[State],
+    discard: Callable[[State], object] | None = None,
+    **options: Unpack[Options],
+) -> None: ...
+
+
+def singleton(
+    handler: Callable[..., object], name: str, *, stop: Stop | None = None, **options: Any
 ) -> None:
     """`run` for a job that exactly one process runs at a time. `name` becomes its group and key.
 
@@ -54,7 +99,7 @@ def singleton(
         raise
 
 
-def _run(handler: Handler, create: Callable[[], Member], stop: Stop | None) -> None:
+def _run(handler: object, create: Callable[[], Member], stop: Stop | None) -> None:
     with default_logging(), stop_signals(stop is None) as signals:
         join = partial(join_with, signals, create)
         if is_async(handler):
@@ -80,7 +125,12 @@ def join_with(signals: Signals, create: Callable[[], Member]) -> Member:
         # Here and not in the loop of `run`, which a handler may be blocking.
         message = "stopping when the handlers have returned. Press Ctrl-C again to exit now"
         supervisor.post(partial(supervisor.say, logging.INFO, message))
-        member._keeper.leave(LEAVE_SECONDS)
+        member._begin_leave()
 
     signals.on_signal = begin_leave
     return member
+
+
+def refuse_prepare(options: Container[str]) -> None:
+    if "prepare" in options:
+        raise InvalidSetting("`consume` has no handler to take a prepared state: use `run`")

@@ -21,19 +21,23 @@ from functools import partial
 from typing import TypeAlias
 
 from . import _calls, _clock
-from ._calls import Handler, TaskCall
+from ._calls import Observer, TaskCall
 from ._errors import Refused
 from ._guard import Guard
 from ._lease import LeaseKeeper
 from ._log import log, names, printable
 from ._machine import Partition
 from ._native import Mailbox
+from ._preparer import Preparer, Preparing
+from ._upcoming import Prepare, UpcomingEffect, Use
 from ._work import RETRY_MAX_SECONDS, Work
 
 # After a loss the member joins again even if a handler still runs. Its guard fails, so it is safe.
 LOST_HANDLER_SECONDS = 10.0
 TICK_SECONDS = 0.25
 EXIT_SECONDS = 10.0
+# How long the end of a member waits until its prepared states are discarded.
+DISCARD_SECONDS = 5.0
 # How many threads are started together, and how many are woken together. See `_paced`.
 GATED_THREADS_MAX = 250
 THREADS_AT_ONCE = 20
@@ -47,7 +51,8 @@ class Supervisor:
 
     def __init__(
         self,
-        handler: Handler,
+        handler: Callable[..., object],
+        preparing: Preparing | None,
         max_failures: int | None,
         progress_timeout: float | None,
         cancel_timeout: float,
@@ -61,11 +66,16 @@ class Supervisor:
         self.loop: asyncio.AbstractEventLoop | None = None
         # The interpreter is exiting, so an event loop that has stopped will not run again.
         self.is_exiting = False
-        self._handler, self._is_async = handler, _calls.is_async(handler)
+        self.handler, self.is_async = handler, _calls.is_async(handler)
+        self.preparer = None if preparing is None else Preparer(preparing, self)
+        # The member has stopped with this error. The thread continues while states are discarded.
+        self._has_stopped = False
+        self._error: BaseException | None = None
+        self._exited: Future[None] = Future()
         self._progress_timeout, self._cancel_timeout = progress_timeout, cancel_timeout
         self._program_loop = asyncio._get_running_loop()
         self._context = contextvars.copy_context()
-        if self._is_async:
+        if self.is_async:
             self.loop = self._program_loop
         self._mailbox = Mailbox()
         self._process = os.getpid()
@@ -99,7 +109,7 @@ class Supervisor:
         self._tick()
         with selectors.DefaultSelector() as selector:
             selector.register(self._mailbox.fileno(), selectors.EVENT_READ)
-            while not self.ended.done():
+            while not self._has_stopped or (self.preparer and self.preparer.has_to_discard):
                 selector.select(max(self._timers[0][0] - time.monotonic(), 0))
                 if os.getpid() != self._process:
                     return  # A greenlet survives a fork.
@@ -110,6 +120,12 @@ class Supervisor:
                         self.on_ended(error)
                     self._ran = _clock.now()
                 self._open_gate()
+        self._announce_end()
+        self._exited.set_result(None)
+
+    def _announce_end(self) -> None:
+        if not self.ended.done():
+            self.ended.set_result(self._error)
 
     def _open_gate(self) -> None:
         """New threads wait for each other: starting one takes long once many others compute."""
@@ -132,7 +148,7 @@ class Supervisor:
         if self._progress_timeout is not None:
             limit = time.monotonic() - self._progress_timeout
             for guard, work in self._work.items():
-                if work.is_calling and guard._progressed < limit and not guard._is_ending:
+                if work.is_calling and work.progressed < limit and not guard._is_ending:
                     guard.progress()
                     self.give_up(work, f"no progress for {self._progress_timeout:g} s")
 
@@ -143,6 +159,8 @@ class Supervisor:
             self.keeper.leave(EXIT_SECONDS)
             for work in list(self._work.values()):
                 work.abandon_task()
+            if self.preparer is not None:
+                self.preparer.abandon_tasks()
         elif not self._is_pinging:
             self._loop_ran, self._is_pinging = _clock.now(), True
             try:
@@ -150,20 +168,19 @@ class Supervisor:
             except RuntimeError:
                 pass  # It has closed just now.
 
-    def call(self, work: Work) -> TaskCall | None:
+    def call(
+        self, start: Callable[[], object], observer: Observer, is_async: bool
+    ) -> TaskCall | None:
         self._ran = _clock.now()
-        if self._is_async:
-            return self.call_as_task(lambda: work.guard.active and self._handler(work.guard), work)
-        _calls.call_on_thread(self._handler, work, self._gate)
+        if is_async:
+            if self.loop is None:
+                self.loop = self._program_loop or self._start_loop()
+            return TaskCall(start, observer, self.loop, self._context)
+        _calls.call_on_thread(start, observer, self._gate)
         self._gated += 1
         if self._gated == GATED_THREADS_MAX:
             self._open_gate()
         return None
-
-    def call_as_task(self, start: Callable[[], object], work: Work) -> TaskCall:
-        if self.loop is None:
-            self.loop = self._program_loop or self._start_loop()
-        return TaskCall(start, work, self.loop, self._context)
 
     def _start_loop(self) -> asyncio.AbstractEventLoop:
         """An event loop for a program that has none. All handlers share it."""
@@ -171,7 +188,7 @@ class Supervisor:
 
         def run() -> None:
             try:
-                loop.run_until_complete(asyncio.wrap_future(self.ended, loop=loop))
+                loop.run_until_complete(asyncio.wrap_future(self._exited, loop=loop))
             finally:
                 loop.close()
 
@@ -205,7 +222,19 @@ class Supervisor:
     def on_joined(self) -> None:
         self.joined.set()
 
+    def on_upcoming(self, effect: UpcomingEffect) -> None:
+        if self.preparer is None or self._has_stopped:
+            return
+        if isinstance(effect, Prepare):
+            self.preparer.on_prepare(effect.preparations)
+        elif isinstance(effect, Use):
+            self.preparer.on_use(effect.ids)
+        else:
+            self.preparer.on_discard(effect.ids)
+
     def on_granted(self, guards: list[Guard]) -> None:
+        if self._has_stopped:
+            return
         self.say(logging.INFO, f"granted {names(guards)}")
         now = time.monotonic()
         for guard in guards:
@@ -246,7 +275,7 @@ class Supervisor:
         cost CPU time with the square of their number."""
         for number, guard in enumerate(guards, 1):
             yield guard
-            if number % THREADS_AT_ONCE == 0 and not self._is_async:
+            if number % THREADS_AT_ONCE == 0 and not self.is_async:
                 time.sleep(0.005)
                 self._ran = _clock.now()
 
@@ -260,8 +289,9 @@ class Supervisor:
             self.keeper.finish(guard)
 
     def on_ended(self, error: BaseException | None) -> None:
-        if self.ended.done():
+        if self._has_stopped:
             return
+        self._has_stopped, self._error = True, error
         if error is not None:
             trace = None if isinstance(error, Refused) else error
             text = "group %s: the member has stopped: %s"
@@ -270,7 +300,9 @@ class Supervisor:
         for work in list(self._work.values()):
             work.guard._is_stopped = True
             work.stop(0)
-        self.ended.set_result(error)
+        if self.preparer is not None:
+            self.preparer.discard_all()
+            self.later(DISCARD_SECONDS, self._announce_end)
 
 
 def _subject(guard: Guard) -> _Subject:

@@ -14,6 +14,7 @@ from ._guard import Guard
 from ._log import log
 
 if TYPE_CHECKING:
+    from ._loading import Loading
     from ._supervisor import Supervisor
 
 RETRY_MIN_SECONDS = 1.0
@@ -23,17 +24,23 @@ RETRY_MAX_SECONDS = 60.0
 class Work:
     """Its state belongs to the supervisor's thread; a call reports to it through `post`.
 
-    A handler that returns leaves the partition with this process, without work.
+    A handler that returns leaves the partition with this process, without work. In a member with
+    `prepare`, each call begins by waiting for its state.
     """
 
     def __init__(self, guard: Guard, supervisor: Supervisor, pause: float) -> None:
-        self.guard = guard
+        self.guard = self.subject = guard
         self.is_calling = False
         # The pause after the last failure. It doubles with each one.
         self.pause = pause
         self.failed_at = 0.0
         self._supervisor = supervisor
         self._task: TaskCall | None = None
+        # The state for the present or the first call, and whether the call still waits for it.
+        self._loading: Loading | None = (
+            supervisor.preparer.take(guard) if supervisor.preparer else None
+        )
+        self._is_loading = False
         # Executor jobs of the handler. They can outlive its task.
         self._jobs = 0
         self._failures = 0
@@ -41,20 +48,37 @@ class Work:
         self._is_stopping = False
         self._has_ended = False
 
+    @property
+    def progressed(self) -> float:
+        """When `progress` was called last, on the clock of `time.monotonic`."""
+        if self._is_loading and self._loading is not None:
+            return max(self.guard._progressed, self._loading.upcoming._progressed)
+        return self.guard._progressed
+
     def begin(self) -> None:
         if self.guard._is_ending:
             return
         self.is_calling = True
         self._began = self.guard._progressed = time.monotonic()
-        try:
-            self._task = self._supervisor.call(self)
-        except RuntimeError as error:
-            self._on_call_ended(error)  # No thread can be started.
+        if (preparer := self._supervisor.preparer) is None:
+            self._call_handler()
+            return
+        self._is_loading = True
+        if self._loading is None:
+            self._loading = preparer.load_now(self.guard, self._on_loaded)
+        elif self._loading.is_running:
+            self._loading.on_end = self._on_loaded
+        else:
+            self._on_loaded(self._loading.error)
 
     def stop(self, seconds: float) -> None:
         """Asks the handler to end. One that waits for this has `seconds` before it is cancelled."""
         self._is_stopping = True
         self.guard._wake()
+        if self._is_loading or not self.is_calling:
+            # `prepare` has no guard, so the release does not wait for it.
+            self.is_calling = False
+            self._close_loading()
         if seconds > 0 and self.guard._has_waited_async:
             self._supervisor.later(seconds, self._cancel)
         else:
@@ -78,13 +102,42 @@ class Work:
     def job_ended(self) -> None:
         self._supervisor.post(partial(self._count_jobs, -1))
 
+    def _on_loaded(self, error: BaseException | None) -> None:
+        self._is_loading = False
+        if self._loading is not None and self._loading.has_state:
+            self.guard.progress()
+            self._call_handler()
+        else:
+            self._on_call_ended(error)
+
+    def _call_handler(self) -> None:
+        supervisor, guard, loading = self._supervisor, self.guard, self._loading
+
+        def start() -> object:
+            if not guard.active:
+                return None
+            if loading is None:
+                return supervisor.handler(guard)
+            guard._is_loaded = True
+            return supervisor.handler(guard, loading.take_state())
+
+        try:
+            self._task = supervisor.call(start, self, supervisor.is_async)
+        except RuntimeError as error:
+            self._on_call_ended(error)  # No thread can be started.
+
+    def _close_loading(self) -> None:
+        if self._loading is not None:
+            self._loading.close()
+        self._loading, self._is_loading = None, False
+
     def _cancel(self) -> None:
         if self._task is not None:
             self._task.cancel()
 
     def _on_call_awaits(self, start: Callable[[], Awaitable[object]]) -> None:
         try:
-            self._task = self._supervisor.call_as_task(start, self)
+            self._task = self._supervisor.call(start, self, True)
         except RuntimeError as error:
             self._on_call_ended(error)
         if self._is_stopping:
@@ -92,6 +145,7 @@ class Work:
 
     def _on_call_ended(self, error: BaseException | None) -> None:
         self.is_calling, self._task = False, None
+        self._close_loading()
         if error is not None and not self.guard._is_ending:
             self._retry_after(error)
         elif error is not None and not isinstance(error, Lost | asyncio.CancelledError):
@@ -99,11 +153,12 @@ class Work:
         self._end_if_idle()
 
     def _retry_after(self, error: BaseException) -> None:
+        self.guard._is_loaded = False
         self.failed_at = time.monotonic()
         if self.failed_at - self._began > RETRY_MAX_SECONDS:
             self._failures, self.pause = 0, 0.0  # It has worked since the last failure.
         self._failures += 1
-        self.pause = min(max(2 * self.pause, RETRY_MIN_SECONDS), RETRY_MAX_SECONDS)
+        self.pause = next_pause(self.pause)
         log.error(
             "%s: the handler failed, retrying in %g s", self.guard, self.pause, exc_info=error
         )
@@ -111,7 +166,7 @@ class Work:
         limit = self._supervisor.max_failures
         if limit is not None and self._failures >= limit:
             times = "once" if self._failures == 1 else f"{self._failures} times"
-            self._supervisor.give_up(self, f"failed {times}: {_describe(error)}")
+            self._supervisor.give_up(self, f"failed {times}: {describe(error)}")
 
     def _count_jobs(self, change: int) -> None:
         self._jobs += change
@@ -123,7 +178,11 @@ class Work:
             self._supervisor.on_work_ended(self)
 
 
-def _describe(error: BaseException) -> str:
+def next_pause(pause: float) -> float:
+    return min(max(2 * pause, RETRY_MIN_SECONDS), RETRY_MAX_SECONDS)
+
+
+def describe(error: BaseException) -> str:
     """Text that a heartbeat can carry, whatever the program's exception does."""
     try:
         text = f"{type(error).__name__}: {error}"

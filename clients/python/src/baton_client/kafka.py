@@ -22,7 +22,7 @@ from ._log import default_logging
 from ._member import Member, Options
 from ._positions import COMMIT_SECONDS, Position, Positions
 from ._readers import Reader, reader_for
-from ._run import join_with
+from ._run import join_with, refuse_prepare
 from ._signals import Stop, stop_signals
 
 if TYPE_CHECKING:
@@ -50,6 +50,7 @@ def consume(
     ends the call, and the next owner gets the record again.
     """
     _calls.check_handler(handle)
+    refuse_prepare(options)
     if _calls.is_async(handle):
         raise InvalidSetting(_IS_ASYNC)
     reader, positions = reader_for(consumer), Positions[_Lock]()

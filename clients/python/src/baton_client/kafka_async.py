@@ -16,7 +16,7 @@ from ._guard import Guard
 from ._log import default_logging
 from ._member import Member, Options
 from ._positions import ASK_SECONDS, COMMIT_SECONDS, POLL_SECONDS, Position, Positions
-from ._run import join_with
+from ._run import join_with, refuse_prepare
 from ._signals import Stop, stop_signals
 
 if TYPE_CHECKING:
@@ -36,6 +36,7 @@ async def consume(
 ) -> None:
     """`kafka.consume` for asyncio. The consumer is started, and has no topics yet."""
     _calls.check_handler(handle)
+    refuse_prepare(options)
     positions = Positions[asyncio.Lock]()
     create = partial(Member, partial(_hold, positions), group=group, topic=topic, **options)
     with default_logging(), stop_signals(stop is None) as signals:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from ._errors import Lost
 from ._guard import KEYS_TOPIC, Guard
+from ._loading import Upcoming
 from ._machine import Json
 from ._requests import Commit, Read
 from ._tasks import NEVER
@@ -44,6 +45,24 @@ def guard(
     return owner.guard
 
 
+def upcoming(
+    topic: str = "topic",
+    partition: int = 0,
+    group: str = "group",
+    *,
+    key: str | None = None,
+    standby: bool = False,
+    source: str | None = None,
+) -> Upcoming:
+    """The argument of `prepare` for a partition, or for `key`. It is active until `cancel`."""
+    return Upcoming(group, topic if key is None else KEYS_TOPIC, partition, key, standby, source)
+
+
+def cancel(upcoming: Upcoming) -> None:
+    """The state is not needed any more: `wait` returns False."""
+    upcoming._wake()
+
+
 def take_away(guard: Guard) -> None:
     """The partition goes to another process: `check` raises `Lost`, and `wait` returns False."""
     guard._is_stopped = True
@@ -55,4 +74,4 @@ def ask_back(guard: Guard) -> None:
     guard._wake()
 
 
-__all__ = ["ask_back", "guard", "take_away"]
+__all__ = ["ask_back", "cancel", "guard", "take_away", "upcoming"]

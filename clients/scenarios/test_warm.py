@@ -1,0 +1,260 @@
+"""A partition stays with its owner until the next owner has prepared it."""
+
+import signal
+import time
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from cluster import Server, wait_until
+from libraries import for_soak
+from processes import Process
+
+# The shutdown timeout of a worker that must not be the reason why it stops.
+PATIENT = {"SHUTDOWN_TIMEOUT_MS": 600_000}
+
+
+@dataclass
+class Group:
+    """A group that works on keys or on a topic, with one journal for all its workers."""
+
+    server: Server
+    name: str
+    has_keys: bool
+    journal: Path
+    worker: Callable[..., Process]
+
+    def create(self, size: int) -> None:
+        if self.has_keys:
+            self.server.set_keys(self.name, [f"tenant-{number}" for number in range(size)])
+        else:
+            self.server.declare(self.name, size)
+
+    def start(self, handler: str = "warm", **options: object) -> Process:
+        topic = "" if self.has_keys else self.name
+        return self.worker(handler, TOPIC=topic, JOURNAL=self.journal, **options)
+
+    def members(self) -> list[dict]:
+        return self.server.describe(self.name)["members"]
+
+    def preparations(self) -> list[dict]:
+        return [item for member in self.members() for item in member.get("upcoming", [])]
+
+    def cold_moves(self) -> list[dict]:
+        return self.server.history(self.name, "cold")
+
+
+@pytest.fixture(params=["keys", pytest.param("topic", marks=for_soak)])
+def group(request, server, worker, name, tmp_path) -> Group:
+    return Group(server, name, request.param == "keys", tmp_path / "journal", worker)
+
+
+def keeps_working(process: Process, partition: int | str) -> None:
+    """Waits for three more uses of the partition."""
+
+    def uses() -> int:
+        return sum(words[0] == str(partition) for words in process.events("use"))
+
+    wanted = uses() + 3
+    wait_until(lambda: uses() >= wanted)
+
+
+def assert_each_state_ends_once(process: Process) -> None:
+    ended = [words[:2] for words in process.events("state") + process.events("discard")]
+    assert sorted(ended) == sorted(process.events("prepared"))
+
+
+def test_the_owner_works_while_its_successor_prepares_also_after_sigterm(group: Group) -> None:
+    group.create(2)
+    first = group.start(ADDRESS="first:80", **PATIENT)
+    first.wait_for("start", 2)
+    second = group.start(create=["hold"], **PATIENT)
+    [[moving, kind, source, key]] = second.wait_for("prepare")
+    assert (kind, source) == ("move", "first:80")
+    assert key.startswith("tenant-") if group.has_keys else key == "none"
+    keeps_working(first, moving)
+    assert second.events("start") == []
+
+    second.remove("hold")
+    [[partition, prepared, caught_up]] = second.wait_for("state")
+    # The state lacks what the owner has written meanwhile. The handler starts late enough to see it.
+    assert partition == moving and int(caught_up) >= int(prepared) + 3
+    assert first.events("end") == [[moving]] and len(second.events("prepare")) == 1
+
+    second.create("hold")
+    first.signal(signal.SIGTERM)
+    keeps_working(first, second.wait_for("prepare", 2)[1][0])
+    second.remove("hold")
+    assert first.process.wait(60) == 0
+    second.wait_for("state", 2)
+    second.stop()  # It has no successor to wait for.
+    assert len(second.events("prepare")) == 2 and second.events("discard") == []
+    assert group.cold_moves() == []
+
+
+def test_a_standby_in_another_rack_takes_over_without_loading_again(group: Group) -> None:
+    group.create(3)
+    settings = {"consumer.standby.replicas": 1, "consumer.takeover.timeout.ms": 1_000}
+    # The session decides if the worker is killed between two long polls.
+    group.server.configure(group.name, settings | {"consumer.session.timeout.ms": 20_000})
+    workers = owner, _, remote = [group.start(RACK=rack) for rack in ("a", "a", "b")]
+
+    def has_standbys() -> bool:
+        found = {m["rack"]: m.get("upcoming", []) for m in group.members()}
+        ready = [item["standby"] and item["state"] == "prepared" for item in group.preparations()]
+        return ready == [True] * 3 and len(found.get("b", [])) == 2
+
+    wait_until(lambda: all(len(w.working()) == 1 for w in workers) and has_standbys())
+    [partition] = owner.working()
+    keeps_working(owner, partition)
+    seen = len(remote.output)
+    owner.kill()
+    before = wait_until(lambda: remote.output[seen:].rpartition(f"\nstart {partition} ")[0] or None)
+    assert f"\nprepare {partition} " not in before.partition(f"\nstart {partition} ")[0]
+
+
+@for_soak
+def test_sigterm_leaves_the_handlers_their_time_to_finish(group: Group) -> None:
+    group.create(2)
+    first = group.start(SHUTDOWN_TIMEOUT_MS=602_000, FINISH_TIMEOUT_MS=600_000)
+    first.wait_for("start", 2)
+    second = group.start(create=["hold"])
+    second.wait_for("prepare")
+    began = time.monotonic()
+    first.stop()
+    assert time.monotonic() - began >= 2 and first.working() == set()
+    # The successor owns both now, and its handlers follow the calls that are running.
+    wait_until(lambda: len(group.server.owners(group.name)) == 2)
+    assert second.events("start") == []
+    second.remove("hold")
+    second.wait_for("state", 2)
+    assert len(second.events("prepare")) == 2
+
+
+@for_soak
+def test_sigterm_does_not_wait_for_a_successor_that_has_died(group: Group) -> None:
+    group.create(2)
+    group.server.set_session(group.name, 6_000)
+    first = group.start(**PATIENT)
+    first.wait_for("start", 2)
+    second = group.start(create=["hold"])
+    second.wait_for("prepare")
+    second.kill()
+    first.stop()
+
+
+@for_soak
+def test_a_partition_moves_cold_if_prepare_fails(group: Group) -> None:
+    group.create(2)
+    first = group.start()
+    first.wait_for("start", 2)
+    second = group.start(create=["broken"])
+    [[moved]] = first.wait_for("end")
+    second.remove("broken")
+    assert second.wait_for("state")[0][0] == moved
+    record = group.cold_moves()[0]
+    assert "the snapshot is missing" in record["cause"] and "the snapshot is missing" in second.log
+    assert [move["partition"] for move in record["planned"]] == [int(moved)]
+
+
+@for_soak
+def test_a_partition_moves_cold_if_prepare_hangs(group: Group) -> None:
+    group.create(2)
+    group.server.configure(group.name, {"consumer.prepare.timeout.ms": 2_000})
+    first = group.start()
+    first.wait_for("start", 2)
+    second = group.start(create=["hold"])
+    [[moved]] = first.wait_for("end")
+    assert [move["partition"] for move in group.cold_moves()[0]["planned"]] == [int(moved)]
+    assert second.events("start") == []
+    second.remove("hold")
+    second.wait_for("state")
+    assert len(second.events("prepare")) == 1
+
+
+@for_soak
+def test_state_that_no_handler_gets_is_discarded_once(group: Group) -> None:
+    group.create(4)
+    group.server.configure(group.name, {"consumer.standby.replicas": 1})
+    first = group.start()
+    first.wait_for("start", 4)
+    second = group.start()
+
+    def has_standbys() -> bool:
+        return [(p["standby"], p["state"]) for p in group.preparations()] == [
+            (True, "prepared")
+        ] * 4
+
+    wait_until(lambda: len(second.working()) == 2 and has_standbys())
+    group.server.configure(group.name, {"consumer.standby.replicas": 0})
+    second.wait_for("discard", 2)
+    # These calls are cancelled while they run.
+    second.create("hold")
+    group.server.configure(group.name, {"consumer.standby.replicas": 1})
+    assert [words[1] for words in second.wait_for("prepare", 6)[4:]] == ["standby"] * 2
+    group.server.configure(group.name, {"consumer.standby.replicas": 0})
+    keeps_working(second, min(second.working()))
+    second.remove("hold")
+    # These states exist when the process stops.
+    group.server.configure(group.name, {"consumer.standby.replicas": 1})
+    wait_until(has_standbys)
+    for process in (second, first):
+        process.stop()
+        assert_each_state_ends_once(process)
+    assert len(second.events("discard")) >= 4
+
+
+@for_soak
+def test_only_a_few_partitions_are_prepared_at_once(group: Group) -> None:
+    group.create(10)
+    first = group.start()
+    first.wait_for("start", 10)
+    second = group.start(create=["hold"], PREPARE_CONCURRENCY=2)
+    keeps_working(first, second.wait_for("prepare", 2)[0][0])
+    assert len(second.events("prepare")) == 2
+    second.remove("hold")
+    second.wait_for("state", 5)
+    assert set(Counter(words[0] for words in second.events("prepare")).values()) == {1}
+
+
+@for_soak
+def test_what_exceeds_max_partitions_stays_unowned(group: Group) -> None:
+    group.create(5)
+    first = group.start("loop", MAX_PARTITIONS=2)
+    second = group.start(MAX_PARTITIONS=1)
+    wait_until(lambda: (len(first.working()), len(second.working())) == (2, 1))
+    described = group.server.describe(group.name)
+    assert described["unplaced"] == 2 and "max_partitions" in described["problem"]
+    third = group.start()
+    wait_until(lambda: sum(len(p.working()) for p in (first, second, third)) == 5)
+    assert not group.server.describe(group.name).get("unplaced")
+
+
+def share_a_group(group: Group, start_other: Callable[[], Process]) -> None:
+    """A partition moves warm to the member that prepares, and at once to the other one."""
+    group.create(2)
+    other = start_other()
+    other.wait_for("start", 2)
+    warm = group.start(create=["hold"], **PATIENT)
+    keeps_working(other, warm.wait_for("prepare")[0][0])
+    warm.remove("hold")
+    warm.wait_for("state")
+    assert warm.working() | other.working() == {0, 1} and len(other.working()) == 1
+    warm.stop()
+    wait_until(lambda: other.working() == {0, 1})
+    other.stop()
+
+
+@for_soak
+def test_a_member_without_prepare_shares_the_group(group: Group) -> None:
+    share_a_group(group, lambda: group.start("loop"))
+
+
+@for_soak
+@pytest.mark.parametrize("group", ["topic"], indirect=True)
+def test_a_member_of_the_released_library_shares_the_group(group: Group, start) -> None:
+    where = {"GROUP": group.name, "TOPIC": group.name}
+    share_a_group(group, lambda: start("python-0.2.0", ["worker_0_2_0.py"], **where))
