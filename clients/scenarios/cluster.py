@@ -9,8 +9,6 @@ import time
 import urllib.request
 from pathlib import Path
 
-import pytest
-
 ROOT = Path(__file__).resolve().parents[2]
 
 
@@ -22,6 +20,8 @@ def free_port():
 
 def skip(what):
     """Skips a test, except where BATON_NO_SKIPS is set, as in CI."""
+    import pytest  # The benchmark in bench/ uses this module without it.
+
     if os.environ.get("BATON_NO_SKIPS"):
         pytest.fail(what)
     pytest.skip(what)

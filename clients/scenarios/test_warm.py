@@ -80,7 +80,7 @@ def test_the_owner_works_while_its_successor_prepares_also_after_sigterm(group: 
 
     second.remove("hold")
     [[partition, prepared, caught_up]] = second.wait_for("state")
-    # The state lacks what the owner has written meanwhile. The handler starts late enough to see it.
+    # The state lacks what the owner has written meanwhile. The handler can catch up on it.
     assert partition == moving and int(caught_up) >= int(prepared) + 3
     assert first.events("end") == [[moving]] and len(second.events("prepare")) == 1
 
@@ -97,7 +97,7 @@ def test_the_owner_works_while_its_successor_prepares_also_after_sigterm(group: 
 
 def test_a_standby_in_another_rack_takes_over_without_loading_again(group: Group) -> None:
     group.create(3)
-    settings = {"consumer.standby.replicas": 1, "consumer.takeover.timeout.ms": 1_000}
+    settings = {"consumer.standby.replicas": 1, "consumer.takeover.timeout.ms": 250}
     # The session decides if the worker is killed between two long polls.
     group.server.configure(group.name, settings | {"consumer.session.timeout.ms": 20_000})
     workers = owner, _, remote = [group.start(RACK=rack) for rack in ("a", "a", "b")]
@@ -112,8 +112,10 @@ def test_a_standby_in_another_rack_takes_over_without_loading_again(group: Group
     keeps_working(owner, partition)
     seen = len(remote.output)
     owner.kill()
-    before = wait_until(lambda: remote.output[seen:].rpartition(f"\nstart {partition} ")[0] or None)
-    assert f"\nprepare {partition} " not in before.partition(f"\nstart {partition} ")[0]
+    wait_until(lambda: f"\nstart {partition} " in remote.output[seen:])
+    # Later the partition can move on, and return as a standby.
+    before = remote.output[seen:].partition(f"\nstart {partition} ")[0]
+    assert f"\nprepare {partition} " not in before
 
 
 @for_soak

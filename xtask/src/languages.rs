@@ -63,7 +63,7 @@ fn test_python(variables: &Variables, is_soak: bool) -> Result<()> {
     for file in &files[..1 + usize::from(is_soak)] {
         run(program("pip").args(["install", "--quiet", "--requirement", file]))?;
     }
-    for folder in [PYTHON, SCENARIOS] {
+    for folder in [PYTHON, SCENARIOS, "bench"] {
         run(program("ruff").args(["format", "--check", "."]).current_dir(folder))?;
         run(program("ruff").args(["check", "."]).current_dir(folder))?;
     }

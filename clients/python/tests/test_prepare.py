@@ -117,7 +117,7 @@ def test_any_kind_of_prepare_fits_any_kind_of_handler(
         {"prepare": 1},
         {"prepare": lambda: None},
         {"prepare": print, "handler": lambda guard: None},
-        {"prepare": print, "discard": lambda: None},
+        {"discard": lambda: None, "prepare": print},
         {"discard": print},
         {"prepare_concurrency": 0},
         {"max_partitions": 0},
@@ -142,10 +142,10 @@ def test_consume_and_the_fence_refuse_what_is_prepared() -> None:
     assert not upcoming.wait(60)
 
 
-def test_moves_go_first_and_100_000_entries_take_linear_time(
+def test_moves_go_first_and_many_entries_take_linear_time(
     where: dict[str, Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    size, begun = 100_000, list[Loading]()
+    size, begun = 100_000 if os.environ.get("BATON_SOAK") else 1_000, list[Loading]()
     monkeypatch.setattr(Loading, "begin", lambda self, *_: begun.append(self))
     with baton.Member(idle, **where) as member:
         preparer = Preparer(Preparing(print, None, 1), member._supervisor)
