@@ -80,7 +80,7 @@ fn succeeds(program: &str, args: &[&str]) -> bool {
 }
 
 /// Builds and checks the TypeScript client. False if Node.js is missing.
-fn build_typescript() -> Result<bool> {
+pub fn build_typescript() -> Result<bool> {
     if !crate::dashboard::node_is_usable("the TypeScript client is not tested")? {
         return Ok(false);
     }

@@ -30,6 +30,7 @@ const PARTS: &[Part] = &[
     Part { name: "upgrade", what: "upgrades from earlier versions under load", run: upgrades },
     Part { name: "nemesis", what: "100 killed nodes", run: nemesis },
     Part { name: "members", what: "an hour of faults in Python and Node.js", run: languages::soak },
+    Part { name: "warm", what: "an hour of hand-overs, standbys and takeovers", run: warm },
     Part { name: "copy", what: "1 GiB of state over 20 Mbit/s to a new node", run: copy },
     Part { name: "state", what: "size of state/ after 30 minutes of commits", run: state },
     Part { name: "clients", what: "Kafka clients, also without connections", run: clients },
@@ -101,6 +102,12 @@ fn upgrades() -> Result<()> {
 fn nemesis() -> Result<()> {
     cargo(verify::BINARIES)?;
     run_package("baton-process-tests --bin nemesis", &["--kills".into(), "100".into()])
+}
+
+fn warm() -> Result<()> {
+    cargo(verify::BINARIES)?;
+    languages::build_typescript()?;
+    run_package("baton-process-tests --bin members", &["--warm".into()])
 }
 
 fn copy() -> Result<()> {

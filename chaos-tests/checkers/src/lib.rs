@@ -15,6 +15,7 @@ pub mod responses;
 mod revocations;
 pub mod sink;
 pub mod state;
+pub mod takeovers;
 pub mod timers;
 pub mod worker_log;
 

@@ -10,6 +10,7 @@ use crate::{
         history::{CallHistory, CallId},
         offsets::{OffsetOp, Offsets, Value},
     },
+    takeovers::{self, Takeover},
     worker_log::{OffsetResult, WorkerLog, WorkerRecord},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,15 +28,29 @@ pub struct RunReport {
     pub answers: u64,
     /// Members that lost partitions without a request to give them up, with the reason.
     pub fenced: Vec<String>,
+    /// The number of beliefs that lasted beyond a takeover while another member had the partition.
+    pub excused: usize,
     /// The extent of the linearizability check of commits and fetches.
     pub linearizability: Report,
 }
 
 /// Runs all checks. `final_offsets` are the committed offsets at the end of the run, by partition.
 pub fn check_run(processes: &[WorkerLog], final_offsets: &BTreeMap<String, i64>) -> RunReport {
-    let (beliefs, violations) = belief::check_workers(processes);
+    check_run_with_takeovers(processes, final_offsets, &[])
+}
+
+/// As [`check_run`], for a group with quick takeover.
+pub fn check_run_with_takeovers(
+    processes: &[WorkerLog],
+    final_offsets: &BTreeMap<String, i64>,
+    takeovers: &[Takeover],
+) -> RunReport {
+    let (beliefs, mut violations) = belief::beliefs(processes);
+    let (unexcused, excused) = takeovers::excuse(&beliefs, takeovers);
+    violations.extend(belief::check_beliefs(&unexcused));
     let mut report = RunReport {
         beliefs,
+        excused,
         violations: violations
             .iter()
             .map(|v| InvariantViolation { invariant: v.invariant(), details: v.to_string() })

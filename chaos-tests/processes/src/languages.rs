@@ -1,7 +1,8 @@
 //! Workers of the client libraries in Python and TypeScript under the faults of a worker. They share
-//! one group with a Rust worker, which takes over what they lose.
+//! one group with a Rust worker, which takes over what they lose. In a warm fleet, Rust workers
+//! have the same faults as the others.
 
-use crate::{ProcessCluster, Sink, Worker};
+use crate::{ProcessCluster, Sink, Worker, warm::WarmGroup};
 use baton_checkers::{belief::BeliefEnd, process_run};
 use std::{
     collections::BTreeMap,
@@ -15,6 +16,8 @@ use std::{
 pub const SESSION: Duration = Duration::from_secs(3);
 const LONG: Duration = Duration::from_secs(4);
 const SHORT: Duration = Duration::from_millis(500);
+/// Longer than the takeover timeout, and shorter than the session.
+const BRIEF_CUT: Duration = Duration::from_secs(1);
 const PARTITIONS: usize = 24;
 
 /// A library, and how the functions of its members run.
@@ -23,16 +26,27 @@ pub enum Kind {
     PythonThreads,
     PythonAsyncio,
     TypeScript,
+    /// Only in a warm fleet.
+    Rust,
 }
 
 impl Kind {
     pub const ALL: [Kind; 3] = [Kind::PythonThreads, Kind::PythonAsyncio, Kind::TypeScript];
+
+    /// Whether a worker of this kind can have the fault.
+    pub fn can_have(self, fault: Fault) -> bool {
+        !matches!(
+            (self, fault),
+            (Kind::TypeScript | Kind::Rust, Fault::Forked) | (Kind::Rust, Fault::Blocked)
+        )
+    }
 
     fn name(self) -> &'static str {
         match self {
             Kind::PythonThreads => "threads",
             Kind::PythonAsyncio => "asyncio",
             Kind::TypeScript => "typescript",
+            Kind::Rust => "rust",
         }
     }
 
@@ -40,6 +54,7 @@ impl Kind {
         clients().join(match self {
             Kind::PythonThreads | Kind::PythonAsyncio => "python/tests/worker.py",
             Kind::TypeScript => "typescript/test/worker.js",
+            Kind::Rust => return "worker".into(),
         })
     }
 }
@@ -73,11 +88,16 @@ pub enum Fault {
     /// The child tries to use the partitions of its parent. Node.js has no such call.
     Forked,
     Stopped,
+    /// Its relay closes all connections, for longer than the session. Only in a warm fleet.
+    CutOff,
+    /// The same, but the worker is back before its lease expires.
+    CutOffBriefly,
 }
 
 impl Fault {
     pub const ALL: [Fault; 5] =
         [Fault::Frozen, Fault::Killed, Fault::Blocked, Fault::Forked, Fault::Stopped];
+    pub const CUTS: [Fault; 2] = [Fault::CutOff, Fault::CutOffBriefly];
 }
 
 /// Two workers of each kind, and what has happened to them.
@@ -86,6 +106,8 @@ pub struct Fleet {
     /// The names of the running workers.
     names: BTreeMap<(Kind, usize), String>,
     started: usize,
+    pub kinds: Vec<Kind>,
+    warm: Option<WarmGroup>,
     pub faults: BTreeMap<Fault, usize>,
 }
 
@@ -93,14 +115,22 @@ impl Fleet {
     pub const SLOTS: usize = 2;
 
     pub fn start(bins: &Path, name: &str) -> Fleet {
-        let mut fleet = Fleet {
-            cluster: ProcessCluster::start(bins, name, PARTITIONS, SESSION),
-            names: BTreeMap::new(),
-            started: 0,
-            faults: BTreeMap::new(),
-        };
-        fleet.cluster.worker("rust", &["--members", "1", "--turn-ms", "50"]);
-        for kind in Kind::ALL {
+        let mut cluster = ProcessCluster::start(bins, name, PARTITIONS, SESSION);
+        cluster.worker("rust", &["--members", "1", "--turn-ms", "50"]);
+        Fleet::start_workers(cluster, Kind::ALL.into(), None)
+    }
+
+    /// With standbys, quick takeover and a maximum of partitions. Two of three workers prepare.
+    pub fn start_warm(bins: &Path, name: &str) -> Fleet {
+        let cluster = ProcessCluster::start(bins, name, PARTITIONS, SESSION);
+        let warm = WarmGroup::configure(&cluster);
+        Fleet::start_workers(cluster, [&Kind::ALL[..], &[Kind::Rust]].concat(), Some(warm))
+    }
+
+    fn start_workers(cluster: ProcessCluster, kinds: Vec<Kind>, warm: Option<WarmGroup>) -> Fleet {
+        let (names, faults) = Default::default();
+        let mut fleet = Fleet { cluster, names, started: 0, kinds, warm, faults };
+        for kind in fleet.kinds.clone() {
             (0..Fleet::SLOTS).for_each(|slot| fleet.start_worker(kind, slot));
         }
         fleet.wait_until_working();
@@ -124,7 +154,13 @@ impl Fleet {
         self.started += 1;
         let name = format!("{}{}", kind.name(), self.started);
         let program = kind.program();
+        let mut options = String::new();
+        if let Some(warm) = &mut self.warm {
+            self.names.get(&(kind, slot)).into_iter().for_each(|old| warm.remove_worker(old));
+            options = warm.add_worker(&name, &self.cluster.http, !self.started.is_multiple_of(3));
+        }
         let mut args = vec!["--turn-ms", "50", "--commit-every-ms", "200"];
+        args.extend(options.split_whitespace());
         if kind == Kind::PythonAsyncio {
             args.push("--asyncio");
         }
@@ -139,7 +175,12 @@ impl Fleet {
             let name = self.names[&(*kind, *slot)].clone();
             match fault {
                 Fault::Frozen => self.cluster.signal_worker(&name, libc::SIGSTOP),
-                Fault::Killed => self.cluster.kill_worker(&name),
+                Fault::Killed => {
+                    self.warm.iter_mut().for_each(|w| w.allow_takeover(&name, Duration::ZERO));
+                    self.cluster.kill_worker(&name);
+                }
+                Fault::CutOff => self.warm().disconnect(&name, LONG),
+                Fault::CutOffBriefly => self.warm().disconnect(&name, BRIEF_CUT),
                 Fault::Blocked => self.cluster.signal_worker(&name, libc::SIGUSR2),
                 Fault::Forked => self.cluster.signal_worker(&name, libc::SIGHUP),
                 Fault::Stopped => self.cluster.stop_worker(&name),
@@ -148,6 +189,7 @@ impl Fleet {
         }
         let is_short = faults.iter().all(|(.., fault)| *fault == Fault::Stopped);
         std::thread::sleep(if is_short { SHORT } else { LONG });
+        self.observe();
         for (kind, slot, fault) in faults {
             let name = self.names[&(*kind, *slot)].clone();
             match fault {
@@ -157,19 +199,37 @@ impl Fleet {
                     self.cluster.wait_for_end(&name);
                     self.start_worker(*kind, *slot);
                 }
-                Fault::Blocked | Fault::Forked => {}
+                Fault::Blocked | Fault::Forked | Fault::CutOff | Fault::CutOffBriefly => {}
             }
         }
         self.wait_until_working();
+    }
+
+    /// Closes the connections of all workers of a warm fleet for a moment.
+    pub fn restart_proxy(&mut self) {
+        println!("the proxy of all workers restarts");
+        self.warm().disconnect_all(BRIEF_CUT);
+        std::thread::sleep(2 * BRIEF_CUT);
+    }
+
+    fn warm(&mut self) -> &mut WarmGroup {
+        self.warm.as_mut().expect("only a warm fleet has relays")
+    }
+
+    fn observe(&mut self) {
+        self.warm.iter_mut().for_each(|warm| warm.observe(&self.cluster));
     }
 
     /// Stops everything and returns what was wrong.
     pub fn check(mut self) -> Vec<String> {
         self.cluster.wait_until_assigned(SESSION * 5, "every partition has an owner");
         self.cluster.assert_nodes_alive();
+        self.observe();
         self.cluster.stop_workers();
-        let report =
-            process_run::check_run(&self.cluster.worker_logs(), &self.cluster.committed_offsets());
+        self.observe();
+        let takeovers = self.warm.as_ref().map(WarmGroup::takeovers).unwrap_or_default();
+        let (logs, offsets) = (self.cluster.worker_logs(), self.cluster.committed_offsets());
+        let report = process_run::check_run_with_takeovers(&logs, &offsets, &takeovers);
         let sink: Sink = self.cluster.sink();
         let mut wrong: Vec<String> = report.violations.iter().map(ToString::to_string).collect();
         wrong.extend(sink.violations);
@@ -184,7 +244,17 @@ impl Fleet {
             sink.writes,
             sink.refused
         );
-        for kind in Kind::ALL {
+        if let Some(warm) = &self.warm {
+            wrong.extend(warm.check(&report.beliefs));
+            println!(
+                "{} prepared states were outdated, {} grants outlasted a takeover",
+                sink.outdated_reads, report.excused
+            );
+            if sink.outdated_reads == 0 {
+                wrong.push("the test is not valid: no owner wrote during a preparation".into());
+            }
+        }
+        for kind in &self.kinds {
             let grants = report.beliefs.iter().filter(|b| b.member.starts_with(kind.name()));
             if grants.count() < Fleet::SLOTS {
                 wrong.push(format!("{kind:?} had too few grants for a valid test"));

@@ -2,12 +2,15 @@
 //! started them.
 
 pub mod disk;
+mod host;
 pub mod http;
 pub mod languages;
 pub mod namespaces;
 mod nodes;
 mod programs;
+mod relay;
 mod sink;
+mod warm;
 pub mod worker;
 
 use baton_checkers::worker_log::{WorkerLog, WorkerRecord};
@@ -24,6 +27,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+pub use host::Host;
 pub use programs::{bins, cpu_ms, free_ports};
 pub use sink::Sink;
 
@@ -44,49 +48,6 @@ pub struct ProcessCluster {
     partitions: usize,
     start: Instant,
     keep: bool,
-}
-/// Where and how a node runs. Changes take effect at its next start.
-#[derive(Clone)]
-pub struct Host {
-    /// An address other than loopback needs a separate network.
-    pub ip: String,
-    /// Arguments before the command, for example `ip netns exec NAME`.
-    pub prefix: Vec<String>,
-    pub baton: PathBuf,
-    pub env: Vec<(String, String)>,
-    /// The data directory. `None` selects one beside those of the other nodes.
-    pub data: Option<PathBuf>,
-}
-impl Host {
-    pub fn loopback(bins: &Path) -> Host {
-        Host {
-            ip: "127.0.0.1".into(),
-            prefix: Vec::new(),
-            baton: bins.join("baton"),
-            env: Vec::new(),
-            data: None,
-        }
-    }
-
-    /// Three hosts on this machine that serve Kafka clients, and the addresses for these clients.
-    /// Each uses 101 ports, from `port` on.
-    pub fn with_kafka(bins: &Path, port: u16, upstream: &str) -> (Vec<Host>, Vec<String>) {
-        let addresses = [0, 1, 2].map(|n| format!("127.0.0.1:{}", port + 101 * n));
-        let advertise: Vec<String> =
-            (1..).zip(&addresses).map(|(n, a)| format!("{n}={a}")).collect();
-        let host = |address: &String| {
-            let kafka = [
-                ("BATON_KAFKA", address.clone()),
-                ("BATON_KAFKA_ADVERTISE", advertise.join(",")),
-                ("BATON_UPSTREAM", upstream.into()),
-            ];
-            Host {
-                env: kafka.map(|(name, value)| (name.into(), value)).into(),
-                ..Host::loopback(bins)
-            }
-        };
-        (addresses.iter().map(host).collect(), addresses.into())
-    }
 }
 
 struct Worker {

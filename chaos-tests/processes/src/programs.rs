@@ -47,9 +47,11 @@ pub fn bins(one_of_them: &str) -> PathBuf {
 
 /// Free ports below the range of outgoing connections, so that a killed node finds its port free
 /// again. They are also below 29,000, where the tests with Kafka have fixed ports.
+/// `BATON_FIRST_PORT` sets where the search begins.
 pub fn free_ports(n: usize) -> Vec<u16> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    let first = 17_000 + (std::process::id() as u16 % 853) * 14;
+    let chosen = std::env::var("BATON_FIRST_PORT").ok().and_then(|port| port.parse().ok());
+    let first = chosen.unwrap_or(17_000 + (std::process::id() as u16 % 853) * 14).max(17_000);
     let mut ports = Vec::new();
     while ports.len() < n {
         // Never returns a port twice, because it may not be in use yet.

@@ -14,15 +14,20 @@ pub struct Sink {
     pub writes: u64,
     pub registered: u64,
     pub refused: u64,
+    /// Registrations of members whose last `read` of the partition was outdated.
+    pub outdated_reads: u64,
     pub violations: Vec<String>,
     checker: SinkChecker<String>,
     count: BTreeMap<String, u64>,
+    /// By partition and member.
+    reads: BTreeMap<(String, String), u64>,
 }
 
 impl Sink {
     /// Handles lines `register PARTITION TOKEN MEMBER` and `write PARTITION TOKEN MEMBER`. The
     /// responses are `ok N` with the number of writes, or `stale`. A write can end with its number,
     /// which the member has computed from the last response: another number is a lost update.
+    /// `read PARTITION MEMBER` needs no token.
     pub(crate) fn serve(sink: &Mutex<Sink>, stream: TcpStream) {
         let Ok(mut out) = stream.try_clone() else { return };
         let (mut input, mut text) = (BufReader::new(stream), String::new());
@@ -39,6 +44,11 @@ impl Sink {
     fn handle(&mut self, line: &str) -> String {
         let fields: Vec<&str> = line.split(' ').collect();
         let (verb, partition, token, member, number) = match fields[..] {
+            ["read", partition, member] => {
+                let n = self.count.get(partition).copied().unwrap_or(0);
+                self.reads.insert((partition.into(), member.into()), n);
+                return format!("ok {n}\n");
+            }
             [verb, partition, token, member] => (verb, partition, token, member, None),
             [verb, partition, token, member, n] => (verb, partition, token, member, Some(n)),
             _ => {
@@ -62,6 +72,8 @@ impl Sink {
         let n = self.count.entry(partition.into()).or_default();
         if verb == "register" {
             self.registered += 1;
+            let read = self.reads.remove(&(key, member.into()));
+            self.outdated_reads += u64::from(read.is_some_and(|read| read < *n));
         } else {
             self.writes += 1;
             *n += 1;

@@ -30,6 +30,11 @@ pub struct Options {
     pub commit_every: Duration,
     /// The members ignore their leases.
     pub no_guard: bool,
+    /// The members have a `prepare` function, which takes this long.
+    pub prepare: Option<Duration>,
+    /// The members work with their prepared state as it is.
+    pub no_catch_up: bool,
+    pub max_partitions: Option<u32>,
 }
 impl Default for Options {
     fn default() -> Self {
@@ -46,6 +51,9 @@ impl Default for Options {
             turn: Duration::from_millis(200),
             commit_every: Duration::from_secs(1),
             no_guard: false,
+            prepare: None,
+            no_catch_up: false,
+            max_partitions: None,
         }
     }
 }
@@ -55,6 +63,10 @@ impl Options {
         while let Some(a) = args.next() {
             if a == "--no-guard" {
                 o.no_guard = true;
+                continue;
+            }
+            if a == "--no-catch-up" {
+                o.no_catch_up = true;
                 continue;
             }
             let v = args.next().with_context(|| format!("{a} needs a value"))?;
@@ -74,6 +86,8 @@ impl Options {
                     o.members =
                         v.parse().with_context(|| format!("{a} needs a number, not {v:?}"))?
                 }
+                "--prepare-ms" => o.prepare = Some(ms()?),
+                "--max-partitions" => o.max_partitions = Some(v.parse().context(a)?),
                 "--turn-ms" => o.turn = ms()?,
                 "--commit-every-ms" => o.commit_every = ms()?,
                 "--slow-write-ms" => o.slow_write = ms()?,

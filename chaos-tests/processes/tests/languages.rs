@@ -2,9 +2,10 @@
 //! a minute; `cargo xtask soak members` runs the same for an hour.
 
 use baton_process_tests::{
-    bins,
+    ProcessCluster, Sink, bins,
     languages::{Fault, Fleet, Kind, missing},
 };
+use std::time::{Duration, Instant};
 
 #[test]
 fn workers_in_python_and_typescript_lose_no_update() {
@@ -21,4 +22,28 @@ fn workers_in_python_and_typescript_lose_no_update() {
     fleet.round(&all(Fault::Stopped));
     let wrong = fleet.check();
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// Shows that `members --warm` can fail.
+#[test]
+fn a_worker_that_does_not_catch_up_loses_an_update() {
+    let bins = bins(env!("CARGO_BIN_EXE_worker"));
+    let mut cluster = ProcessCluster::start(&bins, "stale", 4, Duration::from_secs(30));
+    let wait_for = |cluster: &ProcessCluster, condition: fn(Sink) -> bool| {
+        let end = Instant::now() + Duration::from_secs(60);
+        while !condition(cluster.sink()) {
+            assert!(Instant::now() < end, "{:?}", cluster.sink().violations);
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    };
+    let options = ["--turn-ms", "10", "--prepare-ms", "500"];
+    cluster.worker("first", &options);
+    wait_for(&cluster, |sink| sink.writes > 0);
+    cluster.worker("careful", &options);
+    wait_for(&cluster, |sink| sink.outdated_reads > 0);
+    assert_eq!(cluster.sink().violations, [""; 0]);
+    cluster.worker("careless", &[&options[..], &["--no-catch-up"]].concat());
+    wait_for(&cluster, |sink| sink.violations.iter().any(|v| v.starts_with("lost update")));
+    assert!(cluster.sink().violations.iter().all(|v| v.contains("careless")));
+    cluster.delete_files();
 }

@@ -15,6 +15,7 @@ import socket
 import sys
 import threading
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "src"))
@@ -36,6 +37,8 @@ def options():
     parser.add_argument("--commit-every-ms", type=int, default=1_000)
     parser.add_argument("--slow-write-ms", type=int, default=0)
     parser.add_argument("--block-ms", type=int, default=4_000)
+    parser.add_argument("--prepare-ms", type=int)
+    parser.add_argument("--max-partitions", type=int)
     parser.add_argument("--asyncio", action="store_true")
     return parser.parse_args()
 
@@ -107,9 +110,11 @@ class LoggedKeeper(_lease.LeaseKeeper):
 class Work:
     """Counts in the sink, under one grant: each write depends on the value before it."""
 
-    def __init__(self, log, sink, label, guard):
+    def __init__(self, log, sink, label, guard, count):
         self.log, self.sink, self.label, self.guard = log, sink, label, guard
-        self.count = None
+        # It is stale until the answer to the registration replaces it.
+        self.count = count
+        self.is_registered = False
         self.committed = 0
 
     def turn(self):
@@ -118,14 +123,14 @@ class Work:
             at = _clock.now()
             token = self.guard.check()
             self.log.put("use", at, self.label, self.guard, token)
-            verb, value = ("register", "") if self.count is None else ("write", self.count + 1)
+            verb, value = ("write", self.count + 1) if self.is_registered else ("register", "")
             line = f"{token} {self.label} {value}".strip()
             answer = self.sink.send(f"{verb} {self.guard} ", f"{line}\n")
         if answer.startswith("ok "):
-            self.count = int(answer[3:])
+            self.count, self.is_registered = int(answer[3:]), True
 
     def commit(self):
-        count = self.count or 0
+        count = self.count if self.is_registered else 0
         if count <= self.committed:
             return
         call, token = next(CALLS), self.guard.token
@@ -146,8 +151,8 @@ def handler(log, sink, label, o):
     """The function of a member."""
     turn, commit_every = o.turn_ms / 1_000, o.commit_every_ms / 1_000
 
-    def work_on(guard):
-        work, commit_at = Work(log, sink, label, guard), time.monotonic() + commit_every
+    def work_on(guard, count=0):
+        work, commit_at = Work(log, sink, label, guard, count), time.monotonic() + commit_every
         while guard.active:
             work.turn()
             if time.monotonic() >= commit_at:
@@ -155,8 +160,8 @@ def handler(log, sink, label, o):
                 commit_at = time.monotonic() + commit_every
             guard.wait(turn)
 
-    async def work_on_async(guard):
-        work, commit_at = Work(log, sink, label, guard), time.monotonic() + commit_every
+    async def work_on_async(guard, count=0):
+        work, commit_at = Work(log, sink, label, guard, count), time.monotonic() + commit_every
         while True:
             work.turn()
             if time.monotonic() >= commit_at:
@@ -165,6 +170,26 @@ def handler(log, sink, label, o):
             await asyncio.sleep(turn)
 
     return work_on_async if o.asyncio else work_on
+
+
+def loader(sink: Sink, label: str, o: argparse.Namespace) -> Callable[[baton.Upcoming], object]:
+    """The `prepare` function of a member. Its state is the number of writes in the sink."""
+
+    def read(upcoming: baton.Upcoming) -> int:
+        with sink.lock:
+            return int(sink.send("read ", f"{upcoming} {label}\n")[3:])
+
+    def load(upcoming: baton.Upcoming) -> int:
+        count = read(upcoming)
+        upcoming.wait(o.prepare_ms / 1_000)
+        return count
+
+    async def load_async(upcoming: baton.Upcoming) -> int:
+        count = read(upcoming)
+        await asyncio.sleep(o.prepare_ms / 1_000)
+        return count
+
+    return load_async if o.asyncio else load
 
 
 def block(o):
@@ -202,6 +227,9 @@ def start(o, log):
         label, sink = f"{o.name}-{i}", Sink(o.sink, o.slow_write_ms)
         work = handler(log, sink, label, o)
         settings = {"group": o.group, "topic": o.topic, "servers": o.servers}
+        settings["max_partitions"] = o.max_partitions
+        if o.prepare_ms is not None:
+            settings["prepare"] = loader(sink, label, o)
         _member.LeaseKeeper = functools.partial(LoggedKeeper, label, log)
         members.append(baton.Member(work, rebalance_timeout=20, **settings))
     return members

@@ -1,7 +1,7 @@
 //! The Rust worker of `clients/scenarios`, whose README describes what it prints.
 
-use baton_client::{Error, Guard, ListenerError, Member};
-use std::{env, path::Path, process::ExitCode, time::Duration};
+use baton_client::{Builder, Error, Guard, ListenerError, Member, Upcoming};
+use std::{env, fs, io::Write, path::Path, process::ExitCode, time::Duration};
 
 const POLL: Duration = Duration::from_millis(50);
 const MONTH: Duration = Duration::from_secs(30 * 86_400);
@@ -19,13 +19,9 @@ fn main() -> std::io::Result<ExitCode> {
 
 async fn run() -> Result<(), Error> {
     let name = env::args().nth(1).unwrap_or_default();
-    let mut builder = Member::from_env(env::var("GROUP").unwrap_or_default())
-        .topics([env::var("TOPIC").unwrap_or_default()]);
-    if let Ok(id) = env::var("INSTANCE_ID") {
-        builder = builder.instance_id(id);
-    }
-    if let Some(limit) = milliseconds("PROGRESS_TIMEOUT_MS") {
-        builder = builder.progress_timeout(limit);
+    let builder = configure();
+    if name == "warm" {
+        return builder.prepare(prepare).work(work_warm).run().await;
     }
     let is_probe = name == "probe";
     let builder = builder.work(move |guard| handle(name.clone(), guard));
@@ -43,10 +39,75 @@ async fn run() -> Result<(), Error> {
     }
 }
 
+fn configure() -> Builder<()> {
+    let mut builder = Member::from_env(env::var("GROUP").unwrap_or_default());
+    builder = match env::var("TOPIC").unwrap_or_default().as_str() {
+        "" => builder.keys(),
+        topic => builder.topics([topic]),
+    };
+    builder = set(builder, variable::<String>("INSTANCE_ID"), Builder::instance_id);
+    builder = set(builder, variable::<String>("RACK"), Builder::rack);
+    builder = set(builder, variable::<String>("ADDRESS"), Builder::address);
+    builder = set(builder, variable("MAX_PARTITIONS"), Builder::max_partitions);
+    builder = set(builder, variable("PREPARE_CONCURRENCY"), Builder::prepare_concurrency);
+    builder = set(builder, milliseconds("PROGRESS_TIMEOUT_MS"), Builder::progress_timeout);
+    builder = set(builder, milliseconds("SHUTDOWN_TIMEOUT_MS"), Builder::shutdown_timeout);
+    set(builder, milliseconds("FINISH_TIMEOUT_MS"), Builder::finish_timeout)
+}
+
+fn set<B, T>(builder: B, value: Option<T>, option: fn(B, T) -> B) -> B {
+    value.into_iter().fold(builder, option)
+}
+
+/// The size of the journal when a partition was prepared.
+struct State {
+    partition: i32,
+    size: u64,
+    is_used: bool,
+}
+
+impl Drop for State {
+    fn drop(&mut self) {
+        if !self.is_used {
+            println!("discard {} {}", self.partition, self.size);
+        }
+    }
+}
+
+async fn prepare(upcoming: Upcoming) -> Result<State, ListenerError> {
+    let (partition, size) = (upcoming.partition().partition, journal_size());
+    let kind = if upcoming.is_standby() { "standby" } else { "move" };
+    let [source, key] = [upcoming.source(), upcoming.key()].map(|text| text.unwrap_or("none"));
+    println!("prepare {partition} {kind} {source} {key}");
+    if Path::new("broken").exists() {
+        return Err("the snapshot is missing".into());
+    }
+    while Path::new("hold").exists() {
+        tokio::time::sleep(POLL).await;
+    }
+    println!("prepared {partition} {size}");
+    Ok(State { partition, size, is_used: false })
+}
+
+async fn work_warm(guard: Guard, mut state: State) -> Result<(), ListenerError> {
+    state.is_used = true;
+    println!("start {} {}", state.partition, guard.token());
+    println!("state {} {} {}", state.partition, state.size, journal_size());
+    repeat(&guard, interval()).await
+}
+
+fn journal_size() -> u64 {
+    variable::<String>("JOURNAL").and_then(|path| fs::metadata(path).ok()).map_or(0, |m| m.len())
+}
+
+fn interval() -> Duration {
+    milliseconds("INTERVAL_MS").unwrap_or(Duration::from_millis(100))
+}
+
 async fn handle(name: String, guard: Guard) -> Result<(), ListenerError> {
     let p = guard.partition().partition;
     println!("start {p} {}", guard.token());
-    let interval = milliseconds("INTERVAL_MS").unwrap_or(Duration::from_millis(100));
+    let interval = interval();
     match name.as_str() {
         "loop" => repeat(&guard, interval).await,
         "monthly" | "probe" => repeat(&guard, MONTH).await,
@@ -88,6 +149,9 @@ async fn repeat(guard: &Guard, interval: Duration) -> Result<(), ListenerError> 
         if Path::new("outage").exists() {
             return Err("the database is down".into());
         }
+        if let Some(path) = variable::<String>("JOURNAL") {
+            fs::OpenOptions::new().create(true).append(true).open(path)?.write_all(b".")?;
+        }
         println!("use {p} {}", guard.token());
     }
     println!("end {p}");
@@ -101,5 +165,9 @@ fn wait_for_finish() {
 }
 
 fn milliseconds(name: &str) -> Option<Duration> {
-    env::var(name).ok()?.parse().ok().map(Duration::from_millis)
+    variable(name).map(Duration::from_millis)
+}
+
+fn variable<T: std::str::FromStr>(name: &str) -> Option<T> {
+    env::var(name).ok()?.parse().ok()
 }

@@ -24,6 +24,8 @@ const { values: o } = parseArgs({
     'commit-every-ms': number(1_000),
     'slow-write-ms': number(0),
     'block-ms': number(4_000),
+    'prepare-ms': text,
+    'max-partitions': text,
   },
 });
 const file = openSync(o.file, 'a');
@@ -82,9 +84,10 @@ class Sink {
 
 /** The function of a member. It counts in the sink: each write depends on the value before it. */
 function handler(member, label, sink) {
-  return async (guard) => {
+  return async (guard, prepared = 0) => {
     const { token } = guard;
-    let [count, committed, used] = [undefined, 0, time()];
+    // The count is stale until the answer to the registration replaces it.
+    let [count, isRegistered, committed, used] = [prepared, false, 0, time()];
     let commitAt = performance.now() + Number(o['commit-every-ms']);
     log('grant', used, label, guard, token);
     try {
@@ -97,11 +100,11 @@ function handler(member, label, sink) {
           used = at;
           log('lease', at, label, deadline);
           log('use', at, label, guard, token);
-          const [verb, value] = count === undefined ? ['register', ''] : ['write', ` ${count + 1}`];
+          const [verb, value] = isRegistered ? ['write', ` ${count + 1}`] : ['register', ''];
           return [`${verb} ${guard} `, `${token} ${label}${value}\n`];
         });
-        if (answer.startsWith('ok ')) count = Number(answer.slice(3));
-        if (count > committed && performance.now() >= commitAt) {
+        if (answer.startsWith('ok ')) [count, isRegistered] = [Number(answer.slice(3)), true];
+        if (isRegistered && count > committed && performance.now() >= commitAt) {
           if (await commit(label, guard, count)) committed = count;
           commitAt = performance.now() + Number(o['commit-every-ms']);
         }
@@ -114,6 +117,15 @@ function handler(member, label, sink) {
       if (isLost) log('fenced', time(), label, 'lost');
       log('stop', isLost ? used : time(), label, guard, token);
     }
+  };
+}
+
+/** The `prepare` function of a member. Its state is the number of writes in the sink. */
+function loader(label, sink) {
+  return async (upcoming) => {
+    const answer = await sink.send(() => ['read ', `${upcoming} ${label}\n`]);
+    await sleep(Number(o['prepare-ms']), upcoming.signal);
+    return Number(answer.slice(3));
   };
 }
 
@@ -141,8 +153,12 @@ process.on('SIGUSR2', () => {
 const members = Array.from({ length: Number(o.members) }, (_, i) => {
   const label = `${o.name}-${i}`;
   const { group, topic, servers } = o;
-  const work = handler(() => member, label, new Sink(o.sink));
-  const member = new Member(work, { group, topic, servers, rebalanceTimeout: 20_000 });
+  const sink = new Sink(o.sink);
+  const work = handler(() => member, label, sink);
+  const options = { group, topic, servers, rebalanceTimeout: 20_000 };
+  if (o['prepare-ms']) options.prepare = loader(label, sink);
+  if (o['max-partitions']) options.maxPartitions = Number(o['max-partitions']);
+  const member = new Member(work, options);
   return member;
 });
 while (await sleep(3_600_000, stop.signal));

@@ -4,9 +4,16 @@
 
 use anyhow::{Context, Result};
 use baton_checkers::worker_log::{OffsetResult, WorkerRecord};
-use baton_client::{Event, Guard, Listener, Member, StopReason, clock};
+use baton_client::{Builder, Event, Guard, Listener, Member, Offset, StopReason, clock};
 use baton_process_tests::worker::{Log, Options, asked_to_leave, leave_on_term};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
+    time::Duration,
+};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::TcpStream,
@@ -85,26 +92,34 @@ struct Work {
     registered: bool,
     written: i64,
     acked: i64,
+    /// The number of writes in the sink, as far as the member knows.
+    count: i64,
+    /// The member keeps its prepared `count` when it registers, which loses updates.
+    is_careless: bool,
 }
 
 async fn run(o: Options, i: usize, log: Log) -> Result<()> {
     let label = format!("{}-{i}", o.name);
-    let stream = TcpStream::connect(&o.sink).await?;
-    stream.set_nodelay(true)?;
-    let sink = Arc::new(Mutex::new(Sink { stream: BufReader::new(stream), slow: o.slow_write }));
+    let sink = Arc::new(Mutex::new(Sink::connect(&o).await?));
     let (events, name) = (log.clone(), label.clone());
     let mut servers = o.servers.clone();
     let turn = i % servers.len().max(1);
     servers.rotate_left(turn);
-    let member = Member::builder(servers, o.group.clone())
+    let mut builder = Member::builder(servers, o.group.clone())
         .topics([o.topic.clone()])
         .rebalance_timeout(Duration::from_secs(20))
         .long_poll(Duration::from_secs(1))
         .self_fencing(!o.no_guard)
-        .on_event(move |e| log_event(&events, &name, e))
-        .listener(WaitForWrite(sink.clone()))
-        .spawn()
-        .await?;
+        .on_event(move |e| log_event(&events, &name, e));
+    if let Some(limit) = o.max_partitions {
+        builder = builder.max_partitions(limit);
+    }
+    if let Some(time) = o.prepare {
+        let calls = AtomicU64::new(0);
+        return run_prepared(builder, Arc::new(Preparing { o, time, label, log, sink, calls }))
+            .await;
+    }
+    let member = builder.listener(WaitForWrite(sink.clone())).spawn().await?;
     let mut work: BTreeMap<i32, Work> = BTreeMap::new();
     let (mut commit_at, mut calls) = (Instant::now() + o.commit_every, 0);
     while !asked_to_leave() {
@@ -133,7 +148,73 @@ async fn run(o: Options, i: usize, log: Log) -> Result<()> {
     Ok(())
 }
 
-/// Writes to a partition after a lease check. A new owner registers its token first.
+/// A member with a `prepare` function. Its state is the number of writes in the sink.
+struct Preparing {
+    o: Options,
+    time: Duration,
+    label: String,
+    log: Log,
+    sink: Arc<Mutex<Sink>>,
+    calls: AtomicU64,
+}
+
+impl Preparing {
+    async fn load(self: Arc<Self>, partition: String) -> Result<i64> {
+        // A cancelled load must not leave its response in the shared connection.
+        let response = Sink::connect(&self.o)
+            .await?
+            .send("read ", &format!("{partition} {}\n", self.label))
+            .await?;
+        sleep(self.time).await;
+        Ok(response.trim_start_matches("ok ").parse()?)
+    }
+
+    async fn work(self: Arc<Self>, guard: Guard, count: i64) -> Result<()> {
+        let Preparing { o, label, log, sink, calls, .. } = &*self;
+        let mut w = Work { count, is_careless: o.no_catch_up, ..Work::default() };
+        let mut commit_at = Instant::now() + o.commit_every;
+        loop {
+            write(sink, log, label, &guard, &mut w).await?;
+            if Instant::now() >= commit_at && w.written > w.acked {
+                let (offset, call) = (guard.offset(w.written), calls.fetch_add(1, SeqCst) + 1);
+                log_commit(log, label, call, &offset);
+                if guard.commit(w.written, TIMEOUT).await.is_ok() {
+                    log_ack(log, label, call, &offset);
+                    w.acked = w.written;
+                }
+                commit_at = Instant::now() + o.commit_every;
+            }
+            if !guard.sleep(o.turn).await {
+                return Ok(());
+            }
+        }
+    }
+}
+
+async fn run_prepared(builder: Builder<()>, worker: Arc<Preparing>) -> Result<()> {
+    let (loader, label) = (worker.clone(), worker.label.clone());
+    let member = builder
+        .prepare(move |upcoming| {
+            let load = loader.clone().load(upcoming.to_string());
+            async { Ok(load.await?) }
+        })
+        .work(move |guard, count| {
+            let work = worker.clone().work(guard, count);
+            async { Ok(work.await?) }
+        })
+        .spawn()
+        .await?;
+    while !asked_to_leave() {
+        sleep(Duration::from_millis(50)).await;
+    }
+    if let Err(e) = member.leave().await {
+        eprintln!("{label} cannot leave: {e}");
+    }
+    Ok(())
+}
+
+/// Writes to a partition after a lease check. A new owner registers its token first, and
+/// catches up with the response.
 async fn write(
     sink: &Mutex<Sink>,
     log: &Log,
@@ -147,10 +228,16 @@ async fn write(
     let Ok(token) = guard.check() else { return Ok(()) };
     let partition = guard.partition().to_string();
     log.put(WorkerRecord::Use { at, member: label.into(), partition: partition.clone(), token });
-    let verb = if w.registered { "write" } else { "register" };
+    let (verb, number) = match w.registered {
+        true => ("write", format!(" {}", w.count + 1)),
+        false => ("register", String::new()),
+    };
     let response =
-        sink.send(&format!("{verb} {partition} "), &format!("{token} {label}\n")).await?;
+        sink.send(&format!("{verb} {partition} "), &format!("{token} {label}{number}\n")).await?;
     if let Some(count) = response.strip_prefix("ok ").and_then(|c| c.parse::<i64>().ok()) {
+        if w.registered || !w.is_careless {
+            w.count = count;
+        }
         if w.registered { w.written = count } else { w.registered = true }
     }
     Ok(())
@@ -178,42 +265,36 @@ async fn commit(
     if offsets.is_empty() {
         return;
     }
-    let at = clock::now();
-    for o in &offsets {
-        log.put(WorkerRecord::CommitSent {
-            at,
-            member: label.into(),
-            call,
-            partition: o.partition.to_string(),
-            token: o.token,
-            seq: call,
-            offset: o.offset,
-        });
-    }
+    offsets.iter().for_each(|o| log_commit(log, label, call, o));
     let results = match member.commit(&offsets, TIMEOUT).await {
         Ok(results) => results,
         Err(e) => return eprintln!("{label}: commit: {e}"),
     };
     for (o, _) in offsets.into_iter().zip(results).filter(|(_, r)| r.code.is_none()) {
-        let at = clock::now();
-        log.put(WorkerRecord::CallAnswered {
-            at,
-            member: label.into(),
-            call,
-            partition: o.partition.to_string(),
-            result: OffsetResult::Accepted,
-        });
-        log.put(WorkerRecord::Acked {
-            at,
-            member: label.into(),
-            partition: o.partition.to_string(),
-            token: o.token,
-            offset: o.offset,
-        });
+        log_ack(log, label, call, &o);
         if let Some(w) = work.get_mut(&o.partition.partition).filter(|w| w.token == o.token) {
             w.acked = o.offset;
         }
     }
+}
+
+fn log_commit(log: &Log, label: &str, call: u64, o: &Offset) {
+    let (at, member, partition) = (clock::now(), label.to_string(), o.partition.to_string());
+    let Offset { token, offset, .. } = *o;
+    log.put(WorkerRecord::CommitSent { at, member, call, partition, token, seq: call, offset });
+}
+
+fn log_ack(log: &Log, label: &str, call: u64, o: &Offset) {
+    let (at, result, Offset { token, offset, .. }) = (clock::now(), OffsetResult::Accepted, o);
+    let (member, partition) = (label.to_string(), o.partition.to_string());
+    log.put(WorkerRecord::CallAnswered {
+        at,
+        member: member.clone(),
+        call,
+        partition: partition.clone(),
+        result,
+    });
+    log.put(WorkerRecord::Acked { at, member, partition, token: *token, offset: *offset });
 }
 
 /// Fetches the offset of one owned partition.
@@ -245,6 +326,11 @@ struct Sink {
     slow: Duration,
 }
 impl Sink {
+    async fn connect(o: &Options) -> Result<Sink> {
+        let stream = TcpStream::connect(&o.sink).await?;
+        stream.set_nodelay(true)?;
+        Ok(Sink { stream: BufReader::new(stream), slow: o.slow_write })
+    }
     async fn send(&mut self, first: &str, second: &str) -> Result<String> {
         if self.slow.is_zero() {
             self.stream.write_all(format!("{first}{second}").as_bytes()).await?;
