@@ -1,6 +1,6 @@
 // The Node.js worker of the scenarios. ../README.md describes what it does.
 import { pbkdf2 } from 'node:crypto';
-import { existsSync, readFileSync, rmSync } from 'node:fs';
+import { appendFileSync, existsSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { BatonError, Member, run, sleep } from 'baton-client';
@@ -15,9 +15,16 @@ const print = (...fields) => console.log(fields.join(' '));
 const codeOf = (error) => (error instanceof BatonError ? error.code : 'other');
 const options = {
   group: env.GROUP,
-  topic: env.TOPIC,
+  topic: env.TOPIC || undefined,
+  keys: !env.TOPIC,
   instanceId: env.INSTANCE_ID,
   progressTimeout: number('PROGRESS_TIMEOUT_MS'),
+  rack: env.RACK,
+  address: env.ADDRESS,
+  maxPartitions: number('MAX_PARTITIONS'),
+  prepareConcurrency: number('PREPARE_CONCURRENCY'),
+  shutdownTimeout: number('SHUTDOWN_TIMEOUT_MS'),
+  finishTimeout: number('FINISH_TIMEOUT_MS'),
 };
 
 async function untilFile(name) {
@@ -28,12 +35,34 @@ function failInOutage() {
   if (existsSync('outage')) throw new Error('the database is down');
 }
 
-async function loop(guard, interval = number('INTERVAL_MS') ?? 100) {
+async function loop(guard, interval = number('INTERVAL_MS') ?? 100, beforeUse = undefined) {
   while (await sleep(interval, guard.signal)) {
     failInOutage();
+    beforeUse?.();
     print('use', guard.partition, guard.token);
   }
   print('end', guard.partition);
+}
+
+const journalSize = () => (env.JOURNAL && existsSync(env.JOURNAL) ? statSync(env.JOURNAL).size : 0);
+
+async function prepare({ partition, standby, source, key }) {
+  const size = journalSize();
+  print('prepare', partition, standby ? 'standby' : 'move', source ?? 'none', key ?? 'none');
+  if (existsSync('broken')) throw new Error('the snapshot is missing');
+  // The process may exit meanwhile.
+  while (existsSync('hold')) await pause(POLL_MS, undefined, { ref: false });
+  print('prepared', partition, size);
+  return { partition, size };
+}
+
+function discard({ partition, size }) {
+  print('discard', partition, size);
+}
+
+function warm(guard, { size }) {
+  print('state', guard.partition, size, journalSize());
+  return loop(guard, undefined, () => env.JOURNAL && appendFileSync(env.JOURNAL, '.'));
 }
 
 /** Keeps a queue in front of libuv's thread pool that takes many seconds to drain. */
@@ -185,12 +214,13 @@ const handlers = {
 };
 
 const name = process.argv[2];
-const handler = (guard) => {
+const handler = (guard, state) => {
   print('start', guard.partition, guard.token);
-  return handlers[name](guard);
+  return name === 'warm' ? warm(guard, state) : handlers[name](guard);
 };
 try {
   if (name === 'probe') await probe(handler);
+  else if (name === 'warm') await run(handler, { ...options, prepare, discard });
   else if (name !== 'kafka') await run(handler, options);
   else await (env.DRIVER === 'kafkajs' ? readWithKafkaJs() : readWithLibrdkafka());
 } catch (error) {

@@ -7,3 +7,4 @@ export { Member, type Handler } from './member.js';
 export type { Connection, Options } from './options.js';
 export { Router, type RouterOptions } from './router.js';
 export { run, singleton } from './run.js';
+export { Upcoming } from './upcoming.js';

@@ -57,6 +57,7 @@ export async function consume<R extends { offset: string | number }>(
     throw invalidSetting('the consumer must be one of kafkajs, or a KafkaConsumer of librdkafka');
   }
   if (options.keys) throw invalidSetting('consume reads topics, and cannot use keys');
+  if (options.prepare) throw invalidSetting('consume passes no state, and cannot use prepare');
   if (options.startOffset && !hasMethods(options, 'startOffset')) {
     throw invalidSetting('startOffset must be a function');
   }

@@ -2,6 +2,9 @@
 //
 // It does the same as the state machine of the Rust client, step by step. `test/machine.test.js`
 // replays recorded steps of that one. Times are milliseconds of `clock.ts`.
+import { compare, key, REASON_CHARS } from './machine/partition.js';
+import { UpcomingPartitions } from './machine/upcoming.js';
+import type { Preparation, PreparationId, UpcomingTopic } from './machine/upcoming.js';
 
 const RETRY_MIN = 50;
 const RETRY_MAX = 1_000;
@@ -18,8 +21,6 @@ const FAILED_POLLS_MAX = 2;
 const LONG_POLL_MIN = 50;
 /** After so many failures in a row the member leaves without having said it. */
 const FAILURES_BEFORE_LEAVE = 3;
-/** A longer reason is cut off. */
-export const REASON_CHARS = 200;
 /** What a member states about its partitions, to coordinators that accept it. */
 const STATEMENTS = ['obeys_taken', 'leaving_ms', 'give_up'];
 
@@ -59,18 +60,33 @@ export type Effect =
   | ['incarnation', string, string]
   | ['joined']
   /** The cluster rejects the member with an error that a retry does not solve. */
-  | ['refused', string];
+  | ['refused', string]
+  /**
+   * Prepare these partitions without using them, then call `prepared`. A preparation is named again
+   * when a move begins to wait for a standby.
+   */
+  | ['prepare', Preparation[]]
+  /** The next grant has these partitions. Their work starts from these preparations. */
+  | ['use', PreparationId[]]
+  /** Cancel these preparations, and drop their results. */
+  | ['discard', PreparationId[]];
 
 export interface Topic {
   topic: string;
   partitions: number[];
+}
+interface AssignedTopic {
+  topic: string;
+  topic_id: string;
+  partitions: { partition: number; token: number; key?: string }[];
 }
 export interface Response {
   member_epoch: number;
   heartbeat_interval_ms: number;
   lease_ms: number;
   assignment_revision: number;
-  assignment: { topic: string; partitions: { partition: number; token: number }[] }[] | null;
+  assignment: AssignedTopic[] | null;
+  upcoming?: UpcomingTopic[];
   pending_revocation: Topic[];
   taken: Topic[];
   /** The new fields of requests that the cluster takes. */
@@ -146,7 +162,10 @@ export class Machine {
   /** The grants that the member has given up, with the reasons. It never starts them again. */
   #givenUp = new Map<string, { granted: Granted; reason: string }>();
   #rejoinAfter = 0;
-  #effects: Effect[] = [];
+  readonly #effects: Effect[] = [];
+  readonly #upcoming = new UpcomingPartitions(this.#effects);
+  /** The member stops. It waits for its successors `until`, and can work `worksUntil`. */
+  #handOver: { until: number; worksUntil: number } | undefined;
 
   constructor(
     readonly config: Config,
@@ -182,14 +201,14 @@ export class Machine {
   /** When `tick` or `nextHeartbeat` has something to do. */
   nextWakeup(): number {
     const due = !this.#inFlight && this.#shouldHeartbeat() ? this.#due : Infinity;
-    let next = Math.min(due, this.#deadline ?? Infinity);
+    let next = Math.min(due, this.#deadline ?? Infinity, this.#handOver?.until ?? Infinity);
     for (const { state, cap } of this.#owned.values()) {
       if (state !== 'lost' && cap !== undefined) next = Math.min(next, cap);
     }
     return next;
   }
 
-  /** Ends the use of all partitions at the end of the lease, and of each one at its cap. */
+  /** Does what is due: the expiry of the lease, the caps, and the end of a hand-over. */
   tick(now: number): void {
     if (this.#deadline !== undefined && now >= this.#deadline) {
       this.#loseAll('lapsed', this.#deadline, now, 0);
@@ -197,6 +216,7 @@ export class Machine {
     const isOver = (owned: Owned): boolean =>
       owned.state !== 'lost' && owned.cap !== undefined && now >= owned.cap;
     for (const owned of this.#sorted(isOver)) this.#lose([owned], 'taken', owned.cap ?? now);
+    this.#continueHandOver(now);
   }
 
   /** The next heartbeat if one is due. A confirmation replaces a long poll in flight. */
@@ -231,7 +251,11 @@ export class Machine {
       member_id: this.config.member_id,
       timeout_ms: timeout,
       hedged: wait === 0 && atRisk,
-      body: { ...this.#body(ticket, timeout), ...this.#statements(ticket) },
+      body: {
+        ...this.#body(ticket, timeout),
+        ...this.#statements(ticket),
+        ...this.#upcoming.sendReports(ticket.number),
+      },
     };
   }
 
@@ -272,6 +296,8 @@ export class Machine {
   /** Starts to leave. The lease is renewed until the program has stopped all partitions. */
   leave(): void {
     this.#phase = 'leaving';
+    this.#handOver = undefined;
+    this.#upcoming.discard();
     this.#assignment.clear();
     this.#givenUp.clear();
     this.#revokeWhere((owned) => owned.state === 'active');
@@ -285,6 +311,24 @@ export class Machine {
     this.leave();
     this.#worksUntil = now + ms;
     if (this.#canState) this.#reportNews(now);
+  }
+
+  /**
+   * Like `leaveWithin`, but keeps each partition until its next owner is prepared. It waits no longer
+   * when only `finishMs` of the `ms` are left.
+   */
+  handOver(ms: number, finishMs: number, now: number): void {
+    this.#handOver = { until: now + Math.max(ms - finishMs, 0), worksUntil: now + ms };
+    this.#upcoming.discard();
+    if (this.#continueHandOver(now)) this.#reportNews(now);
+  }
+
+  /**
+   * Reports that a preparation has succeeded, or why it has failed. It can still succeed after a
+   * failure. Does nothing if the preparation was used or discarded.
+   */
+  prepared(id: PreparationId, error: string | undefined, now: number): void {
+    if (this.#upcoming.report(id, error)) this.#reportNews(now);
   }
 
   /**
@@ -309,6 +353,16 @@ export class Machine {
     }
     this.#reportNews(now);
     return true;
+  }
+
+  /** Leaves if the hand-over has nothing to wait for any more. Returns whether it still waits. */
+  #continueHandOver(now: number): boolean {
+    if (!this.#handOver) return false;
+    const { until, worksUntil } = this.#handOver;
+    const works = [...this.#owned.values()].some(({ state }) => state === 'active');
+    const waits = now < until && this.#phase === 'joined' && this.#canState && works;
+    if (!waits) this.leaveWithin(Math.floor(Math.max(worksUntil - now, 0)), now);
+    return waits;
   }
 
   /**
@@ -407,6 +461,7 @@ export class Machine {
       this.#applyAssignmentStep(now);
     }
     this.#confirmStopped(hasStopped, now);
+    if (this.#upcoming.noteAccepted(ticket.number)) this.#reportNews(now);
     if (this.#unconfirmed || this.#shouldLongPoll(ticket, epochChanged, now)) this.#due = now;
   }
 
@@ -461,6 +516,7 @@ export class Machine {
     this.#unconfirmed = false;
     this.#assignment.clear();
     this.#givenUp.clear();
+    this.#upcoming.discard();
     this.#rejoinAfter = rejoinAfter;
     const used = this.#sorted((owned) => owned.state !== 'lost');
     if (used.length > 0) this.#lose(used, reason, at);
@@ -493,6 +549,7 @@ export class Machine {
   /** Stores a newer assignment. What the response does not mention at all is lost. */
   #takeAssignment(response: Response, now: number): void {
     this.seen = response.assignment_revision;
+    this.#upcoming.take(response.assignment, this.#handOver ? [] : (response.upcoming ?? []));
     const items: Granted[] = (response.assignment ?? []).flatMap(({ topic, partitions }) =>
       partitions.map(({ partition, token }): Granted => [topic, partition, token]),
     );
@@ -523,6 +580,7 @@ export class Machine {
       this.#owned.set(name, { topic, partition, token, state: 'active' });
     }
     if (added.length > 0) this.#effects.push(['grant', added.map(([, item]) => item)]);
+    this.#upcoming.start((name) => this.#owned.has(name) || this.#assignment.has(name));
     // An assignment is applied when all revocations and losses are complete, or at once if the
     // coordinator learns of each of them alone.
     const isSettled = this.#isSettled();
@@ -564,6 +622,7 @@ export class Machine {
     const givenUp = [...this.#givenUp.values()].sort((a, b) => compare(a.granted, b.granted));
     return {
       obeys_taken: true,
+      ...(this.#handOver && { handing_over: true }),
       ...(ticket.leaves && { leaving_ms: left }),
       ...(givenUp.length > 0 && {
         give_up: givenUp.map(({ granted: [topic, partition], reason }) => ({
@@ -680,15 +739,6 @@ export function hex128(number: bigint): string {
   return number.toString(16).padStart(32, '0');
 }
 
-export function key(topic: string, partition: number): string {
-  return `${topic}:${partition}`;
-}
-
 function granted(owned: Owned): Granted {
   return [owned.topic, owned.partition, owned.token];
-}
-
-function compare(a: Granted, b: Granted): number {
-  if (a[0] !== b[0]) return a[0] < b[0] ? -1 : 1;
-  return a[1] - b[1];
 }

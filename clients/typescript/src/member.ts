@@ -9,7 +9,8 @@ import type { Answer, Failure } from './http.js';
 import { Keys, type KeysChange, type Names } from './keys.js';
 import { list, Log } from './log.js';
 import type { Config } from './machine.js';
-import { checkOptions, httpSettings, type Options } from './options.js';
+import { checkOptions, httpSettings, type Connection, type Options } from './options.js';
+import { Preparations } from './preparations.js';
 import { KEYS_TOPIC, SharedTimes } from './shared.js';
 import type { FromThread, Question, ThreadData, ToThread } from './shared.js';
 import code from './thread-code.js';
@@ -25,11 +26,12 @@ const ENDED: Answer = {
 /**
  * Works on one key or partition until `guard.signal` aborts. What it returns is awaited. If it fails, it is
  * called again after a pause, and another process gets the partition after `maxFailures` failures.
+ * With the option `prepare` it also gets the state, and owns it from then on.
  */
-export type Handler = (guard: Guard) => unknown;
+export type Handler<State = void> = (guard: Guard, state: State) => unknown;
 
 /** A member of a group. It renews its lease on a thread of its own, so the program may be busy. */
-export class Member {
+export class Member<State = void> {
   readonly group: string;
   /** Resolves when the member has joined its group for the first time. */
   readonly joined: Promise<void>;
@@ -41,7 +43,9 @@ export class Member {
   readonly #handlers: Handlers;
   readonly #answers = new Map<number, (answer: Answer) => void>();
   readonly #thread: Worker;
-  readonly #options: Options;
+  readonly #options: Connection;
+  readonly #preparations: Preparations | undefined;
+  readonly #shutdownTimeout: number;
   #keys: Keys | undefined;
   #requests = 0;
   #hasEnded = false;
@@ -50,30 +54,49 @@ export class Member {
   #abandon: () => void = () => undefined;
 
   /** Joins the group. Throws INVALID_SETTING for a handler or an option that cannot work. */
-  constructor(handler: Handler, options: Options);
+  constructor(handler: Handler<State>, options: Options<State>);
   /** @internal */
   // eslint-disable-next-line @typescript-eslint/unified-signatures -- users see only the first
-  constructor(handler: Handler, options: Options, singleton: true);
-  constructor(handler: Handler, options: Options, singleton?: true) {
+  constructor(handler: Handler<State>, options: Options<State>, singleton: true);
+  constructor(handler: Handler<State>, options: Options<State>, singleton?: true) {
     checkHandler(handler);
     const unknown = checkOptions(options);
     mark(this, MEMBER);
     this.group = options.group;
     this.#options = { ...options };
+    this.#shutdownTimeout = options.shutdownTimeout ?? 25_000;
     this.log = new Log(options.group, options.logger ?? undefined);
     for (const name of unknown) this.log.write('warn', `the option ${name} is unknown and ignored`);
     this.#times.loopRan = now();
     const workerData: ThreadData = {
       config: machineConfig(options),
-      join: { keys: options.keys || undefined, singleton, address: options.address ?? undefined },
+      join: {
+        keys: options.keys || undefined,
+        singleton,
+        address: options.address ?? undefined,
+        prepares: options.prepare ? true : undefined,
+        max_partitions: options.maxPartitions ?? undefined,
+      },
       group: options.group,
       http: httpSettings(options),
       times: this.#times.buffer,
       clock: sharedClock(),
       stallTimeout: options.stallTimeout ?? 30_000,
+      finishTimeout: options.finishTimeout ?? 10_000,
     };
+    this.#preparations = options.prepare
+      ? new Preparations({
+          group: options.group,
+          prepare: options.prepare,
+          discard: options.discard as ((state: unknown) => unknown) | undefined,
+          concurrency: options.prepareConcurrency ?? 4,
+          log: this.log,
+          post: this.#post.bind(this),
+        })
+      : undefined;
     this.#handlers = new Handlers({
-      handler,
+      handler: handler as Handler<unknown>,
+      preparations: this.#preparations,
       owner: this.#owner(),
       times: this.#times,
       log: this.log,
@@ -105,7 +128,10 @@ export class Member {
     return this.#handlers.guards;
   }
 
-  /** The guard of a key, if this process owns the key now and has not been asked to give it back. */
+  /**
+   * The guard of a key, if this process owns the key now and has not been asked to give it back. With
+   * `prepare`, only once the handler has its state.
+   */
   guard(key: string): Guard | undefined {
     return typeof key === 'string' ? this.#handlers.guard(key) : undefined;
   }
@@ -130,9 +156,10 @@ export class Member {
   /**
    * Gives all partitions back and leaves. Resolves to false if that is not done within `timeout`
    * milliseconds; the partitions are then free when the lease has expired. Called by a handler, it
-   * starts the leave and resolves to false at once, because the leave waits for that handler.
+   * starts the leave and resolves to false at once, because the leave waits for that handler. With
+   * `prepare`, the handlers work on until their successors are prepared or `finishTimeout` is left.
    */
-  async leave(timeout = 25_000): Promise<boolean> {
+  async leave(timeout = this.#shutdownTimeout): Promise<boolean> {
     if (!(timeout >= 0)) throw invalidSetting('the timeout of leave must be a number, at least 0');
     const leaving = this.#leave(timeout);
     if (!this.#handlers.isCaller) return leaving;
@@ -199,7 +226,7 @@ export class Member {
           } else if (message.kind !== 'left') this.#handlers.apply(message);
           else {
             this.#hasLeft = true;
-            resolve();
+            void Promise.resolve(this.#preparations?.discarded()).then(resolve);
           }
         });
       });
@@ -295,7 +322,7 @@ function malformed(offset: number, metadata: unknown): string | undefined {
   return Buffer.byteLength(metadata) > METADATA_BYTES ? 'OFFSET_METADATA_TOO_LARGE' : undefined;
 }
 
-function machineConfig(options: Options): Config {
+function machineConfig<State>(options: Options<State>): Config {
   return {
     topics: [options.topic ?? [], options.keys ? KEYS_TOPIC : []].flat(),
     member_id: options.memberId ?? randomBytes(16).toString('hex'),

@@ -2,7 +2,8 @@
 // carries all that wait, so that thousands of partitions do not take the heartbeats' sockets.
 import { setTimeout as delay } from 'node:timers/promises';
 import { ATTEMPT_MS, noAnswer, RETRY_MS, type Answer, type Client, type Failure } from './http.js';
-import { hex128, key, type Machine } from './machine.js';
+import { hex128, type Machine } from './machine.js';
+import { key } from './machine/partition.js';
 import { idOf, type Commit, type Place } from './shared.js';
 
 /** Half of the server's limit for a body. */

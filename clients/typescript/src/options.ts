@@ -1,11 +1,12 @@
 // The options of a member, and their validation.
 import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
-import { inspect } from 'node:util';
+import { inspect, types } from 'node:util';
 import { describe, invalidSetting } from './errors.js';
 import { cleanToken, parseServer, readToken, type Settings } from './http.js';
 import type { Logger } from './log.js';
 import { KEYS_TOPIC } from './shared.js';
+import type { Upcoming } from './upcoming.js';
 
 /** How to reach Baton. */
 export interface Connection {
@@ -25,7 +26,7 @@ export interface Connection {
 }
 
 /** Times are in milliseconds. */
-export interface Options extends Connection {
+export interface Options<State = void> extends Connection {
   /** The processes of one group share the keys and partitions. */
   group: string;
   /** Work on the named keys of the group. */
@@ -53,6 +54,24 @@ export interface Options extends Connection {
   progressTimeout?: number | undefined;
   /** After so many failures of a handler in a row, another process gets its partition. Default: 3. */
   maxFailures?: number | undefined;
+  /**
+   * Loads a partition while its present owner still works on it. The handler gets the result as its
+   * second argument. That state is stale by then: register the token, catch up, then work.
+   */
+  prepare?: ((upcoming: Upcoming) => State | PromiseLike<State>) | undefined;
+  /** Called once for each result of `prepare` that no handler gets. */
+  discard?: ((state: State) => unknown) | undefined;
+  /** So many calls of `prepare` run at once for partitions that others own. Default: 4. */
+  prepareConcurrency?: number | undefined;
+  /** The time from SIGTERM, `signal` or `leave()` until the member ends at the latest. Default: 25,000. */
+  shutdownTimeout?: number | undefined;
+  /**
+   * A member with `prepare` that stops waits for its successors until only this much of
+   * `shutdownTimeout` is left for the handlers. Default: 10,000.
+   */
+  finishTimeout?: number | undefined;
+  /** This process gets at most so many keys and partitions. Default: no limit. */
+  maxPartitions?: number | undefined;
   /** Receives grants, releases, losses and failures. Default: stderr. */
   logger?: Logger | undefined;
   /** The member leaves when it aborts. */
@@ -72,6 +91,14 @@ const NAME: Rule = [
 const TIME: Rule = [
   'a positive number of milliseconds',
   (value) => (isText(value) || typeof value === 'number') && Number(value) > 0,
+];
+const COUNT: Rule = [
+  'a positive integer or Infinity',
+  (value) => value === Infinity || (Number.isInteger(value) && Number(value) > 0),
+];
+const FUNCTION: Rule = [
+  'a function, and not a generator',
+  (value) => typeof value === 'function' && !types.isGeneratorFunction(value),
 ];
 const RULES: Record<keyof Options, Rule> = {
   group: NAME,
@@ -96,9 +123,15 @@ const RULES: Record<keyof Options, Rule> = {
   ],
   stallTimeout: TIME,
   progressTimeout: TIME,
-  maxFailures: [
-    'a positive integer or Infinity',
-    (value) => value === Infinity || (Number.isInteger(value) && Number(value) > 0),
+  maxFailures: COUNT,
+  prepare: FUNCTION,
+  discard: FUNCTION,
+  prepareConcurrency: COUNT,
+  shutdownTimeout: TIME,
+  finishTimeout: TIME,
+  maxPartitions: [
+    'a positive integer below 2^31',
+    (value) => COUNT[1](value) && Number(value) < 2 ** 31,
   ],
   logger: [
     'an object with the methods info, warn and error',
@@ -108,7 +141,7 @@ const RULES: Record<keyof Options, Rule> = {
 };
 
 /** Throws for an invalid option. Returns the names of the unknown ones. @internal */
-export function checkOptions(options: Options): string[] {
+export function checkOptions<State>(options: Options<State>): string[] {
   const values = Object(options) as Record<string, unknown>;
   if (!values['group']) throw invalidSetting('the group needs a name');
   if ([values['topic']].flat().includes(KEYS_TOPIC)) {
@@ -116,6 +149,7 @@ export function checkOptions(options: Options): string[] {
   }
   checkValues(values);
   if (!values['keys'] && !values['topic']) throw invalidSetting('set `keys: true` or a `topic`');
+  if (values['discard'] && !values['prepare']) throw invalidSetting('`discard` needs `prepare`');
   return Object.keys(values).filter((name) => !Object.hasOwn(RULES, name));
 }
 

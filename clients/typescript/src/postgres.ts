@@ -9,6 +9,7 @@
 // marker, by which the next owner finds and terminates it.
 import { BatonError, codeOf, describe, invalidSetting, Lost } from './errors.js';
 import { TIMER_MAX, type Guard } from './guard.js';
+import { Upcoming } from './upcoming.js';
 import { hasMethods } from './options.js';
 
 /** A pool of the package `pg`. */
@@ -69,6 +70,7 @@ export async function register<C extends Client>(
   guard: Guard,
   options: RegisterOptions = {},
 ): Promise<void> {
+  refuseUpcoming(guard);
   const timeout = milliseconds(options, 'timeout', guard);
   await borrow(pool, guard, async (client) => {
     if (await storeToken(client, guard, timeout)) return;
@@ -92,6 +94,7 @@ export async function fenced<C extends Client, T>(
   work: (client: C) => Promise<T>,
   options: FenceOptions = {},
 ): Promise<T> {
+  refuseUpcoming(guard);
   const idleTimeout = milliseconds(options, 'idleTimeout', guard);
   return borrow(pool, guard, async (client) => {
     await client.query('begin');
@@ -127,6 +130,7 @@ export async function fence(
   guard: Guard,
   options: FenceOptions = {},
 ): Promise<void> {
+  refuseUpcoming(guard);
   const idleTimeout = milliseconds(options, 'idleTimeout', guard);
   if (!hasMethods(transaction, 'query') && !hasMethods(transaction, 'execute')) {
     throw invalidSetting('fence needs a client of pg or a transaction of Drizzle');
@@ -312,6 +316,12 @@ function disconnected(guard: Guard, cause: unknown, error: unknown): unknown {
   if (error === cause || !describe(error).includes('not queryable')) return error;
   const hint = codeOf(cause) === IDLE_TOO_LONG ? ' (see idleTimeout)' : '';
   return notCommitted(guard, `the connection has closed: ${describe(cause)}${hint}`, cause);
+}
+
+function refuseUpcoming(guard: unknown): void {
+  if (!(guard instanceof Upcoming)) return;
+  const text = `${guard.toString()} is upcoming and has no token`;
+  throw invalidSetting(`${text}: use the fence in the handler, not in \`prepare\``);
 }
 
 function notOwner(guard: Guard): Lost {

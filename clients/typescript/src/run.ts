@@ -8,7 +8,10 @@ const SAME_CTRL_C_MS = 200;
  * Runs `handler` for each key or partition that this process owns, until SIGTERM, Ctrl-C or
  * `options.signal`. A second Ctrl-C exits at once. Rejects if the member has ended by an error.
  */
-export async function run(handler: Handler, options: Options): Promise<void> {
+export async function run<State = void>(
+  handler: Handler<State>,
+  options: Options<State>,
+): Promise<void> {
   await leaveAtSignals(new Member(handler, options));
 }
 
@@ -16,17 +19,17 @@ export async function run(handler: Handler, options: Options): Promise<void> {
  * Like `run`, but `handler` runs in exactly one of the processes that use this name. Rejects with
  * INVALID_FIELD if the group of this name has other keys.
  */
-export async function singleton(
-  handler: Handler,
+export async function singleton<State = void>(
+  handler: Handler<State>,
   name: string,
-  options: Omit<Options, 'group' | 'keys' | 'topic'> = {},
+  options: Omit<Options<State>, 'group' | 'keys' | 'topic'> = {},
 ): Promise<void> {
   const all = { ...options, group: name, keys: true, topic: undefined };
   await leaveAtSignals(new Member(handler, all, true));
 }
 
 /** Waits for the end of the member, which SIGTERM and Ctrl-C start. @internal */
-export async function leaveAtSignals(member: Member): Promise<void> {
+export async function leaveAtSignals(member: Member<unknown>): Promise<void> {
   let timer: NodeJS.Timeout | undefined;
   let mayExit = false;
   const stop = (signal: NodeJS.Signals): void => {

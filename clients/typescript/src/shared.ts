@@ -1,5 +1,6 @@
 // What the program and the lease thread share: memory that both read at any time, and messages.
 import type { Config } from './machine.js';
+import type { Preparation, PreparationId } from './machine/upcoming.js';
 import type { Answer, Failure, Settings } from './http.js';
 
 /** The keys of a group are the partitions of this topic. */
@@ -75,12 +76,19 @@ export function idOfKey(key: string): string {
 export interface ThreadData {
   config: Config;
   /** Fields of a join that the machine does not know. Undefined ones are not sent. */
-  join: { keys: true | undefined; singleton: true | undefined; address: string | undefined };
+  join: {
+    keys: true | undefined;
+    singleton: true | undefined;
+    address: string | undefined;
+    prepares: true | undefined;
+    max_partitions: number | undefined;
+  };
   group: string;
   http: Settings;
   times: SharedArrayBuffer;
   clock: BigInt64Array;
   stallTimeout: number;
+  finishTimeout: number;
 }
 export interface Commit {
   topic: string;
@@ -98,16 +106,23 @@ export interface GiveUp {
   granted: Grant;
   reason: string;
 }
+export interface Prepared {
+  id: PreparationId;
+  error: string | undefined;
+}
 export type ToThread =
   | { kind: 'ask'; id: number; question: Question; timeout: number }
   /** The handlers that have stopped, and the partitions that another member should get. */
   | { kind: 'report'; finished: Grant[]; giveUp: GiveUp[] }
+  | { kind: 'prepared'; reports: Prepared[] }
   | { kind: 'leave'; limit: number };
 /** What happens to partitions. */
 export type Change =
   | { kind: 'grant'; grants: { granted: Grant; slot: number }[] }
   | { kind: 'revoke'; granted: Grant[] }
   | { kind: 'lose'; granted: Grant[]; reason: string }
+  | { kind: 'prepare'; preparations: Preparation[] }
+  | { kind: 'use' | 'discard'; ids: PreparationId[] }
   /** `done` is false if the cluster cannot move one partition, or if its use has ended. */
   | { kind: 'givenUp'; results: (GiveUp & { done: boolean })[] };
 export type FromThread =

@@ -2,6 +2,7 @@
 import { Lost } from './errors.js';
 import { Guard, type Owner } from './guard.js';
 import { KEYS_TOPIC } from './shared.js';
+import { Upcoming } from './upcoming.js';
 
 /** A key or partition that this process owns until `takeAway`. */
 export class TestGuard extends Guard {
@@ -31,6 +32,24 @@ export class TestGuard extends Guard {
   takeAway(): void {
     this.#owner.owns = false;
     this.stop(new Lost('the partition is lost'));
+  }
+}
+
+/** A key or partition to pass to `prepare`. `end()` aborts its signal. */
+export class TestUpcoming extends Upcoming {
+  constructor(
+    options: {
+      key?: string;
+      topic?: string;
+      partition?: number;
+      group?: string;
+      standby?: boolean;
+      source?: string;
+    } = {},
+  ) {
+    const { key, partition = 0, group = 'group', standby = false, source } = options;
+    const topic = key === undefined ? (options.topic ?? 'topic') : KEYS_TOPIC;
+    super(group, topic, partition, key, standby, source);
   }
 }
 

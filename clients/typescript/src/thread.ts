@@ -15,7 +15,16 @@ const STALLED_MS = 50;
 /** So many partitions are given up at a time. With their reasons they fit into a heartbeat. */
 const GIVE_UP_MAX = 500;
 
-const { config, join, group, http, times: buffer, clock, stallTimeout } = workerData as ThreadData;
+const {
+  config,
+  join,
+  group,
+  http,
+  times: buffer,
+  clock,
+  stallTimeout,
+  finishTimeout,
+} = workerData as ThreadData;
 if (!parentPort) throw new Error('this is the code of a worker thread');
 useClock(clock);
 const port = parentPort;
@@ -32,7 +41,8 @@ let slotsUsed = 0;
 /** Grants that were lost before their handler has returned. */
 const lost = new Set<string>();
 let toGiveUp: GiveUp[] = [];
-let heartbeat: AbortController | undefined;
+/** The ticket of the heartbeat whose response counts. */
+let awaited: number | undefined;
 let timer: NodeJS.Timeout | undefined;
 let phase: 'running' | 'stopping' | 'leaving' = 'running';
 /** The causes of failure that are in the log since the last accepted heartbeat. */
@@ -64,15 +74,11 @@ function step(): void {
     reportCause('stalled', 'warn', `${text}, so the lease is not renewed`);
   }
   const next = isStalled ? null : machine.nextHeartbeat(time);
-  if (next) {
-    heartbeat?.abort();
-    heartbeat = new AbortController();
-    void send(next, heartbeat.signal);
-  }
+  if (next) void send(next);
   applyEffects();
   if (phase === 'stopping' && machine.canLeave()) {
     phase = 'leaving';
-    heartbeat?.abort();
+    awaited = undefined;
     void leave();
     return;
   }
@@ -80,9 +86,14 @@ function step(): void {
   timer = setTimeout(step, Math.min(wait, 1_000));
 }
 
-async function send(next: Heartbeat, signal: AbortSignal): Promise<void> {
+/**
+ * A long poll that this heartbeat replaces stays open until the server ends it: a closed connection
+ * looks like a crash.
+ */
+async function send(next: Heartbeat): Promise<void> {
+  awaited = next.ticket;
   const limit = next.timeout_ms + Number(next.body['wait_ms']);
-  const options = { hedged: next.hedged, signal };
+  const options = { hedged: next.hedged };
   // A member joins only without a lease, and after it has stopped all partitions.
   const joins = next.body['member_epoch'] === 0;
   if (joins) client.identity.followMajority();
@@ -94,7 +105,7 @@ async function send(next: Heartbeat, signal: AbortSignal): Promise<void> {
     options,
   );
   for (const text of client.identity.takeWarnings()) post({ kind: 'log', level: 'warn', text });
-  if (signal.aborted) return;
+  if (awaited !== next.ticket) return;
   if (joins && join.singleton && answer.failure?.code === 'INVALID_FIELD') {
     post({ kind: 'refused', failure: answer.failure });
     return;
@@ -107,8 +118,9 @@ async function send(next: Heartbeat, signal: AbortSignal): Promise<void> {
 }
 
 function keysOf(body: Record<string, unknown>): typeof assignedKeys {
-  type Assigned = { topic: string; partitions: { partition: number; key?: string }[] }[] | null;
-  const keys = (body['assignment'] as Assigned)?.find(({ topic }) => topic === KEYS_TOPIC);
+  const keys = (body['assignment'] as Response['assignment'])?.find(
+    ({ topic }) => topic === KEYS_TOPIC,
+  );
   return new Map(keys?.partitions.map(({ partition, key }) => [partition, key]));
 }
 
@@ -195,6 +207,13 @@ function apply(effect: Effect): void {
       break;
     case 'cap':
       for (const granted of effect[1]) setEnd(granted, effect[2]);
+      break;
+    case 'prepare':
+      post({ kind: 'prepare', preparations: effect[1] });
+      break;
+    case 'use':
+    case 'discard':
+      post({ kind: effect[0], ids: effect[1] });
       break;
     case 'joined':
       post({ kind: 'joined' });
@@ -304,11 +323,15 @@ port.on('message', (message: ToThread) => {
       finish(message.finished.map(withoutKey));
       toGiveUp = toGiveUp.concat(message.giveUp);
       break;
+    case 'prepared':
+      for (const { id, error } of message.reports) machine.prepared(id, error, now());
+      break;
     case 'leave':
       if (phase !== 'running') return;
       phase = 'stopping';
       // The statement that a member leaves would move its partitions to others.
       if (config.instance_id) machine.leave();
+      else if (join.prepares) machine.handOver(message.limit, finishTimeout, now());
       else machine.leaveWithin(message.limit, now());
       break;
   }

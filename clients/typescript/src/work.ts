@@ -4,22 +4,17 @@ import { now, STEP } from './clock.js';
 import { describe, invalidSetting, Lost } from './errors.js';
 import { Guard, sleep, type Owner } from './guard.js';
 import { list, printable, type Log } from './log.js';
-import { REASON_CHARS } from './machine.js';
+import { REASON_CHARS } from './machine/partition.js';
+import { nextPause, reportDelay, RETRY_MAX } from './pauses.js';
+import type { Load, Preparations } from './preparations.js';
 import { idOf, idOfKey } from './shared.js';
 import type { Change, GiveUp, Grant, SharedTimes, ToThread } from './shared.js';
 
-const RETRY_MIN = 1_000;
-const RETRY_MAX = 60_000;
 /**
  * After a loss, the member joins again although a handler has not returned yet. `check` fails there,
  * so this is safe.
  */
 const LOST_HANDLER_MS = 10_000;
-/**
- * Each report causes a heartbeat that lists all partitions. So a report waits 1 ms for each so many
- * partitions, and takes along what happens meanwhile.
- */
-const PARTITIONS_PER_MS = 40;
 const LOSSES: Record<string, string> = {
   lapsed: 'the lease has expired',
   taken: 'the coordinator has taken them',
@@ -42,12 +37,17 @@ interface Work {
   /** `impossible` if the cluster could not move the partition the last time. */
   giveUp?: 'asked' | 'impossible';
   hasWarned?: boolean;
+  /** The call of `prepare` from before the grant, until the first attempt takes it. */
+  early: Load | undefined;
+  /** True while a member with `prepare` has no state for the handler. */
+  lacksState: boolean;
   /** Resolves when the handler runs no longer. */
   ended: Promise<void>;
 }
 
 interface Context {
-  handler: (guard: Guard) => unknown;
+  handler: (guard: Guard, state?: unknown) => unknown;
+  preparations: Preparations | undefined;
   owner: Owner;
   times: SharedTimes;
   log: Log;
@@ -69,13 +69,13 @@ export class Handlers {
   constructor(private readonly context: Context) {}
 
   get guards(): Guard[] {
-    return [...this.#work.values()].map(({ guard }) => guard).filter((guard) => guard.active);
+    return [...this.#work.values()].filter(isReady).map(({ guard }) => guard);
   }
 
   /** The active guard of a key, if there is one. */
   guard(key: string): Guard | undefined {
-    const guard = this.#work.get(idOfKey(key))?.guard;
-    return guard?.active ? guard : undefined;
+    const work = this.#work.get(idOfKey(key));
+    return work && isReady(work) ? work.guard : undefined;
   }
 
   /** Whether the caller is a handler that still runs. */
@@ -90,8 +90,15 @@ export class Handlers {
   }
 
   apply(change: Change): void {
-    const { log } = this.context;
+    const { log, preparations } = this.context;
     switch (change.kind) {
+      case 'prepare':
+        preparations?.add(change.preparations);
+        break;
+      case 'use':
+      case 'discard':
+        preparations?.[change.kind](change.ids);
+        break;
       case 'grant':
         log.write('info', `${list(change.grants.map(({ granted }) => granted))}: granted`);
         for (const { granted, slot } of change.grants) this.#start(granted, slot);
@@ -129,7 +136,7 @@ export class Handlers {
         this.#giveUp(work, 'the lease was renewed too late');
       } else if (work.state === 'waiting' && ms > LOST_HANDLER_MS) {
         this.#giveUp(work, 'the handler of an earlier grant has not returned');
-      } else if (work.state === 'running' && ms > progressTimeout) {
+      } else if (work.state === 'running' && !work.lacksState && ms > progressTimeout) {
         this.#giveUp(work, `no progress for ${progressTimeout / 1_000} s`);
       }
     }
@@ -138,6 +145,7 @@ export class Handlers {
   /** The member has ended. Returns the partitions whose handlers still run. */
   abandon(): Grant[] {
     clearTimeout(this.#report);
+    this.context.preparations?.abandon();
     this.context.log.flush();
     const all = [...this.#work.values()];
     const reason = new Lost('the member has ended');
@@ -154,10 +162,21 @@ export class Handlers {
     this.#backoffs.delete(name);
     const isRecent = former && performance.now() < former.until + RETRY_MAX;
     const backoff = isRecent ? former : { pause: 0, until: 0 };
-    const work: Work = { guard, slot, backoff, state: 'waiting', ended: previous };
+    const { preparations } = this.context;
+    const [early, lacksState] = [preparations?.take(guard), preparations !== undefined];
+    const work: Work = {
+      guard,
+      slot,
+      backoff,
+      early,
+      lacksState,
+      state: 'waiting',
+      ended: previous,
+    };
     work.ended = previous.then(async () => {
       work.state = 'running';
       await current.run(work, () => this.#retry(work));
+      preparations?.cancel(work.early);
       work.state = 'ended';
     });
     this.#work.set(name, work);
@@ -172,8 +191,9 @@ export class Handlers {
       if (wait > 0) await sleep(wait, guard.signal);
       if (!guard.active) return;
       const began = performance.now();
-      const failure = await attempt(() => this.context.handler(guard));
+      const failure = await attempt(() => this.#call(work));
       if (!failure) return;
+      work.lacksState = this.context.preparations !== undefined;
       const { error } = failure;
       if (hasToStop(guard)) {
         if (!isCancellation(error, guard))
@@ -182,13 +202,26 @@ export class Handlers {
       }
       // It has worked since the last failure.
       if (performance.now() - began > RETRY_MAX) [failures, backoff.pause] = [1, 0];
-      backoff.pause = Math.min(Math.max(2 * backoff.pause, RETRY_MIN), RETRY_MAX);
+      backoff.pause = nextPause(backoff.pause);
       backoff.until = performance.now() + backoff.pause;
       this.#log('error', work, `the handler failed, retry in ${backoff.pause / 1_000} s`, error);
       if (failures >= this.context.maxFailures) {
         this.#giveUp(work, `failed ${failures} times: ${describe(error)}`);
       }
     }
+  }
+
+  /** Calls the handler once. A state is used once, so each further call has a new one. */
+  #call(work: Work): unknown {
+    const { handler, preparations } = this.context;
+    const { guard, early } = work;
+    if (!preparations) return handler(guard);
+    work.early = undefined;
+    return preparations.withState(guard, early, (state) => {
+      work.lacksState = false;
+      guard.progress();
+      return handler(guard, state);
+    });
   }
 
   #giveUp(work: Work, text: string): void {
@@ -270,7 +303,7 @@ export class Handlers {
       this.context.log.flush();
       if (finished.length + giveUp.length > 0)
         this.context.post({ kind: 'report', finished, giveUp });
-    }, this.#work.size / PARTITIONS_PER_MS);
+    }, reportDelay(this.#work.size));
   }
 }
 
@@ -299,6 +332,11 @@ export function hasToStop(guard: Guard): boolean {
 export function isCancellation(error: unknown, guard: Guard): boolean {
   const { name } = Object(error) as { name?: unknown };
   return error instanceof Lost || error === guard.signal.reason || name === 'AbortError';
+}
+
+/** Whether requests may reach the partition. */
+function isReady({ guard, lacksState }: Work): boolean {
+  return !lacksState && guard.active;
 }
 
 function refuseGenerator(value: unknown): void {

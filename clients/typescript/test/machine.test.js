@@ -5,8 +5,8 @@ import { test } from 'node:test';
 import { gunzipSync } from 'node:zlib';
 import { Machine } from '../dist/machine.js';
 
-// With a coordinator that does not accept statements about partitions, and with one that does.
-const walks = ['member', 'member-partitions'].flatMap((name) => {
+// The coordinator is plain, accepts statements about partitions, or also asks for preparations.
+const walks = ['member', 'member-partitions', 'member-upcoming'].flatMap((name) => {
   const file = new URL(`../../vectors/${name}.jsonl.gz`, import.meta.url);
   const lines = gunzipSync(readFileSync(file)).toString().trim().split('\n');
   return lines.map((line) => ({ name, ...JSON.parse(line) }));
@@ -42,6 +42,10 @@ function carryOut(machine, step) {
       return void machine.callbackFinished(step.callback, step.granted, now);
     case 'give_up':
       return machine.giveUp(step.granted, step.reason, step.ended, now);
+    case 'prepared':
+      return void machine.prepared(step.preparation, step.error ?? undefined, now);
+    case 'hand_over':
+      return void machine.handOver(step.can_work_ms, step.finish_ms, now);
     default:
       if (step.can_work_ms === undefined) machine.leave();
       else machine.leaveWithin(step.can_work_ms, now);

@@ -27,6 +27,12 @@ const INVALID = {
   stallTimeout: [NaN, '30s'],
   progressTimeout: [-1],
   maxFailures: [0, 1.5],
+  prepare: [{}, function* () {}],
+  discard: ['close', () => 'without prepare'],
+  prepareConcurrency: [0],
+  shutdownTimeout: [-1],
+  finishTimeout: ['10s'],
+  maxPartitions: [0, Infinity],
   logger: [console.log],
   signal: [new AbortController()],
 };

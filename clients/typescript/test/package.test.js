@@ -100,6 +100,10 @@ export const connected: boolean = new Member(bill, options).connected;
 bill(new TestGuard()).catch((error: unknown) => error instanceof BatonError && error.code.length);
 // @ts-expect-error The options have their type.
 run(bill, { group: 'g', topic: 't', maxFailures: 'many' });
+const load = async (tenant: import('baton-client').Upcoming) => ({ name: String(tenant) });
+run((_, state) => state.name.length, { group: 'g', keys: true, prepare: load, discard: (state) => state.name });
+// @ts-expect-error: the handler expects another state
+run((_, state: number) => state, { group: 'g', keys: true, prepare: load });
 consume(new Kafka({ brokers: [] }).consumer({ groupId: 'g' }), (record) => record.value?.length, options);
 `;
 const tsc = (...args) =>
@@ -199,6 +203,19 @@ for (const file of ['invoices.mjs', 'drizzle.mjs']) {
     await runUntil(t, file, env, async () => (await unbilled()) === 0);
   });
 }
+
+test('the example with prepare', { skip: missing || lacks('BATON_POSTGRES') }, async (t) => {
+  const schema = `warm_${process.pid}`;
+  const env = { DATABASE_URL: process.env.BATON_POSTGRES, PGOPTIONS: `-c search_path=${schema}` };
+  const db = new pg.Pool({ connectionString: env.DATABASE_URL, options: env.PGOPTIONS });
+  await db.query(`create schema ${schema}; ${TABLE}`);
+  t.after(() => db.query(`drop schema ${schema} cascade`).finally(() => db.end()));
+  await addKeys('ledger', 'acme');
+  const works = (stdout) => stdout.includes('working on acme');
+  await runUntil(t, 'warm.mjs', env, works);
+  const { stdout } = await runUntil(t, 'warm.mjs', env, works);
+  assert.doesNotMatch(stdout, /with 1 entries/);
+});
 
 test('the example with kafkajs', { skip: missing || lacks('BATON_KAFKA') }, async (t) => {
   const env = { KAFKA: process.env.BATON_KAFKA, TOPIC: `example-${Date.now()}` };

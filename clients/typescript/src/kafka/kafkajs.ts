@@ -1,6 +1,6 @@
 // Reads with kafkajs. It has no `assign`, so its consumer is the only member of a group in Kafka,
 // gets all partitions, and pauses those of other processes.
-import { key } from '../machine.js';
+import { key } from '../machine/partition.js';
 import type { Position, Reader, Sink } from './reader.js';
 
 /** The consumer restarts to look for new partitions after this time, then after twice as long. */

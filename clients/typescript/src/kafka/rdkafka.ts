@@ -1,7 +1,7 @@
 // Reads with a client that is built on librdkafka. It is assigned the partitions of this process.
 import { codeOf, describe } from '../errors.js';
 import { sleep, type Guard } from '../guard.js';
-import { key } from '../machine.js';
+import { key } from '../machine/partition.js';
 import { kafkaError, type Position, type Reader, type Sink } from './reader.js';
 
 const REQUEST_MS = 5_000;
