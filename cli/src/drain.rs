@@ -6,6 +6,7 @@ use crate::{
     output::{count, partitions},
     report::{done, note},
     text::suggest,
+    warm,
 };
 use baton_api_types::{DrainRequest, DrainResponse, GroupState, GroupView, MemberView};
 use baton_client::http::{Method, escape};
@@ -53,13 +54,16 @@ fn report(api: &Api, group: &str, members: &[String], wait: bool) -> Result<Exit
                 format!("{} owns {}", m.member_id, partitions(&all))
             })
             .collect();
-        let owned = owned.join("\n");
-        // Stable: nothing else will move.
-        if g.state == GroupState::Stable {
+        let mut owned = owned.join("\n");
+        let successors = successors(&g, members);
+        if !successors.is_empty() {
+            owned += &format!("\nwaiting for {} to prepare", successors.join(", "));
+        } else if g.state == GroupState::Stable {
+            // Nothing else will move.
             let who = count(owners.len(), "member");
             return Err(Failure::new(format!(
                 "{owned}\n{who} cannot hand everything over: no other member subscribes to these \
-                 topics, or all others are draining too"
+                 topics, or all others are draining too or at their `max_partitions`"
             )));
         }
         if owned != last {
@@ -68,6 +72,17 @@ fn report(api: &Api, group: &str, members: &[String], wait: bool) -> Result<Exit
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+}
+
+/// The members to which partitions of these members are planned to move.
+fn successors<'a>(g: &'a GroupView, members: &[String]) -> Vec<&'a str> {
+    let owners = warm::owners(g);
+    let succeeds = |m: &&MemberView| {
+        let mut from =
+            warm::upcoming(m, false).filter_map(|x| owners.get(&(&*x.topic, x.partition)));
+        from.any(|owner| members.iter().any(|member| member == owner))
+    };
+    g.members.iter().filter(succeeds).map(|m| m.member_id.as_str()).collect()
 }
 
 /// Those of the members that still use partitions. A member that has left uses none.

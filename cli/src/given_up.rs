@@ -1,13 +1,11 @@
 //! The partitions that the members of a group have given up, from the group's history.
 
 use crate::{
-    api::{Api, Failure},
     clock::now_ms,
-    group_list::path,
     output::{count, duration},
     text::{printable, suggest},
 };
-use baton_api_types::{GroupView, HistoryRecord, HistoryResponse};
+use baton_api_types::{GroupView, HistoryRecord};
 
 /// How long a partition stays away from the member that gave it up.
 const PERIOD_MS: u64 = 600_000;
@@ -15,14 +13,13 @@ const PERIOD_MS: u64 = 600_000;
 const SHOWN_MAX: usize = 5;
 
 /// The recent records in which present members gave partitions up, oldest first.
-pub fn read(api: &Api, g: &GroupView) -> Result<Vec<HistoryRecord>, Failure> {
-    let found: HistoryResponse = api.get(&path(&g.group, "/history"))?;
-    let is_recent = |r: &HistoryRecord| {
+pub fn recent(records: &[HistoryRecord], g: &GroupView) -> Vec<HistoryRecord> {
+    let is_recent = |r: &&HistoryRecord| {
         r.kind == "given_up"
             && now_ms().saturating_sub(r.at_ms) < PERIOD_MS
             && g.members.iter().any(|m| Some(&m.member_id) == r.member_id.as_ref())
     };
-    Ok(found.records.into_iter().filter(is_recent).collect())
+    records.iter().filter(is_recent).cloned().collect()
 }
 
 /// The newest records of each member. None if there are none.

@@ -3,26 +3,28 @@
 use crate::{
     api::{Api, Exit, Failure, print_json},
     clock::now_ms,
-    drain, given_up,
+    drain,
+    focus::Focus,
+    given_up,
     group_config::{self, period},
     group_delete,
     group_list::{Filter, list, path, word},
     lag, offsets,
     output::{
-        count, duration, key_names, partition_noun, partitions, print, print_json_line, print_note,
-        print_raw, table, time, time_of_day,
+        add_partition, count, duration, key_names, partition_names, partition_noun, partitions,
+        print, print_json_line, print_note, print_raw, table, time, time_of_day,
     },
     plan, rebalances,
     report::done,
     text::{printable, suggest},
-    why,
+    warm, why,
 };
 use baton_api_types::{
     AssignmentResponse, GroupLagView, GroupType, GroupView, HistoryRecord, HistoryResponse,
     KEYS_TOPIC, MemberLag, MemberView, OffsetsResponse, OwnerState, OwnerView, PauseRequest,
     SubtopologyView, TopicPartitions,
 };
-use baton_client::http::{Method, escape};
+use baton_client::http::Method;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, time::Duration};
 
@@ -40,22 +42,18 @@ pub enum Command {
         group: String,
         /// Explain all rebalances of this period instead, for example 30m, 24h or 7d
         #[arg(long, value_name = "PERIOD", value_parser = period)]
+        #[arg(conflicts_with_all = ["member", "partition", "key"])]
         since: Option<u64>,
+        #[command(flatten)]
+        focus: Focus,
     },
     /// Print changes as they happen
     Watch { group: String },
     /// Show the recorded changes and their causes
     History {
         group: String,
-        /// Only changes that concern this member
-        #[arg(long)]
-        member: Option<String>,
-        /// Only changes of this partition
-        #[arg(long, value_name = "TOPIC:N")]
-        partition: Option<String>,
-        /// Only changes of this key
-        #[arg(long, value_name = "NAME", conflicts_with = "partition")]
-        key: Option<String>,
+        #[command(flatten)]
+        focus: Focus,
     },
     /// Show or change settings
     Config {
@@ -115,18 +113,10 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
     match command {
         Command::List(filter) => list(api, &filter),
         Command::Describe { group } => describe(api, &group),
-        Command::Why { group, since: None } => why::now(api, &group),
-        Command::Why { group, since: Some(period_ms) } => past(api, &group, period_ms),
+        Command::Why { group, since: None, focus } => why::now(api, &group, &focus),
+        Command::Why { group, since: Some(period_ms), .. } => past(api, &group, period_ms),
         Command::Watch { group } => watch(api, &group),
-        Command::History { group, member, partition, key } => {
-            let filter = |name: &str, v: Option<String>| {
-                v.map(|v| format!("&{name}={}", escape(&v))).unwrap_or_default()
-            };
-            let query = filter("member", member)
-                + &filter("partition", partition)
-                + &filter("key", key.clone());
-            history(api, &group, &query, key.as_deref())
-        }
+        Command::History { group, focus } => history(api, &group, &focus),
         Command::Config { group, set, unset } => group_config::run(api, &group, &set, &unset),
         Command::Rebalance { group } => {
             api.send(Method::POST, &path(&group, "/rebalance"))?;
@@ -194,6 +184,8 @@ fn describe(api: &Api, group: &str) -> Result<Exit, Failure> {
             "LAG",
             "SUBSCRIBES",
             &format!("{}S", noun.to_uppercase()),
+            "MAX",
+            "PREPARING",
             "STANDBY",
             "REVOKING",
         ];
@@ -207,12 +199,14 @@ fn describe(api: &Api, group: &str) -> Result<Exit, Failure> {
     if let Some(text) = lag.as_ref().map(lag::describe).or(stored) {
         print(&format!("\n{text}"));
     }
-    if let Some(reason) = why::explain(&g) {
-        print(&format!("\n{reason}"));
-    }
-    if let Some(text) = given_up::describe(group, &given_up::read(api, &g)?, now_ms()) {
-        print(&format!("\n{text}"));
-    }
+    let HistoryResponse { records, .. } = api.get(&path(group, "/history"))?;
+    let notes = [
+        why::explain(&g),
+        warm::moves(&g),
+        warm::describe_incidents(group, &warm::incidents(&records, now_ms()), now_ms()),
+        given_up::describe(group, &given_up::recent(&records, &g), now_ms()),
+    ];
+    notes.iter().flatten().for_each(|text| print(&format!("\n{text}")));
     Ok(Exit::Success)
 }
 
@@ -278,13 +272,16 @@ fn member_row(m: &MemberView, lag: Option<&MemberLag>) -> Vec<String> {
         lag.map(|l| lag::amount(l.lag, l.unknown_partitions)).unwrap_or_default(),
         subscribes,
         partitions(&m.assigned),
-        unless_empty(&m.standby),
+        m.max_partitions.map(|n| n.to_string()).unwrap_or_default(),
+        unless_empty(&warm::by_topic(warm::upcoming(m, false))),
+        unless_empty(&[m.standby.clone(), warm::by_topic(warm::upcoming(m, true))].concat()),
         unless_empty(&m.pending_revocation),
     ]
 }
 
-fn history(api: &Api, group: &str, filter: &str, key: Option<&str>) -> Result<Exit, Failure> {
-    let path = path(group, &format!("/history?since=0{filter}"));
+fn history(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
+    let path = path(group, &format!("/history?since=0{}", focus.query()));
+    let key = focus.key.as_deref();
     if api.json {
         return api.print_json(&path);
     }
@@ -310,12 +307,20 @@ fn history_line(r: &HistoryRecord, key: Option<&str>) -> String {
         None => (!r.moved.is_empty())
             .then(|| format!(" ({}{})", count(r.moved.len(), noun), names.unwrap_or_default())),
     };
+    // The causes of cold moves name their partitions.
+    let planned = (r.kind == "preparing" && !r.planned.is_empty()).then(|| {
+        let mut all = Vec::new();
+        r.planned
+            .iter()
+            .for_each(|m| add_partition(&mut all, &m.topic, m.partition, m.key.as_deref()));
+        format!(" ({})", all.iter().map(partition_names).collect::<Vec<_>>().join("; "))
+    });
     format!(
         "{}  {:<12} {}{}{}",
         time(r.at_ms),
         r.kind,
         printable(&r.cause),
-        moved.unwrap_or_default(),
+        moved.or(planned).unwrap_or_default(),
         took.unwrap_or_default()
     )
 }
@@ -332,7 +337,8 @@ fn past(api: &Api, group: &str, period_ms: u64) -> Result<Exit, Failure> {
         return Ok(Exit::Success);
     }
     // What the group waits for now is not in its history yet.
-    if let Some(reason) = why::explain(&api.get(&path(group, ""))?) {
+    let g: GroupView = api.get(&path(group, ""))?;
+    for reason in [why::explain(&g), warm::moves(&g)].iter().flatten() {
         print(&format!("Now: {reason}\n"));
     }
     if all.is_empty() {

@@ -3,10 +3,16 @@
 use crate::{
     api::{Api, Exit, Failure, parse, print_json},
     group_list::path,
-    output::{print, table},
+    output::{print, print_note, table},
 };
 use baton_client::http::Method;
 use serde_json::{Map, Value};
+
+const TAKEOVER_TIMEOUT: &str = "consumer.takeover.timeout.ms";
+const TAKEOVER_WARNING: &str = "\
+warning: with quick takeover, a worker that is only cut off may keep working until its lease
+expires, while another one already has its partitions. Use it only if every side effect is fenced
+with the token. Static members are never removed early.";
 
 pub fn run(api: &Api, group: &str, set: &[String], unset: &[String]) -> Result<Exit, Failure> {
     let path = path(group, "/config");
@@ -22,6 +28,9 @@ pub fn run(api: &Api, group: &str, set: &[String], unset: &[String]) -> Result<E
     } else {
         parse(&api.call(Method::PATCH, &path, Some(&patch))?)?
     };
+    if patch.get(TAKEOVER_TIMEOUT).and_then(Value::as_u64).is_some_and(|ms| ms > 0) {
+        print_note(TAKEOVER_WARNING);
+    }
     if api.json {
         print_json(&settings);
     } else {

@@ -7,6 +7,7 @@ pub mod backup_file;
 mod clock;
 mod cluster;
 mod drain;
+mod focus;
 mod given_up;
 mod group;
 mod group_config;
@@ -28,6 +29,7 @@ pub mod servers;
 pub mod text;
 mod topic;
 mod upgrade;
+mod warm;
 mod why;
 mod words;
 

@@ -4,14 +4,28 @@
 use crate::output::{count, duration, partition_noun, time};
 use baton_api_types::{HistoryRecord, Outage};
 use serde::Serialize;
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt, mem::take};
 
 /// Kinds of history records that start no rebalance. All others are causes.
-const COURSE: &[&str] =
-    &["moved", "revoking", "assigned", "generation", "stable", "paused", "resumed"];
+const COURSE: &[&str] = &[
+    "moved",
+    "revoking",
+    "assigned",
+    "generation",
+    "stable",
+    "paused",
+    "resumed",
+    "preparing",
+    "prepared",
+    "standby_failed",
+];
+
+/// Kinds of history records that continue the last rebalance: its group was stable while members
+/// prepared.
+const SEQUELS: &[&str] = &["prepared", "cold"];
 
 /// Kinds of history records after which a member has no partitions.
-const REMOVALS: &[&str] = &["left", "expired", "removed", "fenced"];
+const REMOVALS: &[&str] = &["left", "expired", "removed", "fenced", "takeover"];
 
 const NO_QUORUM: &str = "no quorum of the nodes answered, so nothing could move";
 
@@ -25,6 +39,8 @@ pub struct Rebalance {
     pub causes: Vec<String>,
     /// Number of partitions with another owner.
     pub moved: usize,
+    /// Number of moves that waited for their next owners to prepare, or still wait.
+    pub planned: usize,
     /// The longest time that a moved partition stood still.
     pub longest_pause_ms: u64,
     /// How long each moved partition was stalled.
@@ -58,6 +74,9 @@ impl fmt::Display for Rebalance {
         match self.took_ms {
             Some(ms) => write!(f, " moved in {}", duration(ms))?,
             None => write!(f, " moved so far (not finished)")?,
+        }
+        if self.planned > 0 {
+            write!(f, ", {} planned for a warm hand-over", self.planned)?;
         }
         if self.longest_pause_ms > 0 {
             // Those that a running member hands over pause only for a moment.
@@ -99,8 +118,15 @@ fn cause(r: &HistoryRecord) -> String {
 /// The rebalances in these records, oldest first.
 pub fn of(records: &[HistoryRecord]) -> Vec<Rebalance> {
     let (mut all, mut current) = (Vec::new(), None::<Rebalance>);
-    let mut owners = Owners::default();
+    let (mut owners, mut is_sequel) = (Owners::default(), false);
     for r in records {
+        if current.is_none() && SEQUELS.contains(&r.kind.as_str()) {
+            current = all.pop().map(|last| Rebalance { took_ms: None, ..last });
+            is_sequel = current.is_some();
+        }
+        if let Some(c) = current.as_mut().filter(|_| r.kind == "preparing") {
+            c.planned += r.planned.len();
+        }
         if !COURSE.contains(&r.kind.as_str()) {
             let new = || Rebalance { at_ms: r.at_ms, since_ms: r.at_ms, ..Rebalance::default() };
             current.get_or_insert_with(new).causes.push(cause(r));
@@ -126,7 +152,11 @@ pub fn of(records: &[HistoryRecord]) -> Vec<Rebalance> {
         if r.kind == "stable" {
             owners.unknown_since = None;
             if let Some(mut c) = current.take() {
-                c.took_ms = r.took_ms;
+                c.took_ms = if take(&mut is_sequel) {
+                    Some(r.at_ms.saturating_sub(c.at_ms))
+                } else {
+                    r.took_ms
+                };
                 all.push(c);
             }
         }
@@ -235,6 +265,7 @@ mod tests {
                 since_ms: 1_000,
                 causes: vec!["cause of joined".into()],
                 moved: 1,
+                planned: 0,
                 longest_pause_ms: 15,
                 pauses_ms: vec![15],
                 took_ms: Some(40),
@@ -244,6 +275,25 @@ mod tests {
         );
         assert_eq!((found[1].at_ms, found[1].took_ms), (9_000, None));
     }
+
+    #[test]
+    fn a_rebalance_lasts_until_its_planned_moves_are_carried_out() {
+        let moved = |at_ms| record(at_ms, "moved", &[(Some("a"), Some("b"))]);
+        let found = of(&[
+            record(1_000, "joined", &[]),
+            HistoryRecord { planned: moved(0).moved, ..record(1_000, "preparing", &[]) },
+            record(1_040, "stable", &[]),
+            record(3_000, "cold", &[]),
+            record(3_000, "prepared", &[]),
+            moved(3_010),
+            record(3_020, "stable", &[]),
+            record(5_000, "standby_failed", &[]),
+        ]);
+        let [r] = &found[..] else { panic!("{found:?}") };
+        assert_eq!((r.planned, r.moved, r.took_ms), (1, 1, Some(2_020)));
+        assert_eq!(r.causes, ["cause of joined", "cause of cold"]);
+    }
+
     #[test]
     fn an_outage_of_the_nodes_is_named() {
         let o = outage(&Outage { from_ms: 1_000, until_ms: Some(16_000) });

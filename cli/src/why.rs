@@ -3,18 +3,20 @@
 use crate::{
     api::{Api, Exit, Failure},
     clock::now_ms,
+    focus::Focus,
     given_up,
     group_list::{self, Filter, path},
     output::{add_partition, count, duration, partition_names, partition_noun, print},
     text::{printable, suggest},
+    warm,
 };
 use baton_api_types::{
-    ClusterProblem, ClusterView, GroupProblemCode, GroupState, GroupView, MemberType, MemberView,
-    StuckView, TopicPartitions,
+    ClusterProblem, ClusterView, GroupProblemCode, GroupState, GroupView, HistoryResponse,
+    MemberType, MemberView, StuckView, TopicPartitions,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-pub fn now(api: &Api, group: &str) -> Result<Exit, Failure> {
+pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
     // Without a quorum nobody can describe the group, but every node knows why.
     let summary = group_list::read(api, &Filter::by_prefix(group))
         .ok()
@@ -40,10 +42,17 @@ pub fn now(api: &Api, group: &str) -> Result<Exit, Failure> {
     // The list knows defects of a stable group that its description does not show.
     let is_settled = g.state == GroupState::Stable && explain(&g).is_none();
     let defect = problem.filter(|_| is_settled && outside.of_group.is_empty());
+    let subject = focus.introduce(api, &g)?;
+    if subject.is_some() {
+        focus.narrow(&mut g);
+    }
     let is_stuck = is_stuck(&g) || defect.is_some() || !outside.of_group.is_empty();
     let exit = if is_stuck { Exit::Unhealthy } else { Exit::Success };
     let reason = outside.add_to(&g, explain(&g).or(defect));
-    let given_up = given_up::read(api, &g)?;
+    let history: HistoryResponse = api.get(&path(group, "/history"))?;
+    let records = focus.select(&history.records);
+    let (given_up, incidents) =
+        (given_up::recent(&records, &g), warm::incidents(&records, now_ms()));
     if api.json {
         crate::api::print_json(&serde_json::json!({
             "group": g.group,
@@ -53,10 +62,20 @@ pub fn now(api: &Api, group: &str) -> Result<Exit, Failure> {
             "paused_for_ms": g.paused_for_ms,
             "holds": g.holds,
             "given_up": given_up,
+            "unplaced": g.unplaced,
+            "upcoming": g.members.iter().filter(|m| !m.upcoming.is_empty()).map(|m| (&m.member_id, &m.upcoming)).collect::<BTreeMap<_, _>>(),
+            "incidents": incidents,
         }));
     } else {
-        print(&reason.unwrap_or_else(|| settled(&g)));
-        given_up::describe(group, &given_up, now_ms()).iter().for_each(|text| print(text));
+        let mut texts: Vec<String> =
+            [subject, reason, warm::moves(&g)].into_iter().flatten().collect();
+        if texts.is_empty() {
+            texts.push(settled(&g));
+        }
+        texts.extend(warm::standbys(&g));
+        texts.extend(warm::describe_incidents(group, &incidents, now_ms()));
+        texts.extend(given_up::describe(group, &given_up, now_ms()));
+        print(&texts.join("\n"));
     }
     Ok(exit)
 }
@@ -122,6 +141,7 @@ fn is_stuck(g: &GroupView) -> bool {
         && g.quarantined.is_none()
         && g.stuck_because.is_empty()
         && g.holds.is_empty()
+        && g.unplaced.is_none()
         && g.missing_topics.is_empty();
     !is_only_paused && explain(g).is_some()
 }
@@ -142,6 +162,7 @@ pub fn explain(g: &GroupView) -> Option<String> {
     if reasons.is_empty() {
         reasons.extend(waiting_phase(g));
     }
+    reasons.extend(warm::unplaced(g));
     let problem = g.streams.as_ref().and_then(|s| s.problem.as_deref()).map(printable);
     reasons.extend(match problem {
         Some(problem) => Some(format!("The Kafka Streams application cannot work: {problem}.")),

@@ -1,7 +1,8 @@
 //! `baton dev --demo`: runs some `baton worker` processes and prints the owner of each partition.
 //!
-//! One worker leaves and rejoins periodically, which causes rebalances. The member id of a worker
-//! ends in its process id, so that the user can kill it.
+//! Periodically one worker is restarted, as in a deployment, and another one crashes. The group has
+//! warm hand-over, standbys and quick takeover, so no partition stalls for long. The member id of a
+//! worker ends in its process id, so that the user can kill it.
 
 use crate::{
     LINES_PRINTED, config,
@@ -26,8 +27,13 @@ const PARTITIONS: i32 = 12;
 const GROUP: &str = "demo";
 /// Time between two reads of the assignment.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// The worker that leaves and rejoins stays this long in the group, and this long away.
-const LEAVE_INTERVAL: Duration = Duration::from_secs(8);
+/// How long a worker pretends to load a partition.
+const PREPARE_MS: &str = "1000";
+const TAKEOVER_MS: u64 = 250;
+/// The incidents repeat after this many seconds.
+const PERIOD_S: u64 = 24;
+/// How long a worker is away after its incident.
+const ABSENCE: Duration = Duration::from_secs(3);
 /// Time until a killed worker is replaced.
 const RESTART_DELAY: Duration = Duration::from_secs(20);
 
@@ -37,13 +43,15 @@ pub fn run(servers: Vec<String>, security: Security) -> Result<()> {
     let api = api(&servers, security.clone())?;
     let topic = TopicRequest { partitions: PARTITIONS };
     api.call(Method::PUT, &format!("/v1/topics/{TOPIC}"), Some(&topic))?;
+    let settings = serde_json::json!({"consumer.standby.replicas": 1, "consumer.takeover.timeout.ms": TAKEOVER_MS});
+    api.call(Method::PATCH, &format!("/v1/groups/{GROUP}/config"), Some(&settings))?;
     let program = std::env::current_exe().context("cannot find the path of this program")?;
-    for name in ["ann", "ben", "cem", "dan"] {
-        let (program, servers) = (program.clone(), servers.join(","));
-        let security = security.clone();
+    let workers = [("ann", None), ("ben", None), ("cem", Some(CRASH)), ("dan", Some(DEPLOYMENT))];
+    for (name, incident) in workers {
+        let mut worker = worker_command(&program, &servers.join(","), &security, name);
         // The kernel kills a worker when the thread that started it ends, so this thread never
         // ends.
-        std::thread::spawn(move || keep_worker_running(&program, &servers, &security, name));
+        std::thread::spawn(move || keep_worker_running(&mut worker, name, incident));
     }
     watch_assignment(&api)
 }
@@ -53,35 +61,51 @@ pub fn api(servers: &[String], security: Security) -> Result<Api> {
     Ok(Api::new(Connection { servers: servers.to_vec(), security, output: Format::Table })?)
 }
 
-fn keep_worker_running(program: &Path, servers: &str, security: &Security, name: &str) {
-    let leave_after = (name == "dan").then_some(LEAVE_INTERVAL);
+/// What happens to a worker once in each period.
+#[derive(Clone, Copy)]
+struct Incident {
+    second: u64,
+    signal: i32,
+    text: &'static str,
+}
+
+const DEPLOYMENT: Incident = Incident {
+    second: 8,
+    signal: libc::SIGTERM,
+    text: "is restarted: it keeps working until the others have loaded its partitions",
+};
+const CRASH: Incident = Incident {
+    second: 18,
+    signal: libc::SIGKILL,
+    text: "crashes: the standbys of its partitions take over",
+};
+
+fn keep_worker_running(worker: &mut Command, name: &str, incident: Option<Incident>) {
+    let began = Instant::now();
     loop {
-        let pause = match run_worker(program, servers, security, name, leave_after) {
-            Ok(()) => leave_after,
+        let next = incident.map(|incident| {
+            let periods = (began.elapsed().as_secs() + PERIOD_S - incident.second) / PERIOD_S;
+            (began + Duration::from_secs(periods * PERIOD_S + incident.second), incident)
+        });
+        let pause = match run_worker(worker, name, next) {
+            Ok(()) => ABSENCE,
             Err(e) => {
                 print_line(&format!(
                     "worker {e:#}; a new one starts in {} s",
                     RESTART_DELAY.as_secs()
                 ));
-                None
+                RESTART_DELAY
             }
         };
-        std::thread::sleep(pause.unwrap_or(RESTART_DELAY));
+        std::thread::sleep(pause);
     }
 }
 
-/// Runs a worker process and stops it after `leave_after`. Fails if the process ends by itself, for
-/// example because the user kills it.
-fn run_worker(
-    program: &Path,
-    servers: &str,
-    security: &Security,
-    name: &str,
-    leave_after: Option<Duration>,
-) -> Result<()> {
+fn worker_command(program: &Path, servers: &str, security: &Security, name: &str) -> Command {
     let mut command = Command::new(program);
     command
         .args(["worker", "--servers", servers, "--group", GROUP, "--topic", TOPIC, "--name", name])
+        .args(["--prepare-ms", PREPARE_MS])
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null());
@@ -92,22 +116,28 @@ fn run_worker(
         command.arg("--ca").arg(ca).arg("--token-file").arg(token);
     }
     end_with_parent(&mut command);
+    command
+}
+
+/// Runs a worker process until its incident. Fails if the process ends earlier, for example because
+/// the user kills it.
+fn run_worker(
+    command: &mut Command,
+    name: &str,
+    mut next: Option<(Instant, Incident)>,
+) -> Result<()> {
     let mut child = command.spawn().with_context(|| format!("{name} does not start"))?;
-    let began = Instant::now();
     let mut stopping = false;
     loop {
         if let Some(status) = child.try_wait()? {
             if stopping {
                 return Ok(());
             }
-            bail!(
-                "{name}-{} {}, its partitions move when its session expires",
-                child.id(),
-                describe_exit(status)
-            );
+            bail!("{name}-{} {}", child.id(), describe_exit(status));
         }
-        if !stopping && leave_after.is_some_and(|limit| began.elapsed() > limit) {
-            send_signal(&child, libc::SIGTERM);
+        if let Some((_, incident)) = next.take_if(|(at, _)| Instant::now() >= *at) {
+            print_line(&format!("{name}-{} {}", child.id(), incident.text));
+            send_signal(&child, incident.signal);
             stopping = true;
         }
         std::thread::sleep(Duration::from_millis(50));

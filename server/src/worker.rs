@@ -6,7 +6,7 @@
 use crate::signals;
 use anyhow::{Context, Result};
 use baton_cli::{Failure, Output, servers, text::printable};
-use baton_client::{Event, Guard, Listener, Member, Partition};
+use baton_client::{Builder, Event, Guard, Listener, Member, Partition, prepare::PreparedWork};
 use serde_json::json;
 use std::{process::ExitCode, time::Duration};
 
@@ -32,10 +32,14 @@ pub struct Options {
     /// Prefix of the member id, which ends in the process id
     #[arg(long, default_value = "worker")]
     name: String,
+    /// Prepare each partition for this long before it moves here, as if loading its state
+    #[arg(long, value_name = "MS")]
+    prepare_ms: Option<u64>,
     #[command(flatten)]
     output: Output,
 }
 
+#[derive(Clone, Copy)]
 struct PrintPartitions(Output);
 
 impl PrintPartitions {
@@ -59,6 +63,30 @@ impl Listener for PrintPartitions {
     }
 }
 
+fn with_prepare(
+    builder: Builder<()>,
+    time: Duration,
+    out: PrintPartitions,
+) -> Builder<PreparedWork> {
+    builder
+        .prepare(move |upcoming| async move {
+            let event = if upcoming.is_standby() { "standby" } else { "prepare" };
+            out.print(event, upcoming.partition(), None);
+            tokio::time::sleep(time).await;
+            Ok(())
+        })
+        .work(move |guard, ()| async move {
+            out.print("assigned", guard.partition(), Some(guard.token()));
+            guard.ended().await;
+            out.print(
+                if guard.check().is_ok() { "revoked" } else { "lost" },
+                guard.partition(),
+                None,
+            );
+            Ok(())
+        })
+}
+
 fn print_event(output: Output, event: &str, text: &str) {
     let line = format!("{event:<8} {}", printable(text));
     output.print_event(&json!({"event": event, "text": text}), &line);
@@ -66,7 +94,7 @@ fn print_event(output: Output, event: &str, text: &str) {
 
 pub fn run(options: Options) -> Result<ExitCode> {
     let stop = signals::stop_signals()?;
-    let Options { servers, security, group, topic, name, output } = options;
+    let Options { servers, security, group, topic, name, prepare_ms, output } = options;
     servers::check(&servers, security.ca.is_some()).map_err(Failure::usage)?;
     let credentials = security.credentials()?;
     let id = format!("{name}-{}", std::process::id());
@@ -80,20 +108,21 @@ pub fn run(options: Options) -> Result<ExitCode> {
         if let Some(id) = security.cluster {
             builder = builder.cluster(id);
         }
-        let member = builder
+        let builder = builder
             .credentials(credentials)
             .member_id(id)
             .topics([topic])
             .long_poll(Duration::from_secs(2))
-            .listener(PrintPartitions(output))
             .on_event(move |event| match event {
                 Event::Notice { text, .. } => print_event(output, "notice", text),
                 Event::Refused { code, .. } => print_event(output, "refused", code),
                 _ => {}
-            })
-            .spawn()
-            .await
-            .map_err(Failure::of_worker)?;
+            });
+        let member = match prepare_ms.map(Duration::from_millis) {
+            Some(time) => with_prepare(builder, time, PrintPartitions(output)).spawn().await,
+            None => builder.listener(PrintPartitions(output)).spawn().await,
+        };
+        let member = member.map_err(Failure::of_worker)?;
         let (tx, stopped) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || {
             let _ = stop.recv();

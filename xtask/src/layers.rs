@@ -138,10 +138,10 @@ const CLI_LAYERS: Layers = &[
     &["backup_file", "clock", "key_list", "servers", "text"],
     &["output"],
     &["words"],
-    &["api", "rebalances"],
+    &["api", "rebalances", "warm"],
     &["lag"],
     &["group_list", "question", "report"],
-    &["given_up", "group_config", "group_delete"],
+    &["focus", "given_up", "group_config", "group_delete"],
     &["backup", "cluster", "drain", "keys", "offsets", "plan", "topic", "upgrade", "why"],
     &["group", "health", "member", "node"],
 ];

@@ -161,3 +161,63 @@ fn every_reason_names_keys() {
         assert!(text.contains(part) && !text.contains("@keys"), "{part}: {text}");
     }
 }
+
+/// `eve` hands `orders:0` over to `ben`, who is also the standby of `orders:1`.
+fn warm_group() -> GroupView {
+    let mut g = group(json!({ "unplaced": 2 }));
+    let upcoming = json!([
+        {"topic": "orders", "partition": 0, "standby": false, "state": "preparing", "remaining_ms": 9_000},
+        {"topic": "orders", "partition": 1, "standby": true, "state": "prepared"},
+    ]);
+    let upcoming = serde_json::from_value(upcoming).unwrap();
+    let eve = &mut g.members[0];
+    let ben = MemberView { member_id: "ben".into(), target: vec![], upcoming, ..eve.clone() };
+    (eve.assigned, eve.handing_over) = (eve.target.clone(), true);
+    g.members.push(ben);
+    g
+}
+
+#[test]
+fn preparations_are_explained_but_only_unplaced_partitions_need_attention() {
+    let mut g = warm_group();
+    assert_eq!(
+        warm::moves(&g).unwrap(),
+        "eve is stopping, and works until its successors are prepared.\nben is preparing 1 \
+         partition (orders 0), while eve keeps working.\n  Each moves when it is prepared, or cold \
+         in at most 9.0 s."
+    );
+    assert!(is_stuck(&g) && explain(&g).unwrap().contains("No member has room for 2 partitions"));
+    Focus { partition: Some("orders:1".into()), ..Focus::default() }.narrow(&mut g);
+    assert!(!is_stuck(&g) && !warm::moves(&g).unwrap().contains("ben"));
+    assert_eq!(
+        warm::standbys(&g).unwrap(),
+        "ben is the standby of 1 partition (orders 1): prepared."
+    );
+}
+
+#[test]
+fn a_cold_move_and_a_takeover_are_shown_for_their_partitions_as_plain_text() {
+    let moved = |p: i32| json!([{"topic": "t", "partition": p, "from": "eve", "to": "ben"}]);
+    let records: Vec<_> = [
+        ("cold", "ben", "failed:\n\x1b[2J", json!([]), moved(0)),
+        ("takeover", "eve", "eve was taken over", json!([]), json!([])),
+        ("moved", "ben", "", moved(1), json!([])),
+    ]
+    .map(|(kind, member, cause, moved, planned)| {
+        let record = json!({
+            "revision": 1, "at_ms": 1_000, "kind": kind, "member_id": member, "cause": cause,
+            "moved": moved, "planned": planned,
+        });
+        serde_json::from_value(record).unwrap()
+    })
+    .into();
+    let shown = |partition: &str, now_ms| {
+        let focus = Focus { partition: Some(partition.into()), ..Focus::default() };
+        let incidents = warm::incidents(&focus.select(&records), now_ms);
+        let text = warm::describe_incidents("g", &incidents, now_ms).unwrap_or_default();
+        text.lines().skip(1).collect::<String>()
+    };
+    assert_eq!(shown("t:0", 3_000), r"  2.0 s ago: failed:\n\u{1b}[2J");
+    assert_eq!(shown("t:1", 3_000), "  2.0 s ago: eve was taken over");
+    assert_eq!([shown("t:2", 3_000), shown("t:0", 700_000)], ["", ""]);
+}
