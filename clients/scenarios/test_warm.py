@@ -228,8 +228,9 @@ def test_what_exceeds_max_partitions_stays_unowned(group: Group) -> None:
     first = group.start("loop", MAX_PARTITIONS=2)
     second = group.start(MAX_PARTITIONS=1)
     wait_until(lambda: (len(first.working()), len(second.working())) == (2, 1))
-    described = group.server.describe(group.name)
-    assert described["unplaced"] == 2 and "max_partitions" in described["problem"]
+    assert group.server.describe(group.name)["unplaced"] == 2
+    listed = wait_until(lambda: group.server.call("GET", f"/v1/groups?prefix={group.name}"))
+    assert "max_partitions" in listed["items"][0]["problem"]
     third = group.start()
     wait_until(lambda: sum(len(p.working()) for p in (first, second, third)) == 5)
     assert not group.server.describe(group.name).get("unplaced")

@@ -16,10 +16,13 @@ OPTIONS = sorted(set(inspect.signature(baton.Member).parameters) - WORK)
 
 
 def test_every_option_is_typed_and_described():
-    assert sorted(baton.Options.__annotations__) == OPTIONS
+    # The types of these two depend on the handler's, so the overloads have them.
+    typed = [option for option in OPTIONS if option not in ("prepare", "discard")]
+    assert sorted(baton.Options.__annotations__) == typed
     source = inspect.getsource(baton.ConnectionOptions) + inspect.getsource(baton.Options)
-    for option in OPTIONS:
+    for option in typed:
         assert re.search(rf'\n    {option}: .*\n    """', source)
+    for option in OPTIONS:
         assert f"\n| `{option}` |" in README
 
 

@@ -54,6 +54,8 @@ class Guard(Waitable):
         self._is_stopped = False
         # In a member with `prepare`: whether the handler has got its state.
         self._is_loaded = False
+        # On the clock of `time.monotonic`.
+        self._progressed = time.monotonic()
 
     def check(self) -> int:
         """The fencing token, if this process may use the partition now. Raises `Lost` otherwise.
@@ -68,6 +70,11 @@ class Guard(Waitable):
     def active(self) -> bool:
         """False as soon as the partition has to be given back."""
         return not self._is_ending and self._is_valid()
+
+    def progress(self) -> None:
+        """Reports that the work advances. A handler that does not call it within the member's
+        `progress_timeout` loses its partition to another process."""
+        self._progressed = time.monotonic()
 
     @property
     def resource(self) -> str:

@@ -148,7 +148,7 @@ class Supervisor:
         if self._progress_timeout is not None:
             limit = time.monotonic() - self._progress_timeout
             for guard, work in self._work.items():
-                if work.is_calling and work.progressed < limit and not guard._is_ending:
+                if work.is_in_handler and guard._progressed < limit and not guard._is_ending:
                     guard.progress()
                     self.give_up(work, f"no progress for {self._progress_timeout:g} s")
 

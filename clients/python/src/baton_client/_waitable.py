@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import threading
-import time
 from collections.abc import Callable
 from functools import partial
 from typing import ParamSpec, TypeVar
@@ -29,8 +28,6 @@ class Waitable:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._has_waited_async = False
         self._has_blocked_loop = False
-        # On the clock of `time.monotonic`.
-        self._progressed = time.monotonic()
 
     @property
     def active(self) -> bool:
@@ -79,11 +76,6 @@ class Waitable:
         if cancelled is not None:
             raise cancelled
         return result
-
-    def progress(self) -> None:
-        """Reports that the work advances. A handler that does not call it within the member's
-        `progress_timeout` loses its partition to another process."""
-        self._progressed = time.monotonic()
 
     def __str__(self) -> str:
         return f"{self.topic}:{self.partition}" if self.key is None else self.key

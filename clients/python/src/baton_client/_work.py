@@ -49,11 +49,8 @@ class Work:
         self._has_ended = False
 
     @property
-    def progressed(self) -> float:
-        """When `progress` was called last, on the clock of `time.monotonic`."""
-        if self._is_loading and self._loading is not None:
-            return max(self.guard._progressed, self._loading.upcoming._progressed)
-        return self.guard._progressed
+    def is_in_handler(self) -> bool:
+        return self.is_calling and not self._is_loading
 
     def begin(self) -> None:
         if self.guard._is_ending:
