@@ -46,7 +46,7 @@ pub fn check_run_with_takeovers(
     takeovers: &[Takeover],
 ) -> RunReport {
     let (beliefs, mut violations) = belief::beliefs(processes);
-    let (unexcused, excused) = takeovers::excuse(&beliefs, takeovers);
+    let (unexcused, excused) = takeovers::excuse(&beliefs, takeovers, processes);
     violations.extend(belief::check_beliefs(&unexcused));
     let mut report = RunReport {
         beliefs,

@@ -1,7 +1,10 @@
 //! The exception that a quick takeover makes: a member that was only cut off believes in its
 //! partitions until its own deadline, although others have them.
 
-use crate::belief::{Belief, BeliefEnd};
+use crate::{
+    belief::{Belief, BeliefEnd},
+    worker_log::{WorkerLog, WorkerRecord},
+};
 
 /// The history has whole milliseconds of another clock, so its times may be this much too late, ns.
 const CLOCK_ERROR: u64 = 2_000_000;
@@ -17,7 +20,11 @@ pub struct Takeover {
 }
 
 /// The beliefs without the times that the takeovers excuse, and the number of excused beliefs.
-pub fn excuse(beliefs: &[Belief], takeovers: &[Takeover]) -> (Vec<Belief>, usize) {
+pub fn excuse(
+    beliefs: &[Belief],
+    takeovers: &[Takeover],
+    logs: &[WorkerLog],
+) -> (Vec<Belief>, usize) {
     let (mut rest, mut excused) = (Vec::new(), 0);
     for b in beliefs {
         let overlaps =
@@ -25,8 +32,8 @@ pub fn excuse(beliefs: &[Belief], takeovers: &[Takeover]) -> (Vec<Belief>, usize
         let covers = |t: &&Takeover| {
             t.member == b.member
                 && (t.at..=t.at + t.lease).contains(&b.to)
-                && b.end != BeliefEnd::UsedAfter
                 && beliefs.iter().any(overlaps)
+                && (b.end != BeliefEnd::UsedAfter || ends_under_lease(b, logs))
         };
         let Some(takeover) = takeovers.iter().rfind(covers) else {
             rest.push(b.clone());
@@ -37,6 +44,15 @@ pub fn excuse(beliefs: &[Belief], takeovers: &[Takeover]) -> (Vec<Belief>, usize
         rest.extend((b.from < to).then(|| Belief { to, ..b.clone() }));
     }
     (rest, excused)
+}
+
+/// A worker that logs its deadline only before each use can miss a renewal. Its belief then seems to
+/// outlast the lease.
+fn ends_under_lease(b: &Belief, logs: &[WorkerLog]) -> bool {
+    logs.iter().flat_map(|log| &log.records).any(|record| {
+        matches!(record, WorkerRecord::Lease { at, member, deadline }
+            if *member == b.member && *at == b.to && b.to < *deadline)
+    })
 }
 
 #[cfg(test)]
@@ -58,7 +74,7 @@ mod tests {
         let is_excused = |member: &str, at: u64, until, end| {
             let beliefs = [belief("a", 1, 1, until, end), belief("b", 2, 10, 99, BeliefEnd::Open)];
             let takeover = Takeover { member: member.into(), at: at * S, lease: 3 * S };
-            check_beliefs(&excuse(&beliefs, &[takeover]).0).is_empty()
+            check_beliefs(&excuse(&beliefs, &[takeover], &[]).0).is_empty()
         };
         assert!(is_excused("a", 9, 12, BeliefEnd::Lapsed));
         assert!(!is_excused("b", 9, 12, BeliefEnd::Lapsed), "another member");
