@@ -1,5 +1,6 @@
 // Who owned each partition over time, computed from the history of a group.
 import { KEYS_TOPIC, idOf } from './format.ts';
+import { buildPreparations, type Preparation } from './preparations.ts';
 import type {
   GroupView,
   HistoryRecord,
@@ -26,6 +27,7 @@ export interface Segment {
 
 export interface Lane extends TopicPartitions {
   segments: Segment[];
+  preparations: Preparation[];
 }
 
 /** A rebalance, or a change that moved nothing. */
@@ -34,6 +36,9 @@ export interface Episode {
   causes: string[];
   records: HistoryRecord[];
   moved: number;
+  /** How many moves began to wait for their next owners, and how many waited no longer. */
+  planned: number;
+  cold: number;
   /** The longest time that a partition stood still. */
   pause: number;
   /** How many partitions were stalled for at least a second. */
@@ -43,7 +48,7 @@ export interface Episode {
 }
 
 /** Kinds of records after which a member has no partitions. */
-const REMOVALS = new Set(['left', 'expired', 'removed', 'fenced']);
+const REMOVALS = new Set(['left', 'expired', 'takeover', 'removed', 'fenced']);
 /** Kinds of records that describe the course of a rebalance. All others are causes. */
 const COURSE = new Set(['moved', 'revoking', 'assigned', 'generation', 'stable']);
 
@@ -81,7 +86,7 @@ class Builder {
     let lane = this.lanes.get(idOf(p));
     if (!lane) {
       const keys = p.key ? { keys: [p.key] } : {};
-      lane = { topic: p.topic, partitions: [p.partition], ...keys, segments: [] };
+      lane = { topic: p.topic, partitions: [p.partition], ...keys, segments: [], preparations: [] };
       this.lanes.set(idOf(p), lane);
     }
     return lane;
@@ -172,7 +177,8 @@ export function buildLanes(
     }
   }
   addCurrentState(b, view, owners, revokingSince, sessionMs, now);
-  return owners.map((o) => b.lane(o));
+  const preparations = buildPreparations(view, records, now);
+  return owners.map((o) => ({ ...b.lane(o), preparations: preparations.get(idOf(o)) ?? [] }));
 }
 
 /** The description of the group is newer than the history, and says more about the present. */
@@ -209,11 +215,12 @@ function addCurrentState(
   }
 }
 
-/** One lane for all partitions of a topic that had the same owners at the same times. */
+/** One lane for all partitions of a topic that had the same owners and successors at the same times. */
 export function foldLanes(lanes: Lane[]): Lane[] {
   const folded = new Map<string, Lane>();
   for (const lane of lanes) {
-    const key = JSON.stringify([lane.topic, lane.segments.map((s) => [s.from, s.kind, s.member])]);
+    const owners = lane.segments.map((s) => [s.from, s.kind, s.member]);
+    const key = JSON.stringify([lane.topic, owners, lane.preparations]);
     const same = folded.get(key);
     if (same) {
       same.partitions.push(...lane.partitions);
@@ -257,6 +264,8 @@ export function buildEpisodes(records: HistoryRecord[], lanes: Lane[], now: numb
         causes: [],
         records: [],
         moved: 0,
+        planned: 0,
+        cold: 0,
         pause: 0,
         stalled: 0,
         took: null,
@@ -267,6 +276,8 @@ export function buildEpisodes(records: HistoryRecord[], lanes: Lane[], now: numb
     current.records.push(r);
     if (!COURSE.has(r.kind)) current.causes.push(causeOf(r));
     current.moved += r.moved.filter((m) => m.to !== null).length;
+    if (r.kind === 'preparing') current.planned += r.planned?.length ?? 0;
+    if (r.kind === 'cold') current.cold += r.planned?.length ?? 0;
     if (r.kind === 'stable' || r.kind === 'assigned') {
       [current.took, current.done] = [r.took_ms, true];
       current = null;

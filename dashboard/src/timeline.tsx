@@ -14,6 +14,7 @@ import {
   nounOf,
 } from './format.ts';
 import { standsStill, type Lane, type Segment } from './ownership.ts';
+import { describePreparation, type Preparation } from './preparations.ts';
 
 const ROW = 24;
 const AXIS = 22;
@@ -120,6 +121,21 @@ class Painter {
     ctx.font = still ? LABEL_FONT : '12px system-ui, sans-serif';
     this.label(lane, y, f.labels - 14);
     for (const s of lane.segments) if (s.to > f.from) this.segment(s, y);
+    for (const p of lane.preparations) if (p.to > f.from) this.preparation(p, y);
+  }
+
+  /** A line along the bottom of the owner's bar. It ends in a wedge if the move was cold. */
+  private preparation(p: Preparation, y: number) {
+    const { ctx, frame: f } = this;
+    const [left, right, bottom] = [xOf(f, Math.max(p.from, f.from)), xOf(f, p.to), y + ROW - 2];
+    ctx.fillStyle = this.colour('ink');
+    ctx.fillRect(left, bottom - 3, Math.max(right - left, 2), 3);
+    if (!p.isCold) return;
+    ctx.beginPath();
+    ctx.moveTo(right - 6, bottom);
+    ctx.lineTo(right, bottom - 11);
+    ctx.lineTo(right + 6, bottom);
+    ctx.fill();
   }
 
   /** Shortens the topic first: the numbers tell the rows apart. */
@@ -291,7 +307,9 @@ export function Timeline({ lanes, now, label }: Props) {
     if (!s) return setTip({ x, y, text: where });
     const since =
       s.from > 0 ? ` ${time(s.from)}, for ${duration(Math.min(s.to, now) - s.from)}` : '';
-    setTip({ x, y, text: `${where}\n${describeSegment(s)}\n${since.trim()}` });
+    const prepared = lane.preparations.filter((p) => p.from - near <= at && at <= p.to + near);
+    const lines = [where, describeSegment(s), since.trim(), ...prepared.map(describePreparation)];
+    setTip({ x, y, text: lines.filter(Boolean).join('\n') });
   };
 
   return (
@@ -338,6 +356,12 @@ export function Timeline({ lanes, now, label }: Props) {
       <p class="legend" aria-hidden="true">
         <span class="unowned">no owner</span> <span class="silent">owner sends no heartbeat</span>{' '}
         <span class="revoking">asked to stop</span>
+        {lanes.some((l) => l.preparations.length > 0) && (
+          <>
+            {' '}
+            <span class="preparing">next owner prepares</span> <span class="cold">cold move</span>
+          </>
+        )}
       </p>
     </div>
   );

@@ -47,6 +47,22 @@ export interface MemberView {
   draining?: boolean;
   /** Tasks of a Kafka Streams application that the member could take over. */
   standby?: TopicPartitions[];
+  max_partitions?: number;
+  /** The process stops, and works until its successors are prepared. */
+  handing_over?: boolean;
+  upcoming?: PreparationView[];
+}
+
+/** A partition that moves to a member, or that the member is the standby of. */
+export interface PreparationView {
+  topic: string;
+  partition: number;
+  /** The name, if the partition is a key. */
+  key?: string;
+  standby: boolean;
+  state: 'preparing' | 'prepared' | 'failed';
+  /** Until a move that waits for the member happens cold. */
+  remaining_ms?: number;
 }
 
 export interface SubtopologyView {
@@ -104,6 +120,8 @@ export interface GroupView {
   paused_for_ms?: number | null;
   /** The number of keys; absent without keys. */
   keys?: number;
+  /** Partitions without an owner because every member is at its `max_partitions`. */
+  unplaced?: number;
   /** Null or absent in groups of other applications. */
   streams?: StreamsView | null;
 }
@@ -134,6 +152,8 @@ export interface HistoryRecord {
   cause: string;
   member_id: string | null;
   moved: Moved[];
+  /** Moves that `to` begins to prepare, or has not prepared. */
+  planned?: Moved[];
   /** Keys that were added, removed, reweighted or given up. */
   keys?: string[];
   took_ms: number | null;

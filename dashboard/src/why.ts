@@ -86,6 +86,12 @@ export function explain(detail: GroupDetail, now: number): Reason[] {
       then: 'Start workers with the option “keys”.',
     });
   }
+  if (g.unplaced) {
+    reasons.push({
+      text: `No member has room for ${count(g.unplaced, nounOf(detail.owners))}: all are at their maximum.`,
+      then: 'Start more workers, or raise their “max_partitions”.',
+    });
+  }
   if (g.streams?.problem) {
     reasons.push({
       text: `The Kafka Streams application cannot work: ${plain(g.streams.problem)}.`,

@@ -193,3 +193,50 @@ test('a key is identified by its name, not by its number', () => {
   // The key was not stalled while it did not exist.
   assert.deepEqual([...pauses(second, 9_000)], [{ from: 8_000, to: 8_100 }]);
 });
+
+test('a takeover ends the ownership, without a session of silence', () => {
+  const records = [
+    record(1_000, 'moved', 'ann', [[0, null, 'ann']]),
+    record(60_000, 'takeover', 'ann'),
+    record(60_010, 'moved', 'ben', [[0, null, 'ben']]),
+  ];
+  const [lane] = buildLanes(group(), [owner(0, 'ben')], records, SESSION, 61_000);
+  assert.deepEqual([...pauses(lane, 61_000)], [{ from: 60_000, to: 60_010 }]);
+});
+
+test('a preparation ends with its move, cold or cancelled, or lasts until now', () => {
+  const plan = (at, kind, ...partitions) => ({
+    ...record(at, kind, 'ben'),
+    planned: partitions.map((partition) => ({ topic: 't', partition, from: 'ann', to: 'ben' })),
+  });
+  const records = [
+    plan(2_000, 'preparing', 0, 1, 2, 3),
+    record(2_000, 'stable', null),
+    plan(3_000, 'cold', 1),
+    record(4_000, 'joined', 'eve'),
+    record(5_000, 'moved', 'ben', [[0, 'ann', 'ben']]),
+  ];
+  const upcoming = [
+    { topic: 't', partition: 3, standby: false, state: 'preparing' },
+    { topic: 't', partition: 4, standby: true, state: 'preparing' },
+  ];
+  const owners = [owner(0, 'ben'), ...[1, 2, 3, 4].map((p) => owner(p, 'ann'))];
+  const view = group([{ ...member('ben'), upcoming }]);
+  const lanes = buildLanes(view, owners, records, SESSION, 9_000);
+  assert.deepEqual(
+    lanes.map((lane) => lane.preparations.flatMap((p) => [p.from, p.to, p.isCold])),
+    [
+      [2_000, 5_000, false],
+      [2_000, 3_000, true],
+      [2_000, 4_000, false],
+      [2_000, Infinity, false],
+      [],
+    ],
+  );
+  assert.equal(foldLanes(lanes).length, 5);
+  const counts = buildEpisodes(records, lanes, 9_000).map((e) => [e.planned, e.cold]);
+  assert.deepEqual(counts, [
+    [0, 1],
+    [4, 0],
+  ]);
+});

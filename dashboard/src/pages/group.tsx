@@ -3,9 +3,11 @@ import { signal } from '@preact/signals';
 import { useMemo, useState } from 'preact/hooks';
 import { groupPath, has, mayAdminister } from '../api.ts';
 import {
+  byTopic,
   count,
   duration,
   formatNumber,
+  idOf,
   isKeys,
   nameOf,
   nounOf,
@@ -19,9 +21,11 @@ import {
   pauses,
   standsStill,
   type Lane,
+  type Segment,
 } from '../ownership.ts';
 import { amountText, hasNoCommits } from '../lag.tsx';
 import { Announce, Command, GroupTabs, Source, useTitle } from '../parts.tsx';
+import { describePreparation, movesOf, standbysOf } from '../preparations.ts';
 import { detail, failure, shownTime, type GroupDetail } from '../store.ts';
 import { Table, type Column } from '../table.tsx';
 import { Timeline, describeSegment } from '../timeline.tsx';
@@ -66,19 +70,32 @@ function Why({ detail: d }: { detail: GroupDetail }) {
   );
 }
 
-/** The members that have standbys of these tasks. */
-const standbysOf = (d: GroupDetail, lane: Lane) =>
-  d.view.members
-    .filter((m) =>
-      m.standby?.some(
-        (t) => t.topic === lane.topic && t.partitions.some((p) => lane.partitions.includes(p)),
-      ),
-    )
-    .map((m) => m.member_id);
+/** The members that are standbys of the partitions or tasks of a lane. */
+function standbyFinder(d: GroupDetail): ((lane: Lane) => string[]) | undefined {
+  const all = d.view.members.flatMap((m) =>
+    [...(m.standby ?? []), ...byTopic(standbysOf(m))].flatMap(({ topic, partitions }) =>
+      partitions.map((partition) => ({ id: idOf({ topic, partition }), member: m.member_id })),
+    ),
+  );
+  if (all.length === 0 && !d.view.streams) return undefined;
+  const byId = Map.groupBy(all, (s) => s.id);
+  return ({ topic, partitions }) => {
+    const found = partitions.flatMap((partition) => byId.get(idOf({ topic, partition })) ?? []);
+    return [...new Set(found.map((s) => s.member))];
+  };
+}
+
+function nowText(lane: Lane, last: Segment): string {
+  const next = lane.preparations.filter((p) => p.to === Infinity).map(describePreparation);
+  return [describeSegment(last), ...next].join('; ');
+}
 
 const HEADS = { key: 'Key', task: 'Task', partition: 'Partition' };
 
-const ownerColumns = (d: GroupDetail, noun: keyof typeof HEADS): Column<Lane>[] => [
+const ownerColumns = (
+  noun: keyof typeof HEADS,
+  standbys: ((lane: Lane) => string[]) | undefined,
+): Column<Lane>[] => [
   {
     head: HEADS[noun],
     cell: (l) => <span title={nameOf(l)}>{nameOf(l)}</span>,
@@ -87,12 +104,10 @@ const ownerColumns = (d: GroupDetail, noun: keyof typeof HEADS): Column<Lane>[] 
     head: 'Now',
     cell: (l) => {
       const last = l.segments.at(-1);
-      return last && <span class={standsStill(last) ? 'alert' : ''}>{describeSegment(last)}</span>;
+      return last && <span class={standsStill(last) ? 'alert' : ''}>{nowText(l, last)}</span>;
     },
   },
-  ...(d.view.streams
-    ? [{ head: 'Standby', cell: (l: Lane) => standbysOf(d, l).join(', ') || '–' }]
-    : []),
+  ...(standbys ? [{ head: 'Standby', cell: (l: Lane) => standbys(l).join(', ') || '–' }] : []),
   {
     head: 'Since',
     cell: (l) => {
@@ -160,7 +175,7 @@ function Ownership({ detail: d, lanes }: { detail: GroupDetail; lanes: Lane[] })
       ) : asTable.value ? (
         <Table
           label="Owners"
-          columns={ownerColumns(d, noun)}
+          columns={ownerColumns(noun, standbyFinder(d))}
           rows={rows}
           rowKey={(l) => `${l.topic} ${l.partitions[0]}`}
           empty=""
@@ -247,6 +262,8 @@ function Summary({ detail: d, lanes, total }: SummaryProps) {
         ? `All ${count(lanes.length, noun)} have an owner.`
         : '';
   const paused = g.paused_for_ms ?? null;
+  const waiting = g.members.flatMap(movesOf).flatMap((p) => p.remaining_ms ?? []);
+  const longest = waiting.reduce((a, b) => Math.max(a, b), 0) - (shownTime.value - d.readAt);
   return (
     <section>
       <Announce text={headline} />
@@ -259,6 +276,12 @@ function Summary({ detail: d, lanes, total }: SummaryProps) {
         <strong class={total?.problem ? 'alert' : 'nowrap'}>{lagText(total)}</strong>{' '}
         <span class="dim">{facts.filter(Boolean).join(' · ')}</span>
       </p>
+      {waiting.length > 0 && (
+        <p>
+          Next owners prepare {count(waiting.length, noun)} while the present owners work, for at
+          most {duration(Math.max(0, longest))} more.
+        </p>
+      )}
       {paused !== null && (
         <p class="alert">
           Rebalancing is paused for {duration(Math.max(0, paused - (shownTime.value - d.readAt)))}{' '}

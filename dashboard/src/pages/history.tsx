@@ -12,10 +12,13 @@ const CAUSES = 3;
 const POLL_MS = 3_000;
 
 function effects(e: Episode, running: boolean): string {
-  const noun = nounOf(e.records.flatMap((r) => r.moved));
+  const noun = nounOf(e.records.flatMap((r) => [...r.moved, ...(r.planned ?? [])]));
+  const planned = e.planned ? `${count(e.planned, noun)} to prepare` : '';
+  if (planned && !e.moved && !e.cold) return planned;
   const moved = e.moved ? `${count(e.moved, noun)} moved` : 'nothing moved';
   const took = e.took ? ` in ${duration(e.took)}` : '';
-  return moved + took + (e.done || !running ? '' : ' so far');
+  const done = moved + took + (e.done || !running ? '' : ' so far');
+  return [done, planned, e.cold && count(e.cold, 'cold move')].filter(Boolean).join(', ');
 }
 
 interface Props {
@@ -70,6 +73,7 @@ function KeyHistory({ group, name }: { group: string; name: string }) {
     <ol class="key-history">
       {[...data.records].reverse().map((r, i) => {
         const moves = r.moved.filter((m) => m.key === name).map(moveText);
+        if (r.kind === 'preparing') moves.push(`${r.member_id} begins to prepare it`);
         return (
           <li key={i}>
             <time dateTime={new Date(r.at_ms).toISOString()}>{time(r.at_ms)}</time>{' '}
@@ -133,6 +137,7 @@ function Steps({ episode }: { episode: Episode }) {
           <time dateTime={new Date(r.at_ms).toISOString()}>+{duration(r.at_ms - episode.at)}</time>{' '}
           {r.cause}
           {r.moved.length > 0 && ` (${movedText(r.moved)})`}
+          {r.kind === 'preparing' && r.planned?.some(isKeys) && ` (${movedText(r.planned)})`}
         </li>
       ))}
     </ul>

@@ -5,6 +5,7 @@ import {
   KEYS_TOPIC,
   ago,
   byName,
+  byTopic,
   countPartitions,
   formatNumber,
   listPartitions,
@@ -12,9 +13,10 @@ import {
 } from '../format.ts';
 import { amountText, lagOrder } from '../lag.tsx';
 import { lastHeartbeatAge, silentMembers } from '../ownership.ts';
+import { movesOf, standbysOf } from '../preparations.ts';
 import { shownTime, type GroupDetail } from '../store.ts';
 import { Table, type Column } from '../table.tsx';
-import type { MemberLag, MemberView } from '../types.ts';
+import type { MemberLag, MemberView, PreparationView } from '../types.ts';
 import { action } from './actions.tsx';
 
 const MEMBERS_SHOWN = 12;
@@ -44,6 +46,30 @@ function commonFacts(d: GroupDetail): string {
   ]
     .filter(Boolean)
     .join(' ');
+}
+
+const PREPARATION_STATES = ['preparing', 'prepared', 'failed'] as const;
+
+/** For example `2 preparing, 1 prepared`. The names are in the tooltip. */
+function preparationColumn(
+  head: string,
+  of: (m: MemberView) => PreparationView[],
+): Column<MemberView> {
+  const text = (m: MemberView, list: (all: PreparationView[]) => string) =>
+    PREPARATION_STATES.flatMap((state) => {
+      const all = of(m).filter((p) => p.state === state);
+      return all.length > 0 ? `${list(all)} ${state}` : [];
+    });
+  return {
+    head,
+    cell: (m) => (
+      <span title={text(m, (all) => listPartitions(byTopic(all))).join('\n')}>
+        {text(m, (all) => formatNumber(all.length)).join(', ') || '–'}
+      </span>
+    ),
+    sort: (m) => of(m).length,
+    class: 'wide',
+  };
 }
 
 function memberColumns(d: GroupDetail, lags: MemberLag[]): Column<MemberView>[] {
@@ -120,11 +146,16 @@ function memberColumns(d: GroupDetail, lags: MemberLag[]): Column<MemberView>[] 
     {
       head: isStreams ? 'Active tasks' : isKeysOnly ? 'Keys' : 'Partitions',
       cell: (m) => (
-        <span title={listPartitions(m.assigned)}>{formatNumber(countPartitions(m.assigned))}</span>
+        <span title={listPartitions(m.assigned)}>
+          {formatNumber(countPartitions(m.assigned))}
+          {m.max_partitions && ` of ${formatNumber(m.max_partitions)}`}
+        </span>
       ),
       sort: (m) => countPartitions(m.assigned),
       class: lags.length > 0 ? 'number wide' : 'number',
     },
+    any((m) => movesOf(m).length) && preparationColumn('Incoming', movesOf),
+    any((m) => standbysOf(m).length) && preparationColumn('Standbys', standbysOf),
     isStreams && {
       head: 'Standbys',
       cell: (m) => (
@@ -146,6 +177,7 @@ function memberColumns(d: GroupDetail, lags: MemberLag[]): Column<MemberView>[] 
       head: 'State',
       cell: (m) => {
         const pending = countPartitions(m.pending_revocation);
+        if (m.handing_over) return 'handing over';
         if (m.draining) return 'draining';
         return pending
           ? `releases ${pending}`
