@@ -201,3 +201,51 @@ async fn a_router_retries_until_it_reaches_the_new_owner() {
     assert_eq!(router.address("x").await.unwrap_err().code(), Some("UNKNOWN_KEY"));
     assert!(router.address("mute").await.unwrap_err().to_string().contains("`address`"));
 }
+
+#[tokio::test]
+async fn a_partition_has_a_guard_only_while_its_function_has_a_fresh_state() {
+    let log = Log::default();
+    let node = server(log.clone(), |_| response(10, &[(0, 5)], &[]));
+    let gate = Arc::new(tokio::sync::Semaphore::new(0));
+    let (loads, permits, works) = (log.clone(), gate.clone(), log.clone());
+    let member = Member::builder([node.await], "g")
+        .topics(["t"])
+        .retry_pause(Duration::from_millis(1))
+        .prepare(move |upcoming| {
+            let (mut log, permits) = (loads.lock().unwrap(), permits.clone());
+            let number = log.iter().filter(|line| line.starts_with("load")).count() + 1;
+            log.push(format!("load {number}"));
+            async move {
+                permits.acquire().await?.forget();
+                Ok((number, upcoming))
+            }
+        })
+        .work(move |guard, (number, upcoming)| {
+            let log = works.clone();
+            async move {
+                log.lock().unwrap().push(format!("work {number}"));
+                tokio::spawn(async move {
+                    upcoming.ended().await;
+                    log.lock().unwrap().push(format!("ended {number}"));
+                });
+                if number == 1 {
+                    return Err("the first call fails".into());
+                }
+                guard.ended().await;
+                Ok(())
+            }
+        })
+        .spawn()
+        .await
+        .unwrap();
+    for number in [1, 2] {
+        wait_for(&log, &format!("load {number}")).await;
+        assert!(member.guard("t", 0).is_none());
+        gate.add_permits(1);
+        wait_for(&log, &format!("work {number}")).await;
+    }
+    wait_for(&log, "ended 1").await;
+    assert!(member.guard("t", 0).is_some() && !log.lock().unwrap().contains(&"ended 2".into()));
+    drop(member);
+    wait_for(&log, "ended 2").await;
+}
