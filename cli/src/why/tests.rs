@@ -99,7 +99,7 @@ fn exit_code_follows_the_code_of_the_problem_and_not_its_text() {
         })];
         let (security, output) = Default::default();
         let api = Api::new(crate::api::Connection { servers, security, output }).unwrap();
-        now(&api, "billing").unwrap_or_else(|failure| failure.exit)
+        now(&api, "billing", &Focus::default()).unwrap_or_else(|failure| failure.exit)
     };
     assert_eq!(exit("any words", Some("NO_QUORUM")), Exit::NoQuorum);
     assert_eq!(exit("member `has no quorum` is silent", None), Exit::Unhealthy);
