@@ -63,7 +63,7 @@ fn test_python(variables: &Variables, is_soak: bool) -> Result<()> {
     for file in &files[..1 + usize::from(is_soak)] {
         run(program("pip").args(["install", "--quiet", "--requirement", file]))?;
     }
-    for folder in [PYTHON, SCENARIOS] {
+    for folder in [PYTHON, SCENARIOS, "bench"] {
         run(program("ruff").args(["format", "--check", "."]).current_dir(folder))?;
         run(program("ruff").args(["check", "."]).current_dir(folder))?;
     }
@@ -80,7 +80,7 @@ fn succeeds(program: &str, args: &[&str]) -> bool {
 }
 
 /// Builds and checks the TypeScript client. False if Node.js is missing.
-fn build_typescript() -> Result<bool> {
+pub fn build_typescript() -> Result<bool> {
     if !crate::dashboard::node_is_usable("the TypeScript client is not tested")? {
         return Ok(false);
     }
