@@ -20,12 +20,15 @@ after(async () => {
   await cluster?.stop();
 });
 
-test('the pause after a killed worker is shown, and its end', async () => {
+test('the pause after a frozen worker is shown, and its end', async (t) => {
   const page = await openPage(browser, `${url}/#/groups/demo`);
   const worker = page.getByRole('cell', { name: /^ben-\d+$/ });
   await worker.waitFor(WAIT);
   const name = await worker.textContent();
-  process.kill(Number(name.split('-')[1]), 'SIGKILL');
+  // A killed worker could be taken over too quickly for a pause to show.
+  const pid = Number(name.split('-')[1]);
+  process.kill(pid, 'SIGSTOP');
+  t.after(() => process.kill(pid, 'SIGKILL'));
   await page.getByText(new RegExp(`^${name}.* has sent no heartbeat for`)).waitFor(WAIT);
   await page
     .getByText(/^\d of 12 partitions stand still\.$/)

@@ -75,9 +75,11 @@ try {
   const workers = (await (await fetch(`${url}/v1/groups/demo`)).json()).members.map(
     (m) => m.member_id,
   );
-  const killed = workers.find((id) => id.startsWith('ben-'));
-  process.kill(Number(killed.split('-')[1]), 'SIGKILL');
+  // A killed worker could be taken over too quickly for a pause to show.
+  const pid = Number(workers.find((id) => id.startsWith('ben-')).split('-')[1]);
+  process.kill(pid, 'SIGSTOP');
   await sleep(16_000);
+  process.kill(pid, 'SIGKILL');
   // `worker-7` never confirms that it released partitions, so the others get none.
   await run(url, 'billing', ['worker-8', 'eve'], ['payments']);
   await sleep(8_000);
