@@ -1,5 +1,7 @@
 // What is specific to Node.js in a member, against a real server. The rest is in ../../scenarios.
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { connect, createServer } from 'node:net';
 import { after, before, test } from 'node:test';
 import { now } from '../dist/clock.js';
 import { BatonError, Lost, Member, run, sleep } from '../dist/index.js';
@@ -226,4 +228,29 @@ test('a missing topic is named, even to a logger that throws', options, async (t
   );
   assert.equal(m.connected, true);
   await m.leave();
+});
+
+test('a long poll that a report replaces stays open', options, async (t) => {
+  let [closed, polls, finish] = [0, 0, undefined];
+  const relay = createServer((socket) => {
+    const node = connect(server.address.split(':')[1], '127.0.0.1');
+    for (const end of [socket, node]) end.on('error', () => undefined);
+    socket.on('data', (data) => (polls += /"wait_ms":[1-9]/.test(data)));
+    socket.on('close', () => (closed += 1));
+    socket.pipe(node).pipe(socket);
+  });
+  await once(relay.listen(0, '127.0.0.1'), 'listening');
+  t.after(() => relay.close());
+  const owner = member('replaced', work);
+  await until(() => owner.guards.length === 6);
+  const loaded = new Promise((resolve) => (finish = resolve));
+  const servers = `127.0.0.1:${relay.address().port}`;
+  const m = member('replaced', work, { servers, prepare: () => loaded });
+  await until(() => polls > 0);
+  const before = closed;
+  finish();
+  await until(() => m.guards.length === 3);
+  const after = closed;
+  await Promise.all([owner.leave(), m.leave()]);
+  assert.equal(after, before);
 });
