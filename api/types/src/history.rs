@@ -62,7 +62,8 @@ pub struct HistoryRecord {
     pub moved: Vec<Moved>,
     /// Duration of a completed rebalance.
     pub took_ms: Option<u64>,
-    /// Set if the member's session expired: the time from its last heartbeat until `at_ms`.
+    /// Set if the member's session expired or it was taken over: the time from its last heartbeat, or
+    /// from the end of its connection, until `at_ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_ms: Option<u64>,
     /// Keys that were added, removed, reweighted or given up, at most 1,000.

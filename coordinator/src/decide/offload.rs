@@ -68,6 +68,7 @@ pub struct JobResult {
     pub result: Result<JobOutput, String>,
 }
 #[derive(Clone, Debug)]
+#[allow(clippy::large_enum_variant, reason = "a job has one result, which is not kept")]
 pub enum JobOutput {
     Target { epoch: Epoch, target: Box<NextTarget> },
     Topics { revision: u64, topics: BTreeMap<String, BTreeSet<TopicName>> },

@@ -10,7 +10,11 @@ use crate::{
     command::*,
     draft::Draft,
     records::Record,
-    types::{history::session_expired, ids::*, state::*},
+    types::{
+        history::{session_expired, taken_over},
+        ids::*,
+        state::*,
+    },
 };
 
 /// How to release the partitions of a removed member, and whether to fence its incarnation
@@ -92,10 +96,7 @@ pub fn take_over(draft: &mut Draft, group: &GroupId, member: &MemberId) {
     let after_ms = fenced.map_or(0, |g| g.config.takeover_timeout_ms);
     let m = draft.member(member).filter(|m| after_ms > 0 && m.instance_id.is_none());
     let Some(removal) = m.map(Removal::stopped) else { return };
-    let cause = format!(
-        "the connection of {member} closed and no heartbeat followed within {after_ms} ms: others \
-         take over before its session expires"
-    );
+    let cause = taken_over(member, after_ms);
     remove_and_rebalance(draft, group, member, removal, "takeover", cause);
 }
 

@@ -26,6 +26,8 @@ pub(super) struct Contacts {
 #[derive(Clone)]
 struct NewestHeartbeat {
     poll: Option<PollId>,
+    /// The member uses long polls, even if this heartbeat is none.
+    uses_polls: bool,
     arrived: Millis,
     /// Until then the member has no reason of its own to abort it.
     conclusive_until: Millis,
@@ -54,7 +56,9 @@ pub(super) fn note_heartbeat(l: &mut LeaderState, state: &ShardState, r: &Reques
         return;
     }
     let known = l.group_mut(&r.group);
-    let previous = known.contacts.newest.get(&h.member).map(|x| x.arrived);
+    let previous = known.contacts.newest.get(&h.member);
+    let uses_polls = h.poll.is_some() || previous.is_some_and(|x| x.uses_polls);
+    let previous = previous.map(|x| x.arrived);
     known.contacts.forget(&h.member);
     if !is_watched {
         return;
@@ -66,7 +70,8 @@ pub(super) fn note_heartbeat(l: &mut LeaderState, state: &ShardState, r: &Reques
         Some(sent_after) => now.mono_ms.min(sent_after + r.budget_ms.unwrap_or(0)) + h.wait_ms,
         None => 0,
     };
-    let newest = NewestHeartbeat { poll: h.poll, arrived: now.mono_ms, conclusive_until };
+    let newest =
+        NewestHeartbeat { poll: h.poll, uses_polls, arrived: now.mono_ms, conclusive_until };
     known.contacts.newest.insert(h.member.clone(), newest);
 }
 
@@ -89,8 +94,7 @@ fn has_crashed(
     let is_missing = |(m, x): &(&MemberId, &NewestHeartbeat)| {
         let last = known.answered_polls.get(*m).map_or(x.arrived, |at| x.arrived.max(*at));
         let is_overdue = now >= last + g.config.takeover_timeout_ms / 2;
-        suspects.contains(*m)
-            || (x.poll.is_some() && is_overdue && !known.long_polls.contains_key(*m))
+        suspects.contains(*m) || (x.uses_polls && is_overdue && !known.long_polls.contains_key(*m))
     };
     suspects.contains(member)
         && newest.get(member).is_some_and(|x| x.poll == Some(poll))

@@ -37,10 +37,23 @@ pub fn session_expired(member: &MemberId, session_ms: u64) -> String {
     format!("{member}{SILENT_FOR}{session_ms} ms")
 }
 
+/// As [`SILENT_FOR`], for a member that was removed early.
+const CLOSED_FOR: &str = " early: its connection closed, and no heartbeat followed within ";
+
+/// The cause of the record for a member that was removed before its session expired.
+pub fn taken_over(member: &MemberId, timeout_ms: u64) -> String {
+    format!("others take over from {member}{CLOSED_FOR}{timeout_ms} ms")
+}
+
 impl HistoryRecord {
-    /// How long the member was silent, if the record says that its session has expired.
+    /// How long the member was silent, if the record says that it was removed for that.
     pub fn silent_ms(&self) -> Option<u64> {
-        let (_, length) = self.cause.rsplit_once(SILENT_FOR).filter(|_| self.kind == "expired")?;
+        let separator = match self.kind.as_str() {
+            "expired" => SILENT_FOR,
+            "takeover" => CLOSED_FOR,
+            _ => return None,
+        };
+        let (_, length) = self.cause.rsplit_once(separator)?;
         length.strip_suffix(" ms")?.parse().ok()
     }
 }

@@ -68,7 +68,8 @@ fn others_get_the_partitions_after_the_timeout() {
     p.w.advance(TIMEOUT_MS - 1);
     assert_eq!(p.w.group().members.len(), 4);
     p.w.advance(1);
-    assert!(p.w.history.values().any(|h| h.kind == "takeover" && h.member == Some("m0".into())));
+    let record = p.w.history.values().find(|h| h.kind == "takeover").unwrap();
+    assert_eq!((record.member.clone(), record.silent_ms()), (Some("m0".into()), Some(TIMEOUT_MS)));
     assert_eq!((p.w.group().members.len(), p.w.group().owners.len()), (3, 8));
     let returned = p.w.heartbeat(p.members[0].heartbeat_request());
     assert!(matches!(returned, Err(GroupError::UnknownMember { .. })), "{returned:?}");
@@ -97,6 +98,15 @@ fn members_that_were_cut_off_between_two_polls_count_too() {
     p.w.advance(1_900);
     p.poll(0);
     p.w.advance(10);
+    p.abort(0);
+    assert_eq!(p.removed(), 0);
+}
+
+/// In a rebalance most members have just sent a confirmation, which is no long poll.
+#[test]
+fn members_that_were_cut_off_after_an_immediate_heartbeat_count_too() {
+    let mut p = four();
+    (1..4).for_each(|n| drop(p.w.renew(&mut p.members[n])));
     p.abort(0);
     assert_eq!(p.removed(), 0);
 }
