@@ -45,6 +45,7 @@ const CALLER_SWEEP_INTERVAL_MS: Millis = 1_000;
 
 /// The outcome of a request to a shard.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "nearly all are responses: a box costs more")]
 pub enum Outcome {
     /// The shard has decided the request. With `GroupError::Unavailable` the outcome is unknown.
     Done(Result<Response, GroupError>),
