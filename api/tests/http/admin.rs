@@ -352,7 +352,9 @@ async fn a_plan_has_the_changes_of_the_request_and_the_moves_of_the_response() {
         partitions: 4,
         moves: vec![moved],
         members: vec![PlannedMember { member: "a".into(), before: 4, after: 3 }],
-        moves_left: false, by_load: Default::default()};
+        moves_left: false,
+        by_load: Default::default(),
+    };
     let fake = Fake::default().respond(Ok(Response::Plan(Box::new(plan))));
     let at = start(&fake).await;
     let body = json!({

@@ -322,5 +322,7 @@ pub fn heartbeat_view() -> HeartbeatView {
         }],
         accepts_statements: false,
         keys: Default::default(),
-        upcoming: Default::default(), accepts_load: Default::default()}
+        upcoming: Default::default(),
+        accepts_load: Default::default(),
+    }
 }

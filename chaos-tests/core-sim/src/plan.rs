@@ -87,6 +87,8 @@ pub struct FaultPlan {
     pub warm: bool,
     /// The takeover timeout of all groups. 0: none.
     pub takeover_ms: u64,
+    /// The groups have the assignor `load`, and HTTP members send reports.
+    pub by_load: bool,
 }
 
 impl FaultPlan {
@@ -157,12 +159,13 @@ impl FaultPlan {
             keys: 0,
             warm: false,
             takeover_ms: 0,
+            by_load: false,
         }
     }
 }
 
 /// Events that must occur in every batch, because a fault that never occurs tests nothing.
-pub const REQUIRED_EVENTS: [&str; 124] = [
+pub const REQUIRED_EVENTS: [&str; 125] = [
     "old join after a subscription change",
     "session changes while a member is slow",
     "member removed after its session was lowered",
@@ -290,6 +293,7 @@ pub const REQUIRED_EVENTS: [&str; 124] = [
     "cold move",
     "standby failed",
     "member hands over",
+    "move by load",
 ];
 /// The number of runs after which all required events must have occurred.
 pub const BATCH: u64 = 200;

@@ -10,6 +10,7 @@ mod clients;
 mod connections;
 mod faults;
 mod keys;
+mod load;
 mod member_faults;
 mod nodes;
 mod phases;

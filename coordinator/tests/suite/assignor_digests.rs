@@ -132,7 +132,8 @@ fn server_assignors_have_the_same_results_as_before() {
             0xd38b_7cb7_43b7_d66e,
             0x79b5_24f5_3ede_85f8,
             0x2601_826d_c8b6_0fd8,
-            0xce80_cc38_d434_528a
+            0xce80_cc38_d434_528a,
+            0xce80_cc38_d434_528a, // without measurements, `load` is `weighted`
         ],
         "of {ASSIGNOR_NAMES:?}"
     );

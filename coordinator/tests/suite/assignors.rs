@@ -8,7 +8,7 @@ use baton_coordinator::{
 use proptest::{prelude::*, sample::Index};
 use std::collections::{BTreeMap, BTreeSet};
 
-const ALL: [&str; 4] = ["uniform", "range", "rack-aware", "weighted"];
+const ALL: [&str; 5] = ["uniform", "range", "rack-aware", "weighted", "load"];
 
 /// Subscriptions of the members, all equal or each different.
 fn subscriptions(members: usize, topics: usize) -> impl Strategy<Value = Vec<BTreeSet<usize>>> {

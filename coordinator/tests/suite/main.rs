@@ -25,6 +25,7 @@ mod kafka_long_polls;
 mod keys;
 mod large_groups;
 mod leader_state;
+mod load;
 mod long_polls;
 mod maximums;
 mod metadata;

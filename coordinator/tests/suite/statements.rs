@@ -158,7 +158,9 @@ fn w_view(m: &HttpMember) -> HeartbeatView {
         notices: Vec::new(),
         accepts_statements: true,
         keys: Default::default(),
-        upcoming: Default::default(), accepts_load: Default::default()}
+        upcoming: Default::default(),
+        accepts_load: Default::default(),
+    }
 }
 
 #[test]

@@ -8,7 +8,7 @@ use baton_coordinator::{
 };
 
 /// The kinds of history records that count as events.
-const COUNTED_KINDS: [(&str, &str); 8] = [
+const COUNTED_KINDS: [(&str, &str); 9] = [
     ("leaving", "member says that it leaves"),
     ("taken", "rebalance timeout takes partitions"),
     ("takeover", "member removed early"),
@@ -17,6 +17,7 @@ const COUNTED_KINDS: [(&str, &str); 8] = [
     ("cold", "cold move"),
     ("standby_failed", "standby failed"),
     ("handing_over", "member hands over"),
+    ("load", "move by load"),
 ];
 
 /// What a proposed entry changes, for the scenarios that react to it.

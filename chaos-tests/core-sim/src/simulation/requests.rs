@@ -33,8 +33,11 @@ impl Simulation {
     /// delay.
     pub(super) fn send_next_request(&mut self, i: usize, to: Option<usize>) {
         let id = self.calls.len() as u64;
-        let Some(command) = self.processes[i].request(self.now, &mut self.rng, id) else { return };
+        let Some(mut command) = self.processes[i].request(self.now, &mut self.rng, id) else {
+            return;
+        };
         self.note_reports(&command);
+        self.add_report(&mut command);
         let call = self.new_call(Some(i), command);
         self.send(call, to);
     }

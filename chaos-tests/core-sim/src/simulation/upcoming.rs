@@ -3,17 +3,19 @@
 use super::*;
 use baton_coordinator::types::{config::Setting, upcoming::Profile};
 
-/// The share of runs in which most HTTP members prepare, and of those with a takeover timeout.
+/// The share of runs in which most HTTP members prepare, of those with a takeover timeout, and of
+/// those with the assignor `load`.
 const WARM_PCT: u64 = 45;
 const TAKEOVER_PCT: u64 = 30;
+const LOAD_PCT: u64 = 20;
 const PREPARE_TIMEOUT_MS: Ms = 5_000;
 
-/// Gives some runs warm moves or quick takeover. The others stay as the seed has drawn them.
+/// Gives some runs these options. The others stay as the seed has drawn them.
 pub(super) fn with_options(seed: u64, plan: FaultPlan) -> FaultPlan {
     let mut r = Rng(seed ^ 0x3a73);
     let (warm, takes_over) = (r.pct(WARM_PCT), r.pct(TAKEOVER_PCT));
     let takeover_ms = if takes_over { r.range(100, 600) } else { 0 };
-    FaultPlan { warm, takeover_ms, wait: plan.wait || takes_over, ..plan }
+    FaultPlan { warm, takeover_ms, by_load: r.pct(LOAD_PCT), wait: plan.wait || takes_over, ..plan }
 }
 
 impl Simulation {
@@ -25,6 +27,9 @@ impl Simulation {
         }
         if self.plan.takeover_ms > 0 {
             settings.insert(Setting::TakeoverTimeout, Some(self.plan.takeover_ms));
+        }
+        if self.plan.by_load {
+            settings.insert(Setting::Assignor, Setting::Assignor.parse("load").ok());
         }
         if !settings.is_empty() {
             self.change_metadata(MetaCommand::SetGroupConfig { group: group.clone(), settings });
