@@ -224,7 +224,7 @@ fn key_does_not_inherit_the_load_of_its_number() {
     team.add(|h| h.subscribed_topics = Some(topics(&[KEYS_TOPIC])));
     team.loads[2] = 10.0;
     team.run(2 * MINUTE);
-    set(&mut team.w, &["a", "b"]);
+    set(&mut team.w, &[]);
     team.run(7_500);
     set(&mut team.w, &["a", "b", "d"]);
     let largest = view(&mut team.w, None).largest.remove(0);
