@@ -230,10 +230,11 @@ impl Inner {
             let reason = format!("{}. Nothing was changed", group.describe_full_disks());
             return Err(PeerCallError::OutcomeUnknown(reason));
         }
-        if let Err(refusal) = self.budget.check_metadata(command) {
+        let image = self.meta.image();
+        if let Err(refusal) = image.check_level(command).and(self.budget.check_metadata(command)) {
             return Ok(Err(refusal));
         }
-        let payload = encode_meta(self.meta.image().feature_level, command);
+        let payload = encode_meta(image.feature_level, command);
         match tokio::time::timeout(Duration::from_secs(4), group.propose(payload)).await {
             Ok(Ok((_, reply))) => decode_meta_reply(&reply).map_err(PeerCallError::OutcomeUnknown),
             Ok(Err(e)) if e.outcome_unknown => Err(PeerCallError::OutcomeUnknown(e.to_string())),

@@ -14,6 +14,7 @@ use crate::{
     routes::RoutesQuery,
     state_machine::lock,
     status::{ClusterProblem, ClusterStatus, GroupInfo},
+    upgrade,
 };
 use baton_coordinator::{
     command::{Command, HistoryRecord, Request, Response},
@@ -107,6 +108,7 @@ impl Node {
         command: MetaCommand,
     ) -> BoxFuture<'_, Result<u64, MetaRequestError>> {
         Box::pin(async move {
+            upgrade::wait_for_first_level(&self.0, &command).await;
             let revision = self.0.call_meta_leader(PeerRequest::Meta(command)).await?;
             self.0.metadata_at(revision).await?;
             Ok(revision)

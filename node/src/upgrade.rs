@@ -20,6 +20,7 @@ use std::{
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Until a new cluster has left the oldest level, so that its first requests find all features.
 const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const FIRST_LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Set by [`Node::allow_return`]. Without it the level rises as soon as all nodes support the next
 /// one.
@@ -69,6 +70,15 @@ pub fn next_level(inner: &Inner) -> Option<(FeatureLevel, u64)> {
     let window = ROLLBACK_WINDOW.get().copied().unwrap_or_default();
     let begins_at = since.saturating_add(window.as_millis() as u64).max(now);
     (level > inner.meta.image().feature_level).then_some((level, begins_at))
+}
+
+/// A new cluster is ready a moment before it leaves the oldest level. A command that needs a later
+/// one waits for that.
+pub async fn wait_for_first_level(inner: &Inner, command: &MetaCommand) {
+    let raised = inner
+        .meta
+        .wait(|m| m.feature_level > FeatureLevel::OLDEST || m.check_level(command).is_ok());
+    let _ = tokio::time::timeout(FIRST_LEVEL_TIMEOUT, raised).await;
 }
 
 /// Raises the feature level when its time has come and this node leads the meta group. Runs until

@@ -3,7 +3,7 @@
 
 mod common;
 
-use baton_coordinator::types::{encoding::FeatureLevel, topics::MetaCommand};
+use baton_coordinator::types::{config::Setting, encoding::FeatureLevel, topics::MetaCommand};
 use baton_node::Node;
 use common::*;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -48,10 +48,25 @@ async fn the_earlier_formats_stay_until_the_time_is_over_or_an_operator_ends_it(
     })
     .await;
 
+    // An earlier version could not read a new setting, so it must not reach the log.
+    let settings = [(Setting::TakeoverTimeout, Some(250))].into();
+    let new = MetaCommand::SetGroupConfig { group: "g".into(), settings };
+    for node in w.nodes.values() {
+        eventually("a refusal", async || match node.change_metadata(new.clone()).await {
+            Err(e) if e.to_string().contains("baton upgrade finish") => Ok(()),
+            other => Err(format!("{other:?}")),
+        })
+        .await;
+    }
+
     let raise = MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST };
     eventually("an operator ends the wait", async || {
         w.nodes[&2].change_metadata(raise.clone()).await.map_err(|e| e.to_string())
     })
     .await;
     assert_eq!(levels(&w.nodes[&2]), (FeatureLevel::NEWEST, None));
+    eventually("the new setting", async || {
+        w.nodes[&3].change_metadata(new.clone()).await.map_err(|e| e.to_string())
+    })
+    .await;
 }

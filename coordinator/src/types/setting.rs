@@ -166,15 +166,16 @@ impl Setting {
     }
 }
 
-/// Reads the settings that the feature level has. Older levels have fewer variants.
+/// The format of a feature level lists only its own settings. A newer setting is still read: logs can
+/// hold one in a command of an older level, which must be refused and not stop the meta group.
 impl<'de> Deserialize<'de> for Setting {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         let known = &VARIANTS[..Setting::all().filter(|s| s.is_known_at(current_level())).count()];
-        d.deserialize_enum("Setting", known, SettingVisitor(known))
+        d.deserialize_enum("Setting", known, SettingVisitor)
     }
 }
 
-struct SettingVisitor(&'static [&'static str]);
+struct SettingVisitor;
 
 impl<'de> Visitor<'de> for SettingVisitor {
     type Value = Setting;
@@ -184,8 +185,7 @@ impl<'de> Visitor<'de> for SettingVisitor {
     fn visit_enum<A: EnumAccess<'de>>(self, data: A) -> Result<Setting, A::Error> {
         let (VariantIndex(index), content) = data.variant()?;
         content.unit_variant()?;
-        let known = Setting::all().take(self.0.len());
-        known.into_iter().nth(index).ok_or_else(|| {
+        Setting::all().nth(index).ok_or_else(|| {
             A::Error::invalid_value(Unexpected::Unsigned(index as u64), &"a known setting")
         })
     }

@@ -197,6 +197,7 @@ impl Metadata {
     /// Applies one command and returns the revision that contains it. Pure: every node has the same
     /// result.
     pub fn apply(&mut self, command: &MetaCommand) -> Result<u64, MetaError> {
+        self.check_level(command)?;
         let changed = match command {
             MetaCommand::CreateCluster { cluster_id, shards, floors } => {
                 self.create_cluster(*cluster_id, *shards, *floors)?
@@ -229,6 +230,19 @@ impl Metadata {
         };
         self.revision += u64::from(changed);
         Ok(self.revision)
+    }
+
+    /// Refuses a command that nodes of the cluster's feature level cannot read. It must not reach the
+    /// log: such a node would stop at it.
+    pub fn check_level(&self, command: &MetaCommand) -> Result<(), MetaError> {
+        let MetaCommand::SetGroupConfig { settings, .. } = command else { return Ok(()) };
+        match settings.keys().find(|s| !s.is_known_at(self.feature_level)) {
+            Some(new) => Err(MetaError::Invalid {
+                field: new.name().into(),
+                detail: "possible after `baton upgrade finish`".into(),
+            }),
+            None => Ok(()),
+        }
     }
 
     /// The maximum number of topics.
@@ -359,10 +373,6 @@ impl Metadata {
             check_topic_name(group.as_str()).map_err(|detail| {
                 invalid(format!("{detail}. Other names are possible after `baton upgrade finish`"))
             })?;
-        }
-        if let Some(new) = settings.keys().find(|s| !s.is_known_at(self.feature_level)) {
-            let detail = "possible after `baton upgrade finish`".into();
-            return Err(MetaError::Invalid { field: new.name().into(), detail });
         }
         let mut overrides = self.group_configs.get(group).cloned().unwrap_or_default();
         for (setting, value) in settings {

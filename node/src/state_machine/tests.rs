@@ -287,3 +287,21 @@ fn metadata_is_stored_at_its_feature_level() {
         assert_eq!((topics(&loaded), loaded.image().feature_level), (vec!["a".to_string()], level));
     }
 }
+
+#[test]
+fn logged_setting_of_a_later_level_is_refused_and_stops_nothing() {
+    use baton_coordinator::types::config::Setting;
+    for level in (FeatureLevel::OLDEST.0..FeatureLevel::NEWEST.0).map(FeatureLevel) {
+        let mut machine = MetaStateMachine::new(SharedMetadata::new(vec![]));
+        apply(&mut machine, 1, &MetaCommand::RaiseFeatureLevel { level }).unwrap().unwrap();
+        for setting in Setting::all().filter(|s| !s.is_known_at(level)) {
+            let settings = [(setting, None)].into();
+            let command = MetaCommand::SetGroupConfig { group: "g".into(), settings };
+            let reply = decode_meta_reply(&machine.apply(2, 1, &encode_meta(level, &command)));
+            let Ok(Err(MetaError::Invalid { field, .. })) = reply else {
+                panic!("{setting:?} at level {level}: {reply:?}");
+            };
+            assert_eq!(field, setting.name());
+        }
+    }
+}
