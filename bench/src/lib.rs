@@ -20,8 +20,9 @@ use std::{ffi::OsString, path::Path};
 
 /// Benchmarks of Baton. Without a command, it runs `assignors`.
 ///
-/// All commands except `assignors` and `core` need the release build of `baton` in the folder of
-/// this program: cargo build --release -p baton-server. A real Kafka needs Java 17 and Maven.
+/// All commands except `assignors`, `balance` and `core` need the release build of `baton` in the
+/// folder of this program: cargo build --release -p baton-server. A real Kafka needs Java 17 and
+/// Maven.
 #[derive(Parser)]
 #[command(name = "baton-bench", args_conflicts_with_subcommands = true)]
 struct Arguments {
@@ -38,6 +39,8 @@ struct Arguments {
 enum Command {
     /// Time and memory of every assignor
     Assignors(commands::assignors::Options),
+    /// How even the assignor `load` keeps a group, and with how many moves, in virtual time
+    Balance(commands::balance::Options),
     /// Cost of groups in the core, without network and disk
     Core(commands::core::Options),
     /// Throughput and cost of a serving cluster
@@ -64,6 +67,7 @@ pub fn main() -> Result<()> {
     let arguments = parse(std::env::args_os().collect()).unwrap_or_else(|e| e.exit());
     match arguments.command.unwrap_or(Command::Assignors(arguments.assignors)) {
         Command::Assignors(options) => commands::assignors::run(options),
+        Command::Balance(options) => commands::balance::run(options)?,
         Command::Core(options) => commands::core::run(options),
         Command::Serving(options) => commands::serving::run(options)?,
         Command::Workers(options) => commands::workers::run(options)?,

@@ -2,10 +2,20 @@
 //! Measures a group without network, disk and JSON, and what the time is spent on.
 
 use baton_coordinator::{
-    command::{Command, GroupState, Heartbeat, HeartbeatView, Leave, Response},
+    command::{
+        Command, GroupState, Heartbeat, HeartbeatView, KeysChange, KeysCommand, Leave, Response,
+    },
     records::LogEntry,
     shard::{Now, Ticket},
-    types::{config::Limits, encoding::FeatureLevel, ids::*, state::Group},
+    types::{
+        config::{Limits, Setting},
+        encoding::FeatureLevel,
+        ids::*,
+        keys::KEYS_TOPIC,
+        load::LoadReport,
+        state::Group,
+        topics::MetaCommand,
+    },
 };
 use baton_shard_harness::ShardHarness;
 use std::{
@@ -23,6 +33,8 @@ pub struct TimeBreakdown {
     pub target: Duration,
     /// The longest call of the shard, encoding or decoding of an entry.
     pub longest: Duration,
+    /// The CPU time of the longest job, which a node runs beside the shard.
+    pub longest_job: Duration,
     pub entries: u64,
     pub entry_bytes: u64,
 }
@@ -61,6 +73,7 @@ pub struct BenchShard {
     pub harness: ShardHarness,
     pub spent: TimeBreakdown,
     pub joined: Duration,
+    topic: &'static str,
     members: Vec<Member>,
     /// The number of members that have joined so far.
     started: usize,
@@ -70,11 +83,28 @@ pub struct BenchShard {
 impl BenchShard {
     /// A leading shard with one topic.
     pub fn new(partitions: i32) -> BenchShard {
+        let mut shard = BenchShard::empty(TOPIC);
+        shard.harness.declare(TOPIC, partitions);
+        shard
+    }
+    /// A leading shard whose group has keys with the numbers from 0, and uses this assignor.
+    pub fn with_keys(keys: usize, assignor: &str) -> BenchShard {
+        let mut shard = BenchShard::empty(KEYS_TOPIC);
+        let w = &mut shard.harness;
+        w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
+        let assignor = Setting::Assignor.parse(assignor).expect("the assignor exists");
+        w.set_config(Setting::Assignor, Some(assignor));
+        let add = (0..keys).map(|n| (format!("tenant-{n:07}").as_str().into(), None)).collect();
+        let change = KeysCommand::Change(KeysChange { add, ..KeysChange::default() });
+        w.request(Command::Keys(change)).expect("the keys are within the limits");
+        w.log.clear();
+        shard
+    }
+    fn empty(topic: &'static str) -> BenchShard {
         let now = Now { mono_ms: 1_000, wall_us: 1_700_000_000_000_000 };
-        let mut harness = ShardHarness::starting_at(now, Limits::default());
-        harness.declare(TOPIC, partitions);
         BenchShard {
-            harness,
+            harness: ShardHarness::starting_at(now, Limits::default()),
+            topic,
             spent: TimeBreakdown::default(),
             joined: Duration::ZERO,
             members: Vec::new(),
@@ -85,15 +115,19 @@ impl BenchShard {
     pub fn group(&self) -> &Group {
         self.harness.group()
     }
+    /// The partitions of each member, in the order in which they have joined.
+    pub fn owned(&self) -> impl Iterator<Item = &BTreeSet<Partition>> {
+        self.members.iter().map(|m| &m.owned)
+    }
 
     /// `count` members join, `at_once` of them in one entry. All members then send heartbeats until
     /// the group is stable.
     pub fn grow(&mut self, count: usize, at_once: usize) {
         let (first, started) = (self.members.len(), self.started);
         self.started += count;
-        self.members.extend((first..first + count).map(|n| Member {
+        self.members.extend((started..started + count).map(|n| Member {
             id: format!("member-{n:06}").into(),
-            incarnation: Incarnation((started + n) as u128 + 1),
+            incarnation: Incarnation(n as u128 + 1),
             epoch: 0,
             revision: AssignmentRevision(0),
             owned: BTreeSet::new(),
@@ -121,15 +155,22 @@ impl BenchShard {
             for some in all.chunks(at_once) {
                 self.beat(some, at_once);
             }
-            if self.group().state() == GroupState::Stable && self.members.iter().all(|m| !m.behind)
-            {
+            let g = self.group();
+            let knows = |m: &Member| !m.behind && m.owned.len() == g.members[&m.id].assigned.len();
+            if g.state() == GroupState::Stable && self.members.iter().all(knows) {
                 return;
             }
         }
     }
     /// The last member leaves by itself, or an administrator removes it.
     pub fn lose_last(&mut self, by_itself: bool) {
-        let Some(m) = self.members.pop() else { return };
+        if let Some(last) = self.members.len().checked_sub(1) {
+            self.lose(last, by_itself);
+        }
+    }
+    /// The same for any member. Those after it move up.
+    pub fn lose(&mut self, n: usize, by_itself: bool) {
+        let m = self.members.remove(n);
         let command = if by_itself {
             Command::Leave(Leave {
                 incarnation: m.incarnation,
@@ -183,6 +224,11 @@ impl BenchShard {
         );
         took / count as u32
     }
+    /// Sends a heartbeat with a load report. The member has nothing to confirm.
+    pub fn report(&mut self, n: usize, load: LoadReport) {
+        self.send(n, Heartbeat { owned: None, load: Some(load.into()), ..self.heartbeat(n) });
+        self.run();
+    }
     /// Advances the clock and fires the timers.
     pub fn pass(&mut self, ms: u64) {
         self.harness.move_to(self.harness.now.mono_ms + ms);
@@ -198,7 +244,7 @@ impl BenchShard {
             member: m.id.clone(),
             incarnation: m.incarnation,
             epoch: m.epoch,
-            subscribed_topics: joins.then(|| [TopicName::from(TOPIC)].into()),
+            subscribed_topics: joins.then(|| [TopicName::from(self.topic)].into()),
             rebalance_timeout_ms: joins.then_some(60_000),
             owned: Some(m.owned.clone()),
             assignment_revision: m.revision,
@@ -224,10 +270,13 @@ impl BenchShard {
                 self.commit(&entry);
                 continue;
             }
-            let start = Instant::now();
-            if !self.harness.run_job() {
+            if self.harness.jobs.is_empty() {
                 return;
             }
+            let (start, cpu_start) = (Instant::now(), cpu_time());
+            let result = self.harness.jobs.remove(0).run();
+            self.spent.longest_job = self.spent.longest_job.max(cpu_time() - cpu_start);
+            self.spent.step(|| self.harness.shard.complete_job(result, self.harness.now));
             self.spent.target += start.elapsed();
         }
     }
