@@ -10,6 +10,7 @@ use crate::{
     latency::ShardLatency, step_time::LongestStep,
 };
 use baton_coordinator::{
+    decide::offload::JobKind,
     panics,
     records::LogEntry,
     replay::HistoryChange,
@@ -60,7 +61,7 @@ pub struct SharedShard {
     /// The estimated size of the state, for readers without the lock.
     pub bytes: AtomicU64,
     /// Held while a job runs, for each kind of job.
-    pub job_turns: [tokio::sync::Mutex<()>; 3],
+    pub job_turns: [tokio::sync::Mutex<()>; JobKind::COUNT],
     /// The term in which the leader of the shard reports that this node has no vote in it, or 0.
     pub moved_in: AtomicU64,
     /// The queue of the driver. None until the node has started.

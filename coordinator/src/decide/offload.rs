@@ -84,6 +84,11 @@ pub enum JobKind {
     Respond,
 }
 
+impl JobKind {
+    /// The number of kinds. `Respond` stays the last one.
+    pub const COUNT: usize = JobKind::Respond as usize + 1;
+}
+
 /// The result of a job.
 #[derive(Clone, Debug)]
 pub struct JobResult {

@@ -129,11 +129,15 @@ fn reported(open: &OpenSlot, unit: LoadUnit) -> BTreeMap<Partition, f32> {
     for (m, report) in open.reports.values().flatten().filter(|(_, r)| r.unit == unit) {
         let owned = report.values.iter().filter(|(p, _)| m.assigned.contains_key(p));
         let named: BTreeMap<&Partition, f32> = owned.map(|(p, rate)| (p, *rate)).collect();
-        // With all partitions named, the rest is the overhead of the process.
-        let others = (m.assigned.len() - named.len()).max(1);
+        // With all partitions named, all of them share the rest: a worker may do its work outside
+        // the partitions' handlers.
+        let (for_named, for_others) = match m.assigned.len() - named.len() {
+            0 => (report.rest / named.len().max(1) as f32, 0.0),
+            others => (0.0, report.rest / others as f32),
+        };
         for p in m.assigned.keys() {
             let (sum, count) = sums.entry(p).or_default();
-            *sum += named.get(p).copied().unwrap_or(report.rest / others as f32);
+            *sum += named.get(p).map_or(for_others, |rate| rate + for_named);
             *count += 1.0;
         }
     }

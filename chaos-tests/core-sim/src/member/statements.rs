@@ -108,7 +108,9 @@ impl HttpMember {
     /// this response.
     pub(super) fn obey(&mut self, v: &HeartbeatView, deadline: Ms) {
         self.statements.accepted = v.accepts_statements;
-        for token in v.taken.iter().filter_map(|p| self.owned.get(p)) {
+        // An older response can name a partition that the member has got again since.
+        let taken = v.taken.iter().filter(|_| v.assignment_revision.0 >= self.received);
+        for token in taken.filter_map(|p| self.owned.get(p)) {
             self.statements.caps.entry(*token).or_insert(deadline);
         }
         self.statements.leave_noted |= self.is_leaving() && v.accepts_statements;

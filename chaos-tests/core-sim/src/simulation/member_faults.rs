@@ -133,7 +133,10 @@ impl Simulation {
     /// Inputs of the assignor for a member. Most members have none.
     fn random_preferences(&mut self) -> Preferences {
         if !self.plan.preferences {
-            return Preferences::default();
+            // Racks decide where standbys go.
+            let rack =
+                self.plan.warm.then(|| ["north", "south"][self.rng.below(2) as usize].into());
+            return Preferences { rack, ..Preferences::default() };
         }
         let assignor = self.rng.pick(&ASSIGNOR_NAMES).map(|name| name.to_string());
         let rack = self.rng.pick(&["north", "south"]).map(|rack| rack.to_string());
