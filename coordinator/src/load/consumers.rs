@@ -50,6 +50,8 @@ struct Consumer {
 struct Progress {
     /// Per second.
     arrived: f32,
+    /// Also in idle partitions: librdkafka works off a backlog one partition at a time.
+    arrived_in_all: f32,
     committed: f32,
     lag: f32,
 }
@@ -87,8 +89,11 @@ impl Consumers {
             let Some((from, to)) = old.committed.zip(x.committed).filter(|(a, b)| a <= b) else {
                 continue;
             };
-            // A consumer that is behind works on its partitions in turns. One that it has not
-            // touched for long is stuck or paused, and says nothing about its speed.
+            let Some(owner) = g.owners.get(p) else { continue };
+            let sum = progress.entry(&owner.member).or_default();
+            sum.arrived_in_all += arrived;
+            // A partition without a commit for long may be stuck or paused, so its lag says nothing
+            // about the consumer's speed.
             if from == to && to < x.end {
                 let idle = idle_before.get(p).map_or(1, |slots| slots + 1);
                 self.idle_slots.insert(p.clone(), idle);
@@ -96,8 +101,6 @@ impl Consumers {
                     continue;
                 }
             }
-            let Some(owner) = g.owners.get(p) else { continue };
-            let sum = progress.entry(&owner.member).or_default();
             sum.arrived += arrived;
             sum.committed += to.saturating_sub(from) as f32 / seconds;
             sum.lag += x.end.saturating_sub(to).max(0) as f32;
@@ -121,7 +124,7 @@ impl Consumer {
         let rate = mean(|x| x.committed);
         let is_behind = self.recent.len() == RECENT_SLOTS
             && self.recent.iter().all(|x| x.lag > x.arrived * BEHIND_S)
-            && mean(|x| x.arrived) > rate
+            && mean(|x| x.arrived_in_all) > rate
             && rate > 0.0;
         self.limit = match self.limit {
             _ if is_behind => Some((rate, 0)),
