@@ -20,6 +20,7 @@ const options = {
   instanceId: env.INSTANCE_ID,
   progressTimeout: number('PROGRESS_TIMEOUT_MS'),
   rack: env.RACK,
+  assignor: env.ASSIGNOR,
   address: env.ADDRESS,
   maxPartitions: number('MAX_PARTITIONS'),
   prepareConcurrency: number('PREPARE_CONCURRENCY'),
@@ -42,6 +43,16 @@ async function loop(guard, interval = number('INTERVAL_MS') ?? 100, beforeUse = 
     print('use', guard.partition, guard.token);
   }
   print('end', guard.partition);
+}
+
+async function repeat(guard, step) {
+  while (await sleep(100, guard.signal)) step();
+  print('end', guard.partition);
+}
+
+function compute(ms) {
+  const end = performance.now() + ms;
+  while (performance.now() < end);
 }
 
 const journalSize = () => (env.JOURNAL && existsSync(env.JOURNAL) ? statSync(env.JOURNAL).size : 0);
@@ -210,6 +221,8 @@ const handlers = {
   hog,
   offsets,
   probe: (guard) => loop(guard, MONTH_MS),
+  burn: (guard) => repeat(guard, () => compute(guard.partition === 0 ? 10 : 0)),
+  count: (guard) => repeat(guard, () => guard.addLoad(guard.partition === 0 ? 100 : 1)),
   fence: fencing,
 };
 

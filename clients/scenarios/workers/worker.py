@@ -6,6 +6,7 @@ import signal
 import sys
 import threading
 import time
+from collections.abc import Callable
 from contextlib import contextmanager, suppress
 from importlib import import_module
 from pathlib import Path
@@ -32,6 +33,7 @@ OPTIONS = {
     "group": os.environ["GROUP"],
     **({"topic": os.environ["TOPIC"]} if os.environ["TOPIC"] else {"keys": True}),
     "rack": os.environ.get("RACK"),
+    "assignor": os.environ.get("ASSIGNOR"),
     "address": os.environ.get("ADDRESS"),
     "instance_id": os.environ.get("INSTANCE_ID"),
     **seconds("progress_timeout", "PROGRESS_TIMEOUT_MS"),
@@ -82,6 +84,22 @@ def loop(guard, interval=INTERVAL):
 
 def monthly(guard):
     loop(guard, MONTH)
+
+
+def compute(guard: baton.Guard) -> None:
+    end = time.thread_time() + (0.01 if guard.partition == 0 else 0)
+    while time.thread_time() < end:
+        pass
+
+
+def add_load(guard: baton.Guard) -> None:
+    guard.add_load(100 if guard.partition == 0 else 1)
+
+
+def repeat(step: Callable[[baton.Guard], None], guard: baton.Guard) -> None:
+    while guard.wait(0.1):
+        step(guard)
+    say("end", guard.partition)
 
 
 def blocking(guard):
@@ -272,6 +290,8 @@ HANDLERS = {
     "hog": hog,
     "offsets": offsets,
     "probe": monthly,
+    "burn": lambda guard: repeat(compute, guard),
+    "count": lambda guard: repeat(add_load, guard),
     "fence": fence,
 }
 

@@ -3,6 +3,7 @@
 import asyncio
 import os
 import sys
+from collections.abc import Callable
 from contextlib import asynccontextmanager, suppress
 from importlib import import_module
 
@@ -26,6 +27,12 @@ async def loop(guard, interval=plain.INTERVAL):
 
 async def monthly(guard):
     await loop(guard, plain.MONTH)
+
+
+async def repeat(step: Callable[[baton.Guard], None], guard: baton.Guard) -> None:
+    while await guard.wait_async(0.1):
+        step(guard)
+    say("end", guard.partition)
 
 
 async def finish(_guard):
@@ -160,6 +167,8 @@ HANDLERS = {
     "hog": hog,
     "offsets": offsets,
     "probe": monthly,
+    "burn": lambda guard: repeat(plain.compute, guard),
+    "count": lambda guard: repeat(plain.add_load, guard),
     "fence": fence,
 }
 

@@ -1,5 +1,6 @@
+import { inspect } from 'node:util';
 import { now, STEP } from './clock.js';
-import { hasMark, Lost, mark } from './errors.js';
+import { hasMark, invalidSetting, Lost, mark } from './errors.js';
 
 // Shared by the ESM and the CommonJS build.
 const GUARD = Symbol.for('baton-client.Guard');
@@ -14,6 +15,7 @@ export interface Owner {
   endOf(guard: Guard): number;
   commit(guard: Guard, offset: number, metadata: string, timeout: number): Promise<void>;
   committed(guard: Guard, timeout: number): Promise<number | undefined>;
+  addLoad?(guard: Guard, n: number): void;
   warn?(text: string): void;
 }
 
@@ -70,6 +72,17 @@ export class Guard {
    */
   progress(): void {
     this.progressed = performance.now();
+  }
+
+  /**
+   * Counts work on this partition for the assignor `load`: bytes, rows or requests. From the first
+   * call on, the member reports these counts instead of CPU time. It is harmless after the grant.
+   */
+  addLoad(n = 1): void {
+    if (!(Number.isFinite(n) && n >= 0)) {
+      throw invalidSetting(`addLoad takes a finite number, at least 0, not ${inspect(n)}`);
+    }
+    this.#owner.addLoad?.(this, n);
   }
 
   /** Aborted when the partition has to be given back. Pass it to what can be cancelled. */

@@ -7,6 +7,7 @@ import { adopt, BatonError, describe, hasMark, invalidSetting, Lost, mark } from
 import { sleep, TIMER_MAX, type Guard, type Owner } from './guard.js';
 import type { Answer, Failure } from './http.js';
 import { Keys, type KeysChange, type Names } from './keys.js';
+import { SharedLoads } from './load.js';
 import { list, Log } from './log.js';
 import type { Config } from './machine.js';
 import { checkOptions, httpSettings, type Connection, type Options } from './options.js';
@@ -68,6 +69,7 @@ export class Member<State = void> {
     this.log = new Log(options.group, options.logger ?? undefined);
     for (const name of unknown) this.log.write('warn', `the option ${name} is unknown and ignored`);
     this.#times.loopRan = now();
+    const loads = new SharedLoads();
     const workerData: ThreadData = {
       config: machineConfig(options),
       join: {
@@ -80,6 +82,7 @@ export class Member<State = void> {
       group: options.group,
       http: httpSettings(options),
       times: this.#times.buffer,
+      loads: loads.buffer,
       clock: sharedClock(),
       stallTimeout: options.stallTimeout ?? 30_000,
       finishTimeout: options.finishTimeout ?? 10_000,
@@ -99,6 +102,7 @@ export class Member<State = void> {
       preparations: this.#preparations,
       owner: this.#owner(),
       times: this.#times,
+      loads,
       log: this.log,
       post: this.#post.bind(this),
       maxFailures: options.maxFailures ?? 3,
@@ -267,6 +271,9 @@ export class Member<State = void> {
           timeout,
         );
         return entry['offset'] as number | undefined;
+      },
+      addLoad: (guard, n) => {
+        this.#handlers.addLoad(guard, n);
       },
       warn: (text) => {
         this.log.write('warn', text);

@@ -6,7 +6,7 @@ import type { Answer, Failure, Settings } from './http.js';
 /** The keys of a group are the partitions of this topic. */
 export const KEYS_TOPIC = '@keys';
 /** The most partitions that one member can own. */
-const PARTITIONS_MAX = 100_000;
+export const PARTITIONS_MAX = 100_000;
 const HEADER = 2;
 
 /**
@@ -86,6 +86,7 @@ export interface ThreadData {
   group: string;
   http: Settings;
   times: SharedArrayBuffer;
+  loads: SharedArrayBuffer;
   clock: BigInt64Array;
   stallTimeout: number;
   finishTimeout: number;

@@ -23,6 +23,11 @@ export class TestGuard extends Guard {
     this.#owner = owner;
   }
 
+  /** The sum of what was passed to `addLoad`. */
+  get load(): number {
+    return this.#owner.load;
+  }
+
   /** The partition has to be given back: `signal` aborts, and `check` still succeeds. */
   askBack(): void {
     this.stop(new Error('the partition has to be given back'));
@@ -55,10 +60,14 @@ export class TestUpcoming extends Upcoming {
 
 class TestOwner implements Owner {
   owns = true;
+  load = 0;
   #offset: number | undefined;
   constructor(readonly group: string) {}
   endOf(): number {
     return this.owns ? Infinity : -1;
+  }
+  addLoad(_guard: Guard, n: number): void {
+    this.load += n;
   }
   commit(guard: Guard, offset: number): Promise<void> {
     guard.check();

@@ -3,6 +3,7 @@ import { randomBytes } from 'node:crypto';
 import { parentPort, workerData } from 'node:worker_threads';
 import { now, useClock } from './clock.js';
 import { Client, groupPath, noAnswer, type Answer, type Failure } from './http.js';
+import { Meter, SharedLoads } from './load.js';
 import { hex128, Machine } from './machine.js';
 import type { Effect, Granted, Heartbeat, Outcome, Problem, Response } from './machine.js';
 import { Offsets } from './offsets.js';
@@ -21,6 +22,7 @@ const {
   group,
   http,
   times: buffer,
+  loads,
   clock,
   stallTimeout,
   finishTimeout,
@@ -29,6 +31,7 @@ if (!parentPort) throw new Error('this is the code of a worker thread');
 useClock(clock);
 const port = parentPort;
 const times = new SharedTimes(buffer);
+const meter = new Meter(new SharedLoads(loads));
 const client = new Client(http);
 const machine = new Machine(config, () => BigInt(`0x${randomBytes(16).toString('hex')}`));
 const offsets = new Offsets(client, machine, groupPath(group));
@@ -100,7 +103,7 @@ async function send(next: Heartbeat): Promise<void> {
   const answer = await client.request(
     'POST',
     `${memberPath()}/heartbeat`,
-    joins ? { ...next.body, ...join } : next.body,
+    joins ? { ...next.body, ...join } : { ...next.body, load: meter.report(now()) },
     limit,
     options,
   );
@@ -128,6 +131,8 @@ function keysOf(body: Record<string, unknown>): typeof assignedKeys {
 function outcome({ body, failure }: Answer): Outcome {
   if (body && isResponse(body)) {
     reportSuccess(body);
+    if (body.accepts?.includes('load')) meter.start(now());
+    else meter.stop();
     return { response: body };
   }
   reportFailure(failure ?? noAnswer('the response to a heartbeat is not one of Baton').failure);
@@ -193,12 +198,14 @@ function apply(effect: Effect): void {
       post({ kind: 'grant', grants: effect[1].map(take) });
       break;
     case 'revoke':
+      effect[1].forEach(stopMeasuring);
       post({ kind: 'revoke', granted: effect[1].map(withKey) });
       break;
     case 'stop':
       for (const granted of effect[1]) setEnd(granted, -1);
       break;
     case 'lose':
+      effect[1].forEach(stopMeasuring);
       for (const granted of effect[1]) {
         setEnd(granted, -1);
         lost.add(name(granted));
@@ -224,6 +231,7 @@ function apply(effect: Effect): void {
 function take(granted: Granted): { granted: Grant; slot: number } {
   const slot = free.pop() ?? slotsUsed++;
   times.grant(slot, granted[2]);
+  meter.grant(slot, granted);
   const key = granted[0] === KEYS_TOPIC ? assignedKeys.get(granted[1]) : undefined;
   slots.set(name(granted), { slot, key });
   return { granted: withKey(granted), slot };
@@ -240,6 +248,11 @@ function withoutKey([topic, partition, token]: Grant): Granted {
 function setEnd(granted: Granted, time: number): void {
   const slot = slots.get(name(granted))?.slot;
   if (slot !== undefined) times.setEnd(slot, time);
+}
+
+function stopMeasuring(granted: Granted): void {
+  const slot = slots.get(name(granted))?.slot;
+  if (slot !== undefined) meter.revoke(slot);
 }
 
 /** The program has stopped these partitions. */

@@ -3,6 +3,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { now, STEP } from './clock.js';
 import { describe, invalidSetting, Lost } from './errors.js';
 import { Guard, sleep, type Owner } from './guard.js';
+import type { SharedLoads } from './load.js';
 import { list, printable, type Log } from './log.js';
 import { REASON_CHARS } from './machine/partition.js';
 import { nextPause, reportDelay, RETRY_MAX } from './pauses.js';
@@ -50,6 +51,7 @@ interface Context {
   preparations: Preparations | undefined;
   owner: Owner;
   times: SharedTimes;
+  loads: SharedLoads;
   log: Log;
   post: (message: ToThread) => void;
   maxFailures: number;
@@ -87,6 +89,12 @@ export class Handlers {
   endOf(guard: Guard): number {
     const work = this.#work.get(idOf(guard));
     return work ? this.context.times.endOf(work.slot, guard.token) : -1;
+  }
+
+  addLoad(guard: Guard, n: number): void {
+    const work = this.#work.get(idOf(guard));
+    // After a stop, the slot can belong to another partition.
+    if (work?.guard.token === guard.token && !work.stop) this.context.loads.add(work.slot, n);
   }
 
   apply(change: Change): void {
@@ -213,13 +221,17 @@ export class Handlers {
 
   /** Calls the handler once. A state is used once, so each further call has a new one. */
   #call(work: Work): unknown {
-    const { handler, preparations } = this.context;
+    const { handler, loads, preparations } = this.context;
     const { guard, early } = work;
-    if (!preparations) return handler(guard);
+    if (!preparations) {
+      loads.begin(work.slot, now());
+      return handler(guard);
+    }
     work.early = undefined;
     return preparations.withState(guard, early, (state) => {
       work.lacksState = false;
       guard.progress();
+      loads.begin(work.slot, now());
       return handler(guard, state);
     });
   }

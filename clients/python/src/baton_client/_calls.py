@@ -7,10 +7,11 @@ import contextvars
 import inspect
 import threading
 from collections.abc import Awaitable, Callable
-from concurrent.futures import Executor, Future
+from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from functools import partial
 from typing import Any, Protocol, TypeAlias
 
+from ._cpu import CpuTime
 from ._errors import InvalidSetting
 from ._guard import Guard
 from ._waitable import Waitable
@@ -26,6 +27,9 @@ class Observer(Protocol):
 
     @property
     def subject(self) -> Waitable: ...
+
+    @property
+    def cpu(self) -> CpuTime: ...
 
     def call_awaits(self, start: Callable[[], Awaitable[object]]) -> None: ...
 
@@ -82,7 +86,7 @@ def call_on_thread(start: Callable[[], object], observer: Observer, gate: thread
         gate.wait()
         current.set(observer)
         try:
-            result = start()
+            result = observer.cpu.run_thread(start)
             while isinstance(result, Future):
                 result = result.result()
             if inspect.isawaitable(result):
@@ -136,7 +140,7 @@ class TaskCall:
         try:
             result = start()
             while inspect.isawaitable(result) or isinstance(result, Future):
-                result = await (
+                result = await self._observer.cpu.run_steps(
                     asyncio.wrap_future(result) if isinstance(result, Future) else result
                 )
             check_result(result)
@@ -171,6 +175,8 @@ def _track_executor_jobs(loop: asyncio.AbstractEventLoop) -> None:
         observer = current.get()
         if observer is None:
             return inner(executor, func, *args)
+        if executor is None or type(executor) is ThreadPoolExecutor:  # Others may pickle the job.
+            func, args = observer.cpu.run_job, (partial(func, *args),)
         if executor is not None:
             job = executor.submit(func, *args)
             future = asyncio.wrap_future(job, loop=loop)

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import os
+import sys
 import time
 from concurrent.futures import Future, wait
 from typing import Protocol
 
 from . import _clock
-from ._errors import BatonError, Lost, NoAnswer
+from ._cpu import CpuTime
+from ._errors import BatonError, InvalidSetting, Lost, NoAnswer
 from ._machine import Json
 from ._requests import Commit, Read
 from ._tasks import NEVER
@@ -29,6 +31,8 @@ class Owner(Protocol):
     deadline: int
     # The lease thread runs again before this time, unless other threads keep the GIL from it.
     due: int
+    # Whether the program has called `add_load`.
+    has_own_load: bool
 
     def submit(self, request: Read | Commit) -> None: ...
 
@@ -56,6 +60,10 @@ class Guard(Waitable):
         self._is_loaded = False
         # On the clock of `time.monotonic`.
         self._progressed = time.monotonic()
+        # When the handler was first called, on `_clock`, and what the work has used.
+        self._began: int | None = None
+        self._cpu = CpuTime()
+        self._load = 0.0
 
     def check(self) -> int:
         """The fencing token, if this process may use the partition now. Raises `Lost` otherwise.
@@ -75,6 +83,23 @@ class Guard(Waitable):
         """Reports that the work advances. A handler that does not call it within the member's
         `progress_timeout` loses its partition to another process."""
         self._progressed = time.monotonic()
+
+    def add_load(self, n: float = 1) -> None:
+        """Counts work on this partition for the assignor `load`: bytes, rows or requests.
+
+        From the first call on, the member reports these counts instead of CPU time. Any thread may
+        call it, even after the grant has ended.
+        """
+        try:
+            is_valid = 0 <= n <= sys.float_info.max
+        except (TypeError, ArithmeticError):
+            is_valid = False
+        if not is_valid:
+            raise InvalidSetting(f"`add_load` takes a finite number, at least 0, not {n!r}")
+        # Python switches threads at calls, so none may come between the read and the write.
+        amount = float(n)
+        self._load += amount
+        self._owner.has_own_load = True
 
     @property
     def resource(self) -> str:
@@ -102,6 +127,10 @@ class Guard(Waitable):
 
     def __repr__(self) -> str:
         return f"<Guard {self} token={self.token}>"
+
+    def _take_load(self) -> float:
+        load, self._load = self._load, 0.0
+        return load
 
     def _is_valid(self) -> bool:
         if os.getpid() != self._process:

@@ -35,6 +35,7 @@ from ._machine import (
     Revoke,
     Stop,
 )
+from ._meter import Meter
 from ._requests import RETRY_SECONDS, Commit, Read, Requests
 from ._tasks import NEVER, Task, Wait, sleep, wait_for_any
 from ._upcoming import PreparationId, UpcomingEffect
@@ -91,6 +92,7 @@ class LeaseKeeper:
         self.group = group
         self.deadline = 0
         self.due = NEVER
+        self.has_own_load = False
         self.guards: dict[Partition, Guard] = {}
         self.guards_by_key: dict[str, Guard] = {}
         # The state machine knows keys only as partitions. These two have the rest: the fields that
@@ -101,6 +103,7 @@ class LeaseKeeper:
         self._stall_timeout = stall_timeout
         self._mailbox, self._poller = _native.Mailbox(), _native.Poller()
         self._machine = Machine(config, lambda: secrets.randbits(128))
+        self._meter = Meter()
         self._http = Client(access)
         self._tasks: list[Task[None]] = []
         self._heartbeat: Task[None] | None = None
@@ -179,6 +182,7 @@ class LeaseKeeper:
                 guard._is_stopped = guard._is_ending = True
             for task in self._tasks:
                 task.cancel()
+            self._meter.stop()
             self._http.close()
             self._listener.post(partial(self._listener.on_ended, error))
 
@@ -285,7 +289,7 @@ class LeaseKeeper:
         # A member joins only without a lease, and after it has stopped all partitions.
         if joins := heartbeat.body["member_epoch"] == 0:
             self._http.identity.follow_majority()
-        body = heartbeat.body | self._join_fields if joins else heartbeat.body
+        body = heartbeat.body | (self._join_fields if joins else self._load_field())
         try:
             response = await self._http.request("POST", path, body, seconds, heartbeat.hedged)
             if "code" not in response.body and not all(
@@ -306,11 +310,19 @@ class LeaseKeeper:
             self._report_success(response)
             self._machine.handle_response(number, response.body, _clock.now())
             self._note_key_names(response.body)
+            if "load" in (response.body.get("accepts") or ()):
+                self._meter.start(self.guards.values(), _clock.now())
+            else:
+                self._meter.stop()
         elif "singleton" in body and response.body.get("code") == "INVALID_FIELD":
             raise Refused(response.body.get("detail"), code="INVALID_FIELD")
         else:
             self._report_problem(response)
             self._machine.handle_problem(number, response.body, _clock.now())
+
+    def _load_field(self) -> Json:
+        report = self._meter.report(self.guards.values(), self.has_own_load, _clock.now())
+        return {} if report is None else {"load": report}
 
     def _note_key_names(self, response: Json) -> None:
         """Only of an assignment that the machine has taken, whose grants may start later."""

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
+from . import _clock
 from ._calls import TaskCall
 from ._errors import Lost
 from ._guard import Guard
@@ -30,6 +31,7 @@ class Work:
 
     def __init__(self, guard: Guard, supervisor: Supervisor, pause: float) -> None:
         self.guard = self.subject = guard
+        self.cpu = guard._cpu
         self.is_calling = False
         # The pause after the last failure. It doubles with each one.
         self.pause = pause
@@ -109,6 +111,7 @@ class Work:
 
     def _call_handler(self) -> None:
         supervisor, guard, loading = self._supervisor, self.guard, self._loading
+        guard._began = guard._began or _clock.now()
 
         def start() -> object:
             if not guard.active:

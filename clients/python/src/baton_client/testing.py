@@ -18,6 +18,7 @@ class _Owner:
     def __init__(self, group: str) -> None:
         self.group = group
         self.deadline = self.due = NEVER
+        self.has_own_load = False
         self._stored: Json = {}
 
     def submit(self, request: Read | Commit) -> None:
@@ -74,4 +75,9 @@ def ask_back(guard: Guard) -> None:
     guard._wake()
 
 
-__all__ = ["ask_back", "cancel", "guard", "take_away", "upcoming"]
+def load(guard: Guard) -> float:
+    """The sum of what was passed to `add_load`."""
+    return guard._load
+
+
+__all__ = ["ask_back", "cancel", "guard", "load", "take_away", "upcoming"]
