@@ -10,6 +10,7 @@ import argparse
 import json
 import os
 import random
+import signal
 import sys
 import tempfile
 import time
@@ -77,6 +78,10 @@ class Group:
         self.check()
         counts = [len(worker.working()) for worker in self.workers]
         return sum(counts) == len(self.tenants) and min(counts) > 0
+
+    def revision(self) -> int:
+        groups = wait_until(lambda: self.server.call("GET", "/v1/groups"))["items"]
+        return next(int(each["revision"]) for each in groups if each["group"] == self.name)
 
     def sample(self) -> None:
         self.check()
@@ -149,12 +154,12 @@ def measure_even_load(group: Group, options: argparse.Namespace) -> None:
     # The joins are complete by then, and the first reports have arrived.
     wait_until(lambda: (server.call("GET", f"{path}/load") or {}).get("unit") == "own", 120)
     since = wait_until(lambda: server.call("GET", f"{path}/history"))["next"]
-    revision = server.describe(group.name)["revision"]
+    revision = group.revision()
     print("measuring from revision", revision, flush=True)
     time.sleep(options.even * 60)
     group.check()
     records = wait_until(lambda: server.call("GET", f"{path}/history?since={since}"))["records"]
-    gained = server.describe(group.name)["revision"] - revision
+    gained = group.revision() - revision
     print(f"in {options.even:g} minutes: {len(records)} history records, {gained} revisions")
     for record in records:
         print(record["kind"], record["cause"])
@@ -193,6 +198,7 @@ def parse_options() -> argparse.Namespace:
 
 def main() -> None:
     options = parse_options()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
     os.environ["BATON"] = str(options.baton.resolve())
     tenants = [f"tenant-{number}" for number in range(options.tenants)]
     print(f"{options.workers} workers, {options.tenants} tenants", flush=True)

@@ -321,7 +321,7 @@ def test_commits_that_share_a_request_get_their_own_results(server):
                 for guard, arguments in zip(others, [(-5,), ("1",), (1, "x" * 5_000)], strict=False)
             ]
             return await asyncio.gather(
-                *commits, others[-1].commit_async(3), return_exceptions=True
+                *commits, others[-1].commit_async(3, timeout=60), return_exceptions=True
             )
 
     results = asyncio.run(main())

@@ -79,6 +79,8 @@ class CpuTime:
         if threading.get_ident() != thread:
             return call()  # Greenlets share the clock of their thread.
         clock = None if _clock_of_thread is None else _clock_of_thread(thread)
+        if clock in attributed._running:
+            return call()  # A call further up the stack counts this time.
         start = time.thread_time()
         if clock is not None:
             self._running[clock] = attributed._running[clock] = start

@@ -112,7 +112,7 @@ def _handle(position: Position[_Lock], offset: int, call: Callable[[], object]) 
         _start_at(position, offset)
         if position.is_readable:
             with position.handling(offset):
-                result = call()
+                result = position.guard._cpu.run_job(call)
                 if inspect.isawaitable(result):
                     raise InvalidSetting(_IS_ASYNC)
                 _calls.check_result(result)

@@ -10,7 +10,7 @@ from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from . import _calls
+from . import _calls, _cpu
 from ._errors import KafkaError
 from ._guard import Guard
 from ._log import default_logging
@@ -128,9 +128,10 @@ async def _handle(
         await _start_at(position, offset)
         if position.is_readable:
             with position.handling(offset):
-                result = call()
+                cpu = position.guard._cpu
+                result = cpu.run_job(call)
                 while inspect.isawaitable(result):
-                    result = await result
+                    result = await (cpu.run_steps(result) if _cpu.readers else result)
                 _calls.check_result(result)
 
 
