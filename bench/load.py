@@ -1,9 +1,12 @@
 """How soon a group is even again after one tenant turns hot, with `uniform` and with `load`.
 
 Starts a cluster and two groups of real Python workers, which compute for their tenants and never
-call `add_load`. The peak is the CPU time of the busiest worker over the mean, in the last 10 s and
-as the operating system counts it. With `--even`, idle workers report even load with `add_load`
-instead, and the result is what the group has written meanwhile.
+call `add_load`. The peak is the load of the busiest worker over the mean, where a worker's load is
+the cores that its tenants ask for. The last two columns check this against the CPU time that the
+operating system has counted: below 100 %, the machine was too busy and the reports were too low.
+
+With `--even`, idle workers report even load with `add_load` instead, and the result is what the
+group has written meanwhile.
 """
 
 import argparse
@@ -16,6 +19,7 @@ import tempfile
 import time
 from dataclasses import dataclass
 from pathlib import Path
+from statistics import fmean
 
 ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT / "clients" / "scenarios"))
@@ -24,7 +28,8 @@ from cluster import Server, wait_until  # noqa: E402
 from processes import Process  # noqa: E402
 
 EVEN_PEAK = 1.25
-WINDOW_SECONDS = 10
+# The end of the run, for which the CPU time is shown.
+WINDOW_SECONDS = 30
 # What the hot tenant gains, relative to the load of a worker.
 HOT = 0.8
 
@@ -32,6 +37,7 @@ HOT = 0.8
 @dataclass(frozen=True)
 class Sample:
     at: float
+    cores: list[float]
     cpu_seconds: list[float]
     starts: int
 
@@ -87,20 +93,33 @@ class Group:
         self.check()
         cpu_seconds = [worker.cpu_seconds() for worker in self.workers]
         starts = sum(len(worker.events("start")) for worker in self.workers)
-        self.samples.append(Sample(time.monotonic(), cpu_seconds, starts))
+        cores = [self._cores_of(worker) for worker in self.workers]
+        self.samples.append(Sample(time.monotonic(), cores, cpu_seconds, starts))
+
+    def _cores_of(self, worker: Process) -> float:
+        tenants = {int(partition): tenant for partition, tenant in worker.events("start")}
+        return sum(self.loads[tenants[p]] for p in worker.working() & tenants.keys())
 
     def peak(self, index: int) -> float:
-        """Of the window that ends with this sample."""
-        first, last = self.samples[index - WINDOW_SECONDS], self.samples[index]
-        used = [b - a for a, b in zip(first.cpu_seconds, last.cpu_seconds, strict=True)]
-        return max(used) * len(used) / sum(used)
+        cores = self.samples[index].cores
+        return max(cores) / fmean(cores)
+
+    def cpu_time(self) -> tuple[str, str]:
+        """At the end of the run: its peak, and the lowest part that a worker got of its load."""
+        window = self.samples[-WINDOW_SECONDS:]
+        first, last = window[0], window[-1]
+        pairs = zip(first.cpu_seconds, last.cpu_seconds, strict=True)
+        used = [(b - a) / (last.at - first.at) for a, b in pairs]
+        asked = [fmean(cores) for cores in zip(*(sample.cores for sample in window), strict=True)]
+        received = min(a / b for a, b in zip(used, asked, strict=True) if b)
+        return f"{max(used) / fmean(used):.2f}", f"{100 * received:.0f} %"
 
     def moves(self, first: int, last: int) -> int:
         return self.samples[last].starts - self.samples[first].starts
 
     def seconds_until_even(self, event: int) -> str:
         """From the sample `event` until the peak is low and stays low."""
-        high = [i for i in range(event, len(self.samples)) if self.peak(i) > EVEN_PEAK]
+        high = [i for i in range(event + 1, len(self.samples)) if self.peak(i) > EVEN_PEAK]
         if not high:
             return "never uneven"
         if high[-1] == len(self.samples) - 1:
@@ -136,16 +155,17 @@ def measure_hot_tenant(groups: list[Group], options: argparse.Namespace) -> None
     before, after = (each[hot] / options.cores for each in (loads, groups[0].loads))
     print(f"{hot} grows from {before:.2f} to {after:.2f} of a worker's load\n")
     columns = ["assignor", "peak before", "moves before", "highest peak", "even after", "moves"]
-    print_row(*columns, "last peak")
-    print_row(*["---"] * (len(columns) + 1))
+    columns += ["last peak", "peak of CPU time", "CPU time received"]
+    print_row(*columns)
+    print_row(*["---"] * len(columns))
     for group in groups:
         peaks = [group.peak(index) for index in range(event, len(group.samples))]
         calm = f"{peaks[0]:.2f}", group.moves(0, event)
         reaction = f"{max(peaks):.2f}", group.seconds_until_even(event), group.moves(event, -1)
-        print_row(group.name, *calm, *reaction, f"{peaks[-1]:.2f}")
+        print_row(group.name, *calm, *reaction, f"{peaks[-1]:.2f}", *group.cpu_time())
     for group in groups:
-        peaks = [group.peak(index) for index in range(event, len(group.samples), WINDOW_SECONDS)]
-        print(f"\n{group.name}, every {WINDOW_SECONDS} s:", *(f"{peak:.2f}" for peak in peaks))
+        peaks = [group.peak(index) for index in range(event, len(group.samples), 10)]
+        print(f"\n{group.name}, every 10 s:", *(f"{peak:.2f}" for peak in peaks))
 
 
 def measure_even_load(group: Group, options: argparse.Namespace) -> None:
