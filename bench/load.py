@@ -204,6 +204,7 @@ def parse_options() -> argparse.Namespace:
         text = f"{meaning}; default: {default}"
         parser.add_argument(f"--{name}", type=kind, default=default, help=text)
     parser.add_argument("--even", type=float, metavar="MINUTES", help="report even load instead")
+    parser.add_argument("--alone", action="store_true", help="no `uniform`: half the CPU time")
     options = parser.parse_args()
     if not 2 <= options.workers <= options.tenants:
         parser.error("there must be at least 2 workers, and a tenant for each")
@@ -223,7 +224,7 @@ def main() -> None:
     tenants = [f"tenant-{number}" for number in range(options.tenants)]
     print(f"{options.workers} workers, {options.tenants} tenants", flush=True)
     with tempfile.TemporaryDirectory() as folder, Server(folder, options.nodes) as server:
-        names = ["load"] if options.even else ["uniform", "load"]
+        names = ["load"] if options.even or options.alone else ["uniform", "load"]
         groups = [Group(server, name, tenants) for name in names]
         try:
             if options.even:
