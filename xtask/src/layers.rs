@@ -123,11 +123,11 @@ const STREAMS_LAYERS: Layers =
 
 const CLIENT_LAYERS: Layers = &[
     &["clock", "credentials", "error", "flush_on_write", "fork", "panics", "partition", "random"],
-    &["http", "join_options", "keys", "lease_thread", "log", "machine", "signals"],
-    &["admin", "event", "upcoming"],
+    &["cpu", "http", "join_options", "keys", "lease_thread", "log", "machine", "signals"],
+    &["admin", "event", "meter", "upcoming"],
     &["offsets"],
     &["guard"],
-    &["context"],
+    &["context", "load"],
     &["callbacks", "heartbeat"],
     &["driver", "preparations"],
     &["builder"],
@@ -145,6 +145,7 @@ const CLI_LAYERS: Layers = &[
     &["lag"],
     &["group_list", "question", "report"],
     &["focus", "given_up", "group_config", "group_delete"],
+    &["load"],
     &["backup", "cluster", "drain", "keys", "offsets", "plan", "topic", "upgrade", "why"],
     &["group", "health", "member", "node"],
 ];

@@ -1,7 +1,13 @@
 //! The Rust worker of `clients/scenarios`, whose README describes what it prints.
 
 use baton_client::{Builder, Error, Guard, ListenerError, Member, Upcoming};
-use std::{env, fs, io::Write, path::Path, process::ExitCode, time::Duration};
+use std::{
+    env, fs,
+    io::Write,
+    path::Path,
+    process::ExitCode,
+    time::{Duration, Instant},
+};
 
 const POLL: Duration = Duration::from_millis(50);
 const MONTH: Duration = Duration::from_secs(30 * 86_400);
@@ -48,6 +54,7 @@ fn configure() -> Builder<()> {
     builder = set(builder, variable::<String>("INSTANCE_ID"), Builder::instance_id);
     builder = set(builder, variable::<String>("RACK"), Builder::rack);
     builder = set(builder, variable::<String>("ADDRESS"), Builder::address);
+    builder = set(builder, variable::<String>("ASSIGNOR"), Builder::assignor);
     builder = set(builder, variable("MAX_PARTITIONS"), Builder::max_partitions);
     builder = set(builder, variable("PREPARE_CONCURRENCY"), Builder::prepare_concurrency);
     builder = set(builder, milliseconds("PROGRESS_TIMEOUT_MS"), Builder::progress_timeout);
@@ -113,6 +120,17 @@ async fn handle(name: String, guard: Guard) -> Result<(), ListenerError> {
         "monthly" | "probe" => repeat(&guard, MONTH).await,
         "return" => Ok(()),
         "crash" => panic!("no configuration"),
+        "burn" | "count" => {
+            while guard.sleep(Duration::from_millis(100)).await {
+                let until = Instant::now() + Duration::from_millis(10);
+                match name.as_str() {
+                    "burn" => while p == 0 && Instant::now() < until {},
+                    _ => guard.add_load(if p == 0 { 100 } else { 1 }),
+                }
+            }
+            println!("end {p}");
+            Ok(())
+        }
         "blocking" => {
             let work = guard.run_blocking(move || {
                 wait_for_finish();

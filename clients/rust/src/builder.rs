@@ -148,7 +148,7 @@ impl<L> Builder<L> {
         self.settings.config.rack = Some(rack.into());
         self
     }
-    /// The assignor that the member votes for. The default is the server's.
+    /// The assignor that the member votes for, such as `load`. The default is the server's.
     pub fn assignor(mut self, name: impl Into<String>) -> Self {
         self.settings.config.assignor = Some(name.into());
         self

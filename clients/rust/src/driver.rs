@@ -14,6 +14,7 @@ use crate::{
     heartbeat::send,
     join_options::JoinOptions,
     keys::KeyNames,
+    load::Reporter,
     log::list,
     machine::{
         Callback, Config, Effect, HeartbeatOutcome, HeartbeatTicket, MemberStateMachine, StopReason,
@@ -79,6 +80,7 @@ pub(crate) struct MemberDriver {
     pub stall_timeout: Option<Duration>,
     pub progress_timeout: Option<Duration>,
     pub pace: Pace,
+    pub reporter: Reporter,
 }
 
 /// What decides when the driver acts, besides the state machine.
@@ -172,6 +174,7 @@ impl MemberDriver {
                 && let Some(mut heartbeat) = self.machine.next_heartbeat(clock::now())
             {
                 self.join_options.add_to(&mut heartbeat.body);
+                self.reporter.add_to(&mut heartbeat.body, &self.context.table, clock::now());
                 let ticket = heartbeat.ticket;
                 replaced =
                     in_flight.replace((ticket, Box::pin(send(self.context.clone(), heartbeat))));
@@ -215,7 +218,10 @@ impl MemberDriver {
     fn handle_response(&mut self, ticket: HeartbeatTicket, outcome: HeartbeatOutcome) {
         self.report_notices(&outcome);
         let names = match &outcome {
-            HeartbeatOutcome::Accepted(response) => KeyNames::of(response),
+            HeartbeatOutcome::Accepted(response) => {
+                self.reporter.follow(&response.accepts, &self.context.table, clock::now());
+                KeyNames::of(response)
+            }
             _ => KeyNames::default(),
         };
         let seen = self.machine.seen();

@@ -9,6 +9,7 @@ pub(crate) use table::Table;
 use crate::{
     clock::{self, Nanos},
     error::Error,
+    meter::{Meter, Metering},
     offsets::Offsets,
     partition::Partition,
 };
@@ -65,10 +66,13 @@ struct Cell {
     /// The number of calls of `run_blocking` whose work is not over.
     blocking: AtomicUsize,
     idle_notify: Notify,
+    meter: Meter,
 }
 
 impl Cell {
     fn new(token: u64, key: Option<Arc<str>>, cap: Nanos, stopped: bool) -> Arc<Cell> {
+        let meter = Meter::default();
+        meter.start(clock::now());
         Arc::new(Cell {
             token,
             key,
@@ -81,6 +85,7 @@ impl Cell {
             progressed: AtomicU64::new(Nanos::MAX),
             blocking: AtomicUsize::new(0),
             idle_notify: Notify::new(),
+            meter,
         })
     }
     /// The member hands out no more guards, and the work has to end.
@@ -121,6 +126,7 @@ struct Lease {
     fences: bool,
     /// A cell has lapsed since the driver last looked.
     has_lapsed: AtomicBool,
+    metering: Metering,
     /// The wrapper lets programs use a guard inside `catch_unwind`.
     offsets: AssertUnwindSafe<Arc<Offsets>>,
 }
@@ -196,7 +202,7 @@ impl Guard {
         let task = tokio::task::spawn_blocking(move || {
             let _blocking = blocking;
             // The work may have waited long for a thread.
-            guard.check().map(|_| work())
+            guard.check().map(|_| guard.lease.metering.time_blocking(&guard.cell.meter, work))
         });
         task.await.unwrap_or_else(|e| match e.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
@@ -220,8 +226,24 @@ impl Guard {
         let renew = |last| (last != Nanos::MAX).then(clock::now);
         let _ = self.cell.progressed.fetch_update(SeqCst, SeqCst, renew);
     }
+    /// Adds bytes, rows or requests to the load of the partition, for the assignor `load`. From the
+    /// first call on, the member reports these instead of its CPU time. All members of a group have
+    /// to count the same thing.
+    pub fn add_load(&self, amount: u64) {
+        let has_counts = &self.lease.metering.has_counts;
+        // Only the first call writes to what all threads share.
+        if !has_counts.load(SeqCst) {
+            has_counts.store(true, SeqCst);
+        }
+        self.cell.meter.add(amount);
+    }
+    /// Runs a future whose CPU time is load of the partition.
+    pub(crate) fn timed<F: Future + Unpin>(&self, future: F) -> impl Future<Output = F::Output> {
+        self.lease.metering.time(Some(&self.cell.meter), future)
+    }
     /// Whether the member hands out this guard. It never does once the work has to end.
     pub(crate) fn set_open(&self, on: bool) {
+        self.cell.meter.start(clock::now());
         self.cell.open.store(on, SeqCst);
         if self.cell.ending.load(SeqCst) {
             self.cell.open.store(false, SeqCst);

@@ -17,6 +17,7 @@ use crate::{
     guard::{Guard, Offset, Table},
     keys::KeyNames,
     lease_thread::{self, IS_SEPARATE, Task},
+    load::Reporter,
     log::Log,
     machine::MemberStateMachine,
     offsets::{Identity, Offsets},
@@ -86,6 +87,7 @@ impl<L: Listener> Builder<L> {
             stall_timeout,
             progress_timeout: s.progress_timeout,
             pace: Pace::default(),
+            reporter: Reporter::default(),
         };
         let (end, ended) = watch::channel(None);
         let shared = context.clone();

@@ -80,6 +80,12 @@ pub struct PreparedWork(Load);
 
 impl Listener for PreparedWork {
     fn serve(self, queue: CallQueue) -> impl Future<Output = ()> + Send {
-        serve(Handler::Prepared(self.0), queue)
+        let context = queue.context.clone();
+        // The time of a preparation says nothing about the load of its partition or of the others.
+        let load: Load = Arc::new(move |upcoming| {
+            let (context, call) = (context.clone(), self.0(upcoming));
+            async move { context.table.metering().time(None, call).await }.boxed()
+        });
+        serve(Handler::Prepared(load), queue)
     }
 }

@@ -19,6 +19,7 @@ use futures_util::{FutureExt, future::BoxFuture};
 use std::{
     collections::{BTreeMap, VecDeque},
     future::Future,
+    pin::pin,
     sync::Arc,
     time::Duration,
 };
@@ -240,9 +241,12 @@ impl Functions {
         let running = Running { guard: guard.clone(), cancel: cancel.clone(), asked: None };
         self.running.insert(guard.partition().clone(), running);
         tokio::spawn(async move {
-            select! { biased;
-                () = cancel.notified() => {}
-                () = repeat(&handler, attempt, &context, pause, &mut ending) => {}
+            {
+                let work = pin!(repeat(&handler, attempt, &context, pause, &mut ending));
+                select! { biased;
+                    () = cancel.notified() => {}
+                    () = guard.timed(work) => {}
+                }
             }
             guard.idle().await;
             drop(ending);

@@ -4,6 +4,7 @@ use super::{Cell, Guard, Lease};
 use crate::{
     clock::Nanos,
     keys::KeyNames,
+    meter::{Metering, Rates},
     offsets::Offsets,
     partition::{Granted, Partition},
 };
@@ -33,6 +34,7 @@ impl Table {
             deadline: AtomicU64::new(0),
             fences,
             has_lapsed: AtomicBool::new(false),
+            metering: Metering::default(),
             offsets: AssertUnwindSafe(offsets),
         };
         Table {
@@ -73,6 +75,15 @@ impl Table {
     }
     pub fn len(&self) -> usize {
         self.cells().len()
+    }
+    pub fn metering(&self) -> &Metering {
+        &self.lease.metering
+    }
+    /// The load since the last call, for each partition that is worked on.
+    pub fn take_loads(&self, now: Nanos) -> Vec<(Partition, Rates)> {
+        let cells = self.cells();
+        let all = cells.iter().map(|(p, cell)| (p, cell.open.load(SeqCst), cell.meter.take(now)));
+        all.filter(|(_, is_open, _)| *is_open).map(|(p, _, rates)| (p.clone(), rates)).collect()
     }
     pub fn renew(&self, deadline: Nanos) {
         self.lease.deadline.store(deadline, SeqCst);
