@@ -42,11 +42,11 @@ impl Focus {
             && self.key.as_deref().is_none_or(|name| key == Some(name))
     }
 
-    fn has_member(&self, id: &str) -> bool {
+    pub fn has_member(&self, id: &str) -> bool {
         self.member.as_deref().is_none_or(|member| member == id)
     }
 
-    fn partition_name(&self) -> Option<&String> {
+    pub fn partition_name(&self) -> Option<&String> {
         self.partition.as_ref().or(self.key.as_ref())
     }
 

@@ -9,7 +9,7 @@ use crate::{
     group_config::{self, period},
     group_delete,
     group_list::{Filter, list, path, word},
-    lag, offsets,
+    lag, load, offsets,
     output::{
         add_partition, count, duration, key_names, partition_names, partition_noun, partitions,
         print, print_json_line, print_note, print_raw, table, time, time_of_day,
@@ -20,9 +20,9 @@ use crate::{
     warm, why,
 };
 use baton_api_types::{
-    AssignmentResponse, GroupLagView, GroupType, GroupView, HistoryRecord, HistoryResponse,
-    KEYS_TOPIC, MemberLag, MemberView, OffsetsResponse, OwnerState, OwnerView, PauseRequest,
-    SubtopologyView, TopicPartitions,
+    AssignmentResponse, GroupLagView, GroupLoad, GroupType, GroupView, HistoryRecord,
+    HistoryResponse, KEYS_TOPIC, LoadUnit, MemberLag, MemberLoad, MemberView, OffsetsResponse,
+    OwnerState, OwnerView, PauseRequest, SubtopologyView, TopicPartitions,
 };
 use baton_client::http::Method;
 use serde_json::{Value, json};
@@ -35,9 +35,9 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 pub enum Command {
     /// List groups
     List(Filter),
-    /// Show members, their partitions, committed offsets and lag
+    /// Show members, their partitions and load, committed offsets and lag
     Describe { group: String },
-    /// Explain what a group waits for, or its past rebalances
+    /// Explain what a group waits for, why its load is uneven, or its past rebalances
     Why {
         group: String,
         /// Explain all rebalances of this period instead, for example 30m, 24h or 7d
@@ -56,6 +56,9 @@ pub enum Command {
         focus: Focus,
     },
     /// Show or change settings
+    ///
+    /// With --set consumer.assignor=load, the group is balanced by measured load. The other
+    /// assignors are uniform, range, rack-aware and weighted. Without the setting, members vote.
     Config {
         group: String,
         /// Change a setting, with a unit if it is a duration (30s); can be repeated
@@ -153,12 +156,15 @@ fn describe(api: &Api, group: &str) -> Result<Exit, Failure> {
         let mut view: Value = api.get(&path(group, ""))?;
         let (lag, stored) = read_offsets(api, group)?;
         (view["lag"], view["offsets"]) = (json!(lag), json!(stored.map(|found| found.offsets)));
+        let g = serde_json::from_value(view.clone()).ok();
+        view["load"] = json!(g.and_then(|g| load::read(api, &g)));
         print_json(&view);
         return Ok(Exit::Success);
     }
     let g: GroupView = api.get(&path(group, ""))?;
     let (lag, stored) = read_offsets(api, group)?;
     let all: AssignmentResponse = api.get(&path(group, "/assignment"))?;
+    let load = load::read(api, &g);
     let silent = why::silent_members(&g);
     let works = |p: &&OwnerView| {
         p.state == OwnerState::Assigned && !p.owner.as_deref().is_some_and(|o| silent.contains(o))
@@ -169,27 +175,7 @@ fn describe(api: &Api, group: &str) -> Result<Exit, Failure> {
     let noun = if g.streams.is_some() { "task" } else { noun };
     print(&(summary(&g, owned, &count(all.partitions.len(), noun)) + &total.collect::<String>()));
     if !g.members.is_empty() {
-        let lags: BTreeMap<_, _> =
-            lag.iter().flat_map(|l| &l.members).map(|m| (&m.member_id, m)).collect();
-        let rows: Vec<Vec<String>> =
-            g.members.iter().map(|m| member_row(m, lags.get(&m.member_id).copied())).collect();
-        let header = [
-            "MEMBER",
-            "INSTANCE",
-            "CLIENT",
-            "HOST",
-            "ADDRESS",
-            "JOINED",
-            "LAST HEARTBEAT",
-            "LAG",
-            "SUBSCRIBES",
-            &format!("{}S", noun.to_uppercase()),
-            "MAX",
-            "PREPARING",
-            "STANDBY",
-            "REVOKING",
-        ];
-        print(&table(&header, &rows));
+        print(&member_table(&g, noun, lag.as_ref(), load.as_ref()));
     }
     if let Some(s) = &g.streams {
         let rows: Vec<Vec<String>> = s.subtopologies.iter().map(subtopology_row).collect();
@@ -203,6 +189,7 @@ fn describe(api: &Api, group: &str) -> Result<Exit, Failure> {
     let notes = [
         why::explain(&g),
         warm::moves(&g),
+        load.and_then(|load| load::explain(group, &load, &Focus::default())),
         warm::describe_incidents(group, &warm::incidents(&records, now_ms()), now_ms()),
         given_up::describe(group, &given_up::recent(&records, &g), now_ms()),
     ];
@@ -249,7 +236,47 @@ fn summary(g: &GroupView, owned: usize, total: &str) -> String {
     .join("   ")
 }
 
-fn member_row(m: &MemberView, lag: Option<&MemberLag>) -> Vec<String> {
+fn member_table(
+    g: &GroupView,
+    noun: &str,
+    lag: Option<&GroupLagView>,
+    load: Option<&GroupLoad>,
+) -> String {
+    let lags: BTreeMap<_, _> =
+        lag.iter().flat_map(|l| &l.members).map(|m| (&m.member_id, m)).collect();
+    let loads: BTreeMap<_, _> =
+        load.iter().flat_map(|l| &l.members).map(|m| (&m.member_id, m)).collect();
+    let unit = load.and_then(|l| l.unit);
+    let row = |m: &MemberView| {
+        member_row(m, lags.get(&m.member_id).copied(), loads.get(&m.member_id).copied().zip(unit))
+    };
+    let rows: Vec<Vec<String>> = g.members.iter().map(row).collect();
+    let header = [
+        "MEMBER",
+        "INSTANCE",
+        "CLIENT",
+        "HOST",
+        "ADDRESS",
+        "JOINED",
+        "LAST HEARTBEAT",
+        "LAG",
+        "LOAD",
+        "SHARE",
+        "SUBSCRIBES",
+        &format!("{}S", noun.to_uppercase()),
+        "MAX",
+        "PREPARING",
+        "STANDBY",
+        "REVOKING",
+    ];
+    table(&header, &rows)
+}
+
+fn member_row(
+    m: &MemberView,
+    lag: Option<&MemberLag>,
+    load: Option<(&MemberLoad, LoadUnit)>,
+) -> Vec<String> {
     let unless_empty = |all: &[TopicPartitions]| match all.is_empty() {
         true => String::new(),
         false => partitions(all),
@@ -270,6 +297,8 @@ fn member_row(m: &MemberView, lag: Option<&MemberLag>) -> Vec<String> {
         m.joined_at_ms.map(time_of_day).unwrap_or_default(),
         format!("{} ago", duration(m.since_heartbeat_ms)),
         lag.map(|l| lag::amount(l.lag, l.unknown_partitions)).unwrap_or_default(),
+        load.map(|(l, unit)| load::amount(l.load, unit)).unwrap_or_default(),
+        load.map(|(l, _)| format!("{:.2}", l.share)).unwrap_or_default(),
         subscribes,
         partitions(&m.assigned),
         m.max_partitions.map(|n| n.to_string()).unwrap_or_default(),
@@ -307,8 +336,9 @@ fn history_line(r: &HistoryRecord, key: Option<&str>) -> String {
         None => (!r.moved.is_empty())
             .then(|| format!(" ({}{})", count(r.moved.len(), noun), names.unwrap_or_default())),
     };
-    // The causes of cold moves name their partitions.
-    let planned = (r.kind == "preparing" && !r.planned.is_empty()).then(|| {
+    // The causes of cold moves and of single moves by load name their partitions.
+    let is_unnamed = r.kind == "preparing" || (r.kind == "load" && r.member_id.is_none());
+    let planned = (is_unnamed && !r.planned.is_empty()).then(|| {
         let mut all = Vec::new();
         r.planned
             .iter()

@@ -8,6 +8,7 @@ use crate::{
 use baton_client::http::Method;
 use serde_json::{Map, Value};
 
+const ASSIGNOR: &str = "consumer.assignor";
 const TAKEOVER_TIMEOUT: &str = "consumer.takeover.timeout.ms";
 const TAKEOVER_WARNING: &str = "\
 warning: with quick takeover, a worker that is only cut off may keep working until its lease
@@ -20,7 +21,11 @@ pub fn run(api: &Api, group: &str, set: &[String], unset: &[String]) -> Result<E
     for text in set {
         let usage = |why: &str| Failure::usage(format!("--set {text}: {why}"));
         let (name, value) = text.split_once('=').ok_or_else(|| usage("expected NAME=VALUE"))?;
-        patch.insert(name.into(), setting(name, value).map_err(|why| usage(&why))?.into());
+        let value = match name {
+            ASSIGNOR => value.into(),
+            _ => setting(name, value).map_err(|why| usage(&why))?.into(),
+        };
+        patch.insert(name.into(), value);
     }
     patch.extend(unset.iter().map(|name| (name.clone(), Value::Null)));
     let settings: Map<String, Value> = if patch.is_empty() {
@@ -34,8 +39,9 @@ pub fn run(api: &Api, group: &str, set: &[String], unset: &[String]) -> Result<E
     if api.json {
         print_json(&settings);
     } else {
+        let text = |value: Value| value.as_str().map_or_else(|| value.to_string(), String::from);
         let rows: Vec<Vec<String>> =
-            settings.into_iter().map(|(name, value)| vec![name, value.to_string()]).collect();
+            settings.into_iter().map(|(name, value)| vec![name, text(value)]).collect();
         print(&table(&["SETTING", "VALUE"], &rows));
     }
     Ok(Exit::Success)

@@ -31,7 +31,7 @@ pub enum Command {
         group: String,
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
-        /// Load of each key relative to the others, for the assignor `weighted`
+        /// Load of each key relative to the others, for the assignors `weighted` and `load`
         #[arg(long, value_name = "N")]
         weight: Option<u32>,
     },
@@ -87,12 +87,14 @@ fn add(api: &Api, group: &str, names: Vec<String>, weight: Option<u32>) -> Resul
     let add = names.into_iter().map(|key| NewKey { key, weight }).collect();
     let patch = KeysPatch { add, ..KeysPatch::default() };
     let changed = change(api, Method::PATCH, &path(group, "/keys"), &patch)?;
-    let is_weighted =
-        || api.get::<GroupView>(&path(group, "")).is_ok_and(|g| g.assignor == "weighted");
+    let is_weighted = || {
+        api.get::<GroupView>(&path(group, ""))
+            .is_ok_and(|g| ["weighted", "load"].contains(&&*g.assignor))
+    };
     if weight.is_some() && !is_weighted() {
         print_error(
-            "note: only the assignor `weighted` uses weights; workers select it with their option \
-             `assignor`",
+            "note: only the assignors `weighted` and `load` use weights; workers select one with \
+             their option `assignor`",
         );
     }
     done(api, &changed, &describe(group, &changed, false))

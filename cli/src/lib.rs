@@ -17,6 +17,7 @@ mod health;
 mod key_list;
 mod keys;
 mod lag;
+mod load;
 mod member;
 mod node;
 mod offsets;

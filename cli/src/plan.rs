@@ -3,6 +3,7 @@
 use crate::{
     api::{Api, Exit, Failure, parse},
     group_list::path,
+    load,
     output::{add_partition, count, partition_noun, partitions, print, table},
     text::printable,
 };
@@ -23,7 +24,7 @@ pub struct Changes {
     /// With another number of partitions; can be repeated
     #[arg(long, value_name = "TOPIC=N", value_parser = topic_size)]
     partitions: Vec<(String, i32)>,
-    /// With another assignor
+    /// With another assignor: uniform, range, rack-aware, weighted or load
     #[arg(long)]
     assignor: Option<String>,
 }
@@ -40,6 +41,7 @@ pub fn run(api: &Api, group: &str, changes: Changes) -> Result<Exit, Failure> {
         // The plan is useful without it.
         let g = api.get::<GroupView>(&path(group, "")).ok();
         print(&(describe(&plan) + &g.map_or_else(String::new, |g| describe_state(&plan, &g))));
+        load::describe_moves(&plan.by_load).iter().for_each(|text| print(text));
     }
     Ok(Exit::Success)
 }

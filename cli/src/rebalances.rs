@@ -18,6 +18,7 @@ const COURSE: &[&str] = &[
     "preparing",
     "prepared",
     "standby_failed",
+    "load",
 ];
 
 /// Kinds of history records that continue the last rebalance: its group was stable while members
@@ -41,6 +42,8 @@ pub struct Rebalance {
     pub moved: usize,
     /// Number of moves that waited for their next owners to prepare, or still wait.
     pub planned: usize,
+    /// Number of moves that the measured load has caused.
+    pub by_load: usize,
     /// The longest time that a moved partition stood still.
     pub longest_pause_ms: u64,
     /// How long each moved partition was stalled.
@@ -74,6 +77,9 @@ impl fmt::Display for Rebalance {
         match self.took_ms {
             Some(ms) => write!(f, " moved in {}", duration(ms))?,
             None => write!(f, " moved so far (not finished)")?,
+        }
+        if self.by_load > 0 {
+            write!(f, ", {} by load", self.by_load)?;
         }
         if self.planned > 0 {
             write!(f, ", {} planned for a warm hand-over", self.planned)?;
@@ -126,6 +132,9 @@ pub fn of(records: &[HistoryRecord]) -> Vec<Rebalance> {
         }
         if let Some(c) = current.as_mut().filter(|_| r.kind == "preparing") {
             c.planned += r.planned.len();
+        }
+        if let Some(c) = current.as_mut().filter(|_| r.kind == "load") {
+            c.by_load += r.planned.len();
         }
         if !COURSE.contains(&r.kind.as_str()) {
             let new = || Rebalance { at_ms: r.at_ms, since_ms: r.at_ms, ..Rebalance::default() };
@@ -266,6 +275,7 @@ mod tests {
                 causes: vec!["cause of joined".into()],
                 moved: 1,
                 planned: 0,
+                by_load: 0,
                 longest_pause_ms: 15,
                 pauses_ms: vec![15],
                 took_ms: Some(40),
@@ -292,6 +302,16 @@ mod tests {
         let [r] = &found[..] else { panic!("{found:?}") };
         assert_eq!((r.planned, r.moved, r.took_ms), (1, 1, Some(2_020)));
         assert_eq!(r.causes, ["cause of joined", "cause of cold"]);
+    }
+
+    #[test]
+    fn moves_by_load_belong_to_one_rebalance_with_one_cause() {
+        let moved = record(1_010, "moved", &[(Some("a"), Some("b"))]);
+        let load = HistoryRecord { planned: moved.moved.clone(), ..record(1_000, "load", &[]) };
+        let (first, last) = (record(1_000, "balancing", &[]), record(1_040, "stable", &[]));
+        let found = of(&[first, load.clone(), load, moved.clone(), moved, last]);
+        let [r] = &found[..] else { panic!("{found:?}") };
+        assert!(r.to_string().ends_with("moved in 40 ms, 2 by load   cause of balancing"), "{r}");
     }
 
     #[test]

@@ -9,7 +9,7 @@ use baton_api_types::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How long cold moves and takeovers are mentioned.
+/// How long past moves and takeovers are mentioned.
 const PERIOD_MS: u64 = 600_000;
 /// The number of members or records in one list.
 const SHOWN_MAX: usize = 10;
@@ -113,23 +113,37 @@ pub fn unplaced(g: &GroupView) -> Option<String> {
 
 /// The cold moves, failed standbys and takeovers of the last minutes, oldest first.
 pub fn incidents(records: &[HistoryRecord], now_ms: u64) -> Vec<HistoryRecord> {
+    recent(records, &["cold", "standby_failed", "takeover"], now_ms)
+}
+
+/// The records of these kinds from the last minutes.
+pub fn recent(records: &[HistoryRecord], kinds: &[&str], now_ms: u64) -> Vec<HistoryRecord> {
     let is_shown = |r: &&HistoryRecord| {
-        ["cold", "standby_failed", "takeover"].contains(&r.kind.as_str())
-            && now_ms.saturating_sub(r.at_ms) < PERIOD_MS
+        kinds.contains(&r.kind.as_str()) && now_ms.saturating_sub(r.at_ms) < PERIOD_MS
     };
     records.iter().filter(is_shown).cloned().collect()
 }
 
 pub fn describe_incidents(group: &str, records: &[HistoryRecord], now_ms: u64) -> Option<String> {
+    describe_recent("Cold moves, failed standbys and takeovers", group, records, now_ms)
+}
+
+/// Lists the result of [`recent`], newest first.
+pub fn describe_recent(
+    title: &str,
+    group: &str,
+    records: &[HistoryRecord],
+    now_ms: u64,
+) -> Option<String> {
     let line = |r: &HistoryRecord| {
         format!("  {} ago: {}", duration(now_ms.saturating_sub(r.at_ms)), printable(&r.cause))
     };
     let lines = list(records.iter().rev().map(line).collect(), group, "history")?;
-    Some(format!("Cold moves, failed standbys and takeovers in the last 10 minutes:\n{lines}"))
+    Some(format!("{title} in the last 10 minutes:\n{lines}"))
 }
 
 /// The first items, and the `baton group` command that shows the others. None without items.
-fn list(mut items: Vec<String>, group: &str, command: &str) -> Option<String> {
+pub fn list(mut items: Vec<String>, group: &str, command: &str) -> Option<String> {
     if items.len() > SHOWN_MAX {
         let more = items.split_off(SHOWN_MAX).len();
         items

@@ -6,6 +6,7 @@ use crate::{
     focus::Focus,
     given_up,
     group_list::{self, Filter, path},
+    load,
     output::{add_partition, count, duration, partition_names, partition_noun, print},
     text::{printable, suggest},
     warm,
@@ -53,6 +54,7 @@ pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
     let records = focus.select(&history.records);
     let (given_up, incidents) =
         (given_up::recent(&records, &g), warm::incidents(&records, now_ms()));
+    let (load, load_moves) = (load::read(api, &g), warm::recent(&records, &["load"], now_ms()));
     if api.json {
         crate::api::print_json(&serde_json::json!({
             "group": g.group,
@@ -65,6 +67,8 @@ pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
             "unplaced": g.unplaced,
             "upcoming": g.members.iter().filter(|m| !m.upcoming.is_empty()).map(|m| (&m.member_id, &m.upcoming)).collect::<BTreeMap<_, _>>(),
             "incidents": incidents,
+            "load": load,
+            "load_moves": load_moves,
         }));
     } else {
         let mut texts: Vec<String> =
@@ -72,6 +76,8 @@ pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
         if texts.is_empty() {
             texts.push(settled(&g));
         }
+        texts.extend(load.and_then(|load| load::explain(group, &load, focus)));
+        texts.extend(warm::describe_recent("Moves by load", group, &load_moves, now_ms()));
         texts.extend(warm::standbys(&g));
         texts.extend(warm::describe_incidents(group, &incidents, now_ms()));
         texts.extend(given_up::describe(group, &given_up, now_ms()));
