@@ -1,5 +1,5 @@
-//! How even the assignor `load` keeps a group, and how many moves that takes. The real shard runs in
-//! virtual time, with `uniform` for comparison.
+//! How even the assignor `load` keeps a group, and how many moves that takes. The real shard runs
+//! in virtual time, with `uniform` for comparison.
 
 mod group;
 mod large;
@@ -82,7 +82,8 @@ fn print_head() {
         "The peak is the busiest member of a minute, relative to what no assignment can undercut.\n\
          A move is undone if the key returns within 10 minutes. Totals have the geometric mean of \
          the moves.\nEach cell is {}.\n\n\
-         | workload | peak | p99 | moves/h | undone | seconds to react | moves per key in a restart |\n\
+         | workload | peak | p99 | moves/h | undone | seconds to react | \
+         moves per key in a restart |\n\
          | --- | --- | --- | --- | --- | --- | --- |",
         ASSIGNORS.join(" / ")
     );

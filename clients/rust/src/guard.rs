@@ -226,9 +226,9 @@ impl Guard {
         let renew = |last| (last != Nanos::MAX).then(clock::now);
         let _ = self.cell.progressed.fetch_update(SeqCst, SeqCst, renew);
     }
-    /// Adds bytes, rows or requests to the load of the partition, for the assignor `load`. From the
-    /// first call on, the member reports these instead of its CPU time. All members of a group have
-    /// to count the same thing.
+    /// Adds bytes, rows or requests to the load of the partition, for the assignor `load`. From
+    /// the first call on, the member reports these instead of its CPU time. All members of a group
+    /// have to count the same thing.
     pub fn add_load(&self, amount: u64) {
         let has_counts = &self.lease.metering.has_counts;
         // Only the first call writes to what all threads share.

@@ -20,7 +20,8 @@ pub fn run() {
     let mut group = group.expect("it was just created");
     println!(
         "{KEYS} keys, {MEMBERS} members. Times are CPU time.\n\n\
-         | event | moves | longest job ms | longest step of the shard ms | log KiB | temporary MiB |\n\
+         | event | moves | longest job ms | longest step of the shard ms | log KiB | \
+         temporary MiB |\n\
          | --- | --- | --- | --- | --- | --- |"
     );
     let history = memory::growth_of(|| {
@@ -35,7 +36,8 @@ pub fn run() {
     });
     measure("a member leaves", &mut group, |g| g.set_members(&[true; MEMBERS]));
     println!(
-        "\nThe group and its simulated members take {:.1} MiB. Measuring adds {:.1} MiB on the leader.",
+        "\nThe group and its simulated members take {:.1} MiB. Measuring adds {:.1} MiB on the \
+         leader.",
         mebibytes(state),
         mebibytes(history)
     );
