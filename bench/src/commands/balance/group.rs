@@ -32,11 +32,13 @@ impl Group {
         let tick_start = shard.harness.now.mono_ms;
         let mut group = Group { shard, keys, members: Vec::new(), tick_start, term: 1 };
         group.set_members(alive);
-        let timers = timers(&group.shard.harness.shard);
-        if let Some((at, _)) = timers.iter().find(|(_, timer)| matches!(timer, Timer::CloseSlot)) {
-            group.tick_start = at - SLOT_MS;
-        }
+        group.tick_start = group.slot_end().map_or(tick_start, |at| at - SLOT_MS);
         group
+    }
+
+    fn slot_end(&self) -> Option<Millis> {
+        let mut all = timers(&self.shard.harness.shard).into_iter();
+        all.find(|(_, timer)| matches!(timer, Timer::CloseSlot)).map(|(at, _)| at)
     }
 
     /// Members leave and join until exactly these are in the group.
@@ -57,6 +59,8 @@ impl Group {
         let w = &mut self.shard.harness;
         w.shard.lead(1, self.term, w.now);
         self.shard.pass(0);
+        // Moves may have taken a moment of this tick.
+        self.tick_start = self.shard.harness.now.mono_ms;
     }
 
     /// The member of each key.
@@ -72,7 +76,10 @@ impl Group {
     /// they carry out the moves that follow.
     pub fn end_tick(&mut self, cpu: &[f64], reports_sums: bool) {
         self.tick_start += TICK_MS;
-        self.shard.pass(self.tick_start - 1 - self.shard.harness.now.mono_ms);
+        // In one jump, the shard would think that it was frozen, and postpone the slot.
+        while self.shard.harness.move_to_deadline(self.tick_start - 1).is_some() {
+            self.shard.pass(0);
+        }
         let named = if reports_sums { 0 } else { NAMED_LOADS_MAX };
         for n in 0..self.members.len() {
             let owned = self.shard.owned().nth(n).into_iter().flatten();
@@ -83,6 +90,8 @@ impl Group {
             self.shard.report(n, LoadReport { unit: LoadUnit::Cpu, values, rest });
         }
         self.shard.pass(1);
+        let slot_end = self.slot_end().unwrap_or(self.tick_start);
+        assert_eq!(slot_end % TICK_MS, self.tick_start % TICK_MS, "slots end together with ticks");
         if self.shard.group().state() != GroupState::Stable {
             self.shard.settle(AT_ONCE);
         }
