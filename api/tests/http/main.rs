@@ -9,6 +9,7 @@ mod fake;
 mod identity;
 mod keys;
 mod lag;
+mod load;
 mod members;
 mod openapi;
 mod streams;

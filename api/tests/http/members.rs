@@ -170,3 +170,35 @@ async fn commits_and_fetches_of_offsets_are_translated() {
         json!({"count":3})
     );
 }
+
+#[tokio::test]
+async fn preparations_are_translated_in_both_directions() {
+    let upcoming = |p: i32, is_standby: bool, from: Option<&str>| {
+        let (id, from) = (AssignmentRevision(18), from.map(String::from));
+        (Partition::new("u", p), UpcomingView { id, is_standby, from })
+    };
+    let upcoming = [upcoming(1, false, Some("ann:80")), upcoming(2, true, None)].into();
+    let view = HeartbeatView { upcoming, ..heartbeat_view() };
+    let fake = Fake::default().respond(Ok(Response::Heartbeat(view)));
+    let mut body = heartbeat();
+    body["prepares"] = true.into();
+    body["prepared"] = json!([
+        {"topic": "t", "partition": 1, "id": 15},
+        {"topic": "t", "partition": 2, "id": 16, "error": "no snapshot"},
+    ]);
+    let reply = call(start(&fake).await, "POST", HEARTBEAT, &body.to_string()).await;
+    let partitions = json!([
+        {"partition": 1, "id": 18, "from": "ann:80"},
+        {"partition": 2, "id": 18, "standby": true},
+    ]);
+    let expected = json!([{"topic": "u", "topic_id": hex128(2), "partitions": partitions}]);
+    assert_eq!(reply.json()["upcoming"], expected, "{}", reply.body);
+
+    let Command::Heartbeat(h) = fake.last_request().0.command else { panic!("a heartbeat") };
+    let report = |p: i32, id: u64, error: Option<&str>| {
+        let (id, error) = (AssignmentRevision(id), error.map(String::from));
+        (Partition::new("t", p), PreparationReport { id, error })
+    };
+    assert_eq!(h.prepared, [report(1, 15, None), report(2, 16, Some("no snapshot"))].into());
+    assert!(h.profile.prepares);
+}

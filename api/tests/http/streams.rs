@@ -84,15 +84,18 @@ async fn every_setting_can_be_read_changed_and_reset() {
     let defaults = call(at, "GET", path, "").await.json();
     for setting in Setting::all() {
         let name = setting.name();
-        // A session has at least three intervals.
+        // A session has at least three intervals, and is not shorter than the takeover timeout.
         let value = match setting {
-            Setting::HeartbeatInterval => *setting.range().start(),
-            _ => *setting.range().end(),
+            Setting::HeartbeatInterval => json!(setting.range().start()),
+            Setting::TakeoverTimeout => defaults[Setting::SessionTimeout.name()].clone(),
+            Setting::Assignor => json!("load"),
+            _ => json!(setting.range().end()),
         };
         let patched = call(at, "PATCH", path, &json!({ name: value }).to_string()).await;
-        assert_eq!(patched.json()[name], json!(value), "{name}: {}", patched.body);
+        assert_eq!(patched.json()[name], value, "{name}: {}", patched.body);
         let reset = call(at, "PATCH", path, &json!({ name: null }).to_string()).await.json();
         assert_eq!(reset, defaults, "{name}");
     }
-    assert_eq!(defaults.as_object().map(|all| all.len()), Some(Setting::all().count()));
+    // Only the assignor has no default.
+    assert_eq!(defaults.as_object().map(|all| all.len() + 1), Some(Setting::all().count()));
 }
