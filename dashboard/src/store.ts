@@ -13,7 +13,14 @@ import {
   token,
 } from './api.ts';
 import { readEvents } from './events.ts';
-import type { ClusterView, GroupSummary, GroupView, HistoryRecord, OwnerView } from './types.ts';
+import type {
+  ClusterView,
+  GroupConfig,
+  GroupSummary,
+  GroupView,
+  HistoryRecord,
+  OwnerView,
+} from './types.ts';
 
 export interface Route {
   page: 'groups' | 'group' | 'settings' | 'topics' | 'topic' | 'nodes';
@@ -29,6 +36,8 @@ export interface GroupDetail {
   /** Value of `since` for the next records. */
   next: number;
   sessionMs: number;
+  /** The setting `consumer.assignor`. */
+  chosenAssignor: string | undefined;
   /** When the view was read, in the time of the node. */
   readAt: number;
 }
@@ -91,19 +100,20 @@ async function loadDetail(group: string) {
     changed
       ? get<{ partitions: OwnerView[] }>(groupPath(group, '/assignment')).then((a) => a.partitions)
       : before.owners,
-    before
-      ? before.sessionMs
-      : get<Record<string, number>>(groupPath(group, '/config')).then(
-          (c) =>
-            (view.streams && c['streams.session.timeout.ms']) ?? c['consumer.session.timeout.ms']!,
-        ),
+    before ??
+      get<GroupConfig>(groupPath(group, '/config')).then((c) => ({
+        sessionMs:
+          (view.streams && c['streams.session.timeout.ms']) ?? c['consumer.session.timeout.ms'],
+        chosenAssignor: c['consumer.assignor'],
+      })),
   ]);
   if (route.value.group !== group) return;
   const records = [...(before?.records ?? []), ...history.records].slice(-RECORDS_MAX);
   detail.value = {
     view,
     owners,
-    sessionMs: config,
+    sessionMs: config.sessionMs,
+    chosenAssignor: config.chosenAssignor,
     next: history.next,
     readAt: nodeTime(),
     records: changed ? records : before.records,

@@ -152,7 +152,7 @@ export interface HistoryRecord {
   cause: string;
   member_id: string | null;
   moved: Moved[];
-  /** Moves that `to` begins to prepare, or has not prepared. */
+  /** Moves that were decided by load, or that `to` begins to prepare or has not prepared. */
   planned?: Moved[];
   /** Keys that were added, removed, reweighted or given up. */
   keys?: string[];
@@ -300,6 +300,12 @@ export interface TopicStatus extends LagList {
   notes: LagNote[];
 }
 
+export interface GroupConfig {
+  'consumer.session.timeout.ms': number;
+  'streams.session.timeout.ms'?: number;
+  'consumer.assignor'?: string;
+}
+
 export interface SettingView {
   name: string;
   /** Null if the default applies. */
@@ -308,6 +314,8 @@ export interface SettingView {
   kafka_default: number | null;
   min: number;
   max: number;
+  /** The values from 1 on stand for these names, and 0 for none. */
+  choices?: string[];
 }
 
 export interface Page<T> {
@@ -318,6 +326,7 @@ export interface Page<T> {
 export interface Plan {
   partitions: number;
   moves: Moved[];
+  by_load?: LoadMove[];
 }
 
 export interface Problem {
@@ -328,3 +337,47 @@ export interface Problem {
 }
 
 export type Role = 'read' | 'member' | 'admin';
+
+export interface MemberLoad {
+  member_id: string;
+  load: number;
+  /** 1 if all members are even. */
+  share: number;
+  partitions: number;
+  overloaded_since_ms: number | null;
+  /** The records per second that a Kafka consumer managed while it fell behind. */
+  limit: number | null;
+}
+
+export interface PartitionLoad {
+  topic: string;
+  partition: number;
+  /** The name, if the partition is a key. */
+  key?: string;
+  member_id: string | null;
+  load: number;
+  share: number;
+}
+
+export interface GroupLoad {
+  /** Null if nothing was measured. */
+  unit: 'cpu' | 'own' | 'records' | null;
+  total: number;
+  members: MemberLoad[];
+  /** At most 500, in descending order. */
+  largest: PartitionLoad[];
+  peaks: { at_ms: number; share: number }[];
+  problems: { code: string; detail: string }[];
+}
+
+/** Loads are in shares. */
+export interface LoadMove {
+  moved: Moved;
+  size: number;
+  from_before: number;
+  from_after: number;
+  to_before: number;
+  to_after: number;
+  /** Below 100 the move is not made. */
+  gain_percent: number;
+}

@@ -4,6 +4,7 @@ import { after, before, test } from 'node:test';
 import { WAIT, assertNoProblems, openPage, startBrowser } from './browser.js';
 import { Member, createTopic, forEach, request, sleep, startCluster } from './cluster.js';
 import { total } from './lag.js';
+import { testLoad } from './load.js';
 import { CLUSTER_NAME, testOffsets } from './offsets.js';
 
 let browser, cluster, url;
@@ -217,6 +218,7 @@ test('keys are shown by name, and are deleted only after a warning', async () =>
 });
 
 testOffsets(() => [browser, url]);
+testLoad(() => [browser, url]);
 
 test('1,000 groups and a group of 200 members need few elements', async () => {
   await createTopic(url, 'events', 1_000);

@@ -7,13 +7,15 @@ import {
   count,
   countPartitions,
   duration,
+  formatNumber,
   isKeys,
   listPartitions,
   nounOf,
 } from '../format.ts';
+import { partitionName, shareText } from '../load.ts';
 import { Command, Dialog } from '../parts.tsx';
 import { detail as shownGroup, refresh, type GroupDetail } from '../store.ts';
-import type { GroupView, MemberView, Plan } from '../types.ts';
+import type { GroupView, LoadMove, MemberView, Plan } from '../types.ts';
 import type { GroupOffsets } from './offsets.tsx';
 
 export type Action =
@@ -26,6 +28,32 @@ export interface PlanRequest {
   without?: string[];
   partitions?: Record<string, number>;
   assignor?: string;
+}
+
+const MOVES_BY_LOAD_SHOWN = 12;
+
+function moveByLoadText(m: LoadMove): string {
+  const change = (member: string | null, before: number, after: number) =>
+    `${member} (${shareText(before)} → ${shareText(after)})`;
+  const from = change(m.moved.from, m.from_before, m.from_after);
+  const to = change(m.moved.to, m.to_before, m.to_after);
+  const gain = `${formatNumber(m.gain_percent)} % of the price${m.gain_percent < 100 ? ': not yet' : ''}`;
+  return `${partitionName(m.moved)} (${shareText(m.size)}) from ${from} to ${to} gains ${gain}`;
+}
+
+function MovesByLoad({ moves }: { moves: LoadMove[] }) {
+  const more = moves.length - MOVES_BY_LOAD_SHOWN;
+  return (
+    <>
+      <p>Moves by load, in shares:</p>
+      <ul class="moves">
+        {moves.slice(0, MOVES_BY_LOAD_SHOWN).map((m, i) => (
+          <li key={i}>{moveByLoadText(m)}</li>
+        ))}
+        {more > 0 && <li>and {formatNumber(more)} more</li>}
+      </ul>
+    </>
+  );
 }
 
 /** Who would give and get how many partitions. */
@@ -59,6 +87,7 @@ export function Moves({ plan }: { plan: Plan }) {
         ))}
         {sorted.length > 12 && <li>and {sorted.length - 12} more members</li>}
       </ul>
+      {plan.by_load && <MovesByLoad moves={plan.by_load} />}
     </>
   );
 }

@@ -33,6 +33,7 @@ import type { Lag, StreamsView, SubtopologyView } from '../types.ts';
 import { explain } from '../why.ts';
 import { ActionDialog, action } from './actions.tsx';
 import { History } from './history.tsx';
+import { Load, showsLoad } from './load.tsx';
 import { Members } from './members.tsx';
 import { Offsets, useOffsets } from './offsets.tsx';
 import { WhatIf } from './what-if.tsx';
@@ -316,6 +317,7 @@ export function GroupPage({ group }: { group: string }) {
       <Summary detail={d} lanes={lanes} total={offsets.kafka?.total} />
       <Why detail={d} />
       <Ownership detail={d} lanes={lanes} />
+      {showsLoad(d) && <Load detail={d} />}
       <Offsets offsets={offsets} />
       <Members detail={d} lags={offsets.kafka?.members ?? []} />
       {d.view.streams && <Topology streams={d.view.streams} />}
@@ -331,9 +333,13 @@ export function GroupPage({ group }: { group: string }) {
         d.view.members.length > 0 && <WhatIf detail={d} />}
       <ActionDialog detail={d} offsets={offsets} />
       <Source
-        paths={['', '/assignment', offsets.kafka ? '/lag' : '/offsets', '/history'].map((rest) =>
-          groupPath(group, rest),
-        )}
+        paths={[
+          '',
+          '/assignment',
+          ...(showsLoad(d) ? ['/load'] : []),
+          offsets.kafka ? '/lag' : '/offsets',
+          '/history',
+        ].map((rest) => groupPath(group, rest))}
       />
     </>
   );

@@ -4,11 +4,11 @@ import { call, curl, describeSetting, groupPath, has, lacks, mayAdminister } fro
 import { plain } from '../format.ts';
 import { Command, Dialog, GroupTabs, Pending, Source, useTitle } from '../parts.tsx';
 import { useResource } from '../resource.ts';
-import { formatSetting, parseSetting, unitOf } from '../settings.ts';
+import { NOT_SET, formatSetting, parseSetting, unitOf, valueText } from '../settings.ts';
 import type { SettingView } from '../types.ts';
 
 const defaultText = (s: SettingView) =>
-  formatSetting(s.name, s.default) +
+  valueText(s, s.default) +
   (s.kafka_default === null ? '' : `, for Kafka clients ${formatSetting(s.name, s.kafka_default)}`);
 
 interface ChangeProps {
@@ -52,6 +52,30 @@ function Change({ group, setting: s, onClose }: ChangeProps) {
   );
 }
 
+/** The same for a setting whose values are names. */
+function Choose({ group, setting: s, onClose }: ChangeProps) {
+  const [name, setName] = useState(s.choices?.[(s.value ?? 0) - 1] ?? '');
+  const [path, body] = [groupPath(group, '/config'), { [s.name]: name || null }];
+  const save = () => call('PATCH', path, body);
+  return (
+    <Dialog title={`Change ${s.name}`} confirm="Save" action={save} onClose={onClose}>
+      <p>{plain(describeSetting(s.name))}</p>
+      <div class="fields">
+        <label>
+          Value for {group}
+          <select value={name} onChange={(e) => setName(e.currentTarget.value)}>
+            <option value="">{NOT_SET}</option>
+            {s.choices?.map((choice) => (
+              <option key={choice}>{choice}</option>
+            ))}
+          </select>
+        </label>
+      </div>
+      <Command text={curl(path, 'PATCH', body)} />
+    </Dialog>
+  );
+}
+
 const SECTIONS = [
   ['Consumers and workers', (s: SettingView) => !s.name.startsWith('streams.')],
   ['Kafka Streams', (s: SettingView) => s.name.startsWith('streams.')],
@@ -66,9 +90,9 @@ function Setting({ setting: s, onChange }: { setting: SettingView; onChange: () 
       </div>
       <div class="value">
         {s.value === null ? (
-          <span>{formatSetting(s.name, s.default)}</span>
+          <span>{valueText(s, s.default)}</span>
         ) : (
-          <strong>{formatSetting(s.name, s.value)}</strong>
+          <strong>{valueText(s, s.value)}</strong>
         )}
         <small class="dim">
           {s.value !== null
@@ -100,6 +124,7 @@ export function SettingsPage({ group }: { group: string }) {
   if (!data) {
     return <Pending title={group} error={isOld ? 'This node runs an older version.' : error} />;
   }
+  const Editor = changed?.choices ? Choose : Change;
   const own = data.settings.filter((s) => s.value !== null).length;
   return (
     <>
@@ -125,7 +150,7 @@ export function SettingsPage({ group }: { group: string }) {
         </section>
       ))}
       {changed && (
-        <Change group={group} setting={changed} onClose={() => (setChanged(null), reload())} />
+        <Editor group={group} setting={changed} onClose={() => (setChanged(null), reload())} />
       )}
       <Source paths={[path]} />
     </>

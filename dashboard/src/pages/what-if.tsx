@@ -7,7 +7,7 @@ import type { GroupDetail } from '../store.ts';
 import type { Plan } from '../types.ts';
 import { Moves, type PlanRequest } from './actions.tsx';
 
-const ASSIGNORS = ['uniform', 'range', 'rack-aware', 'weighted'];
+const ASSIGNORS = ['uniform', 'range', 'rack-aware', 'weighted', 'load'];
 
 export function WhatIf({ detail }: { detail: GroupDetail }) {
   const [result, setResult] = useState<{
