@@ -43,6 +43,7 @@ async function drawing(browser, url) {
   const busiest = load.getByRole('row').nth(1);
   await busiest.getByRole('img', { name: `${HOT}: 15 records/s, 2 other keys: 1` }).waitFor();
   await busiest.getByRole('cell', { name: '12 records/s' }).waitFor();
+  assert.ok((await busiest.getByRole('img').boundingBox()).width > 80, 'the bar has room');
   await load.getByText('at most 1.90, now 1.60. ▲').waitFor();
   await load.getByRole('img', { name: 'bolt moves' }).waitFor();
   await page.getByRole('button', { name: 'Compute' }).click();

@@ -65,7 +65,7 @@ function columns({ members, largest, unit }: GroupLoad): Column<Bar>[] {
     {
       head: nounOf(largest) === 'key' ? 'Keys' : 'Partitions',
       cell: (b) => <MemberBar bar={b} end={end} unit={unit} />,
-      class: 'bar',
+      class: 'pieces',
     },
     { head: 'Share', cell: share, sort: (b) => b.share, descending: true, class: 'number' },
     { head: 'Load', cell: (b) => loadText(b.load, unit), class: 'number wide' },
