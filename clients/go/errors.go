@@ -1,0 +1,66 @@
+package baton
+
+import (
+	"fmt"
+
+	"baton/internal/transport"
+)
+
+// An Error has the error code of the server, or one of this library. [errors.Is] compares codes.
+type Error struct {
+	Code    string
+	Message string
+	// Err is the cause, if there is one.
+	Err error
+}
+
+// The errors of this library, for [errors.Is].
+var (
+	// ErrLost: this process may no longer use the partition.
+	ErrLost = &Error{Code: "LOST", Message: "this process no longer owns the partition"}
+	// ErrRevoked is the cause with which a handler's context ends when its partition has to be
+	// given back. The guard stays valid until the handler returns.
+	ErrRevoked = &Error{Code: "REVOKED", Message: "the partition has to be given back"}
+	// ErrInvalidSetting: an option or an argument cannot work.
+	ErrInvalidSetting = &Error{Code: "INVALID_SETTING", Message: "a setting is invalid"}
+	// ErrNoAnswer: no node has answered in time. The request may have been carried out.
+	ErrNoAnswer = &Error{Code: "NO_ANSWER", Message: "no node has answered"}
+	// ErrMemberEnded: the member has left its group.
+	ErrMemberEnded = &Error{Code: "MEMBER_ENDED", Message: "the member has ended"}
+	// ErrShutdownTimeout: handlers were still running when [Options.ShutdownTimeout] was over.
+	ErrShutdownTimeout = &Error{Code: "SHUTDOWN_TIMEOUT", Message: "handlers did not return in time"}
+	// ErrNotOwner is for the function of [Router.Call] to return if the receiver does not own the key.
+	ErrNotOwner = &Error{Code: "NOT_OWNER", Message: "the process does not own the key"}
+	// ErrNoOwner: a [Router] has found no owner in time.
+	ErrNoOwner = &Error{Code: "NO_OWNER", Message: "the key has no owner"}
+	// ErrNoAddress: the owner of the key has joined without [Options.Address].
+	ErrNoAddress = &Error{Code: "NO_ADDRESS", Message: "the owner has no address"}
+	// ErrUnknownKey: the group does not have the key.
+	ErrUnknownKey = &Error{Code: "UNKNOWN_KEY", Message: "the group does not have the key"}
+	// ErrRouterClosed: [Router.Close] was called.
+	ErrRouterClosed = &Error{Code: "ROUTER_CLOSED", Message: "the router is closed"}
+)
+
+func (e *Error) Error() string { return "baton: " + e.Code + ": " + e.Message }
+
+// Unwrap returns the cause.
+func (e *Error) Unwrap() error { return e.Err }
+
+// Is reports whether target is an [*Error] with the same code.
+func (e *Error) Is(target error) bool {
+	other, ok := target.(*Error)
+	return ok && other.Code == e.Code
+}
+
+// with returns an error of the same code. The format can wrap causes with %w.
+func (e *Error) with(format string, arguments ...any) error {
+	err := fmt.Errorf(format, arguments...)
+	return &Error{Code: e.Code, Message: err.Error(), Err: err}
+}
+
+func errorOf(f *transport.Failure) error {
+	if f == nil {
+		return nil
+	}
+	return &Error{Code: f.Code, Message: f.Message(), Err: f.Cause}
+}

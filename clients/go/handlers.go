@@ -1,0 +1,242 @@
+package baton
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"maps"
+	"sync"
+	"time"
+
+	"baton/internal/clock"
+	"baton/internal/hook"
+	"baton/internal/machine"
+)
+
+const (
+	// lostHandlerTimeout is the time after a loss at which the member joins again although a
+	// handler has not returned. That is safe, because its guard has ended.
+	lostHandlerTimeout = 10 * time.Second
+	// giveUpMax partitions are given up at a time. With their reasons they fit into a heartbeat.
+	giveUpMax = 500
+)
+
+var lossReasons = map[string]string{
+	"lapsed":        "the lease has expired",
+	"taken":         "the coordinator has taken them",
+	"fenced":        "the member is fenced",
+	"removed":       "the member was removed",
+	"unknownmember": "the coordinator does not know the member",
+	"replaced":      "another process has replaced the member",
+	"refused":       "the cluster refuses the member",
+}
+
+// handlers starts and stops the work of each grant, and tells the machine. It belongs to the loop.
+type handlers struct {
+	*lease
+	// all has the newest work of each partition, by idOf. published is its copy for other goroutines.
+	all       map[hook.Place]*work
+	published sync.Map
+	// backoffs are kept for partitions that were given up, since they may come back at once.
+	backoffs map[hook.Place]backoff
+	finished []*work
+	givingUp []*work
+}
+
+func newHandlers(l *lease) *handlers {
+	return &handlers{lease: l, all: map[hook.Place]*work{}, backoffs: map[hook.Place]backoff{}}
+}
+
+// of returns the work of those grants that have one.
+func (h *handlers) of(grants []machine.Grant) (found []*work) {
+	for _, g := range grants {
+		if w := h.all[idOf(h.place(g.Partition, g.Key))]; w != nil && w.grant.Token == g.Token {
+			found = append(found, w)
+		}
+	}
+	return found
+}
+
+func placesOf(all ...*work) []hook.Place {
+	places := make([]hook.Place, len(all))
+	for i, w := range all {
+		places[i] = w.guard.place
+	}
+	return places
+}
+
+func (h *handlers) start(grants []machine.Grant) {
+	var started []*work
+	for _, g := range grants {
+		started = append(started, h.startOne(g, machine.Never))
+	}
+	h.log.about(placesOf(started...), slog.LevelInfo, "granted")
+}
+
+func (h *handlers) startOne(g machine.Grant, end time.Duration) *work {
+	w := &work{lease: h.lease, grant: g, grantedAt: clock.Now(), done: make(chan struct{})}
+	w.guard, w.cancel = newGuard(h.ctx, h.lease, h.place(g.Partition, g.Key), g.Token)
+	w.guard.end.Store(int64(end))
+	w.guard.load.isUsed = &h.meter.hasOwnUnit
+	w.lacksState.Store(h.program.prepare != nil)
+	id := idOf(w.guard.place)
+	w.backoff = h.backoffs[id]
+	delete(h.backoffs, id)
+	go w.run(h.all[id], w.backoff, h.preparations.take(g.Partition))
+	h.all[id] = w
+	h.published.Store(id, w)
+	return w
+}
+
+func (h *handlers) setEnd(grants []machine.Grant, end time.Duration) {
+	for _, w := range h.of(grants) {
+		w.guard.end.Store(int64(end))
+	}
+}
+
+// stop asks handlers to return. Each is confirmed when it has.
+func (h *handlers) stop(grants []machine.Grant, cause *Error) {
+	for _, w := range h.of(grants) {
+		w.stopped = cause
+		w.cancel(cause)
+		if w.reason != "" {
+			h.backoffs[idOf(w.guard.place)] = w.backoff
+		}
+		// A handler that has not begun will not begin.
+		if w.hasEnded || w.phase.CompareAndSwap(waiting, skipped) {
+			h.confirm(w)
+		}
+	}
+}
+
+func (h *handlers) lose(grants []machine.Grant, reason string) {
+	all := h.of(grants)
+	h.setEnd(grants, 0)
+	if len(all) > 0 {
+		h.log.about(placesOf(all...), slog.LevelWarn, "lost", "reason", cmp.Or(lossReasons[reason], reason))
+	}
+	h.stop(grants, ErrLost)
+	h.after(lostHandlerTimeout, func() {
+		for _, w := range all {
+			if !w.isConfirmed {
+				h.log.about(placesOf(w), slog.LevelError, "the handler still runs after the loss, and blocks a new grant")
+				h.confirm(w)
+			}
+		}
+	})
+}
+
+// ended is posted by the goroutine of the work.
+func (h *handlers) ended(w *work) {
+	w.hasEnded = true
+	if w.stopped != nil {
+		h.confirm(w)
+	}
+	h.forgetIfOver(w)
+}
+
+func (h *handlers) confirm(w *work) {
+	if !w.isConfirmed {
+		w.isConfirmed = true
+		h.finished = append(h.finished, w)
+		h.scheduleReport()
+	}
+}
+
+func (h *handlers) forgetIfOver(w *work) {
+	if id := idOf(w.guard.place); w.hasEnded && w.isReported && h.all[id] == w {
+		delete(h.all, id)
+		h.published.Delete(id)
+	}
+}
+
+// giveUp asks that another member gets the partition.
+func (h *handlers) giveUp(w *work, reason string) {
+	if !w.isGivingUp && w.stopped == nil {
+		w.isGivingUp, w.reason = true, printable(reason)
+		h.givingUp = append(h.givingUp, w)
+		h.scheduleReport()
+	}
+}
+
+// report tells the machine which handlers have returned, and which partitions to give up.
+func (h *handlers) report(now time.Duration) {
+	var lost, revoked []machine.Grant
+	var released []*work
+	for _, w := range h.finished {
+		w.guard.end.Store(0)
+		if w.stopped == ErrLost {
+			lost = append(lost, w.grant)
+		} else {
+			revoked, released = append(revoked, w.grant), append(released, w)
+		}
+		w.isReported = true
+		h.forgetIfOver(w)
+	}
+	h.finished = nil
+	if len(lost) > 0 {
+		h.machine.Finished(lost, true, now)
+	}
+	if len(revoked) > 0 {
+		h.log.about(placesOf(released...), slog.LevelInfo, "released")
+		h.machine.Finished(revoked, false, now)
+	}
+	h.applyEffects()
+	for len(h.givingUp) > 0 && h.machine.GivenUp() < giveUpMax {
+		h.tryToGiveUp(h.givingUp[0], now)
+		h.givingUp = h.givingUp[1:]
+	}
+}
+
+func (h *handlers) tryToGiveUp(w *work, now time.Duration) {
+	switch {
+	case w.stopped != nil:
+	case h.machine.GiveUp(w.grant, w.reason, false, now):
+		h.log.about(placesOf(w), slog.LevelError, "given up", "reason", w.reason)
+	case w.guard.hasExpired.Load():
+		// The grant is valid and stays here, so the work continues with a new guard.
+		h.startOne(w.grant, time.Duration(w.guard.end.Load()))
+	default:
+		w.isGivingUp = false
+		if !w.hasWarned {
+			w.hasWarned = true
+			h.log.about(placesOf(w), slog.LevelError, "this cluster cannot move one partition", "reason", w.reason)
+		}
+	}
+}
+
+// watch gives up the partitions that are held without work.
+func (h *handlers) watch(now time.Duration) {
+	// Keys come and go, so their pauses must not pile up.
+	maps.DeleteFunc(h.backoffs, func(_ hook.Place, b backoff) bool { return now >= b.until+retryMax })
+	if len(h.givingUp) > 0 {
+		h.scheduleReport()
+	}
+	for _, w := range h.all {
+		if w.stopped != nil || w.guard.remaining() == 0 {
+			continue
+		}
+		idle, limit := now-time.Duration(w.guard.progressed.Load()), h.options.ProgressTimeout
+		switch phase := w.phase.Load(); {
+		case w.guard.hasExpired.Load():
+			w.cancel(ErrLost)
+			h.giveUp(w, "the lease was renewed too late")
+		case phase == waiting && idle > lostHandlerTimeout:
+			h.giveUp(w, "the handler of an earlier grant has not returned")
+		case phase == running && !w.lacksState.Load() && limit > 0 && idle > limit:
+			h.giveUp(w, fmt.Sprintf("no progress for %s", limit))
+		}
+	}
+}
+
+// abandon ends all guards, and returns the partitions whose handlers still run.
+func (h *handlers) abandon() (left []hook.Place) {
+	for _, w := range h.all {
+		w.guard.end.Store(0)
+		w.cancel(ErrLost)
+		if w.phase.Load() == running {
+			left = append(left, w.guard.place)
+		}
+	}
+	return left
+}

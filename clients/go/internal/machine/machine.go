@@ -1,0 +1,178 @@
+// Package machine is the member's side of the group protocol as a pure state machine: it has no
+// clock and does no I/O.
+//
+// It does the same as the state machine of the Rust library, step by step, and its test replays
+// recorded steps of that one. Times are readings of the lease clock.
+package machine
+
+import (
+	"fmt"
+	"math"
+	"math/bits"
+	"time"
+)
+
+// Never is a time that is not reached.
+const Never time.Duration = math.MaxInt64
+
+// Config describes a member.
+type Config struct {
+	Join     Join
+	MemberID string
+	// RandomID lets a member that was replaced take a new id.
+	RandomID         bool
+	LongPollMs       int64
+	RequestTimeoutMs int64
+}
+
+// Random is a random number of 128 bits.
+type Random struct{ High, Low uint64 }
+
+// String returns 32 hexadecimal digits, as the API writes random numbers.
+func (r Random) String() string { return fmt.Sprintf("%016x%016x", r.High, r.Low) }
+
+type phase int
+
+const (
+	joining phase = iota
+	joined
+	losing
+	leaving
+)
+
+type use int
+
+const (
+	active use = iota
+	revoking
+	lost
+)
+
+type owned struct {
+	Grant
+	use use
+	// cap ends the use even if the lease is renewed.
+	cap time.Duration
+}
+
+func isActive(o *owned) bool { return o.use == active }
+
+// A Machine is a member of a group. It is not safe for concurrent use.
+type Machine struct {
+	config      Config
+	entropy     func() Random
+	incarnation Random
+	phase       phase
+	// epoch is 0 while the member is not in the group.
+	epoch int
+	// seen is the revision of the newest assignment received, and applied that of the newest one
+	// that is completely carried out.
+	seen, applied int64
+	assignment    map[Partition]Grant
+	owned         map[Partition]*owned
+	// givenUp has the grants that the member never starts again.
+	givenUp  map[Partition]giveUp
+	upcoming upcoming
+	effects  []Effect
+
+	// deadline is the end of the lease, or Never without one.
+	deadline                           time.Duration
+	intervalMs, leaseMs, rejoinAfterMs int64
+	inFlight                           *ticket
+	lastTicket                         int
+	due                                time.Duration
+	failures, failedPolls              int
+
+	// news counts what the coordinator has to know: applied assignments and stopped partitions.
+	news        int
+	unconfirmed bool
+	// isRevoking: the last response listed partitions whose revocation has to be confirmed.
+	isRevoking bool
+	// canState: the last response accepts statements about single partitions.
+	canState bool
+	// worksUntil is when a member that stops exits at the latest, or Never.
+	worksUntil time.Duration
+	// waitsUntil is how long a member that hands over waits for its successors, or Never.
+	waitsUntil, handsOverUntil time.Duration
+	hasSaidThatItLeaves        bool
+}
+
+// New returns a member that is about to join.
+func New(config Config, entropy func() Random) *Machine {
+	m := &Machine{
+		config:      config,
+		entropy:     entropy,
+		incarnation: entropy(),
+		assignment:  map[Partition]Grant{},
+		owned:       map[Partition]*owned{},
+		givenUp:     map[Partition]giveUp{},
+		deadline:    Never,
+		intervalMs:  1_000,
+		worksUntil:  Never,
+		waitsUntil:  Never,
+	}
+	m.upcoming = upcoming{reports: map[Partition]*report{}, emit: m.emit}
+	return m
+}
+
+// Identity returns the member id and the incarnation.
+func (m *Machine) Identity() (memberID, incarnation string) {
+	return m.config.MemberID, m.incarnation.String()
+}
+
+// Epoch is 0 while the member is not in the group.
+func (m *Machine) Epoch() int { return m.epoch }
+
+// Seen is the revision of the newest assignment received. A leave carries it.
+func (m *Machine) Seen() int64 { return m.seen }
+
+// GivenUp is the number of partitions that each heartbeat names as given up.
+func (m *Machine) GivenUp() int { return len(m.givenUp) }
+
+// TakeEffects returns what the driver has to carry out, in order.
+func (m *Machine) TakeEffects() []Effect {
+	effects := m.effects
+	m.effects = nil
+	return effects
+}
+
+// NextWakeup is when Tick or NextHeartbeat has something to do.
+func (m *Machine) NextWakeup() time.Duration {
+	next := min(m.deadline, m.waitsUntil)
+	if m.inFlight == nil && m.shouldHeartbeat() {
+		next = min(next, m.due)
+	}
+	for _, o := range m.owned {
+		if o.use != lost {
+			next = min(next, o.cap)
+		}
+	}
+	return next
+}
+
+// Tick does what is due: the expiry of the lease, the caps, and the end of a hand-over.
+func (m *Machine) Tick(now time.Duration) {
+	if now >= m.deadline {
+		m.loseAll("lapsed", m.deadline, now, 0)
+	}
+	for _, p := range sorted(m.owned, func(o *owned) bool { return o.use != lost && now >= o.cap }) {
+		m.emit(Effect{Kind: Lose, Grants: m.mark(lost, p), Reason: "taken", At: m.owned[p].cap})
+	}
+	m.continueHandOver(now)
+}
+
+func (m *Machine) emit(effect Effect) { m.effects = append(m.effects, effect) }
+
+// reportNews makes the next heartbeat due now. It replaces a long poll in flight.
+func (m *Machine) reportNews(now time.Duration) {
+	m.news++
+	m.unconfirmed = true
+	m.due = now
+}
+
+func (m *Machine) random(limit int64) int64 {
+	r := m.entropy()
+	return int64(bits.Rem64(r.High, r.Low, uint64(max(limit, 1))))
+}
+
+func millis(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }

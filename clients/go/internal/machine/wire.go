@@ -1,0 +1,149 @@
+package machine
+
+import (
+	"cmp"
+	"slices"
+)
+
+// KeysTopic is the topic whose partitions are the keys of a group.
+const KeysTopic = "@keys"
+
+// reasonMax is the longest reason that a member gives about a partition, in characters.
+const reasonMax = 200
+
+// A Partition is a partition of a topic.
+type Partition struct {
+	Topic  string `json:"topic"`
+	Number int    `json:"partition"`
+}
+
+func (p Partition) compare(other Partition) int {
+	return cmp.Or(cmp.Compare(p.Topic, other.Topic), cmp.Compare(p.Number, other.Number))
+}
+
+// sorted returns the partitions of a map whose values satisfy keep, in order.
+func sorted[V any](all map[Partition]V, keep func(V) bool) []Partition {
+	var found []Partition
+	for p, value := range all {
+		if keep == nil || keep(value) {
+			found = append(found, p)
+		}
+	}
+	slices.SortFunc(found, Partition.compare)
+	return found
+}
+
+func shorten(reason string) string {
+	runes := []rune(reason)
+	return string(runes[:min(len(runes), reasonMax)])
+}
+
+// TopicPartitions lists partitions of one topic.
+type TopicPartitions struct {
+	Topic      string `json:"topic"`
+	Partitions []int  `json:"partitions"`
+}
+
+func flatten(lists ...[]TopicPartitions) []Partition {
+	var all []Partition
+	for _, t := range slices.Concat(lists...) {
+		for _, number := range t.Partitions {
+			all = append(all, Partition{t.Topic, number})
+		}
+	}
+	return all
+}
+
+// A Request is the body of a heartbeat.
+type Request struct {
+	MemberEpoch        int                `json:"member_epoch"`
+	Incarnation        string             `json:"incarnation"`
+	Owned              *[]TopicPartitions `json:"owned,omitempty"`
+	AssignmentRevision int64              `json:"assignment_revision"`
+	WaitMs             int64              `json:"wait_ms"`
+	TimeoutMs          int64              `json:"timeout_ms,omitempty"`
+	*Join
+
+	// Servers before 0.3 refuse the following fields.
+	ObeysTaken  bool     `json:"obeys_taken,omitempty"`
+	HandingOver bool     `json:"handing_over,omitempty"`
+	LeavingMs   *int64   `json:"leaving_ms,omitempty"`
+	GiveUp      []giveUp `json:"give_up,omitempty"`
+	Prepared    []report `json:"prepared,omitempty"`
+	Load        any      `json:"load,omitempty"`
+}
+
+// Join is what a member states when it joins.
+type Join struct {
+	PredecessorDead    bool     `json:"predecessor_dead"`
+	RebalanceTimeoutMs int64    `json:"rebalance_timeout_ms"`
+	Topics             []string `json:"subscribed_topics"`
+	InstanceID         string   `json:"instance_id,omitempty"`
+	Rack               string   `json:"rack,omitempty"`
+	Assignor           string   `json:"assignor,omitempty"`
+	Address            string   `json:"address,omitempty"`
+	Keys               bool     `json:"keys,omitempty"`
+	Singleton          bool     `json:"singleton,omitempty"`
+	Prepares           bool     `json:"prepares,omitempty"`
+	MaxPartitions      int      `json:"max_partitions,omitempty"`
+}
+
+type giveUp struct {
+	Partition
+	Reason string `json:"reason"`
+	token  int64
+}
+
+type report struct {
+	Partition
+	ID    int64   `json:"id"`
+	Error *string `json:"error,omitempty"`
+	// sentIn is the ticket of the last heartbeat that contained it.
+	sentIn int
+}
+
+// A Response answers a heartbeat.
+type Response struct {
+	MemberEpoch         int   `json:"member_epoch"`
+	HeartbeatIntervalMs int64 `json:"heartbeat_interval_ms"`
+	LeaseMs             int64 `json:"lease_ms"`
+	AssignmentRevision  int64 `json:"assignment_revision"`
+	// Assignment is nil if the member already has this revision.
+	Assignment        []listedTopic     `json:"assignment"`
+	Upcoming          []listedTopic     `json:"upcoming"`
+	PendingRevocation []TopicPartitions `json:"pending_revocation"`
+	Taken             []TopicPartitions `json:"taken"`
+	// Accepts names the newer fields of a request that the cluster knows.
+	Accepts []string `json:"accepts"`
+	Notices []struct {
+		Code   string `json:"code"`
+		Detail string `json:"detail"`
+	} `json:"notices"`
+}
+
+// A listedTopic has assigned partitions with a token, or upcoming ones with an id.
+type listedTopic struct {
+	Topic      string `json:"topic"`
+	TopicID    string `json:"topic_id"`
+	Partitions []struct {
+		Number  int    `json:"partition"`
+		Key     string `json:"key"`
+		Token   int64  `json:"token"`
+		ID      int64  `json:"id"`
+		Standby bool   `json:"standby"`
+		From    string `json:"from"`
+	} `json:"partitions"`
+}
+
+// A Problem is a node's refusal of a heartbeat.
+type Problem struct {
+	Code         string `json:"code"`
+	Retriable    bool   `json:"retriable"`
+	RetryAfterMs int64  `json:"retry_after_ms"`
+}
+
+// An Outcome is the result of a heartbeat. Both fields are nil if no node has answered.
+type Outcome struct {
+	Response *Response `json:"response"`
+	Problem  *Problem  `json:"problem"`
+}

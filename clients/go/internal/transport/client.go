@@ -1,0 +1,310 @@
+// Package transport sends requests to several servers: to the one that answered last, and to the
+// next one after a failure.
+package transport
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// Attempt is the usual time limit of a request.
+	Attempt = 1500 * time.Millisecond
+	// RetryPause separates two attempts.
+	RetryPause = 200 * time.Millisecond
+
+	bodyMax = 64 << 20
+	// hedgeDelay is the time after which an urgent request also goes to the next server.
+	hedgeDelay = 150 * time.Millisecond
+	// surveyTimeout is how long the first request waits for the servers to name their clusters.
+	surveyTimeout = 500 * time.Millisecond
+)
+
+// Settings say how to reach a cluster.
+type Settings struct {
+	Servers []Server
+	CA      *x509.CertPool
+	Token   string
+	// TokenFile is read before each request. While it is unreadable, the last token is used.
+	TokenFile string
+	// Cluster is the id of the only cluster to use, in lower case.
+	Cluster string
+	// Warn must not block.
+	Warn func(error)
+}
+
+// A Request is a call of the API. A successful response is decoded into a value of the caller.
+type Request struct {
+	Method, Path string
+	Body         any
+	Timeout      time.Duration
+	// Hedged sends copies to further servers if the first one does not answer soon.
+	Hedged bool
+}
+
+// A Failure is a node's problem document, or has the code NO_ANSWER. After that, it is unknown
+// whether the request was carried out.
+type Failure struct {
+	Code         string `json:"code"`
+	Detail       string `json:"detail"`
+	Action       string `json:"action"`
+	Retriable    bool   `json:"retriable"`
+	RetryAfterMs int64  `json:"retry_after_ms"`
+	// Cause is nil if a node has answered.
+	Cause error `json:"-"`
+}
+
+// NoAnswer is the failure of a request that no node has answered.
+func NoAnswer(cause error) *Failure {
+	return &Failure{Code: "NO_ANSWER", Detail: cause.Error(), Retriable: true, Cause: cause}
+}
+
+// Message is the detail with the advice.
+func (f *Failure) Message() string {
+	if f.Action == "" {
+		return f.Detail
+	}
+	return f.Detail + ". " + f.Action
+}
+
+// A Client is safe for concurrent use.
+//
+// Responses name the leader of the group. The client goes there only if the user has given this
+// address: a load balancer may stand in front of nodes that clients cannot reach.
+type Client struct {
+	*Identity
+	settings Settings
+	http     *http.Transport
+	turn     atomic.Int32
+
+	tokenMu      sync.Mutex
+	token        string
+	tokenProblem bool
+}
+
+// New returns a client that has not connected yet.
+func New(s Settings) *Client {
+	// Not http.DefaultTransport, which a program can change, and HTTP/1.1: a node takes a closed
+	// connection for a crash.
+	transport := &http.Transport{
+		TLSClientConfig:     &tls.Config{RootCAs: s.CA, MinVersion: tls.VersionTLS12},
+		TLSHandshakeTimeout: 10 * time.Second,
+		MaxIdleConnsPerHost: 4,
+		IdleConnTimeout:     30 * time.Second,
+	}
+	return &Client{Identity: newIdentity(s), settings: s, http: transport, token: s.Token}
+}
+
+// Close closes the connections that are not in use.
+func (c *Client) Close() { c.http.CloseIdleConnections() }
+
+// Persist retries a request that may be carried out twice, until ctx ends.
+func (c *Client) Persist(ctx context.Context, r Request, result any) *Failure {
+	var last *Failure
+	for {
+		failure := c.Do(ctx, r, result)
+		if failure == nil || !failure.Retriable {
+			return failure
+		}
+		// An attempt that was cut short says less than the one before it.
+		if ctx.Err() == nil || last == nil {
+			last = failure
+		}
+		select {
+		case <-ctx.Done():
+			return last
+		case <-time.After(RetryPause):
+		}
+	}
+}
+
+// Do makes one attempt, and decodes a successful response into result unless that is nil.
+func (c *Client) Do(ctx context.Context, r Request, result any) *Failure {
+	if _, needsSurvey := c.current(); needsSurvey {
+		c.survey(ctx)
+	}
+	var content []byte
+	if r.Body != nil {
+		var err error
+		if content, err = json.Marshal(r.Body); err != nil {
+			return &Failure{Code: "INVALID_FIELD", Detail: err.Error(), Cause: err}
+		}
+	}
+	first := int(c.turn.Load())
+	a := c.firstAnswer(ctx, r, content, first)
+	if a.err == nil && a.failure == nil && result != nil {
+		a.err = json.Unmarshal(a.body, result)
+	}
+	if a.err == nil {
+		return a.failure
+	}
+	if ctx.Err() == nil {
+		c.skip(first)
+	}
+	return NoAnswer(fmt.Errorf("no answer from %s: %w", c.settings.Servers[first], a.err))
+}
+
+// An answer has an error unless a node has responded.
+type answer struct {
+	body    []byte
+	failure *Failure
+	err     error
+}
+
+func (c *Client) firstAnswer(ctx context.Context, r Request, content []byte, first int) answer {
+	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
+	defer cancel()
+	if !r.Hedged {
+		return c.ask(ctx, first, r, content)
+	}
+	size := len(c.settings.Servers)
+	answers := make(chan answer, size)
+	for n := range size {
+		go func() {
+			select {
+			case <-time.After(time.Duration(n) * hedgeDelay):
+				answers <- c.ask(ctx, (first+n)%size, r, content)
+			case <-ctx.Done():
+				answers <- answer{err: ctx.Err()}
+			}
+		}()
+	}
+	var err error
+	for range size {
+		a := <-answers
+		if a.err == nil {
+			return a
+		}
+		err = cmp.Or(err, a.err)
+	}
+	return answer{err: err}
+}
+
+func (c *Client) ask(ctx context.Context, index int, r Request, content []byte) answer {
+	server := c.settings.Servers[index]
+	header := http.Header{"Content-Type": {"application/json"}}
+	if token := c.currentToken(); token != "" {
+		header.Set("Authorization", "Bearer "+token)
+	}
+	if cluster, _ := c.current(); cluster != "" {
+		header.Set(clusterHeader, cluster)
+	}
+	response, body, err := c.exchange(ctx, server, r, header, content)
+	if err != nil {
+		return answer{err: err}
+	}
+	a := interpret(response.StatusCode, body)
+	if a.err == nil {
+		a.err = c.check(server, response.Header.Get(clusterHeader), a.failure == nil)
+	}
+	// Behind a load balancer, only a new connection can reach another node.
+	if a.err != nil || response.StatusCode >= 500 {
+		c.Close()
+	}
+	leader := slices.IndexFunc(c.settings.Servers, func(s Server) bool {
+		return s.host == response.Header.Get("X-Baton-Leader") && s.scheme == server.scheme
+	})
+	if a.err == nil && leader >= 0 {
+		c.turn.Store(int32(leader))
+	} else if a.err == nil && response.StatusCode >= 500 {
+		c.skip(index)
+	}
+	return a
+}
+
+func (c *Client) exchange(
+	ctx context.Context, s Server, r Request, header http.Header, content []byte,
+) (*http.Response, []byte, error) {
+	address := s.scheme + "://" + s.host + s.prefix + r.Path
+	request, err := http.NewRequestWithContext(ctx, r.Method, address, bytes.NewReader(content))
+	if err != nil {
+		return nil, nil, err
+	}
+	request.Header = header
+	response, err := c.http.RoundTrip(request)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(response.Body, bodyMax+1))
+	if len(body) > bodyMax {
+		err = errors.New("the response has more than 64 MiB")
+	}
+	return response, body, err
+}
+
+// interpret has an error for a response that is not Baton's, such as the error page of a proxy.
+func interpret(status int, body []byte) answer {
+	if status == http.StatusNoContent {
+		return answer{body: []byte("{}")}
+	}
+	if status/100 == 2 && bytes.HasPrefix(body, []byte("{")) {
+		return answer{body: body}
+	}
+	var problem struct {
+		Failure
+		Retriable *bool `json:"retriable"`
+	}
+	if json.Unmarshal(body, &problem) == nil && problem.Code != "" && problem.Retriable != nil {
+		problem.Failure.Retriable = *problem.Retriable
+		return answer{failure: &problem.Failure}
+	}
+	const text = "HTTP %d %s from a proxy or another server, not from Baton"
+	return answer{err: fmt.Errorf(text, status, http.StatusText(status))}
+}
+
+// survey asks all servers for their cluster at the same time.
+func (c *Client) survey(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	responses := make([]*http.Response, len(c.settings.Servers))
+	var asked sync.WaitGroup
+	for n, server := range c.settings.Servers {
+		asked.Add(1)
+		go func() {
+			defer asked.Done()
+			probe := Request{Method: http.MethodGet, Path: "/healthz"}
+			responses[n], _, _ = c.exchange(ctx, server, probe, http.Header{}, nil)
+		}()
+	}
+	asked.Wait()
+	var servers []Server
+	var named []string
+	for n, response := range responses {
+		if response != nil && response.StatusCode == http.StatusOK {
+			servers = append(servers, c.settings.Servers[n])
+			named = append(named, response.Header.Get(clusterHeader))
+		}
+	}
+	c.choose(servers, named)
+}
+
+func (c *Client) currentToken() string {
+	c.tokenMu.Lock()
+	defer c.tokenMu.Unlock()
+	if c.settings.TokenFile != "" {
+		token, err := ReadToken(c.settings.TokenFile)
+		if err != nil && !c.tokenProblem {
+			c.settings.Warn(fmt.Errorf("the token file is unreadable, so the last token is used: %w", err))
+		}
+		// A file that is being rewritten is empty for a moment.
+		c.token, c.tokenProblem = cmp.Or(token, c.token), err != nil
+	}
+	return c.token
+}
+
+func (c *Client) skip(index int) {
+	c.turn.CompareAndSwap(int32(index), int32((index+1)%len(c.settings.Servers)))
+}

@@ -1,0 +1,124 @@
+package transport
+
+import (
+	"fmt"
+	"sync"
+)
+
+const clusterHeader = "X-Baton-Cluster"
+
+// Identity decides which cluster a client belongs to.
+//
+// An address can lead to another cluster, for example after it was reused. So a client chooses one
+// cluster and names it in every request, and nodes of other clusters refuse these requests. Nodes
+// of version 0.2 name no cluster, and are accepted.
+type Identity struct {
+	size     int
+	isPinned bool
+	warn     func(error)
+
+	mu          sync.Mutex
+	cluster     string
+	needsSurvey bool
+	// votes has the servers that have named another cluster since this one last served a request.
+	votes map[Server]string
+	// foreign has the other cluster that each server has named last.
+	foreign map[Server]string
+}
+
+func newIdentity(s Settings) *Identity {
+	distinct := map[Server]bool{}
+	for _, server := range s.Servers {
+		distinct[server] = true
+	}
+	return &Identity{
+		size:        len(distinct),
+		isPinned:    s.Cluster != "",
+		warn:        s.Warn,
+		cluster:     s.Cluster,
+		needsSurvey: s.Cluster == "" && len(distinct) > 1,
+		votes:       map[Server]string{},
+		foreign:     map[Server]string{},
+	}
+}
+
+// FollowMajority moves to a cluster that more than half of the servers name, and reports whether it
+// has. A member calls it only without a lease.
+func (i *Identity) FollowMajority() bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	counts := map[string]int{}
+	for _, cluster := range i.votes {
+		if counts[cluster]++; 2*counts[cluster] > i.size && !i.isPinned {
+			i.cluster = cluster
+			clear(i.votes)
+			clear(i.foreign)
+			i.warn(fmt.Errorf("most addresses lead to cluster %s now, so this process joins it", cluster))
+			return true
+		}
+	}
+	return false
+}
+
+func (i *Identity) current() (cluster string, needsSurvey bool) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.cluster, i.needsSurvey
+}
+
+// choose takes the cluster that most servers name; in a tie, that of the earliest one.
+func (i *Identity) choose(servers []Server, named []string) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if len(named) > 0 && i.needsSurvey {
+		i.needsSurvey = false
+		counts := map[string]int{}
+		for _, cluster := range named {
+			counts[cluster]++
+		}
+		i.cluster = named[0]
+		for _, cluster := range named {
+			if counts[cluster] > counts[i.cluster] {
+				i.cluster = cluster
+			}
+		}
+	}
+	for n, cluster := range named {
+		if cluster != "" && i.cluster != "" && cluster != i.cluster {
+			_ = i.recordForeign(servers[n], cluster)
+		}
+	}
+}
+
+// check fails for a response of another cluster, which has executed nothing.
+func (i *Identity) check(server Server, named string, isSuccess bool) error {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if named != "" || isSuccess {
+		i.needsSurvey = false
+	}
+	if i.cluster == "" {
+		i.cluster = named
+	}
+	if named == "" {
+		return nil
+	}
+	if named != i.cluster {
+		return i.recordForeign(server, named)
+	}
+	delete(i.foreign, server)
+	delete(i.votes, server)
+	if isSuccess {
+		clear(i.votes)
+	}
+	return nil
+}
+
+func (i *Identity) recordForeign(server Server, named string) error {
+	err := fmt.Errorf("%s leads to cluster %s, not to cluster %s, so it is not used", server, named, i.cluster)
+	if i.foreign[server] != named {
+		i.warn(err)
+	}
+	i.votes[server], i.foreign[server] = named, named
+	return err
+}

@@ -1,0 +1,136 @@
+package baton
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"time"
+
+	"baton/internal/transport"
+)
+
+const (
+	keysTimeout = 30 * time.Second
+	// One attempt gets keysAttempt, and keysAttemptPerName more for each name.
+	keysAttempt        = 5 * time.Second
+	keysAttemptPerName = 250 * time.Microsecond
+)
+
+// Keys changes and lists the keys of a group, in a program that need not be a member. Each change is
+// atomic, and is retried for 30 s or until its context ends. Keys is safe for concurrent use.
+type Keys struct {
+	client *transport.Client
+	path   string
+}
+
+// A KeysChange says what a change did. Each list has the first 1,000 names.
+type KeysChange struct {
+	// Count is the number of keys afterwards.
+	Count        int      `json:"count"`
+	Added        []string `json:"added"`
+	AddedCount   int      `json:"added_count"`
+	Removed      []string `json:"removed"`
+	RemovedCount int      `json:"removed_count"`
+	// Reweighted are existing keys that got another weight.
+	Reweighted      []string `json:"reweighted"`
+	ReweightedCount int      `json:"reweighted_count"`
+}
+
+// A KeyInfo is a key with its owner.
+type KeyInfo struct {
+	Key    string `json:"key"`
+	Weight int    `json:"weight"`
+	// State is "assigned", "pending_revocation", "held" or "free".
+	State    string `json:"state"`
+	MemberID string `json:"member_id"`
+	Address  string `json:"address"`
+	Token    int64  `json:"token"`
+	// Offset is nil if none is committed.
+	Offset *int64 `json:"offset"`
+}
+
+// NewKeys checks the settings and does not connect yet.
+func NewKeys(group string, connection Connection) (*Keys, error) {
+	client, _, err := connection.client(group)
+	if err != nil {
+		return nil, err
+	}
+	return &Keys{client, transport.GroupPath(group) + "/keys"}, nil
+}
+
+// Add adds keys, and creates the group if necessary.
+func (k *Keys) Add(ctx context.Context, names ...string) (KeysChange, error) {
+	return k.add(ctx, nil, names)
+}
+
+// AddWeighted is like [Keys.Add], and also gives existing keys the weight.
+func (k *Keys) AddWeighted(ctx context.Context, weight int, names ...string) (KeysChange, error) {
+	return k.add(ctx, &weight, names)
+}
+
+func (k *Keys) add(ctx context.Context, weight *int, names []string) (KeysChange, error) {
+	type key struct {
+		Key    string `json:"key"`
+		Weight *int   `json:"weight,omitempty"`
+	}
+	keys := make([]key, len(names))
+	for i, name := range names {
+		keys[i] = key{name, weight}
+	}
+	return k.change(ctx, http.MethodPatch, "", map[string]any{"add": keys}, names)
+}
+
+// Remove removes keys with their offsets. Unknown names are ignored.
+func (k *Keys) Remove(ctx context.Context, names ...string) (KeysChange, error) {
+	return k.change(ctx, http.MethodPatch, "", map[string]any{"remove": append([]string{}, names...)}, names)
+}
+
+// Replace replaces all keys. Removing more than half of them needs force.
+func (k *Keys) Replace(ctx context.Context, names []string, force bool) (KeysChange, error) {
+	query := ""
+	if force {
+		query = "?force=true"
+	}
+	return k.change(ctx, http.MethodPut, query, map[string]any{"keys": append([]string{}, names...)}, names)
+}
+
+// List returns all keys, ordered by name. A group that does not exist has none.
+func (k *Keys) List(ctx context.Context) ([]KeyInfo, error) {
+	var all []KeyInfo
+	for query := ""; ; {
+		var page struct {
+			Items []KeyInfo
+			Next  string
+		}
+		err := k.send(ctx, transport.Request{Method: http.MethodGet, Path: query, Timeout: keysAttempt}, &page)
+		if errors.Is(err, &Error{Code: "UNKNOWN_GROUP"}) {
+			return nil, nil
+		} else if err != nil {
+			return nil, err
+		}
+		if all = append(all, page.Items...); page.Next == "" {
+			return all, nil
+		}
+		query = "?page=" + url.QueryEscape(page.Next)
+	}
+}
+
+func (k *Keys) change(ctx context.Context, method, query string, body any, names []string) (change KeysChange, err error) {
+	for _, name := range names {
+		if err := checkName("a key", name); err != nil {
+			return change, err
+		}
+	}
+	attempt := keysAttempt + time.Duration(len(names))*keysAttemptPerName
+	err = k.send(ctx, transport.Request{Method: method, Path: query, Body: body, Timeout: attempt}, &change)
+	return change, err
+}
+
+func (k *Keys) send(ctx context.Context, r transport.Request, result any) error {
+	ctx, cancel := context.WithTimeout(ctx, max(keysTimeout, 2*r.Timeout))
+	defer cancel()
+	k.client.FollowMajority()
+	r.Path = k.path + r.Path
+	return errorOf(k.client.Persist(ctx, r, result))
+}

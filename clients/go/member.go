@@ -1,0 +1,121 @@
+package baton
+
+import (
+	"context"
+	"sync"
+
+	"baton/internal/clock"
+	"baton/internal/hook"
+)
+
+// A Handler works on one key or partition until ctx ends. The cause is [ErrRevoked] or [ErrLost].
+// The next owner starts when the handler has returned, so it must wait for goroutines of its own.
+//
+// If it returns nil earlier, the partition stays with this process without work. After an error or a
+// panic it is called again, after 1 s, 2 s and so on up to 60 s, and another process gets the
+// partition after [Options.MaxFailures] failures.
+type Handler func(ctx context.Context, guard *Guard) error
+
+// A program is what the user has passed. prepare and discard can be nil.
+type program struct {
+	work        func(context.Context, *Guard, any) error
+	prepare     func(context.Context, *Upcoming) (any, error)
+	discard     func(any)
+	isSingleton bool
+}
+
+func (h Handler) program() program {
+	if h == nil {
+		return program{}
+	}
+	return program{work: func(ctx context.Context, g *Guard, _ any) error { return h(ctx, g) }}
+}
+
+// Run calls handler for each key or partition that this process owns, until ctx ends. It then waits
+// for the handlers, leaves the group and returns nil. It retries while Baton is unreachable or
+// refuses the member, and logs why.
+//
+// The errors are [ErrInvalidSetting] and [ErrShutdownTimeout].
+func Run(ctx context.Context, options Options, handler Handler) error {
+	return wait(start(ctx, options, handler.program()))
+}
+
+// Singleton is like [Run], but handler runs in exactly one of the processes of the group. It fails
+// with the code INVALID_FIELD if the group has other keys.
+func Singleton(ctx context.Context, options Options, handler Handler) error {
+	if len(options.Topics) > 0 {
+		return ErrInvalidSetting.with("a singleton has no Topics")
+	}
+	p := handler.program()
+	options.Keys, p.isSingleton = true, true
+	return wait(start(ctx, options, p))
+}
+
+// Join is like [Run], but returns at once. The member leaves when ctx ends; call [Member.Wait]
+// before the program exits.
+func Join(ctx context.Context, options Options, handler Handler) (*Member, error) {
+	return start(ctx, options, handler.program())
+}
+
+func wait(m *Member, err error) error {
+	if err != nil {
+		return err
+	}
+	return m.Wait()
+}
+
+// A Member is this process in a group. It is safe for concurrent use.
+type Member struct {
+	lease *lease
+	// ready has the newest *work of each partition, by idOf.
+	ready *sync.Map
+}
+
+func start(ctx context.Context, options Options, p program) (*Member, error) {
+	if p.work == nil {
+		return nil, ErrInvalidSetting.with("the handler is nil")
+	}
+	if err := options.check(); err != nil {
+		return nil, err
+	}
+	client, log, err := options.client(options.Group)
+	if err != nil {
+		return nil, err
+	}
+	l := newLease(context.WithoutCancel(ctx), options.withDefaults(), p, client, log)
+	go l.run(ctx)
+	return &Member{lease: l, ready: &l.handlers.published}, nil
+}
+
+// Wait blocks until the member has ended, and returns what [Run] would.
+func (m *Member) Wait() error {
+	<-m.lease.done
+	return m.lease.err
+}
+
+// Connected reports whether the member has a valid lease, with or without partitions. It is meant
+// for readiness probes.
+func (m *Member) Connected() bool { return clock.Now() < m.lease.Deadline() }
+
+// Guard returns the guard of a key, or nil unless this process owns the key and has not been asked
+// to give it back. For a [Warm] member it is also nil until the handler has its state.
+//
+// The member does not wait for work outside handlers when it gives a key back.
+func (m *Member) Guard(key string) *Guard {
+	if w, ok := m.ready.Load(hook.Place{Key: key}); ok && w.(*work).isReady() {
+		return w.(*work).guard
+	}
+	return nil
+}
+
+// Guards returns the keys and partitions that this process works on, in no particular order.
+func (m *Member) Guards() []*Guard {
+	var guards []*Guard
+	m.ready.Range(func(_, w any) bool {
+		if w.(*work).isReady() {
+			guards = append(guards, w.(*work).guard)
+		}
+		return true
+	})
+	return guards
+}

@@ -1,0 +1,235 @@
+package baton
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unicode/utf8"
+
+	"baton/internal/hook"
+	"baton/internal/transport"
+)
+
+const (
+	metadataMax = 4_096
+	// batchBytes is half of the server's limit for a body.
+	batchBytes = 512 << 10
+	// batchCommits take the server only a fraction of an attempt's time.
+	batchCommits = 500
+	// With more waiting partitions than singleReadsMax, the offsets of the whole topic are read,
+	// which gets more time.
+	singleReadsMax   = 8
+	topicReadTimeout = 4 * time.Second
+)
+
+// An offsetEntry is a commit, or a part of a response.
+type offsetEntry struct {
+	Topic     string `json:"topic"`
+	Partition int    `json:"partition"`
+	Key       string `json:"key,omitempty"`
+	Token     int64  `json:"token"`
+	Offset    *int64 `json:"offset"`
+	Metadata  string `json:"metadata"`
+	Code      string `json:"code,omitempty"`
+}
+
+func (e offsetEntry) id() hook.Place {
+	return idOf(hook.Place{Topic: e.Topic, Partition: e.Partition, Key: e.Key})
+}
+
+// offsets commits and reads offsets. One request of each kind runs at a time and carries all that
+// wait, so that thousands of partitions do not open thousands of connections.
+type offsets struct {
+	commits, reads batcher
+	identity       atomic.Pointer[[2]string]
+	// sequence lets the server refuse a late copy of an earlier request.
+	sequence atomic.Int64
+}
+
+func newOffsets(ctx context.Context, client *transport.Client, group string) *offsets {
+	o, path := &offsets{}, transport.GroupPath(group)+"/offsets"
+	o.commits.ctx, o.commits.choose = ctx, chooseCommits
+	o.commits.send = func(batch []offsetEntry) ([]offsetEntry, *transport.Failure) {
+		identity := o.identity.Load()
+		body := map[string]any{
+			"member_id":   identity[0],
+			"incarnation": identity[1],
+			"commit_seq":  o.sequence.Add(1),
+			"timeout_ms":  transport.Attempt.Milliseconds(),
+			"offsets":     batch,
+		}
+		var response struct{ Results []offsetEntry }
+		request := transport.Request{Method: http.MethodPut, Path: path, Body: body, Timeout: transport.Attempt}
+		failure := client.Do(ctx, request, &response)
+		for i := range response.Results {
+			response.Results[i].Key = ""
+		}
+		return response.Results, failure
+	}
+	o.reads.ctx, o.reads.choose = ctx, chooseReads
+	o.reads.send = func(batch []offsetEntry) ([]offsetEntry, *transport.Failure) {
+		var response struct{ Offsets []offsetEntry }
+		failure := client.Do(ctx, readRequest(path, batch), &response)
+		return response.Offsets, failure
+	}
+	return o
+}
+
+func (o *offsets) identify(memberID, incarnation string) {
+	o.identity.Store(&[2]string{memberID, incarnation})
+}
+
+// Commit stores an offset under a token.
+func (o *offsets) Commit(ctx context.Context, p hook.Place, token, offset int64, metadata string) error {
+	// Commits share a request, which one malformed value would fail for all of them.
+	if len(metadata) > metadataMax {
+		return &Error{Code: "OFFSET_METADATA_TOO_LARGE", Message: "metadata has at most 4,096 bytes"}
+	}
+	if !utf8.ValidString(metadata) {
+		return &Error{Code: "INVALID_FIELD", Message: "metadata must be UTF-8"}
+	}
+	commit := offsetEntry{Topic: p.Topic, Partition: p.Partition, Token: token, Offset: &offset, Metadata: metadata}
+	switch result, err := o.commits.do(ctx, commit); {
+	case err != nil:
+		return err
+	case result.Code == "STALE_TOKEN":
+		return ErrLost.with("another process owns %s", nameOf(p))
+	case result.Code != "":
+		return (&Error{Code: result.Code}).with("the offset %d of %s is refused", offset, nameOf(p))
+	}
+	return nil
+}
+
+// Committed reads an offset.
+func (o *offsets) Committed(ctx context.Context, p hook.Place) (int64, bool, error) {
+	result, err := o.reads.do(ctx, offsetEntry{Topic: p.Topic, Partition: p.Partition, Key: p.Key})
+	if err != nil || result.Offset == nil {
+		return 0, false, err
+	}
+	return *result.Offset, true, nil
+}
+
+func readRequest(path string, batch []offsetEntry) transport.Request {
+	first := batch[0]
+	query, timeout := url.Values{"topic": {first.Topic}}, transport.Attempt
+	switch {
+	case len(batch) > 1:
+		timeout = topicReadTimeout
+	case first.Key != "":
+		query = url.Values{"key": {first.Key}}
+	default:
+		query.Set("partition", strconv.Itoa(first.Partition))
+	}
+	return transport.Request{Method: http.MethodGet, Path: path + "?" + query.Encode(), Timeout: timeout}
+}
+
+// chooseCommits takes the oldest commit of each partition, as far as they fit into a request.
+func chooseCommits(waiting []*offsetCall) (batch []*offsetCall) {
+	has, bytes := map[hook.Place]bool{}, 0
+	for _, c := range waiting {
+		if has[c.entry.id()] {
+			continue
+		}
+		// JSON needs up to six bytes for one.
+		if bytes += 128 + len(c.entry.Topic) + 6*len(c.entry.Metadata); bytes > batchBytes || len(batch) == batchCommits {
+			break
+		}
+		has[c.entry.id()], batch = true, append(batch, c)
+	}
+	return batch
+}
+
+func chooseReads(waiting []*offsetCall) []*offsetCall {
+	topic := waiting[0].entry.Topic
+	batch := slices.DeleteFunc(slices.Clone(waiting), func(c *offsetCall) bool { return c.entry.Topic != topic })
+	if len(batch) > singleReadsMax {
+		return batch
+	}
+	return batch[:1]
+}
+
+// A batcher serves calls in order and in batches, and retries each until its context ends.
+type batcher struct {
+	// ctx ends with the member.
+	ctx    context.Context
+	choose func([]*offsetCall) []*offsetCall
+	send   func([]offsetEntry) ([]offsetEntry, *transport.Failure)
+
+	mu        sync.Mutex
+	waiting   []*offsetCall
+	isRunning bool
+	// failure is why the last attempt has to be retried.
+	failure atomic.Pointer[transport.Failure]
+}
+
+type offsetCall struct {
+	entry, result offsetEntry
+	err           error
+	done          chan struct{}
+	isOver        atomic.Bool
+}
+
+func (b *batcher) do(ctx context.Context, entry offsetEntry) (offsetEntry, error) {
+	call := &offsetCall{entry: entry, done: make(chan struct{})}
+	defer call.isOver.Store(true)
+	b.mu.Lock()
+	b.waiting = append(b.waiting, call)
+	if !b.isRunning {
+		b.isRunning = true
+		go b.run()
+	}
+	b.mu.Unlock()
+	select {
+	case <-call.done:
+		return call.result, call.err
+	case <-b.ctx.Done():
+		return offsetEntry{}, ErrMemberEnded
+	case <-ctx.Done():
+		return offsetEntry{}, ErrNoAnswer.with("%w", errors.Join(ctx.Err(), errorOf(b.failure.Load())))
+	}
+}
+
+// next returns nothing when no call waits, and the goroutine has to end.
+func (b *batcher) next() []*offsetCall {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.waiting = slices.DeleteFunc(b.waiting, func(c *offsetCall) bool { return c.isOver.Load() || b.ctx.Err() != nil })
+	if b.isRunning = len(b.waiting) > 0; !b.isRunning {
+		return nil
+	}
+	return b.choose(b.waiting)
+}
+
+func (b *batcher) run() {
+	for batch := b.next(); batch != nil; batch = b.next() {
+		entries := make([]offsetEntry, len(batch))
+		for i, call := range batch {
+			entries[i] = call.entry
+		}
+		results, failure := b.send(entries)
+		if failure == nil && results == nil {
+			failure = transport.NoAnswer(errors.New("the response is not one of Baton"))
+		}
+		if failure != nil && failure.Retriable {
+			b.failure.Store(failure)
+			time.Sleep(transport.RetryPause)
+			continue
+		}
+		b.failure.Store(nil)
+		found := map[hook.Place]offsetEntry{}
+		for _, result := range results {
+			found[result.id()] = result
+		}
+		for _, call := range batch {
+			call.result, call.err = found[call.entry.id()], errorOf(failure)
+			call.isOver.Store(true)
+			close(call.done)
+		}
+	}
+}

@@ -1,0 +1,186 @@
+package baton
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime/debug"
+	"strings"
+	"sync/atomic"
+	"time"
+	"unicode"
+
+	"baton/internal/clock"
+	"baton/internal/machine"
+)
+
+const (
+	retryMin = time.Second
+	retryMax = time.Minute
+)
+
+// The phases of a work.
+const (
+	// waiting: the handler of an earlier grant still runs.
+	waiting int32 = iota
+	running
+	skipped
+	returned
+)
+
+// A work calls the handler for one grant, in a goroutine of its own.
+type work struct {
+	lease  *lease
+	grant  machine.Grant
+	guard  *Guard
+	cancel context.CancelCauseFunc
+	phase  atomic.Int32
+	// lacksState is true while a warm member has no state for the handler.
+	lacksState atomic.Bool
+	// done is closed when neither this handler nor that of an earlier grant runs.
+	done chan struct{}
+
+	// The rest belongs to the loop.
+	grantedAt time.Duration
+	backoff   backoff
+	// stopped is ErrRevoked or ErrLost once the machine has ended the grant.
+	stopped *Error
+	// reason is why another member should get the partition.
+	reason                            string
+	isGivingUp, hasWarned             bool
+	hasEnded, isConfirmed, isReported bool
+}
+
+// A backoff is the length of the last pause after a failure, and its end.
+type backoff struct{ pause, until time.Duration }
+
+func nextPause(last time.Duration) time.Duration { return min(max(2*last, retryMin), retryMax) }
+
+// isReady reports whether requests may reach the partition.
+func (w *work) isReady() bool { return !w.lacksState.Load() && w.guard.Active() }
+
+// run waits for the previous work, since two handlers of a partition must not run at once. early is
+// the call of Prepare from before the grant.
+func (w *work) run(previous *work, b backoff, early *loading) {
+	if previous != nil {
+		<-previous.done
+	}
+	if w.phase.CompareAndSwap(waiting, running) {
+		w.retry(b, &early)
+		w.phase.Store(returned)
+	}
+	w.lease.preparations.cancel(early)
+	close(w.done)
+	w.lease.post(func() { w.lease.handlers.ended(w) })
+}
+
+func (w *work) retry(b backoff, early **loading) {
+	l, g := w.lease, w.guard
+	for failures := 1; ; failures++ {
+		// A pause is no lack of progress.
+		g.progressed.Store(int64(max(clock.Now(), b.until)))
+		if !Sleep(g.ctx, b.until-clock.Now()) {
+			return
+		}
+		began, load := clock.Now(), *early
+		*early = nil
+		err := w.call(load)
+		if err == nil {
+			return
+		}
+		w.lacksState.Store(l.program.prepare != nil)
+		if !g.Active() {
+			if !isCancellation(err) {
+				l.log.about(placesOf(w), slog.LevelWarn, "the handler failed while it stopped", errorAttributes(err)...)
+			}
+			return
+		}
+		// It has worked since the last failure.
+		if clock.Now()-began > retryMax {
+			failures, b.pause = 1, 0
+		}
+		b.pause = nextPause(b.pause)
+		b.until = clock.Now() + b.pause
+		l.log.about(placesOf(w), slog.LevelError, "the handler failed", append(errorAttributes(err), "retry_in", b.pause)...)
+		last, count := b, failures
+		l.post(func() {
+			if w.backoff = last; count >= l.options.MaxFailures {
+				l.handlers.giveUp(w, fmt.Sprintf("failed %d times: %v", count, err))
+			}
+		})
+	}
+}
+
+// call calls the handler once. A state is used once, so each further call has a new one.
+func (w *work) call(load *loading) error {
+	p, g := w.lease.program, w.guard
+	if p.prepare == nil {
+		return protect(func() error { return p.work(g.ctx, g, nil) })
+	}
+	if load == nil {
+		load = w.lease.preparations.call(newUpcoming(g.place, false, ""), nil)
+	}
+	load.upcoming.standby.Store(false)
+	// A revocation does not wait for Prepare, which has no side effects.
+	select {
+	case <-load.done:
+	case <-g.ctx.Done():
+	}
+	if !g.Active() {
+		w.lease.preparations.cancel(load)
+		return nil
+	}
+	defer load.cancel()
+	if load.err != nil {
+		return load.err
+	}
+	g.Progress()
+	w.lacksState.Store(false)
+	return protect(func() error { return p.work(g.ctx, g, load.state) })
+}
+
+type panicError struct {
+	value any
+	stack []byte
+}
+
+func (e *panicError) Error() string { return fmt.Sprint("panic: ", e.value) }
+
+// protect calls a function of the user, and turns a panic or runtime.Goexit into an error.
+func protect(f func() error) error {
+	result := make(chan error, 1)
+	go func() {
+		err := errors.New("the function called runtime.Goexit")
+		defer func() {
+			if value := recover(); value != nil {
+				err = &panicError{value, debug.Stack()}
+			}
+			result <- err
+		}()
+		err = f()
+	}()
+	return <-result
+}
+
+func errorAttributes(err error) []any {
+	if p, ok := err.(*panicError); ok {
+		return []any{"error", err, "stack", string(p.stack)}
+	}
+	return []any{"error", err}
+}
+
+// isCancellation reports whether an error only says that the partition is no longer to be used.
+func isCancellation(err error) bool {
+	return errors.Is(err, context.Canceled) || errors.Is(err, ErrLost) || errors.Is(err, ErrRevoked)
+}
+
+// printable replaces control characters, which the server refuses in a reason.
+func printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) {
+			return ' '
+		}
+		return r
+	}, text)
+}
