@@ -38,9 +38,8 @@ type Guard struct {
 type guardKey struct{}
 
 func init() {
-	hook.NewGuard = func(ctx context.Context, o hook.Owner, p hook.Place, token int64) (any, context.Context, context.CancelCauseFunc) {
-		g, cancel := newGuard(ctx, o, p, token)
-		return g, g.ctx, cancel
+	hook.NewGuard = func(ctx context.Context, o hook.Owner, p hook.Place, token int64) (any, context.CancelCauseFunc) {
+		return newGuard(ctx, o, p, token)
 	}
 	hook.OwnerOf = func(g any) hook.Owner { return g.(*Guard).owner }
 	hook.NewUpcoming = func(p hook.Place, standby bool, source string) any {

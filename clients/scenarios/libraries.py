@@ -1,6 +1,7 @@
 """The libraries, and how each one is built and installed outside the repository."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -43,6 +44,7 @@ LIBRARIES = {
     "asyncio": Library("python", ["worker_asyncio.py"], ["psycopg", "asyncpg"], ["aiokafka"]),
     "node": Library("node", ["worker.mjs"], ["pg"], ["kafkajs", *built_native_clients()]),
     "rust": Library("rust", []),
+    "go": Library("go", ["worker"], ["pgx", "pgxpool", "pq"]),
 }
 
 
@@ -114,10 +116,31 @@ def install_rust(example, folder):
     return Installation(folder, [shutil.copy(built, folder)])
 
 
+def install_go(folder: Path) -> Installation:
+    """A module that has a copy of the library, with the worker and all examples as programs."""
+    if shutil.which("go") is None:
+        skip("Go is not tested: it needs the command go")
+    project = folder / "project"
+    shutil.copytree(CLIENTS / "go", folder / "baton")
+    shutil.copytree(CLIENTS / "go" / "examples", project)
+    shutil.copytree(WORKERS / "go", project / "worker")
+    for file in ("go.mod", "go.sum"):
+        shutil.move(project / "worker" / file, project)
+    readme = (CLIENTS / "go" / "README.md").read_text(encoding="utf-8")
+    for code, name in re.findall(r"```go\n(// (\w+)\.go\n.*?)```", readme, re.S):
+        (project / name).mkdir()
+        (project / name / "main.go").write_text(code)
+    run("go", "mod", "edit", "-replace=baton=../baton", cwd=project)
+    race = ["-race"] if IS_SOAK else []
+    run("go", "build", "-trimpath", *race, "-o", folder, "./...", cwd=project)
+    return Installation(folder, [], {"GORACE": "halt_on_error=1"})
+
+
 INSTALLERS = {
     "python": install_python,
     "python-0.2.0": install_released_python,
     "node": install_node,
+    "go": install_go,
     "rust": partial(install_rust, "scenario"),
     "rust-counters": partial(install_rust, "counters"),
 }

@@ -1,5 +1,5 @@
-//! The worker libraries: linters, types and tests of those in Python and TypeScript, and the
-//! scenarios that all libraries share. They need the built server, PostgreSQL, Redis and Kafka.
+//! The worker libraries: linters, types and tests of those in other languages, and the scenarios
+//! that all libraries share. They need the built server, PostgreSQL, Redis and Kafka.
 
 use crate::{
     cargo::{cargo, run_package},
@@ -18,6 +18,7 @@ use std::{
 
 const PYTHON: &str = "clients/python";
 const TYPESCRIPT: &str = "clients/typescript";
+const GO: &str = "clients/go";
 const SCENARIOS: &str = "clients/scenarios";
 pub const RUST_WORKER: &str = "build -p baton-client --example scenario --example counters";
 
@@ -46,7 +47,24 @@ fn test_with(mut variables: Variables) -> Result<()> {
     if build_typescript()? {
         npm(if is_soak { &["run", "soak"] } else { &["test"] }, &variables)?;
     }
+    test_go()?;
     test_python(&variables, is_soak)
+}
+
+fn test_go() -> Result<()> {
+    if !succeeds("go", &["version"]) {
+        return skip("the Go client is not tested, it needs Go");
+    }
+    let worker = format!("{SCENARIOS}/workers/go");
+    let unformatted = Command::new("gofmt").args(["-l", GO, &worker]).output()?.stdout;
+    if !unformatted.is_empty() {
+        bail!("run gofmt on {}", String::from_utf8_lossy(&unformatted));
+    }
+    for folder in [GO, &worker] {
+        run(Command::new("go").args(["vet", "-trimpath", "./..."]).current_dir(folder))?;
+    }
+    // The test cache does not notice a new server or new vectors.
+    run(Command::new("go").args(["test", "-race", "-count=1", "./..."]).current_dir(GO))
 }
 
 /// The tests of the Python library, and the scenarios, whose harness is written in Python.

@@ -25,8 +25,8 @@ type Place struct {
 }
 
 var (
-	// NewGuard returns a *baton.Guard with the context of its handler.
-	NewGuard func(context.Context, Owner, Place, int64) (any, context.Context, context.CancelCauseFunc)
+	// NewGuard returns a *baton.Guard and the function that ends its context.
+	NewGuard func(context.Context, Owner, Place, int64) (any, context.CancelCauseFunc)
 	// OwnerOf returns the owner of a *baton.Guard.
 	OwnerOf func(guard any) Owner
 	// NewUpcoming returns a *baton.Upcoming.
