@@ -17,6 +17,8 @@ const (
 	// lostHandlerTimeout is the time after a loss at which the member joins again although a
 	// handler has not returned. That is safe, because its guard has ended.
 	lostHandlerTimeout = 10 * time.Second
+	// An owned partition that waits longer than loadingWarning for its state is named in the log.
+	loadingWarning = 30 * time.Second
 	// giveUpMax partitions are given up at a time. With their reasons they fit into a heartbeat.
 	giveUpMax = 500
 )
@@ -205,7 +207,7 @@ func (h *handlers) tryToGiveUp(w *work, now time.Duration) {
 	}
 }
 
-// watch gives up the partitions that are held without work.
+// watch gives up the partitions that are held without work, or names them in the log.
 func (h *handlers) watch(now time.Duration) {
 	// Keys come and go, so their pauses must not pile up.
 	maps.DeleteFunc(h.backoffs, func(_ hook.Place, b backoff) bool { return now >= b.until+retryMax })
@@ -225,6 +227,10 @@ func (h *handlers) watch(now time.Duration) {
 			h.giveUp(w, "the handler of an earlier grant has not returned")
 		case phase == running && !w.lacksState.Load() && limit > 0 && idle > limit:
 			h.giveUp(w, fmt.Sprintf("no progress for %s", limit))
+		case phase == running && w.lacksState.Load() && idle > loadingWarning:
+			// So the warning is repeated only after the same time.
+			w.guard.Progress()
+			h.log.about(placesOf(w), slog.LevelWarn, "stalled, Prepare has not returned")
 		}
 	}
 }

@@ -49,7 +49,7 @@ type Options struct {
 	// Default: 25 s.
 	ShutdownTimeout time.Duration
 	// FinishTimeout is the part of ShutdownTimeout that a [Warm] member keeps for its handlers. It
-	// waits for its successors during the rest. Default: 10 s.
+	// waits for its successors during the rest. Default: 40 % of it, at most 10 s.
 	FinishTimeout time.Duration
 	// PrepareConcurrency limits the calls of [Warm.Prepare] for partitions that others own.
 	// Default: 4.
@@ -112,7 +112,7 @@ func (o Options) withDefaults() Options {
 	o.MaxFailures = cmp.Or(o.MaxFailures, 3)
 	o.RebalanceTimeout = cmp.Or(o.RebalanceTimeout, time.Minute)
 	o.ShutdownTimeout = cmp.Or(o.ShutdownTimeout, 25*time.Second)
-	o.FinishTimeout = cmp.Or(o.FinishTimeout, 10*time.Second)
+	o.FinishTimeout = cmp.Or(o.FinishTimeout, min(10*time.Second, o.ShutdownTimeout/5*2))
 	o.PrepareConcurrency = cmp.Or(o.PrepareConcurrency, 4)
 	return o
 }

@@ -132,7 +132,7 @@ def install_go(folder: Path) -> Installation:
         (project / name / "main.go").write_text(code)
     run("go", "mod", "edit", "-replace=baton=../baton", cwd=project)
     race = ["-race"] if IS_SOAK else []
-    run("go", "build", "-trimpath", *race, "-o", folder, "./...", cwd=project)
+    run("go", "build", *race, "-o", folder, "./...", cwd=project)
     return Installation(folder, [], {"GORACE": "halt_on_error=1"})
 
 

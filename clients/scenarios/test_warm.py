@@ -178,6 +178,24 @@ def test_a_partition_moves_cold_if_prepare_hangs(group: Group) -> None:
 
 
 @for_soak
+def test_an_owned_partition_that_waits_for_prepare_is_logged(group: Group) -> None:
+    group.create(1)
+    process = group.start(create=["hold"])
+    wait_until(lambda: "stalled" in process.log, 120)
+
+
+@for_soak
+def test_a_short_shutdown_timeout_leaves_time_for_the_successor(group: Group) -> None:
+    group.create(2)
+    first = group.start(SHUTDOWN_TIMEOUT_MS=9_000)
+    first.wait_for("start", 2)
+    group.start(create=["hold"]).wait_for("prepare")
+    began = time.monotonic()
+    first.stop()
+    assert time.monotonic() - began >= 5
+
+
+@for_soak
 def test_state_that_no_handler_gets_is_discarded_once(group: Group) -> None:
     group.create(4)
     group.server.configure(group.name, {"consumer.standby.replicas": 1})

@@ -61,7 +61,7 @@ fn test_go() -> Result<()> {
         bail!("run gofmt on {}", String::from_utf8_lossy(&unformatted));
     }
     for folder in [GO, &worker] {
-        run(Command::new("go").args(["vet", "-trimpath", "./..."]).current_dir(folder))?;
+        run(Command::new("go").args(["vet", "./..."]).current_dir(folder))?;
     }
     // The test cache does not notice a new server or new vectors.
     run(Command::new("go").args(["test", "-race", "-count=1", "./..."]).current_dir(GO))

@@ -1,6 +1,6 @@
 //! Workers of the client libraries in Python and TypeScript under the faults of a worker. They share
-//! one group with a Rust worker, which takes over what they lose. In a warm fleet, Rust workers
-//! have the same faults as the others.
+//! one group with a Rust worker, which takes over what they lose. In a warm fleet, workers in
+//! Rust and Go have the same faults as the others.
 
 use crate::{ProcessCluster, Sink, Worker, warm::WarmGroup};
 use baton_checkers::{belief::BeliefEnd, process_run};
@@ -18,6 +18,7 @@ const LONG: Duration = Duration::from_secs(4);
 const SHORT: Duration = Duration::from_millis(500);
 /// Longer than the takeover timeout, and shorter than the session.
 const BRIEF_CUT: Duration = Duration::from_secs(1);
+const GO_WORKER: &str = "go-worker";
 const PARTITIONS: usize = 24;
 
 /// A library, and how the functions of its members run.
@@ -28,6 +29,8 @@ pub enum Kind {
     TypeScript,
     /// Only in a warm fleet.
     Rust,
+    /// Only in a warm fleet.
+    Go,
 }
 
 impl Kind {
@@ -37,7 +40,8 @@ impl Kind {
     pub fn can_have(self, fault: Fault) -> bool {
         !matches!(
             (self, fault),
-            (Kind::TypeScript | Kind::Rust, Fault::Forked) | (Kind::Rust, Fault::Blocked)
+            (Kind::TypeScript, Fault::Forked)
+                | (Kind::Rust | Kind::Go, Fault::Forked | Fault::Blocked)
         )
     }
 
@@ -47,6 +51,7 @@ impl Kind {
             Kind::PythonAsyncio => "asyncio",
             Kind::TypeScript => "typescript",
             Kind::Rust => "rust",
+            Kind::Go => "go",
         }
     }
 
@@ -55,12 +60,20 @@ impl Kind {
             Kind::PythonThreads | Kind::PythonAsyncio => "python/tests/worker.py",
             Kind::TypeScript => "typescript/test/worker.js",
             Kind::Rust => return "worker".into(),
+            Kind::Go => return GO_WORKER.into(),
         })
     }
 }
 
 fn clients() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../clients")
+}
+
+fn build_go_worker(bins: &Path) {
+    let mut go = Command::new("go");
+    go.args(["build", "-o"]).arg(bins.join(GO_WORKER)).arg("./internal/chaosworker");
+    let status = go.current_dir(clients().join("go")).status().expect("a warm fleet needs Go");
+    assert!(status.success(), "the Go worker cannot be built");
 }
 
 /// What the workers need and this machine does not have.
@@ -122,9 +135,14 @@ impl Fleet {
 
     /// With standbys, quick takeover and a maximum of partitions. Two of three workers prepare.
     pub fn start_warm(bins: &Path, name: &str) -> Fleet {
+        build_go_worker(bins);
         let cluster = ProcessCluster::start(bins, name, PARTITIONS, SESSION);
         let warm = WarmGroup::configure(&cluster);
-        Fleet::start_workers(cluster, [&Kind::ALL[..], &[Kind::Rust]].concat(), Some(warm))
+        Fleet::start_workers(
+            cluster,
+            [&Kind::ALL[..], &[Kind::Rust, Kind::Go]].concat(),
+            Some(warm),
+        )
     }
 
     fn start_workers(cluster: ProcessCluster, kinds: Vec<Kind>, warm: Option<WarmGroup>) -> Fleet {

@@ -9,8 +9,8 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-/// Six of the eight workers have room for all partitions.
-const MAX_PARTITIONS: usize = 4;
+/// Eight of the ten workers have room for all partitions.
+const MAX_PARTITIONS: usize = 3;
 const PREPARE_MS: u64 = 300;
 const TAKEOVER_MS: u64 = 250;
 

@@ -29,7 +29,7 @@ pub(crate) struct Settings {
     pub join_options: JoinOptions,
     pub leave_timeout: Duration,
     pub shutdown_timeout: Duration,
-    pub finish_timeout: Duration,
+    pub finish_timeout: Option<Duration>,
     pub prepare_concurrency: usize,
     pub stall_timeout: Duration,
     pub progress_timeout: Option<Duration>,
@@ -65,7 +65,7 @@ impl Settings {
             leave_timeout: Duration::from_secs(5),
             // Kubernetes kills a process 30 s after SIGTERM.
             shutdown_timeout: Duration::from_secs(25),
-            finish_timeout: Duration::from_secs(10),
+            finish_timeout: None,
             prepare_concurrency: 4,
             stall_timeout: Duration::from_secs(30),
             progress_timeout: None,
@@ -182,9 +182,10 @@ impl<L> Builder<L> {
         self
     }
     /// A member with [`prepare`](Builder::prepare) that leaves keeps working until its successors are
-    /// prepared, but leaves its handlers at least this part of the shutdown timeout; default 10 s.
+    /// prepared, but leaves its handlers at least this part of the shutdown timeout; default 40 % of
+    /// it, at most 10 s.
     pub fn finish_timeout(mut self, limit: Duration) -> Self {
-        self.settings.finish_timeout = limit;
+        self.settings.finish_timeout = Some(limit);
         self
     }
     /// How many upcoming partitions are [prepared](Builder::prepare) at a time; default 4.

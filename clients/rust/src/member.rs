@@ -70,6 +70,7 @@ impl<L: Listener> Builder<L> {
         }))];
         let stall_timeout = IS_SEPARATE.then_some(s.stall_timeout);
         tasks.extend(stall_timeout.map(|limit| Task(tokio::spawn(pulse(context.clone(), limit)))));
+        let usual_finish = (s.shutdown_timeout / 5 * 2).min(Duration::from_secs(10));
         let driver = MemberDriver {
             machine,
             context: context.clone(),
@@ -78,7 +79,7 @@ impl<L: Listener> Builder<L> {
             leaves,
             give_ups: give_up_queue,
             leave_timeout: s.leave_timeout,
-            finish_timeout: hands_over.then_some(s.finish_timeout),
+            finish_timeout: hands_over.then_some(s.finish_timeout.unwrap_or(usual_finish)),
             notices: Vec::new(),
             config: s.config,
             join_options: s.join_options,

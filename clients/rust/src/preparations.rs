@@ -23,6 +23,9 @@ use tokio::{
     time::sleep,
 };
 
+/// An owned partition that waits longer for its state is named in the log.
+const LOADING_WARNING: Duration = Duration::from_secs(30);
+
 /// The work function together with its prepared state.
 pub(crate) type Loaded =
     Box<dyn FnOnce(Guard) -> BoxFuture<'static, Result<(), ListenerError>> + Send>;
@@ -68,9 +71,14 @@ impl Attempt {
 
     /// Waits for the state, and calls the work function with it.
     pub async fn work(mut self, guard: &Guard) -> Result<(), ListenerError> {
-        let loaded = select! { biased;
-            () = guard.ended() => return Err(Lost.into()),
-            result = &mut self.result => result.map_err(|_| Lost)??,
+        let loaded = loop {
+            select! { biased;
+                () = guard.ended() => return Err(Lost.into()),
+                result = &mut self.result => break result.map_err(|_| Lost)??,
+                () = sleep(LOADING_WARNING) => {
+                    tracing::warn!("{guard}: stalled, prepare has not returned");
+                }
+            }
         };
         guard.set_open(true);
         guard.expect_progress(true);

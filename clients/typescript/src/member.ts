@@ -85,7 +85,7 @@ export class Member<State = void> {
       loads: loads.buffer,
       clock: sharedClock(),
       stallTimeout: options.stallTimeout ?? 30_000,
-      finishTimeout: options.finishTimeout ?? 10_000,
+      finishTimeout: options.finishTimeout ?? Math.min(10_000, 0.4 * this.#shutdownTimeout),
     };
     this.#preparations = options.prepare
       ? new Preparations({

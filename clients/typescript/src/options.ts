@@ -67,7 +67,7 @@ export interface Options<State = void> extends Connection {
   shutdownTimeout?: number | undefined;
   /**
    * A member with `prepare` that stops waits for its successors until only this much of
-   * `shutdownTimeout` is left for the handlers. Default: 10,000.
+   * `shutdownTimeout` is left for the handlers. Default: 40 % of it, at most 10,000.
    */
   finishTimeout?: number | undefined;
   /** This process gets at most so many keys and partitions. Default: no limit. */

@@ -16,6 +16,8 @@ import type { Change, GiveUp, Grant, SharedTimes, ToThread } from './shared.js';
  * so this is safe.
  */
 const LOST_HANDLER_MS = 10_000;
+/** An owned partition that waits longer for its state is named in the log. */
+const LOADING_WARNING_MS = 30_000;
 const LOSSES: Record<string, string> = {
   lapsed: 'the lease has expired',
   taken: 'the coordinator has taken them',
@@ -128,7 +130,7 @@ export class Handlers {
     }
   }
 
-  /** Gives up the partitions that are held without work. */
+  /** Gives up the partitions that are held without work, or names them in the log. */
   watch(): void {
     const { progressTimeout } = this.context;
     const time = now();
@@ -146,6 +148,10 @@ export class Handlers {
         this.#giveUp(work, 'the handler of an earlier grant has not returned');
       } else if (work.state === 'running' && !work.lacksState && ms > progressTimeout) {
         this.#giveUp(work, `no progress for ${progressTimeout / 1_000} s`);
+      } else if (work.state === 'running' && work.lacksState && ms > LOADING_WARNING_MS) {
+        // So the warning is repeated only after the same time.
+        work.guard.progress();
+        this.#log('warn', work, 'stalled, prepare has not returned');
       }
     }
   }

@@ -11,8 +11,8 @@ usage: members [--minutes N] [--seed N] [--warm]
 
   --minutes N   how long new clusters are started [60]
   --seed N      determines the faults of the first cluster; the next one has the next seed [1]
-  --warm        with prepare, standbys, quick takeover and max_partitions; adds workers in Rust,
-                frozen nodes, and proxies that cut off one worker or all";
+  --warm        with prepare, standbys, quick takeover and max_partitions; adds workers in Rust
+                and Go, frozen nodes, and proxies that cut off one worker or all";
 const ROUNDS: usize = 40;
 
 fn main() -> Result<()> {

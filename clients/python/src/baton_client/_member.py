@@ -69,7 +69,8 @@ class Options(ConnectionOptions, total=False):
     shutdown_timeout: float
     """How long the member may take to leave, after SIGTERM or `leave`. Default: 25."""
     finish_timeout: float
-    """The part of `shutdown_timeout` that is not spent waiting for `prepare`. Default: 10."""
+    """The part of `shutdown_timeout` that is not spent waiting for `prepare`. Default: 40 % of it,
+    at most 10."""
 
 
 class Member:
@@ -146,7 +147,7 @@ class Member:
         discard: Callable[[Any], object] | None = None,
         prepare_concurrency: int = 4,
         shutdown_timeout: float = LEAVE_SECONDS,
-        finish_timeout: float = 10.0,
+        finish_timeout: float | None = None,
     ) -> None:
         _calls.check_handler(handler)
         preparing = _preparing(handler, prepare, discard, prepare_concurrency)
@@ -173,9 +174,11 @@ class Member:
             _check_positive(max_failures=max_failures)
         if cancel_timeout != 0:
             _check_positive(cancel_timeout=cancel_timeout)
-        if finish_timeout != 0:
-            _check_positive(finish_timeout=finish_timeout)
         _check_positive(shutdown_timeout=shutdown_timeout)
+        if finish_timeout is None:
+            finish_timeout = min(10.0, 0.4 * shutdown_timeout)
+        elif finish_timeout != 0:
+            _check_positive(finish_timeout=finish_timeout)
         config = Config(
             topics=topics,
             member_id=member_id or secrets.token_hex(16),

@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 RETRY_MIN_SECONDS = 1.0
 RETRY_MAX_SECONDS = 60.0
+# An owned partition that waits longer for its state is named in the log.
+LOADING_WARNING_SECONDS = 30.0
 
 
 class Work:
@@ -69,6 +71,13 @@ class Work:
             self._loading.on_end = self._on_loaded
         else:
             self._on_loaded(self._loading.error)
+        if self._is_loading:
+            warn = partial(self._warn_if_loading, self._began)
+            self._supervisor.later(LOADING_WARNING_SECONDS, warn)
+
+    def _warn_if_loading(self, began: float) -> None:
+        if self._is_loading and self._began == began:
+            log.warning("%s: stalled, prepare has not returned", self.guard)
 
     def stop(self, seconds: float) -> None:
         """Asks the handler to end. One that waits for this has `seconds` before it is cancelled."""
