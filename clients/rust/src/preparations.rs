@@ -5,7 +5,7 @@ use crate::{
     clock::{self, MS, Nanos},
     context::MemberContext,
     guard::{Guard, Lost},
-    log::with_sources,
+    log::{Log, with_sources},
     machine::{Preparation, PreparationId},
     panics::catch,
     partition::Partition,
@@ -70,13 +70,13 @@ impl Attempt {
     }
 
     /// Waits for the state, and calls the work function with it.
-    pub async fn work(mut self, guard: &Guard) -> Result<(), ListenerError> {
+    pub async fn work(mut self, guard: &Guard, log: &Log) -> Result<(), ListenerError> {
         let loaded = loop {
             select! { biased;
                 () = guard.ended() => return Err(Lost.into()),
                 result = &mut self.result => break result.map_err(|_| Lost)??,
                 () = sleep(LOADING_WARNING) => {
-                    tracing::warn!("{guard}: stalled, prepare has not returned");
+                    log.warn(&format!("{guard}: stalled, prepare has not returned"));
                 }
             }
         };

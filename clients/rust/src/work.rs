@@ -82,7 +82,7 @@ impl Handler {
     /// `attempt` is the preparation that began before the grant.
     async fn call(
         &self,
-        group: &str,
+        context: &MemberContext,
         guard: &Guard,
         attempt: Option<Attempt>,
     ) -> Result<(), ListenerError> {
@@ -92,7 +92,8 @@ impl Handler {
                 function(guard.clone()).await
             }
             Handler::Prepared(load) => {
-                attempt.unwrap_or_else(|| Attempt::cold(load, group, guard)).work(guard).await
+                let attempt = attempt.unwrap_or_else(|| Attempt::cold(load, &context.group, guard));
+                attempt.work(guard, &context.log).await
             }
         }
     }
@@ -334,7 +335,7 @@ async fn repeat(
             return attempt.into_iter().for_each(Attempt::discard);
         }
         let began = clock::now();
-        let result = catch(handler.call(&context.group, guard, attempt.take())).await;
+        let result = catch(handler.call(context, guard, attempt.take())).await;
         if matches!(handler, Handler::Prepared(_)) && !matches!(result, Ok(Ok(()))) {
             // The state is gone.
             guard.set_open(false);
