@@ -5,7 +5,7 @@ use crate::{
     clock::{self, MS, Nanos},
     context::MemberContext,
     guard::{Guard, Lost},
-    log::with_sources,
+    log::{Log, with_sources},
     machine::{Preparation, PreparationId},
     panics::catch,
     partition::Partition,
@@ -22,6 +22,9 @@ use tokio::{
     sync::{mpsc, oneshot},
     time::sleep,
 };
+
+/// An owned partition that waits longer for its state is named in the log.
+const LOADING_WARNING: Duration = Duration::from_secs(30);
 
 /// The work function together with its prepared state.
 pub(crate) type Loaded =
@@ -67,10 +70,15 @@ impl Attempt {
     }
 
     /// Waits for the state, and calls the work function with it.
-    pub async fn work(mut self, guard: &Guard) -> Result<(), ListenerError> {
-        let loaded = select! { biased;
-            () = guard.ended() => return Err(Lost.into()),
-            result = &mut self.result => result.map_err(|_| Lost)??,
+    pub async fn work(mut self, guard: &Guard, log: &Log) -> Result<(), ListenerError> {
+        let loaded = loop {
+            select! { biased;
+                () = guard.ended() => return Err(Lost.into()),
+                result = &mut self.result => break result.map_err(|_| Lost)??,
+                () = sleep(LOADING_WARNING) => {
+                    log.warn(&format!("{guard}: stalled, prepare has not returned"));
+                }
+            }
         };
         guard.set_open(true);
         guard.expect_progress(true);
