@@ -36,11 +36,13 @@ pub struct Measured {
     pub left: Shared<BTreeMap<LoadId, (MemberId, Millis)>>,
 }
 
+/// A report with the member as it was then: it is about the partitions that the member had.
+type Received = (Shared<Member>, Shared<LoadReport>);
+
 /// What has arrived since the last slot was closed.
 #[derive(Clone, Debug, Default)]
 pub struct OpenSlot {
-    /// Each with the member as it was then: a report is about the partitions that it had.
-    reports: BTreeMap<MemberId, Vec<(Shared<Member>, Shared<LoadReport>)>>,
+    reports: BTreeMap<MemberId, Vec<Received>>,
     /// The newest offsets of a Kafka group.
     pub offsets: Option<Arc<OffsetReading>>,
 }

@@ -28,6 +28,8 @@ const FILL_MS: u64 = 80_000;
 const CHEAP: f32 = 0.2;
 /// The part of its limit that a Kafka consumer gets, so that it works its lag off.
 const HEADROOM: f32 = 0.8;
+/// A load has collapsed if it is below this part of its usual level.
+const COLLAPSED: f32 = 0.1;
 /// `weighted` counts in integers: this is a mean partition, and a mean capacity.
 const SCALE: f32 = 1_024.0;
 
@@ -115,6 +117,26 @@ impl<'a> Weighed<'a> {
         rows
     }
 
+    /// For each member, whether it seems to have stopped working: the load of several of its
+    /// partitions, and their sum, has collapsed while the others carry on. It only looks idle, so it
+    /// must not get more. `present` is the load of each partition.
+    pub fn stalled(&self, owners: &[Option<usize>], present: &[f32]) -> Vec<bool> {
+        let mut sums = vec![(0.0, 0.0, 0); self.members.len()];
+        let loads = owners.iter().zip(present.iter().zip(&self.shares.loads));
+        for (m, (now, usual)) in loads.filter_map(|(m, x)| Some(((*m)?, x))) {
+            let (a, b, collapsed) = sums[m];
+            sums[m] = (a + now, b + usual, collapsed + usize::from(*now < COLLAPSED * usual));
+        }
+        let (all_now, all_usual) = sums.iter().fold((0.0, 0.0), |(a, b), x| (a + x.0, b + x.1));
+        // The records that arrive in a Kafka partition do not depend on its consumer.
+        let is_reported = self.shares.unit != LoadUnit::Records;
+        let is_stalled = |(now, usual, collapsed): (f32, f32, usize)| {
+            let others_work = all_now - now > 0.5 * (all_usual - usual);
+            is_reported && collapsed >= 2 && now < COLLAPSED * usual && others_work
+        };
+        sums.into_iter().map(is_stalled).collect()
+    }
+
     /// What a new leader will know.
     pub(super) fn recorded(&self) -> RecordedLoad {
         let loads = self.ids.iter().copied().zip(self.shares.loads.iter().copied());
@@ -131,9 +153,13 @@ impl<'a> Weighed<'a> {
         let numbers: BTreeMap<&MemberId, u32> = self.members.iter().copied().zip(0..).collect();
         let price = self.g.config.move_price.0 as f32 / 100.0;
         let candidates = self.candidates(spec, &numbers, &sizes, mean_size, price);
-        let present = owners.0.iter().map(|m| (*m != UNASSIGNED).then_some(*m as usize));
-        let rows = self.member_rows(present);
-        let mut rule = Rule::new(spec, &self.shares, candidates, self.receivers(), rows, &owners);
+        let present: Vec<_> =
+            owners.0.iter().map(|m| (*m != UNASSIGNED).then_some(*m as usize)).collect();
+        let mut receivers = self.receivers();
+        let stalled = self.stalled(&present, &self.shares.newest);
+        receivers.iter_mut().zip(stalled).for_each(|(r, is_stalled)| r.takes &= !is_stalled);
+        let rows = self.member_rows(present.into_iter());
+        let mut rule = Rule::new(spec, &self.shares, candidates, receivers, rows, &owners);
         let moves = rule.improve(self.input.moves_max.unwrap_or(usize::MAX));
         moves.iter().for_each(|x| owners.0[x.partition] = x.to);
         let named =

@@ -42,9 +42,11 @@ pub struct Shares {
     pub weights: Row,
     /// False if the only slot is what the last target has recorded.
     pub is_measured: bool,
-    /// In the unit: the weighted mean of each partition, and its mean of the last minute.
+    /// In the unit: the weighted mean of each partition, its mean of the last minute, and its load
+    /// in the last slot.
     pub loads: Vec<f32>,
     pub recent: Vec<f32>,
+    pub newest: Vec<f32>,
 }
 
 impl Shares {
@@ -66,6 +68,7 @@ impl Shares {
             is_measured,
             loads: vec![0.0; partitions.len()],
             recent: vec![0.0; partitions.len()],
+            newest: Vec::new(),
         };
         let Some(newest) = history.slots.first() else {
             let column: Vec<f32> =
@@ -111,6 +114,9 @@ impl Shares {
             _ => f64::from(weight) * (mean + added),
         };
         let scale = members as f64 / all().map(padded).sum::<f64>();
+        if age == 0 {
+            self.newest = column.to_vec();
+        }
         let weight = self.weights[age] / self.weights.iter().sum::<f32>();
         for (i, x) in all().enumerate() {
             self.rows[i][age] = (padded(x) * scale) as f32;

@@ -129,6 +129,32 @@ fn partition_above_a_share_ends_up_alone_and_is_named() {
 }
 
 #[test]
+fn member_that_stops_working_attracts_nothing_and_is_named() {
+    let mut team = Team::new(3, 12);
+    let stuck = team.members[0].owned.clone();
+    stuck.iter().for_each(|p| team.loads[p.partition as usize] = 0.0);
+    team.run(5 * MINUTE);
+    assert_eq!(team.members[0].owned, stuck);
+    let view = view(&mut team.w, Some(100.0));
+    assert!(view.problems[0].detail.contains("m0"), "{:?}", view.problems);
+    assert_eq!(view.members_needed, Some(3));
+
+    // A group that goes quiet as a whole has no problem, and can scale in.
+    team.loads.fill(0.0);
+    team.run(2 * MINUTE);
+    let view = self::view(&mut team.w, Some(100.0));
+    assert_eq!((view.problems.len(), view.members_needed), (0, Some(1)));
+}
+
+#[test]
+fn members_needed_have_room_for_all_partitions() {
+    let mut team = Team::new(0, 12);
+    (0..4).for_each(|_| team.add(|join| join.profile.max_partitions = Some(5)));
+    team.run(3 * MINUTE);
+    assert_eq!(view(&mut team.w, Some(100.0)).members_needed, Some(3));
+}
+
+#[test]
 fn plan_shows_a_move_that_does_not_pay_yet() {
     let mut team = Team::new(4, 40);
     team.heat(0, 3.0);

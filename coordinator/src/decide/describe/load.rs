@@ -7,7 +7,7 @@ use crate::{
     },
     command::*,
     load::{History, RECENT_SLOTS, Row, SLOT_MS},
-    types::{history::list_members, ids::*, load::*, state::*, topics::Metadata},
+    types::{history::list_members, ids::*, load::*, shared::Shared, state::*, topics::Metadata},
 };
 
 /// A member with more shares than this is overloaded, and so is any member of such a partition.
@@ -40,10 +40,23 @@ pub fn load_view(
     view.peaks = history.slots.iter().rev().map(|slot| (slot.ended_ms, slot.peak)).collect();
     let is_known =
         history.slots.iter().take(RECENT_SLOTS).filter(|s| s.is_reported).count() == RECENT_SLOTS;
+    let stalled = w.members.iter().zip(w.stalled(&owners, &w.shares.recent));
+    let stalled: Vec<MemberId> = stalled.filter(|(_, is)| *is).map(|(m, _)| (*m).clone()).collect();
+    // The load of a stalled member is missing, which is no reason to scale in.
+    let least = if stalled.is_empty() { 1 } else { w.members.len() };
+    let least = least.max(members_with_room(g, w.partitions.len())) as u64;
+    view.problems.extend((!stalled.is_empty()).then(|| LoadProblem {
+        kind: LoadProblemKind::NoReports,
+        detail: format!(
+            "almost no load is reported any more by {}, which gets no further partitions by load: \
+             check whether its handlers are stuck",
+            list_members(&stalled)
+        ),
+    }));
     view.members_needed = per_member.filter(|_| is_known).map(|per_member| {
         // One hot partition asks for one member.
         let needs = w.shares.recent.iter().map(|load| (f64::from(*load) / per_member).min(1.0));
-        ((needs.sum::<f64>() - 1e-3).ceil() as u64).max(1)
+        ((needs.sum::<f64>() - 1e-3).ceil() as u64).max(least)
     });
     let hot = view.largest.iter().take(HOT_MAX).filter(|x| x.share > OVERLOADED);
     view.problems.extend(hot.map(|x| LoadProblem {
@@ -55,6 +68,12 @@ pub fn load_view(
         ),
     }));
     view
+}
+
+/// The members that the partitions need under the highest `max_partitions`.
+fn members_with_room(g: &Group, partitions: usize) -> usize {
+    let maximum = |m: &Shared<Member>| m.profile.max_partitions.map_or(usize::MAX, |n| n as usize);
+    partitions.div_ceil(g.members.values().map(maximum).max().unwrap_or(usize::MAX).max(1))
 }
 
 fn members(w: &Weighed, owners: &[Option<usize>], history: &History) -> Vec<MemberLoad> {
@@ -107,6 +126,9 @@ fn unused(g: &Group, default_assignor: &str) -> Option<LoadProblem> {
             (OtherAssignor, "a Kafka Streams application has an assignor of its own".into())
         }
         (GroupKind::Consumer, LOAD_ASSIGNOR) => return None,
+        (GroupKind::Consumer, _) if g.members.is_empty() => {
+            (OtherAssignor, "it has no members, so no load is measured".into())
+        }
         (GroupKind::Consumer, name) if g.config.chosen_assignor() == Some(LOAD_ASSIGNOR) => (
             OtherAssignor,
             format!("its members request the assignor {name}, which joins of topics depend on"),
