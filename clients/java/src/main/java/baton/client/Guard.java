@@ -1,0 +1,184 @@
+package baton.client;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import baton.client.internal.Clock;
+import baton.client.internal.Machine;
+import java.time.Duration;
+import java.util.OptionalLong;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.DoubleAdder;
+
+/**
+ * The permission to use one key or partition, under one grant. It is thread-safe.
+ *
+ * <p>Call {@link #check} before every side effect. The token grows with each grant, so a store that
+ * remembers the highest one can refuse every former owner.
+ */
+public final class Guard {
+  private static final Duration OFFSET_TIMEOUT = Duration.ofSeconds(5);
+
+  /** What stands behind a guard: a member, or a fake. Times are those of the lease clock. */
+  interface Owner {
+    /** The end of the lease, or 0 without one. */
+    long deadline();
+
+    void commit(Place place, long token, long offset, String metadata, long end);
+
+    OptionalLong committed(Place place, long end);
+
+    Log log();
+  }
+
+  final Place place;
+  final Owner owner;
+  final Interruption interruption = new Interruption();
+  final DoubleAdder load = new DoubleAdder();
+  volatile boolean countsLoad;
+  /** When the use ends even if the lease is renewed. */
+  volatile long end = Machine.NEVER;
+  /** Final, even if a late renewal extends the lease: the handler may have quit. */
+  volatile boolean hasExpired;
+  volatile long progressed = Clock.now();
+  private final long token;
+  private final CountDownLatch stopped = new CountDownLatch(1);
+
+  Guard(Owner owner, Place place, long token) {
+    this.owner = owner;
+    this.place = place;
+    this.token = token;
+  }
+
+  /** Returns the name of the key, or null for a partition of a topic. */
+  public String key() {
+    return place.key();
+  }
+
+  /** Returns the topic of the partition, or "@keys". */
+  public String topic() {
+    return place.partition().topic();
+  }
+
+  /** Returns the number of the partition. */
+  public int partition() {
+    return place.partition().number();
+  }
+
+  /** Returns the fencing token of this grant, whether or not the grant is still valid. */
+  public long token() {
+    return token;
+  }
+
+  /** Returns the name of the key or partition in a fence, such as {@code billing/@acme}. */
+  public String resource() {
+    return place.resource();
+  }
+
+  /**
+   * Returns the fencing token if this process may use the partition now. That includes the time in
+   * which a handler finishes after it was asked to return.
+   *
+   * @throws LostException otherwise, and from then on
+   */
+  public long check() {
+    if (remaining().isZero()) {
+      throw new LostException("this process no longer owns " + this);
+    }
+    return token;
+  }
+
+  /** Returns how long the grant stays valid without a further heartbeat; zero once it is lost. */
+  public Duration remaining() {
+    long left = nanosLeft();
+    if (left == 0) {
+      hasExpired = true;
+    }
+    return hasExpired ? Duration.ZERO : Duration.ofNanos(left);
+  }
+
+  /** Returns false as soon as the partition has to be given back. */
+  public boolean isActive() {
+    return stopped.getCount() > 0 && !remaining().isZero();
+  }
+
+  /**
+   * Waits, and returns false as soon as the partition has to be given back. That takes the place of
+   * the interruption, so the handler can finish with blocking calls.
+   *
+   * @throws InterruptedException if something else interrupts the thread
+   */
+  public boolean sleep(Duration duration) throws InterruptedException {
+    try {
+      if (isActive()) {
+        stopped.await(TimeUnit.NANOSECONDS.convert(duration), TimeUnit.NANOSECONDS);
+      }
+    } catch (InterruptedException e) {
+      if (isActive()) {
+        throw e;
+      }
+    }
+    if (isActive()) {
+      return true;
+    }
+    interruption.consume();
+    return false;
+  }
+
+  /** Reports that the work continues; see {@link MemberOptions.Builder#setProgressTimeout}. */
+  public void progress() {
+    progressed = Clock.now();
+  }
+
+  /**
+   * Counts work on this partition for the assignor "load": bytes, rows or requests. From the first
+   * call on, the member reports these counts instead of CPU time.
+   */
+  public void addLoad(double amount) {
+    Checks.require(
+        amount >= 0 && Double.isFinite(amount), "addLoad takes a finite number, at least 0");
+    countsLoad = true;
+    load.add(amount);
+  }
+
+  /**
+   * Stores how far the work is. It is retried for 5 s, and an interruption does not cancel it.
+   *
+   * @throws LostException if another process owns the partition
+   * @throws BatonException with the server's code, or NO_ANSWER if the outcome is unknown
+   */
+  public void commit(long offset) {
+    commit(offset, "", OFFSET_TIMEOUT);
+  }
+
+  /** Is like {@link #commit(long)}, with up to 4,096 bytes of text and another time limit. */
+  public void commit(long offset, String metadata, Duration timeout) {
+    // Commits share a request, which one malformed value would fail for all of them.
+    if (metadata.getBytes(UTF_8).length > 4_096) {
+      throw new BatonException("OFFSET_METADATA_TOO_LARGE", "metadata has at most 4,096 bytes");
+    }
+    owner.commit(place, token, offset, metadata, Clock.after(timeout));
+  }
+
+  /** Returns the offset that was committed last, by this owner or an earlier one. */
+  public OptionalLong committed() {
+    return owner.committed(place, Clock.after(OFFSET_TIMEOUT));
+  }
+
+  /** Returns the key, or topic:partition. */
+  @Override
+  public String toString() {
+    return place.toString();
+  }
+
+  long nanosLeft() {
+    // The deadline is read first: when a lease expires, guards end before a later join moves it.
+    long deadline = owner.deadline();
+    return Math.max(Math.min(deadline, end) - Clock.STEP - Clock.now(), 0);
+  }
+
+  /** Asks the handler to return. */
+  void stop() {
+    interruption.request(stopped::countDown);
+  }
+}

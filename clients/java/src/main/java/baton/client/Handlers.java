@@ -1,0 +1,217 @@
+package baton.client;
+
+import baton.client.Work.Backoff;
+import baton.client.Work.Phase;
+import baton.client.internal.Effect.Grant;
+import baton.client.internal.Machine;
+import java.lang.System.Logger.Level;
+import java.time.Duration;
+import java.util.ArrayDeque;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Queue;
+import java.util.concurrent.ConcurrentHashMap;
+
+/** Starts and stops the work of each grant, and tells the machine. It belongs to the loop. */
+final class Handlers {
+  /** So long after a loss the member joins again, even if a handler with an ended guard runs. */
+  private static final long LOST_HANDLER_TIMEOUT = 10_000_000_000L;
+  /** So many partitions are given up at a time. With their reasons they fit into a heartbeat. */
+  private static final int GIVE_UP_MAX = 500;
+  private static final Map<String, String> LOSS_REASONS = Map.of(
+      "lapsed", "the lease has expired",
+      "taken", "taken by the coordinator",
+      "fenced", "the member is fenced",
+      "removed", "the member was removed",
+      "unknownmember", "the coordinator does not know the member",
+      "replaced", "another process has replaced the member",
+      "refused", "the cluster refuses the member");
+
+  /** The newest work of each partition, by {@link Place#id}. Any thread may read it. */
+  final Map<Object, Work> all = new ConcurrentHashMap<>();
+
+  private final Lease lease;
+  /** Kept for partitions that were given up, since they may come back at once. */
+  private final Map<Object, Backoff> backoffs = new HashMap<>();
+  private final List<Work> finished = new ArrayList<>();
+  private final Queue<Work> givingUp = new ArrayDeque<>();
+
+  Handlers(Lease lease) {
+    this.lease = lease;
+  }
+
+  void start(List<Grant> grants) {
+    lease.log.about(grants.stream().map(this::place).toList(), Level.INFO, "granted");
+    grants.forEach(grant -> startOne(grant, Machine.NEVER));
+  }
+
+  void setEnd(List<Grant> grants, long end) {
+    of(grants).forEach(w -> w.guard.end = end);
+  }
+
+  /** Asks handlers to return. Each is confirmed when it has. */
+  void stop(List<Grant> grants, boolean areLost) {
+    for (Work w : of(grants)) {
+      w.isStopped = true;
+      w.isLost = areLost;
+      w.guard.stop();
+      if (w.reason != null) {
+        backoffs.put(w.guard.place.id(), w.backoff);
+      }
+      // A handler that has not begun will not begin.
+      if (w.hasEnded || w.phase.compareAndSet(Phase.WAITING, Phase.OVER)) {
+        confirm(w);
+      }
+    }
+  }
+
+  void lose(List<Grant> grants, String reason) {
+    List<Work> lost = of(grants);
+    setEnd(grants, 0);
+    lease.log.about(places(lost), Level.WARNING, "lost: " + LOSS_REASONS.get(reason));
+    stop(grants, true);
+    lease.after(LOST_HANDLER_TIMEOUT, () -> {
+      List<Work> hung = lost.stream().filter(w -> !w.isConfirmed).toList();
+      lease.log.about(places(hung), Level.ERROR, "the handler still runs, and blocks a new grant");
+      hung.forEach(this::confirm);
+    });
+  }
+
+  void ended(Work w) {
+    w.hasEnded = true;
+    if (w.isStopped) {
+      confirm(w);
+    }
+    forgetIfOver(w);
+  }
+
+  /** Asks that another member gets the partition. */
+  void giveUp(Work w, String reason) {
+    if (!w.isGivingUp && !w.isStopped) {
+      w.isGivingUp = true;
+      w.reason = Checks.printable(reason);
+      givingUp.add(w);
+      lease.scheduleReport();
+    }
+  }
+
+  /** Tells the machine which handlers have returned, and which partitions to give up. */
+  void report(long now) {
+    List<Work> lost = new ArrayList<>();
+    List<Work> released = new ArrayList<>();
+    for (Work w : finished) {
+      w.guard.end = 0;
+      w.isReported = true;
+      (w.isLost ? lost : released).add(w);
+      forgetIfOver(w);
+    }
+    finished.clear();
+    lease.log.about(places(released), Level.INFO, "released");
+    for (List<Work> works : List.of(lost, released)) {
+      if (!works.isEmpty()) {
+        lease.machine.finished(works.stream().map(w -> w.grant).toList(), works == lost, now);
+      }
+    }
+    lease.applyEffects();
+    while (!givingUp.isEmpty() && lease.machine.givenUp() < GIVE_UP_MAX) {
+      Work w = givingUp.remove();
+      if (!w.isStopped) {
+        tryToGiveUp(w, now);
+      }
+    }
+  }
+
+  /** Gives up the partitions that are held without work. */
+  void watch(long now) {
+    // Keys come and go, so their pauses must not pile up.
+    backoffs.values().removeIf(backoff -> now >= backoff.until() + Work.RETRY_MAX);
+    if (!givingUp.isEmpty()) {
+      lease.scheduleReport();
+    }
+    Duration limit = lease.options.progressTimeout;
+    for (Work w : all.values()) {
+      if (w.isStopped || w.isGivingUp || w.guard.nanosLeft() == 0) {
+        continue;
+      }
+      long idle = now - w.guard.progressed;
+      Phase phase = w.phase.get();
+      if (w.guard.hasExpired) {
+        w.guard.stop();
+        giveUp(w, "the lease was renewed too late");
+      } else if (w.isBlocked() && idle > LOST_HANDLER_TIMEOUT) {
+        giveUp(w, "the handler of an earlier grant has not returned");
+      } else if (phase == Phase.RUNNING && w.hasState && limit != null && idle > limit.toNanos()) {
+        giveUp(w, "no progress for " + limit.toMillis() + " ms");
+      }
+    }
+  }
+
+  /** Ends all guards, and returns the partitions whose handlers still run. */
+  List<Place> abandon() {
+    all.values().forEach(w -> w.guard.end = 0);
+    var running = all.values().stream().filter(w -> w.phase.get() == Phase.RUNNING).toList();
+    all.values().forEach(w -> w.guard.stop());
+    return places(running);
+  }
+
+  private void startOne(Grant grant, long end) {
+    Place place = place(grant);
+    Guard guard = new Guard(lease, place, grant.token());
+    guard.end = end;
+    Loading early = lease.preparations.take(grant.partition());
+    Work w = new Work(lease, grant, guard, backoffs.remove(place.id()), early);
+    w.startAfter(all.put(place.id(), w));
+  }
+
+  private void tryToGiveUp(Work w, long now) {
+    List<Place> place = List.of(w.guard.place);
+    if (lease.machine.giveUp(w.grant, w.reason, false, now)) {
+      lease.log.about(place, Level.ERROR, "given up: " + w.reason);
+    } else if (w.guard.hasExpired) {
+      // The grant is valid and stays here, so the work continues with a new guard.
+      w.guard.stop();
+      startOne(w.grant, w.guard.end);
+    } else {
+      w.isGivingUp = false;
+      if (!w.hasWarned) {
+        w.hasWarned = true;
+        lease.log.about(place, Level.ERROR, "this cluster cannot move one partition: " + w.reason);
+      }
+    }
+  }
+
+  private void confirm(Work w) {
+    if (!w.isConfirmed) {
+      w.isConfirmed = true;
+      finished.add(w);
+      lease.scheduleReport();
+    }
+  }
+
+  private void forgetIfOver(Work w) {
+    if (w.hasEnded && w.isReported) {
+      all.remove(w.guard.place.id(), w);
+    }
+  }
+
+  private Place place(Grant grant) {
+    return new Place(lease.options.group, grant.partition(), grant.key());
+  }
+
+  private List<Work> of(List<Grant> grants) {
+    List<Work> found = new ArrayList<>();
+    for (Grant grant : grants) {
+      Work w = all.get(place(grant).id());
+      if (w != null && w.grant.token() == grant.token() && !w.isReported) {
+        found.add(w);
+      }
+    }
+    return found;
+  }
+
+  private static List<Place> places(List<Work> works) {
+    return works.stream().map(w -> w.guard.place).toList();
+  }
+}

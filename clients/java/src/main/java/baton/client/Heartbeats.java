@@ -1,0 +1,128 @@
+package baton.client;
+
+import baton.client.internal.Client;
+import baton.client.internal.Client.Request;
+import baton.client.internal.Clock;
+import baton.client.internal.Failure;
+import baton.client.internal.Json;
+import baton.client.internal.Machine;
+import baton.client.internal.Threads;
+import java.lang.System.Logger.Level;
+import java.time.Duration;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Set;
+
+/** Sends the heartbeats and the leave, and logs what they tell. It belongs to the loop. */
+final class Heartbeats {
+  private static final Duration LEAVE_TIMEOUT = Duration.ofSeconds(5);
+
+  private final Lease lease;
+  private final Meter meter = new Meter();
+  /** The failures that are in the log since the last accepted heartbeat. */
+  private final Set<String> causes = new HashSet<>();
+  private Set<String> notices = Set.of();
+  /** The ticket of the heartbeat whose response counts. */
+  private long awaited;
+
+  Heartbeats(Lease lease) {
+    this.lease = lease;
+  }
+
+  /** A long poll that this one replaces stays open: a closed connection looks like a crash. */
+  void send(Machine.Heartbeat h) {
+    awaited = h.ticket();
+    boolean joins = lease.machine.epoch() == 0;
+    if (joins) {
+      // A member joins only without a lease, and after it has stopped all partitions.
+      lease.client.followMajority();
+    } else {
+      meter.report(lease.handlers.all.values()).ifPresent(load -> h.body().put("load", load));
+    }
+    long timeoutMs = h.timeoutMs() + new Json(h.body()).number("wait_ms");
+    var request = new Request("POST", path() + "/heartbeat", h.body(), timeoutMs, "lease_ms");
+    Threads.IO.execute(() -> {
+      try {
+        Json response = lease.client.send(request, h.hedged());
+        lease.post(() -> receive(h.ticket(), joins, response, null));
+      } catch (Failure | InterruptedException | RuntimeException | Error e) {
+        Failure failure = e instanceof Failure own ? own : new Failure(e.toString());
+        lease.post(() -> receive(h.ticket(), joins, null, failure));
+      }
+    });
+  }
+
+  void leave(long limit) {
+    long end = Math.min(limit, Clock.after(LEAVE_TIMEOUT));
+    Machine machine = lease.machine;
+    try {
+      try {
+        sendLeave(machine.seen(), end);
+      } catch (Failure failure) {
+        if (!failure.is("STALE_LEAVE") || machine.epoch() == 0) {
+          throw failure;
+        }
+        // The leave of a static member must name the newest revision, which a heartbeat tells.
+        Object body = Json.object(
+            "member_epoch", machine.epoch(), "incarnation", machine.incarnation(),
+            "assignment_revision", machine.seen(), "owned", List.of());
+        var request = new Request("POST", path() + "/heartbeat", body, Client.ATTEMPT_MS, "lease_ms");
+        sendLeave(lease.client.persist(request, end).number("assignment_revision"), end);
+      }
+    } catch (Failure | InterruptedException e) {
+      if (!(e instanceof Failure f && (f.is("UNKNOWN_MEMBER") || f.is("UNKNOWN_GROUP")))) {
+        lease.log.warn("the leave has failed, so the session has to expire: " + e.getMessage());
+      }
+    }
+  }
+
+  private void sendLeave(long revision, long end) throws Failure, InterruptedException {
+    String query = "?incarnation=" + lease.machine.incarnation() + "&assignment_revision=" + revision
+        + (lease.options.instanceId == null ? "" : "&static=true");
+    lease.client.persist(new Request("DELETE", path() + query, null, Client.ATTEMPT_MS, null), end);
+  }
+
+  private String path() {
+    String id = Client.escape(lease.machine.memberId());
+    return Client.groupPath(lease.options.group) + "/members/" + id;
+  }
+
+  private void receive(long ticket, boolean joins, Json response, Failure failure) {
+    if (ticket != awaited) {
+      return;
+    }
+    if (failure == null) {
+      logSuccess(response);
+      meter.follow(response.texts("accepts").contains("load"), lease.handlers.all.values());
+    } else if (joins && lease.program.isSingleton() && failure.is("INVALID_FIELD")) {
+      lease.error = new BatonException(failure);
+      return;
+    } else if (causes.add(failure.problem() == null ? failure.getMessage() : failure.code())) {
+      lease.log.write(
+          failure.isRetriable() ? Level.WARNING : Level.ERROR,
+          "a heartbeat has failed and is retried: " + failure.code() + ": " + failure.getMessage());
+    }
+    Json problem = failure == null ? null : failure.problem();
+    lease.machine.handleOutcome(ticket, response, problem, Clock.now());
+    lease.applyEffects();
+    lease.scheduleStep();
+  }
+
+  private void logSuccess(Json response) {
+    if (!causes.isEmpty()) {
+      lease.log.write(Level.INFO, "connected: heartbeats succeed again");
+      causes.clear();
+    }
+    Set<String> current = new HashSet<>();
+    for (Json notice : response.list("notices")) {
+      String code = notice.text("code");
+      String text = code + ": " + notice.text("detail");
+      current.add(text);
+      // A revocation that is not confirmed yet is usual while a handler finishes.
+      if (!notices.contains(text) && !"REVOCATION_UNCONFIRMED".equals(code)) {
+        lease.log.write("NO_KEYS".equals(code) ? Level.INFO : Level.WARNING, text);
+      }
+    }
+    notices = current;
+  }
+}

@@ -1,0 +1,52 @@
+package baton.client;
+
+import baton.client.internal.Threads;
+import java.util.concurrent.Executor;
+
+/** Interrupts a thread while it runs the user's code, and not after that. */
+final class Interruption {
+  private static final Executor INTERRUPTER = Threads.serial("baton-interrupter");
+
+  private volatile Thread thread;
+  private volatile boolean isPending;
+
+  Thread thread() {
+    return thread;
+  }
+
+  void enter() {
+    thread = Thread.currentThread();
+  }
+
+  synchronized void exit() {
+    consume();
+    thread = null;
+  }
+
+  /**
+   * Calls {@code announce} at once. The interruption comes from another thread: it closes the
+   * channel that the target is blocked on, and that can block too.
+   */
+  void request(Runnable announce) {
+    isPending = true;
+    announce.run();
+    if (thread != null) {
+      INTERRUPTER.execute(this::deliver);
+    }
+  }
+
+  /** The thread has learned in another way that it has to stop. */
+  synchronized void consume() {
+    if (thread == Thread.currentThread()) {
+      isPending = false;
+      Thread.interrupted();
+    }
+  }
+
+  private synchronized void deliver() {
+    if (isPending && thread != null) {
+      isPending = false;
+      thread.interrupt();
+    }
+  }
+}

@@ -1,0 +1,112 @@
+package baton.client;
+
+import baton.client.internal.Client;
+import baton.client.internal.Client.Request;
+import baton.client.internal.Clock;
+import baton.client.internal.Failure;
+import baton.client.internal.Json;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.List;
+import java.util.OptionalLong;
+
+/**
+ * Changes and lists the keys of a group, in a program that need not be a member. Each change is
+ * atomic, and is retried for 30 s before it throws a {@link BatonException}. It is thread-safe.
+ */
+public final class Keys {
+  private static final long TIMEOUT_MS = 30_000;
+  private static final long ATTEMPT_MS = 5_000;
+
+  /** What a change did, and the number of keys after it. Each list has the first 1,000 names. */
+  public record Change(
+      long count, List<String> added, long addedCount, List<String> removed, long removedCount,
+      List<String> reweighted, long reweightedCount) {}
+
+  /** A key with its owner. Without one, the member id and the address are null. */
+  public record Info(
+      String key, long weight, String state, String memberId, String address, long token,
+      OptionalLong offset) {}
+
+  private final Client client;
+  private final String path;
+
+  /** Reaches Baton as the environment variables say. */
+  public Keys(String group) {
+    this(group, ConnectionOptions.getDefaultInstance());
+  }
+
+  /** Checks the settings, and does not connect yet. */
+  public Keys(String group, ConnectionOptions connection) {
+    path = Client.groupPath(Checks.name("the group", group)) + "/keys";
+    client = connection.client(new Log(group));
+  }
+
+  /** Adds keys, and creates the group if necessary. */
+  public Change add(Collection<String> names) throws InterruptedException {
+    return addWith(names, null);
+  }
+
+  /** Is like {@link #add(Collection)}, and also gives existing keys the weight. */
+  public Change add(Collection<String> names, int weight) throws InterruptedException {
+    return addWith(names, weight);
+  }
+
+  /** Removes keys with their offsets. Unknown names are ignored. */
+  public Change remove(Collection<String> names) throws InterruptedException {
+    return change("PATCH", "", Json.object("remove", names), names);
+  }
+
+  /** Replaces all keys. Removing more than half of them needs {@code force}. */
+  public Change replace(Collection<String> names, boolean force) throws InterruptedException {
+    return change("PUT", force ? "?force=true" : "", Json.object("keys", names), names);
+  }
+
+  /** Returns all keys, ordered by name. A group that does not exist has none. */
+  public List<Info> list() throws InterruptedException {
+    List<Info> all = new ArrayList<>();
+    try {
+      for (String query = ""; query != null; ) {
+        Json page = send(new Request("GET", path + query, null, ATTEMPT_MS, "items"));
+        for (Json k : page.list("items")) {
+          all.add(new Info(
+              k.text("key"), k.number("weight"), k.text("state"), k.text("member_id"),
+              k.text("address"), k.number("token"),
+              k.has("offset") ? OptionalLong.of(k.number("offset")) : OptionalLong.empty()));
+        }
+        query = page.has("next") ? "?page=" + Client.escape(page.text("next")) : null;
+      }
+      return all;
+    } catch (Failure failure) {
+      if (failure.is("UNKNOWN_GROUP")) {
+        return List.of();
+      }
+      throw new BatonException(failure);
+    }
+  }
+
+  private Change addWith(Collection<String> names, Integer weight) throws InterruptedException {
+    Object keys = names.stream().map(name -> Json.object("key", name, "weight", weight)).toList();
+    return change("PATCH", "", Json.object("add", keys), names);
+  }
+
+  private Change change(String method, String query, Object body, Collection<String> names)
+      throws InterruptedException {
+    names.forEach(name -> Checks.name("a key", name));
+    try {
+      Json r = send(new Request(method, path + query, body, ATTEMPT_MS + names.size() / 4, "count"));
+      return new Change(
+          r.number("count"), r.texts("added"), r.number("added_count"), r.texts("removed"),
+          r.number("removed_count"), r.texts("reweighted"), r.number("reweighted_count"));
+    } catch (Failure failure) {
+      throw new BatonException(failure);
+    }
+  }
+
+  private Json send(Request request) throws Failure, InterruptedException {
+    client.followMajority();
+    Duration limit = Duration.ofMillis(Math.max(TIMEOUT_MS, 2 * request.timeoutMs()));
+    return client.persist(request, Clock.after(limit));
+  }
+}

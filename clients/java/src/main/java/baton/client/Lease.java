@@ -1,0 +1,253 @@
+package baton.client;
+
+import static java.lang.Math.min;
+
+import baton.client.internal.Client;
+import baton.client.internal.Clock;
+import baton.client.internal.Effect;
+import baton.client.internal.Machine;
+import baton.client.internal.Threads;
+import java.lang.System.Logger.Level;
+import java.math.BigInteger;
+import java.security.SecureRandom;
+import java.util.ArrayList;
+import java.util.Comparator;
+import java.util.List;
+import java.util.OptionalLong;
+import java.util.PriorityQueue;
+import java.util.Queue;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Executor;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Consumer;
+
+/**
+ * Drives the state machine. One platform thread, the loop, owns the machine, the handlers and the
+ * preparations, and never runs code of the user. Other threads reach it through {@link #post}.
+ */
+final class Lease implements Guard.Owner {
+  /** The member whose handler the current thread runs. */
+  static final ThreadLocal<Lease> CALLER = new ThreadLocal<>();
+
+  /** Also bounds how late the loop notices a suspension, which timers do not count. */
+  private static final long WATCH_INTERVAL = 500_000_000;
+  /** A report causes a heartbeat that lists all partitions, so it waits in proportion to them. */
+  private static final long REPORT_DELAY_PER_PARTITION = 25_000;
+
+  private record Timer(long at, Runnable task) {}
+
+  final MemberOptions options;
+  final Program<?> program;
+  final Log log;
+  final Client client;
+  final Machine machine;
+  final Handlers handlers = new Handlers(this);
+  final Preparations preparations = new Preparations(this);
+  final CountDownLatch done = new CountDownLatch(1);
+  volatile BatonException error;
+
+  private final Heartbeats heartbeats = new Heartbeats(this);
+  private final Offsets offsets;
+  private final BlockingQueue<Runnable> posted = new LinkedBlockingQueue<>();
+  private final Queue<Timer> timers = new PriorityQueue<>(Comparator.comparingLong(Timer::at));
+  private final Executor starter = Threads.serial("baton-starter");
+  private volatile long deadline;
+  private long stepAt;
+  private long watchAt;
+  private long reportAt = Machine.NEVER;
+  /** The end of the shutdown timeout. */
+  private long abandonAt = Machine.NEVER;
+
+  Lease(MemberOptions options, Program<?> program) {
+    this.options = options;
+    this.program = program;
+    SecureRandom random = new SecureRandom();
+    boolean isRandomId = options.memberId == null;
+    String id = isRandomId ? Machine.hex(new BigInteger(128, random)) : options.memberId;
+    var join = options.join(program.isSingleton(), program.prepares());
+    var config = new Machine.Config(join, id, isRandomId, 2_000, Client.ATTEMPT_MS);
+    machine = new Machine(config, () -> new BigInteger(128, random));
+    log = new Log(options.group);
+    client = options.connection.client(log);
+    offsets = new Offsets(client, options.group);
+    offsets.identify(machine.memberId(), machine.incarnation());
+  }
+
+  void start() {
+    Thread loop = new Thread(this::run, "baton-lease " + options.group);
+    loop.setDaemon(false);
+    loop.start();
+  }
+
+  @Override
+  public long deadline() {
+    return deadline;
+  }
+
+  @Override
+  public void commit(Place place, long token, long offset, String metadata, long end) {
+    offsets.commit(place, token, offset, metadata, end);
+  }
+
+  @Override
+  public OptionalLong committed(Place place, long end) {
+    return offsets.committed(place, end);
+  }
+
+  @Override
+  public Log log() {
+    return log;
+  }
+
+  void post(Runnable task) {
+    posted.add(task);
+  }
+
+  void requestStop() {
+    post(this::stop);
+  }
+
+  /** Runs the user's code in a new thread. Starting thousands would take the loop too long. */
+  void spawn(String name, Runnable task, Consumer<Throwable> ifNoThread) {
+    starter.execute(() -> {
+      try {
+        Thread thread = Threads.HANDLERS.newThread(() -> {
+          CALLER.set(this);
+          task.run();
+        });
+        thread.setName(name);
+        thread.start();
+      } catch (OutOfMemoryError e) {
+        ifNoThread.accept(e);
+      }
+    });
+  }
+
+  /** Only for the loop, as are the following methods. */
+  void after(long delay, Runnable task) {
+    timers.add(new Timer(Clock.now() + delay, task));
+  }
+
+  void scheduleReport() {
+    long delay = (handlers.all.size() + preparations.size()) * REPORT_DELAY_PER_PARTITION;
+    reportAt = min(reportAt, Clock.now() + delay);
+  }
+
+  void scheduleStep() {
+    stepAt = 0;
+  }
+
+  void applyEffects() {
+    for (Effect e : machine.takeEffects()) {
+      switch (e.kind()) {
+        case LEASE -> deadline = e.at();
+        case GRANT -> handlers.start(e.grants());
+        case REVOKE -> handlers.stop(e.grants(), false);
+        case STOP -> handlers.setEnd(e.grants(), 0);
+        case LOSE -> handlers.lose(e.grants(), e.reason());
+        case CAP -> handlers.setEnd(e.grants(), e.at());
+        case INCARNATION -> offsets.identify(machine.memberId(), machine.incarnation());
+        case PREPARE -> preparations.add(e.preparations());
+        case USE -> preparations.use(e.preparations());
+        case DISCARD -> preparations.discard(e.preparations());
+        case JOINED, REFUSED -> {}
+      }
+    }
+    // A member that was removed has no lease, even if it had no partition to lose.
+    if (machine.epoch() == 0) {
+      deadline = 0;
+    }
+  }
+
+  private void run() {
+    try {
+      try {
+        while (!turn() && error == null && Clock.now() < abandonAt) {
+          long next = min(min(stepAt, reportAt), min(watchAt, abandonAt));
+          next = timers.isEmpty() ? next : min(next, timers.peek().at);
+          Runnable task = posted.poll(next - Clock.now(), TimeUnit.NANOSECONDS);
+          if (task != null) {
+            task.run();
+          }
+        }
+      } catch (InterruptedException | RuntimeException | Error e) {
+        error = new BatonException("MEMBER_ENDED", "the lease thread has failed: " + e, e);
+      }
+      end();
+    } finally {
+      done.countDown();
+    }
+  }
+
+  /** Does what is due, and returns whether the member is ready to leave. */
+  private boolean turn() {
+    List<Runnable> tasks = new ArrayList<>();
+    posted.drainTo(tasks);
+    tasks.forEach(Runnable::run);
+    long now = Clock.now();
+    while (!timers.isEmpty() && timers.peek().at <= now) {
+      timers.remove().task.run();
+    }
+    if (now >= watchAt) {
+      watchAt = now + WATCH_INTERVAL;
+      handlers.watch(now);
+    }
+    if (now >= reportAt) {
+      reportAt = Machine.NEVER;
+      scheduleStep();
+      // A lease that expires now turns revocations into losses.
+      machine.tick(now);
+      applyEffects();
+      handlers.report(now);
+      preparations.report(now);
+    }
+    if (now < stepAt || error != null) {
+      return false;
+    }
+    Machine.Heartbeat heartbeat = machine.nextHeartbeat(Clock.now());
+    applyEffects();
+    if (heartbeat != null) {
+      heartbeats.send(heartbeat);
+    }
+    stepAt = machine.nextWakeup();
+    return machine.canLeave();
+  }
+
+  private void stop() {
+    if (abandonAt != Machine.NEVER) {
+      return;
+    }
+    long now = Clock.now();
+    long limit = options.shutdownTimeout.toNanos();
+    log.write(Level.INFO, "stopping within " + options.shutdownTimeout.toMillis() + " ms");
+    abandonAt = now + limit;
+    scheduleStep();
+    if (options.instanceId != null) {
+      // The statement that a member leaves would move its partitions to others.
+      machine.leave();
+    } else if (program.prepares()) {
+      machine.handOver(limit, options.finishTimeout.toNanos(), now);
+    } else {
+      machine.leaveWithin(limit, now);
+    }
+    applyEffects();
+  }
+
+  private void end() {
+    deadline = 0;
+    offsets.close();
+    log.about(handlers.abandon(), Level.WARNING, "lost: the member has ended before the handler");
+    preparations.abandon();
+    if (error != null) {
+      log.write(Level.ERROR, "the member has ended: " + error.getMessage());
+    } else if (machine.canLeave()) {
+      heartbeats.leave(abandonAt);
+    } else {
+      log.warn("ended without a leave, so the session has to expire");
+    }
+    preparations.awaitDiscards(error == null ? abandonAt : Clock.after(options.shutdownTimeout));
+    log.flush();
+  }
+}

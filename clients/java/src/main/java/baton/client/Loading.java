@@ -1,0 +1,75 @@
+package baton.client;
+
+import java.lang.System.Logger.Level;
+import java.util.concurrent.CountDownLatch;
+
+/** One call of prepare. It has a state or an error when it is done. */
+final class Loading {
+  final Upcoming upcoming;
+  final CountDownLatch done = new CountDownLatch(1);
+  volatile Program.State<?> state;
+  volatile Throwable error;
+
+  private final Lease lease;
+  private final Interruption interruption = new Interruption();
+  private volatile boolean isCancelled;
+
+  Loading(Lease lease, Upcoming upcoming) {
+    this.lease = lease;
+    this.upcoming = upcoming;
+  }
+
+  /** The loop runs {@code finished} when the call has returned. */
+  void start(Runnable finished) {
+    lease.spawn("baton-prepare " + upcoming, () -> run(finished), e -> finish(null, e, finished));
+  }
+
+  /** Ends the call, and discards its state as soon as there is one. */
+  synchronized void cancel() {
+    interruption.request(() -> isCancelled = true);
+    discard();
+  }
+
+  private void run(Runnable finished) {
+    Program.State<?> result = null;
+    Throwable failure = null;
+    interruption.enter();
+    try {
+      result = isCancelled ? null : lease.program.prepare(upcoming);
+    } catch (Throwable e) {
+      failure = e;
+    }
+    interruption.exit();
+    finish(result, failure, finished);
+  }
+
+  private synchronized void finish(Program.State<?> result, Throwable failure, Runnable finished) {
+    state = result;
+    error = failure;
+    if (isCancelled) {
+      discard();
+    }
+    done.countDown();
+    lease.post(finished);
+  }
+
+  private void discard() {
+    Program.State<?> unused = state;
+    if (unused == null) {
+      return;
+    }
+    state = null;
+    CountDownLatch discarded = new CountDownLatch(1);
+    lease.preparations.discarding.add(discarded);
+    Runnable call = () -> {
+      try {
+        unused.discard();
+      } catch (Throwable e) {
+        lease.log.failure(upcoming.place, Level.ERROR, "discard failed", e);
+      }
+      lease.preparations.discarding.remove(discarded);
+      discarded.countDown();
+    };
+    lease.spawn("baton-discard " + upcoming, call, noThread -> call.run());
+  }
+}

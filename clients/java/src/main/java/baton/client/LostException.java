@@ -1,0 +1,10 @@
+package baton.client;
+
+/** This process may no longer use the key or partition. Let it end the handler. Code: LOST. */
+public final class LostException extends BatonException {
+  private static final long serialVersionUID = 1;
+
+  LostException(String message) {
+    super("LOST", message);
+  }
+}

@@ -1,0 +1,200 @@
+package baton.client;
+
+import baton.client.internal.Json;
+import baton.client.internal.Partition;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+
+/** Describes a {@link Member}. It needs a group, and keys or topics unless it is a singleton. */
+public final class MemberOptions {
+  final ConnectionOptions connection;
+  final String group;
+  final boolean keys;
+  final List<String> topics;
+  final String address;
+  final String memberId;
+  final String instanceId;
+  final String rack;
+  final String assignor;
+  final Integer maxPartitions;
+  final int maxFailures;
+  final int prepareConcurrency;
+  final Duration rebalanceTimeout;
+  final Duration progressTimeout;
+  final Duration shutdownTimeout;
+  final Duration finishTimeout;
+
+  private MemberOptions(Builder b) {
+    connection = b.connection != null ? b.connection : ConnectionOptions.getDefaultInstance();
+    group = b.group;
+    keys = b.keys;
+    topics = b.topics;
+    address = b.address;
+    memberId = b.memberId;
+    instanceId = b.instanceId;
+    rack = b.rack;
+    assignor = b.assignor;
+    maxPartitions = b.maxPartitions;
+    maxFailures = b.maxFailures;
+    prepareConcurrency = b.prepareConcurrency;
+    rebalanceTimeout = b.rebalanceTimeout;
+    progressTimeout = b.progressTimeout;
+    shutdownTimeout = b.shutdownTimeout;
+    finishTimeout = b.finishTimeout;
+  }
+
+  /** Returns a builder with the defaults. */
+  public static Builder newBuilder() {
+    return new Builder();
+  }
+
+  /** The fields of a join. */
+  Map<String, Object> join(boolean isSingleton, boolean prepares) {
+    Checks.require(!isSingleton || topics.isEmpty(), "a singleton has no topics");
+    List<String> subscribed = new ArrayList<>(topics);
+    if (keys || isSingleton) {
+      subscribed.add(Partition.KEYS);
+    }
+    Checks.require(!subscribed.isEmpty(), "call setKeys(true) or setTopics");
+    // Older servers refuse fields that they do not know, so those with their default are left out.
+    return Json.object(
+        "subscribed_topics", subscribed,
+        "rebalance_timeout_ms", rebalanceTimeout.toMillis(),
+        "instance_id", instanceId,
+        "rack", rack,
+        "assignor", assignor,
+        "address", address,
+        "max_partitions", maxPartitions,
+        "keys", keys || isSingleton ? true : null,
+        "singleton", isSingleton ? true : null,
+        "prepares", prepares ? true : null);
+  }
+
+  /** Builds {@link MemberOptions}. A wrong value is a {@link BatonException}: INVALID_SETTING. */
+  public static final class Builder {
+    private ConnectionOptions connection;
+    private String group;
+    private boolean keys;
+    private List<String> topics = List.of();
+    private String address;
+    private String memberId;
+    private String instanceId;
+    private String rack;
+    private String assignor;
+    private Integer maxPartitions;
+    private int maxFailures = 3;
+    private int prepareConcurrency = 4;
+    private Duration rebalanceTimeout = Duration.ofSeconds(60);
+    private Duration progressTimeout;
+    private Duration shutdownTimeout = Duration.ofSeconds(25);
+    private Duration finishTimeout = Duration.ofSeconds(10);
+
+    private Builder() {}
+
+    /** How to reach Baton. Default: the environment variables. */
+    public Builder setConnection(ConnectionOptions value) {
+      connection = Objects.requireNonNull(value);
+      return this;
+    }
+
+    /** Names the processes that share the keys and partitions. Required. */
+    public Builder setGroup(String value) {
+      group = Checks.name("the group", value);
+      return this;
+    }
+
+    /** Makes the member work on the named keys of the group. */
+    public Builder setKeys(boolean value) {
+      keys = value;
+      return this;
+    }
+
+    /** The topics whose partitions the group works on. */
+    public Builder setTopics(String... value) {
+      topics = Arrays.stream(value).map(Checks::topic).toList();
+      return this;
+    }
+
+    /** Where this process takes requests, such as 10.0.3.4:8080. A {@link Router} returns it. */
+    public Builder setAddress(String value) {
+      address = Checks.optionalName("the address", value);
+      return this;
+    }
+
+    /** The name of this process in the group. Default: a random one. */
+    public Builder setMemberId(String value) {
+      memberId = Checks.optionalName("the member id", value);
+      return this;
+    }
+
+    /** Makes the member static: its partitions wait for one session while it restarts. */
+    public Builder setInstanceId(String value) {
+      instanceId = Checks.optionalName("the instance id", value);
+      return this;
+    }
+
+    /** The rack or zone of this process, for standbys and for assignors that use it. */
+    public Builder setRack(String value) {
+      rack = Checks.optionalName("the rack", value);
+      return this;
+    }
+
+    /** The assignor that this member votes for. Default: the group's. */
+    public Builder setAssignor(String value) {
+      assignor = Checks.optionalName("the assignor", value);
+      return this;
+    }
+
+    /** Limits the keys and partitions of this process. Default: no limit. */
+    public Builder setMaxPartitions(int value) {
+      maxPartitions = Checks.count("maxPartitions", value);
+      return this;
+    }
+
+    /** After so many failures in a row, another process gets the partition. Default: 3. */
+    public Builder setMaxFailures(int value) {
+      maxFailures = Checks.count("maxFailures", value);
+      return this;
+    }
+
+    /** Limits the calls of {@link WarmHandler#prepare} for what others own. Default: 4. */
+    public Builder setPrepareConcurrency(int value) {
+      prepareConcurrency = Checks.count("prepareConcurrency", value);
+      return this;
+    }
+
+    /** The time that a handler has to return when its partition moves. Default: 60 s. */
+    public Builder setRebalanceTimeout(Duration value) {
+      rebalanceTimeout = Checks.duration("rebalanceTimeout", value);
+      return this;
+    }
+
+    /** Gives a partition up after so long without {@link Guard#progress}. Default: no limit. */
+    public Builder setProgressTimeout(Duration value) {
+      progressTimeout = Checks.duration("progressTimeout", value);
+      return this;
+    }
+
+    /** The longest time that the member takes to leave. Default: 25 s. */
+    public Builder setShutdownTimeout(Duration value) {
+      shutdownTimeout = Checks.duration("shutdownTimeout", value);
+      return this;
+    }
+
+    /** The part of the shutdown timeout in which no successor is awaited. Default: 10 s. */
+    public Builder setFinishTimeout(Duration value) {
+      finishTimeout = Checks.duration("finishTimeout", value);
+      return this;
+    }
+
+    /** Returns the options. */
+    public MemberOptions build() {
+      Checks.require(group != null, "call setGroup");
+      return new MemberOptions(this);
+    }
+  }
+}

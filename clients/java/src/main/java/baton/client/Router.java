@@ -1,0 +1,257 @@
+package baton.client;
+
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+
+import baton.client.internal.Client;
+import baton.client.internal.Client.Request;
+import baton.client.internal.Clock;
+import baton.client.internal.Failure;
+import baton.client.internal.Json;
+import baton.client.internal.Threads;
+import java.io.IOException;
+import java.net.SocketTimeoutException;
+import java.net.http.HttpConnectTimeoutException;
+import java.net.http.HttpTimeoutException;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.Objects;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
+import java.util.function.BooleanSupplier;
+
+/**
+ * Finds the owner of a key, for a program that sends requests to it. It follows the routes of a
+ * group in the background until it is closed, and keeps them while Baton is down. It is thread-safe.
+ */
+public final class Router implements AutoCloseable {
+  private static final long POLL_MS = 20_000;
+  /** The time for a response, which can have 100,000 routes. */
+  private static final long RESPONSE_MS = 5_000;
+  private static final long PAUSE_MIN_MS = 50;
+  private static final long PAUSE_MAX_MS = 1_000;
+
+  /**
+   * Sends a request to the owner of a key.
+   *
+   * @param <T> the result
+   */
+  @FunctionalInterface
+  public interface Sender<T> {
+    /** Throws {@link NotOwnerException} if the receiver says that it does not own the key. */
+    T send(String address) throws IOException, InterruptedException;
+  }
+
+  /** Both are null while the key has no owner. */
+  private record Route(String memberId, String address) {
+    Route(Json route) {
+      this(route.text("member_id"), route.text("address"));
+    }
+  }
+
+  private static final Route UNKNOWN = new Route(null, null);
+
+  private final Client client;
+  private final String path;
+  private final String topic;
+  private final Hash hash;
+  private final Duration timeout;
+  private final Thread follower;
+  /** By name, or with a topic by the number of the partition. */
+  private final Map<Object, Route> table = new HashMap<>();
+  private int partitions;
+  private volatile boolean hasPolled, isClosed;
+  private volatile Failure lastFailure;
+  /** Counted down and replaced after every response. */
+  private volatile CountDownLatch changed = new CountDownLatch(1);
+
+  private Router(Builder b) {
+    path = Client.groupPath(b.group) + "/routes?";
+    topic = b.topic;
+    hash = b.hash;
+    timeout = b.timeout;
+    client = Objects.requireNonNullElseGet(b.connection, ConnectionOptions::getDefaultInstance)
+        .client(new Log(b.group));
+    follower = Threads.daemons("baton-router " + b.group).newThread(this::follow);
+  }
+
+  /** Returns a builder for a router to the named keys of a group. */
+  public static Builder newBuilder(String group) {
+    return new Builder(Checks.name("the group", group));
+  }
+
+  /**
+   * Returns the address of the key's owner, and waits while it has none.
+   *
+   * @throws BatonException with UNKNOWN_KEY, NO_OWNER, NO_ADDRESS or ROUTER_CLOSED
+   */
+  public String address(String key) throws InterruptedException {
+    return address(key, Clock.after(timeout));
+  }
+
+  /**
+   * Calls the sender with the address of the key's owner. After a {@link NotOwnerException} or an
+   * {@link IOException} it is retried, so <b>a request can arrive twice</b>.
+   *
+   * @throws IOException if the sender has timed out while it waited for a response
+   * @throws BatonException as {@link #address} does
+   */
+  public <T> T call(String key, Sender<T> sender) throws IOException, InterruptedException {
+    long end = Clock.after(timeout);
+    for (long pause = PAUSE_MIN_MS; ; pause = Math.min(2 * pause, PAUSE_MAX_MS)) {
+      String address = address(key, end);
+      try {
+        return sender.send(address);
+      } catch (NotOwnerException | IOException e) {
+        if (e instanceof SocketTimeoutException
+            || (e instanceof HttpTimeoutException && !(e instanceof HttpConnectTimeoutException))) {
+          throw e;
+        }
+        await(pause, end, () -> !address.equals(Objects.toString(route(key).address, address)));
+        if (Clock.now() >= end) {
+          throw new BatonException("NO_OWNER", address + " has not taken the request for " + key, e);
+        }
+      }
+    }
+  }
+
+  /** Stops following the routes. Calls that wait, and later ones, fail with ROUTER_CLOSED. */
+  @Override
+  public synchronized void close() {
+    isClosed = true;
+    follower.interrupt();
+    changed.countDown();
+  }
+
+  private String address(String key, long end) throws InterruptedException {
+    if (topic == null) {
+      Checks.name("a key", key);
+    }
+    await(Client.ATTEMPT_MS, end, () -> hasPolled);
+    while (!isClosed) {
+      Route route = route(key);
+      Failure failure = lastFailure;
+      try {
+        // The key may be brand new.
+        route = route == UNKNOWN && topic == null ? lookUp(key) : route;
+      } catch (Failure e) {
+        failure = e;
+      }
+      if (route.address != null) {
+        return route.address;
+      } else if (route.memberId != null) {
+        throw new BatonException("NO_ADDRESS", "the owner of " + key + " has stated no address");
+      } else if (failure != null && failure.is("UNKNOWN_GROUP") && topic == null && route == UNKNOWN) {
+        throw new BatonException("UNKNOWN_KEY", "the group does not have the key " + key);
+      } else if (failure != null && !failure.isRetriable() && !failure.is("UNKNOWN_GROUP")) {
+        throw new BatonException(failure);
+      } else if (Clock.now() >= end) {
+        throw new BatonException("NO_OWNER", "no owner of " + key + " was found in time", failure);
+      }
+      await(PAUSE_MAX_MS, end, () -> route(key).memberId != null);
+    }
+    throw new BatonException("ROUTER_CLOSED", "the router is closed");
+  }
+
+  private Route lookUp(String key) throws Failure, InterruptedException {
+    String query = "key=" + Client.escape(key);
+    Json found = client.send(new Request("GET", path + query, null, Client.ATTEMPT_MS, "routes"), false);
+    return found.list("routes").stream().map(Route::new).findFirst().orElse(UNKNOWN);
+  }
+
+  private synchronized Route route(String key) {
+    if (topic == null) {
+      return table.getOrDefault(key, UNKNOWN);
+    }
+    return partitions == 0 ? UNKNOWN : table.getOrDefault(hash.partition(key, partitions), UNKNOWN);
+  }
+
+  private void await(long limitMs, long end, BooleanSupplier isReady) throws InterruptedException {
+    long until = Math.min(end, Clock.now() + MILLISECONDS.toNanos(limitMs));
+    for (CountDownLatch next = changed; !isClosed && !isReady.getAsBoolean(); next = changed) {
+      if (!next.await(until - Clock.now(), TimeUnit.NANOSECONDS)) {
+        return;
+      }
+    }
+  }
+
+  private void follow() {
+    String since = "";
+    try {
+      for (long pause = PAUSE_MIN_MS; !isClosed; ) {
+        // The revisions of another cluster mean something else.
+        since = client.followMajority() ? "" : since;
+        String query = (topic == null ? "" : "topic=" + topic + "&") + since;
+        long limitMs = RESPONSE_MS + (since.isEmpty() ? 0 : POLL_MS);
+        try {
+          Json routes = client.send(new Request("GET", path + query, null, limitMs, "routes"), false);
+          apply(routes, null);
+          since = "since=" + routes.number("revision") + "&wait_ms=" + POLL_MS;
+          pause = PAUSE_MIN_MS;
+        } catch (Failure failure) {
+          apply(new Json(null), failure);
+          since = failure.is("UNKNOWN_GROUP") ? "" : since;
+          Thread.sleep(pause);
+          pause = Math.min(2 * pause, PAUSE_MAX_MS);
+        }
+      }
+    } catch (InterruptedException e) {
+      close();
+    }
+  }
+
+  private synchronized void apply(Json response, Failure failure) {
+    if (response.is("complete") || (failure != null && failure.is("UNKNOWN_GROUP"))) {
+      table.clear();
+    }
+    response.texts("removed").forEach(table::remove);
+    for (Json r : response.list("routes")) {
+      table.put(topic == null ? r.text("key") : (Object) (int) r.number("partition"), new Route(r));
+    }
+    partitions = failure == null ? (int) response.number("partitions") : partitions;
+    lastFailure = failure;
+    hasPolled = true;
+    CountDownLatch former = changed;
+    changed = new CountDownLatch(1);
+    former.countDown();
+  }
+
+  /** Builds a {@link Router}. */
+  public static final class Builder {
+    private final String group;
+    private ConnectionOptions connection;
+    private String topic;
+    private Hash hash;
+    private Duration timeout = Duration.ofSeconds(30);
+
+    private Builder(String group) {
+      this.group = group;
+    }
+
+    /** How to reach Baton. Default: the environment variables. */
+    public Builder setConnection(ConnectionOptions value) {
+      connection = value;
+      return this;
+    }
+
+    /** Routes to the owners of a topic's partitions, by the hash of the key. */
+    public Builder setTopic(String name, Hash partitioner) {
+      topic = Checks.topic(name);
+      hash = Objects.requireNonNull(partitioner);
+      return this;
+    }
+
+    /** How long a call looks for an owner. Default: 30 s, which outlasts a crashed one's session. */
+    public Builder setTimeout(Duration value) {
+      timeout = Checks.duration("timeout", value);
+      return this;
+    }
+
+    /** Returns a router that has begun to follow the routes. It does not keep the JVM alive. */
+    public Router build() {
+      Router router = new Router(this);
+      router.follower.start();
+      return router;
+    }
+  }
+}

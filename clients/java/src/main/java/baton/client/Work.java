@@ -1,0 +1,166 @@
+package baton.client;
+
+import baton.client.internal.Clock;
+import baton.client.internal.Effect.Grant;
+import java.io.InterruptedIOException;
+import java.lang.System.Logger.Level;
+import java.nio.channels.ClosedByInterruptException;
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicReference;
+
+/** Calls the handler for one grant, in a thread of its own. */
+final class Work {
+  static final long RETRY_MAX = 60_000_000_000L;
+  private static final long RETRY_MIN = 1_000_000_000;
+
+  enum Phase { WAITING, RUNNING, OVER }
+
+  /** The length of the last pause after a failure, and its end. */
+  record Backoff(long pause, long until) {}
+
+  final Grant grant;
+  final Guard guard;
+  final long grantedAt = Clock.now();
+  final AtomicReference<Phase> phase = new AtomicReference<>(Phase.WAITING);
+  volatile boolean hasState;
+  volatile Backoff backoff;
+
+  // These belong to the loop.
+  boolean isStopped, isLost, isGivingUp, hasWarned, hasEnded, isConfirmed, isReported;
+  /** Why another member should get the partition. */
+  String reason;
+  /** The CPU time of the thread at the last load report. */
+  long cpu;
+
+  private final Lease lease;
+  /** Completes when neither this handler nor that of an earlier grant runs. */
+  private final CompletableFuture<Void> done = new CompletableFuture<>();
+  private CompletableFuture<Void> previous;
+  /** The call of prepare whose state the handler has not received. */
+  private Loading loading;
+
+  Work(Lease lease, Grant grant, Guard guard, Backoff backoff, Loading early) {
+    this.lease = lease;
+    this.grant = grant;
+    this.guard = guard;
+    this.backoff = backoff != null ? backoff : new Backoff(0, 0);
+    loading = early;
+    hasState = !lease.program.prepares();
+  }
+
+  static long nextPause(long last) {
+    return Math.min(Math.max(2 * last, RETRY_MIN), RETRY_MAX);
+  }
+
+  /** Whether requests may reach the partition. */
+  boolean isReady() {
+    return hasState && guard.isActive();
+  }
+
+  boolean isBlocked() {
+    return !previous.isDone();
+  }
+
+  /** Two handlers of a partition must not run at once. */
+  void startAfter(Work earlier) {
+    previous = earlier == null ? CompletableFuture.completedFuture(null) : earlier.done;
+    previous.thenRun(() -> lease.spawn("baton " + guard, this::run, error -> {
+      phase.set(Phase.OVER);
+      lease.post(() -> lease.handlers.giveUp(this, "no thread for the handler: " + error));
+      finish();
+    }));
+  }
+
+  private void run() {
+    try {
+      if (phase.compareAndSet(Phase.WAITING, Phase.RUNNING)) {
+        guard.interruption.enter();
+        retry();
+      }
+    } finally {
+      guard.interruption.exit();
+      phase.set(Phase.OVER);
+      finish();
+    }
+  }
+
+  private void finish() {
+    if (loading != null) {
+      loading.cancel();
+    }
+    done.complete(null);
+    lease.post(() -> lease.handlers.ended(this));
+  }
+
+  private void retry() {
+    for (int failures = 1; ; failures++) {
+      long began = Math.max(Clock.now(), backoff.until);
+      try {
+        // A pause is no lack of progress.
+        guard.progressed = began;
+        // The failed call may have left its thread interrupted.
+        Thread.interrupted();
+        if (guard.sleep(Duration.ofNanos(began - Clock.now()))) {
+          call();
+        }
+        return;
+      } catch (Throwable error) {
+        hasState = !lease.program.prepares();
+        if (!guard.isActive()) {
+          if (!isCancellation(error)) {
+            lease.log.failure(guard.place, Level.WARNING, "the handler failed as it stopped", error);
+          }
+          return;
+        }
+        boolean hasWorked = Clock.now() - began > RETRY_MAX;
+        failures = hasWorked ? 1 : failures;
+        long pause = nextPause(hasWorked ? 0 : backoff.pause);
+        backoff = new Backoff(pause, Clock.now() + pause);
+        String message = "the handler failed, and is retried in " + pause / RETRY_MIN + " s";
+        lease.log.failure(guard.place, Level.ERROR, message, error);
+        if (failures >= lease.options.maxFailures) {
+          String why = "failed " + failures + " times: " + error;
+          lease.post(() -> lease.handlers.giveUp(this, why));
+        }
+      }
+    }
+  }
+
+  /** Calls the handler once. A state is used once, so each further call has a new one. */
+  private void call() throws Throwable {
+    if (!lease.program.prepares()) {
+      lease.program.handler().handle(guard, null);
+      return;
+    }
+    if (loading == null) {
+      loading = new Loading(lease, new Upcoming(guard.place, false, null));
+      loading.start(() -> {});
+    }
+    loading.upcoming.isStandby = false;
+    // A revocation interrupts this: it does not wait for prepare, which has no side effects.
+    loading.done.await();
+    if (guard.isActive()) {
+      Loading loaded = loading;
+      loading = null;
+      if (loaded.error != null) {
+        throw loaded.error;
+      }
+      guard.progress();
+      hasState = true;
+      loaded.state.handle(guard);
+    }
+  }
+
+  /** Whether an error only says that the partition is no longer to be used. */
+  private static boolean isCancellation(Throwable error) {
+    Throwable cause = error;
+    for (int depth = 0; cause != null && depth < 10; depth++, cause = cause.getCause()) {
+      if (cause instanceof InterruptedException || cause instanceof LostException
+          || cause instanceof InterruptedIOException || cause instanceof ClosedByInterruptException) {
+        return true;
+      }
+    }
+    return false;
+  }
+}

@@ -1,0 +1,103 @@
+package baton.client.internal;
+
+import java.util.Collection;
+import java.util.Collections;
+import java.util.Comparator;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.function.Consumer;
+
+/**
+ * Decides which cluster a client belongs to.
+ *
+ * <p>An address can lead to another cluster, for example after it was reused. So a client chooses
+ * one cluster and names it in every request, and nodes of other clusters refuse these requests.
+ * Nodes of version 0.2 name no cluster, which is the empty string here, and are accepted.
+ */
+final class Identity {
+  private final int size;
+  private final boolean isPinned;
+  private final Consumer<String> warn;
+  /** The servers that have named another cluster since this one last served a request. */
+  private final Map<Server, String> votes = new HashMap<>();
+  /** The other cluster that each server has named last. */
+  private final Map<Server, String> foreign = new HashMap<>();
+  private String cluster;
+  private boolean needsSurvey;
+
+  Identity(int size, String pinned, Consumer<String> warn) {
+    this.size = size;
+    this.warn = warn;
+    cluster = pinned;
+    isPinned = !pinned.isEmpty();
+    needsSurvey = !isPinned && size > 1;
+  }
+
+  synchronized String cluster() {
+    return cluster;
+  }
+
+  synchronized boolean needsSurvey() {
+    return needsSurvey;
+  }
+
+  synchronized boolean followMajority() {
+    String named = mostFrequent(votes.values());
+    if (isPinned || 2 * Collections.frequency(votes.values(), named) <= size) {
+      return false;
+    }
+    cluster = named;
+    votes.clear();
+    foreign.clear();
+    warn.accept("most addresses lead to cluster " + named + " now, so this process joins it");
+    return true;
+  }
+
+  /** Takes the cluster that most servers name; in a tie, that of the earliest one. */
+  synchronized void choose(Map<Server, String> answers) {
+    if (needsSurvey && !answers.isEmpty()) {
+      needsSurvey = false;
+      cluster = mostFrequent(answers.values());
+    }
+    answers.forEach((server, named) -> {
+      if (!named.isEmpty() && !cluster.isEmpty() && !named.equals(cluster)) {
+        recordForeign(server, named);
+      }
+    });
+  }
+
+  /** Fails for a response of another cluster, which has executed nothing. */
+  synchronized void check(Server server, String named, boolean isSuccess) throws Failure {
+    needsSurvey &= named.isEmpty() && !isSuccess;
+    if (named.isEmpty()) {
+      return;
+    }
+    if (cluster.isEmpty()) {
+      cluster = named;
+    }
+    if (!named.equals(cluster)) {
+      throw new Failure(recordForeign(server, named));
+    }
+    foreign.remove(server);
+    votes.remove(server);
+    if (isSuccess) {
+      votes.clear();
+    }
+  }
+
+  private String recordForeign(Server server, String named) {
+    String message =
+        server + " leads to cluster " + named + ", not to cluster " + cluster + ", so it is not used";
+    if (!named.equals(foreign.put(server, named))) {
+      warn.accept(message);
+    }
+    votes.put(server, named);
+    return message;
+  }
+
+  private static String mostFrequent(Collection<String> names) {
+    return names.stream()
+        .min(Comparator.comparingInt(name -> -Collections.frequency(names, name)))
+        .orElse("");
+  }
+}
