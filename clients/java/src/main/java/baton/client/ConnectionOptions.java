@@ -21,7 +21,8 @@ public final class ConnectionOptions {
     ca = b.ca != null ? b.ca : path("BATON_CA");
     token = b.token != null ? b.token : b.tokenFile != null ? "" : variable("BATON_TOKEN", "");
     tokenFile = b.tokenFile != null ? b.tokenFile : path("BATON_TOKEN_FILE");
-    cluster = (b.cluster != null ? b.cluster : variable("BATON_CLUSTER", "")).toLowerCase(Locale.ROOT);
+    String id = b.cluster != null ? b.cluster : variable("BATON_CLUSTER", "");
+    cluster = id.toLowerCase(Locale.ROOT);
     Checks.require(
         cluster.matches("([0-9a-f]{32})?"),
         "the cluster must be the 32 hexadecimal digits that `baton cluster` shows");
@@ -73,7 +74,9 @@ public final class ConnectionOptions {
 
     private Builder() {}
 
-    /** Nodes or a load balancer, as host:port or URLs. Default: BATON_SERVERS, or 127.0.0.1:7600. */
+    /**
+     * Nodes or a load balancer, as host:port or URLs. Default: BATON_SERVERS, or 127.0.0.1:7600.
+     */
     public Builder setServers(String... addresses) {
       servers = String.join(",", addresses);
       return this;

@@ -66,7 +66,8 @@ final class Heartbeats {
         Object body = Json.object(
             "member_epoch", machine.epoch(), "incarnation", machine.incarnation(),
             "assignment_revision", machine.seen(), "owned", List.of());
-        var request = new Request("POST", path() + "/heartbeat", body, Client.ATTEMPT_MS, "lease_ms");
+        var request =
+            new Request("POST", path() + "/heartbeat", body, Client.ATTEMPT_MS, "lease_ms");
         sendLeave(lease.client.persist(request, end).number("assignment_revision"), end);
       }
     } catch (Failure | InterruptedException e) {
@@ -77,7 +78,8 @@ final class Heartbeats {
   }
 
   private void sendLeave(long revision, long end) throws Failure, InterruptedException {
-    String query = "?incarnation=" + lease.machine.incarnation() + "&assignment_revision=" + revision
+    String query = "?incarnation=" + lease.machine.incarnation()
+        + "&assignment_revision=" + revision
         + (lease.options.instanceId == null ? "" : "&static=true");
     lease.client.persist(new Request("DELETE", path() + query, null, Client.ATTEMPT_MS, null), end);
   }

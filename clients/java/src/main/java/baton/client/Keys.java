@@ -94,8 +94,9 @@ public final class Keys {
   private Change change(String method, String query, Object body, Collection<String> names)
       throws InterruptedException {
     names.forEach(name -> Checks.name("a key", name));
+    long attemptMs = ATTEMPT_MS + names.size() / 4;
     try {
-      Json r = send(new Request(method, path + query, body, ATTEMPT_MS + names.size() / 4, "count"));
+      Json r = send(new Request(method, path + query, body, attemptMs, "count"));
       return new Change(
           r.number("count"), r.texts("added"), r.number("added_count"), r.texts("removed"),
           r.number("removed_count"), r.texts("reweighted"), r.number("reweighted_count"));

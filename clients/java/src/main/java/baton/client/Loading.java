@@ -9,6 +9,8 @@ final class Loading {
   final CountDownLatch done = new CountDownLatch(1);
   volatile Program.State<?> state;
   volatile Throwable error;
+  /** The error as text. Its methods are code of the user, which the loop must not call. */
+  volatile String reason;
 
   private final Lease lease;
   private final Interruption interruption = new Interruption();
@@ -43,11 +45,14 @@ final class Loading {
     finish(result, failure, finished);
   }
 
-  private synchronized void finish(Program.State<?> result, Throwable failure, Runnable finished) {
-    state = result;
+  private void finish(Program.State<?> result, Throwable failure, Runnable finished) {
     error = failure;
-    if (isCancelled) {
-      discard();
+    reason = failure == null ? null : Checks.printable(failure.toString());
+    synchronized (this) {
+      state = result;
+      if (isCancelled) {
+        discard();
+      }
     }
     done.countDown();
     lease.post(finished);
@@ -65,7 +70,7 @@ final class Loading {
       try {
         unused.discard();
       } catch (Throwable e) {
-        lease.log.failure(upcoming.place, Level.ERROR, "discard failed", e);
+        lease.log.failure(upcoming.place, Level.ERROR, "discard failed: " + e, e);
       }
       lease.preparations.discarding.remove(discarded);
       discarded.countDown();

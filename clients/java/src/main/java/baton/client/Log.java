@@ -44,7 +44,7 @@ final class Log {
   }
 
   void failure(Place place, Level level, String message, Throwable error) {
-    add(new Line(level, message + ": " + error, new ArrayList<>(List.of(place)), error));
+    add(new Line(level, message, new ArrayList<>(List.of(place)), error));
   }
 
   /** Waits a short time for the lines so far. */
@@ -95,9 +95,10 @@ final class Log {
         break;
       }
       Place first = places.get(i);
+      String topic = first.partition().topic();
       int end = first.partition().number();
       while (first.key() == null && i + 1 < places.size()
-          && places.get(i + 1).partition().equals(new Partition(first.partition().topic(), end + 1))) {
+          && places.get(i + 1).partition().equals(new Partition(topic, end + 1))) {
         i++;
         end++;
       }

@@ -44,7 +44,8 @@ public final class Member implements AutoCloseable {
 
   /**
    * Is like {@link #run(MemberOptions, Handler)}, but the handler runs in exactly one process of
-   * the group. It needs no keys or topics, and fails with INVALID_FIELD if the group has other keys.
+   * the group. It needs no keys or topics, and fails with INVALID_FIELD in a group that has
+   * other keys.
    */
   public static void runSingleton(MemberOptions options, Handler handler) {
     untilSignal(() -> startSingleton(options, handler));
@@ -76,7 +77,10 @@ public final class Member implements AutoCloseable {
    * handlers when it gives a key back.
    */
   public Optional<Guard> guard(String key) {
-    return Optional.ofNullable(key).map(lease.handlers.all::get).filter(Work::isReady).map(w -> w.guard);
+    return Optional.ofNullable(key)
+        .map(lease.handlers.all::get)
+        .filter(Work::isReady)
+        .map(w -> w.guard);
   }
 
   /** Returns the keys and partitions that this process works on, in no particular order. */
@@ -112,7 +116,7 @@ public final class Member implements AutoCloseable {
     CompletableFuture<Member> started = new CompletableFuture<>();
     AtomicLong firstAt = new AtomicLong();
     Signals signals = new Signals();
-    boolean isInstalled = signals.install(name -> {
+    boolean isInstalled = signals.install(List.of("TERM", "INT"), name -> {
       if (firstAt.compareAndSet(0, Clock.now())) {
         started.thenAccept(member -> member.lease.requestStop());
       } else if (name.equals("INT") && Clock.now() - firstAt.get() > DUPLICATE_SIGNAL) {

@@ -138,7 +138,7 @@ final class Preparations {
         loading.start(() -> {
           running.remove(loading);
           if (isCurrent(e)) {
-            finished(e, loading.upcoming.place, loading.error);
+            finished(e, loading);
           }
           startNext();
         });
@@ -146,11 +146,12 @@ final class Preparations {
     }
   }
 
-  private void finished(Entry e, Place place, Throwable error) {
-    if (error == null) {
+  private void finished(Entry e, Loading loading) {
+    Place place = loading.upcoming.place;
+    if (loading.error == null) {
       lease.log.about(List.of(place), Level.INFO, "prepared");
     } else {
-      lease.log.failure(place, Level.ERROR, "prepare failed, and is retried", error);
+      lease.log.failure(place, Level.ERROR, "prepare failed: " + loading.reason, loading.error);
       e.loading = null;
       e.pause = Work.nextPause(e.pause);
       lease.after(e.pause, () -> {
@@ -160,7 +161,7 @@ final class Preparations {
         }
       });
     }
-    reports.add(new Report(e.preparation, error == null ? null : Checks.printable("" + error)));
+    reports.add(new Report(e.preparation, loading.reason));
     lease.scheduleReport();
   }
 

@@ -22,7 +22,8 @@ import java.util.function.BooleanSupplier;
 
 /**
  * Finds the owner of a key, for a program that sends requests to it. It follows the routes of a
- * group in the background until it is closed, and keeps them while Baton is down. It is thread-safe.
+ * group in the background until it is closed, and keeps them while Baton is down. It is
+ * thread-safe.
  */
 public final class Router implements AutoCloseable {
   private static final long POLL_MS = 20_000;
@@ -109,7 +110,7 @@ public final class Router implements AutoCloseable {
         }
         await(pause, end, () -> !address.equals(Objects.toString(route(key).address, address)));
         if (Clock.now() >= end) {
-          throw new BatonException("NO_OWNER", address + " has not taken the request for " + key, e);
+          throw new BatonException("NO_OWNER", address + " does not take requests for " + key, e);
         }
       }
     }
@@ -131,9 +132,9 @@ public final class Router implements AutoCloseable {
     while (!isClosed) {
       Route route = route(key);
       Failure failure = lastFailure;
+      boolean isNew = route == UNKNOWN && topic == null;
       try {
-        // The key may be brand new.
-        route = route == UNKNOWN && topic == null ? lookUp(key) : route;
+        route = isNew ? lookUp(key) : route;
       } catch (Failure e) {
         failure = e;
       }
@@ -141,7 +142,7 @@ public final class Router implements AutoCloseable {
         return route.address;
       } else if (route.memberId != null) {
         throw new BatonException("NO_ADDRESS", "the owner of " + key + " has stated no address");
-      } else if (failure != null && failure.is("UNKNOWN_GROUP") && topic == null && route == UNKNOWN) {
+      } else if (failure != null && failure.is("UNKNOWN_GROUP") && isNew) {
         throw new BatonException("UNKNOWN_KEY", "the group does not have the key " + key);
       } else if (failure != null && !failure.isRetriable() && !failure.is("UNKNOWN_GROUP")) {
         throw new BatonException(failure);
@@ -154,9 +155,12 @@ public final class Router implements AutoCloseable {
   }
 
   private Route lookUp(String key) throws Failure, InterruptedException {
-    String query = "key=" + Client.escape(key);
-    Json found = client.send(new Request("GET", path + query, null, Client.ATTEMPT_MS, "routes"), false);
+    Json found = get("key=" + Client.escape(key), Client.ATTEMPT_MS);
     return found.list("routes").stream().map(Route::new).findFirst().orElse(UNKNOWN);
+  }
+
+  private Json get(String query, long limitMs) throws Failure, InterruptedException {
+    return client.send(new Request("GET", path + query, null, limitMs, "routes"), false);
   }
 
   private synchronized Route route(String key) {
@@ -184,7 +188,7 @@ public final class Router implements AutoCloseable {
         String query = (topic == null ? "" : "topic=" + topic + "&") + since;
         long limitMs = RESPONSE_MS + (since.isEmpty() ? 0 : POLL_MS);
         try {
-          Json routes = client.send(new Request("GET", path + query, null, limitMs, "routes"), false);
+          Json routes = get(query, limitMs);
           apply(routes, null);
           since = "since=" + routes.number("revision") + "&wait_ms=" + POLL_MS;
           pause = PAUSE_MIN_MS;
@@ -241,7 +245,7 @@ public final class Router implements AutoCloseable {
       return this;
     }
 
-    /** How long a call looks for an owner. Default: 30 s, which outlasts a crashed one's session. */
+    /** How long to look for an owner. Default: 30 s, longer than a crashed one's session. */
     public Builder setTimeout(Duration value) {
       timeout = Checks.duration("timeout", value);
       return this;

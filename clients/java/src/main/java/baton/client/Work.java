@@ -109,7 +109,8 @@ final class Work {
         hasState = !lease.program.prepares();
         if (!guard.isActive()) {
           if (!isCancellation(error)) {
-            lease.log.failure(guard.place, Level.WARNING, "the handler failed as it stopped", error);
+            String message = "the handler failed while it stopped: " + error;
+            lease.log.failure(guard.place, Level.WARNING, message, error);
           }
           return;
         }
@@ -117,7 +118,7 @@ final class Work {
         failures = hasWorked ? 1 : failures;
         long pause = nextPause(hasWorked ? 0 : backoff.pause);
         backoff = new Backoff(pause, Clock.now() + pause);
-        String message = "the handler failed, and is retried in " + pause / RETRY_MIN + " s";
+        String message = "the handler failed, retry in " + pause / RETRY_MIN + " s: " + error;
         lease.log.failure(guard.place, Level.ERROR, message, error);
         if (failures >= lease.options.maxFailures) {
           String why = "failed " + failures + " times: " + error;
@@ -157,7 +158,8 @@ final class Work {
     Throwable cause = error;
     for (int depth = 0; cause != null && depth < 10; depth++, cause = cause.getCause()) {
       if (cause instanceof InterruptedException || cause instanceof LostException
-          || cause instanceof InterruptedIOException || cause instanceof ClosedByInterruptException) {
+          || cause instanceof InterruptedIOException
+          || cause instanceof ClosedByInterruptException) {
         return true;
       }
     }

@@ -88,7 +88,8 @@ public final class Client {
       try {
         return send(new Request(r.method, r.path, r.body, Math.max(limitMs, 1), r.expected), false);
       } catch (Failure failure) {
-        if (!failure.isRetriable() || NANOSECONDS.toMillis(end - Clock.now()) < 2 * RETRY_PAUSE_MS) {
+        long leftMs = NANOSECONDS.toMillis(end - Clock.now());
+        if (!failure.isRetriable() || leftMs < 2 * RETRY_PAUSE_MS) {
           throw failure;
         }
       }

@@ -86,8 +86,8 @@ final class Identity {
   }
 
   private String recordForeign(Server server, String named) {
-    String message =
-        server + " leads to cluster " + named + ", not to cluster " + cluster + ", so it is not used";
+    String message = server + " leads to cluster " + named + ", not to cluster " + cluster
+        + ", so it is not used";
     if (!named.equals(foreign.put(server, named))) {
       warn.accept(message);
     }

@@ -132,7 +132,8 @@ public final class Machine {
     boolean states = epoch > 0 && canState;
     boolean leaves = states && phase == Phase.LEAVING && worksUntil != NEVER;
     inFlight = new Ticket(++lastTicket, now, waitMs, news, states, leaves);
-    long timeout = min(config.timeoutMs, leaseMs > 0 ? max(leaseMs / TIMEOUT_FRACTION, 100) : NEVER);
+    long timeout =
+        min(config.timeoutMs, leaseMs > 0 ? max(leaseMs / TIMEOUT_FRACTION, 100) : NEVER);
     boolean atRisk = deadline != NEVER && (failures > 0 || leaseLeftMs(now) < leaseMs / 2);
     return new Heartbeat(lastTicket, timeout, waitMs == 0 && atRisk, request(inFlight, timeout));
   }

@@ -4,6 +4,7 @@ import java.lang.invoke.MethodHandleProxies;
 import java.lang.invoke.MethodHandles;
 import java.lang.reflect.Method;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.function.Consumer;
 
@@ -15,8 +16,8 @@ public final class Signals {
   private final Map<Object, Object> former = new HashMap<>();
   private Method handle;
 
-  /** Calls {@code action} with INT or TERM. False if the runtime does not allow it. */
-  public boolean install(Consumer<String> action) {
+  /** Calls {@code action} with the name of a signal. False if the runtime does not allow it. */
+  public boolean install(List<String> names, Consumer<String> action) {
     try {
       // By reflection, because the compiler's warning about these classes cannot be suppressed.
       Class<?> signalType = Class.forName("sun.misc.Signal");
@@ -24,7 +25,7 @@ public final class Signals {
       handle = signalType.getMethod("handle", signalType, handlerType);
       var accept = MethodHandles.publicLookup()
           .unreflect(Consumer.class.getMethod("accept", Object.class));
-      for (String name : new String[] {"TERM", "INT"}) {
+      for (String name : names) {
         Consumer<Object> named = ignored -> action.accept(name);
         Object handler = MethodHandleProxies.asInterfaceInstance(handlerType, accept.bindTo(named));
         Object signal = signalType.getConstructor(String.class).newInstance(name);

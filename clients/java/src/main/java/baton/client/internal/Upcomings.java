@@ -75,7 +75,8 @@ final class Upcomings {
     for (Json topic : listed) {
       for (Json x : topic.list("partitions")) {
         Partition p = Partition.of(topic, x);
-        var next = new Preparation(p, x.number("id"), x.text("key"), x.is("standby"), x.text("from"));
+        var next =
+            new Preparation(p, x.number("id"), x.text("key"), x.is("standby"), x.text("from"));
         boolean isKept = isFor(old.get(p), topic, x) && old.get(p).preparation.id() == next.id();
         entries.put(p, new Entry(next, topic.text("topic_id"), isKept));
         if (isKept && old.remove(p).preparation.standby() && !next.standby()) {

@@ -1,0 +1,64 @@
+package baton.client;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import baton.client.internal.Machine;
+import java.time.Duration;
+import java.time.temporal.ChronoUnit;
+import java.util.OptionalLong;
+import java.util.concurrent.CountDownLatch;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+
+@Timeout(60)
+class GuardTest {
+  private final FakeGuard fake = FakeGuard.ofKey("billing", "a/b%", 7);
+  private final Guard guard = fake.guard();
+
+  @Test
+  void aRevocationInterruptsABlockedHandlerAndLeavesTheGuardValid() {
+    assertThrows(InterruptedException.class, () -> fake.run(tenant -> {
+      fake.revoke();
+      new CountDownLatch(1).await();
+    }));
+    assertFalse(guard.isActive());
+    guard.commit(guard.check());
+    assertEquals(OptionalLong.of(7), guard.committed());
+  }
+
+  @Test
+  void sleepTakesThePlaceOfTheInterruption() throws Exception {
+    fake.run(tenant -> {
+      assertTrue(tenant.sleep(Duration.ZERO));
+      fake.revoke();
+      while (!Thread.currentThread().isInterrupted()) {
+        Thread.yield();
+      }
+      assertFalse(tenant.sleep(ChronoUnit.FOREVER.getDuration()));
+      assertFalse(Thread.currentThread().isInterrupted());
+    });
+  }
+
+  @Test
+  void sleepPassesOnAnInterruptionOfTheProgram() {
+    Thread.currentThread().interrupt();
+    assertThrows(InterruptedException.class, () -> guard.sleep(Duration.ofDays(1)));
+  }
+
+  @Test
+  void aLossIsFinalEvenIfTheLeaseIsRenewedLate() {
+    fake.lose();
+    assertThrows(LostException.class, guard::check);
+    guard.end = Machine.NEVER;
+    assertThrows(LostException.class, () -> guard.commit(1));
+  }
+
+  @Test
+  void resourcesHaveTheNamesOfTheOtherLibraries() {
+    assertEquals("billing/@a%2Fb%25", guard.resource());
+    assertEquals("g/orders:3", FakeGuard.ofPartition("g", "orders", 3, 1).guard().resource());
+  }
+}
