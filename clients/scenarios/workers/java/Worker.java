@@ -1,0 +1,201 @@
+import baton.client.BatonException;
+import baton.client.Guard;
+import baton.client.Handler;
+import baton.client.Member;
+import baton.client.MemberOptions;
+import baton.client.Upcoming;
+import baton.client.WarmHandler;
+import java.io.File;
+import java.io.FileOutputStream;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.OptionalLong;
+import java.util.concurrent.ForkJoinPool;
+import java.util.stream.Collectors;
+
+/** The worker program of the scenarios: see README.md in clients/scenarios. */
+public final class Worker {
+  private static final Duration TURN = Duration.ofMillis(100);
+  private static final Duration MONTH = Duration.ofDays(30);
+
+  private Worker() {}
+
+  public static void main(String[] arguments) throws InterruptedException {
+    String name = arguments[0];
+    Handler handler = guard -> {
+      print("start", guard.partition(), guard.token());
+      handle(name, guard);
+    };
+    try {
+      switch (name) {
+        case "warm" -> Member.run(options(), new Warm());
+        case "probe" -> probe(handler);
+        default -> Member.run(options(), handler);
+      }
+    } catch (BatonException e) {
+      print("fatal", e.code(), e.getMessage());
+      System.exit(1);
+    }
+  }
+
+  static void print(Object... words) {
+    System.out.print(
+        Arrays.stream(words).map(String::valueOf).collect(Collectors.joining(" ", "", "\n")));
+  }
+
+  static Optional<String> variable(String name) {
+    return Optional.ofNullable(System.getenv(name)).filter(value -> !value.isEmpty());
+  }
+
+  static Optional<Duration> millis(String name) {
+    return variable(name).map(Long::valueOf).map(Duration::ofMillis);
+  }
+
+  /** Ignores interruptions. */
+  static void waitWhile(String file, boolean exists) {
+    while (new File(file).exists() == exists) {
+      try {
+        Thread.sleep(50);
+      } catch (InterruptedException e) {
+        continue;
+      }
+    }
+  }
+
+  private static MemberOptions options() {
+    MemberOptions.Builder b = MemberOptions.newBuilder().setGroup(System.getenv("GROUP"));
+    variable("TOPIC").ifPresentOrElse(b::setTopics, () -> b.setKeys(true));
+    variable("INSTANCE_ID").ifPresent(b::setInstanceId);
+    variable("RACK").ifPresent(b::setRack);
+    variable("ADDRESS").ifPresent(b::setAddress);
+    variable("ASSIGNOR").ifPresent(b::setAssignor);
+    variable("MAX_PARTITIONS").map(Integer::valueOf).ifPresent(b::setMaxPartitions);
+    variable("PREPARE_CONCURRENCY").map(Integer::valueOf).ifPresent(b::setPrepareConcurrency);
+    millis("PROGRESS_TIMEOUT_MS").ifPresent(b::setProgressTimeout);
+    millis("SHUTDOWN_TIMEOUT_MS").ifPresent(b::setShutdownTimeout);
+    millis("FINISH_TIMEOUT_MS").ifPresent(b::setFinishTimeout);
+    return b.build();
+  }
+
+  private static void handle(String name, Guard guard) throws Exception {
+    switch (name) {
+      case "loop" -> loop(guard);
+      case "monthly", "probe" -> repeat(guard, MONTH, Worker::use);
+      case "return" -> {}
+      case "crash" -> throw new Error("no configuration");
+      case "blocking" -> {
+        waitWhile("finish", false);
+        print("end", guard.partition());
+      }
+      case "hog" -> hog(guard);
+      case "offsets" -> offsets(guard);
+      case "burn" -> repeat(guard, TURN, Worker::burn);
+      case "count" -> repeat(guard, TURN, g -> g.addLoad(g.partition() == 0 ? 100 : 1));
+      case "fence" -> new Fencing(guard).run();
+      default -> throw new IllegalArgumentException(name);
+    }
+  }
+
+  private static void repeat(Guard guard, Duration pause, Handler turn) throws Exception {
+    while (guard.sleep(pause)) {
+      turn.handle(guard);
+    }
+    print("end", guard.partition());
+  }
+
+  private static void loop(Guard guard) throws Exception {
+    repeat(guard, millis("INTERVAL_MS").orElse(TURN), Worker::use);
+  }
+
+  private static void use(Guard guard) throws IOException {
+    if (new File("outage").exists()) {
+      throw new IOException("the database is down");
+    }
+    if (variable("JOURNAL").isPresent()) {
+      try (var journal = new FileOutputStream(System.getenv("JOURNAL"), true)) {
+        journal.write('.');
+      }
+    }
+    print("use", guard.partition(), guard.token());
+  }
+
+  private static void burn(Guard guard) {
+    long start = System.nanoTime();
+    while (guard.partition() == 0 && System.nanoTime() - start < 10_000_000) {
+      Thread.onSpinWait();
+    }
+  }
+
+  /** Occupies the common pool, which CompletableFuture and parallel streams share. */
+  private static void hog(Guard guard) throws Exception {
+    for (int i = 0; i < 4 * ForkJoinPool.getCommonPoolParallelism(); i++) {
+      ForkJoinPool.commonPool().execute(() -> waitWhile("finish", false));
+    }
+    print("hogging", guard.partition());
+    waitWhile("finish", false);
+    loop(guard);
+  }
+
+  private static void offsets(Guard guard) throws Exception {
+    OptionalLong committed = guard.committed();
+    print("committed", guard.partition(), committed.isPresent() ? committed.getAsLong() : "none");
+    guard.commit(committed.orElse(0) + 1);
+    try {
+      guard.commit(-5);
+    } catch (BatonException e) {
+      print("error", guard.partition(), e.code());
+    }
+    repeat(guard, MONTH, Worker::use);
+  }
+
+  private static void probe(Handler handler) throws InterruptedException {
+    Member member = Member.start(options(), handler);
+    Runtime.getRuntime().addShutdownHook(new Thread(() -> {
+      member.close();
+      Runtime.getRuntime().halt(0);
+    }));
+    for (Boolean last = null; ; Thread.sleep(50)) {
+      Boolean connected = member.isConnected();
+      if (!connected.equals(last)) {
+        print("connected", connected);
+      }
+      last = connected;
+    }
+  }
+
+  private static final class Warm implements WarmHandler<Warm.State> {
+    record State(int partition, long size) {}
+
+    private static long journalSize() {
+      return variable("JOURNAL").map(name -> new File(name).length()).orElse(0L);
+    }
+
+    @Override
+    public State prepare(Upcoming next) throws IOException {
+      State state = new State(next.partition(), journalSize());
+      print("prepare", next.partition(), next.isStandby() ? "standby" : "move",
+          next.source().orElse("none"), Objects.toString(next.key(), "none"));
+      if (new File("broken").exists()) {
+        throw new IOException("the snapshot is missing");
+      }
+      waitWhile("hold", true);
+      print("prepared", state.partition, state.size);
+      return state;
+    }
+
+    @Override
+    public void handle(Guard guard, State state) throws Exception {
+      print("start", guard.partition(), guard.token());
+      print("state", guard.partition(), state.size, journalSize());
+      loop(guard);
+    }
+
+    @Override
+    public void discard(State state) {
+      print("discard", state.partition, state.size);
+    }
+  }
+}
