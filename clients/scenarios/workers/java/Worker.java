@@ -8,6 +8,7 @@ import baton.client.WarmHandler;
 import java.io.File;
 import java.io.FileOutputStream;
 import java.io.IOException;
+import java.lang.management.ManagementFactory;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.Objects;
@@ -123,10 +124,16 @@ public final class Worker {
   }
 
   private static void burn(Guard guard) {
-    long start = System.nanoTime();
-    while (guard.partition() == 0 && System.nanoTime() - start < 10_000_000) {
+    long start = cpuTime();
+    while (guard.partition() == 0 && cpuTime() - start < 10_000_000) {
       Thread.onSpinWait();
     }
+  }
+
+  /** A virtual thread has none, and counts the elapsed time. */
+  private static long cpuTime() {
+    long cpu = ManagementFactory.getThreadMXBean().getCurrentThreadCpuTime();
+    return cpu < 0 ? System.nanoTime() : cpu;
   }
 
   /** Occupies the common pool, which CompletableFuture and parallel streams share. */

@@ -48,9 +48,11 @@ final class Meter {
     hasOwnUnit |= all.stream().anyMatch(w -> w.guard.countsLoad);
     List<Rate> rates = new ArrayList<>();
     boolean lacksThreadCpu = false;
+    double total = 0;
     for (Work w : all) {
       double amount = hasOwnUnit ? w.guard.load.sumThenReset() : takeCpuSeconds(w);
       lacksThreadCpu |= amount < 0;
+      total += amount;
       // Work that has only just begun counts as a second old, or it would have a huge rate.
       long period = Math.max(now - Math.max(since, w.grantedAt), SECOND);
       if (!w.isStopped) {
@@ -58,10 +60,15 @@ final class Meter {
       }
     }
     long cpu = ProcessHandle.current().info().totalCpuDuration().orElse(Duration.ZERO).toNanos();
-    double processRate = (double) (cpu - processCpu) / (now - since);
+    double seconds = (double) (now - since) / SECOND;
+    double used = (double) (cpu - processCpu) / SECOND;
     since = now;
     processCpu = cpu;
-    return lacksThreadCpu ? body(List.of(), processRate) : body(rates, 0);
+    if (lacksThreadCpu) {
+      return body(List.of(), used / seconds);
+    }
+    // The rest is the CPU time of other threads, to which handlers may pass their work.
+    return body(rates, hasOwnUnit ? 0 : Math.max(used - total, 0) / seconds);
   }
 
   /** Negative if the runtime does not measure the thread. */
