@@ -1,0 +1,70 @@
+package baton.client.internal;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Future;
+import java.util.concurrent.FutureTask;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+
+@Timeout(60)
+class ClientTest {
+  @Test
+  void theConnectionToAFailingNodeIsClosed() throws Exception {
+    try (ServerSocket node = listen()) {
+      Future<Json> result = send(node);
+      try (Socket connection = respond(node, 503, "{\"code\":\"NO_LEADER\",\"retriable\":true}")) {
+        Throwable failure = assertThrows(ExecutionException.class, result::get).getCause();
+        assertEquals("NO_LEADER", ((Failure) failure).code());
+        // This returns at the end of the stream.
+        connection.getInputStream().readAllBytes();
+      }
+    }
+  }
+
+  @Test
+  void aHedgedRequestPassesASilentNode() throws Exception {
+    try (ServerSocket silent = listen(); ServerSocket node = listen()) {
+      Future<Json> result = send(silent, node);
+      respond(node, 200, "{\"count\":3}").close();
+      assertEquals(3, result.get().number("count"));
+    }
+  }
+
+  private static ServerSocket listen() throws IOException {
+    return new ServerSocket(0, 1, InetAddress.getByName("127.0.0.1"));
+  }
+
+  private static Future<Json> send(ServerSocket... nodes) {
+    List<Server> servers = new ArrayList<>();
+    for (ServerSocket node : nodes) {
+      servers.add(Server.parse("127.0.0.1:" + node.getLocalPort(), false));
+    }
+    var client = new Client(servers, new Credentials(null, "", null), "0".repeat(32), text -> {});
+    var request = new Client.Request("GET", "/", null, 120_000, "count");
+    FutureTask<Json> result = new FutureTask<>(() -> client.send(request, true));
+    Threads.IO.execute(result);
+    return result;
+  }
+
+  private static Socket respond(ServerSocket node, int status, String body) throws IOException {
+    node.setSoTimeout(50_000);
+    Socket connection = node.accept();
+    connection.setSoTimeout(50_000);
+    for (String head = ""; !head.endsWith("\r\n\r\n"); ) {
+      head += (char) connection.getInputStream().readNBytes(1)[0];
+    }
+    String head = "HTTP/1.1 " + status + " \r\nContent-Length: " + body.length() + "\r\n\r\n";
+    connection.getOutputStream().write((head + body).getBytes(UTF_8));
+    return connection;
+  }
+}
