@@ -4,6 +4,7 @@ import os
 import shutil
 import subprocess
 import sys
+import zipfile
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -19,6 +20,7 @@ IS_SOAK = bool(os.environ.get("BATON_SOAK"))
 for_soak = pytest.mark.skipif(not IS_SOAK, reason="a part of the soak")
 # They need a native build, which `npm run soak` in clients/typescript makes.
 NATIVE_NODE_CLIENTS = ["node-rdkafka", "@confluentinc/kafka-javascript"]
+JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-jar"]
 
 
 @dataclass
@@ -43,6 +45,7 @@ LIBRARIES = {
     "asyncio": Library("python", ["worker_asyncio.py"], ["psycopg", "asyncpg"], ["aiokafka"]),
     "node": Library("node", ["worker.mjs"], ["pg"], ["kafkajs", *built_native_clients()]),
     "rust": Library("rust", []),
+    "java": Library("java", ["Worker.jar"], ["pgjdbc"]),
 }
 
 
@@ -114,10 +117,46 @@ def install_rust(example, folder):
     return Installation(folder, [shutil.copy(built, folder)])
 
 
+def maven(source: Path, folder: Path, *arguments: str) -> None:
+    """Builds a copy of a project."""
+    if shutil.which("mvn") is None:
+        skip("Java is not tested: it needs a JDK and Maven")
+    shutil.copytree(source, folder, ignore=shutil.ignore_patterns("target"))
+    quick = ["-Dmaven.test.skip", "-Dmaven.javadoc.skip"]
+    options = {"MAVEN_OPTS": " ".join([*JAVA[1:3], os.environ.get("MAVEN_OPTS", "")])}
+    run("mvn", "-B", "-q", *quick, *arguments, cwd=folder, env=os.environ | options)
+
+
+def install_java(folder: Path) -> Installation:
+    """The jar and the JDBC driver, and a jar that starts each program."""
+    copy = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy"
+    driver = ["-Dartifact=org.postgresql:postgresql:42.7.4", "-DoutputDirectory=target"]
+    maven(CLIENTS / "java", folder / "library", "package", copy, *driver)
+    jars = [str(jar.relative_to(folder)) for jar in folder.glob("library/target/*.jar")]
+    sources = [*WORKERS.glob("java/*.java"), *CLIENTS.glob("java/examples/*.java")]
+    javac = ["javac", "-Xlint:all", "-Werror", "-cp", os.pathsep.join(jars), "-d", "classes"]
+    run(*javac, *sources, cwd=folder)
+    path = "\n  ".join(["classes/", *jars])
+    for main in ("Worker", "Counters", "Calls"):
+        with zipfile.ZipFile(folder / f"{main}.jar", "w") as jar:
+            jar.writestr("META-INF/MANIFEST.MF", f"Main-Class: {main}\nClass-Path: {path}\n")
+    # The JVM decodes its arguments by the locale.
+    return Installation(folder, JAVA, {"LC_ALL": "C.UTF-8"})
+
+
+def install_java_projects(folder: Path) -> Installation:
+    """As in the library's README, which installs it into the local Maven repository."""
+    maven(CLIENTS / "java", folder / "library", "install")
+    maven(CLIENTS / "java" / "examples" / "spring", folder / "spring", "package")
+    return Installation(folder, JAVA)
+
+
 INSTALLERS = {
     "python": install_python,
     "python-0.2.0": install_released_python,
     "node": install_node,
     "rust": partial(install_rust, "scenario"),
     "rust-counters": partial(install_rust, "counters"),
+    "java": install_java,
+    "java-projects": install_java_projects,
 }

@@ -91,14 +91,14 @@ def test_the_check_finds_a_token_that_goes_back_between_two_callers():
         check_tokens([output(2), output(1, 1)], rounds)
 
 
-@pytest.mark.parametrize("package", ["python", "node", "rust"])
+@pytest.mark.parametrize("package", ["python", "node", "rust", "java"])
 def test_no_call_fails_or_reaches_a_former_owner_while_all_servers_restart(
     server, start, name, package
 ):
     def counters(*arguments):
         if package == "rust":
             return start("rust-counters", [], *arguments, GROUP=name)
-        file = "counters.py" if package == "python" else "counters.mjs"
+        file = {"python": "counters.py", "node": "counters.mjs", "java": "Counters.jar"}[package]
         return start(package, [file], *arguments, GROUP=name)
 
     def serve():

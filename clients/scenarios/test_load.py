@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from cluster import Server, wait_until
-from libraries import for_soak
+from libraries import for_soak, run
 from processes import Process
 
 pytestmark = for_soak
@@ -25,6 +25,10 @@ def measured(server: Server, group: str, unit: str) -> list[float]:
     return [each["load"] for each in sorted(largest, key=lambda each: each["partition"])]
 
 
+def has_virtual_threads() -> bool:
+    return int(run("java", "--version").split()[1].split(".")[0]) >= 21
+
+
 @pytest.fixture(autouse=True)
 def topic(server: Server, name: str) -> None:
     server.declare(name, PARTITIONS)
@@ -37,7 +41,7 @@ def test_cpu_time_is_reported_without_code_of_the_user(
     hot, *others = measured(server, name, "cpu")
     # 10 ms in each 110 ms, or less on a busy machine.
     assert 0.005 < hot + sum(others) < 0.5
-    if library == "node":
+    if library == "node" or (library == "java" and has_virtual_threads()):
         assert others == [hot] * (PARTITIONS - 1)
     else:
         assert hot > 3 * max(others)

@@ -1,0 +1,67 @@
+"""The Java library's README, and the calls that the shared scenarios do not make."""
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+from cluster import Server, wait_until
+from libraries import CLIENTS, JAVA, Installation, for_soak, run
+from processes import Process
+
+
+def test_keys_offsets_singletons_and_routes(
+    server: Server, start: Callable[..., Process], name: str
+) -> None:
+    server.declare(name, 3)
+    process = start("java", ["Calls.jar"], GROUP=name)
+    assert process.process.wait(180) == 0
+    assert process.output.splitlines() == [
+        "empty 0",
+        "added 40",
+        "reweighted 1",
+        "offsets 160",
+        "removed 39",
+        "forced 2",
+        "unknown UNKNOWN_KEY",
+        "unowned NO_OWNER",
+        "occupied INVALID_FIELD",
+        "routed here:1 false",
+    ]
+
+
+@for_soak
+def test_the_readme_works_in_a_new_project(
+    server: Server,
+    installed: Callable[[str], Installation],
+    name: str,
+    database: Any,
+    tmp_path: Path,
+) -> None:
+    def blocks(language: str) -> list[str]:
+        page = (CLIENTS / "java" / "README.md").read_text().replace('"billing"', f'"{name}"')
+        return re.findall(rf"```{language}\n(.*?)```", page, re.DOTALL)
+
+    def work(file: str, has_worked: Callable[[Process], object]) -> None:
+        command = [*JAVA[:-1], "-cp", tmp_path / "target/dependency/*", tmp_path / file]
+        environment = {"BATON_SERVERS": server.addresses, "JDBC_URL": jdbc}
+        process = Process(command, tmp_path / f"run-{file}", environment)
+        try:
+            wait_until(lambda: has_worked(process), 120)
+            process.stop()
+        finally:
+            process.kill()
+            print(process.log)
+
+    installed("java-projects")
+    url = urlsplit(database.url)
+    jdbc = f"jdbc:postgresql://{url.hostname}:{url.port}{url.path}?user={url.username}"
+    (tmp_path / "pom.xml").write_text(blocks("xml")[0])
+    for source in blocks("java"):
+        (tmp_path / source.split()[1]).write_text(source)
+    run("mvn", "-B", "-q", "dependency:copy-dependencies", cwd=tmp_path)
+    database.execute(blocks("sql")[0])
+    server.set_keys(name, ["acme"])
+    work("Worker.java", lambda process: "working on acme with token" in process.output)
+    work("Invoices.java", lambda _: database.execute("select 1 from invoice").fetchall())
