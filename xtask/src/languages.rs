@@ -19,6 +19,7 @@ use std::{
 const PYTHON: &str = "clients/python";
 const TYPESCRIPT: &str = "clients/typescript";
 const GO: &str = "clients/go";
+const JAVA: &str = "clients/java";
 const SCENARIOS: &str = "clients/scenarios";
 pub const RUST_WORKER: &str = "build -p baton-client --example scenario --example counters";
 
@@ -48,6 +49,7 @@ fn test_with(mut variables: Variables) -> Result<()> {
         npm(if is_soak { &["run", "soak"] } else { &["test"] }, &variables)?;
     }
     test_go()?;
+    test_java()?;
     test_python(&variables, is_soak)
 }
 
@@ -65,6 +67,14 @@ fn test_go() -> Result<()> {
     }
     // The test cache does not notice a new server or new vectors.
     run(Command::new("go").args(["test", "-race", "-count=1", "./..."]).current_dir(GO))
+}
+
+/// Compiles with all warnings as errors, runs the tests and builds the Javadoc.
+fn test_java() -> Result<()> {
+    if !succeeds("mvn", &["--version"]) {
+        return skip("the Java client is not tested, it needs a JDK and Maven");
+    }
+    run(Command::new("mvn").args(["--batch-mode", "--quiet", "verify"]).current_dir(JAVA))
 }
 
 /// The tests of the Python library, and the scenarios, whose harness is written in Python.

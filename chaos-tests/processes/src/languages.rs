@@ -1,6 +1,6 @@
 //! Workers of the client libraries in Python and TypeScript under the faults of a worker. They share
 //! one group with a Rust worker, which takes over what they lose. In a warm fleet, workers in
-//! Rust and Go have the same faults as the others.
+//! Rust, Go and Java have the same faults as the others.
 
 use crate::{ProcessCluster, Sink, Worker, warm::WarmGroup};
 use baton_checkers::{belief::BeliefEnd, process_run};
@@ -27,10 +27,10 @@ pub enum Kind {
     PythonThreads,
     PythonAsyncio,
     TypeScript,
-    /// Only in a warm fleet.
+    // These are only in a warm fleet.
     Rust,
-    /// Only in a warm fleet.
     Go,
+    Java,
 }
 
 impl Kind {
@@ -40,7 +40,7 @@ impl Kind {
     pub fn can_have(self, fault: Fault) -> bool {
         !matches!(
             (self, fault),
-            (Kind::TypeScript, Fault::Forked)
+            (Kind::TypeScript | Kind::Java, Fault::Forked)
                 | (Kind::Rust | Kind::Go, Fault::Forked | Fault::Blocked)
         )
     }
@@ -52,6 +52,7 @@ impl Kind {
             Kind::TypeScript => "typescript",
             Kind::Rust => "rust",
             Kind::Go => "go",
+            Kind::Java => "java",
         }
     }
 
@@ -59,6 +60,7 @@ impl Kind {
         clients().join(match self {
             Kind::PythonThreads | Kind::PythonAsyncio => "python/tests/worker.py",
             Kind::TypeScript => "typescript/test/worker.js",
+            Kind::Java => "java/src/test/worker",
             Kind::Rust => return "worker".into(),
             Kind::Go => return GO_WORKER.into(),
         })
@@ -69,11 +71,14 @@ fn clients() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../clients")
 }
 
-fn build_go_worker(bins: &Path) {
-    let mut go = Command::new("go");
+fn build_workers(bins: &Path) {
+    let (mut go, mut maven) = (Command::new("go"), Command::new("mvn"));
     go.args(["build", "-o"]).arg(bins.join(GO_WORKER)).arg("./internal/chaosworker");
-    let status = go.current_dir(clients().join("go")).status().expect("a warm fleet needs Go");
-    assert!(status.success(), "the Go worker cannot be built");
+    maven.args(["--batch-mode", "--quiet", "test-compile"]);
+    for (mut build, folder) in [(go, "go"), (maven, "java")] {
+        let status = build.current_dir(clients().join(folder)).status();
+        assert!(status.as_ref().is_ok_and(|s| s.success()), "{build:?}: {status:?}");
+    }
 }
 
 /// What the workers need and this machine does not have.
@@ -135,12 +140,12 @@ impl Fleet {
 
     /// With standbys, quick takeover and a maximum of partitions. Two of three workers prepare.
     pub fn start_warm(bins: &Path, name: &str) -> Fleet {
-        build_go_worker(bins);
+        build_workers(bins);
         let cluster = ProcessCluster::start(bins, name, PARTITIONS, SESSION);
         let warm = WarmGroup::configure(&cluster);
         Fleet::start_workers(
             cluster,
-            [&Kind::ALL[..], &[Kind::Rust, Kind::Go]].concat(),
+            [&Kind::ALL[..], &[Kind::Rust, Kind::Go, Kind::Java]].concat(),
             Some(warm),
         )
     }

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-/// Eight of the ten workers have room for all partitions.
+/// Eight of the twelve workers have room for all partitions.
 const MAX_PARTITIONS: usize = 3;
 const PREPARE_MS: u64 = 300;
 const TAKEOVER_MS: u64 = 250;
