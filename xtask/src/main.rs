@@ -3,6 +3,7 @@
 mod arguments;
 mod bugs;
 mod cargo;
+mod client_packages;
 mod commands;
 mod components;
 mod dashboard;

@@ -2,8 +2,8 @@
 //! checksums. It publishes nothing, and changes nothing outside of `target/`.
 
 use crate::{
-    cargo::{cargo, cargo_command, run as run_cargo},
-    components, packages,
+    cargo::{cargo_command, run as run_cargo},
+    client_packages, components, packages,
 };
 use anyhow::{Context, Result, bail};
 use clap::{Arg, ArgAction, ArgMatches};
@@ -19,8 +19,6 @@ pub const FOLDER: &str = "target/packages";
 pub const TOOLS: &str = "target/tools";
 /// The profile for what is built once and runs for long.
 const PROFILE: &str = "dist";
-/// The crates that a user of the client needs.
-const CRATES: [&str; 3] = ["baton-api-types", "baton-security", "baton-client"];
 
 /// A system that the binary is built for, and what others call its processor.
 pub struct Target {
@@ -82,9 +80,10 @@ impl Options {
     pub fn of(matches: &ArgMatches) -> Options {
         let all = Options::default();
         let given = matches.get_many("binaries");
+        let default = if matches.get_flag("clients") { Vec::new() } else { all.binaries };
         Options {
             profile: matches.get_one("profile").cloned().unwrap_or(all.profile),
-            binaries: given.map_or(all.binaries, |given| given.cloned().collect()),
+            binaries: given.map_or(default, |given| given.cloned().collect()),
         }
     }
 }
@@ -92,8 +91,10 @@ impl Options {
 pub fn command() -> clap::Command {
     let profile = Arg::new("profile").long("profile").value_name("NAME").default_value(PROFILE);
     let binaries = Arg::new("binaries").value_name("TARGET[=BINARY]").action(ArgAction::Append);
+    let clients = Arg::new("clients").long("clients").action(ArgAction::SetTrue);
     clap::Command::new("release")
         .about("Build all packages into target/packages (docs/install.md)")
+        .arg(clients.conflicts_with("binaries").help("Only the worker libraries"))
         .arg(profile.help("Cargo profile of the binaries"))
         .arg(binaries.value_parser(binary).help(
             "Only these targets. BINARY is a static binary that was built elsewhere, for example \
@@ -124,15 +125,16 @@ pub fn run(options: &Options) -> Result<()> {
         let components = components::of(target)?;
         packages::make(target, &binary, &components)?;
     }
-    println!("\n=== crates of the client");
-    package_crates()?;
+    println!("\n=== worker libraries");
+    client_packages::make()?;
     write_checksums()
 }
 
 /// Names everything that is missing at once, before a build of minutes.
 fn check_tools(options: &Options) -> Result<()> {
-    let mut tools =
-        vec![("buildah".into(), "buildah"), ("go".into(), "golang"), ("python3".into(), "python3")];
+    let needed = [("go", "golang"), ("python3", "python3"), ("npm", "npm"), ("mvn", "maven")];
+    let mut tools: Vec<(String, &str)> = needed.map(|(tool, from)| (tool.into(), from)).into();
+    tools.extend((!options.binaries.is_empty()).then(|| ("buildah".into(), "buildah")));
     for (target, binary) in options.binaries.iter().filter(|(target, _)| !target.is_native()) {
         tools.push((target.emulator(), "qemu-user-static"));
         if binary.is_none() {
@@ -241,18 +243,6 @@ fn check(target: &Target, binary: &Path) -> Result<()> {
         bail!("{} is not static", binary.display());
     }
     print!("{version}");
-    Ok(())
-}
-
-/// Compiles the crates of the client as their users get them.
-fn package_crates() -> Result<()> {
-    let names: String = CRATES.iter().map(|name| format!(" -p {name}")).collect();
-    cargo(&format!("package --locked --allow-dirty{names}"))?;
-    for name in CRATES {
-        let file = format!("{name}-{}.crate", env!("CARGO_PKG_VERSION"));
-        fs::copy(Path::new("target/package").join(&file), Path::new(FOLDER).join(&file))
-            .with_context(|| format!("cargo has not made {file}"))?;
-    }
     Ok(())
 }
 
