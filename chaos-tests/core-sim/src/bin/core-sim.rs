@@ -37,7 +37,7 @@ fn main() -> Result<()> {
             let seed = args.get(1).and_then(|s| s.parse().ok()).context(USAGE)?;
             replay(seed, bug, value("--html"))
         }
-        Some("bugs") => bugs(value("--seeds").map_or(Ok(400), |b| b.parse())?),
+        Some("bugs") => bugs(value("--seeds").map_or(Ok(2_000), |b| b.parse())?),
         _ => bail!(USAGE),
     }
 }
