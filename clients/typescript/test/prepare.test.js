@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate as settle } from 'node:timers/promises';
+import { SharedLoads } from '../dist/load.js';
 import { Log } from '../dist/log.js';
 import { fence, fenced, register } from '../dist/postgres.js';
 import { Preparations } from '../dist/preparations.js';
@@ -35,6 +36,7 @@ function setUp(t, concurrency, prepare) {
     handler: (guard, state) => call(s.works, { guard, state }),
     preparations,
     owner: { group: 'g', endOf: () => Infinity },
+    loads: new SharedLoads(),
     log,
     post,
     maxFailures: 3,
