@@ -29,6 +29,7 @@ struct NewestHeartbeat {
     /// The member uses long polls, even if this heartbeat is none.
     uses_polls: bool,
     arrived: Millis,
+    wait_ms: Millis,
     /// Until then the member has no reason of its own to abort it.
     conclusive_until: Millis,
 }
@@ -58,6 +59,8 @@ pub(super) fn note_heartbeat(l: &mut LeaderState, state: &ShardState, r: &Reques
     let known = l.group_mut(&r.group);
     let previous = known.contacts.newest.get(&h.member);
     let uses_polls = h.poll.is_some() || previous.is_some_and(|x| x.uses_polls);
+    // A node forwards a poll again after a failure, however long ago the member has sent it.
+    let is_repeated = h.poll.is_some() && previous.is_some_and(|x| x.poll == h.poll);
     let previous = previous.map(|x| x.arrived);
     known.contacts.forget(&h.member);
     if !is_watched {
@@ -66,12 +69,13 @@ pub(super) fn note_heartbeat(l: &mut LeaderState, state: &ShardState, r: &Reques
     // The member sent this heartbeat after the last response, and waits at least this long. One that
     // displaces a long poll may be older than that poll.
     let sent_after = previous.max(known.answered_polls.get(&h.member).copied());
-    let conclusive_until = match sent_after.filter(|_| !known.long_polls.contains_key(&h.member)) {
+    let may_be_old = is_repeated || known.long_polls.contains_key(&h.member);
+    let conclusive_until = match sent_after.filter(|_| !may_be_old) {
         Some(sent_after) => now.mono_ms.min(sent_after + r.budget_ms.unwrap_or(0)) + h.wait_ms,
         None => 0,
     };
-    let newest =
-        NewestHeartbeat { poll: h.poll, uses_polls, arrived: now.mono_ms, conclusive_until };
+    let (arrived, wait_ms) = (now.mono_ms, h.wait_ms);
+    let newest = NewestHeartbeat { poll: h.poll, uses_polls, arrived, wait_ms, conclusive_until };
     known.contacts.newest.insert(h.member.clone(), newest);
 }
 
@@ -119,7 +123,9 @@ impl Shard {
         };
         let newest = l.group(group).contacts.newest.get(member);
         let Some(newest) = newest.filter(|x| x.poll == Some(*poll)) else { return };
-        let is_conclusive = *open_ms >= OPEN_MIN_MS && now.mono_ms < newest.conclusive_until;
+        // A poll that was open for longer than its wait was overdue, for example in an election.
+        let is_conclusive = (OPEN_MIN_MS..newest.wait_ms).contains(open_ms)
+            && now.mono_ms < newest.conclusive_until;
         let contacts = &mut l.group_mut(group).contacts;
         contacts.suspects.insert(member.clone());
         let after_ms = g.config.takeover_timeout_ms;

@@ -154,6 +154,10 @@ fn poll_that_may_have_been_delayed_is_no_evidence() {
     let mut p = four();
     p.deliver(&AbortedPoll { open_ms: 0, ..p.notice(0) });
     assert_eq!(p.removed(), 0);
+    // It was overdue at the node that has forwarded it.
+    let mut p = four();
+    p.deliver(&AbortedPoll { open_ms: 2_000, ..p.notice(0) });
+    assert_eq!(p.removed(), 0);
     // It has displaced another one, which may be newer.
     let mut p = four();
     p.poll(0);
