@@ -43,7 +43,7 @@ impl Group {
 
     /// Members leave and join until exactly these are in the group.
     pub fn set_members(&mut self, alive: &[bool]) {
-        while let Some(n) = self.members.iter().position(|m| !alive[*m]) {
+        while let Some(n) = self.members.iter().position(|m| alive.get(*m) != Some(&true)) {
             self.members.remove(n);
             self.shard.lose(n, true);
         }
