@@ -158,8 +158,8 @@ impl MemberDriver {
     /// listener has ended.
     async fn run_until_departure(&mut self) -> Result<Departure, EndReason> {
         let mut in_flight: Option<(HeartbeatTicket, InFlight)> = None;
-        // A replaced long poll stays open until the coordinator has the next heartbeat. A closed
-        // connection would look like a crash.
+        // A replaced long poll stays open until the coordinator has accepted a later heartbeat. A
+        // closed connection would look like a crash.
         let mut replaced = None;
         let mut departure: Option<Departure> = None;
         loop {
@@ -176,8 +176,8 @@ impl MemberDriver {
                 self.join_options.add_to(&mut heartbeat.body);
                 self.reporter.add_to(&mut heartbeat.body, &self.context.table, clock::now());
                 let ticket = heartbeat.ticket;
-                replaced =
-                    in_flight.replace((ticket, Box::pin(send(self.context.clone(), heartbeat))));
+                let sent = Box::pin(send(self.context.clone(), heartbeat));
+                replaced = in_flight.replace((ticket, sent)).or(replaced);
             }
             self.carry_out_effects();
             if let Some(text) = self.refusal.take() {
@@ -207,7 +207,8 @@ impl MemberDriver {
                 Some(first) = self.give_ups.recv(), if takes_batch => self.queue_give_ups(first),
                 _ = response(&mut replaced) => replaced = None,
                 (ticket, outcome) = response(&mut in_flight) => {
-                    (in_flight, replaced) = (None, None);
+                    in_flight = None;
+                    replaced.take_if(|_| matches!(outcome, HeartbeatOutcome::Accepted(_)));
                     self.handle_response(ticket, outcome);
                 }
                 _ = sleep(pause) => {}
