@@ -275,11 +275,10 @@ pub fn wait_for_partitions(members: &mut [Member], partitions: u64) -> Result<()
     }
 }
 
-/// Waits until each member has received another assignment.
-pub fn wait_for_assignments(members: &mut [Member]) -> Result<()> {
-    let (end, before) = (Instant::now() + TIMEOUT, members.iter().map(|m| m.assignments));
-    let before: Vec<u64> = before.collect();
-    while members.iter().zip(&before).any(|(m, before)| m.assignments == *before) {
+/// Waits until each member has received more assignments than its number in `before`.
+pub fn wait_for_assignments(members: &mut [Member], before: &[u64]) -> Result<()> {
+    let end = Instant::now() + TIMEOUT;
+    while members.iter().zip(before).any(|(m, before)| m.assignments == *before) {
         members.iter_mut().try_for_each(Member::update)?;
         if Instant::now() > end {
             bail!("the group has not been taken over {}", describe_timeout(members));

@@ -277,14 +277,17 @@ fn move_from_kafka(case: &mut Case<'_>) -> Result<()> {
     let mut members = vec![join_kafka(case)?, join_kafka(case)?];
     wait_for_partitions(&mut members, PARTITIONS)?;
     case.process_records(&mut members, 60)?;
+    let mut assignments = Vec::new();
     for _ in 0..2 {
         members.push(case.join()?);
         wait_for_partitions(&mut members, PARTITIONS)?;
         members.remove(0).close()?;
         wait_for_partitions(&mut members, PARTITIONS)?;
+        // On a busy machine, the takeover happens while the records are processed.
+        assignments = members.iter().map(|m| m.assignments).collect();
         case.process_records(&mut members, 60)?;
     }
-    wait_for_assignments(&mut members)?;
+    wait_for_assignments(&mut members, &assignments)?;
     wait_for_partitions(&mut members, PARTITIONS)?;
     case.process_records(&mut members, 60)?;
     let bypassing = case.bypass_baton()?;
