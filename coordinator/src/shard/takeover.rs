@@ -25,6 +25,7 @@ pub(super) struct Contacts {
 
 #[derive(Clone)]
 struct NewestHeartbeat {
+    incarnation: Incarnation,
     poll: Option<PollId>,
     /// The member uses long polls, even if this heartbeat is none.
     uses_polls: bool,
@@ -74,8 +75,10 @@ pub(super) fn note_heartbeat(l: &mut LeaderState, state: &ShardState, r: &Reques
         Some(sent_after) => now.mono_ms.min(sent_after + r.budget_ms.unwrap_or(0)) + h.wait_ms,
         None => 0,
     };
-    let (arrived, wait_ms) = (now.mono_ms, h.wait_ms);
-    let newest = NewestHeartbeat { poll: h.poll, uses_polls, arrived, wait_ms, conclusive_until };
+    let Heartbeat { incarnation, poll, wait_ms, .. } = *h;
+    let arrived = now.mono_ms;
+    let newest =
+        NewestHeartbeat { incarnation, poll, uses_polls, arrived, wait_ms, conclusive_until };
     known.contacts.newest.insert(h.member.clone(), newest);
 }
 
@@ -94,6 +97,16 @@ fn has_crashed(
 ) -> bool {
     let known = l.group(group);
     let Contacts { newest, suspects, trusted_from } = &known.contacts;
+    // Another process may have taken the id since. And with no other member to compare with, a crash
+    // looks like a fault of the network.
+    let is_known = |(m, x): &(&MemberId, &NewestHeartbeat)| {
+        g.members.get(*m).is_some_and(|m| m.incarnation == x.incarnation)
+    };
+    if !newest.get_key_value(member).is_some_and(|x| is_known(&x))
+        || newest.iter().filter(is_known).nth(1).is_none()
+    {
+        return false;
+    }
     // A member that was between two long polls when the others were cut off has aborted none.
     let is_missing = |(m, x): &(&MemberId, &NewestHeartbeat)| {
         let last = known.answered_polls.get(*m).map_or(x.arrived, |at| x.arrived.max(*at));
