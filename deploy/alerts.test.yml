@@ -77,4 +77,4 @@ tests:
             exp_annotations:
               summary: 3 partitions of group billing stand still
               action: "`baton group why billing` has the reason."
-              runbook_url: "docs/runbook.md#batonpartitionsunowned"
+              runbook_url: "docs/operations/runbook.md#batonpartitionsunowned"

@@ -1,6 +1,6 @@
 # Publishes the Kafka port of kubernetes-kafka.yaml outside of the cluster. At most cloud providers a
 # load balancer has a public address, so it selects only pods that require clients to log in. Your
-# Kafka cluster must have SASL enabled, and Baton needs an account there (docs/kafka.md).
+# Kafka cluster must have SASL enabled, and Baton needs an account there (docs/kafka/gateway.md).
 #
 # 1. kubectl create secret generic baton-upstream --from-file=user=upstream-user
 # 2. kubectl patch statefulset baton --patch-file deploy/kubernetes-kafka-login.yaml

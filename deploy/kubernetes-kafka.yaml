@@ -1,5 +1,5 @@
 # Kafka clients for the nodes of kubernetes.yaml: one port inside the cluster. TLS selects the broker by
-# its host name (docs/kafka.md). Every pod can reach the port, and clients need no password.
+# its host name (docs/kafka/gateway.md). Every pod can reach the port, and clients need no password.
 # kubernetes-kafka-outside.yaml requires a login, and publishes the port.
 #
 # 1. Replace below: kafka.example.com by a domain of yours, the address of your Kafka cluster, and

@@ -12,7 +12,7 @@ metadata:
   labels: {app.kubernetes.io/name: baton}
 data:
   # The node that each pod runs. A pod that has lost its volume needs a new node id: see "A volume is
-  # lost on Kubernetes" in docs/runbook.md.
+  # lost on Kubernetes" in docs/operations/runbook.md.
   baton-1.toml: |
     node-id = 1
     peers = "1=baton-1.baton-nodes:7700,2=baton-2.baton-nodes:7700,3=baton-3.baton-nodes:7700"
@@ -118,7 +118,8 @@ spec:
             # Services still send requests to a pod for a moment after its SIGTERM.
             - {name: BATON_STOP_DELAY_MS, value: "5000"}
             - {name: BATON_SECRET_FILE, value: /etc/baton/secret}
-            # Only in a network that you trust. Otherwise use TLS and tokens (docs/security.md).
+            # Only in a network that you trust. Otherwise use TLS and tokens
+            # (docs/operations/security.md).
             - {name: BATON_INSECURE, value: "true"}
             - {name: BATON_LOG_FORMAT, value: json}
           ports:

@@ -1,4 +1,4 @@
-"""Causes the failures of docs/runbook.md on this machine, and repairs them with its commands.
+"""Causes the failures of docs/operations/runbook.md, and repairs them with its commands.
 
 `cargo xtask soak runbook` runs all drills, `python3 drill.py WORD ...` those whose section has one
 of the words in its name. Full disks need the permission to mount, wrong clocks libfaketime, and the

@@ -1,11 +1,11 @@
-"""The operator of a drill, who knows only docs/runbook.md."""
+"""The operator of a drill, who knows only docs/operations/runbook.md."""
 
 import re
 from collections.abc import Callable
 
 from cluster import ROOT, Cluster, wait_until
 
-PAGE = (ROOT / "docs" / "runbook.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs" / "operations" / "runbook.md").read_text(encoding="utf-8")
 SECTIONS = {
     part.split("\n", 1)[0]: part.split("\n", 1)[1]
     for part in re.split(r"^## ", PAGE, flags=re.M)[1:]

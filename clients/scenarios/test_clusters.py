@@ -1,4 +1,4 @@
-"""A worker stays with one cluster, wherever its addresses lead (docs/safety.md 38)."""
+"""A worker stays with one cluster, wherever its addresses lead (safety.md 38)."""
 
 import pytest
 

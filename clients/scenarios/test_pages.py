@@ -24,8 +24,8 @@ def snippets(page):
 
 
 FILES, COMMANDS = {}, []
-PAGES = ("members", "keys", "fences", "frameworks", "warm-handover")
-for page in ("README", *(f"docs/{name}" for name in PAGES)):
+PAGES = ("guide", "keys", "fences", "frameworks", "warm-handover")
+for page in ("README", *(f"docs/workers/{name}" for name in PAGES)):
     files, commands = snippets(f"{page}.md")
     FILES |= files
     COMMANDS += commands

@@ -1,4 +1,4 @@
-"""The fences of docs/fences.md for stores other than PostgreSQL."""
+"""The fences of docs/workers/fences.md for stores other than PostgreSQL."""
 
 import json
 import shutil

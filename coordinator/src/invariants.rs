@@ -1,5 +1,5 @@
-//! The invariants of `docs/invariants.md` that the state of one group can prove. The leader checks
-//! every draft before it proposes it, and the simulations check every applied entry.
+//! The invariants of `docs/internals/invariants.md` that the state of one group can prove. The
+//! leader checks every draft before it proposes it, and the simulations check every applied entry.
 
 use crate::types::{
     classic::ClassicPhase, ids::*, keys::key_partition, partition_map::PartitionMap,

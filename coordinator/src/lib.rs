@@ -26,7 +26,8 @@
 //! }
 //! ```
 //!
-//! The caller must keep these rules. `docs/safety.md` explains the failure that each one prevents:
+//! The caller must keep these rules. `docs/internals/safety.md` explains the failure that each one
+//! prevents:
 //!
 //! - Every node replays every committed entry exactly once and in log order. Only `replay` tells what
 //!   became of a proposed entry; the result of the proposal does not (rule 4).

@@ -1,5 +1,5 @@
 //! Sends a million offset commits to one node on real files, and prints the size of its data
-//! directory. Fails if the size exceeds the bounds in `docs/storage.md`.
+//! directory. Fails if the size exceeds the bounds in `docs/operations/storage.md`.
 //!
 //! `cargo run --release -p baton-node --example million [COMMITS [SEGMENT_KIB [DIR]]]`
 

@@ -33,8 +33,8 @@ use std::{
     sync::atomic::{AtomicUsize, Ordering},
 };
 
-/// Serving a heartbeat allocates dozens of small objects; `docs/adr/003-mimalloc.md` has the
-/// measurements.
+/// Serving a heartbeat allocates dozens of small objects; `docs/internals/adr/003-mimalloc.md` has
+/// the measurements.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -136,7 +136,7 @@ fn tidy_environment() {
 
 /// Turns off transparent huge pages for this process and the nodes that it starts. mimalloc asks
 /// for them, and a page of 2 MiB is resident as soon as one byte of it is used. This would more
-/// than double the memory of a node (`docs/adr/003-mimalloc.md`).
+/// than double the memory of a node (`docs/internals/adr/003-mimalloc.md`).
 fn disable_huge_pages() {
     #[cfg(target_os = "linux")]
     // An error only costs memory: the kernel has no huge pages then, or does not allow the call.

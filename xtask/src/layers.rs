@@ -9,7 +9,7 @@ use std::{
     process::Command,
 };
 
-/// Changing this table is an architecture decision (`docs/adr/`).
+/// Changing this table is an architecture decision (`docs/internals/adr/`).
 const DEPENDENCIES: &[(&str, &[&str])] = &[
     (FEATURES, &[]),
     ("baton-coordinator", &[]),

@@ -93,7 +93,7 @@ pub fn command() -> clap::Command {
     let binaries = Arg::new("binaries").value_name("TARGET[=BINARY]").action(ArgAction::Append);
     let clients = Arg::new("clients").long("clients").action(ArgAction::SetTrue);
     clap::Command::new("release")
-        .about("Build all packages into target/packages (docs/install.md)")
+        .about("Build all packages into target/packages (docs/getting-started/install.md)")
         .arg(clients.conflicts_with("binaries").help("Only the worker libraries"))
         .arg(profile.help("Cargo profile of the binaries"))
         .arg(binaries.value_parser(binary).help(

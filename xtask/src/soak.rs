@@ -40,7 +40,11 @@ const PARTS: &[Part] = &[
     Part { name: "locks", what: "no offset expires under a lock in Kafka", run: locks },
     Part { name: "suites", what: "the tests of franz-go and kafka-go", run: suites },
     Part { name: "streams", what: "Kafka Streams on an old Kafka, under faults", run: streams },
-    Part { name: "runbook", what: "failures that docs/runbook.md repairs", run: runbook::run },
+    Part {
+        name: "runbook",
+        what: "failures that docs/operations/runbook.md repairs",
+        run: runbook::run,
+    },
     Part { name: "memory", what: "no operation exhausts a node of 1 GiB", run: runbook::exhaust },
     Part { name: "packages", what: "each package starts in a fresh root", run: install::check },
     Part {

@@ -79,7 +79,7 @@ pub struct HeartbeatRequest {
     /// 30,000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
-    /// States that the member stops partitions in `taken` at their last deadline (`docs/safety.md`
+    /// States that the member stops partitions in `taken` at their last deadline (`safety.md`
     /// 14), and confirms each partition alone. Send this field, `leaving_ms` and `give_up` only if
     /// `accepts` in the last response names them.
     #[serde(
@@ -182,7 +182,7 @@ pub struct HeartbeatResponse {
     /// The member stops these partitions, then confirms with this `assignment_revision`.
     pub pending_revocation: Vec<TopicPartitions>,
     /// The member stops using these partitions at their previous deadline: this response does not
-    /// renew their lease (`docs/safety.md` 14).
+    /// renew their lease (`safety.md` 14).
     pub taken: Vec<TopicPartitions>,
     /// The limit of the long poll that the server applied.
     pub waited_at_most_ms: u64,

@@ -1,7 +1,7 @@
 //! The size of `state/` and the CPU time of a commit, for groups of three sizes that commit once a
 //! second.
 //!
-//! Fails if `state/` exceeds the bound in `docs/storage.md`.
+//! Fails if `state/` exceeds the bound in `docs/operations/storage.md`.
 
 use crate::cluster::{ask, bins, cpu_ms};
 use anyhow::{Result, ensure};

@@ -1,6 +1,6 @@
 //! The list of all invariants and of the test layers that check them.
 //!
-//! `docs/invariants.md` contains the same list; a test compares the two.
+//! `docs/internals/invariants.md` contains the same list; a test compares the two.
 
 use TestLayer::*;
 
@@ -197,7 +197,7 @@ impl TestLayer {
     pub fn checks(self) -> Vec<&'static str> {
         ALL.iter().filter(|i| i.layers.contains(&self)).map(|i| i.name).collect()
     }
-    /// The name of the layer in `docs/invariants.md`.
+    /// The name of the layer in `docs/internals/invariants.md`.
     pub fn label(self) -> &'static str {
         match self {
             Core => "core",
@@ -213,7 +213,7 @@ mod tests {
 
     #[test]
     fn document_has_the_same_list() {
-        let text = include_str!("../../../docs/invariants.md");
+        let text = include_str!("../../../docs/internals/invariants.md");
         let rows: Vec<Vec<&str>> = text
             .lines()
             .filter(|l| l.starts_with("| I"))

@@ -1,5 +1,5 @@
 //! The disks of a node and their faults: full, failing, damaged or lost disks, and restored copies.
-//! The operator follows `docs/storage.md`; a node that must not return stays stopped.
+//! The operator follows `docs/operations/storage.md`; a node that must not return stays stopped.
 
 use super::{harness::Cluster, plan::Ms, runner::pause, step::Step};
 use baton_raft::faults;

@@ -1,5 +1,5 @@
 //! Kafka members whose offsets are stored in an upstream cluster: no commit of a former owner takes
-//! effect after the next owner has read the offset (`docs/safety.md`, rule 31). Commits that
+//! effect after the next owner has read the offset (`safety.md`, rule 31). Commits that
 //! wait are merged, and none is acknowledged before the upstream has stored it.
 //!
 //! At first one client uses the address of the upstream, which then coordinates the group. Baton takes

@@ -308,6 +308,6 @@ impl ProcessCluster {
 
 /// The Rust programs of the pages for users.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/members.md")]
+#[doc = include_str!("../../../docs/workers/guide.md")]
 #[doc = include_str!("../../../README.md")]
 struct Pages;

@@ -39,7 +39,7 @@ pub struct SeededBug {
     pub number: u8,
     /// What goes wrong.
     pub what: &'static str,
-    /// The rule of `docs/safety.md` that it breaks.
+    /// The rule of `docs/internals/safety.md` that it breaks.
     pub rule: u8,
     pub found_by: FoundBy,
 }
@@ -47,7 +47,7 @@ pub struct SeededBug {
 /// The test layer that must detect a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FoundBy {
-    /// The simulation of the core, by one of these invariants (`docs/invariants.md`).
+    /// The simulation of the core, by one of these invariants (`docs/internals/invariants.md`).
     Core(&'static [&'static str]),
     /// The simulated cluster, by one of these invariants.
     Cluster(&'static [&'static str]),

@@ -79,7 +79,7 @@ impl Row {
     }
 }
 
-/// Runs all clients, and writes `docs/kafka-clients.md` if all of them went through Baton.
+/// Runs all clients, and writes `docs/kafka/clients.md` if all of them went through Baton.
 pub fn run(options: &Options) -> Result<()> {
     if !options.direct && (options.client.is_empty() || options.client == SECURED) {
         options.versions.iter().try_for_each(|version| secured::run(version, options.port))?;
@@ -150,7 +150,7 @@ fn run_clients(options: &Options) -> Result<()> {
         }
     }
     if is_complete {
-        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/kafka-clients.md");
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/kafka/clients.md");
         fs::write(file, document(&alone, &together))?;
     }
     // Again at the end, because the nodes and clients have printed a lot since.
@@ -204,8 +204,8 @@ const INTRODUCTION: &str = "\
 
 Written by `cargo xtask clients`. Every client runs unchanged against three nodes of Baton in front
 of Apache Kafka. A dash means that the client or this version of Kafka lacks what the step needs.
-[conformance/clients](../conformance/clients/README.md) describes the steps, and
-[kafka.md](kafka.md#quick-rebalances) says which clients rebalance faster.
+[conformance/clients](../../conformance/clients/README.md) describes the steps, and
+[kafka.md](gateway.md#quick-rebalances) says which clients rebalance faster.
 ";
 const FAILURES: &str = "\
 ## Failures

@@ -17,7 +17,7 @@ prints where its command-line tools are.
        cargo xtask clients [VERSION …] [--client NAME] [--step NAME] [--port PORT] [--direct]
 
 Runs Kafka clients against Baton in front of each VERSION of Kafka (default 4.4.0), and writes
-docs/kafka-clients.md. --client together runs the groups with several clients, --client secured
+docs/kafka/clients.md. --client together runs the groups with several clients, --client secured
 compares the rights of users, --client one-port uses TLS and one port, --step NAME runs only the
 scenario with this step. With --direct, the clients connect to Kafka itself. Build Baton first.
 

@@ -25,7 +25,8 @@ struct Suite {
     env: &'static [(&'static str, &'static str)],
     /// The tests expect broker 1 at their address, so they use its address at Baton.
     is_at_broker: bool,
-    /// The beginnings of the names of tests and subtests that hit a limit in `docs/kafka.md`.
+    /// The beginnings of the names of tests and subtests that hit a limit in
+    /// `docs/kafka/gateway.md`.
     limits: &'static [&'static str],
 }
 

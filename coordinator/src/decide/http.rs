@@ -2,8 +2,8 @@
 //! assignment revisions and fencing tokens.
 //!
 //! A new field of the heartbeat is checked in `heartbeat::validate`. If the member keeps it, it goes
-//! to `metadata::stated_metadata`; a new field of the response goes to `view`. `docs/ARCHITECTURE.md`
-//! has the whole recipe.
+//! to `metadata::stated_metadata`; a new field of the response goes to `view`.
+//! `docs/internals/architecture.md` has the whole recipe.
 
 mod commit;
 mod heartbeat;

@@ -2,7 +2,7 @@
 //!
 //! Each encoded value starts with its [`FeatureLevel`]. A node reads the previous level and writes
 //! the level that the cluster has agreed on, so nodes of two releases work together during an
-//! upgrade (`docs/safety.md` 27).
+//! upgrade (`safety.md` 27).
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{cell::Cell, fmt};

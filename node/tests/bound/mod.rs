@@ -3,7 +3,7 @@
 //! The bound of the log is `(pin_segments + 6) · segment`. A Raft group that keeps more than
 //! `pin_segments` old segments takes a snapshot, and its log is purged. With four segments more, new
 //! entries wait for that. Entries that were already accepted can begin one further segment, and one
-//! is the spare segment. See `docs/storage.md`.
+//! is the spare segment. See `docs/operations/storage.md`.
 
 #[path = "../common/mod.rs"]
 pub mod common;

@@ -1,5 +1,5 @@
-//! `cargo xtask soak runbook`: breaks clusters as `docs/runbook.md` describes, and repairs them with
-//! the commands of the page.
+//! `cargo xtask soak runbook`: breaks clusters as `docs/operations/runbook.md` describes, and
+//! repairs them with the commands of the page.
 
 use crate::cargo::cargo;
 use anyhow::{Context, Result, bail};
@@ -46,7 +46,7 @@ mod tests {
     fn the_drills_name_each_section_of_the_runbook() {
         let modules = ["drill", "credentials", "process", "recovery", "resources"];
         let drills = modules.map(|name| read(&format!("{}/{name}.py", super::FOLDER))).concat();
-        let page = read("docs/runbook.md");
+        let page = read("docs/operations/runbook.md");
         for section in page.lines().filter_map(|line| line.strip_prefix("## ")) {
             assert!(drills.contains(&format!("{section:?}")), "{section} has no drill");
         }
@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn each_alert_has_a_section_in_the_runbook() {
-        let (rules, page) = (read("deploy/alerts.yml"), read("docs/runbook.md"));
+        let (rules, page) = (read("deploy/alerts.yml"), read("docs/operations/runbook.md"));
         let after = |text: &str, start: &str| -> BTreeSet<String> {
             let names = text.lines().filter_map(|line| line.trim().strip_prefix(start));
             names.map(|name| name.trim().trim_matches('"').to_string()).collect()
@@ -63,7 +63,7 @@ mod tests {
         let sections = after(&page, "## ");
         assert!(!alerts.is_empty(), "no alert was found");
         let missing: Vec<_> = alerts.difference(&sections).collect();
-        assert!(missing.is_empty(), "docs/runbook.md has no section for {missing:?}");
+        assert!(missing.is_empty(), "docs/operations/runbook.md has no section for {missing:?}");
         let old = sections.iter().filter(|name| name.starts_with("Baton") && !name.contains(' '));
         let old: Vec<_> = old.filter(|name| !alerts.contains(*name)).collect();
         assert!(old.is_empty(), "no alert has the name of the section {old:?}");

@@ -1,4 +1,4 @@
-//! `docs/settings.md` says what the built server says. To write the page again:
+//! `docs/reference/settings.md` says what the built server says. To write the page again:
 //! `cargo build && BLESS=1 cargo test -p baton-xtask settings`.
 //!
 //! The options come from `--help` and their ranges from the errors for values that are too large or
@@ -15,7 +15,7 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-const PAGE: &str = "docs/settings.md";
+const PAGE: &str = "docs/reference/settings.md";
 const PROGRAM: &str = "target/debug/baton";
 
 const INTRODUCTION: &str = "\
@@ -23,12 +23,12 @@ const INTRODUCTION: &str = "\
 
 A node reads an option from the command line, then from its variable, then from the TOML file of
 `--config`, where `--node-id 1` is `node-id = 1`. A changed option needs a restart, a changed
-certificate or principal does not ([deploy](../deploy/README.md#configuration) has the details and
+certificate or principal does not ([deploy](../../deploy/README.md#configuration) has the details and
 the variables of the log). Set the options that begin with `--group` equally on all nodes: whichever
 node leads a group applies them.
 
 `baton config check` finds mistakes before a node starts. Members have
-[settings of their own](members.md).
+[settings of their own](../workers/guide.md).
 
 This page is made from the program, by `cargo build && BLESS=1 cargo test -p baton-xtask settings`.
 ";
@@ -44,14 +44,14 @@ const GROUPS: &str = "\
 
 `baton group config GROUP` shows them, and `baton group config GROUP --set NAME=VALUE` changes one
 while the group runs. Names that begin with `streams` are for
-[Kafka Streams](kafka.md#kafka-streams).
+[Kafka Streams](../kafka/gateway.md#kafka-streams).
 ";
 
 const TOPICS: &str = "\
 ## Topics
 
 `baton topic declare TOPIC --partitions N` sets the number of partitions. A program sets the rest
-with `PUT /v1/topics/TOPIC/layout` ([assignors](assignors.md)).
+with `PUT /v1/topics/TOPIC/layout` ([assignors](../workers/assignors.md)).
 ";
 
 /// A command of the program without the settings of the developer.

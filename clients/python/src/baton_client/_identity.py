@@ -1,4 +1,4 @@
-"""Which cluster a member belongs to (docs/safety.md 38).
+"""Which cluster a member belongs to (safety.md 38).
 
 An address can lead to another cluster, for example after it was reused. So a member chooses one
 cluster and names it in every request, and nodes of other clusters refuse these requests. Nodes of

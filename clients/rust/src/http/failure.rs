@@ -20,12 +20,13 @@ pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The longest pause after a 503. The next attempt may reach another node.
 const UNAVAILABLE_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Whether a request can be carried out twice without harm. `docs/protocol.md` has the same table.
+/// Whether a request can be carried out twice without harm. `docs/reference/protocol.md` has the
+/// same table.
 pub(super) fn can_repeat(method: &Method, path: &str) -> bool {
     let (path, query) = path.split_once('?').unwrap_or((path, ""));
     let segments: Vec<&str> = path.trim_start_matches('/').split('/').collect();
     match (method.as_str(), &segments[..]) {
-        // Changes that state their result. A member's commit also has a number (`docs/safety.md`
+        // Changes that state their result. A member's commit also has a number (`safety.md`
         // 17).
         ("GET" | "HEAD" | "PUT" | "PATCH", _) => true,
         // A copy confirms nothing that the first one did not (rule 8).

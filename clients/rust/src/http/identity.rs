@@ -1,4 +1,4 @@
-//! Which cluster a client belongs to (`docs/safety.md` 38).
+//! Which cluster a client belongs to (`safety.md` 38).
 //!
 //! An address can lead to another cluster, for example after it was reused. So a client chooses one
 //! cluster and names it in every request, and nodes of other clusters refuse these requests. Nodes

@@ -26,7 +26,7 @@ impl MemberStateMachine {
             .all(|(p, o)| o.state == Use::Active && self.assignment.get(p) == Some(&o.token))
     }
 
-    /// Ends the use of taken partitions at `at`, the deadline before this renewal (`docs/safety.md`
+    /// Ends the use of taken partitions at `at`, the deadline before this renewal (`safety.md`
     /// 14).
     pub(super) fn cap_taken_partitions(&mut self, r: &HeartbeatResponse, at: Nanos) {
         for p in partitions(&r.taken) {

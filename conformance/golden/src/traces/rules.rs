@@ -10,14 +10,14 @@ use std::collections::{BTreeMap, BTreeSet};
 /// or the other.
 pub const EMPTY_TARGET_EPOCH: &str = "empty-target-epoch";
 /// A commit at the current epoch for a partition that another member holds: Kafka accepts it, Baton
-/// rejects it (rule 17 in `docs/safety.md`).
+/// rejects it (rule 17 in `docs/internals/safety.md`).
 pub const COMMIT_FOR_ANOTHERS_PARTITION: &str = "commit-for-anothers-partition";
 /// A commit for a topic that does not exist: Kafka rejects it before the recorded component, which
 /// therefore accepts it. Baton rejects it in the shard.
 pub const UNKNOWN_TOPIC: &str = "unknown-topic";
 /// A topic that is deleted and created again under its name: in Kafka it is a different topic at
 /// once. Baton keeps ownership by name. A partition of the new topic is not assigned while another
-/// member still has the partition of the old one (rule 13 in `docs/safety.md`).
+/// member still has the partition of the old one (rule 13 in `docs/internals/safety.md`).
 pub const TOPIC_MADE_AGAIN: &str = "topic-made-again";
 
 /// The rules and their state during a trace. Further rules are in `kafka_bugs` and
