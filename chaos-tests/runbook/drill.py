@@ -27,8 +27,8 @@ from page import SECTIONS, Operator
 Drill = Callable[[Operator], None]
 DRILLS: dict[str, tuple[str, Drill]] = credentials.DRILLS | process.DRILLS | resources.DRILLS
 DRILLS |= {section: ("new", function) for section, function in recovery.DRILLS.items()}
-# No correct version causes the first two. `cargo xtask soak upgrade` takes upgrades back.
-LEFT_OUT = {"BatonShardStopped", "BatonGroupQuarantined", "An upgrade makes trouble", "Drills"}
+# No correct version causes the first two. `cargo xtask soak upgrade` covers rollbacks.
+LEFT_OUT = {"BatonShardStopped", "BatonGroupQuarantined", "Roll back an upgrade"}
 FAKETIME = sorted(Path("/usr/lib").glob("*/faketime/libfaketime.so.1"))
 # A part of the response to a successful commit.
 STORED = '"results"'
@@ -133,7 +133,7 @@ def needs_attention(operator: Operator) -> None:
     cluster.wait_for_members(1)
 
 
-@drill("The address of a node has changed")
+@drill("A node's address has changed")
 def address_changed(operator: Operator) -> None:
     node = operator.cluster.nodes[2]
     node.end()
@@ -160,7 +160,7 @@ def wrong_clock(operator: Operator) -> None:
     operator.instead_of("timedatectl set-ntp true", node.start)
 
 
-@drill("A node is lost for good")
+@drill("One node is lost")
 def lost_node(operator: Operator) -> None:
     cluster, lost = operator.cluster, operator.cluster.nodes[2]
     lost.end(signal.SIGKILL)
@@ -185,7 +185,7 @@ def lost_node(operator: Operator) -> None:
     operator.run("baton health", "healthy: 3 of 3 nodes ready")
 
 
-@drill("Most nodes are lost for good")
+@drill("All nodes are lost")
 def restore(operator: Operator) -> None:
     cluster = operator.cluster
     offsets = {"offsets": [{"topic": "orders", "partition": 0, "offset": 42}]}

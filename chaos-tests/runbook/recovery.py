@@ -29,9 +29,10 @@ def files(node: Node) -> dict[str, tuple[int, bytes]]:
 
 def one_survivor(operator: Operator) -> None:
     cluster = start(operator.cluster)
-    new = Cluster(cluster.folder / "new")
     survivor, *lost = cluster.nodes
     try:
+        cluster.worker("works")
+        cluster.wait_for_members(1)
         # With one node down, the survivor is part of every quorum.
         lost[0].end(signal.SIGKILL)
         commit(survivor, 4711)
@@ -43,17 +44,19 @@ def one_survivor(operator: Operator) -> None:
         operator.run(command, "may lack the latest writes", FILE="saved", DIR=str(survivor.data))
         assert files(survivor) == before, "the backup has changed the directory"
 
-        floor, data = 8 * 10**15, str(new.nodes[0].data)
+        # The new nodes reuse the ids and addresses, so the running worker finds them.
+        for node in cluster.nodes:
+            node.data = cluster.folder / f"new-{node.number}"
+        floor, data = 8 * 10**15, str(survivor.data)
         command = "baton restore FILE --data NEW --token-floor TOKEN"
         operator.run(command, "is complete", FILE="saved", NEW=data, TOKEN=str(floor))
-        new.start()
-        wait_until("the offset", lambda: "4711" in new.nodes[0].call(OFFSETS))
-        new.worker("works")
-        new.wait_for_members(1)
-        owners = json.loads(new.nodes[0].call("/v1/groups/billing/assignment"))["partitions"]
+        operator.instead_of("systemctl start baton", cluster.start)
+        operator.run("baton health", "healthy: 3 of 3")
+        wait_until("the offset", lambda: "4711" in survivor.call(OFFSETS))
+        cluster.wait_for_members(1)
+        owners = json.loads(survivor.call("/v1/groups/billing/assignment"))["partitions"]
         assert min(owner["token"] for owner in owners) > floor, owners
     finally:
-        new.end()
         cluster.end()
 
 
@@ -127,7 +130,7 @@ def two_clusters(operator: Operator) -> None:
 
 # Each one starts a cluster of its own.
 DRILLS: dict[str, Callable[[Operator], None]] = {
-    "Only a minority of the nodes is left": one_survivor,
+    "Two of three nodes are lost": one_survivor,
     "A data directory is refused": refused_directory,
     "Addresses lead to two clusters": two_clusters,
 }
