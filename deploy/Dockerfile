@@ -1,6 +1,6 @@
-# An image with nothing but the static binary. Build it from the source, in the root of the repository:
+# An image that contains only the static binary. Build it from the root of the repository:
 #   docker build -f deploy/Dockerfile -t baton:0.3.0 .
-# `cargo xtask release` makes the same image from its own binary, without Docker.
+# `cargo xtask release` creates the same image from its own binary, without Docker.
 FROM rust:1.94-bookworm AS build
 WORKDIR /src
 COPY . .
@@ -13,7 +13,7 @@ RUN install -D target/dist/baton /image/root/usr/bin/baton \
 
 FROM scratch
 COPY --from=build /image/root /
-# A new volume takes the owner of this empty folder.
+# A new volume inherits the owner of this empty directory.
 COPY --from=build --chown=7600:7600 /image/data /var/lib/baton
 USER 7600:7600
 VOLUME /var/lib/baton

@@ -1,4 +1,4 @@
-# Tests of alerts.yml: promtool test rules alerts.test.yml
+# Tests for alerts.yml. Run: promtool test rules alerts.test.yml
 rule_files: [alerts.yml]
 evaluation_interval: 15s
 tests:
@@ -18,7 +18,7 @@ tests:
       - {series: 'baton_clock_offset_seconds{instance="a"}', values: -1x60}
       - {series: 'baton_state_bytes{instance="a"}', values: 7x60}
       - {series: 'baton_state_budget_bytes{instance="a"}', values: 10x60}
-      # 40 days after the begin of the test.
+      # 40 days after the start of the test.
       - {series: 'baton_certificate_expiration_timestamp_seconds{instance="a", file="a.pem"}', values: 3456000x60}
     promql_expr_test:
       - {expr: 'count(ALERTS) or vector(0)', eval_time: 10m, exp_samples: [{labels: '{}', value: 0}]}
@@ -40,7 +40,7 @@ tests:
       - {series: 'baton_state_budget_bytes{instance="b"}', values: 10x60}
       - {series: 'baton_http_connections{instance="b"}', values: 10x60}
       - {series: 'baton_http_connections_max{instance="b"}', values: 10x60}
-      # The leadership moves from one node to the other.
+      # Leadership moves from one node to the other.
       - {series: 'baton_group_unowned_partitions{instance="b", group="billing"}', values: 3x4 stale}
       - {series: 'baton_group_unowned_partitions{instance="c", group="billing"}', values: _x5 3x60}
       - {series: 'baton_file_refused{instance="b", file="ca.pem"}', values: 1x60}
@@ -75,6 +75,6 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, group: billing}
             exp_annotations:
-              summary: 3 partitions of group billing stand still
-              action: "`baton group why billing` has the reason."
+              summary: 3 partitions in group billing have no working owner
+              action: "Run `baton group why billing` for the reason."
               runbook_url: "docs/operations/runbook.md#batonpartitionsunowned"

@@ -1,6 +1,6 @@
 # Three nodes on one host, for evaluation. Run in this directory:
 #   head -c 32 /dev/urandom | od -An -tx1 | tr -d ' \n' | sudo install -m 400 -o 7600 /dev/stdin secret
-#   docker compose up            # with the image of `cargo xtask release`, or with --build from the source
+#   docker compose up            # uses the image from `cargo xtask release`; --build builds it
 # The addresses are fixed, because BATON_PEERS must stay valid after a restart.
 x-node: &node
   build: {context: .., dockerfile: deploy/Dockerfile}
@@ -13,7 +13,7 @@ x-node: &node
 x-env: &env
   BATON_PEERS: "1=10.76.0.11:7700,2=10.76.0.12:7700,3=10.76.0.13:7700"
   BATON_SECRET_FILE: /run/secrets/baton_secret
-  # The nodes use neither TLS nor tokens here. The ports are therefore published on loopback only.
+  # These nodes use neither TLS nor API tokens, so their ports are published on loopback only.
   BATON_INSECURE: "true"
 
 services:

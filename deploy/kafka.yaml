@@ -1,4 +1,4 @@
-# Adds a Kafka cluster of one broker, with Baton as the coordinator of its groups:
+# Adds a single-broker Kafka cluster, with Baton as its group coordinator:
 #   docker compose -f compose.yaml -f kafka.yaml up --build
 # Kafka clients on this host connect to 127.0.0.1:19092.
 x-kafka: &kafka

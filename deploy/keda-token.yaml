@@ -1,8 +1,8 @@
-# Use this file instead of keda.yaml, which explains the fields, if Baton requires TLS and API
-# tokens. The file `token` contains a token of the role read:
+# Use this file instead of keda.yaml if Baton requires TLS and API tokens. keda.yaml explains the
+# fields. The file `token` contains an API token with the `read` role:
 #   kubectl create secret generic baton-keda --from-literal=token="$(cat token)"
 #   kubectl apply -f deploy/keda-token.yaml
-# Baton's certificate must be valid for the host of the URL. KEDA's operator trusts a private CA if
+# Baton's certificate must be valid for the host in the URL. KEDA's operator trusts a private CA if
 # its certificate is mounted in /custom/ca.
 apiVersion: keda.sh/v1alpha1
 kind: TriggerAuthentication

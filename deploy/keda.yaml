@@ -1,5 +1,5 @@
-# Scales the Deployment `billing` by the measured load of the group `billing`. Needs KEDA 2, and a
-# group with the assignor load. Change both names, Baton's namespace (`default`) and per_member:
+# Scales the Deployment `billing` by the measured load of the group `billing`. Requires KEDA 2 and
+# the `load` assignor. Change both names, Baton's namespace (`default`) and per_member:
 #   kubectl apply -f deploy/keda.yaml
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
@@ -7,13 +7,13 @@ metadata:
   name: billing
 spec:
   scaleTargetRef: {name: billing}
-  # Never 0: a group without members has no load, so nothing would start it again.
+  # Never 0: a group without members has no load, so nothing would scale it up again.
   minReplicaCount: 1
   maxReplicaCount: 20
-  # No `fallback`: while Baton answers 503, the number of replicas stays as it is.
+  # No `fallback`: while Baton returns 503, the replica count stays the same.
   triggers:
     - type: metrics-api
-      # With a target of 1 for each replica, the number of replicas is members_needed.
+      # With a target of 1 per replica, the replica count equals members_needed.
       metricType: AverageValue
       metadata:
         # KEDA runs in another namespace. per_member is in the group's unit, here 0.6 cores.

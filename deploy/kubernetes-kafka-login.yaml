@@ -1,5 +1,5 @@
-# A patch for the StatefulSet of kubernetes.yaml: Kafka clients must log in. The steps are in
-# kubernetes-kafka-outside.yaml. Applying kubernetes.yaml again keeps the patch.
+# Patches the StatefulSet in kubernetes.yaml so that Kafka clients must authenticate. The steps are
+# in kubernetes-kafka-outside.yaml. The patch survives when you reapply kubernetes.yaml.
 spec:
   template:
     metadata:

@@ -1,16 +1,16 @@
-# Kafka clients for the nodes of kubernetes.yaml: one port inside the cluster. TLS selects the broker by
-# its host name (docs/kafka/gateway.md). Every pod can reach the port, and clients need no password.
-# kubernetes-kafka-outside.yaml requires a login, and publishes the port.
+# Lets the nodes in kubernetes.yaml serve Kafka clients, on one port inside the cluster. The TLS host
+# name selects the broker (docs/kafka/addresses.md). Every pod can reach the port without a password.
+# kubernetes-kafka-outside.yaml adds authentication and exposes the port.
 #
-# 1. Replace below: kafka.example.com by a domain of yours, the address of your Kafka cluster, and
-#    "default" in default.svc.cluster.local by the namespace. Each broker of Kafka needs a service with
-#    the letter b and its id, as b1 to b3.
-# 2. Make a certificate for both domains, or let cert-manager write the same secret:
+# 1. Below, set the address of your Kafka cluster, replace kafka.example.com with your domain, and
+#    replace "default" in default.svc.cluster.local with your namespace. Each Kafka broker needs a
+#    service named "b" plus its id, like b1 to b3.
+# 2. Create a certificate for both domains, or let cert-manager write the same secret:
 #      baton certificate ca
 #      baton certificate node '*.kafka.example.com' kafka.example.com '*.default.svc.cluster.local'
 #      kubectl create secret tls baton-kafka --cert any.kafka.example.com.pem --key any.kafka.example.com.key
 # 3. kubectl apply -f deploy/kubernetes-kafka.yaml -f deploy/kubernetes.yaml
-#    If the nodes run already: kubectl rollout restart statefulset baton && deploy/rollout.sh
+#    If the nodes are already running: kubectl rollout restart statefulset baton && deploy/rollout.sh
 #
 # Clients connect to baton-kafka.default.svc.cluster.local:9092.
 apiVersion: v1
@@ -31,7 +31,7 @@ metadata:
   name: baton-kafka
   labels: {app.kubernetes.io/name: baton}
 spec:
-  # The first address of clients inside of the cluster.
+  # The bootstrap address for clients inside the cluster.
   selector: {app.kubernetes.io/name: baton}
   ports:
     - {name: kafka, port: 9092, targetPort: kafka}
@@ -42,7 +42,7 @@ metadata:
   name: b1
   labels: {app.kubernetes.io/name: baton}
 spec:
-  # The brokers of Kafka, through any node.
+  # The Kafka brokers, through any node.
   selector: {app.kubernetes.io/name: baton}
   ports:
     - {name: kafka, port: 9092, targetPort: kafka}
@@ -73,7 +73,7 @@ metadata:
   name: n1
   labels: {app.kubernetes.io/name: baton}
 spec:
-  # The nodes of Baton, for groups.
+  # Baton's nodes, as group coordinators.
   selector: {statefulset.kubernetes.io/pod-name: baton-1}
   ports:
     - {name: kafka, port: 9092, targetPort: kafka}

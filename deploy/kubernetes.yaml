@@ -1,10 +1,10 @@
-# Three nodes of Baton, each on a machine of its own. Nothing is in a registry: load the image on these
-# machines, or push it to a registry of yours and name it below. Create the secret first:
+# Three Baton nodes, each on its own machine. The image is not published: load it on those machines,
+# or push it to your registry and set its name below. Create the secret first:
 #   (umask 077; head -c 32 /dev/urandom | od -An -tx1 | tr -d ' \n' > secret)
 #   kubectl create secret generic baton-cluster --from-file=secret
 #   kubectl apply -f deploy/kubernetes.yaml
-# After a later change, apply the file again and run deploy/rollout.sh: pods do not restart by themselves.
-# Needs Kubernetes 1.27 or newer. For Kafka clients, kubernetes-kafka.yaml adds a port.
+# After any change, reapply the file and run deploy/rollout.sh. Pods do not restart automatically.
+# Requires Kubernetes 1.27 or later. kubernetes-kafka.yaml adds a port for Kafka clients.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -29,7 +29,7 @@ metadata:
   name: baton-nodes
   labels: {app.kubernetes.io/name: baton}
 spec:
-  # Names for the pods. A node is not ready before it has a quorum, and needs the names to get one.
+  # DNS names for all pods, ready or not: a node needs them to form the quorum that makes it ready.
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: baton}
@@ -67,7 +67,7 @@ spec:
   serviceName: baton-nodes
   replicas: 3
   ordinals: {start: 1}
-  # A node becomes ready only with a quorum: started one after the other, the first would wait forever.
+  # A node needs a quorum to become ready, so an ordered start would wait forever for the first pod.
   podManagementPolicy: Parallel
   # A rolling update would restart a pod while another one is down. rollout.sh waits.
   updateStrategy: {type: OnDelete, rollingUpdate: null}
@@ -79,7 +79,7 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: baton}
     spec:
-      # A node stops within 10 s after BATON_STOP_DELAY_MS.
+      # A node exits within 10 s after BATON_STOP_DELAY_MS.
       terminationGracePeriodSeconds: 20
       enableServiceLinks: false
       automountServiceAccountToken: false
@@ -118,7 +118,7 @@ spec:
             # Services still send requests to a pod for a moment after its SIGTERM.
             - {name: BATON_STOP_DELAY_MS, value: "5000"}
             - {name: BATON_SECRET_FILE, value: /etc/baton/secret}
-            # Only in a network that you trust. Otherwise use TLS and tokens
+            # Only on a trusted network. Otherwise use TLS and API tokens
             # (docs/operations/security.md).
             - {name: BATON_INSECURE, value: "true"}
             - {name: BATON_LOG_FORMAT, value: json}

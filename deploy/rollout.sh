@@ -2,9 +2,9 @@
 # Restarts the outdated pods of kubernetes.yaml, one at a time. Arguments go to kubectl, for example
 # `--namespace NAME`. To restart all pods, run `kubectl rollout restart statefulset baton` first.
 #
-# Kubernetes' own rolling update deletes a pod even while another one is down, which costs the quorum.
-# This script evicts the pods instead, so the disruption budget applies. It is safe to interrupt it and
-# to run it again.
+# Kubernetes' own rolling update deletes a pod even while another one is down, which loses the quorum.
+# This script evicts the pods instead, so the disruption budget applies. You can safely interrupt it
+# and run it again.
 set -eu
 
 get() { kubectl "$@" --output "jsonpath=$field"; }
@@ -20,7 +20,7 @@ told=
 tell() { [ "$told" = "$1" ] || echo "$1"; told=$1; }
 
 while :; do
-    # A line for each pod: whether it is ready, its revision, its name, and since when it terminates.
+    # One line per pod: its readiness, revision, name and deletion time.
     field='{range .items[*]}ready={.status.conditions[?(@.type=="Ready")].status}'
     field="$field {.metadata.labels.controller-revision-hash} {.metadata.name}"
     field="$field {.metadata.deletionTimestamp}{\"\\n\"}{end}"

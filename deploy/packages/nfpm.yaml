@@ -1,4 +1,4 @@
-# The packages for Debian and Fedora, made by `cargo xtask release`. STAGE is the folder with the files.
+# The Debian and Fedora packages, built by `cargo xtask release` from the files in STAGE.
 name: baton
 arch: ${ARCH}
 platform: linux
