@@ -262,7 +262,7 @@ def acls() -> None:
     for kind, words in [(ResourceType.TOPIC, "topic secret"), (ResourceType.GROUP, "this group")]:
         with denied(kind, "secret"):
             time.sleep(10)  # Until Baton has dropped a hidden topic from its own list.
-            expect_unknown("secret", f"lacks the ACL DESCRIBE on {words}")
+            expect_unknown("secret", f"lacks the DESCRIBE ACL on {words}")
         eventually(lambda: equal(series("secret"), [0]))
 
 

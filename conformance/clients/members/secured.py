@@ -39,7 +39,7 @@ READ, WRITE = AclOperation.READ, AclOperation.WRITE
 DESCRIBE, DELETE = AclOperation.DESCRIBE, AclOperation.DELETE
 
 RIGHTS = {
-    # As in docs/kafka/gateway.md.
+    # As in docs/kafka/connect.md.
     "baton": [
         (TOPIC, "*", READ),
         (GROUP, "*", READ),

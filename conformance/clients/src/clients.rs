@@ -200,44 +200,46 @@ fn document(alone: &[Row], together: &[Row]) -> String {
 }
 
 const INTRODUCTION: &str = "\
-# Kafka clients that were tested
+# Tested Kafka clients
 
-Written by `cargo xtask clients`. Every client runs unchanged against three nodes of Baton in front
-of Apache Kafka. A dash means that the client or this version of Kafka lacks what the step needs.
-[conformance/clients](../../conformance/clients/README.md) describes the steps, and
-[kafka.md](gateway.md#quick-rebalances) says which clients rebalance faster.
+Each client below runs unmodified against three Baton nodes in front of Apache Kafka. A dash means
+that the client or the Kafka version lacks a feature that the step needs. See also
+[what each step does](../../conformance/clients/README.md#steps) and
+[which clients rebalance faster](gateway.md#quick-rebalances).
+
+`cargo xtask clients` generates this page.
 ";
 const FAILURES: &str = "\
 ## Failures
 
-The groups run at the same time while each node of Baton is killed in turn, then Kafka.
+These groups keep running while each Baton node is killed in turn, and then Kafka.
 ";
 const NOTES: &str = "\
-## Differences
+## Known issues
 
-- @platformatic/kafka, classic: after a rebalance the client still delivers records of a fetch that
-  began before it, although the partition has a new owner. It does so directly on Kafka too. A short
-  `maxWaitTime` makes this rare.
-- kafkajs: calls a killed coordinator until its retries are used up, by default for 40 s. Until it
-  has joined again, `commitOffsets` fails, or does nothing and reports no error.
-- kafka-python: a member has no partitions after a rebalance that takes longer than the timeout of
-  `poll`. This happens directly on Kafka too.
-- kafka-python: `poll` can raise `KafkaConnectionError` if a node or broker is down while the client
-  looks for its coordinator. Call `poll` again.
-- sarama: `Commit` reports no error if another node has become the coordinator. The next `Commit`
-  sends the offsets again. If the coordinator is killed, sarama ends its session and joins again.
-- sarama and kafkajs: while a heartbeat is unanswered, sarama sends no commit and kafkajs processes
-  no record. Baton therefore answers their heartbeats at once, and they learn of a rebalance with
-  the next one.
-- librdkafka: when its coordinator refuses to read offsets, a member waits for them for ever, and
-  releases no partitions. Baton therefore adds a code to each partition, and the member tries again.
-- librdkafka: its admin client crashes when it reads the offsets of a group whose coordinator has
-  changed. Users report this [for Kafka](https://github.com/confluentinc/librdkafka/issues/5040)
-  too. With Baton it can happen after each restart of a node, so let such programs restart.
+- **@platformatic/kafka, classic protocol:** after a rebalance, the client still delivers records
+  from a fetch that started earlier, although the partition has a new owner. This also happens
+  without Baton. A short `maxWaitTime` makes it rare.
+- **kafkajs** retries a killed coordinator until it runs out of retries, 40 s by default. Until it
+  has rejoined, `commitOffsets` either fails or silently does nothing.
+- **kafka-python:** a member ends up without partitions if a rebalance outlasts the timeout of
+  `poll`. This also happens without Baton.
+- **kafka-python:** `poll` can raise `KafkaConnectionError` if a node or broker is down while the
+  client looks for its coordinator. Call `poll` again.
+- **Sarama:** `Commit` reports no error if another node has become the coordinator. The next
+  `Commit` resends the offsets. If the coordinator is killed, Sarama ends its session and rejoins.
+- **Sarama and kafkajs:** while a heartbeat is outstanding, Sarama does not commit and kafkajs does
+  not process records. Baton therefore answers their heartbeats immediately, and they learn of a
+  rebalance from the next heartbeat.
+- **librdkafka:** if the coordinator refuses an offset fetch, a member waits forever and releases no
+  partitions. Baton avoids this by adding an error code to each partition, so the member retries.
+- **librdkafka:** the admin client crashes when it fetches the offsets of a group whose coordinator
+  has changed. Users [report this](https://github.com/confluentinc/librdkafka/issues/5040) with
+  Kafka too. With Baton it can happen after any node restart, so restart such programs on failure.
 
-## Steps that clients cannot execute
+## Steps that a client cannot run
 
-The reasons are the same directly on Kafka.
+These limitations are the same without Baton.
 ";
 
 fn table(title: &str, steps: &[&str], rows: &[Row]) -> String {

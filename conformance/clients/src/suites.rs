@@ -26,7 +26,7 @@ struct Suite {
     /// The tests expect broker 1 at their address, so they use its address at Baton.
     is_at_broker: bool,
     /// The beginnings of the names of tests and subtests that hit a limit in
-    /// `docs/kafka/gateway.md`.
+    /// `docs/kafka/limits.md`.
     limits: &'static [&'static str],
 }
 
