@@ -14,7 +14,7 @@ from libraries import for_soak, run
 def snippets(page):
     """The code of a page by the file name in its first line, and the commands without one."""
     files, commands = {}, []
-    text = (ROOT / page).read_text(encoding="utf-8")
+    text = page.read_text(encoding="utf-8")
     for code in re.findall(r"```\w[\w,]*\n(.*?)```", text, re.S):
         if name := re.match(r"(?:#|//|--) (\w+\.\w+)\n", code):
             files[name[1]] = code
@@ -24,9 +24,11 @@ def snippets(page):
 
 
 FILES, COMMANDS = {}, []
-PAGES = ("guide", "keys", "fences", "frameworks", "warm-handover")
-for page in ("README", *(f"docs/workers/{name}" for name in PAGES)):
-    files, commands = snippets(f"{page}.md")
+PAGES = [ROOT / "README.md", ROOT / "docs/getting-started/first-worker.md"]
+for page in (*PAGES, *sorted(ROOT.glob("docs/workers/*.md"))):
+    files, commands = snippets(page)
+    # Only one program of each name is run, so a page that repeats it must not change it.
+    assert all(FILES.get(name, code) == code for name, code in files.items()), page
     FILES |= files
     COMMANDS += commands
 
@@ -140,14 +142,14 @@ def test_sqlalchemy(example, accounts):
 
 
 @pytest.mark.parametrize("file", ["worker.py", "worker.mjs"])
-def test_the_workers_of_the_readme(example, file):
+def test_the_first_workers(example, file):
     process = example(file)
     wait_until(lambda: all(f"working on {k} " in process.output for k in ("acme", "bolt", "cato")))
     process.stop()
 
 
 def test_the_worker_for_a_topic(example):
-    process = example("shards.py")
+    process = example("orders.py")
     wait_until(lambda: "working on orders:11" in process.output)
     process.stop()
 

@@ -309,5 +309,5 @@ impl ProcessCluster {
 /// The Rust programs of the pages for users.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/workers/guide.md")]
-#[doc = include_str!("../../../README.md")]
+#[doc = include_str!("../../../docs/getting-started/first-worker.md")]
 struct Pages;

@@ -29,7 +29,9 @@ fn root() -> PathBuf {
 fn commands() -> Vec<String> {
     let text = fs::read_to_string(root().join("README.md")).expect("the README can be read");
     let blocks = text.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
-    blocks.flat_map(str::lines).map(str::to_owned).collect()
+    // This test is itself a part of `verify`.
+    let lines = blocks.flat_map(str::lines).filter(|line| !line.starts_with("cargo xtask verify"));
+    lines.map(str::to_owned).collect()
 }
 
 /// A command in a process group of its own, which ends with this value.
