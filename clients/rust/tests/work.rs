@@ -249,3 +249,22 @@ async fn a_partition_has_a_guard_only_while_its_function_has_a_fresh_state() {
     drop(member);
     wait_for(&log, "ended 2").await;
 }
+
+#[test]
+fn the_readme_lists_every_option() {
+    let source = include_str!("../src/builder.rs");
+    let (_, methods) = source.split_once("impl<L> Builder<L> {").expect("the builder's methods");
+    let (methods, _) = methods.split_once("\n}\n").expect("the end of the block");
+    let mut options: Vec<&str> = methods
+        .split("\n    }")
+        .filter(|method| !method.contains("#[doc(hidden)]"))
+        .filter_map(|method| method.split_once("pub fn ")?.1.split(['(', '<']).next())
+        .collect();
+    let readme = include_str!("../README.md");
+    let (_, table) = readme.split_once("| method | type |").expect("the table of options");
+    let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
+    let mut listed: Vec<&str> = rows.filter_map(|row| row.split('`').nth(1)).collect();
+    options.sort_unstable();
+    listed.sort_unstable();
+    assert_eq!(listed, options);
+}

@@ -5,9 +5,17 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import baton.client.internal.Server;
+import java.io.IOException;
+import java.lang.reflect.Method;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.Arrays;
 import java.util.List;
+import java.util.Set;
+import java.util.TreeSet;
+import java.util.regex.Pattern;
+import java.util.stream.Collectors;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 
@@ -40,6 +48,28 @@ class SettingsTest {
       assertEquals("INVALID_SETTING", e.code());
       assertFalse(e.getMessage().contains("secret"));
     }
+  }
+
+  @Test
+  void theReadmeListsEveryOptionWithItsType() throws IOException {
+    Set<String> options = new TreeSet<>();
+    for (Class<?> builder : List.of(MemberOptions.Builder.class, ConnectionOptions.Builder.class,
+        Router.Builder.class, PostgresFence.Builder.class)) {
+      for (Method method : builder.getMethods()) {
+        if (method.getName().startsWith("set")) {
+          String types = Arrays.stream(method.getParameterTypes())
+              .map(type -> "`" + type.getSimpleName().replace("[]", "...") + "`")
+              .collect(Collectors.joining(", "));
+          options.add("| `" + method.getName() + "` | " + types);
+        }
+      }
+    }
+    Set<String> rows = new TreeSet<>();
+    Pattern.compile("(?m)^(\\| `set\\w+` \\| [^|]+) \\|")
+        .matcher(Files.readString(Path.of("README.md")))
+        .results()
+        .forEach(row -> rows.add(row.group(1)));
+    assertEquals(options, rows);
   }
 
   @Test
