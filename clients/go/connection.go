@@ -17,11 +17,11 @@ type Connection struct {
 	// Servers are nodes or a load balancer, as host:port or as URLs, which can have a path.
 	// Default: BATON_SERVERS, or 127.0.0.1:7600.
 	Servers []string
-	// CA is the PEM file of the CA that has signed the servers' certificates. Default: BATON_CA.
+	// CA is the PEM file of the CA that signed the servers' certificates. Default: BATON_CA.
 	CA string
 	// Token is the API token. It wins over TokenFile. Default: BATON_TOKEN.
 	Token string
-	// TokenFile has the API token, and is read before each request. Default: BATON_TOKEN_FILE.
+	// TokenFile contains the API token, and is read before each request. Default: BATON_TOKEN_FILE.
 	TokenFile string
 	// Cluster is the id of the only cluster to use, as `baton cluster` shows it.
 	// Default: BATON_CLUSTER.
@@ -83,7 +83,7 @@ func (c Connection) readServers(s *transport.Settings) error {
 		s.Servers = append(s.Servers, server)
 	}
 	if len(s.Servers) == 0 {
-		return ErrInvalidSetting.with("no server is given: set Servers or BATON_SERVERS")
+		return ErrInvalidSetting.with("no server is configured: set Servers or BATON_SERVERS")
 	}
 	return nil
 }

@@ -20,11 +20,11 @@ var (
 	ErrLost = &Error{Code: "LOST", Message: "this process no longer owns the partition"}
 	// ErrRevoked is the cause with which a handler's context ends when its partition has to be
 	// given back. The guard stays valid until the handler returns.
-	ErrRevoked = &Error{Code: "REVOKED", Message: "the partition has to be given back"}
+	ErrRevoked = &Error{Code: "REVOKED", Message: "the partition must be released"}
 	// ErrInvalidSetting: an option or an argument cannot work.
 	ErrInvalidSetting = &Error{Code: "INVALID_SETTING", Message: "a setting is invalid"}
-	// ErrNoAnswer: no node has answered in time. The request may have been carried out.
-	ErrNoAnswer = &Error{Code: "NO_ANSWER", Message: "no node has answered"}
+	// ErrNoAnswer: no node responded in time. The request may have been carried out.
+	ErrNoAnswer = &Error{Code: "NO_ANSWER", Message: "no node responded"}
 	// ErrMemberEnded: the member has left its group.
 	ErrMemberEnded = &Error{Code: "MEMBER_ENDED", Message: "the member has ended"}
 	// ErrShutdownTimeout: handlers were still running when [Options.ShutdownTimeout] was over.

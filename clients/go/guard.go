@@ -101,7 +101,7 @@ func (g *Guard) remaining() time.Duration {
 	return max(min(deadline, time.Duration(g.end.Load()))-clock.Now(), 0)
 }
 
-// Active is false as soon as the partition has to be given back.
+// Active is false as soon as the partition must be released.
 func (g *Guard) Active() bool { return g.ctx.Err() == nil && g.Remaining() > 0 }
 
 // Progress reports that the work continues; see [Options.ProgressTimeout].
@@ -112,7 +112,7 @@ func (g *Guard) Progress() { g.progressed.Store(int64(clock.Now())) }
 // or not finite.
 func (g *Guard) AddLoad(n float64) {
 	if !(n >= 0) || math.IsInf(n, 1) {
-		panic(ErrInvalidSetting.with("AddLoad takes a finite number, at least 0, not %v", n))
+		panic(ErrInvalidSetting.with("AddLoad requires a finite, non-negative number, not %v", n))
 	}
 	g.load.add(n)
 }

@@ -25,12 +25,12 @@ const (
 
 var lossReasons = map[string]string{
 	"lapsed":        "the lease has expired",
-	"taken":         "the coordinator has taken them",
+	"taken":         "taken by the coordinator",
 	"fenced":        "the member is fenced",
 	"removed":       "the member was removed",
 	"unknownmember": "the coordinator does not know the member",
-	"replaced":      "another process has replaced the member",
-	"refused":       "the cluster refuses the member",
+	"replaced":      "another process replaced the member",
+	"refused":       "the cluster rejected the member",
 }
 
 // handlers starts and stops the work of each grant, and tells the machine. It belongs to the loop.
@@ -121,7 +121,7 @@ func (h *handlers) lose(grants []machine.Grant, reason string) {
 	h.after(lostHandlerTimeout, func() {
 		for _, w := range all {
 			if !w.isConfirmed {
-				h.log.about(placesOf(w), slog.LevelError, "the handler still runs after the loss, and blocks a new grant")
+				h.log.about(placesOf(w), slog.LevelError, "the handler is still running after the loss, which blocks a new grant")
 				h.confirm(w)
 			}
 		}
@@ -202,7 +202,7 @@ func (h *handlers) tryToGiveUp(w *work, now time.Duration) {
 		w.isGivingUp = false
 		if !w.hasWarned {
 			w.hasWarned = true
-			h.log.about(placesOf(w), slog.LevelError, "this cluster cannot move one partition", "reason", w.reason)
+			h.log.about(placesOf(w), slog.LevelError, "this cluster cannot move a single partition", "reason", w.reason)
 		}
 	}
 }
@@ -224,7 +224,7 @@ func (h *handlers) watch(now time.Duration) {
 			w.cancel(ErrLost)
 			h.giveUp(w, "the lease was renewed too late")
 		case phase == waiting && idle > lostHandlerTimeout:
-			h.giveUp(w, "the handler of an earlier grant has not returned")
+			h.giveUp(w, "the handler from a previous grant has not returned")
 		case phase == running && !w.lacksState.Load() && limit > 0 && idle > limit:
 			h.giveUp(w, fmt.Sprintf("no progress for %s", limit))
 		case phase == running && w.lacksState.Load() && idle > loadingWarning:

@@ -54,7 +54,7 @@ func (l *lease) send(h *machine.Heartbeat) {
 		var response machine.Response
 		failure := l.client.Do(l.ctx, request, &response)
 		if failure == nil && (response.LeaseMs == 0 || response.Taken == nil) {
-			failure = transport.NoAnswer(errors.New("the response to a heartbeat is not one of Baton"))
+			failure = transport.NoAnswer(errors.New("the heartbeat response did not come from Baton"))
 		}
 		l.post(func() { l.receive(h.Ticket, joins, &response, failure) })
 	}()
@@ -98,7 +98,7 @@ func (l *lease) logFailure(f *transport.Failure) {
 	}
 	if !slices.Contains(l.heartbeats.causes, cause) {
 		l.heartbeats.causes = append(l.heartbeats.causes, cause)
-		l.log.write(level, "a heartbeat has failed and is retried", "code", f.Code, "error", f.Message())
+		l.log.write(level, "heartbeat failed, retrying", "code", f.Code, "error", f.Message())
 	}
 }
 
@@ -142,7 +142,7 @@ func (l *lease) leave(ctx context.Context) {
 		}
 	}
 	if f != nil && f.Code != "UNKNOWN_MEMBER" && f.Code != "UNKNOWN_GROUP" {
-		l.Warn("the leave has failed, so the session has to expire", "code", f.Code, "error", f.Message())
+		l.Warn("could not leave the group, so the session must expire", "code", f.Code, "error", f.Message())
 	}
 }
 

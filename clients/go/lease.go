@@ -189,11 +189,11 @@ func (l *lease) end() {
 	if l.machine.CanLeave() {
 		l.leave(ctx)
 	} else if l.err == nil {
-		l.Warn("ended without a leave, so the session has to expire")
+		l.Warn("stopped without leaving, so the session must expire")
 	}
 	l.preparations.waitForDiscards(ctx)
 	if len(running) > 0 && l.err == nil {
-		l.log.about(running, slog.LevelWarn, "lost", "reason", "the member has ended and the handler still runs")
+		l.log.about(running, slog.LevelWarn, "lost", "reason", "the member stopped but the handler is still running")
 		l.err = ErrShutdownTimeout.with("%d handlers did not return within %s", len(running), l.options.ShutdownTimeout)
 	}
 	l.cancel(ErrMemberEnded)

@@ -44,7 +44,7 @@ func Run(ctx context.Context, options Options, handler Handler) error {
 // with the code INVALID_FIELD if the group has other keys.
 func Singleton(ctx context.Context, options Options, handler Handler) error {
 	if len(options.Topics) > 0 {
-		return ErrInvalidSetting.with("a singleton has no Topics")
+		return ErrInvalidSetting.with("a singleton cannot have Topics")
 	}
 	p := handler.program()
 	options.Keys, p.isSingleton = true, true

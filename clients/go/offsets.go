@@ -89,7 +89,7 @@ func (o *offsets) identify(memberID, incarnation string) {
 func (o *offsets) Commit(ctx context.Context, p hook.Place, token, offset int64, metadata string) error {
 	// Commits share a request, which one malformed value would fail for all of them.
 	if len(metadata) > metadataMax {
-		return &Error{Code: "OFFSET_METADATA_TOO_LARGE", Message: "metadata has at most 4,096 bytes"}
+		return &Error{Code: "OFFSET_METADATA_TOO_LARGE", Message: "metadata must not exceed 4,096 bytes"}
 	}
 	if !utf8.ValidString(metadata) {
 		return &Error{Code: "INVALID_FIELD", Message: "metadata must be UTF-8"}
@@ -101,7 +101,7 @@ func (o *offsets) Commit(ctx context.Context, p hook.Place, token, offset int64,
 	case result.Code == "STALE_TOKEN":
 		return ErrLost.with("another process owns %s", nameOf(p))
 	case result.Code != "":
-		return (&Error{Code: result.Code}).with("the offset %d of %s is refused", offset, nameOf(p))
+		return (&Error{Code: result.Code}).with("the offset %d of %s was rejected", offset, nameOf(p))
 	}
 	return nil
 }
@@ -214,7 +214,7 @@ func (b *batcher) run() {
 		}
 		results, failure := b.send(entries)
 		if failure == nil && results == nil {
-			failure = transport.NoAnswer(errors.New("the response is not one of Baton"))
+			failure = transport.NoAnswer(errors.New("the response did not come from Baton"))
 		}
 		if failure != nil && failure.Retriable {
 			b.failure.Store(failure)

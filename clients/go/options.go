@@ -24,7 +24,7 @@ type Options struct {
 	Keys bool
 	// Topics are the topics whose partitions the group works on.
 	Topics []string
-	// Address is where this process takes requests, such as 10.0.3.4:8080. A [Router] returns it.
+	// Address is where this process accepts requests, such as 10.0.3.4:8080. A [Router] returns it.
 	Address string
 	// MemberID is the name of this process in the group. Default: a random one.
 	MemberID string
@@ -39,13 +39,13 @@ type Options struct {
 	// MaxFailures is how often a handler may fail in a row before another process gets its
 	// partition. Default: 3.
 	MaxFailures int
-	// RebalanceTimeout is the time that a handler has to return when its partition moves.
+	// RebalanceTimeout is how long a handler has to return when its partition moves.
 	// Default: 60 s.
 	RebalanceTimeout time.Duration
 	// ProgressTimeout gives a partition to another process if its handler does not call
-	// [Guard.Progress] for so long. Default: no limit.
+	// [Guard.Progress] for this long. Default: no limit.
 	ProgressTimeout time.Duration
-	// ShutdownTimeout is the longest time from the end of the member's context to its own end.
+	// ShutdownTimeout is how long the member has to stop after its context is done.
 	// Default: 25 s.
 	ShutdownTimeout time.Duration
 	// FinishTimeout is the part of ShutdownTimeout that a [Warm] member keeps for its handlers. It
@@ -67,7 +67,7 @@ func checkName(what, name string) error {
 
 func checkTopic(name string) error {
 	if !topicName.MatchString(name) {
-		return ErrInvalidSetting.with(`a topic has 1 to 249 letters, digits, ".", "_" and "-", unlike %.80q`, name)
+		return ErrInvalidSetting.with(`a topic name must be 1 to 249 letters, digits, ".", "_" and "-", not %.80q`, name)
 	}
 	return nil
 }

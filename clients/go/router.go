@@ -104,7 +104,7 @@ func (r *Router) Address(ctx context.Context, key string) (string, error) {
 		case found.Address != "":
 			return found.Address, nil
 		case found.MemberID != "":
-			return "", ErrNoAddress.with("%s owns %q, but has joined without an address", found.MemberID, key)
+			return "", ErrNoAddress.with("%s owns %q, but joined without an address", found.MemberID, key)
 		case failure != nil && failure.Code == "UNKNOWN_GROUP" && r.options.Topic == "":
 			return "", ErrUnknownKey.with("the group does not have the key %q", key)
 		case failure != nil && !failure.Retriable && failure.Code != "UNKNOWN_GROUP":
@@ -133,7 +133,7 @@ func (r *Router) Call(ctx context.Context, key string, send func(address string)
 		}
 		r.wait(ctx, pause, func() bool { next := r.route(key).Address; return next != "" && next != address })
 		if ctx.Err() != nil {
-			return ErrNoOwner.with("%s has not taken the request for %q: %w", address, key, errors.Join(err, ctx.Err()))
+			return ErrNoOwner.with("%s did not accept the request for %q: %w", address, key, errors.Join(err, ctx.Err()))
 		}
 	}
 }
@@ -226,7 +226,7 @@ func (r *Router) follow() {
 		request := transport.Request{Method: http.MethodGet, Path: r.path + query.Encode(), Timeout: timeout}
 		failure := r.client.Do(r.ctx, request, &response)
 		if failure == nil && response.Routes == nil {
-			failure = transport.NoAnswer(errors.New("the response is not one of Baton"))
+			failure = transport.NoAnswer(errors.New("the response did not come from Baton"))
 		}
 		r.apply(response, failure)
 		if failure == nil {

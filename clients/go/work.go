@@ -22,7 +22,7 @@ const (
 
 // The phases of a work.
 const (
-	// waiting: the handler of an earlier grant still runs.
+	// waiting: the handler from a previous grant still runs.
 	waiting int32 = iota
 	running
 	skipped
@@ -92,7 +92,7 @@ func (w *work) retry(b backoff, early **loading) {
 		w.lacksState.Store(l.program.prepare != nil)
 		if !g.Active() {
 			if !isCancellation(err) {
-				l.log.about(placesOf(w), slog.LevelWarn, "the handler failed while it stopped", errorAttributes(err)...)
+				l.log.about(placesOf(w), slog.LevelWarn, "the handler failed while stopping", errorAttributes(err)...)
 			}
 			return
 		}

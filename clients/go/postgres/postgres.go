@@ -60,7 +60,7 @@ func limitsOf(options []Option) (limits, error) {
 	}
 	// To PostgreSQL, 0 ms means no limit.
 	if min(l.idle, l.register) < time.Millisecond || max(l.idle, l.register).Milliseconds() > math.MaxInt32 {
-		return l, describe(baton.ErrInvalidSetting, "the time limits of a fence must be 1 ms to 24 days")
+		return l, describe(baton.ErrInvalidSetting, "fence timeouts must be 1 ms to 24 days")
 	}
 	return l, nil
 }
@@ -159,9 +159,9 @@ func verify(ctx context.Context, tx *sql.Tx, guard *baton.Guard, id int64) error
 	isOpen, err := isCurrent(ctx, queryOf(tx.QueryRowContext), id)
 	switch {
 	case hasState(err, inFailedTransaction):
-		return describe(ErrNotCommitted, "nothing is committed for %s: a statement failed, and its error was dropped", guard)
+		return describe(ErrNotCommitted, "nothing was committed for %s: a statement failed, and its error was ignored", guard)
 	case errors.Is(err, sql.ErrTxDone) || (err == nil && !isOpen):
-		return describe(ErrNotCommitted, "the function for %s has ended the fenced transaction itself", guard)
+		return describe(ErrNotCommitted, "the function for %s committed or rolled back the fenced transaction itself", guard)
 	}
 	return err
 }

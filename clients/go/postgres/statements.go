@@ -67,7 +67,7 @@ func register(ctx context.Context, q query, guard *baton.Guard, options []Option
 		return err
 	}
 	return describe(ErrFenceBlocked, "the fence of %s is locked by a session that this process cannot "+
-		"terminate. End it with pg_terminate_backend; candidates: %s", guard, pids)
+		"terminate. Use pg_terminate_backend; candidates: %s", guard, pids)
 }
 
 func tryToRegister(ctx context.Context, q query, guard *baton.Guard, timeout string) error {
@@ -99,7 +99,7 @@ func terminateFormerOwners(ctx context.Context, q query, guard *baton.Guard) err
 	}
 	var pids string
 	if err = q(ctx, terminate, guard.Resource(), token).Scan(&pids); pids != "" {
-		hook.OwnerOf(guard).Warn("terminated database sessions of a former owner", "partitions", guard.String(), "pids", pids)
+		hook.OwnerOf(guard).Warn("terminated database sessions of a previous owner", "partitions", guard.String(), "pids", pids)
 	}
 	return err
 }

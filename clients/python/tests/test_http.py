@@ -64,7 +64,7 @@ def test_every_framing_is_read(response):
         (OK + b"content-length: 6\r\n\r\n<html>", "status 200 from a proxy"),
         (b'HTTP/1.1 502 X\r\n\r\n{"message":"x"}', "status 502 from a proxy"),
         (OK + b"content-length: 70\r\n\r\n{", "closed the connection"),
-        (OK + b"content-length: 999999999999\r\n\r\n", "more than"),
+        (OK + b"content-length: 999999999999\r\n\r\n", "larger than"),
         (b"SSH-2.0\r\n", "not HTTP"),
     ],
 )

@@ -83,7 +83,7 @@ def test_keys_are_changed_and_listed(keys):
     assert asyncio.run(keys.replace_async(many, force=True)).added_count == 2_100
     assert [k.key for k in asyncio.run(keys.list_async())] == many
     for wrong in (b"acme", 7, [("acme",)]):
-        with pytest.raises(baton.InvalidSetting, match="a key is a string"):
+        with pytest.raises(baton.InvalidSetting, match="a key must be a string"):
             keys.add(wrong)
 
 

@@ -273,9 +273,9 @@ def test_a_worker_without_a_topic_or_a_server_says_so(server, caplog):
 
 
 def test_wrong_settings_are_named(server):
-    with pytest.raises(ValueError, match="no address"):
+    with pytest.raises(ValueError, match="not a valid server address"):
         baton.Member(print, group="g", topic="t", servers="ftp://x")
-    with pytest.raises(ValueError, match="group needs a name"):
+    with pytest.raises(ValueError, match="group name is required"):
         baton.Member(print, group="", topic="t", servers=server.address)
 
 

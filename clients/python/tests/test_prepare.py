@@ -132,7 +132,7 @@ def test_options_that_cannot_work_are_refused(options: dict[str, Any]) -> None:
 
 
 def test_consume_and_the_fence_refuse_what_is_prepared() -> None:
-    with pytest.raises(baton.InvalidSetting, match="prepared state"):
+    with pytest.raises(baton.InvalidSetting, match="does not support `prepare`"):
         kafka.consume(None, print, group="g", topic="t", prepare=print)
     upcoming = testing.upcoming(key="acme")
     for steps in (_fence.register(upcoming, 1), _fence.lock(upcoming, 1)):

@@ -61,7 +61,7 @@ export class Guard {
     return this.token;
   }
 
-  /** False as soon as the partition has to be given back. */
+  /** False as soon as the partition must be released. */
   get active(): boolean {
     return !this.signal.aborted && this.#isValid();
   }
@@ -80,12 +80,12 @@ export class Guard {
    */
   addLoad(n = 1): void {
     if (!(Number.isFinite(n) && n >= 0)) {
-      throw invalidSetting(`addLoad takes a finite number, at least 0, not ${inspect(n)}`);
+      throw invalidSetting(`addLoad requires a finite, non-negative number, not ${inspect(n)}`);
     }
     this.#owner.addLoad?.(this, n);
   }
 
-  /** Aborted when the partition has to be given back. Pass it to what can be cancelled. */
+  /** Aborted when the partition must be released. Pass it to what can be cancelled. */
   get signal(): AbortSignal {
     return this.#ending.signal;
   }

@@ -59,11 +59,11 @@ export function parseServer(address: string, tls: boolean): Server {
   const scheme = /^(https?):\/\//.exec(text)?.[1];
   const rest = text.replace(/^https?:\/\//, '');
   if (/^[^/]*@|[?#]/.test(rest)) {
-    throw invalidSetting('a server address cannot have a user name, a password or a query');
+    throw invalidSetting('a server address must not contain a user name, a password or a query');
   }
   const url = URL.canParse(`http://${rest}`) ? new URL(`http://${rest}`) : undefined;
   if (!url?.hostname || rest.includes('://')) {
-    throw invalidSetting(`${JSON.stringify(address)} is no address of a server: use host:port`);
+    throw invalidSetting(`${JSON.stringify(address)} is not a valid server address: use host:port`);
   }
   if (scheme !== undefined) tls = scheme === 'https';
   // `URL` leaves out port 80.
@@ -81,7 +81,8 @@ export function parseServer(address: string, tls: boolean): Server {
 /** An API token without the white space around it. Throws if it cannot be sent in a header. */
 export function cleanToken(text: string): string {
   const token = text.trim();
-  if (/[^ -~]/.test(token)) throw new Error('an API token is one line of ASCII characters');
+  if (/[^ -~]/.test(token))
+    throw new Error('the API token must be a single line of ASCII characters');
   return token;
 }
 
@@ -214,7 +215,7 @@ export class Client {
       this.#token = readToken(this.settings.tokenFile) || this.#token;
       this.tokenProblem = undefined;
     } catch (error) {
-      this.tokenProblem = `the token file is unreadable, the last token is used: ${describe(error)}`;
+      this.tokenProblem = `cannot read the token file, using the last token: ${describe(error)}`;
     }
   }
 
@@ -224,7 +225,7 @@ export class Client {
     if (!server) throw new RangeError('no such server');
     const { response, text, disconnect } = await this.#exchange(server, request).catch(
       (error: unknown) => {
-        throw request.signal.aborted ? new Error('the request has timed out') : error;
+        throw request.signal.aborted ? new Error('the request timed out') : error;
       },
     );
     const status = response.statusCode ?? 0;
@@ -272,7 +273,7 @@ export class Client {
     let size = 0;
     for await (const part of response as AsyncIterable<Buffer>) {
       size += part.length;
-      if (size > BODY_MAX) throw new RangeError(`the response has more than ${BODY_MAX} bytes`);
+      if (size > BODY_MAX) throw new RangeError(`the response is larger than ${BODY_MAX} bytes`);
       parts.push(part);
     }
     return { response, text: Buffer.concat(parts).toString(), disconnect: () => socket.destroy() };
@@ -291,7 +292,7 @@ function clusterOf(response: http.IncomingMessage): string | undefined {
   return response.headers[CLUSTER_HEADER]?.toString() || undefined;
 }
 
-/** Undefined if the response is not one of Baton, for example the error page of a proxy. */
+/** Undefined if the response did not come from Baton, for example the error page of a proxy. */
 function interpret(status: number, text: string): Answer | undefined {
   const body = status === 204 ? {} : jsonObject(text);
   if (!body) return undefined;

@@ -54,10 +54,10 @@ export async function consume<R extends { offset: string | number }>(
   // Both kinds have `pause` and `seek`.
   const assigns = hasMethods(consumer, 'incrementalAssign', 'getMetadata');
   if (!assigns && !hasMethods(consumer, 'run', 'on', 'pause')) {
-    throw invalidSetting('the consumer must be one of kafkajs, or a KafkaConsumer of librdkafka');
+    throw invalidSetting('the consumer must be a kafkajs consumer or a librdkafka KafkaConsumer');
   }
-  if (options.keys) throw invalidSetting('consume reads topics, and cannot use keys');
-  if (options.prepare) throw invalidSetting('consume passes no state, and cannot use prepare');
+  if (options.keys) throw invalidSetting('consume reads topics and does not support keys');
+  if (options.prepare) throw invalidSetting('consume does not support prepare');
   if (options.startOffset && !hasMethods(options, 'startOffset')) {
     throw invalidSetting('startOffset must be a function');
   }
@@ -104,7 +104,7 @@ class Consumption {
   async run(): Promise<void> {
     const stop = new AbortController();
     const reading = this.#reader.run(stop.signal).catch((error: unknown) => {
-      this.#fail(kafkaError('the Kafka consumer has failed', error));
+      this.#fail(kafkaError('the Kafka consumer failed', error));
     });
     const progress = setInterval(() => {
       if (this.#hasHandled || !this.#isHandling) for (const guard of this.#guards) guard.progress();
@@ -160,7 +160,7 @@ class Consumption {
         stored = next;
       } catch (error) {
         if (!(error instanceof Lost))
-          this.#health.warn(`offsets are not stored: ${describe(error)}`);
+          this.#health.warn(`could not store offsets: ${describe(error)}`);
       }
     };
     this.#reader.add(position);
@@ -187,8 +187,8 @@ class Consumption {
     this.#isHandling = true;
     const slow = setTimeout(() => {
       position.guard.warn(
-        `${position.guard.toString()}: the record at offset ${offset} has been in work for ` +
-          `${SLOW_RECORD_MS / 1_000} s, and no partition is read meanwhile. With ` +
+        `${position.guard.toString()}: the record at offset ${offset} has been processing for ` +
+          `${SLOW_RECORD_MS / 1_000} s, blocking all partitions. With ` +
           'progressTimeout, other processes take over',
       );
     }, SLOW_RECORD_MS).unref();

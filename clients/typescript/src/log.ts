@@ -42,7 +42,7 @@ export class Log {
       this.logger[level](message);
     } catch (failure) {
       // A logger that fails must not stop the member.
-      STDERR.error(`${message}\n  The logger has failed: ${inspect(failure)}`);
+      STDERR.error(`${message}\n  The logger failed: ${inspect(failure)}`);
     }
   }
 

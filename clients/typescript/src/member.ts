@@ -67,7 +67,8 @@ export class Member<State = void> {
     this.#options = { ...options };
     this.#shutdownTimeout = options.shutdownTimeout ?? 25_000;
     this.log = new Log(options.group, options.logger ?? undefined);
-    for (const name of unknown) this.log.write('warn', `the option ${name} is unknown and ignored`);
+    for (const name of unknown)
+      this.log.write('warn', `the option ${name} is unknown and will be ignored`);
     this.#times.loopRan = now();
     const loads = new SharedLoads();
     const workerData: ThreadData = {
@@ -164,7 +165,7 @@ export class Member<State = void> {
    * `prepare`, the handlers work on until their successors are prepared or `finishTimeout` is left.
    */
   async leave(timeout = this.#shutdownTimeout): Promise<boolean> {
-    if (!(timeout >= 0)) throw invalidSetting('the timeout of leave must be a number, at least 0');
+    if (!(timeout >= 0)) throw invalidSetting('the leave timeout must be a non-negative number');
     const leaving = this.#leave(timeout);
     if (!this.#handlers.isCaller) return leaving;
     // `ended` reports the error.
@@ -215,7 +216,7 @@ export class Member<State = void> {
       await new Promise<void>((resolve, reject) => {
         this.#abandon = resolve;
         this.#thread.on('error', reject).on('exit', () => {
-          reject(new Error('the lease thread has exited'));
+          reject(new Error('the lease thread exited'));
         });
         this.#thread.on('message', (message: FromThread) => {
           if (this.#hasEnded) return;
@@ -251,10 +252,10 @@ export class Member<State = void> {
     if (running.length > 0) {
       this.log.write(
         'warn',
-        `${list(running)}: lost, the member has ended and the handler still runs`,
+        `${list(running)}: lost, the member stopped but the handler is still running`,
       );
     } else if (!this.#hasLeft) {
-      this.log.write('warn', 'the member has ended without a leave, so its session has to expire');
+      this.log.write('warn', 'the member stopped without leaving, so its session must expire');
     }
     for (const answer of this.#answers.values()) answer(ENDED);
     void this.#thread.terminate();
@@ -289,7 +290,7 @@ export class Member<State = void> {
       malformed(offset, metadata) ?? (await this.#ask({ kind: 'commit', commit }, timeout))['code'];
     if (code === 'STALE_TOKEN') throw new Lost(`another process owns ${guard.toString()}: ${code}`);
     if (typeof code === 'string') {
-      const text = `the offset ${offset} of ${guard.toString()} is refused: ${code}`;
+      const text = `the offset ${offset} of ${guard.toString()} was rejected: ${code}`;
       throw adopt(new RangeError(text), code);
     }
   }

@@ -40,7 +40,7 @@ class Queue<T extends Place> {
         resolve(answer);
       };
       const timer = setTimeout(() => {
-        const late = `no server has answered within ${timeout} ms`;
+        const late = `no server responded within ${timeout} ms`;
         const last = this.#failure;
         finish(
           last ? { failure: { ...last, message: `${late}: ${last.message}` } } : noAnswer(late),
@@ -65,7 +65,7 @@ class Queue<T extends Place> {
         }
         continue;
       }
-      const failure = answer.failure ?? noAnswer('the response is not one of Baton').failure;
+      const failure = answer.failure ?? noAnswer('the response did not come from Baton').failure;
       this.#failure = failure.retriable ? failure : undefined;
       if (failure.retriable) await delay(RETRY_MS);
       else for (const item of batch) this.#waiting.get(item)?.({ failure });

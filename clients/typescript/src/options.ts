@@ -15,7 +15,7 @@ export interface Connection {
    * BATON_SERVERS, or `127.0.0.1:7600`.
    */
   servers?: string | string[] | undefined;
-  /** The PEM file of the CA that has signed the servers' certificates. Default: BATON_CA. */
+  /** The PEM file of the CA that signed the servers' certificates. Default: BATON_CA. */
   ca?: string | undefined;
   /** The API token. It wins over `tokenFile`. Default: BATON_TOKEN. */
   token?: string | undefined;
@@ -33,7 +33,7 @@ export interface Options<State = void> extends Connection {
   keys?: boolean | undefined;
   /** The topic or topics whose partitions the group works on. Required without `keys`. */
   topic?: string | string[] | undefined;
-  /** Where this process takes requests, such as `10.0.3.4:8080`. A `Router` returns this text. */
+  /** Where this process accepts requests, such as `10.0.3.4:8080`. A `Router` returns this text. */
   address?: string | undefined;
   /** The name of this process in the group. Default: a random one. */
   memberId?: string | undefined;
@@ -43,16 +43,16 @@ export interface Options<State = void> extends Connection {
   rack?: string | undefined;
   /** The assignor that this member votes for. Default: the group's. */
   assignor?: string | undefined;
-  /** The time that a handler has to return when its partition moves. Default: 60,000. */
+  /** How long a handler has to return when its partition moves. Default: 60,000. */
   rebalanceTimeout?: number | undefined;
   /** If the event loop is blocked for longer, the lease is not renewed. Default: 30,000. */
   stallTimeout?: number | undefined;
   /**
-   * If a handler does not call `guard.progress` for so long, another process gets its partition.
+   * If a handler does not call `guard.progress` for this long, another process gets its partition.
    * Default: no limit.
    */
   progressTimeout?: number | undefined;
-  /** After so many failures of a handler in a row, another process gets its partition. Default: 3. */
+  /** Give up a partition after this many consecutive handler failures. Default: 3. */
   maxFailures?: number | undefined;
   /**
    * Loads a partition while its present owner still works on it. The handler gets the result as its
@@ -61,16 +61,16 @@ export interface Options<State = void> extends Connection {
   prepare?: ((upcoming: Upcoming) => State | PromiseLike<State>) | undefined;
   /** Called once for each result of `prepare` that no handler gets. */
   discard?: ((state: State) => unknown) | undefined;
-  /** So many calls of `prepare` run at once for partitions that others own. Default: 4. */
+  /** How many `prepare` calls run at a time for incoming partitions. Default: 4. */
   prepareConcurrency?: number | undefined;
-  /** The time from SIGTERM, `signal` or `leave()` until the member ends at the latest. Default: 25,000. */
+  /** How long the member has to stop after SIGTERM, `signal` or `leave()`. Default: 25,000. */
   shutdownTimeout?: number | undefined;
   /**
    * A member with `prepare` that stops waits for its successors until only this much of
    * `shutdownTimeout` is left for the handlers. Default: 40 % of it, at most 10,000.
    */
   finishTimeout?: number | undefined;
-  /** This process gets at most so many keys and partitions. Default: no limit. */
+  /** The maximum number of keys and partitions for this process. Default: no limit. */
   maxPartitions?: number | undefined;
   /** Receives grants, releases, losses and failures. Default: stderr. */
   logger?: Logger | undefined;
@@ -143,7 +143,7 @@ const RULES: Record<keyof Options, Rule> = {
 /** Throws for an invalid option. Returns the names of the unknown ones. @internal */
 export function checkOptions<State>(options: Options<State>): string[] {
   const values = Object(options) as Record<string, unknown>;
-  if (!values['group']) throw invalidSetting('the group needs a name');
+  if (!values['group']) throw invalidSetting('a group name is required');
   if ([values['topic']].flat().includes(KEYS_TOPIC)) {
     throw invalidSetting(`${KEYS_TOPIC} is not a topic: use the option \`keys: true\``);
   }
@@ -183,7 +183,7 @@ export function httpSettings(options: Connection): Settings {
   const given = options.servers ?? variable('BATON_SERVERS') ?? '127.0.0.1:7600';
   const servers = (isText(given) ? given.split(',') : given).map((s) => s.trim()).filter(Boolean);
   if (servers.length === 0) {
-    throw invalidSetting('no server is given: set `servers` or BATON_SERVERS');
+    throw invalidSetting('no server is configured: set `servers` or BATON_SERVERS');
   }
   for (const server of servers) parseServer(server, false);
   const file = options.ca ?? variable('BATON_CA');

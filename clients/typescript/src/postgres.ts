@@ -77,7 +77,9 @@ export async function register<C extends Client>(
     const refusal = await terminateFormerOwners(client, guard);
     if (!refusal && (await storeToken(client, guard, timeout))) return;
     const pids = (await blockers(client, guard, timeout)).join(', ');
-    const why = refusal ? ` This role may not terminate them: ${describe(refusal)}` : '';
+    const why = refusal
+      ? ` This role lacks permission to terminate them: ${describe(refusal)}`
+      : '';
     const text = `the fence of ${guard.toString()} is locked by the PostgreSQL backends [${pids}].`;
     throw new BatonError('FENCE_BLOCKED', text + why, refusal && { cause: refusal });
   });
@@ -104,7 +106,7 @@ export async function fenced<C extends Client, T>(
     const open = await first(client, 'select txid_current_if_assigned()::text as id').catch(
       (error: unknown) => {
         if (codeOf(error) !== FAILED_TRANSACTION) throw error;
-        throw notCommitted(guard, 'a statement has failed, and its error was caught');
+        throw notCommitted(guard, 'a statement failed and its error was caught');
       },
     );
     if (open['id'] === id) {
@@ -133,7 +135,7 @@ export async function fence(
   refuseUpcoming(guard);
   const idleTimeout = milliseconds(options, 'idleTimeout', guard);
   if (!hasMethods(transaction, 'query') && !hasMethods(transaction, 'execute')) {
-    throw invalidSetting('fence needs a client of pg or a transaction of Drizzle');
+    throw invalidSetting('fence requires a pg client or a Drizzle transaction');
   }
   // Drizzle does not listen to the client that it has borrowed.
   watch((transaction as { session?: { client?: object } }).session?.client ?? transaction, guard);
@@ -245,7 +247,7 @@ async function terminateFormerOwners(client: Client, guard: Guard): Promise<Erro
     if (terminated.length > 0) {
       const pids = terminated.map((row) => row['pid']).join(', ');
       guard.warn(
-        `${guard.toString()}: terminated the PostgreSQL backends [${pids}] of former owners`,
+        `${guard.toString()}: terminated the PostgreSQL backends [${pids}] of previous owners`,
       );
     }
     return undefined;
@@ -341,7 +343,7 @@ function afterTheEnd(guard: Guard, cause?: unknown): BatonError {
 function milliseconds(options: object, name: string, guard: Guard): number {
   const { [name]: value = DEFAULT_MS, ...unknown } = options as Row;
   for (const other of Object.keys(unknown))
-    guard.warn(`the option ${other} is unknown and ignored`);
+    guard.warn(`the option ${other} is unknown and will be ignored`);
   if (typeof value !== 'number' || !(value > 0)) {
     throw invalidSetting(`${name} must be a positive number of milliseconds`);
   }

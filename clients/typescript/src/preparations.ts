@@ -223,7 +223,7 @@ export class Preparations {
       this.#enqueue(entry);
       this.#startNext();
     }, entry.pause);
-    const line = `prepare failed, retry in ${entry.pause / 1_000} s: ${describe(error)}`;
+    const line = `prepare failed, retrying in ${entry.pause / 1_000} s: ${describe(error)}`;
     this.context.log.collect('error', forLog(entry.preparation), line, error);
     const text = error instanceof Error ? `${error.name}: ${describe(error)}` : describe(error);
     // The server refuses half of a surrogate pair, which the cut can leave.

@@ -96,7 +96,7 @@ export class Router {
         if (!(cause instanceof NotOwner) && !isConnectionError(cause)) throw cause;
         await this.#wait(pause, end, () => (this.#route(key)?.address ?? address) !== address);
         if (performance.now() < end) continue;
-        const text = `no owner of ${key} has taken the request in time: ${address}`;
+        const text = `no owner of ${key} accepted the request in time: ${address}`;
         throw new BatonError('NO_OWNER', `${text}: ${describe(cause)}`, { cause });
       }
     }
@@ -122,7 +122,7 @@ export class Router {
       const route = this.#route(key) ?? (await this.#findMissing(key, end));
       if (route?.member_id) {
         if (route.address) return route.address;
-        const text = `${route.member_id} owns ${key}, but has joined without the option address`;
+        const text = `${route.member_id} owns ${key}, but joined without the address option`;
         throw new BatonError('NO_ADDRESS', text);
       }
       if (performance.now() >= end) {
@@ -204,7 +204,7 @@ export class Router {
         this.#apply(routes);
         [since, pause, this.#failure] = [routes.revision, PAUSE_MIN, undefined];
       } else {
-        this.#failure = answer.failure ?? noAnswer('the response is not one of Baton').failure;
+        this.#failure = answer.failure ?? noAnswer('the response did not come from Baton').failure;
         if (this.#failure.code === 'UNKNOWN_GROUP') {
           this.#table.clear();
           since = undefined;

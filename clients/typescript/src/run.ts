@@ -38,7 +38,10 @@ export async function leaveAtSignals(member: Member<unknown>): Promise<void> {
     member.leave().catch(() => undefined);
     timer = setTimeout(() => {
       mayExit = true;
-      member.log.write('info', `${signal}: waiting for the handlers. Press Ctrl-C to exit at once`);
+      member.log.write(
+        'info',
+        `${signal}: waiting for the handlers. Press Ctrl-C again to exit immediately`,
+      );
     }, SAME_CTRL_C_MS);
   };
   process.on('SIGTERM', stop).on('SIGINT', stop);

@@ -124,7 +124,7 @@ export type Change =
   | { kind: 'lose'; granted: Grant[]; reason: string }
   | { kind: 'prepare'; preparations: Preparation[] }
   | { kind: 'use' | 'discard'; ids: PreparationId[] }
-  /** `done` is false if the cluster cannot move one partition, or if its use has ended. */
+  /** `done` is false if the cluster cannot move a single partition, or if its use has ended. */
   | { kind: 'givenUp'; results: (GiveUp & { done: boolean })[] };
 export type FromThread =
   | Change

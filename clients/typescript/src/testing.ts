@@ -30,7 +30,7 @@ export class TestGuard extends Guard {
 
   /** The partition has to be given back: `signal` aborts, and `check` still succeeds. */
   askBack(): void {
-    this.stop(new Error('the partition has to be given back'));
+    this.stop(new Error('the partition must be released'));
   }
 
   /** The partition goes to another process: `check` throws `Lost`. */

@@ -27,7 +27,7 @@ const {
   stallTimeout,
   finishTimeout,
 } = workerData as ThreadData;
-if (!parentPort) throw new Error('this is the code of a worker thread');
+if (!parentPort) throw new Error('this module must run in a worker thread');
 useClock(clock);
 const port = parentPort;
 const times = new SharedTimes(buffer);
@@ -135,7 +135,7 @@ function outcome({ body, failure }: Answer): Outcome {
     else meter.stop();
     return { response: body };
   }
-  reportFailure(failure ?? noAnswer('the response to a heartbeat is not one of Baton').failure);
+  reportFailure(failure ?? noAnswer('the heartbeat response did not come from Baton').failure);
   return failure?.problem ? { problem: failure.problem as unknown as Problem } : null;
 }
 
@@ -153,7 +153,7 @@ function reportCause(cause: string, level: 'warn' | 'error', text: string): void
 }
 
 function reportFailure({ code, message, retriable, problem }: Failure): void {
-  const text = `a heartbeat has failed and is retried: ${message}`;
+  const text = `heartbeat failed, retrying: ${message}`;
   // The detail of a problem can differ each time.
   reportCause(problem ? code : message, retriable ? 'warn' : 'error', text);
   if (client.tokenProblem) reportCause(client.tokenProblem, 'warn', client.tokenProblem);
@@ -289,7 +289,7 @@ async function leave(): Promise<void> {
   times.deadline = -1;
   const { failure } = config.instance_id ? await leaveStatic() : await sendLeave(machine.seen);
   if (failure && !['UNKNOWN_MEMBER', 'UNKNOWN_GROUP'].includes(failure.code)) {
-    const text = `the leave has failed, so the session has to expire: ${failure.message}`;
+    const text = `could not leave the group, so the session must expire: ${failure.message}`;
     post({ kind: 'log', level: 'warn', text });
   }
   client.close();

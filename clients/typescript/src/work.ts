@@ -20,12 +20,12 @@ const LOST_HANDLER_MS = 10_000;
 const LOADING_WARNING_MS = 30_000;
 const LOSSES: Record<string, string> = {
   lapsed: 'the lease has expired',
-  taken: 'the coordinator has taken them',
+  taken: 'taken by the coordinator',
   fenced: 'the member is fenced',
   removed: 'the member was removed',
   unknownmember: 'the coordinator does not know the member',
-  replaced: 'another process has replaced the member',
-  refused: 'the cluster refuses the member',
+  replaced: 'another process replaced the member',
+  refused: 'the cluster rejected the member',
 };
 
 interface Work {
@@ -33,7 +33,7 @@ interface Work {
   slot: number;
   /** The length of the last pause after a failure, and its end as `performance.now`. */
   backoff: { pause: number; until: number };
-  /** `waiting` while the handler of an earlier grant still runs. */
+  /** `waiting` while the handler from a previous grant still runs. */
   state: 'waiting' | 'running' | 'ended';
   /** Set when the machine has ended the grant. */
   stop?: 'revoked' | 'lost';
@@ -145,7 +145,7 @@ export class Handlers {
         work.guard.stop(new Lost('the lease was renewed too late'));
         this.#giveUp(work, 'the lease was renewed too late');
       } else if (work.state === 'waiting' && ms > LOST_HANDLER_MS) {
-        this.#giveUp(work, 'the handler of an earlier grant has not returned');
+        this.#giveUp(work, 'the handler from a previous grant has not returned');
       } else if (work.state === 'running' && !work.lacksState && ms > progressTimeout) {
         this.#giveUp(work, `no progress for ${progressTimeout / 1_000} s`);
       } else if (work.state === 'running' && work.lacksState && ms > LOADING_WARNING_MS) {
@@ -211,14 +211,14 @@ export class Handlers {
       const { error } = failure;
       if (hasToStop(guard)) {
         if (!isCancellation(error, guard))
-          this.#log('warn', work, 'the handler failed while it stopped', error);
+          this.#log('warn', work, 'the handler failed while stopping', error);
         return;
       }
       // It has worked since the last failure.
       if (performance.now() - began > RETRY_MAX) [failures, backoff.pause] = [1, 0];
       backoff.pause = nextPause(backoff.pause);
       backoff.until = performance.now() + backoff.pause;
-      this.#log('error', work, `the handler failed, retry in ${backoff.pause / 1_000} s`, error);
+      this.#log('error', work, `the handler failed, retrying in ${backoff.pause / 1_000} s`, error);
       if (failures >= this.context.maxFailures) {
         this.#giveUp(work, `failed ${failures} times: ${describe(error)}`);
       }
@@ -265,7 +265,7 @@ export class Handlers {
       this.context.log.collect(
         'error',
         granted,
-        `${reason}. This cluster cannot move one partition`,
+        `${reason}. This cluster cannot move a single partition`,
       );
     }
   }
@@ -275,7 +275,7 @@ export class Handlers {
     const reason =
       stop === 'lost'
         ? new Lost('the partition is lost')
-        : new Error('the partition has to be given back');
+        : new Error('the partition must be released');
     const open = new Set<Work>();
     for (const [topic, partition, token, key] of all) {
       const name = idOf({ topic, partition, key });
@@ -295,7 +295,11 @@ export class Handlers {
     if (stop === 'revoked') return;
     setTimeout(() => {
       for (const work of open) {
-        this.#log('error', work, 'the handler still runs after the loss, and blocks a new grant');
+        this.#log(
+          'error',
+          work,
+          'the handler is still running after the loss, which blocks a new grant',
+        );
         this.#confirm(work);
       }
       open.clear();
@@ -360,7 +364,7 @@ function isReady({ guard, lacksState }: Work): boolean {
 function refuseGenerator(value: unknown): void {
   if (/^\[object (Async)?Generator/.test(Object.prototype.toString.call(value))) {
     throw invalidSetting(
-      'the handler is a generator, whose code never runs: use an async function',
+      'the handler is a generator, so its body would never run: use an async function',
     );
   }
 }

@@ -132,7 +132,7 @@ test('a router waits for an owner, and retries only what may succeed', options, 
 
   await first.leave();
   const second = member(t, 'routed');
-  await assert.rejects(r.call('..', refuse), { code: 'NO_ADDRESS', message: /option address/ });
+  await assert.rejects(r.call('..', refuse), { code: 'NO_ADDRESS', message: /address option/ });
   await second.removeKeys('..');
   await until(() => r.address('..').catch((error) => error.code === 'UNKNOWN_KEY'));
   await second.leave();

@@ -185,7 +185,7 @@ test('no response of a proxy ends the member, and each is logged once', options,
   const logger = recorder();
   const m = member('pages', work, { servers, logger });
   await until(() => m.guards.length === 6);
-  for (const line of [/not one of Baton/, /HTTP 200/, /HTTP 400/, /succeed again/]) {
+  for (const line of [/did not come from Baton/, /HTTP 200/, /HTTP 400/, /succeed again/]) {
     assert.equal(logger.count(line), 1, logger.lines.join('\n'));
   }
   await m.leave();
@@ -212,7 +212,7 @@ test('a static leave succeeds although the assignment has just changed', options
   other = member('static', work);
   await until(() => m.guards.length === 3 && other.guards.length === 3);
   await m.leave();
-  assert.deepEqual([statuses[0], statuses.at(-1), logger.count(/leave has failed/)], [409, 204, 0]);
+  assert.deepEqual([statuses[0], statuses.at(-1), logger.count(/could not leave/)], [409, 204, 0]);
   assert.equal((await server.owned('static')).length, 6);
 });
 
@@ -226,7 +226,8 @@ test('a missing topic is named, even to a logger that throws', options, async (t
   await until(() =>
     stderr.mock.calls.some((call) => /nothing does not exist/.test(call.arguments[0])),
   );
-  assert.equal(m.connected, true);
+  // The warning can reach this thread before the lease does.
+  await until(() => m.connected);
   await m.leave();
 });
 

@@ -142,7 +142,7 @@ test('register names a backend that it may not terminate', { skip }, async (t) =
     grant all on baton_fence to ${schema}`);
   const weak = new pg.Pool({ ...settings, options: `${settings.options} -c role=${schema}` });
   const client = await holding(t, owner);
-  const message = new RegExp(`\\[${await pidOf(client)}\\].*may not terminate`);
+  const message = new RegExp(`\\[${await pidOf(client)}\\].*lacks permission to terminate`);
   await assert.rejects(register(weak, guard(6), { timeout: 200 }), {
     code: 'FENCE_BLOCKED',
     message,

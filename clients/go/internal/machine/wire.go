@@ -142,7 +142,7 @@ type Problem struct {
 	RetryAfterMs int64  `json:"retry_after_ms"`
 }
 
-// An Outcome is the result of a heartbeat. Both fields are nil if no node has answered.
+// An Outcome is the result of a heartbeat. Both fields are nil if no node responded.
 type Outcome struct {
 	Response *Response `json:"response"`
 	Problem  *Problem  `json:"problem"`

@@ -66,7 +66,7 @@ type Failure struct {
 	Cause error `json:"-"`
 }
 
-// NoAnswer is the failure of a request that no node has answered.
+// NoAnswer is the failure of a request that no node answered.
 func NoAnswer(cause error) *Failure {
 	return &Failure{Code: "NO_ANSWER", Detail: cause.Error(), Retriable: true, Cause: cause}
 }
@@ -240,7 +240,7 @@ func (c *Client) exchange(
 	defer response.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(response.Body, bodyMax+1))
 	if len(body) > bodyMax {
-		err = errors.New("the response has more than 64 MiB")
+		err = errors.New("the response is larger than 64 MiB")
 	}
 	return response, body, err
 }
@@ -297,7 +297,7 @@ func (c *Client) currentToken() string {
 	if c.settings.TokenFile != "" {
 		token, err := ReadToken(c.settings.TokenFile)
 		if err != nil && !c.tokenProblem {
-			c.settings.Warn(fmt.Errorf("the token file is unreadable, so the last token is used: %w", err))
+			c.settings.Warn(fmt.Errorf("cannot read the token file, using the last token: %w", err))
 		}
 		// A file that is being rewritten is empty for a moment.
 		c.token, c.tokenProblem = cmp.Or(token, c.token), err != nil

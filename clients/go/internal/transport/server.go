@@ -30,14 +30,14 @@ func ParseServer(address string, usesTLS bool) (Server, error) {
 		}
 	}
 	if host, _, _ := strings.Cut(rest, "/"); strings.Contains(host, "@") || strings.ContainsAny(rest, "?#") {
-		return Server{}, errors.New("a server address cannot have a user name, a password or a query")
+		return Server{}, errors.New("a server address must not contain a user name, a password or a query")
 	}
 	parsed, err := url.Parse("//" + rest)
 	if err == nil && port != "" && parsed.Port() != "" {
 		port = parsed.Port()
 	}
 	if _, portErr := strconv.ParseUint(port, 10, 16); err != nil || portErr != nil || parsed.Hostname() == "" {
-		return Server{}, fmt.Errorf("%q is not the address of a server: use host:port", address)
+		return Server{}, fmt.Errorf("%q is not a valid server address: use host:port", address)
 	}
 	host := net.JoinHostPort(parsed.Hostname(), port)
 	return Server{scheme, host, strings.TrimRight(parsed.EscapedPath(), "/")}, nil
@@ -47,7 +47,7 @@ func ParseServer(address string, usesTLS bool) (Server, error) {
 func CleanToken(text string) (string, error) {
 	token := strings.TrimSpace(text)
 	if strings.ContainsFunc(token, func(r rune) bool { return r < ' ' || r > '~' }) {
-		return "", errors.New("an API token is one line of ASCII characters")
+		return "", errors.New("the API token must be a single line of ASCII characters")
 	}
 	return token, nil
 }

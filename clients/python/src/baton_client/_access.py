@@ -24,11 +24,11 @@ class ConnectionOptions(TypedDict, total=False):
     servers: str | Sequence[str] | None
     """Addresses of nodes, as `host:port` or URLs. Default: BATON_SERVERS, then 127.0.0.1:7600."""
     ca: File | None
-    """A PEM file with the cluster's CA. It turns TLS on. Default: BATON_CA."""
+    """A PEM file with the cluster's CA. It enables TLS. Default: BATON_CA."""
     token: str | None
     """The API token. Default: BATON_TOKEN."""
     token_file: File | None
-    """A file with the API token, read again when it is refused. Default: BATON_TOKEN_FILE."""
+    """A file with the API token, reloaded when it is rejected. Default: BATON_TOKEN_FILE."""
     cluster: str | None
     """Use only the cluster with this id, which `baton cluster` shows. Default: BATON_CLUSTER."""
 
@@ -47,7 +47,9 @@ class Server:
     def parse(address: str, tls: bool) -> Server:
         """Reads `host:port` or a URL. `tls` is for an address without a scheme."""
         text = address.strip()
-        invalid = InvalidSetting(f"{address!r} is no address of a server: use host:port or a URL")
+        invalid = InvalidSetting(
+            f"{address!r} is not a valid server address: use host:port or a URL"
+        )
         try:
             parts = urlsplit(text if "//" in text else f"//{text}")
             host, port = (parts.hostname or "").encode("idna").decode(), parts.port
@@ -57,7 +59,7 @@ class Server:
             raise invalid
         if parts.username is not None or parts.query:
             raise InvalidSetting(
-                f"the address of {host} has a user name or a query, which Baton does not use: "
+                f"the address of {host} contains a user name or query, which is not supported: "
                 "remove it, and pass an API token in `token` or BATON_TOKEN"
             )
         default = DEFAULT_PORT
@@ -101,7 +103,7 @@ class Access:
             servers = servers.split(",")
         self.servers = [Server.parse(s, self._ca is not None) for s in servers if s.strip()]
         if not self.servers:
-            raise InvalidSetting("no server is given: set `servers` or BATON_SERVERS")
+            raise InvalidSetting("no server is configured: set `servers` or BATON_SERVERS")
         for file in (self._ca, self._token_file):
             if file is not None and not file.exists():
                 raise MissingFile(f"the file {file} does not exist")
@@ -146,5 +148,5 @@ def _cluster_id(text: object) -> str | None:
 def _checked(token: str) -> str:
     token = token.strip()
     if not re.fullmatch(r"[ -~]*", token):
-        raise InvalidSetting("the API token has several lines or characters that no token has")
+        raise InvalidSetting("the API token must be a single line of ASCII characters")
     return token

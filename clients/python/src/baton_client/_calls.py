@@ -54,7 +54,9 @@ def check_handler(handler: object, name: str = "the handler") -> None:
         raise InvalidSetting(f"{name} must be callable, not {type(handler).__name__}")
     for function in _functions_of(handler):
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-            raise InvalidSetting(f"{name} is a generator, so nothing would run: remove `yield`")
+            raise InvalidSetting(
+                f"{name} is a generator, so its body would never run: remove `yield`"
+            )
 
 
 def check_arguments(function: Callable[..., object], count: int, problem: str) -> None:
@@ -76,7 +78,7 @@ def _functions_of(handler: object) -> tuple[object, object]:
 
 def check_result(result: object) -> None:
     if inspect.isgenerator(result) or inspect.isasyncgen(result):
-        raise TypeError("the handler returned a generator, which nothing runs")
+        raise TypeError("the handler returned a generator, so its body never ran")
 
 
 def call_on_thread(start: Callable[[], object], observer: Observer, gate: threading.Event) -> None:

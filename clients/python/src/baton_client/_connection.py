@@ -49,7 +49,7 @@ class Resolver:
             self._requests.put(True)
         while not self._addresses:
             if not self._is_busy:
-                raise OSError(f"the name cannot be resolved: {self._error}")
+                raise OSError(f"cannot resolve the host name: {self._error}")
             await sleep(0.005)
         return self._addresses
 

@@ -99,7 +99,7 @@ def register(guard: Guard, timeout: float) -> Steps[None]:
             yield "commit"
             raise FenceBlocked(
                 f"the fence of {guard} is locked by a session that this process cannot terminate. "
-                f"End it with pg_terminate_backend; candidates: {names(blockers) or 'none'}"
+                f"Use pg_terminate_backend; candidates: {names(blockers) or 'none'}"
             )
 
 
@@ -133,7 +133,7 @@ def _terminate_former_owners(guard: Guard) -> Steps[None]:
         return
     yield "commit"
     if pids:
-        log.warning("%s: terminated database sessions of a former owner: %s", guard, names(pids))
+        log.warning("%s: terminated database sessions of a previous owner: %s", guard, names(pids))
 
 
 def lock(guard: Guard, idle_timeout: float | None) -> Steps[int]:
@@ -163,14 +163,14 @@ def verify(guard: Guard, idle_timeout: float | None, transaction: int) -> Steps[
         if not _is_error(error, _IN_FAILED_TRANSACTION):
             raise
         raise NotCommitted(
-            f"nothing is committed for {guard}: a statement failed and the block caught the error. "
-            "To continue after an error, put the statement into a savepoint"
+            f"nothing was committed for {guard}: the block caught an SQL error. "
+            "To continue after an error, wrap the statement in a savepoint"
         ) from None
     if status == ["committed"]:
         # The block has committed by itself. What followed is in a transaction without the lock.
         yield from lock(guard, idle_timeout)
     elif status != ["in progress"]:
-        raise NotCommitted(f"nothing is committed for {guard}: the block rolled back")
+        raise NotCommitted(f"nothing was committed for {guard}: the block rolled back")
 
 
 def is_sqlalchemy(database: object) -> bool:

@@ -76,7 +76,7 @@ class Guard(Waitable):
 
     @property
     def active(self) -> bool:
-        """False as soon as the partition has to be given back."""
+        """False as soon as the partition must be released."""
         return not self._is_ending and self._is_valid()
 
     def progress(self) -> None:
@@ -95,7 +95,7 @@ class Guard(Waitable):
         except (TypeError, ArithmeticError):
             is_valid = False
         if not is_valid:
-            raise InvalidSetting(f"`add_load` takes a finite number, at least 0, not {n!r}")
+            raise InvalidSetting(f"`add_load` requires a finite, non-negative number, not {n!r}")
         # Python switches threads at calls, so none may come between the read and the write.
         amount = float(n)
         self._load += amount
@@ -189,7 +189,7 @@ class Guard(Waitable):
 def _outcome(request: Read | Commit, result: Future[Json | BatonError], timeout: float) -> Json:
     if not result.done():
         cause = f": {request.cause}" if request.cause else ""
-        raise NoAnswer(f"no server has answered within {timeout:g} s{cause}")
+        raise NoAnswer(f"no server responded within {timeout:g} s{cause}")
     if isinstance(outcome := result.result(), BatonError):
         raise outcome
     return outcome

@@ -215,7 +215,7 @@ async def _read_body(connection: Connection, status: int, headers: dict[str, str
 
 def _check_size(size: int) -> None:
     if size > BODY_MAX:
-        raise OSError(f"the response has more than {BODY_MAX} bytes")
+        raise OSError(f"the response is larger than {BODY_MAX} bytes")
 
 
 def _json_object(text: bytes) -> dict[str, Any] | None:

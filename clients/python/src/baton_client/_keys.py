@@ -144,13 +144,13 @@ class Keys:
 
 def group_path(group: str) -> str:
     if not group or not isinstance(group, str):
-        raise InvalidSetting("the group needs a name")
+        raise InvalidSetting("a group name is required")
     return f"/v1/groups/{quote(group, '')}"
 
 
 def check_name(name: object) -> str:
     if not isinstance(name, str):
-        raise InvalidSetting(f"a key is a string, not {type(name).__name__}: {name!r}")
+        raise InvalidSetting(f"a key must be a string, not {type(name).__name__}: {name!r}")
     return name
 
 

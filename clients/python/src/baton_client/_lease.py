@@ -265,7 +265,9 @@ class LeaseKeeper:
             if self._machine.give_up(_granted(guard), reason, False, now):
                 self._say(logging.ERROR, f"giving up {guard}: {printable(reason)}")
             elif not guard._is_ending:
-                self._say(logging.ERROR, f"keeping {guard}: this cluster cannot move it alone")
+                self._say(
+                    logging.ERROR, f"keeping {guard}: this cluster cannot move a single partition"
+                )
         for preparation, error in self._prepared:
             self._machine.prepared(preparation, error, now)
         self._prepared = []
@@ -354,7 +356,7 @@ class LeaseKeeper:
             await sleep(RETRY_SECONDS)
         self._say(
             logging.WARNING,
-            f"no server has accepted the leave ({printable(cause)}). The partitions are free when "
+            f"no server accepted the leave ({printable(cause)}). The partitions are released when "
             "the session expires",
         )
 
@@ -426,7 +428,7 @@ class LeaseKeeper:
         if problem.get("retriable"):
             self._report_failure(code, detail)
         else:
-            cause = f"the cluster rejects this member, retrying: {code}"
+            cause = f"the cluster rejected this member, retrying: {code}"
             self._report_cause(logging.ERROR, cause, detail)
 
     def _report_success(self, response: Response) -> None:

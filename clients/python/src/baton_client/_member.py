@@ -47,7 +47,7 @@ class Options(ConnectionOptions, total=False):
     instance_id: str | None
     """Makes the member static: it keeps its partitions if it restarts within one session."""
     address: str | None
-    """Where this process takes requests, for example "10.0.3.4:8080". A `Router` returns it."""
+    """Where this process accepts requests, for example "10.0.3.4:8080". A `Router` returns it."""
     rack: str | None
     """The rack or zone of this process, for assignors that use it."""
     assignor: str | None
@@ -61,11 +61,11 @@ class Options(ConnectionOptions, total=False):
     cancel_timeout: float
     """Time for a handler that uses `wait_async` to return before it is cancelled. Default: 10."""
     max_failures: int | None
-    """Give a partition up after so many failures of its handler; None: never. Default: 3."""
+    """Give up a partition after this many handler failures; None: never. Default: 3."""
     max_partitions: int | None
-    """The most keys and partitions that this process takes. Default: no limit."""
+    """The maximum number of keys and partitions for this process. Default: no limit."""
     prepare_concurrency: int
-    """How many partitions of other processes `prepare` loads at once. Default: 4."""
+    """How many incoming partitions `prepare` loads at a time. Default: 4."""
     shutdown_timeout: float
     """How long the member may take to leave, after SIGTERM or `leave`. Default: 25."""
     finish_timeout: float
@@ -152,10 +152,12 @@ class Member:
         _calls.check_handler(handler)
         preparing = _preparing(handler, prepare, discard, prepare_concurrency)
         if not group or not isinstance(group, str):
-            raise InvalidSetting("the group needs a name")
+            raise InvalidSetting("a group name is required")
         topics = _subscription(topic, keys, singleton)
         if address is not None and not (address and isinstance(address, str)):
-            raise InvalidSetting(f'`address` must be text such as "10.0.3.4:8080", not {address!r}')
+            raise InvalidSetting(
+                f'`address` must be a string such as "10.0.3.4:8080", not {address!r}'
+            )
         if max_partitions is not None:
             _check_count(max_partitions=max_partitions)
         # Only what was asked for, because older servers refuse these fields.
@@ -355,7 +357,9 @@ def _preparing(
 
 def _subscription(topic: str | Sequence[str] | None, keys: bool, singleton: bool) -> list[str]:
     if not isinstance(keys, bool):
-        raise InvalidSetting("`keys` is True or False. Add names with `Keys` or `baton keys add`")
+        raise InvalidSetting(
+            "`keys` must be True or False. Add names with `Keys` or `baton keys add`"
+        )
     if not isinstance(singleton, bool) or (singleton and (keys or topic is not None)):
         raise InvalidSetting("`singleton` is True or False, and excludes `topic` and `keys`")
     topics = [] if topic is None else [topic] if isinstance(topic, str) else list(topic)
@@ -373,13 +377,13 @@ def _subscription(topic: str | Sequence[str] | None, keys: bool, singleton: bool
 def _check_positive(**options: float) -> None:
     for name, value in options.items():
         if not isinstance(value, int | float) or not value > 0:
-            raise InvalidSetting(f"`{name}` must be a number above 0, not {value!r}")
+            raise InvalidSetting(f"`{name}` must be a positive number, not {value!r}")
 
 
 def _check_count(**options: int) -> None:
     for name, value in options.items():
         if not isinstance(value, int) or isinstance(value, bool) or not 0 < value < 1 << 32:
-            raise InvalidSetting(f"`{name}` must be a whole number above 0, not {value!r}")
+            raise InvalidSetting(f"`{name}` must be a positive integer, not {value!r}")
 
 
 def _forget_in_child() -> None:

@@ -77,7 +77,7 @@ class Position(Generic[L]):
         except Lost:
             pass
         except BatonError as error:
-            log.warning("%s: the offset %d is not stored: %s", self.guard, offset, error)
+            log.warning("%s: could not store offset %d: %s", self.guard, offset, error)
 
     @contextmanager
     def handling(self, offset: int) -> Iterator[None]:
@@ -96,8 +96,8 @@ class Position(Generic[L]):
         if (work := self.in_work) and time.monotonic() - work[1] > SLOW_RECORD_SECONDS:
             self.in_work = None
             log.warning(
-                "%s: the record at offset %d has been in work for %g s, and no partition is read "
-                "meanwhile. With `progress_timeout`, other processes take over",
+                "%s: the record at offset %d has been processing for %g s, blocking all "
+                "partitions. With `progress_timeout`, other processes take over",
                 *(self.guard, work[0], SLOW_RECORD_SECONDS),
             )
 
@@ -159,7 +159,7 @@ class Positions(Generic[L]):
             self._unanswered_since = None
         except Exception as error:
             if self._cause != repr(error):
-                log.warning("Kafka does not answer: %r", error)
+                log.warning("Kafka is not responding: %r", error)
             self._cause = repr(error)
 
     def compare(self, topic: str, in_kafka: Collection[int]) -> None:
@@ -170,7 +170,7 @@ class Positions(Generic[L]):
                 position.fail(f"the topic has {len(in_kafka)} partitions there")
                 self._is_stale = True
             elif position.offset is None and time.monotonic() - position.since > SILENCE_SECONDS:
-                position.fail("the consumer does not find where to start")
+                position.fail("the consumer cannot determine its starting offset")
         if (earlier := self._count_requests.get(topic)) is not None:
             earlier.is_abandoned = True
         request = self._count_requests[topic] = Read(topic)

@@ -189,5 +189,5 @@ def _commit_error(request: Commit, code: str | None) -> BatonError | None:
     if code == "STALE_TOKEN":
         return Lost(f"another process owns {request.name}", code=code)
     if code is not None:
-        return OffsetRefused(f"the offset of {request.name} is refused: {code}", code=code)
+        return OffsetRefused(f"the offset of {request.name} was rejected: {code}", code=code)
     return None

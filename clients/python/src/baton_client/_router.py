@@ -133,7 +133,7 @@ class Router:
                     raise
                 await self._wait_for_change(io, key, known, min(time.monotonic() + pause, end))
                 if time.monotonic() >= end:
-                    text = f"no owner of {key!r} has taken the request within {timeout:g} s"
+                    text = f"no owner of {key!r} accepted the request within {timeout:g} s"
                     raise NoRoute(f"{text}; {address} failed with {error!r}") from error
             pause = min(2 * pause, PAUSE_MAX_SECONDS)
 

@@ -123,7 +123,7 @@ def join_with(signals: Signals, create: Callable[[], Member]) -> Member:
 
     def begin_leave() -> None:
         # Here and not in the loop of `run`, which a handler may be blocking.
-        message = "stopping when the handlers have returned. Press Ctrl-C again to exit now"
+        message = "waiting for the handlers to return. Press Ctrl-C again to exit now"
         supervisor.post(partial(supervisor.say, logging.INFO, message))
         member._begin_leave()
 
@@ -133,4 +133,4 @@ def join_with(signals: Signals, create: Callable[[], Member]) -> Member:
 
 def refuse_prepare(options: Container[str]) -> None:
     if "prepare" in options:
-        raise InvalidSetting("`consume` has no handler to take a prepared state: use `run`")
+        raise InvalidSetting("`consume` does not support `prepare`: use `run`")

@@ -254,7 +254,7 @@ class Supervisor:
 
     def _give_up_if_waiting(self, work: Work) -> None:
         if self._waiting.get(_subject(work.guard)) is work:
-            self.give_up(work, "the handler of an earlier grant is still running")
+            self.give_up(work, "the handler from a previous grant is still running")
 
     def on_revoked(self, guards: list[Guard]) -> None:
         for guard in self._paced(guards):

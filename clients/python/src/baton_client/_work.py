@@ -158,7 +158,7 @@ class Work:
         if error is not None and not self.guard._is_ending:
             self._retry_after(error)
         elif error is not None and not isinstance(error, Lost | asyncio.CancelledError):
-            log.warning("%s: the handler failed while it was stopping", self.guard, exc_info=error)
+            log.warning("%s: the handler failed while stopping", self.guard, exc_info=error)
         self._end_if_idle()
 
     def _retry_after(self, error: BaseException) -> None:

@@ -103,7 +103,7 @@ async def _partitions(consumer: Any, topic: str) -> set[int]:
     # The consumer has no public call that refreshes the metadata of one topic.
     await consumer._client.add_topic(topic)
     if not await consumer._client.force_metadata_update():
-        raise KafkaError("no broker has sent metadata")
+        raise KafkaError("no broker returned metadata")
     return set(consumer.partitions_for_topic(topic) or ())
 
 

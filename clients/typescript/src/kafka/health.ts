@@ -32,13 +32,13 @@ export class Health {
 
   outage(error: unknown): void {
     this.#outage = { since: this.#outage?.since ?? performance.now(), error };
-    const text = `Kafka cannot be read, and the client retries: ${describe(error)}`;
+    const text = `cannot read from Kafka, retrying: ${describe(error)}`;
     if (!this.#causes.has(text)) this.member.log.write('warn', text);
     this.#causes.add(text);
   }
 
   recovered(): void {
-    if (this.#causes.size > 0) this.member.log.write('info', 'Kafka can be read again');
+    if (this.#causes.size > 0) this.member.log.write('info', 'reading from Kafka has resumed');
     this.#causes.clear();
     this.#outage = undefined;
   }
@@ -60,7 +60,9 @@ export class Health {
       }
     } while (!this.#layout && (await sleep(WAIT_MS, guard.signal)));
     if (this.#layout && !this.#layout.get(guard.topic)?.has(guard.partition)) {
-      throw kafkaError('Kafka does not have this partition, or does not give it to this consumer');
+      throw kafkaError(
+        'Kafka does not have this partition, or has not assigned it to this consumer',
+      );
     }
   }
 

@@ -66,7 +66,7 @@ export class RdKafkaReader<R extends { offset: string | number }> implements Rea
     }
     this.#lookup.places.push({ topic: guard.topic, partition: guard.partition });
     const offset = (await this.#lookup.found).get(guard.toString());
-    if (offset === undefined) throw kafkaError('Kafka does not tell where the partition starts');
+    if (offset === undefined) throw kafkaError('Kafka did not report the partition start offset');
     return offset;
   }
 
@@ -160,7 +160,7 @@ export class RdKafkaReader<R extends { offset: string | number }> implements Rea
     await call<Offset[]>((done) => consumer.offsetsForTimes(times, REQUEST_MS, done)).then(
       note,
       (error: unknown) => {
-        throw kafkaError('Kafka does not tell where the partition starts', error);
+        throw kafkaError('Kafka did not report the partition start offset', error);
       },
     );
     return starts;
@@ -205,7 +205,7 @@ function call<T>(start: (done: Done<T>) => unknown): Promise<T> {
     start((error, result) => {
       // The clients' errors inherit from `Error`.
       if (error instanceof Error) reject(error);
-      else if (error) reject(kafkaError('the client has failed', error));
+      else if (error) reject(kafkaError('the client failed', error));
       else resolve(result);
     });
   });

@@ -29,7 +29,7 @@ final class Checks {
   static String topic(String name) {
     require(
         name != null && name.matches("[\\w.-]{1,249}"),
-        "a topic has 1 to 249 letters, digits, \".\", \"_\" and \"-\", unlike \"" + name + "\"");
+        "a topic must be 1 to 249 letters, digits, \".\", \"_\" and \"-\", not \"" + name + "\"");
     return name;
   }
 

@@ -46,7 +46,8 @@ public final class ConnectionOptions {
           .map(address -> Server.parse(address.strip(), ca != null))
           .distinct()
           .toList();
-      Checks.require(!all.isEmpty(), "no server is given: call setServers or set BATON_SERVERS");
+      Checks.require(
+          !all.isEmpty(), "no server is configured: call setServers or set BATON_SERVERS");
       var credentials = new Credentials(ca, token, token.isEmpty() ? tokenFile : null);
       return new Client(all, credentials, cluster, log::warn);
     } catch (IllegalArgumentException e) {
@@ -82,7 +83,7 @@ public final class ConnectionOptions {
       return this;
     }
 
-    /** The PEM file of the CA that has signed the servers' certificates. Default: BATON_CA. */
+    /** The PEM file of the CA that signed the servers' certificates. Default: BATON_CA. */
     public Builder setCa(Path file) {
       ca = file;
       return this;

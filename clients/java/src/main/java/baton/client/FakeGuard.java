@@ -81,7 +81,7 @@ public final class FakeGuard {
     public void commit(Place place, long token, long value, String metadata, long end) {
       guard.check();
       if (value < 0) {
-        throw new BatonException("INVALID_OFFSET", "an offset is at least 0");
+        throw new BatonException("INVALID_OFFSET", "an offset must not be negative");
       }
       offset = OptionalLong.of(value);
     }

@@ -97,13 +97,13 @@ public final class Guard {
     return hasExpired ? Duration.ZERO : Duration.ofNanos(left);
   }
 
-  /** Returns false as soon as the partition has to be given back. */
+  /** Returns false as soon as the partition must be released. */
   public boolean isActive() {
     return stopped.getCount() > 0 && !remaining().isZero();
   }
 
   /**
-   * Waits, and returns false as soon as the partition has to be given back. That takes the place of
+   * Waits, and returns false as soon as the partition must be released. That takes the place of
    * the interruption, so the handler can finish with blocking calls.
    *
    * @throws InterruptedException if something else interrupts the thread
@@ -136,7 +136,7 @@ public final class Guard {
    */
   public void addLoad(double amount) {
     Checks.require(
-        amount >= 0 && Double.isFinite(amount), "addLoad takes a finite number, at least 0");
+        amount >= 0 && Double.isFinite(amount), "addLoad requires a finite, non-negative number");
     countsLoad = true;
     load.add(amount);
   }
@@ -155,7 +155,7 @@ public final class Guard {
   public void commit(long offset, String metadata, Duration timeout) {
     // Commits share a request, which one malformed value would fail for all of them.
     if (metadata.getBytes(UTF_8).length > 4_096) {
-      throw new BatonException("OFFSET_METADATA_TOO_LARGE", "metadata has at most 4,096 bytes");
+      throw new BatonException("OFFSET_METADATA_TOO_LARGE", "metadata must not exceed 4,096 bytes");
     }
     owner.commit(place, token, offset, metadata, Clock.after(timeout));
   }

@@ -4,7 +4,7 @@ package baton.client;
 @FunctionalInterface
 public interface Handler {
   /**
-   * Works until the partition has to be given back. Then {@link Guard#sleep} returns false, or the
+   * Works until the partition must be released. Then {@link Guard#sleep} returns false, or the
    * thread is interrupted. The next owner starts when this method has returned, so it must wait
    * for any threads of its own.
    *

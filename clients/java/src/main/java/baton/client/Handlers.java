@@ -29,8 +29,8 @@ final class Handlers {
       "fenced", "the member is fenced",
       "removed", "the member was removed",
       "unknownmember", "the coordinator does not know the member",
-      "replaced", "another process has replaced the member",
-      "refused", "the cluster refuses the member");
+      "replaced", "another process replaced the member",
+      "refused", "the cluster rejected the member");
 
   /** The newest work of each partition, by {@link Place#id}. Any thread may read it. */
   final Map<Object, Work> all = new ConcurrentHashMap<>();
@@ -77,7 +77,8 @@ final class Handlers {
     stop(grants, true);
     lease.after(LOST_HANDLER_TIMEOUT, () -> {
       List<Work> hung = lost.stream().filter(w -> !w.isConfirmed).toList();
-      lease.log.about(places(hung), Level.ERROR, "the handler still runs, and blocks a new grant");
+      lease.log.about(
+          places(hung), Level.ERROR, "the handler is still running, which blocks a new grant");
       hung.forEach(this::confirm);
     });
   }
@@ -144,7 +145,7 @@ final class Handlers {
         w.guard.stop();
         giveUp(w, "the lease was renewed too late");
       } else if (w.isBlocked() && idle > LOST_HANDLER_TIMEOUT) {
-        giveUp(w, "the handler of an earlier grant has not returned");
+        giveUp(w, "the handler from a previous grant has not returned");
       } else if (phase == Phase.RUNNING && w.hasState && limit != null && idle > limit.toNanos()) {
         giveUp(w, "no progress for " + limit.toMillis() + " ms");
       } else if (phase == Phase.RUNNING && !w.hasState && idle > LOADING_WARNING) {
@@ -184,7 +185,8 @@ final class Handlers {
       w.isGivingUp = false;
       if (!w.hasWarned) {
         w.hasWarned = true;
-        lease.log.about(place, Level.ERROR, "this cluster cannot move one partition: " + w.reason);
+        lease.log.about(
+            place, Level.ERROR, "this cluster cannot move a single partition: " + w.reason);
       }
     }
   }

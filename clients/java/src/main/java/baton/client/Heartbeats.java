@@ -72,7 +72,7 @@ final class Heartbeats {
       }
     } catch (Failure | InterruptedException e) {
       if (!(e instanceof Failure f && (f.is("UNKNOWN_MEMBER") || f.is("UNKNOWN_GROUP")))) {
-        lease.log.warn("the leave has failed, so the session has to expire: " + e.getMessage());
+        lease.log.warn("could not leave the group, so the session must expire: " + e.getMessage());
       }
     }
   }
@@ -102,7 +102,7 @@ final class Heartbeats {
     } else if (causes.add(failure.problem() == null ? failure.getMessage() : failure.code())) {
       lease.log.write(
           failure.isRetriable() ? Level.WARNING : Level.ERROR,
-          "a heartbeat has failed and is retried: " + failure.code() + ": " + failure.getMessage());
+          "heartbeat failed, retrying: " + failure.code() + ": " + failure.getMessage());
     }
     Json problem = failure == null ? null : failure.problem();
     lease.machine.handleOutcome(ticket, response, problem, Clock.now());

@@ -173,7 +173,7 @@ final class Lease implements Guard.Owner {
           }
         }
       } catch (InterruptedException | RuntimeException | Error e) {
-        error = new BatonException("MEMBER_ENDED", "the lease thread has failed: " + e, e);
+        error = new BatonException("MEMBER_ENDED", "the lease thread failed: " + e, e);
       }
       end();
     } finally {
@@ -238,14 +238,15 @@ final class Lease implements Guard.Owner {
   private void end() {
     deadline = 0;
     offsets.close();
-    log.about(handlers.abandon(), Level.WARNING, "lost: the member has ended before the handler");
+    log.about(
+        handlers.abandon(), Level.WARNING, "lost: the member stopped before the handler returned");
     preparations.abandon();
     if (error != null) {
       log.write(Level.ERROR, "the member has ended: " + error.getMessage());
     } else if (machine.canLeave()) {
       heartbeats.leave(abandonAt);
     } else {
-      log.warn("ended without a leave, so the session has to expire");
+      log.warn("stopped without leaving, so the session must expire");
     }
     preparations.awaitDiscards(error == null ? abandonAt : Clock.after(options.shutdownTimeout));
     log.flush();

@@ -74,7 +74,7 @@ final class Log {
     synchronized (this) {
       taken = lines;
       if (dropped > 0) {
-        taken.add(new Line(Level.WARNING, "dropped " + dropped + " lines of the log", null, null));
+        taken.add(new Line(Level.WARNING, "dropped " + dropped + " log lines", null, null));
       }
       lines = new ArrayList<>();
       dropped = 0;

@@ -55,7 +55,7 @@ public final class MemberOptions {
 
   /** The fields of a join. */
   Map<String, Object> join(boolean isSingleton, boolean prepares) {
-    Checks.require(!isSingleton || topics.isEmpty(), "a singleton has no topics");
+    Checks.require(!isSingleton || topics.isEmpty(), "a singleton cannot have topics");
     List<String> subscribed = new ArrayList<>(topics);
     if (keys || isSingleton) {
       subscribed.add(Partition.KEYS);
@@ -120,7 +120,7 @@ public final class MemberOptions {
       return this;
     }
 
-    /** Where this process takes requests, such as 10.0.3.4:8080. A {@link Router} returns it. */
+    /** Where this process accepts requests, such as 10.0.3.4:8080. A {@link Router} returns it. */
     public Builder setAddress(String value) {
       address = Checks.optionalName("the address", value);
       return this;
@@ -156,25 +156,25 @@ public final class MemberOptions {
       return this;
     }
 
-    /** After so many failures in a row, another process gets the partition. Default: 3. */
+    /** Gives up a partition after this many consecutive failures. Default: 3. */
     public Builder setMaxFailures(int value) {
       maxFailures = Checks.count("maxFailures", value);
       return this;
     }
 
-    /** Limits the calls of {@link WarmHandler#prepare} for what others own. Default: 4. */
+    /** Limits the calls of {@link WarmHandler#prepare} for incoming partitions. Default: 4. */
     public Builder setPrepareConcurrency(int value) {
       prepareConcurrency = Checks.count("prepareConcurrency", value);
       return this;
     }
 
-    /** The time that a handler has to return when its partition moves. Default: 60 s. */
+    /** How long a handler has to return when its partition moves. Default: 60 s. */
     public Builder setRebalanceTimeout(Duration value) {
       rebalanceTimeout = Checks.duration("rebalanceTimeout", value);
       return this;
     }
 
-    /** Gives a partition up after so long without {@link Guard#progress}. Default: no limit. */
+    /** Gives up a partition after this long without {@link Guard#progress}. Default: no limit. */
     public Builder setProgressTimeout(Duration value) {
       progressTimeout = Checks.duration("progressTimeout", value);
       return this;

@@ -157,7 +157,7 @@ final class Offsets {
       if (!Threads.await(call.done, end)) {
         call.done.countDown();
         String why = lastFailure;
-        throw new BatonException("NO_ANSWER", why != null ? why : "no node has answered in time");
+        throw new BatonException("NO_ANSWER", why != null ? why : "no node responded in time");
       } else if (call.failure != null) {
         throw new BatonException(call.failure);
       } else if (call.result == null) {

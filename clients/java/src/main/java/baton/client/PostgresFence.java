@@ -117,7 +117,7 @@ public final class PostgresFence {
     if (!tryToRegister(connection, guard)) {
       List<String> pids = transact(connection, c -> query(c, BLOCKERS, registerMs + " ms"));
       throw new BatonException("FENCE_BLOCKED", "the fence of " + guard + " is locked by a session "
-          + "that this process cannot terminate. End it with pg_terminate_backend; candidates: "
+          + "that this process cannot terminate. Use pg_terminate_backend; candidates: "
           + pids);
     }
   }
@@ -190,7 +190,7 @@ public final class PostgresFence {
     try {
       var pids = transact(connection, c -> query(c, TERMINATE, resource, resource, guard.check()));
       if (!pids.isEmpty()) {
-        String message = "terminated database sessions of a former owner: " + pids;
+        String message = "terminated database sessions of a previous owner: " + pids;
         guard.owner.log().about(List.of(guard.place), Level.WARNING, message);
       }
     } catch (SQLException e) {
@@ -214,15 +214,15 @@ public final class PostgresFence {
       status = query(c, STATUS, transaction).get(0);
     } catch (SQLException e) {
       rethrowUnless(e, IN_FAILED_TRANSACTION);
-      throw new BatonException("NOT_COMMITTED", "nothing is committed for " + guard + ": the work "
-          + "caught the error of a statement. To continue after an error, use a savepoint", e);
+      throw new BatonException("NOT_COMMITTED", "nothing was committed for " + guard + ": the work "
+          + "caught an SQL error. To continue after an error, use a savepoint", e);
     }
     if ("committed".equals(status)) {
       // The work has committed by itself. What followed is in a transaction without the lock.
       lock(c, guard);
     } else if (!"in progress".equals(status)) {
       throw new BatonException(
-          "NOT_COMMITTED", "nothing is committed for " + guard + ": the work rolled back");
+          "NOT_COMMITTED", "nothing was committed for " + guard + ": the work rolled back");
     }
   }
 

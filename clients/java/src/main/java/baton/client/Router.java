@@ -110,7 +110,7 @@ public final class Router implements AutoCloseable {
         }
         await(pause, end, () -> !address.equals(Objects.toString(route(key).address, address)));
         if (Clock.now() >= end) {
-          throw new BatonException("NO_OWNER", address + " does not take requests for " + key, e);
+          throw new BatonException("NO_OWNER", address + " rejects requests for " + key, e);
         }
       }
     }
@@ -141,7 +141,7 @@ public final class Router implements AutoCloseable {
       if (route.address != null) {
         return route.address;
       } else if (route.memberId != null) {
-        throw new BatonException("NO_ADDRESS", "the owner of " + key + " has stated no address");
+        throw new BatonException("NO_ADDRESS", "the owner of " + key + " has no address");
       } else if (failure != null && failure.is("UNKNOWN_GROUP") && isNew) {
         throw new BatonException("UNKNOWN_KEY", "the group does not have the key " + key);
       } else if (failure != null && !failure.isRetriable() && !failure.is("UNKNOWN_GROUP")) {

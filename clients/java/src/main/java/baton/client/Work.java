@@ -67,7 +67,7 @@ final class Work {
     previous = earlier == null ? CompletableFuture.completedFuture(null) : earlier.done;
     previous.thenRun(() -> lease.spawn("baton " + guard, this::run, error -> {
       phase.set(Phase.OVER);
-      lease.post(() -> lease.handlers.giveUp(this, "no thread for the handler: " + error));
+      lease.post(() -> lease.handlers.giveUp(this, "cannot start a thread: " + error));
       finish();
     }));
   }
@@ -109,7 +109,7 @@ final class Work {
         hasState = !lease.program.prepares();
         if (!guard.isActive()) {
           if (!isCancellation(error)) {
-            String message = "the handler failed while it stopped: " + error;
+            String message = "the handler failed while stopping: " + error;
             lease.log.failure(guard.place, Level.WARNING, message, error);
           }
           return;
@@ -118,7 +118,7 @@ final class Work {
         failures = hasWorked ? 1 : failures;
         long pause = nextPause(hasWorked ? 0 : backoff.pause);
         backoff = new Backoff(pause, Clock.now() + pause);
-        String message = "the handler failed, retry in " + pause / RETRY_MIN + " s: " + error;
+        String message = "the handler failed, retrying in " + pause / RETRY_MIN + " s: " + error;
         lease.log.failure(guard.place, Level.ERROR, message, error);
         if (failures >= lease.options.maxFailures) {
           String why = "failed " + failures + " times: " + error;

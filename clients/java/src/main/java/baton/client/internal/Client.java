@@ -203,7 +203,7 @@ public final class Client {
       if (cause instanceof UnresolvedAddressException) {
         why = "the host name is unknown";
       } else if (cause instanceof SSLException) {
-        why = "TLS has failed, check the certificate and the CA: " + cause.getMessage();
+        why = "TLS failed, check the certificate and the CA: " + cause.getMessage();
       } else if (cause == error && cause instanceof ConnectException) {
         why = cause.getMessage() == null ? "connection refused or unreachable" : cause.getMessage();
       }

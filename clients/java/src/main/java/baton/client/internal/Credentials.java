@@ -41,7 +41,7 @@ public final class Credentials {
       hasWarned = false;
     } catch (IOException e) {
       if (!hasWarned) {
-        warn.accept("the token file is unreadable, so the last token is used: " + e.getMessage());
+        warn.accept("cannot read the token file, using the last token: " + e.getMessage());
       }
       hasWarned = true;
     }
@@ -56,7 +56,7 @@ public final class Credentials {
 
   private static String clean(String text) throws IOException {
     if (!text.strip().matches("[ -~]*")) {
-      throw new IOException("an API token is one line of ASCII characters");
+      throw new IOException("the API token must be a single line of ASCII characters");
     }
     return text.strip();
   }

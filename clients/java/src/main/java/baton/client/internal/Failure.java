@@ -17,7 +17,7 @@ public final class Failure extends Exception {
     problem = null;
   }
 
-  /** Null if no node has answered. */
+  /** Null if no node responded. */
   public Json problem() {
     return problem;
   }

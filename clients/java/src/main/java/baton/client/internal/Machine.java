@@ -166,7 +166,7 @@ public final class Machine {
     return body;
   }
 
-  /** Takes a response or a problem. Both are null if no node has answered. */
+  /** Takes a response or a problem. Both are null if no node responded. */
   public void handleOutcome(long ticket, Json response, Json problem, long now) {
     tick(now);
     Ticket t = inFlight;

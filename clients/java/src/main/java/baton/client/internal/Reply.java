@@ -63,7 +63,7 @@ final class Reply implements HttpResponse.BodySubscriber<Void> {
       body.writeBytes(bytes);
     }
     if (body.size() > BODY_MAX) {
-      onError(new IOException("the response has more than 64 MiB"));
+      onError(new IOException("the response is larger than 64 MiB"));
       subscription.cancel();
     } else if (status() >= 500 && header("Content-Length").equals(String.valueOf(body.size()))) {
       // This closes the connection. Behind a load balancer, only a new one can reach another node.

@@ -13,11 +13,11 @@ public record Server(String scheme, String host, String prefix) {
   public static Server parse(String address, boolean usesTls) {
     if (address.matches("(\\w+://)?[^/]*@.*|.*[?#].*")) {
       throw new IllegalArgumentException(
-          "a server address cannot have a user name, a password or a query");
+          "a server address must not contain a user name, a password or a query");
     }
     Matcher parts = ADDRESS.matcher(address);
     if (!parts.matches() || (parts.group(3) != null && Integer.parseInt(parts.group(3)) > 65_535)) {
-      throw new IllegalArgumentException(address + " is not a server's address: use host:port");
+      throw new IllegalArgumentException(address + " is not a valid server address: use host:port");
     }
     String given = parts.group(1);
     String port = given == null ? "7600" : given.equals("https") ? "443" : "80";
