@@ -65,6 +65,14 @@ def test_only_a_block_that_returns_is_committed(fencing, database):
     assert len(ledger(database)) == rows
 
 
+def test_jdbc_work_cannot_turn_auto_commit_on(fencing, database, driver):
+    if driver != "pgjdbc":
+        pytest.skip("only JDBC commits a transaction when auto-commit is turned on")
+    process = fencing()
+    assert [act(process, "auto-commit"), act(process, "write")] == ["NOT_IN_TRANSACTION", "done"]
+    assert len(ledger(database)) == 1
+
+
 def test_a_broken_connection_fails_only_its_block(fencing, database):
     process = fencing(IDLE_TIMEOUT_MS=60_000)
 

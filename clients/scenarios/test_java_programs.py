@@ -31,6 +31,17 @@ def test_keys_offsets_singletons_and_routes(
     ]
 
 
+def test_a_failure_is_logged_from_a_shutdown_hook(
+    server: Server, start: Callable[..., Process], name: str
+) -> None:
+    server.set_keys(name, ["acme"])
+    process = start("java", ["Hook.jar"], GROUP=name)
+    process.wait_for("start")
+    process.process.terminate()
+    process.process.wait(120)
+    assert "the final flush failed" in process.log
+
+
 @for_soak
 def test_the_readme_works_in_a_new_project(
     server: Server,

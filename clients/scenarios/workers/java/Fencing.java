@@ -58,7 +58,7 @@ final class Fencing {
       if (action.startsWith("own-")) {
         inOwnTransaction(action.equals("own-commit"));
       } else {
-        fence.fenced(db, guard, connection -> block(action));
+        fence.fenced(db, guard, connection -> block(action, connection));
       }
       Worker.print("done", guard.partition(), action);
     } catch (SQLException | RuntimeException e) {
@@ -81,7 +81,7 @@ final class Fencing {
     }
   }
 
-  private String block(String action) throws SQLException {
+  private String block(String action, Connection connection) throws SQLException {
     write();
     switch (action) {
       case "write" -> {}
@@ -93,6 +93,7 @@ final class Fencing {
           return "caught";
         }
       }
+      case "auto-commit" -> connection.setAutoCommit(true);
       case "rollback" -> execute("rollback");
       case "pause" -> {
         Worker.print("inside", guard.partition());

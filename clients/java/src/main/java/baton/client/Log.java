@@ -81,7 +81,25 @@ final class Log {
     }
     for (Line line : taken) {
       String places = line.places == null ? "" : list(line.places) + ": ";
-      logger.log(line.level, Checks.printable(group + ": " + places + line.message), line.error);
+      String text = Checks.printable(group + ": " + places + line.message);
+      if (line.level.compareTo(Level.WARNING) >= 0 && isLoggerClosing()) {
+        System.err.println(line.level + ": " + text);
+        if (line.error != null) {
+          line.error.printStackTrace();
+        }
+      } else {
+        logger.log(line.level, text, line.error);
+      }
+    }
+  }
+
+  /** java.util.logging drops its handlers in a shutdown hook, while other hooks still log. */
+  private boolean isLoggerClosing() {
+    try {
+      Runtime.getRuntime().removeShutdownHook(Thread.currentThread());
+      return false;
+    } catch (IllegalStateException isShuttingDown) {
+      return logger.getClass().getName().startsWith("sun.util.logging.");
     }
   }
 

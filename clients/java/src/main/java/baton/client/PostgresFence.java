@@ -1,6 +1,9 @@
 package baton.client;
 
 import java.lang.System.Logger.Level;
+import java.lang.reflect.InvocationHandler;
+import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.Proxy;
 import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
@@ -134,12 +137,13 @@ public final class PostgresFence {
    * If the connection breaks during the commit, the outcome is unknown.
    *
    * @throws LostException if another process owns the partition
-   * @throws BatonException with NOT_COMMITTED if the work has rolled back, or caught an SQL error
+   * @throws BatonException with NOT_COMMITTED if the work has rolled back, or caught an SQL error,
+   *     and with NOT_IN_TRANSACTION if it turns auto-commit on
    */
   public <T> T fenced(Connection connection, Guard guard, Transaction<T> work) throws SQLException {
     return transact(connection, c -> {
       long transaction = lock(c, guard);
-      T result = work.run(c);
+      T result = work.run(withoutAutoCommit(c, guard));
       verify(c, guard, transaction);
       return result;
     });
@@ -158,6 +162,25 @@ public final class PostgresFence {
           "NOT_IN_TRANSACTION", "the fence of " + guard + " needs a transaction: begin one first");
     }
     lock(connection, guard);
+  }
+
+  /** In auto-commit mode, each further statement would be committed without the fence. */
+  private static Connection withoutAutoCommit(Connection connection, Guard guard) {
+    InvocationHandler handler = (proxy, method, arguments) -> {
+      if (method.getName().equals("setAutoCommit") && arguments[0].equals(true)) {
+        throw new BatonException(
+            "NOT_IN_TRANSACTION", "the fenced work of " + guard + " must not turn auto-commit on");
+      }
+      try {
+        return method.getName().equals("equals")
+            ? proxy == arguments[0]
+            : method.invoke(connection, arguments);
+      } catch (InvocationTargetException e) {
+        throw e.getCause();
+      }
+    };
+    ClassLoader loader = PostgresFence.class.getClassLoader();
+    return (Connection) Proxy.newProxyInstance(loader, new Class<?>[] {Connection.class}, handler);
   }
 
   /** False if the row stays locked. */
