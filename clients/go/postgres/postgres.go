@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"baton"
+	"baton/internal/hook"
 )
 
 // Table creates the table of the fence.
@@ -127,6 +128,12 @@ const commitTimeout = 30 * time.Second
 // token. It rolls back if work returns an error or panics, or if ctx ends before the commit begins.
 // work must not commit or roll back.
 func Fenced(ctx context.Context, db *sql.DB, guard *baton.Guard, work func(*sql.Tx) error, options ...Option) error {
+	// A handler may return a cancellation without a log line, which would hide a lost final write.
+	if err := ctx.Err(); err != nil {
+		hook.OwnerOf(guard).Warn("a fenced transaction was skipped because its context is done; "+
+			"to write while stopping, use context.WithoutCancel", "partitions", guard.String())
+		return err
+	}
 	// A commit that is cancelled has an unknown outcome, and every move would risk one.
 	txCtx, abort := context.WithCancel(context.WithoutCancel(ctx))
 	defer abort()
