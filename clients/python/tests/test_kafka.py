@@ -75,5 +75,5 @@ def test_a_record_that_hangs_is_logged(server, broker, consume, monkeypatch, cap
     monkeypatch.setattr("baton_client._positions.SLOW_RECORD_SECONDS", 0.2)
     finish = threading.Event()
     consume(broker.address, lambda *_: finish.wait(60))
-    server.wait_until(lambda: "the record at offset 0 has been in work" in caplog.text)
+    server.wait_until(lambda: "the record at offset 0 has been processing" in caplog.text)
     finish.set()
