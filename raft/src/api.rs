@@ -66,7 +66,8 @@ pub struct RaftConfig {
     /// `election_max_ms` by a margin for clock drift (`safety.md` 10).
     pub lease_age_ms: u64,
     /// Restart guard: how long a restarted node stays silent, until its forgotten promise to the
-    /// old leader has expired (`safety.md` 21). 0 only in tests.
+    /// old leader has expired (`safety.md` 21). Must exceed `election_max_ms` by a margin for clock
+    /// drift (`safety.md` 10). 0 only in tests.
     pub guard_ms: u64,
     /// Log entries between two snapshots.
     pub snapshot_every: u64,
@@ -94,12 +95,34 @@ impl Default for RaftConfig {
             election_min_ms: 300,
             election_max_ms: 600,
             lease_age_ms: 480,
-            guard_ms: 660,
+            guard_ms: 664,
             snapshot_every: 10_000,
             snapshot_bytes: 64 << 20,
             pin_segments: 2,
             checkpoint_ms: 2_000,
         }
+    }
+}
+
+/// How much faster or slower than real time a node's clock may run (`safety.md` 10).
+const DRIFT_PERCENT: u64 = 5;
+
+impl RaftConfig {
+    /// Verifies that the lease and the restart guard leave room for clock drift.
+    pub(crate) fn check_drift_margins(&self) -> Result<(), RaftStartError> {
+        let (slow, fast) = (100 - DRIFT_PERCENT, 100 + DRIFT_PERCENT);
+        let promise = self.election_max_ms;
+        let (lease_age_max, guard_min) = (promise * slow / fast, (promise * fast).div_ceil(slow));
+        let violated = if self.lease_age_ms > lease_age_max {
+            format!("lease_age_ms must be at most {lease_age_max}")
+        } else if self.guard_ms != 0 && self.guard_ms < guard_min {
+            format!("guard_ms must be at least {guard_min}")
+        } else {
+            return Ok(());
+        };
+        Err(RaftStartError::Config(format!(
+            "{violated}: election_max_ms is {promise}, and clocks may drift by {DRIFT_PERCENT} %"
+        )))
     }
 }
 

@@ -70,12 +70,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 fn openraft_config(c: &RaftConfig) -> Result<Config, RaftStartError> {
-    if c.lease_age_ms >= c.election_max_ms {
-        return Err(RaftStartError::Config("lease_age_ms must be below election_max_ms".into()));
-    }
-    if c.guard_ms != 0 && c.guard_ms < c.election_max_ms {
-        return Err(RaftStartError::Config("guard_ms must not be below election_max_ms".into()));
-    }
+    c.check_drift_margins()?;
     let every = c.snapshot_every.max(10);
     let config = Config {
         cluster_name: "baton".into(),
@@ -422,7 +417,7 @@ impl RaftNode {
             let answer = (self.shared.forward)(to, body);
             return tokio::time::timeout(timeout, answer)
                 .await
-                .map_err(|_| PeerError::OutcomeUnknown("no reply in time".into()));
+                .map_err(|_| PeerError::OutcomeUnknown("timed out waiting for a reply".into()));
         }
         self.shared.peers.call(to, 0, network::FORWARD, body, false, timeout).await
     }

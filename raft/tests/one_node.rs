@@ -168,9 +168,12 @@ async fn stopped_group_is_initialized_if_its_log_is_used() {
 #[tokio::test]
 async fn settings_that_break_leases_are_refused() {
     for (bad, expected) in [
-        (RaftConfig { lease_age_ms: 600, ..config(&address()) }, "lease_age_ms"),
+        (
+            RaftConfig { lease_age_ms: 543, ..config(&address()) },
+            "lease_age_ms must be at most 542",
+        ),
         (RaftConfig { lease_age_ms: 700, ..config(&address()) }, "lease_age_ms"),
-        (RaftConfig { guard_ms: 599, ..config(&address()) }, "guard_ms"),
+        (RaftConfig { guard_ms: 663, ..config(&address()) }, "guard_ms must be at least 664"),
         (RaftConfig { heartbeat_ms: 400, ..config(&address()) }, "settings"),
     ] {
         match start_without_groups(bad, &Disks::default()).await {
@@ -180,7 +183,7 @@ async fn settings_that_break_leases_are_refused() {
     }
     // The limits themselves are valid.
     let (disks, machine) = (Disks::default(), Machine::default());
-    start(RaftConfig { lease_age_ms: 599, guard_ms: 600, ..config(&address()) }, &disks, &machine)
+    start(RaftConfig { lease_age_ms: 542, guard_ms: 664, ..config(&address()) }, &disks, &machine)
         .await
         .shutdown()
         .await;

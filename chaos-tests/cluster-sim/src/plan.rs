@@ -125,7 +125,7 @@ impl Plan {
             long_poll_ms: *r.pick(&[0, 0, 700]).unwrap_or(&0),
             commit_pct: *r.pick(&[0, 3, 40]).unwrap_or(&40),
             snapshot_every: r.range(20, 400),
-            guard_ms: 660,
+            guard_ms: 664,
             drift_ppm: *r.pick(&[0, 0, 10_000, DRIFT_PPM, DRIFT_PPM]).unwrap_or(&0),
             copies: (rate(&mut r, 50, 60), *r.pick(&[300, 3_000, 20_000, 120_000]).unwrap_or(&300)),
             half_open: rate(&mut r, 40, 15),

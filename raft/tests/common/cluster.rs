@@ -38,7 +38,7 @@ impl Cluster {
             election_min_ms: 500,
             election_max_ms: 1000,
             lease_age_ms: 800,
-            guard_ms: 1100,
+            guard_ms: 1106,
             snapshot_every: 20,
             checkpoint_ms: 200,
             ..RaftConfig::default()
