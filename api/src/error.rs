@@ -108,7 +108,7 @@ fn meta_problem(e: &M) -> Problem {
 }
 
 fn over_budget(bytes: u64) -> Problem {
-    let detail = format!("the request does not fit into the state budget of {} MiB", bytes >> 20);
+    let detail = format!("the request would exceed the state budget of {} MiB", bytes >> 20);
     Problem::new(code::STATE_BUDGET_EXCEEDED, detail).at_limit(STATE_LIMIT).after(LIMIT_RETRY_MS)
 }
 
@@ -137,7 +137,7 @@ impl ApiError {
     }
     /// The response of the node does not match the request.
     pub fn unexpected_response() -> ApiError {
-        ApiError::new(code::INTERNAL, "the response of the node does not match the request")
+        ApiError::new(code::INTERNAL, "the node's response does not match the request")
     }
 }
 impl From<Problem> for ApiError {

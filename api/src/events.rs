@@ -53,7 +53,7 @@ pub async fn stream<B: Backend>(
     // A stream that is closed for another client continues elsewhere, at its last event.
     let client = connection.address.map(|address| address.ip());
     let slot = pool.take(client, pool.count(client) + 2).await.ok_or_else(|| {
-        let detail = format!("the node serves {} event streams, its limit", pool.max);
+        let detail = format!("the node has reached its limit of {} event streams", pool.max);
         Problem::new(code::TOO_MANY_CONNECTIONS, detail).at_limit("event streams").after(5_000)
     })?;
     let last_id = headers.get("last-event-id").and_then(|id| id.to_str().ok());

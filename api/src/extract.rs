@@ -95,7 +95,7 @@ fn content_length(request: &Request) -> Option<usize> {
 
 async fn bytes(request: Request<Body>, max: usize) -> Result<Bytes, ApiError> {
     let too_large =
-        || ApiError::new(code::BODY_TOO_LARGE, format!("the body has more than {max} bytes"));
+        || ApiError::new(code::BODY_TOO_LARGE, format!("the body is larger than {max} bytes"));
     let content_length = content_length(&request);
     // With `Expect: 100-continue` the client has not sent the body yet.
     let body_is_delayed = request.headers().contains_key(header::EXPECT);

@@ -44,7 +44,8 @@ pub async fn get<B: Backend>(
     };
     let found = tokio::select! { biased;
         found = node.routes(query) => found?,
-        () = stopped => return Err(Problem::new(code::UNAVAILABLE, "the node stops").after(0).into()),
+        () = stopped => return Err(Problem::new(code::UNAVAILABLE,
+            "the node is shutting down").after(0).into()),
     };
     if let Selection::Key(key) = selection
         && found.is_complete

@@ -31,8 +31,9 @@ pub async fn of_group<B: Backend>(
     };
     // An autoscaler keeps its workers after an error, and would stop them after a 0.
     if per_member.is_some() && view.members_needed.is_none() {
-        let why = view.problems.first().map_or("it needs a minute of measurements", |p| &p.detail);
-        let detail = format!("the load of the group is not known: {why}");
+        let why =
+            view.problems.first().map_or("a minute of measurements is required", |p| &p.detail);
+        let detail = format!("the group's load is unknown: {why}");
         return Err(Problem::new(code::UNAVAILABLE, detail).after(SLOT_MS).into());
     }
     Ok(Json(convert::load::group(*view)))

@@ -101,7 +101,7 @@ fn subscription(
     if keys {
         topics.insert(keys_topic().clone());
     } else if topics.contains(keys_topic()) {
-        let detail = "@keys is no topic: set the option `keys`, which libraries have since 0.3";
+        let detail = "@keys is not a topic: set the `keys` option (client libraries 0.3 and later)";
         return Err(ApiError::invalid_field("subscribed_topics", detail));
     }
     Ok(Some(topics))
@@ -121,7 +121,7 @@ pub async fn delete<B: Backend>(
         (true, ..) if is_static => {
             return Err(ApiError::invalid_field(
                 "static",
-                "only a member that leaves sets it; it cannot be combined with force=true",
+                "it applies only to a leaving member; it cannot be combined with force=true",
             ));
         }
         (true, None, None) => {

@@ -41,7 +41,7 @@ pub fn registry(node: &impl Backend, requests: impl Metric) -> Registry {
     registry.register("baton_build", "Version of this node", version);
     registry.register(
         "baton_http_requests",
-        "HTTP requests that this node has answered, by operation of the API and status code",
+        "HTTP requests served by this node, by API operation and status code",
         requests,
     );
     #[cfg(target_os = "linux")]
@@ -54,17 +54,17 @@ pub fn registry(node: &impl Backend, requests: impl Metric) -> Registry {
 fn connection_metrics(pool: &Pool) -> Registry {
     let mut registry = Registry::default();
     let (max, free) = (pool.max as u64, pool.free.available_permits() as u64);
-    let help = "Open HTTP connections of this node";
+    let help = "Open HTTP connections on this node";
     registry.register("baton_http_connections", help, ConstGauge::new(max - free));
-    let help = "Maximum number of HTTP connections of this node";
+    let help = "Maximum number of HTTP connections on this node";
     registry.register("baton_http_connections_max", help, ConstGauge::new(max));
-    let help = "Idle HTTP connections that this node has closed at its limit";
+    let help = "Idle HTTP connections closed because this node reached its connection limit";
     registry.register("baton_http_connections_evicted", help, ConstCounter::new(pool.evictions()));
     let largest = Family::<[(&str, String); 1], Gauge>::default();
     if let Some((address, count)) = pool.largest_user() {
         largest.get_or_create(&[("client", address.to_string())]).set(count as i64);
     }
-    let help = "Open HTTP connections of the client address that has the most";
+    let help = "Open HTTP connections from the client address with the most connections";
     registry.register("baton_http_largest_client_connections", help, largest);
     registry
 }
@@ -82,8 +82,8 @@ impl<B: Backend> Collector for UpstreamProblems<B> {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let problems = self.0.cluster().problems;
         let metric = ConstGauge::new(problems.iter().filter(|p| p.group.is_none()).count() as u64);
-        let help = "Problems with the Kafka cluster that concern several groups, as this node sees \
-                    it, for example that no broker can be reached.";
+        let help = "Kafka cluster problems that affect several groups, as seen by this node, for \
+                    example that no broker is reachable.";
         let kind = EncodeMetric::metric_type(&metric);
         metric.encode(encoder.encode_descriptor("baton_upstream_problems", help, None, kind)?)
     }

@@ -60,7 +60,7 @@ impl Backend for Node {
         if self.topics_from_upstream() && topic.is_some_and(|t| image.upstream_topics.contains(t)) {
             return Err(BackendError::Meta(MetaError::Invalid {
                 field: "topic".into(),
-                detail: "it is a topic of the upstream Kafka cluster: change it there".into(),
+                detail: "the topic belongs to the upstream Kafka cluster: change it there".into(),
             }));
         }
         Ok(Node::change_metadata(self, command).await?)

@@ -102,7 +102,7 @@ fn commit_offset(
         (None, true) => {
             return Err(ApiError::invalid_field(
                 &format!("offsets[{index}].token"),
-                "a member must set the fencing token of the partition",
+                "a member must send the partition's fencing token",
             ));
         }
         (Some(_), false) => {

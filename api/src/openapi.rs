@@ -11,12 +11,12 @@ use crate::operations::{
 use constraints::{ID_PATTERN, reference};
 use serde_json::{Map, Value, json};
 
-const EVENTS: &str = "An endless stream. Each event has a name, JSON data and an id.\n\n\
-    - `change`: a new entry of a group's history (`ChangeEvent`), in order and exactly once.\n\
+const EVENTS: &str = "An open-ended event stream. Each event has a name, JSON data and an id.\n\n\
+    - `change`: a new entry in a group's history (`ChangeEvent`), in order and exactly once.\n\
     - `group`: the state of a group after it changed (`GroupSummary`), or that it was deleted \
     (`GroupDeletedEvent`). Comes before the `change` events of the same change.\n\
     - `cluster`: the cluster after it changed (`ClusterView`).\n\
-    - `reset`: events were missed, because the position is no longer kept. Load the groups again.";
+    - `reset`: events were missed because the position is no longer retained. Reload the groups.";
 
 /// The document that `/openapi.json` serves (OpenAPI 3.1).
 pub fn document() -> Value {
@@ -31,12 +31,11 @@ pub fn document() -> Value {
             "title": "Baton",
             "version": env!("CARGO_PKG_VERSION"),
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
-            "description": "Consumer groups over HTTP. Every node accepts every request. The \
-                            header x-baton-leader names the node that leads the group; requests \
-                            sent there need no forwarding. The header x-baton-cluster names the \
-                            cluster; a request that carries it is refused by every other \
-                            cluster. In a request an absent field means the \
-                            same as null."
+            "description": "Consumer groups over HTTP. Any node accepts any request. The \
+                            x-baton-leader header names the node that leads the group; requests \
+                            sent there need no forwarding. The x-baton-cluster header identifies \
+                            the cluster; any other cluster rejects a request that carries it. In a \
+                            request, an absent field is equivalent to null."
         },
         "security": [{"token": []}, {"certificate": []}],
         "paths": paths,
@@ -46,12 +45,12 @@ pub fn document() -> Value {
                 "token": {
                     "type": "http",
                     "scheme": "bearer",
-                    "description": "A token that `baton token create` has printed. A cluster \
-                                    without authentication needs none."
+                    "description": "An API token from `baton token create`. Not needed if the \
+                                    cluster has no authentication."
                 },
                 "certificate": {
                     "type": "mutualTLS",
-                    "description": "A client certificate with the name of the principal as a DNS \
+                    "description": "A client certificate that has the principal's name as a DNS \
                                     name."
                 }
             },
@@ -65,7 +64,7 @@ pub fn document() -> Value {
                 "headers": {
                     "x-baton-leader": {"$ref": "#/components/headers/Leader"},
                     "Retry-After": {
-                        "description": "Seconds until a retry makes sense; set together with \
+                        "description": "Seconds to wait before retrying; set together with \
                                         retry_after_ms.",
                         "schema": count()
                     }
@@ -127,7 +126,7 @@ fn describe<B>(o: &Operation<B>) -> Value {
         "responses": {status: success, "default": {"$ref": "#/components/responses/Problem"}}
     });
     match o.role {
-        Some(role) => operation["description"] = json!(format!("Needs the role {role}.")),
+        Some(role) => operation["description"] = json!(format!("Requires the {role} role.")),
         None => operation["security"] = json!([]),
     }
     if let Some(schema) = o.body {
@@ -141,11 +140,11 @@ fn describe<B>(o: &Operation<B>) -> Value {
 
 fn path_parameter(name: &str) -> Value {
     let description = match name {
-        "group" => "Id of the group.",
-        "member" => "Id of the member.",
-        "key" => "Name of the key, percent-encoded.",
-        "topic" => "Name of the topic.",
-        "id" => "Id of the node.",
+        "group" => "Group id.",
+        "member" => "Member id.",
+        "key" => "Key name, percent-encoded.",
+        "topic" => "Topic name.",
+        "id" => "Node id.",
         _ => "",
     };
     json!({

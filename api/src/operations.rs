@@ -76,13 +76,13 @@ const fn optional(name: &'static str, schema: Type, description: &'static str) -
     Parameter { name, schema, required: false, description }
 }
 
-const PREFIX: Parameter = optional("prefix", Type::Text, "Only names that start with this text.");
-const PAGE: Parameter = optional("page", Type::Text, "The `next` of the previous page.");
+const PREFIX: Parameter = optional("prefix", Type::Text, "Only names with this prefix.");
+const PAGE: Parameter = optional("page", Type::Text, "The `next` value from the previous page.");
 const MIN_META_REVISION: Parameter = optional(
     "min_meta_revision",
     Type::Count,
-    "Wait until the leader knows this revision of topics and settings. The header \
-     x-baton-meta-revision of an earlier change contains it.",
+    "Wait until the leader has this revision of topics and settings. Take it from the \
+     x-baton-meta-revision header of an earlier response.",
 );
 
 impl<B: Backend> Operation<B> {

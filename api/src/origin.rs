@@ -33,7 +33,7 @@ pub(crate) fn check(
         return Ok(());
     }
     let detail =
-        format!("a page of {origin} has sent the request, and it is not Baton's dashboard");
+        format!("the request came from a page at {origin}, which is not Baton's dashboard");
     Err(ApiError::new(code::FOREIGN_ORIGIN, detail))
 }
 

@@ -41,17 +41,19 @@ impl Collector for ReadingMetrics {
         };
         by_file(
             "baton_certificate_expiration_timestamp_seconds",
-            "Unix time at which the certificate in a file ends. Nodes and clients then refuse it.",
+            "Unix time at which the certificate in a file expires. Nodes and clients reject it \
+             from then on.",
             certificates.into_iter().map(|c| (c.file, c.ends_at)).collect(),
         )?;
         by_file(
             "baton_file_refused",
-            "1 for each changed file that this node has refused. It uses the previous content.",
+            "1 for each changed file that this node failed to reload. The previous content stays \
+             in use.",
             refused_files.into_iter().map(|file| (file, 1)).collect(),
         )?;
         ConstCounter::new(dropped_log_lines).encode(encoder.encode_descriptor(
             "baton_log_dropped_lines",
-            "Log lines that this node has dropped, because its output was stalled or closed.",
+            "Log lines dropped by this node because its output was stalled or closed.",
             None,
             MetricType::Counter,
         )?)

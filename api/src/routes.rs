@@ -76,7 +76,7 @@ fn router_with<B: Backend>(
 /// keeps it from starting, if that is known.
 pub fn starting_router(obstacle: Arc<dyn Fn() -> Option<String> + Send + Sync>) -> Router {
     let not_ready = move || async move {
-        let usual = || "it waits for its peers, or it replays its log".into();
+        let usual = || "it is waiting for its peers or replaying its log".into();
         let why = format!("the node is starting: {}", obstacle().unwrap_or_else(usual));
         ApiError::from(Problem::new(code::NOT_READY, why).after(1_000))
     };
@@ -144,7 +144,7 @@ async fn respond<B: Backend>(
         access::authorize(authenticator, &mut request)?;
     let handler = async {
         catch_panic(pin!(next.run(request))).await.unwrap_or_else(|_| {
-            let detail = "the request has caused a panic, and its outcome is unknown";
+            let detail = "the request caused a panic, and its outcome is unknown";
             ApiError::new(code::INTERNAL, detail).into_response()
         })
     };

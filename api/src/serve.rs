@@ -344,8 +344,8 @@ fn too_many_connections(connections_max: usize, number: u64) -> Problem {
     Problem::new(
         code::TOO_MANY_CONNECTIONS,
         format!(
-            "the node has {connections_max} open connections, its limit: raise \
-             --http-max-connections and the limit of open files"
+            "the node has reached its limit of {connections_max} open connections: raise \
+             --http-max-connections and the open file limit"
         ),
     )
     .at_limit("connections")

@@ -22,7 +22,10 @@ pub async fn put<B: Backend>(
 ) -> Result<WithRevision<Json<TopicView>>, ApiError> {
     let mut id = [0; 16];
     getrandom::fill(&mut id).map_err(|e| {
-        ApiError::new(code::INTERNAL, format!("the operating system provides no random bytes: {e}"))
+        ApiError::new(
+            code::INTERNAL,
+            format!("cannot get random bytes from the operating system: {e}"),
+        )
     })?;
     let name = TopicName::from(topic);
     let command = MetaCommand::DeclareTopic {

@@ -22,10 +22,12 @@ pub async fn finish<B: Backend>(
     let silent = cluster.nodes.iter().filter(|n| !n.alive).map(|n| n.node_id.to_string());
     let silent: Vec<String> = silent.collect();
     let detail = match silent.is_empty() {
-        true => "a node still runs the earlier version: start the new one on every node".into(),
+        true => {
+            "a node is still running the previous version: start the new one on every node".into()
+        }
         false => format!(
-            "node {} does not answer, and it may run the earlier version: start the new one there, \
-             or remove the node",
+            "node {} is not responding and may be running the previous version: start the new one \
+             there, or remove the node",
             silent.join(", ")
         ),
     };

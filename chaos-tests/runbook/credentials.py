@@ -10,7 +10,7 @@ from collections.abc import Callable
 from cluster import Cluster, Node, wait_until
 from page import Operator
 
-IN_USE = "changed files are in use"
+IN_USE = "reloaded changed files"
 
 
 def reload(cluster: Cluster) -> None:
@@ -64,8 +64,8 @@ def file_refused(operator: Operator) -> None:
     cluster.run("cp secret right; echo a secret that no other node has > secret")
     wait_until("the alert", lambda: node.metric("baton_file_refused", "secret") == [1])
     assert node.is_ready()
-    operator.take('journalctl -u baton | grep "cannot use a changed file"')
-    assert "none of the secrets" in cluster.run(f'grep "cannot use a changed file" {node.log}')
+    operator.take('journalctl -u baton | grep "cannot reload a changed file"')
+    assert "none of the secrets" in cluster.run(f'grep "cannot reload a changed file" {node.log}')
     cluster.run("cp right secret")
     operator.instead_of("systemctl reload baton", lambda: reload(cluster))
     wait_until("the alert ends", lambda: not node.metric("baton_file_refused"))

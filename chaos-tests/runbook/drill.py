@@ -78,7 +78,7 @@ def no_quorum(operator: Operator) -> None:
     for node in lost:
         node.end(signal.SIGKILL)
     wait_until("the alert", lambda: 0 in first.metric("baton_raft_has_quorum"))
-    operator.run("baton health", "Start the nodes that are dead (2, 3)")
+    operator.run("baton health", "Start the dead nodes (2, 3)")
     operator.instead_of("systemctl start baton", lost[0].start)
     wait_until("one repaired node is enough", first.is_ready)
     assert "billing" in operator.cluster.run("baton group list")
@@ -91,7 +91,7 @@ def not_ready(operator: Operator) -> None:
     operator.cluster.run("baton node drain 2")
     wait_until("the alert", lambda: node.metric("baton_ready") == [0])
     operator.run("baton health", "draining")
-    operator.run("baton node drain NODE --cancel", "accepts leaderships again", NODE="2")
+    operator.run("baton node drain NODE --cancel", "can lead shards again", NODE="2")
 
 
 @drill("BatonPartitionsUnowned")
@@ -102,7 +102,7 @@ def unowned(operator: Operator) -> None:
     worker.send_signal(signal.SIGSTOP)
     name = "baton_group_unowned_partitions"
     wait_until("the alert", lambda: any(sum(node.metric(name)) for node in cluster.nodes))
-    operator.run("baton group why GROUP", "sends no heartbeats", GROUP="billing")
+    operator.run("baton group why GROUP", "has stopped sending heartbeats", GROUP="billing")
     worker.kill()
     cluster.wait_for_members(1)
 

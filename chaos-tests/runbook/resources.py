@@ -35,7 +35,7 @@ def stalled(operator: Operator) -> None:
     cluster.run("baton topic declare orders --partitions 12")
     wait_until("the alert", lambda: cluster.nodes[0].metric("baton_stalled_nodes") == [1])
     printed = operator.run("baton cluster", "STALLED")
-    assert "a write to its disk does not return" in printed, printed
+    assert "a disk write is hanging" in printed, printed
     cluster.worker("works")
     cluster.wait_for_members(1)
     hang.unlink()

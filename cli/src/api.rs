@@ -34,8 +34,8 @@ pub enum Exit {
 }
 
 impl Exit {
-    pub const HELP: &str = "\
-Exit codes: 0 success, 1 failure, 2 wrong usage, 3 unhealthy or stuck, 4 not found, 5 no quorum";
+    pub const HELP: &str = "Exit codes: 0 success, 1 failure, 2 usage error, 3 unhealthy or stuck, \
+                            4 not found, 5 no quorum";
 }
 
 /// Why a command failed.
@@ -99,23 +99,23 @@ fn exit_of(p: &Problem) -> Exit {
 /// How to format the result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
-    /// For people
+    /// Human-readable text
     #[default]
     Table,
-    /// For programs: the response of the API, or what has changed
+    /// Machine-readable: the API response, or what changed
     Json,
 }
 
 /// How to authenticate, and which nodes to trust.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct Security {
-    /// CA of the nodes (PEM), if they use TLS
+    /// CA certificate (PEM) to verify the nodes with, if they use TLS
     #[arg(long, global = true, env = "BATON_CA", value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// File with your token; BATON_TOKEN can contain the token itself
+    /// File containing your API token; alternatively, put the token itself in BATON_TOKEN
     #[arg(long, global = true, env = "BATON_TOKEN_FILE", value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// Use only the cluster with this id, which `baton cluster` shows
+    /// Connect only to the cluster with this id, as shown by `baton cluster`
     #[arg(long, global = true, env = "BATON_CLUSTER", value_name = "ID", value_parser = cluster_id)]
     pub cluster: Option<String>,
 }
@@ -315,7 +315,7 @@ fn serialize(body: &impl Serialize) -> Result<Vec<u8>, Failure> {
 
 pub fn parse<T: DeserializeOwned>(reply: &Reply) -> Result<T, Failure> {
     serde_json::from_slice(&reply.body)
-        .map_err(|e| Failure::new(format!("the response has an unknown format: {e}")))
+        .map_err(|e| Failure::new(format!("cannot parse the response: {e}")))
 }
 
 pub fn print_json(value: &impl Serialize) {

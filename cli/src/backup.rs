@@ -107,8 +107,8 @@ fn download(api: &Api, path: &Path) -> Result<Summary, Failure> {
     let summary = file.finish(has_all_topics)?;
     if !(are_counted && is_counted) {
         print_error(
-            "warning: nodes of version 0.2 do not count their records, so a response that a proxy \
-             has truncated can go unnoticed",
+            "warning: version 0.2 nodes do not count their records, so a response that a proxy has \
+             truncated can go unnoticed",
         );
     }
     Ok(summary)

@@ -31,7 +31,7 @@ impl Writer {
     /// groups.
     pub fn create(path: &Path, cluster_id: String) -> Result<Writer, Error> {
         if path.exists() {
-            return Err(Error(format!("{} exists already; choose another name", path.display())));
+            return Err(Error(format!("{} already exists; choose another name", path.display())));
         }
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(".part");
@@ -116,9 +116,7 @@ impl Reader {
                  {BACKUP_FORMAT}; restore it with the version that wrote it",
                 path.display()
             ))),
-            _ => {
-                Err(Error(format!("{} is not a backup of Baton, or it is damaged", path.display())))
-            }
+            _ => Err(Error(format!("{} is not a Baton backup, or it is damaged", path.display()))),
         }
     }
 
@@ -135,7 +133,9 @@ impl Reader {
                 self.has_all_topics = has_all_topics;
                 Ok(None)
             }
-            Ok(BackupRecord::End { .. }) => Err(self.damaged("has another checksum than the file")),
+            Ok(BackupRecord::End { .. }) => {
+                Err(self.damaged("has a checksum that does not match the file"))
+            }
             Ok(record) => {
                 self.checksum = crc32c::crc32c_append(self.checksum, &line);
                 Ok(Some(record))

@@ -28,7 +28,7 @@ pub fn show(api: &Api) -> Result<Exit, Failure> {
 fn read(api: &Api) -> Result<(Value, ClusterView), Failure> {
     let response: Value = api.get("/v1/cluster")?;
     let cluster = ClusterView::deserialize(&response)
-        .map_err(|e| Failure::new(format!("the response has an unknown format: {e}")))?;
+        .map_err(|e| Failure::new(format!("cannot parse the response: {e}")))?;
     Ok((response, cluster))
 }
 
@@ -94,7 +94,7 @@ pub fn lost_quorum(cluster: &ClusterView) -> Option<String> {
         "requests fail".into()
     } else {
         let groups = format!("requests for the groups of shards {} fail", ranges(&shards));
-        let topics = "changes of topics and settings fail";
+        let topics = "changes to topics and settings fail";
         match (shards.is_empty(), meta) {
             (false, false) => groups,
             (false, true) => format!("{groups}, and {topics}"),
@@ -104,9 +104,9 @@ pub fn lost_quorum(cluster: &ClusterView) -> Option<String> {
     let dead: Vec<String> =
         cluster.nodes.iter().filter(|n| !n.alive).map(|n| n.node_id.to_string()).collect();
     let start = if dead.is_empty() {
-        "Wait for the election of a leader".into()
+        "Wait for a leader to be elected".into()
     } else {
-        format!("Start the nodes that are dead ({})", dead.join(", "))
+        format!("Start the dead nodes ({})", dead.join(", "))
     };
     Some(format!(
         "NO QUORUM: {what}. {start}, or repair the network between the nodes. If other nodes are \
@@ -136,12 +136,12 @@ fn spare_text(cluster: &ClusterView) -> String {
             "Another node can fail: NO. Repair the stalled nodes.".into()
         }
         _ if cluster.nodes.len() < 3 => format!(
-            "Another node can fail: NO. The cluster has {}, and three can lose one: run `baton \
-             node add`.",
+            "Another node can fail: NO. The cluster has {}, and it takes three to tolerate a \
+             failure: run `baton node add`.",
             count(cluster.nodes.len(), "node")
         ),
-        _ => "Another node can fail: NO. Some shards do not have all their copies yet: wait, and \
-              run this command again."
+        _ => "Another node can fail: NO. Some shards are not fully replicated yet: wait, and run \
+              this command again."
             .into(),
     }
 }
@@ -150,8 +150,8 @@ fn spare_text(cluster: &ClusterView) -> String {
 fn upgrade_text(cluster: &ClusterView) -> Option<String> {
     let next = cluster.next_feature_level?;
     Some(format!(
-        "All nodes are upgraded. They can return to the earlier version until {}. `baton upgrade \
-         finish` ends this time now, and enables the new features.",
+        "All nodes are upgraded. They can be rolled back until {}. `baton upgrade finish` closes \
+         the rollback window now and enables the new features.",
         time(next.begins_at_ms)
     ))
 }
@@ -175,7 +175,10 @@ pub fn node_problems(n: &NodeView) -> impl Iterator<Item = String> {
     let clock = n.clock_offset_ms.filter(|ms| ms.unsigned_abs() > CLOCK_OFFSET_MAX_MS).map(|ms| {
         let direction = if ms > 0 { "ahead of" } else { "behind" };
         let seconds = ms.unsigned_abs() / 1_000;
-        format!("The clock of node {} is {seconds} s {direction} the others: set it.", n.node_id)
+        format!(
+            "The clock of node {} is {seconds} s {direction} the others: synchronize it.",
+            n.node_id
+        )
     });
     stall.into_iter().chain(clock)
 }
@@ -312,7 +315,7 @@ mod tests {
         let two = text([true, true, false]);
         assert!(two.contains("can fail: NO") && two.contains("DEAD"), "{two}");
         let lost = text([true, false, false]);
-        assert!(lost.contains("NO QUORUM: requests fail. Start the nodes that are dead (2, 3)"));
+        assert!(lost.contains("NO QUORUM: requests fail. Start the dead nodes (2, 3)"));
         assert_eq!(exit(&cluster([true; 3])), Exit::Success);
         assert_eq!(exit(&cluster([true, true, false])), Exit::Unhealthy);
         assert_eq!(exit(&cluster([true, false, false])), Exit::NoQuorum);
@@ -324,7 +327,7 @@ mod tests {
         assert!(describe(&c).contains("can fail: NO. Some shards"), "{}", describe(&c));
         c.next_feature_level = Some(NextFeatureLevel { level: 4, begins_at_ms: 1_800_000_000_000 });
         let text = describe(&c);
-        for part in ["return to the earlier version until 2027-01-15", "`baton upgrade finish`"] {
+        for part in ["be rolled back until 2027-01-15", "`baton upgrade finish`"] {
             assert!(text.contains(part), "{part}: {text}");
         }
         c.node_id = 4;
@@ -384,6 +387,6 @@ mod tests {
         assert!(text.contains("for the groups of shards 1-2, 4 fail. Wait for"), "{text}");
         c.meta.leader = None;
         let text = lost_quorum(&c).expect("topics cannot change");
-        assert!(text.contains("shards 1-2, 4 fail, and changes of topics"), "{text}");
+        assert!(text.contains("shards 1-2, 4 fail, and changes to topics"), "{text}");
     }
 }

@@ -24,7 +24,7 @@ pub fn member(api: &Api, group: &str, member: &str, wait: bool) -> Result<Exit, 
 pub fn cancel(api: &Api, group: &str, member: &str) -> Result<Exit, Failure> {
     api.send(Method::DELETE, &path(group, &format!("/members/{}/drain", escape(member))))?;
     let json = json!({"group": group, "member_id": member, "draining": false});
-    done(api, &json, &format!("{member} can have partitions again"))
+    done(api, &json, &format!("{member} can own partitions again"))
 }
 
 pub fn rack(api: &Api, group: &str, rack: String, wait: bool) -> Result<Exit, Failure> {
@@ -45,7 +45,7 @@ fn report(api: &Api, group: &str, members: &[String], wait: bool) -> Result<Exit
         let g: GroupView = api.get(&path(group, ""))?;
         let owners = owners(&g, members);
         if owners.is_empty() {
-            return done(api, &json, &format!("{names} can stop: no partition is left"));
+            return done(api, &json, &format!("{names} can stop: no partitions are left"));
         }
         let owned: Vec<String> = owners
             .iter()

@@ -15,13 +15,13 @@ use std::collections::BTreeSet;
 
 #[derive(clap::Args, Debug, Default)]
 pub struct Focus {
-    /// Only what concerns this member
+    /// Show only this member
     #[arg(long)]
     pub member: Option<String>,
-    /// Only what concerns this partition
+    /// Show only this partition
     #[arg(long, value_name = "TOPIC:N")]
     pub partition: Option<String>,
-    /// Only what concerns this key
+    /// Show only this key
     #[arg(long, value_name = "NAME", conflicts_with = "partition")]
     pub key: Option<String>,
 }

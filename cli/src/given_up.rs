@@ -39,7 +39,7 @@ pub fn describe(group: &str, records: &[HistoryRecord], now_ms: u64) -> Option<S
         }
     }
     let rebalance = suggest("group rebalance", &[group]);
-    lines.push(format!("  Once the cause is fixed, {rebalance} lets members have them again."));
+    lines.push(format!("  Once the cause is fixed, {rebalance} lets members own them again."));
     (!records.is_empty()).then(|| lines.join("\n"))
 }
 

@@ -36,11 +36,15 @@ pub enum Command {
     /// List groups
     List(Filter),
     /// Show members, their partitions and load, committed offsets and lag
-    Describe { group: String },
-    /// Explain what a group waits for, why its load is uneven, or its past rebalances
-    Why {
+    Describe {
+        /// The group id
         group: String,
-        /// Explain all rebalances of this period instead, for example 30m, 24h or 7d
+    },
+    /// Explain what a group is waiting for, why its load is uneven, or its past rebalances
+    Why {
+        /// The group id
+        group: String,
+        /// Explain all rebalances in this period instead, for example 30m, 24h or 7d
         #[arg(long, value_name = "PERIOD", value_parser = period)]
         #[arg(conflicts_with_all = ["member", "partition", "key"])]
         since: Option<u64>,
@@ -48,9 +52,13 @@ pub enum Command {
         focus: Focus,
     },
     /// Print changes as they happen
-    Watch { group: String },
+    Watch {
+        /// The group id
+        group: String,
+    },
     /// Show the recorded changes and their causes
     History {
+        /// The group id
         group: String,
         #[command(flatten)]
         focus: Focus,
@@ -58,58 +66,73 @@ pub enum Command {
     /// Show or change settings
     ///
     /// With --set consumer.assignor=load, the group is balanced by measured load. The other
-    /// assignors are uniform, range, rack-aware and weighted. Without the setting, members vote.
+    /// assignors are uniform, range, rack-aware and weighted. If it is not set, members vote.
     Config {
+        /// The group id
         group: String,
         /// Change a setting, with a unit if it is a duration (30s); can be repeated
         #[arg(long, value_name = "NAME=VALUE")]
         set: Vec<String>,
-        /// Return a setting to its default; can be repeated
+        /// Reset a setting to its default; can be repeated
         #[arg(long, value_name = "NAME")]
         unset: Vec<String>,
     },
     /// Compute a new assignment now
-    Rebalance { group: String },
+    Rebalance {
+        /// The group id
+        group: String,
+    },
     /// Keep partitions where they are, for example during a deployment
     ///
-    /// A member that joins takes the place of one that left. Nothing else moves until the pause
-    /// ends; then one rebalance follows.
+    /// A joining member replaces a member that left. Nothing else moves until the pause ends; then
+    /// one rebalance follows.
     Pause {
+        /// The group id
         group: String,
         /// Length of the pause, for example 90s, 10m or 2h
         #[arg(long = "for", value_name = "PERIOD", value_parser = period)]
         for_ms: u64,
     },
-    /// End the pause now
-    Resume { group: String },
-    /// Let all members in a rack hand their partitions over while they run
-    Drain {
+    /// Resume rebalancing now
+    Resume {
+        /// The group id
         group: String,
+    },
+    /// Move all partitions off the members in a rack, without stopping the members
+    Drain {
+        /// The group id
+        group: String,
+        /// The rack whose members are drained
         #[arg(long)]
         rack: String,
-        /// Return when they own no partition
+        /// Wait until they own no partitions
         #[arg(long)]
         wait: bool,
     },
     /// Show which partitions would move if the group changed
     Plan {
+        /// The group id
         group: String,
         #[command(flatten)]
         changes: plan::Changes,
     },
-    /// Delete groups with the offsets that Baton stores; they must have no members
+    /// Delete groups and the offsets that Baton stores for them; the groups must have no members
     Delete {
+        /// The group ids
         #[arg(required = true, value_name = "GROUP")]
         groups: Vec<String>,
         /// Delete the group even if it has keys, or if removed members may still use partitions
         #[arg(long)]
         force: bool,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
-    /// Lift the quarantine of a group after a fault
-    Repair { group: String },
+    /// Lift a group's quarantine after a fault
+    Repair {
+        /// The group id
+        group: String,
+    },
 }
 
 pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
@@ -124,7 +147,7 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
         Command::Rebalance { group } => {
             api.send(Method::POST, &path(&group, "/rebalance"))?;
             let watch = suggest("group watch", &[&group]);
-            let text = format!("{group} gets a new assignment; {watch} shows it");
+            let text = format!("{group} is getting a new assignment; {watch} shows it");
             done(api, &json!({"group": group, "rebalancing": true}), &text)
         }
         Command::Pause { group, for_ms } => {
@@ -137,7 +160,7 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
         Command::Resume { group } => {
             api.send(Method::POST, &path(&group, "/resume"))?;
             let watch = suggest("group watch", &[&group]);
-            let text = format!("{group} rebalances again; {watch} shows it");
+            let text = format!("{group} has resumed rebalancing; {watch} shows it");
             done(api, &json!({"group": group, "paused_for_ms": null}), &text)
         }
         Command::Plan { group, changes } => plan::run(api, &group, changes),

@@ -37,13 +37,13 @@ fn protocol(g: &GroupSummary) -> String {
 /// Which groups to list.
 #[derive(clap::Args, Debug, Default)]
 pub struct Filter {
-    /// Only names that start with this text
+    /// Only names with this prefix
     #[arg(long)]
     prefix: Option<String>,
     /// Only groups in this state, for example stable or empty
     #[arg(long)]
     state: Option<String>,
-    /// Order of the list
+    /// Sort order
     #[arg(long, value_enum, default_value = "name")]
     sort: Order,
 }
@@ -53,7 +53,7 @@ enum Order {
     /// By name
     #[default]
     Name,
-    /// The largest lag first
+    /// By lag, largest first
     Lag,
 }
 

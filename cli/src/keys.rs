@@ -26,33 +26,39 @@ const INPUT_MAX: u64 = 128 << 20;
 
 #[derive(clap::Subcommand, Debug)]
 pub enum Command {
-    /// Add keys, or change their weights; creates the group
+    /// Add keys, or change their weights; creates the group if needed
     Add {
+        /// The group id
         group: String,
+        /// The key names
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
-        /// Load of each key relative to the others, for the assignors `weighted` and `load`
+        /// Load of each key relative to the others, for the `weighted` and `load` assignors
         #[arg(long, value_name = "N")]
         weight: Option<u32>,
     },
-    /// Remove keys with their offsets
+    /// Remove keys and their offsets
     Remove {
+        /// The group id
         group: String,
+        /// The key names
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
     /// List keys with their owners
     List {
+        /// The group id
         group: String,
-        /// Only keys whose names begin with this text
+        /// Only keys with this prefix
         #[arg(long)]
         prefix: Option<String>,
     },
-    /// Replace all keys with the names in a file, one in each line
+    /// Replace all keys with the names in a file, one per line
     ///
     /// Keys that remain keep their owners, weights and offsets. Blank lines and duplicates are
     /// skipped. Spaces around a name are part of it. The file is UTF-8 or UTF-16.
     Set {
+        /// The group id
         group: String,
         /// The file, or - for standard input
         file: PathBuf,
@@ -93,8 +99,8 @@ fn add(api: &Api, group: &str, names: Vec<String>, weight: Option<u32>) -> Resul
     };
     if weight.is_some() && !is_weighted() {
         print_error(
-            "note: only the assignors `weighted` and `load` use weights; workers select one with \
-             their option `assignor`",
+            "note: only the `weighted` and `load` assignors use weights; workers choose with the \
+             `assignor` option",
         );
     }
     done(api, &changed, &describe(group, &changed, false))
@@ -126,7 +132,7 @@ fn remove(api: &Api, group: &str, names: Vec<String>) -> Result<Exit, Failure> {
 fn set(api: &Api, group: &str, file: &Path, force: bool, dry_run: bool) -> Result<Exit, Failure> {
     let request = KeysRequest { keys: read(file)? };
     if request.keys.is_empty() {
-        print_error("warning: the input has no names. Has the command that writes it failed?");
+        print_error("warning: the input has no names. Did the command that produces it fail?");
     }
     let path = path(group, &format!("/keys?force={force}&dry_run={dry_run}"));
     let changed = change(api, Method::PUT, &path, &request)?;

@@ -47,11 +47,11 @@ pub enum Command {
     Health {
         #[command(flatten)]
         connection: Connection,
-        /// Check only the node at the given address, for the health check of its container
+        /// Check only the node at the given address, for container health checks
         #[arg(long)]
         local: bool,
     },
-    /// Show nodes and shards, and whether another node may fail
+    /// Show nodes and shards, and whether the cluster can tolerate another node failure
     Cluster(Connection),
     /// Show nodes, shards and the groups that need attention or are behind
     Status(Connection),
@@ -70,7 +70,7 @@ pub enum Command {
         #[command(subcommand)]
         command: group::Command,
     },
-    /// Drain and remove members of groups
+    /// Drain and remove group members
     Member {
         #[command(flatten)]
         connection: Connection,
@@ -84,7 +84,7 @@ pub enum Command {
         #[command(subcommand)]
         command: topic::Command,
     },
-    /// Add, remove and list the named keys of a group, such as tenants
+    /// Add, remove and list a group's named keys, such as tenants
     #[command(after_help = Exit::HELP)]
     Keys {
         #[command(flatten)]
@@ -99,7 +99,7 @@ pub enum Command {
         #[command(subcommand)]
         command: offsets::Command,
     },
-    /// End the time in which an upgrade can be taken back
+    /// Finish an upgrade, which closes the rollback window
     #[command(after_help = Exit::HELP)]
     Upgrade {
         #[command(flatten)]
@@ -109,7 +109,7 @@ pub enum Command {
     },
     /// Write topics, keys, settings and committed offsets to a file
     ///
-    /// `baton restore` makes a new cluster from it.
+    /// `baton restore` creates a new cluster from it.
     Backup(backup::Options),
 }
 

@@ -97,7 +97,7 @@ fn measurements(group: &str, load: &GroupLoad, unit: LoadUnit, focus: &Focus) ->
         members.retain(|m| p.member_id.as_ref() == Some(&m.member_id));
     } else if let Some(busiest) = members.first().filter(|_| focus.member.is_none()) {
         lines.push(format!(
-            "The load is {} in all. The busiest member has {:.2} of its share.",
+            "The total load is {}. The busiest member has {:.2} of its share.",
             amount(load.total, unit),
             busiest.share
         ));
@@ -111,7 +111,7 @@ fn member(m: &MemberLoad, unit: LoadUnit) -> String {
     let (id, load) = (printable(&m.member_id), amount(m.load, unit));
     let mut text = format!("{id} has {:.2} of its share ({load})", m.share);
     if let Some(at_ms) = m.overloaded_since_ms {
-        text += &format!(", and is overloaded since {}", time_of_day(at_ms));
+        text += &format!(", and has been overloaded since {}", time_of_day(at_ms));
     }
     if let Some(limit) = m.limit.map(|limit| amount(limit, unit)) {
         text += &format!(".\n  It fell behind at {limit}, so it gets at most 80 % of that");

@@ -12,23 +12,30 @@ use serde_json::json;
 
 #[derive(clap::Subcommand, Debug)]
 pub enum Command {
-    /// Let a member hand its partitions over while it runs
+    /// Move all partitions off a member, without stopping it
     ///
-    /// It gets no partition that another member can have, until its process ends.
+    /// Until its process exits, it is assigned no partition that another member can take.
     Drain {
+        /// The group id
         group: String,
+        /// The member id
         member: String,
-        /// Return when it owns no partition
+        /// Wait until it owns no partitions
         #[arg(long, conflicts_with = "cancel")]
         wait: bool,
-        /// Let the member have partitions again
+        /// Cancel the drain, so that the member can own partitions again
         #[arg(long)]
         cancel: bool,
     },
-    /// Remove a member that does not leave by itself
+    /// Remove a member that does not leave on its own
     ///
-    /// Its partitions are free when its lease has ended, because the process may still use them.
-    Remove { group: String, member: String },
+    /// Its partitions are freed when its lease expires, because the process may still use them.
+    Remove {
+        /// The group id
+        group: String,
+        /// The member id
+        member: String,
+    },
 }
 
 pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {

@@ -17,9 +17,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(clap::Subcommand, Debug)]
 pub enum Command {
-    /// List the nodes of the cluster
+    /// List the cluster's nodes
     List,
-    /// Add a node and wait until it has its share
+    /// Add a node and wait until it hosts its shards
     ///
     /// Prints the command that starts the new node. If this command is interrupted, run it again.
     Add {
@@ -27,7 +27,7 @@ pub enum Command {
         #[arg(value_name = "HOST:PORT")]
         peer: String,
     },
-    /// Replace a node that is lost, and wait until the new one has its share
+    /// Replace a lost node and wait until the new node hosts its shards
     ///
     /// The new node gets a new node id. Never start the old one again. If this command is
     /// interrupted, run it again.
@@ -38,20 +38,23 @@ pub enum Command {
         #[arg(value_name = "HOST:PORT")]
         peer: String,
     },
-    /// Remove a node for good and wait until the others have its share
+    /// Remove a node permanently and wait until the other nodes host its shards
     ///
-    /// Asks first if no other node could fail afterwards, and is refused if no quorum would be left.
-    /// For a node that is still joining, it cancels `add` or `replace`.
+    /// Asks for confirmation if the cluster could not tolerate another failure afterwards, and
+    /// fails if no quorum would remain. For a node that is still joining, it cancels `add` or
+    /// `replace`.
     Remove {
+        /// The node id
         node: u64,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
-    /// Transfer the leaderships of a node to others, before its machine restarts
+    /// Transfer a node's shard leaderships to other nodes, for example before a reboot
     Drain {
+        /// The node id
         node: u64,
-        /// Let the node accept leaderships again
+        /// Cancel the drain, so that the node can lead shards again
         #[arg(long)]
         cancel: bool,
     },
@@ -78,7 +81,7 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
         Command::Drain { node, cancel: true } => {
             require_member(&api.get("/v1/cluster")?, node)?;
             api.send(Method::DELETE, &format!("/v1/nodes/{node}/drain"))?;
-            let text = format!("node {node} accepts leaderships again");
+            let text = format!("node {node} can lead shards again");
             done(api, &json!({"node_id": node, "draining": false}), &text)
         }
         Command::Drain { node, .. } => {
@@ -90,7 +93,7 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
                 Ok(NodeChangeResponse { done: led == 0, detail: format!("it leads {led} shards") })
             })?;
             let text = format!(
-                "node {node} accepts no leadership until its drain is cancelled or it restarts"
+                "node {node} will not lead shards until its drain is cancelled or it restarts"
             );
             done(api, &json!({"node_id": node, "draining": true}), &text)
         }
@@ -124,8 +127,8 @@ fn removal_warning(cluster: &ClusterView, node: u64) -> Option<String> {
     let left = count(rest.len(), "node");
     let dead = if dead > 0 { format!(", {dead} of them dead") } else { String::new() };
     Some(format!(
-        "without node {node} the cluster has {left}{dead}, and no other one can fail: if one does, \
-         requests fail. `baton node replace {node} HOST:PORT` adds a new one at the same time"
+        "without node {node} the cluster has {left}{dead}, and cannot tolerate another failure: \
+         requests would fail. `baton node replace {node} HOST:PORT` adds a new one at the same time"
     ))
 }
 
@@ -239,7 +242,10 @@ mod tests {
             removal_warning(&ClusterView { nodes, ..ClusterView::default() }, node)
         };
         let three = warning(&[true; 3], 3).expect("two nodes cannot lose one");
-        assert!(three.contains("without node 3 the cluster has 2 nodes, and no other"), "{three}");
+        assert!(
+            three.contains("without node 3 the cluster has 2 nodes, and cannot tolerate"),
+            "{three}"
+        );
         assert_eq!(warning(&[true; 4], 3), None);
         assert!(
             warning(&[true, false, true, true], 3).is_some_and(|w| w.contains("1 of them dead"))

@@ -16,8 +16,9 @@ use baton_client::http::{Method, escape};
 
 #[derive(clap::Subcommand, Debug)]
 pub enum Command {
-    /// Show the committed offsets of a group
+    /// Show a group's committed offsets
     List {
+        /// The group id
         group: String,
         /// Only this topic
         #[arg(long)]
@@ -28,28 +29,32 @@ pub enum Command {
     },
     /// Set the offsets of a topic or a key; the group must have no members
     Reset {
+        /// The group id
         group: String,
+        /// The topic name
         #[arg(long, required_unless_present = "key")]
         topic: Option<String>,
         /// Set the offset of this key instead
         #[arg(long, value_name = "NAME", conflicts_with_all = ["topic", "partitions"])]
         key: Option<String>,
-        /// New offset of every partition
+        /// New offset for every partition
         #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
         to: i64,
         /// Only these partitions
         #[arg(long, value_name = "N,...", value_delimiter = ',')]
         partitions: Vec<i32>,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
     /// Delete the offsets of a topic; no member may subscribe to it
     Delete {
+        /// The group id
         group: String,
+        /// The topic name
         #[arg(long)]
         topic: String,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },

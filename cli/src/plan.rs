@@ -21,10 +21,10 @@ pub struct Changes {
     /// Without the members in this rack; can be repeated
     #[arg(long, value_name = "RACK")]
     rack_down: Vec<String>,
-    /// With another number of partitions; can be repeated
+    /// With a different partition count; can be repeated
     #[arg(long, value_name = "TOPIC=N", value_parser = topic_size)]
     partitions: Vec<(String, i32)>,
-    /// With another assignor: uniform, range, rack-aware, weighted or load
+    /// With a different assignor: uniform, range, rack-aware, weighted or load
     #[arg(long)]
     assignor: Option<String>,
 }

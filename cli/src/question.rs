@@ -6,7 +6,9 @@ use std::io::{BufRead, IsTerminal, Write};
 /// Asks on the terminal. Without one the caller must pass `--yes`.
 pub fn confirm(question: &str) -> Result<bool, Failure> {
     if !std::io::stdin().is_terminal() {
-        return Err(Failure::new("there is no terminal to ask on; add --yes to confirm"));
+        return Err(Failure::new(
+            "cannot ask for confirmation without a terminal; add --yes to confirm",
+        ));
     }
     ask(question)
 }

@@ -28,7 +28,7 @@ const SEQUELS: &[&str] = &["prepared", "cold"];
 /// Kinds of history records after which a member has no partitions.
 const REMOVALS: &[&str] = &["left", "expired", "removed", "fenced", "takeover"];
 
-const NO_QUORUM: &str = "no quorum of the nodes answered, so nothing could move";
+const NO_QUORUM: &str = "the cluster had no quorum, so nothing could move";
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Rebalance {
@@ -318,8 +318,7 @@ mod tests {
     fn an_outage_of_the_nodes_is_named() {
         let o = outage(&Outage { from_ms: 1_000, until_ms: Some(16_000) });
         assert!(
-            o.to_string()
-                .ends_with("no quorum of the nodes answered, so nothing could move for 15.0 s"),
+            o.to_string().ends_with("the cluster had no quorum, so nothing could move for 15.0 s"),
             "{o}"
         );
         let o = outage(&Outage { from_ms: 1_000, until_ms: None });

@@ -19,9 +19,13 @@ pub enum Command {
     /// List all topics
     List,
     /// Show a topic's partitions and the groups that use it
-    Describe { topic: String },
+    Describe {
+        /// The topic name
+        topic: String,
+    },
     /// Create a topic, or add partitions to it
     Declare {
+        /// The topic name
         topic: String,
         /// Number of partitions
         #[arg(long, value_parser = clap::value_parser!(i32).range(1..))]
@@ -29,10 +33,12 @@ pub enum Command {
     },
     /// Delete a topic
     ///
-    /// Members that use it lose its partitions. So the command asks first if there are any.
+    /// Members that use it lose its partitions, so the command asks for confirmation if there are
+    /// any.
     Delete {
+        /// The topic name
         topic: String,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
@@ -101,7 +107,7 @@ fn describe(api: &Api, topic: &str) -> Result<Exit, Failure> {
         return api.print_json(&path);
     }
     let t: TopicStatus = api.get(&path)?;
-    let origin = if t.upstream { "a topic of the upstream" } else { "only in Baton" };
+    let origin = if t.upstream { "a Kafka topic" } else { "only in Baton" };
     let partitions = count(t.partitions.len(), "partition");
     print(&format!("{}   {partitions}   {origin}   id {}", t.topic, t.topic_id));
     let has_weights = t.partitions.iter().any(|p| p.weight != 1);

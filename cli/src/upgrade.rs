@@ -9,10 +9,10 @@ use baton_client::http::Method;
 
 #[derive(clap::Subcommand, Debug)]
 pub enum Command {
-    /// Use the features of the new version now
+    /// Enable the new version's features now
     ///
-    /// For 3 days after the last node runs a new version, every node can return to the earlier one,
-    /// and new features wait. This command ends that time. It cannot be taken back.
+    /// For 3 days after the last node is upgraded, every node can be rolled back and new features
+    /// stay disabled. This command closes that window. It cannot be undone.
     Finish,
 }
 
@@ -23,8 +23,8 @@ pub fn run(api: &Api, Command::Finish: Command) -> Result<Exit, Failure> {
         crate::api::print_json(&finished);
     } else {
         print(&format!(
-            "the cluster uses all features of this version (feature level {}); earlier versions \
-             refuse its data from now on",
+            "the cluster uses all features of this version (feature level {}); it can no longer be \
+             rolled back",
             finished.feature_level
         ));
     }

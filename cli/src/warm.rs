@@ -49,7 +49,10 @@ fn name(all: &[&PreparationView]) -> String {
 pub fn moves(g: &GroupView) -> Option<String> {
     let owners = owners(g);
     let stops = |m: &MemberView| {
-        format!("{} is stopping, and works until its successors are prepared.", m.member_id)
+        format!(
+            "{} is shutting down and keeps working until its successors are prepared.",
+            m.member_id
+        )
     };
     let prepares = |m: &MemberView| {
         let all: Vec<_> =

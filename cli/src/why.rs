@@ -131,12 +131,12 @@ fn settled(g: &GroupView) -> String {
     match g.state {
         GroupState::Empty => format!("{} has no members.", g.group),
         _ if g.keys.is_some() => {
-            format!("{} waits for nothing: every member has its keys.", g.group)
+            format!("{} is not waiting for anything: every member has its keys.", g.group)
         }
         _ if g.streams.is_some() => {
-            format!("{} waits for nothing: every member has its tasks.", g.group)
+            format!("{} is not waiting for anything: every member has its tasks.", g.group)
         }
-        _ => format!("{} waits for nothing: every member has its partitions.", g.group),
+        _ => format!("{} is not waiting for anything: every member has its partitions.", g.group),
     }
 }
 
@@ -181,8 +181,8 @@ pub fn explain(g: &GroupView) -> Option<String> {
 fn pause(g: &GroupView) -> Option<String> {
     let remaining = duration(g.paused_for_ms?);
     let mut text = format!(
-        "Rebalancing is paused for {remaining} more. Until then a member that joins takes the place \
-         of one that left, and nothing else moves.\n  {} ends the pause.",
+        "Rebalancing is paused for {remaining} more. Until then a joining member replaces a member \
+         that left, and nothing else moves.\n  {} ends the pause.",
         suggest("group resume", &[&g.group])
     );
     let mut free = Delay::default();
@@ -232,9 +232,9 @@ fn silences(g: &GroupView) -> Vec<String> {
         .iter()
         .map(|(member, d)| {
             format!(
-                "{member} sends no heartbeats: {}.\n  The last one came {} ago. If it stays silent, \
-                 it is removed in {}, and other members get its {}s.",
-                d.describe_still(),
+                "{member} has stopped sending heartbeats: {}.\n  The last one arrived {} ago. If \
+                 it stays silent, it is removed in {}, and other members get its {}s.",
+                d.describe_stalled(),
                 duration(d.since_ms),
                 duration(d.at_most_ms),
                 partition_noun(d.partitions.keys().copied()),
@@ -265,8 +265,8 @@ fn revocations(g: &GroupView) -> Vec<String> {
         .map(|(member, d)| {
             format!(
                 "Waiting for {member}: it has not released {}{}.\n  Revocation requested {} ago. \
-                 Ends in at most {}, when {member} is removed.\n  Sooner: stop that process, or \
-                 run {}.",
+                 Ends in at most {}, when {member} is removed.\n  To speed this up, stop that \
+                 process or run {}.",
                 d.describe(),
                 d.next_owners(g, member),
                 duration(d.since_ms),
@@ -289,8 +289,8 @@ fn holds(g: &GroupView) -> Vec<String> {
         .iter()
         .map(|(member, d)| {
             format!(
-                "{member} was removed without leaving and may still use {}{}.\n  They are free in \
-                 at most {}, when its lease has ended.",
+                "{member} was removed without leaving and may still use {}{}.\n  They will be free \
+                 in at most {}, when its lease expires.",
                 d.describe(),
                 d.next_owners(g, member),
                 duration(d.at_most_ms),
@@ -319,10 +319,10 @@ fn waiting_phase(g: &GroupView) -> Option<String> {
     match g.state {
         GroupState::Assigning => Some("A new assignment is being computed.".into()),
         GroupState::PreparingRebalance => {
-            Some("A rebalance has begun. It waits until every member has rejoined.".into())
+            Some("A rebalance has begun. It is waiting for every member to rejoin.".into())
         }
         GroupState::CompletingRebalance => {
-            Some("The group waits for the assignment of its leading member.".into())
+            Some("The group is waiting for its leader to send the assignment.".into())
         }
         GroupState::Reconciling => {
             let behind = g.members.iter().filter(|m| m.member_epoch != g.target_epoch).count();
@@ -361,10 +361,10 @@ impl<'a> Delay<'a> {
         format!("{} ({})", count(total, noun), each.join("; "))
     }
 
-    /// For example `3 partitions (orders 0-2) stand still`.
-    fn describe_still(&self) -> String {
+    /// For example `3 partitions (orders 0-2) are stalled`.
+    fn describe_stalled(&self) -> String {
         let one = self.partitions.values().map(BTreeMap::len).sum::<usize>() == 1;
-        format!("{} {} still", self.describe(), if one { "stands" } else { "stand" })
+        format!("{} {} stalled", self.describe(), if one { "is" } else { "are" })
     }
 
     /// The members that wait for these partitions.

@@ -15,19 +15,19 @@ const FIELDS: &[(&str, &str)] = &[
     ("remove", "a key"),
     ("key", "--key"),
     ("peer", "HOST:PORT"),
-    ("group", "the name of the group"),
-    ("topic", "the name of the topic"),
+    ("group", "the group name"),
+    ("topic", "the topic name"),
 ];
 
 /// Advice for users of the API, and for those of the command line.
 const ACTIONS: &[(&str, &str)] = &[
-    (code::INVALID_FIELD, "Correct it, or add --help."),
-    (code::UNKNOWN_GROUP, "`baton group list` has all names."),
+    (code::INVALID_FIELD, "Correct it, or see --help."),
+    (code::UNKNOWN_GROUP, "`baton group list` shows all groups."),
     (
         code::UNKNOWN_TOPIC,
-        "`baton topic list` has all names, and `baton topic declare` creates one.",
+        "`baton topic list` shows all topics, and `baton topic declare` creates one.",
     ),
-    (code::UNKNOWN_KEY, "`baton keys list GROUP` has all names."),
+    (code::UNKNOWN_KEY, "`baton keys list GROUP` shows all keys."),
     (
         code::GROUP_HAS_KEYS,
         "Add --force to delete them with their weights and offsets. Workers do not add them again.",
@@ -38,7 +38,7 @@ const ACTIONS: &[(&str, &str)] = &[
          and add --force if it is complete.",
     ),
     (code::NON_EMPTY_GROUP, "Stop all members of the group first."),
-    (code::GROUP_DRAINING, "Wait, or add --force if those members are certainly dead."),
+    (code::GROUP_DRAINING, "Wait, or add --force if you are sure that those members are dead."),
     (code::GROUP_SUBSCRIBED_TO_TOPIC, "Stop these members first."),
     (code::REBALANCING_PAUSED, "Wait, or run `baton group resume GROUP`."),
     (code::GROUP_QUARANTINED, "Run `baton group repair GROUP`."),
@@ -94,20 +94,20 @@ mod tests {
     fn fields_and_advice_are_those_of_the_command_line() {
         assert_eq!(
             words(pause(172_800_000)),
-            "--for 48h is too long: use at most 24 h. Correct it, or add --help."
+            "--for 48h is too long: use at most 24 h. Correct it, or see --help."
         );
         assert_eq!(
             words(pause(0)),
-            "--for is too short: use at least 1 ms. Correct it, or add --help."
+            "--for is too short: use at least 1 ms. Correct it, or see --help."
         );
         assert_eq!(
             words(Problem::invalid_field("partitions", "99999999 is not in 1 to 1000000")),
-            "--partitions: 99999999 is not in 1 to 1000000. Correct it, or add --help."
+            "--partitions: 99999999 is not in 1 to 1000000. Correct it, or see --help."
         );
         assert_eq!(
             words(Problem::new(code::UNKNOWN_TOPIC, "topic t does not exist")),
-            "topic t does not exist. `baton topic list` has all names, and `baton topic declare` \
-             creates one."
+            "topic t does not exist. `baton topic list` shows all topics, and `baton topic \
+             declare` creates one."
         );
     }
 
@@ -115,7 +115,7 @@ mod tests {
     fn detail_of_an_older_node_stays_as_it_is() {
         assert_eq!(
             words(Problem::new(code::INVALID_FIELD, "for_ms: 0 is not in 1 to 86400000")),
-            "for_ms: 0 is not in 1 to 86400000. Correct it, or add --help."
+            "for_ms: 0 is not in 1 to 86400000. Correct it, or see --help."
         );
     }
 

@@ -76,7 +76,7 @@ impl Gateway {
                 tracing::warn!(
                     node = other,
                     address,
-                    "the Kafka address of another node leads to this one: with --kafka-domain, each \
+                    "another node's Kafka address resolves to this node: with --kafka-domain, each \
                      node needs a host of its own in --peers, and --kafka the same port on all"
                 );
             }

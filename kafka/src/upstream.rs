@@ -67,7 +67,7 @@ impl Access {
     fn problem(self) -> &'static str {
         match self {
             Self::Refused => {
-                "the upstream refuses the account of Baton, so groups cannot commit: check \
+                "the upstream rejects Baton's account, so groups cannot commit: check \
                  --upstream-user, then restart the node"
             }
             _ => "the upstream Kafka cluster is unreachable, retrying",

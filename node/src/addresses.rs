@@ -25,7 +25,7 @@ pub async fn follow(inner: Arc<Inner>) {
         if inner.meta.image().feature_level >= FeatureLevel::V0_2
             && let Err(error) = raft.begin_to_count_starts().await
         {
-            tracing::debug!(%error, "the starts of this node are not counted yet");
+            tracing::debug!(%error, "this node's start has not been recorded yet");
         }
         for no in META..=inner.config.shards {
             store_moved(&inner, no).await;
@@ -43,7 +43,7 @@ async fn store_moved(inner: &Inner, no: u16) {
         return;
     }
     match in_time(group.set_addresses(moved.clone())).await {
-        Ok(()) if no == META => tracing::info!(nodes = ?moved, "stored the new addresses of nodes"),
+        Ok(()) if no == META => tracing::info!(nodes = ?moved, "stored new node addresses"),
         Ok(()) => {}
         Err(reason) => tracing::debug!(group = no, %reason, "address not stored yet, retrying"),
     }

@@ -89,7 +89,9 @@ impl Inner {
         let request = if draining { PeerRequest::Drain } else { PeerRequest::CancelDrain };
         match forward::exchange(self, node, &request, TIMEOUT).await {
             Ok(PeerResponse::Transferred(result)) => Ok(result),
-            Ok(_) => Ok(Err(format!("node {node} runs an earlier version: restart it instead"))),
+            Ok(_) => {
+                Ok(Err(format!("node {node} is running an older version: restart it instead")))
+            }
             Err(PeerCallError::NotExecuted(r) | PeerCallError::OutcomeUnknown(r)) => Err(r),
         }
     }

@@ -47,7 +47,9 @@ impl Inner {
             Some(handler) => handler(message).await,
             None => None,
         };
-        let refused = || PeerResponse::NotExecuted("the node has no Kafka gateway for this".into());
+        let refused = || {
+            PeerResponse::NotExecuted("this node has no Kafka gateway to handle the request".into())
+        };
         reply.map_or_else(refused, PeerResponse::Gateway)
     }
 }

@@ -68,7 +68,7 @@ impl IdentityVerifier for PeerVerifier {
         });
         match registered {
             Some(directory) if directory != claim.directory => {
-                Err(format!("the node there has another data directory than node {peer}"))
+                Err(format!("the node there has a different data directory from node {peer}"))
             }
             _ => Ok(()),
         }
@@ -92,9 +92,9 @@ impl IdentityVerifier for PeerVerifier {
         let count = refusals.len();
         if count * 2 > inner.nodes().len() {
             inner.fail(format!(
-                "{count} nodes refuse this node: {reason}. The data directory is not that of node \
-                 {} in this cluster: correct --data or --peers, or join under a new node id with \
-                 an empty data directory",
+                "{count} nodes refuse this node: {reason}. The data directory does not belong to \
+                 node {} in this cluster: correct --data or --peers, or join under a new node id \
+                 with an empty data directory",
                 inner.config.node
             ));
         }

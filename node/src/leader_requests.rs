@@ -57,7 +57,7 @@ impl Inner {
         let term = decided.lease_check.map(|(term, _)| term);
         let reason = match (self.respond_under_lease(shard, decided).await, term) {
             (Outcome::Done(Ok(response)), Some(term)) => return Ok((term, response)),
-            (Outcome::Done(Ok(_)), None) => "the response is covered by no lease".into(),
+            (Outcome::Done(Ok(_)), None) => "the response is not covered by a lease".into(),
             (Outcome::Done(Err(GroupError::Unavailable { reason })), _) => reason,
             (Outcome::Done(Err(e)), _) => return Err(RequestError::Group(e)),
             (Outcome::NotExecuted(reason), _) => reason,
@@ -136,7 +136,7 @@ impl Inner {
         let queued = ShardRequest { request, arrived: self.now(), wait_ms, reply };
         if let Err(e) = queue.try_send(ShardMessage::Request(queued)) {
             let reason = match e {
-                TrySendError::Full(_) => "the request queue of the shard is full",
+                TrySendError::Full(_) => "the shard's request queue is full",
                 TrySendError::Closed(_) => "this node is stopping",
             };
             return Outcome::NotExecuted(reason.into()).into();
@@ -239,9 +239,7 @@ impl Inner {
             Ok(Ok((_, reply))) => decode_meta_reply(&reply).map_err(PeerCallError::OutcomeUnknown),
             Ok(Err(e)) if e.outcome_unknown => Err(PeerCallError::OutcomeUnknown(e.to_string())),
             Ok(Err(e)) => Err(PeerCallError::NotExecuted(e.to_string())),
-            Err(_) => {
-                Err(PeerCallError::OutcomeUnknown("the change of the metadata timed out".into()))
-            }
+            Err(_) => Err(PeerCallError::OutcomeUnknown("the metadata change timed out".into())),
         }
     }
 
@@ -252,7 +250,7 @@ impl Inner {
         match tokio::time::timeout(Duration::from_secs(1), group.barrier()).await {
             Ok(Ok(_)) => Ok(self.meta.image().revision),
             Ok(Err(e)) => Err(e.to_string()),
-            Err(_) => Err("no majority of the nodes has answered in time".into()),
+            Err(_) => Err("a majority of the nodes did not respond in time".into()),
         }
     }
 

@@ -128,10 +128,10 @@ impl Inner {
             }
             // A node that does not answer loses its leaderships anyway.
             let _ = self.send_drain(node, true).await;
-            return pending(format!("node {node} transfers its leaderships"));
+            return pending(format!("node {node} is transferring its leaderships"));
         }
         if wanted != voters {
-            tracing::info!(from = ?voters, to = ?wanted, "changing the nodes of the cluster");
+            tracing::info!(from = ?voters, to = ?wanted, "changing cluster membership");
             if let Err(reason) = in_time(meta.set_voters(wanted.clone())).await {
                 return pending(reason);
             }

@@ -113,19 +113,18 @@ fn add_node(samples: &mut Samples, inner: &Inner) -> Result {
     let image = inner.meta.image();
     samples.gauge(
         "baton_ready",
-        "1 if this node can serve requests, and has caught up with the others since its start.",
+        "1 if this node can serve requests and has caught up with the others since it started.",
         u64::from(inner.ready().is_ok()),
     )?;
     let alive = 1 + inner.other_nodes().filter(|node| inner.is_available(*node)).count();
     samples.gauge(
         "baton_nodes_alive",
-        "Nodes that are alive and not draining, as this node sees it.",
+        "Nodes that are alive and not draining, as seen by this node.",
         alive,
     )?;
     samples.gauge(
         "baton_feature_level",
-        "Feature level of the cluster that this node has applied. It rises after an upgrade of all \
-         nodes.",
+        "Cluster feature level applied on this node. It increases after all nodes are upgraded.",
         u64::from(image.feature_level.0),
     )?;
     samples.gauge(
@@ -138,22 +137,22 @@ fn add_node(samples: &mut Samples, inner: &Inner) -> Result {
 fn add_health(samples: &mut Samples, inner: &Inner) -> Result {
     samples.gauge(
         "baton_stalled_nodes",
-        "Nodes whose disk, shards or threads make no progress, as this node sees it.",
+        "Nodes whose disk, shards or threads are stalled, as seen by this node.",
         inner.cluster().nodes.iter().filter(|node| node.stall.is_some()).count(),
     )?;
     samples.gauge(
         "baton_clock_offset_seconds",
-        "How far the wall clock of this node is ahead of that of the cluster.",
+        "How far this node's wall clock is ahead of the cluster's.",
         inner.clock_offset_ms(inner.config.node).unwrap_or(0) as f64 / 1e3,
     )?;
     samples.gauge(
         "baton_state_bytes",
-        "Estimated memory of the groups, offsets and topics on this node.",
+        "Estimated memory used by the groups, offsets and topics on this node.",
         inner.budget.used(),
     )?;
     samples.gauge(
         "baton_state_budget_bytes",
-        "State that this node accepts. Above it, requests that add state are refused.",
+        "This node's state budget. Above it, requests that add state are rejected.",
         inner.config.state_budget,
     )
 }
@@ -169,50 +168,54 @@ fn add_raft_groups(samples: &mut Samples, inner: &Inner) -> Result {
         });
         samples.labeled_gauge(name, help, named)
     };
-    gauge("baton_raft_term", "Raft term that this node knows.", false, &|r| r.term)?;
+    gauge("baton_raft_term", "Current Raft term known to this node.", false, &|r| r.term)?;
     gauge(
         "baton_raft_has_quorum",
-        "1 if a quorum of the voters answers the leader of the Raft group, as this node sees it.",
+        "1 if the Raft group's leader has a quorum, as seen by this node.",
         false,
         &|r| r.quorum.into(),
     )?;
     gauge(
         "baton_raft_is_leader",
-        "1 if this node leads the Raft group and a quorum answers it.",
+        "1 if this node leads the Raft group and has a quorum.",
         false,
         &|r| (r.quorum && r.leader == Some(inner.config.node)).into(),
     )?;
     gauge(
         "baton_raft_has_leader",
-        "1 if this node knows a leader of the Raft group that a quorum answers.",
+        "1 if this node knows a leader of the Raft group that has a quorum.",
         false,
         &|r| (r.quorum && r.leader.is_some()).into(),
     )?;
     gauge(
         "baton_raft_applied_index",
-        "Last log index applied on this node, for the Raft groups whose data it has.",
+        "Last log index applied on this node, for the Raft groups it hosts.",
         true,
         &|r| r.applied,
     )?;
     gauge(
         "baton_raft_last_index",
-        "Last log index on this node, for the Raft groups whose data it has.",
+        "Last log index on this node, for the Raft groups it hosts.",
         true,
         &|r| r.last_log,
     )
 }
 
 fn add_log(samples: &mut Samples, raft: &RaftNode) -> Result {
-    samples.gauge("baton_log_size_bytes", "Size of the log of this node.", raft.log_bytes())?;
+    samples.gauge(
+        "baton_log_size_bytes",
+        "Size of this node's write-ahead log.",
+        raft.log_bytes(),
+    )?;
     samples.counter(
         "baton_log_written_bytes_total",
-        "Size of the entries that this node has written to its log. Each entry is written by every \
-         node that has the shard.",
+        "Bytes of entries written to this node's log. Every node that hosts the shard writes each \
+         entry.",
         raft.log_written(),
     )?;
     samples.histogram(
         "baton_log_fsync_duration_seconds",
-        "Time to write a batch of records to the log of this node and sync it to disk.",
+        "Time to write a batch of records to this node's log and fsync it.",
         &raft.log_sync_time(),
     )
 }
@@ -220,7 +223,7 @@ fn add_log(samples: &mut Samples, raft: &RaftNode) -> Result {
 fn add_disk(samples: &mut Samples, inner: &Inner) -> Result {
     samples.gauge(
         "baton_disk_full",
-        "1 while this node accepts no changes because its disk is full.",
+        "1 while this node rejects changes because its disk is full.",
         u64::from(inner.is_disk_full()),
     )?;
     let Some((_, free, wanted)) = inner.group(META).and_then(|group| group.disk_space()) else {
@@ -228,12 +231,12 @@ fn add_disk(samples: &mut Samples, inner: &Inner) -> Result {
     };
     samples.gauge(
         "baton_disk_free_bytes",
-        "Free space for the data directory of this node.",
+        "Free space available to this node's data directory.",
         free,
     )?;
     samples.gauge(
         "baton_disk_wanted_bytes",
-        "Free space that this node should have. With less, its disk may soon be full.",
+        "Free space that this node should have. Below it, the disk may fill up soon.",
         wanted,
     )
 }
@@ -255,31 +258,31 @@ fn add_shards(samples: &mut Samples, inner: &Inner) -> Result {
     }
     samples.labeled_gauge(
         "baton_shards",
-        "Shards that this node leads: active (serves requests) or loading (does not yet).",
+        "Shards that this node leads: active (serving requests) or loading (not serving yet).",
         [([("state", "active")], active), ([("state", "loading")], loading)],
     )?;
     samples.gauge(
         "baton_stopped_shards",
-        "Shards that have stopped on this node, because it cannot apply a log entry.",
+        "Shards that have stopped on this node because it cannot apply a log entry.",
         stopped,
     )?;
     let queues = inner.shards.iter().filter_map(|shard| lock(&shard.requests).clone());
     queued += queues.map(|queue| queue.max_capacity() - queue.capacity()).sum::<usize>();
     samples.gauge(
         "baton_queued_requests",
-        "Requests in the queues of the shards that this node leads.",
+        "Requests queued for the shards that this node leads.",
         queued,
     )?;
     samples.gauge(
         "baton_history_unwritten_records",
-        "History records that are not in a checkpoint of this node yet.",
+        "History records not yet written to a checkpoint on this node.",
         unwritten_history,
     )?;
     let longest = inner.shards.iter().map(|s| s.longest_step.seconds()).fold(0.0, f64::max);
     samples.gauge(
         "baton_shard_longest_step_seconds",
-        "Longest CPU time that a shard has worked without a pause since the start of this node. \
-         Other groups may wait that long.",
+        "Longest uninterrupted CPU time of a shard step since this node started. Other groups may \
+         have to wait that long.",
         longest,
     )
 }
@@ -291,42 +294,40 @@ fn add_counters(samples: &mut Samples, inner: &Inner) -> Result {
     };
     counter(
         "baton_heartbeats_total",
-        "Heartbeats that this node has accepted as leader. A long poll counts once.",
+        "Heartbeats accepted by this node as leader. A long poll counts once.",
         |s| s.heartbeats,
     )?;
-    counter(
-        "baton_offset_commits_total",
-        "Committed offsets that this node has decided as leader.",
-        |s| s.commits,
-    )?;
+    counter("baton_offset_commits_total", "Offset commits decided by this node as leader.", |s| {
+        s.commits
+    })?;
     counter(
         "baton_rebalances_total",
-        "Rebalances that this node has started as leader: increases of a group epoch.",
+        "Rebalances (group epoch increases) started by this node as leader.",
         |s| s.rebalances,
     )?;
     counter(
         "baton_members_expired_total",
-        "Members that this node has removed as leader because a timeout expired.",
+        "Members removed by this node as leader because a timeout expired.",
         |s| s.expired,
     )?;
     counter(
         "baton_assignor_failures_total",
-        "Failed runs of an assignor on this node. The group keeps its previous assignment.",
+        "Failed assignor runs on this node. The group keeps its previous assignment.",
         |s| s.failed_assignments,
     )?;
-    counter("baton_proposals_total", "Log entries that this node has proposed as leader.", |s| {
+    counter("baton_proposals_total", "Log entries proposed by this node as leader.", |s| {
         s.proposals
     })?;
     counter(
         "baton_batches_refused_total",
-        "Changes of a group that this node has refused as leader because they violate an \
-         invariant. Each one is a bug.",
+        "Group changes rejected by this node as leader because they violate an invariant. Each one \
+         is a bug.",
         |s| s.refused_batches,
     )?;
     counter(
         "baton_batches_skipped_total",
-        "Changes of a group that this node has proposed as leader and that had no effect, because \
-         the group had changed since.",
+        "Group changes proposed by this node as leader that had no effect because the group had \
+         changed in the meantime.",
         |s| s.skipped,
     )
 }
@@ -338,39 +339,38 @@ fn add_latencies(samples: &mut Samples, inner: &Inner) -> Result {
     };
     histogram(
         "baton_request_duration_seconds",
-        "Time from the arrival of a request at the leader of its group until the response. Without \
-         long polls.",
+        "Time from a request's arrival at its group's leader until the response, excluding long \
+         polls.",
         |l| &l.request,
     )?;
     histogram(
         "baton_long_poll_duration_seconds",
-        "Time from the arrival of a heartbeat whose response may wait for news until the response.",
+        "Duration of long-polling heartbeats, from arrival until the response.",
         |l| &l.long_poll,
     )?;
     histogram(
         "baton_request_queue_duration_seconds",
-        "Time from the arrival of a request at the leader of its group until the shard takes it \
-         from the queue.",
+        "Time that a request waits in the shard's queue at its group's leader.",
         |l| &l.queue,
     )?;
     histogram(
         "baton_shard_step_duration_seconds",
-        "Time that a shard needs for one iteration of its loop.",
+        "Duration of one iteration of a shard's loop.",
         |l| &l.step,
     )?;
     histogram(
         "baton_commit_duration_seconds",
-        "Time from the proposal of a log entry until it is committed and applied.",
+        "Time from proposing a log entry until it is committed and applied.",
         |l| &l.commit,
     )?;
     histogram(
         "baton_rebalance_duration_seconds",
-        "Time from the change of a group until every member has its new partitions.",
+        "Time from a group change until every member has its new partitions.",
         |l| &l.rebalance,
     )?;
     histogram(
         "baton_shard_takeover_duration_seconds",
-        "Time from the election of this node as leader of a shard until it serves requests.",
+        "Time from this node's election as a shard's leader until it serves requests.",
         |l| &l.takeover,
     )
 }

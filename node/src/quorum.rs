@@ -85,7 +85,7 @@ impl Inner {
         }
         let others: Vec<NodeId> = self.other_nodes().collect();
         if !others.is_empty() && !others.iter().any(|node| self.answers(*node)) {
-            return Err("no other node answers this one: repair the network between them".into());
+            return Err("no other node is responding: repair the network between them".into());
         }
         self.missing_data().map_or(Ok(()), Err)
     }
@@ -173,7 +173,7 @@ impl Inner {
         let silent: Vec<String> =
             self.other_nodes().filter(|n| !self.answers(*n)).map(|n| n.to_string()).collect();
         let action = if silent.is_empty() {
-            "wait for the election of a leader".into()
+            "wait for a leader to be elected".into()
         } else {
             format!(
                 "start the nodes that do not answer ({}), or repair the network between the nodes",
@@ -253,7 +253,7 @@ pub async fn log_changes(inner: Arc<Inner>) {
             (None, _) => {
                 if let Some(Loss { since, reported: true }) = loss.take() {
                     let ms = now.saturating_sub(since);
-                    tracing::info!(ms, "a quorum answers again for every shard");
+                    tracing::info!(ms, "quorum restored for every shard");
                 }
                 report_from = now;
             }

@@ -200,7 +200,8 @@ async fn remove_if_moved(
     };
     if raft.remove_data(no, has_left, start_empty).await? {
         inner.start_driver(shared);
-        tracing::info!(shard, members = ?report.members, "shard has moved, its data is removed here");
+        tracing::info!(shard, members = ?report.members,
+            "shard has moved, removing its local data");
     }
     Ok(())
 }

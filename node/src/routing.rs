@@ -32,7 +32,9 @@ impl Inner {
         let load = self.client_load(shard);
         let Some(_waiting) = load.admit(&request.command, long_poll.is_some()) else {
             return Err(RequestError::Unavailable {
-                reason: format!("too many clients wait for shard {shard}: nothing was changed"),
+                reason: format!(
+                    "too many clients are waiting for shard {shard}: nothing was changed"
+                ),
                 leader_http: None,
                 retry_after_ms: load.ask_to_return(&request.command),
             });
@@ -52,7 +54,7 @@ impl Inner {
             let leader = self.leader(shard + 1);
             let (outcome, answered) = match leader {
                 _ if left == 0 => {
-                    (Outcome::NotExecuted("the deadline of the request has passed".into()), true)
+                    (Outcome::NotExecuted("the request's deadline has passed".into()), true)
                 }
                 Some(n) => {
                     self.ask_leader(n, shard, request.clone(), wait, long_poll.clone()).await

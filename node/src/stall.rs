@@ -62,7 +62,7 @@ pub async fn watch(inner: Arc<Inner>, raft: RaftNode) {
 fn stalled_disk(inner: &Inner) -> String {
     let disk = inner.group(META).and_then(|group| group.disk_space());
     let place = disk.map_or(String::new(), |(directory, ..)| format!(" ({directory})"));
-    format!("a write to its disk does not return{place}. Check the disk or its volume")
+    format!("a disk write is hanging{place}. Check the disk or its volume")
 }
 
 fn stalled(loops: &[Loop]) -> Option<String> {
@@ -70,9 +70,11 @@ fn stalled(loops: &[Loop]) -> Option<String> {
     stalled.peek()?;
     Some(match stalled.find(|(_, l)| l.is_in_step) {
         Some((shard, _)) => {
-            format!("a step of shard {shard} does not finish. Restart the node, and report this")
+            format!("a step of shard {shard} is hanging. Restart the node, and report this")
         }
-        None => "its threads do not run its tasks. Check its CPU and memory, or restart it".into(),
+        None => {
+            "its threads are not running any tasks. Check its CPU and memory, or restart it".into()
+        }
     })
 }
 
@@ -82,7 +84,7 @@ fn report(inner: &Inner, stall: Option<String>) {
         Some(reason) if stall != before => {
             tracing::error!(%reason, "this node is stalled: other nodes take over its shards")
         }
-        None if before.is_some() => tracing::info!("this node makes progress again"),
+        None if before.is_some() => tracing::info!("this node is making progress again"),
         None => return,
         Some(_) => {}
     }

@@ -34,7 +34,7 @@ impl LongestStep {
                 shard,
                 ms = took.as_millis() as u64,
                 limit_ms = LIMIT.as_millis() as u64,
-                "a step of the shard took too long, other groups had to wait: use smaller groups"
+                "a shard step took too long and other groups had to wait: use smaller groups"
             );
         }
         result

@@ -101,8 +101,8 @@ pub async fn raise_feature_level(inner: Arc<Inner>) {
                     from = current.0,
                     to = level.0,
                     hours = left_ms.div_ceil(3_600_000),
-                    "all nodes run the new version: for this time they can return to the earlier \
-                     one, and new features wait; `baton upgrade finish` ends the wait"
+                    "all nodes run the new version: during the rollback window they can be rolled \
+                     back, and new features stay disabled; `baton upgrade finish` closes the window"
                 );
             }
             continue;

@@ -118,7 +118,7 @@ async fn full_queue_refuses_requests_and_executes_the_others() {
         match r.await.unwrap() {
             Ok(_) => done += 1,
             Err(RequestError::Unavailable { reason, leader_http, retry_after_ms }) => {
-                assert!(reason.contains("queue of the shard is full"), "{reason}");
+                assert!(reason.contains("request queue is full"), "{reason}");
                 assert!(leader_http == Some("http-1".into()) && retry_after_ms > 0);
                 refused += 1;
             }

@@ -154,7 +154,7 @@ impl GroupHandle {
         if self.shared.store.is_full() {
             return Err(ProposeError {
                 leader: None,
-                reason: "the disk of the leader is full: free space, then retry".into(),
+                reason: "the leader's disk is full: free space, then retry".into(),
                 outcome_unknown: false,
             });
         }

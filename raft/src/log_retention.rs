@@ -157,7 +157,7 @@ fn describe(full: &BTreeSet<NodeId>, own: Option<(NodeId, String)>) -> String {
         Some((node, disk)) => format!(" (on node {node}: {disk})"),
         None => String::new(),
     };
-    format!("{subject}{place}: free some space there, then changes continue by themselves")
+    format!("{subject}{place}: free some space there, and changes resume automatically")
 }
 
 /// Runs until `groups` returns `None`.

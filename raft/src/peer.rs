@@ -131,7 +131,7 @@ impl Peer {
         let (reply, answer) = oneshot::channel();
         self.queue
             .try_send(Request { group, kind, body, reply })
-            .map_err(|_| PeerError::NotSent("the queue to the peer is full".into()))?;
+            .map_err(|_| PeerError::NotSent("the peer's send queue is full".into()))?;
         answer
             .await
             .unwrap_or_else(|_| Err(PeerError::OutcomeUnknown("the connection broke".into())))
@@ -182,9 +182,9 @@ impl Peers {
         let peer = self
             .peer(to, bulk)
             .ok_or_else(|| PeerError::NotSent(format!("the address of node {to} is unknown")))?;
-        timeout(timeout_after, peer.call(group, kind, body))
-            .await
-            .unwrap_or_else(|_| Err(PeerError::OutcomeUnknown("no reply in time".into())))
+        timeout(timeout_after, peer.call(group, kind, body)).await.unwrap_or_else(|_| {
+            Err(PeerError::OutcomeUnknown("timed out waiting for a reply".into()))
+        })
     }
 
     /// All other nodes with a known address.
@@ -240,7 +240,7 @@ async fn run(
                 }
                 let heard = || own.addresses.note_answer(to);
                 if let Err(e) = run_connection(stream, first, &mut requests, heard).await {
-                    tracing::debug!(peer = to, error = %e, "peer connection ended");
+                    tracing::debug!(peer = to, error = %e, "peer connection closed");
                 }
             }
             Err(e) => {
@@ -344,7 +344,7 @@ pub async fn serve(
         let (own, handler, closing) = (own.clone(), handler.clone(), closing.clone());
         tokio::spawn(async move {
             if let Err(e) = answer(stream, &own, handler, closing).await {
-                tracing::debug!(error = %e, "incoming peer connection ended");
+                tracing::debug!(error = %e, "incoming peer connection closed");
             }
         });
     }
@@ -382,7 +382,7 @@ fn receive_announcement(
     // The queue is empty at the start of a connection.
     let _ = replies.try_send((frame.id, reply));
     if own.addresses.is_superseded(from, start) {
-        return Err(io::Error::other("a later process of the node is known"));
+        return Err(io::Error::other("a newer process of the node is known"));
     }
     Ok(start)
 }
@@ -417,7 +417,7 @@ async fn answer(
     let (mut input, mut start) = (BytesMut::with_capacity(8192), 0);
     while read.read_buf(&mut input).await? > 0 {
         if own.addresses.is_superseded(from, start) {
-            return Err(io::Error::other("a later process of the node has connected"));
+            return Err(io::Error::other("a newer process of the node has connected"));
         }
         while let Some(frame) = take_frame(&mut input)? {
             if closing.load(Ordering::SeqCst) {

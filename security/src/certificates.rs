@@ -19,7 +19,7 @@ use x509_parser::{
 };
 
 /// What an operator can do about a certificate that cannot be repaired.
-const REMEDY: &str = "make another one, for example with `baton certificate node`";
+const REMEDY: &str = "create a new one, for example with `baton certificate node`";
 
 /// When the certificates in a file end.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,15 +86,17 @@ impl NodeCertificate<'_> {
         let has = |usage: fn(&ExtendedKeyUsage) -> bool| usages.is_none_or(|u| u.any || usage(u));
         let now = ASN1Time::now();
         if leaf.validity().not_after < now {
-            return Some(format!("has ended on {}: {REMEDY}", day(leaf.validity().not_after)));
+            return Some(format!("expired on {}: {REMEDY}", day(leaf.validity().not_after)));
         }
         if leaf.validity().not_before > now {
             let begin = day(leaf.validity().not_before);
-            return Some(format!("begins on {begin}: wait, or correct the clock of this machine"));
+            return Some(format!(
+                "is not valid until {begin}: wait, or correct the clock of this machine"
+            ));
         }
         if leaf.is_ca() {
             return Some(format!(
-                "is a CA, as `openssl req -x509` makes it: curl accepts that for a server, Baton \
+                "is a CA, as created by `openssl req -x509`: curl accepts that for a server, Baton \
                  and many other programs do not. Let this CA sign a certificate for the node, or \
                  {REMEDY}"
             ));
@@ -124,7 +126,7 @@ impl NodeCertificate<'_> {
         Some(match failed {
             webpki::Error::UnknownIssuer | webpki::Error::InvalidSignatureForPublicKey => format!(
                 "is not signed by the CA in {}: sign it with this CA, or add the other CA to the \
-                 file. Intermediate certificates belong into the file of the certificate",
+                 file. Intermediate certificates belong in the certificate file",
                 ca.display()
             ),
             other => format!("cannot be verified with the CA in {}: {other}", ca.display()),
@@ -170,21 +172,21 @@ pub fn explained(error: io::Error, trusts_nobody: bool) -> io::Error {
     use rustls::{CertificateError as C, Error::InvalidCertificate};
     let why = match error.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>()) {
         Some(InvalidCertificate(C::UnknownIssuer)) if trusts_nobody => {
-            "this machine has no CA certificates: install the package ca-certificates, or name the \
-             CA of the server"
+            "this machine has no CA certificates: install the package ca-certificates, or specify \
+             the server's CA"
         }
         Some(InvalidCertificate(C::UnknownIssuer)) => {
-            "the certificate of the other side is not signed by a trusted CA: name its CA"
+            "the peer's certificate is not signed by a trusted CA: specify its CA"
         }
         Some(InvalidCertificate(C::Other(other)))
             if other.0.downcast_ref() == Some(&webpki::Error::CaUsedAsEndEntity) =>
         {
-            "the certificate of the other side is a CA, as `openssl req -x509` makes it: let this CA \
-             sign another certificate for the server, for example with `baton certificate node`"
+            "the peer's certificate is a CA, as created by `openssl req -x509`: let this CA sign \
+             another certificate for the server, for example with `baton certificate node`"
         }
         Some(InvalidCertificate(C::InvalidPurpose | C::InvalidPurposeContext { .. })) => {
-            "the certificate of the other side is not for this usage: nodes need serverAuth and \
-             clientAuth, clients need clientAuth"
+            "the peer's certificate has the wrong key usage: nodes need serverAuth and clientAuth, \
+             clients need clientAuth"
         }
         _ => return error,
     };

@@ -105,7 +105,7 @@ impl Principal {
         let is_valid = |c: char| c.is_ascii_alphanumeric() || "-_.@".contains(c);
         if name.is_empty() || name.len() > 64 || !name.chars().all(is_valid) {
             return Err(format!(
-                "{name:?} is not a name of a principal; use 1 to 64 letters, digits, - _ . or @"
+                "{name:?} is not a valid principal name; use 1 to 64 letters, digits, - _ . or @"
             ));
         }
         Ok(Principal { name: name.into(), role, groups })
@@ -161,8 +161,8 @@ pub enum AuthenticationError {
     #[error("the names in the client certificate belong to no principal")]
     Certificate,
     #[error(
-        "the client certificate has no DNS name (subjectAltName), which must be the name of the \
-         principal; the common name is not used. `baton certificate client` makes such a certificate"
+        "the client certificate has no DNS name (subjectAltName), which must be the principal's \
+         name; the common name is not used. `baton certificate client` creates such a certificate"
     )]
     NoDnsName,
 }

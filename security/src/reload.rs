@@ -76,14 +76,14 @@ impl<T> Reloaded<T> {
                 *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(value);
                 *seen = Seen { in_use, refused: None };
                 self.changed.notify_waiters();
-                tracing::info!(files = ?self.files, "changed files are in use");
+                tracing::info!(files = ?self.files, "reloaded changed files");
                 Vec::new()
             }
             Err(error) => {
                 if seen.refused.as_ref() != Some(&error) {
                     tracing::warn!(
                         %error,
-                        "cannot use a changed file, the previous content stays in use"
+                        "cannot reload a changed file, keeping the previous content"
                     );
                 }
                 seen.refused = Some(error);

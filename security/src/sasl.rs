@@ -69,7 +69,7 @@ impl Credentials {
     pub fn doubt(&self) -> Option<String> {
         let has_comment = self.password.split_whitespace().skip(1).any(|w| w.starts_with('#'));
         let why = if self.password.contains('\n') {
-            "continues in the next line; a comment line starts with #"
+            "continues on the next line; a comment line starts with #"
         } else if has_comment {
             "looks as if it ended in a comment, which counts as part of it; put a comment on a \
              line of its own"

@@ -230,8 +230,9 @@ fn server_name(address: &str) -> io::Result<ServerName<'static>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     // A host name may end with a dot, a name in a certificate never does.
     let host = host.trim_start_matches('[').trim_end_matches(']').trim_end_matches('.');
-    ServerName::try_from(host.to_string())
-        .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, format!("{host} is no host name")))
+    ServerName::try_from(host.to_string()).map_err(|_| {
+        io::Error::new(io::ErrorKind::InvalidInput, format!("{host} is not a host name"))
+    })
 }
 
 /// The provider of this build. A program may contain others, so the default is not certain.
@@ -267,8 +268,8 @@ fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, &'static str> {
         if text.trim().is_empty() {
             "it is empty"
         } else if text.contains("ENCRYPTED") {
-            "the private key is encrypted, and a node cannot ask for its password: write it again \
-             without one, with `openssl pkey -in FILE -out NEW_FILE`, and protect the new file"
+            "the private key is encrypted, and a node cannot ask for its password: decrypt it with \
+             `openssl pkey -in FILE -out NEW_FILE`, and protect the new file"
         } else if text.contains("-----BEGIN CERTIFICATE-----") {
             "it contains no private key in PEM format, but a certificate: the key is in another file"
         } else {

@@ -41,10 +41,10 @@ fn the_cause_is_named() {
     for (issued, expected) in [
         (ca.issue(&names), None),
         (ca.issue_with(&names, |p| p.extended_key_usages.clear()), None),
-        (ca.issue_expired(&names), Some("has ended on 2021-01-01")),
+        (ca.issue_expired(&names), Some("expired on 2021-01-01")),
         (
             ca.issue_with(&names, |p| p.not_before = date_time_ymd(2900, 1, 1)),
-            Some("begins on 2900-01-01"),
+            Some("not valid until 2900-01-01"),
         ),
         (ca.issue(&[]), Some("no subjectAltName")),
         (ca.issue_with(&names, usage(ExtendedKeyUsagePurpose::ServerAuth)), Some("clientAuth")),
@@ -102,7 +102,7 @@ fn files_of_other_kinds_and_editors_are_recognized() {
     let TlsFiles { certificate, key, ca: Some(authorities) } = &files else { panic!("no CA") };
     let encrypted = issued.key.replace("PRIVATE", "ENCRYPTED PRIVATE");
     for (file, text, words) in [
-        (key, encrypted.as_str(), "without one, with `openssl pkey"),
+        (key, encrypted.as_str(), "decrypt it with `openssl pkey"),
         (key, &issued.certificate, "the key is in another file"),
         (key, "", "it is empty"),
         (certificate, &issued.key, "contains no certificate"),
@@ -151,7 +151,7 @@ async fn a_client_names_the_cause() {
     };
     let foreign = TestCa::new().expect("a CA");
     for (issued, words) in [
-        (ca.issue_with(&["node1"], own_ca), "is a CA, as `openssl req -x509` makes it"),
+        (ca.issue_with(&["node1"], own_ca), "is a CA, as created by `openssl req -x509`"),
         (foreign.issue(&["node1"]), "is not"),
     ] {
         let node = dir.open(&ca, &issued.expect("a certificate"));

@@ -52,7 +52,7 @@ fn common_cluster(directories: &[StoppedDir]) -> Result<u128> {
     for StoppedDir { node, dir, .. } in directories {
         let cluster = node.cluster_id()?;
         if cluster == 0 {
-            bail!("{} belongs to no cluster yet; leave it out", dir.display());
+            bail!("{} belongs to no cluster yet; omit it", dir.display());
         }
         let (expected, other) = *first.get_or_insert((cluster, dir));
         if cluster != expected {

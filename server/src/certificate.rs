@@ -20,18 +20,18 @@ const DAY: Duration = Duration::from_secs(24 * 3_600);
 
 #[derive(clap::Subcommand, Debug)]
 pub enum Command {
-    /// Make a CA: ca.pem for all nodes and clients, and its key ca.key, which you keep
+    /// Create a CA: ca.pem for all nodes and clients, and the private key ca.key
     Ca {
         /// Directory for both files
         #[arg(long, value_name = "DIR", default_value = ".")]
         out: PathBuf,
-        /// Days until the certificate ends
+        /// Days until the certificate expires
         #[arg(long, value_name = "N", default_value = "3650", value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
         #[command(flatten)]
         output: Output,
     },
-    /// Make the certificate of a node
+    /// Create a node certificate
     Node {
         /// All host names and IP addresses of the node: in --peers, in --advertise, and what clients use
         #[arg(value_name = "HOST", required = true)]
@@ -39,7 +39,7 @@ pub enum Command {
         #[command(flatten)]
         files: Files,
     },
-    /// Make a certificate with which a user or program logs in instead of a token
+    /// Create a client certificate, which a user or program can use instead of an API token
     Client {
         /// The name in the principals file
         name: String,
@@ -53,10 +53,10 @@ pub struct Files {
     /// Directory with ca.pem and ca.key
     #[arg(long, value_name = "DIR", default_value = ".")]
     ca: PathBuf,
-    /// Directory for the certificate and its key; existing files are never replaced
+    /// Directory for the certificate and its key; existing files are never overwritten
     #[arg(long, value_name = "DIR", default_value = ".")]
     out: PathBuf,
-    /// Days until the certificate ends
+    /// Days until the certificate expires
     #[arg(long, value_name = "N", default_value = "365", value_parser = clap::value_parser!(u32).range(1..=36_500))]
     days: u32,
     #[command(flatten)]
@@ -99,7 +99,7 @@ pub fn run(command: Command) -> Result<ExitCode> {
 /// Makes `ca.pem` and `ca.key` in a directory.
 pub fn create_authority(out: &Path, name: &str, days: u32) -> Result<Authority> {
     let (authority, key) =
-        Authority::create(name, DAY * days).context("cannot make the certificate of the CA")?;
+        Authority::create(name, DAY * days).context("cannot create the CA certificate")?;
     let certificate = authority.certificate().to_string();
     write(out, CA, &CertifiedKey { certificate, key })?;
     Ok(authority)
@@ -113,7 +113,7 @@ pub fn create(
     days: u32,
 ) -> Result<[PathBuf; 2]> {
     let issued = authority.issue(holder, names, DAY * days);
-    write(out, file, &issued.context("cannot make the certificate")?)
+    write(out, file, &issued.context("cannot create the certificate")?)
 }
 
 impl Files {
@@ -125,8 +125,8 @@ impl Files {
             let path = self.ca.join(name);
             read_text(&path).with_context(|| {
                 format!(
-                    "cannot read {}; make a CA with `baton certificate ca`, or name its directory \
-                     with --ca",
+                    "cannot read {}; create a CA with `baton certificate ca`, or name its \
+                     directory with --ca",
                     path.display()
                 )
             })
@@ -136,7 +136,7 @@ impl Files {
         // A colon is not allowed in file names of some systems.
         let file = names[0].replace(':', "-").replace('*', "any");
         if file == CA {
-            bail!("the certificate would replace the one of the CA; put another name first");
+            bail!("the certificate would overwrite the CA certificate; put another name first");
         }
         create(&authority, (holder, names), (&self.out, &file), self.days)
     }
@@ -160,7 +160,8 @@ fn write(out: &Path, name: &str, issued: &CertifiedKey) -> Result<[PathBuf; 2]> 
     let paths = [out.join(format!("{name}.pem")), out.join(format!("{name}.key"))];
     if let Some(path) = paths.iter().find(|path| path.exists()) {
         bail!(
-            "{} exists, and is not replaced: move it away, or set another directory with --out",
+            "{} already exists and will not be overwritten: move it, or choose another directory \
+             with --out",
             path.display()
         );
     }
@@ -219,7 +220,7 @@ mod tests {
         }
 
         let before = fs::read(path("node1.key")).unwrap();
-        assert!(node(&["node1"]).unwrap_err().contains("is not replaced"));
+        assert!(node(&["node1"]).unwrap_err().contains("will not be overwritten"));
         assert!(ca().is_err());
         assert_eq!(fs::read(path("node1.key")).unwrap(), before);
         for bad in ["http://node1", "node1:7600", "a b", "", "../x", "ca"] {

@@ -19,7 +19,8 @@ pub use settings::{Peers, address, peers};
 
 /// The text below the options of `dev`, `serve` and `worker`.
 pub const ENVIRONMENT_HELP: &str = "Each option can also be set in the environment, for example \
-     --http as BATON_HTTP. The option wins over the environment.";
+                                    --http as BATON_HTTP. The command line takes precedence over \
+                                    the environment.";
 
 #[derive(clap::Subcommand, Debug)]
 pub enum Command {
@@ -155,7 +156,7 @@ fn hint(line: &str) -> &'static str {
     if line.contains(['“', '”', '„', '‘', '’']) {
         ". It has typographic quotes: write \" instead"
     } else if value.starts_with(|c: char| c.is_alphanumeric() || "/.~".contains(c)) {
-        ". A text needs quotes: name = \"value\""
+        ". Strings need quotes: name = \"value\""
     } else {
         ""
     }
@@ -188,7 +189,7 @@ fn value_text(command: &clap::Command, arg: &Arg, value: toml::Value) -> Result<
     let flag = format!("--{name}={text}");
     match command.clone().try_get_matches_from(["serve", &flag]) {
         Ok(_) => Ok(text),
-        Err(e) => Err(format!("is wrong: {}", first_line(&e))),
+        Err(e) => Err(format!("is invalid: {}", first_line(&e))),
     }
 }
 
@@ -211,7 +212,7 @@ pub fn check(Command::Check { config, output }: Command) -> Result<ExitCode> {
         let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
         let unknown: Vec<String> = names.filter(|name| is_unknown(name)).collect();
         if !unknown.is_empty() {
-            bail!("no option of `baton serve` has this variable: {}", unknown.join(", "));
+            bail!("this variable matches no option of `baton serve`: {}", unknown.join(", "));
         }
         log::filter(&environment(log::VARIABLE).unwrap_or_default()).map_err(anyhow::Error::msg)?;
     }
@@ -377,7 +378,7 @@ mod tests {
             "colour is not an option",
             "insecure must be true or false",
             "http must be a string",
-            "shards is wrong",
+            "shards is invalid",
         ] {
             assert!(errors.contains(word), "{word}: {errors}");
         }
@@ -431,7 +432,7 @@ mod tests {
         assert_eq!(switch["insecure"], "true");
         for (text, word) in [
             ("data = “d”", "typographic quotes"),
-            ("data = /var/lib/baton", "needs quotes"),
+            ("data = /var/lib/baton", "need quotes"),
             ("BATON_DATA = \"d\"", "write data"),
             ("[serve]\ndata = \"d\"", "without sections"),
             ("wal-segment-mib = \"64kb\"", "not a unit"),

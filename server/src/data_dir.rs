@@ -110,7 +110,7 @@ fn parse_id(field: &str, text: &str) -> Result<u128> {
 pub fn random_bytes<const N: usize>() -> Result<[u8; N]> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes)
-        .map_err(|e| anyhow::anyhow!("the operating system provides no random bytes: {e}"))?;
+        .map_err(|e| anyhow::anyhow!("cannot get random bytes from the operating system: {e}"))?;
     Ok(bytes)
 }
 

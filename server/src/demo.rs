@@ -91,7 +91,7 @@ fn keep_worker_running(worker: &mut Command, name: &str, incident: Option<Incide
             Ok(()) => ABSENCE,
             Err(e) => {
                 print_line(&format!(
-                    "worker {e:#}; a new one starts in {} s",
+                    "worker {e:#}; restarting it in {} s",
                     RESTART_DELAY.as_secs()
                 ));
                 RESTART_DELAY
@@ -126,7 +126,7 @@ fn run_worker(
     name: &str,
     mut next: Option<(Instant, Incident)>,
 ) -> Result<()> {
-    let mut child = command.spawn().with_context(|| format!("{name} does not start"))?;
+    let mut child = command.spawn().with_context(|| format!("{name} failed to start"))?;
     let mut stopping = false;
     loop {
         if let Some(status) = child.try_wait()? {

@@ -25,7 +25,7 @@ use std::{
 
 #[derive(clap::Args, Debug)]
 pub struct Options {
-    /// Data directory; the next start continues from it
+    /// Data directory; reused on the next start
     #[arg(long, value_name = "DIR", default_value = "./baton-data")]
     data: PathBuf,
     /// HTTP port of node 1; node 2 uses the next port, and so on
@@ -44,12 +44,12 @@ pub struct Options {
         value_parser = clap::value_parser!(u64).range(1..=9)
     )]
     nodes: u64,
-    /// Serve Kafka clients too; this Kafka cluster has the topics
+    /// Also serve Kafka clients, in front of this Kafka cluster
     #[arg(long, value_name = "HOST:PORT,...")]
     upstream: Option<String>,
     #[command(flatten)]
     upstream_security: UpstreamSecurity,
-    /// Port of node 1 for Kafka clients; each node uses 101 ports
+    /// Kafka port of node 1; each node uses 101 ports
     #[arg(
         long,
         value_name = "PORT",
@@ -57,10 +57,10 @@ pub struct Options {
         value_parser = clap::value_parser!(u16).range(1..=64_626)
     )]
     kafka_port: u16,
-    /// Use TLS and tokens: makes a test CA, certificates and principals
+    /// Use TLS and API tokens; creates a test CA, certificates and principals
     #[arg(long)]
     secure: bool,
-    /// Name that the dashboard and `baton status` show
+    /// Name shown in the dashboard and by `baton status`
     #[arg(long, value_name = "NAME", value_parser = crate::profile::cluster_name)]
     cluster_name: Option<String>,
     /// Also run some workers and show their partitions
@@ -163,7 +163,7 @@ fn supervise(
                 return Ok(());
             }
             Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => bail!("the signal thread has ended"),
+            Err(RecvTimeoutError::Disconnected) => bail!("the signal thread has exited"),
         }
         if !is_ready && let Ok(result) = ready.try_recv() {
             result?;
@@ -276,8 +276,8 @@ fn check_ports(http: &[String], peer_ports: &[u16], data: &Path) -> Result<()> {
     for port in peer_ports {
         check_port(&format!("127.0.0.1:{port}")).with_context(|| {
             format!(
-                "127.0.0.1:{port} is not available, but the nodes need this port for each other \
-                 (see {}); stop the other process",
+                "127.0.0.1:{port} is not available, but the nodes need it as a peer port (see {}); \
+                 stop the other process",
                 data.join("dev.json").display()
             )
         })?;
@@ -381,7 +381,7 @@ impl Node {
             self.failed_starts = if failed { self.failed_starts + 1 } else { 0 };
             if self.failed_starts >= FAILED_STARTS_MAX {
                 bail!(
-                    "node {} does not start ({}); last lines of {}:\n{}",
+                    "node {} failed to start ({}); last lines of {}:\n{}",
                     self.id,
                     describe_exit(status),
                     self.log.display(),

@@ -29,10 +29,11 @@ pub struct Options {
     /// Listen address for Kafka clients; without --kafka-domain, the next 100 ports are for the brokers
     #[arg(long, value_name = "HOST:PORT", value_parser = config::address)]
     pub kafka: Option<String>,
-    /// Kafka addresses of all nodes that clients use, if each broker has a port; the same on every node
+    /// Kafka addresses of all nodes, as advertised to clients when each broker has its own port;
+    /// the same on every node
     #[arg(long, value_name = "ID=HOST:PORT,...", value_parser = config::peers)]
     pub kafka_advertise: Option<Peers>,
-    /// Brokers of the Kafka cluster that has the topics
+    /// Bootstrap brokers of the upstream Kafka cluster, which stores the topics
     #[arg(
         long,
         value_name = "HOST:PORT,...",
@@ -40,7 +41,7 @@ pub struct Options {
         value_parser = config::address
     )]
     pub upstream: Vec<String>,
-    /// Leave the groups of Kafka clients to the upstream
+    /// Let the upstream keep coordinating Kafka clients' groups
     #[arg(long)]
     pub upstream_groups: bool,
     #[command(flatten)]
@@ -52,16 +53,17 @@ pub struct Options {
 #[derive(clap::Args, Clone, Debug)]
 #[group(skip)]
 pub struct UpstreamSecurity {
-    /// Account at the upstream: a file with the line MECHANISM:name:password
+    /// Baton's SASL account on the upstream: a file with the line MECHANISM:name:password
     #[arg(long, value_name = "FILE")]
     pub upstream_user: Option<PathBuf>,
-    /// Use TLS for all connections to the upstream; the next three options imply it
+    /// Use TLS for all connections to the upstream; implied by --upstream-ca, --upstream-cert and
+    /// --upstream-key
     #[arg(long)]
     pub upstream_tls: bool,
-    /// CA of the upstream (PEM) [default: the CAs of the operating system]
+    /// CA certificate (PEM) to verify the upstream with [default: the system's CAs]
     #[arg(long, value_name = "FILE")]
     pub upstream_ca: Option<PathBuf>,
-    /// Client certificate for the upstream (PEM), if it demands one
+    /// Client certificate for the upstream (PEM), if it requires one
     #[arg(long, value_name = "FILE")]
     pub upstream_cert: Option<PathBuf>,
     /// Private key of the client certificate (PEM)
@@ -118,7 +120,7 @@ pub fn gateway_config(
     let has_upstream = !options.upstream.is_empty();
     let listen = match &options.kafka {
         Some(_) if !has_upstream => {
-            bail!("--kafka needs --upstream, the Kafka cluster that has the topics")
+            bail!("--kafka needs --upstream, the Kafka cluster that stores the topics")
         }
         None if has_upstream => {
             bail!("--upstream needs --kafka, the listen address for Kafka clients")
@@ -137,7 +139,7 @@ pub fn gateway_config(
     };
     let listen = resolve("kafka", listen)?[0];
     if listen.port() > u16::MAX - SLOTS && !nodes.is_empty() {
-        bail!("--kafka {listen}: the {SLOTS} ports after it must exist too");
+        bail!("--kafka {listen}: the {SLOTS} ports after it must also be valid");
     }
     let upstream = options.upstream_security.config(options.upstream.clone())?;
     Ok(Some(GatewayConfig {

@@ -35,7 +35,7 @@ pub fn start(format: LogFormat) -> Result<()> {
         Err(why) => (filter("").map_err(anyhow::Error::msg)?, Some(why)),
     };
     let report =
-        |lines| tracing::warn!(lines, "log lines were dropped: the output did not take them");
+        |lines| tracing::warn!(lines, "log lines were dropped: the output was stalled or closed");
     std::thread::Builder::new()
         .name("baton-log".into())
         .spawn(move || QUEUE.wait().write_to(io::stderr(), report))?;
@@ -51,7 +51,7 @@ pub fn start(format: LogFormat) -> Result<()> {
         LogFormat::Json => log.json().flatten_event(true).init(),
     }
     if let Some(why) = problem {
-        tracing::warn!("{why}. The log has the level {DEFAULT}");
+        tracing::warn!("{why}. Using log level {DEFAULT}");
     }
     Ok(())
 }

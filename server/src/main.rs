@@ -38,8 +38,8 @@ use std::{
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Baton coordinates consumer groups: it assigns the partitions of topics to the members of a
-/// group, and no partition has two owners at a time
+/// Baton coordinates groups of workers: it assigns keys and partitions to a group's members, so
+/// that none ever has two owners
 #[derive(Parser, Debug)]
 #[command(name = "baton", version = baton_node::version(), max_term_width = 100)]
 struct Cli {
@@ -57,23 +57,26 @@ enum Command {
     Serve(Box<serve::Options>),
     #[command(flatten)]
     Operate(baton_cli::Command),
-    /// Prepare a new cluster with the content of a backup
+    /// Prepare a new cluster from a backup
     Restore(restore::Options),
-    /// Join a group and print its partitions; for trying out, does no work
+    /// Join a group and print its partitions; a demo worker that does no real work
     #[command(after_help = config::ENVIRONMENT_HELP)]
     Worker(worker::Options),
-    /// Create tokens for users and workers
+    /// Create API tokens for users and workers
     #[command(subcommand)]
     Token(security::TokenCommand),
-    /// Make certificates for nodes and clients
+    /// Create certificates for nodes and clients
     #[command(subcommand)]
     Certificate(certificate::Command),
     /// Check the settings of `baton serve`
     #[command(subcommand)]
     Config(config::Command),
-    /// Print the completion script of a shell
-    Completion { shell: clap_complete::Shell },
-    /// Write the manual pages, for packages
+    /// Print a shell completion script
+    Completion {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+    /// Write man pages, for packaging
     #[command(hide = true)]
     Manual { folder: PathBuf },
 }

@@ -35,8 +35,8 @@ fn handle(panic: &PanicHookInfo) {
         return;
     }
     log::write_last(&format!(
-        "exiting after a panic in a background task, at {at}. Start the node again, and report this \
-         as a bug"
+        "exiting after a panic in a background task, at {at}. Restart the node and report this as \
+         a bug"
     ));
     std::process::exit(1);
 }

@@ -26,7 +26,7 @@ pub fn connection_limits(wanted: Option<usize>, has_gateway: bool) -> (usize, us
             open_files,
             connections = http,
             kafka_connections = has_gateway.then_some(kafka),
-            "the limit of open files reduces the number of connections: raise it, for example with \
+            "the open file limit reduces the number of connections: raise it, for example with \
              LimitNOFILE in the systemd unit"
         );
     }

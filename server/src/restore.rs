@@ -40,15 +40,15 @@ use tokio::task::JoinSet;
 
 #[derive(clap::Args, Debug)]
 pub struct Options {
-    /// A file that `baton backup` has written
+    /// A file written by `baton backup`
     file: PathBuf,
-    /// Empty data directory of the node with the lowest id of the new cluster
+    /// Empty data directory for the new cluster's node with the lowest id
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
     /// Issue only fencing tokens above this one; use the highest that your fences have stored
     #[arg(long, value_name = "N", value_parser = settings::number(Unit::None, 0..=TOKEN_FLOOR_MAX))]
     token_floor: Option<u64>,
-    /// Leave out offsets whose topic a backup of version 0.2 lacks, instead of failing
+    /// Skip offsets whose topic is missing from a version 0.2 backup, instead of failing
     #[arg(long)]
     skip_missing_topics: bool,
     #[command(flatten)]
@@ -76,9 +76,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
     let Options { file, data, token_floor, skip_missing_topics, output } = options;
     let summary = Summary::read(&file)?;
     if let Some(doubt) = summary.doubt().filter(|_| !skip_missing_topics) {
-        bail!(
-            "{doubt}. Use another backup, or add --skip-missing-topics to leave such offsets out"
-        );
+        bail!("{doubt}. Use another backup, or add --skip-missing-topics to skip such offsets");
     }
     fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
     if let Some(name) = first_content(&data)? {
@@ -100,8 +98,8 @@ pub fn run(options: Options) -> Result<ExitCode> {
          1. Make sure that no node of the lost cluster runs, and never start one again.\n\
          2. Start the node with the lowest id on {}, and the others on empty data directories.\n   \
             All need the same --peers, and no --join.\n\n\
-         The cluster assigns partitions {} s after that start, when the leases of the lost one \
-         have expired. If a session timeout was raised above that after the backup, wait for the \
+         The cluster assigns partitions {} s after that start, when the lost cluster's leases have \
+         expired. If a session timeout was raised above that after the backup, wait for the \
          difference before step 2.",
             file.display(),
             summary.topics.len(),
@@ -201,7 +199,7 @@ async fn restore(node: &Node, path: &Path, started: Instant) -> Result<()> {
             topics = summary.topics.len(),
             groups = summary.groups,
             wait_s = left.as_secs(),
-            "backup restored, waiting for the leases of the lost cluster to expire"
+            "backup restored, waiting for the lost cluster's leases to expire"
         );
         tokio::time::sleep(left).await;
         let wall_us = node.wall_us().await;
@@ -285,7 +283,7 @@ fn topic_commands(
     partitions: i32,
     layout: Option<TopicLayout>,
 ) -> Result<Vec<MetaCommand>> {
-    let id_if_new = parse_hex128(topic_id).context("the id of a topic is not valid")?;
+    let id_if_new = parse_hex128(topic_id).context("a topic id is invalid")?;
     let declare = MetaCommand::DeclareTopic { name: topic.into(), partitions, id_if_new };
     let layout = layout.map(|l| MetaCommand::SetLayout {
         name: topic.into(),

@@ -22,16 +22,17 @@ use std::{
 #[derive(clap::Args, Clone, Debug)]
 #[group(skip)]
 pub struct Options {
-    /// Certificate of this node (PEM); read again when it changes, as the next three files
+    /// This node's certificate (PEM); reloaded when it changes, as are --tls-key, --tls-ca and
+    /// --principals
     #[arg(long, value_name = "FILE")]
     pub tls_cert: Option<PathBuf>,
     /// Private key of the certificate (PEM)
     #[arg(long, value_name = "FILE")]
     pub tls_key: Option<PathBuf>,
-    /// CA of all nodes and of client certificates (PEM); nodes then use TLS for each other too
+    /// CA certificate (PEM) for node and client certificates; also enables TLS between nodes
     #[arg(long, value_name = "FILE")]
     pub tls_ca: Option<PathBuf>,
-    /// Principals with their roles; `baton token create` adds to this file
+    /// File with principals and their roles; `baton token create` adds to this file
     #[arg(long, value_name = "FILE")]
     pub principals: Option<PathBuf>,
 }
@@ -115,8 +116,8 @@ impl Security {
                 warn_of_ends(&security.expirations(gateway.as_ref()), &mut warned);
                 if let Ok(()) = hangup.recv_timeout(RELOAD_INTERVAL) {
                     tracing::info!(
-                        "SIGHUP: certificates, keys, principals and the cluster secret are read \
-                         again; other settings need a restart"
+                        "SIGHUP: reloading certificates, keys, principals and the cluster secret; \
+                         other settings need a restart"
                     );
                 }
                 let files = security.reload(&secret, gateway.as_ref());
@@ -144,9 +145,10 @@ fn warn_of_ends(certificates: &[Expiration], warned: &mut Vec<(Expiration, i64)>
     for (certificate, days_left) in ending.iter().filter(|e| !warned.contains(e)) {
         let (file, ends) = (certificate.file.display(), certificate.day());
         if *days_left < 0 {
-            tracing::error!(%file, ends, "a certificate has ended: connections fail until you replace it");
+            tracing::error!(%file, ends,
+                "a certificate has expired: connections fail until you replace it");
         } else {
-            tracing::warn!(%file, ends, days_left, "a certificate ends soon: replace the file");
+            tracing::warn!(%file, ends, days_left, "a certificate expires soon: replace the file");
         }
     }
     *warned = ending;
@@ -154,7 +156,7 @@ fn warn_of_ends(certificates: &[Expiration], warned: &mut Vec<(Expiration, i64)>
 
 #[derive(clap::Subcommand, Debug)]
 pub enum TokenCommand {
-    /// Print a new token, and add its hash to the principals file
+    /// Print a new API token and add its hash to the principals file
     Create(NewToken),
 }
 
@@ -165,7 +167,7 @@ pub struct NewToken {
     /// read, member or admin; each role includes the previous ones
     #[arg(long)]
     role: Role,
-    /// Groups that a member may join: prefixes of their ids, * for all
+    /// Groups that a member may join: group id prefixes, or * for all
     #[arg(long, value_name = "PREFIX,...", default_value = "*")]
     groups: Groups,
     /// The file that the nodes read with --principals
@@ -179,8 +181,8 @@ pub fn token(TokenCommand::Create(new): TokenCommand) -> Result<ExitCode> {
     let principal = Principal::new(&new.name, new.role, new.groups).map_err(anyhow::Error::msg)?;
     let token = create_token(&principal, &new.file)?;
     baton_cli::print_note(&format!(
-        "{} has the role {}. The nodes accept this token within {} s of a change of {}. It is not \
-         shown again.",
+        "{} has the role {}. The nodes accept this token within {} s of a change to {}. It will \
+         not be shown again.",
         principal.name,
         principal.role,
         RELOAD_INTERVAL.as_secs(),
@@ -193,7 +195,8 @@ pub fn token(TokenCommand::Create(new): TokenCommand) -> Result<ExitCode> {
 
 /// Adds a token to the principals file, and returns it.
 pub fn create_token(principal: &Principal, file: &Path) -> Result<String> {
-    let token = new_token().map_err(|e| anyhow!("the system provides no random bytes: {e}"))?;
+    let token = new_token()
+        .map_err(|e| anyhow!("cannot get random bytes from the operating system: {e}"))?;
     let add = || -> std::io::Result<()> {
         let mut file =
             OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(file)?;

@@ -34,7 +34,7 @@ pub struct Options {
     /// TOML file with these options
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Id of this node, from 1; never reuse an id with an empty directory
+    /// This node's id, starting at 1; never reuse an id with an empty directory
     #[arg(long, value_name = "N", value_parser = settings::number(Unit::None, 1..=u64::MAX))]
     pub node_id: u64,
     /// Data directory, on a local disk
@@ -63,10 +63,10 @@ pub struct Options {
     /// All initial nodes including this one; the same on every node
     #[arg(long, value_name = "ID=HOST:PORT,...", value_parser = config::peers)]
     pub peers: Peers,
-    /// Cluster secret, the same on every node; read again when it changes; optional on loopback
+    /// Cluster secret, the same on every node; reloaded when it changes; optional on loopback
     #[arg(long, value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
-    /// Name that the dashboard and `baton status` show; the same on every node
+    /// Name shown in the dashboard and by `baton status`; the same on every node
     #[arg(long, value_name = "NAME", value_parser = profile::cluster_name)]
     pub cluster_name: Option<String>,
     /// Number of shards of a new cluster; cannot be changed later
@@ -77,7 +77,7 @@ pub struct Options {
         value_parser = settings::number(Unit::None, 1..=256)
     )]
     pub shards: u64,
-    /// Size of a log file in MiB, for a new data directory
+    /// Size of a write-ahead log segment in MiB, for a new data directory
     #[arg(
         long,
         value_name = "N",
@@ -85,10 +85,11 @@ pub struct Options {
         value_parser = settings::number(Unit::Mebibytes, 1..=1_024)
     )]
     pub wal_segment_mib: u64,
-    /// Memory of this node in MiB; state may use an eighth [default: that of the container or machine]
+    /// Memory available to this node in MiB; state may use one eighth [default: the container's or
+    /// machine's memory]
     #[arg(long, value_name = "N", value_parser = settings::number(Unit::Mebibytes, 256..=1 << 30))]
     pub memory_mib: Option<u64>,
-    /// Maximum number of members of a group
+    /// Maximum number of members per group
     #[arg(
         long,
         value_name = "N",
@@ -122,7 +123,7 @@ pub struct Options {
     /// Allow other machines to connect without TLS and authentication
     #[arg(long)]
     pub insecure: bool,
-    /// Format of the log on standard error; json writes one object in each line
+    /// Log format on standard error; json writes one object per line
     #[arg(long, value_enum, ignore_case = true, default_value = "text")]
     pub log_format: LogFormat,
     /// See [`config::new_node_options`].
@@ -140,7 +141,7 @@ pub enum LogFormat {
 pub fn help() -> String {
     format!(
         "Without --tls-cert and --principals, a node accepts HTTP connections only from this \
-         machine.\nWithout --tls-ca, the same holds for connections of other nodes.\n\n{}",
+         machine.\nWithout --tls-ca, the same applies to connections from other nodes.\n\n{}",
         config::ENVIRONMENT_HELP
     )
 }

@@ -68,11 +68,11 @@ pub fn switch(text: &str) -> Option<bool> {
 pub fn data_directory(path: &Path, mark: &str) -> Result<(PathBuf, Option<String>), String> {
     let text = path.to_string_lossy();
     let why = if text != unquoted(&text) {
-        "has quotes or blanks around it, as an environment file of Docker keeps them"
+        "is surrounded by quotes or spaces, which a Docker environment file preserves"
     } else if text == "~" || text.starts_with("~/") {
-        "begins with ~, which only a shell replaces"
+        "begins with ~, which only a shell expands"
     } else if text.contains("${") || text.contains("$(") || text.starts_with('$') {
-        "contains the name of a variable, which only a shell replaces"
+        "contains a variable name, which only a shell expands"
     } else {
         return Ok((path.into(), None));
     };
@@ -80,10 +80,7 @@ pub fn data_directory(path: &Path, mark: &str) -> Result<(PathBuf, Option<String
     if path.join(mark).exists() {
         let remedy = "To correct it, stop the node, move this directory to the intended path, and \
                       start the node with that path";
-        return Ok((
-            path.into(),
-            Some(format!("{text}. The data of this node is there. {remedy}")),
-        ));
+        return Ok((path.into(), Some(format!("{text}. This node's data is there. {remedy}"))));
     }
     Err(format!("{text}, and contains no data: write the path without that"))
 }
@@ -305,7 +302,7 @@ mod tests {
         std::fs::write(blank.join("node.json"), "{}").unwrap();
         let (path, warning) = data_directory(&blank, "node.json").unwrap();
         assert_eq!(path, blank);
-        assert!(warning.unwrap().contains("The data of this node is there"));
+        assert!(warning.unwrap().contains("This node's data is there"));
         assert_eq!(data_directory(&quoted, "node.json"), Ok((quoted.clone(), None)));
         std::fs::remove_dir_all(&dir).unwrap();
     }

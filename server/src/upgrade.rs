@@ -81,7 +81,8 @@ impl UpgradeTime {
         let text = serde_json::to_string_pretty(&file).expect("numbers can be written as JSON");
         // Without the file the time begins again at the next start, which harms nobody.
         if let Err(e) = data_dir::write_new(&self.path, text.as_bytes(), 0o644) {
-            tracing::warn!(error = %format!("{e:#}"), "cannot store since when this version runs");
+            tracing::warn!(error = %format!("{e:#}"),
+                "cannot record when this version was first started");
         }
     }
 }

@@ -29,7 +29,7 @@ pub struct Options {
     /// Topic to subscribe to
     #[arg(long, default_value = "orders")]
     topic: String,
-    /// Prefix of the member id, which ends in the process id
+    /// Member id prefix; the process id is appended
     #[arg(long, default_value = "worker")]
     name: String,
     /// Prepare each partition for this long before it moves here, as if loading its state
@@ -133,7 +133,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
             reason = member.ended() => return Err(reason.into()),
         }
         member.leave().await.context(
-            "the worker stopped without leaving the group; its partitions are free when its \
+            "the worker stopped without leaving the group; its partitions are freed when its \
              session expires",
         )
     })?;

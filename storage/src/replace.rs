@@ -99,7 +99,7 @@ fn wait_until_closed(path: &Path) -> io::Result<()> {
             Err(TryLockError::Error(e)) => return Err(e),
         }
     }
-    let error = format!("{} is still in use: start the node again", path.display());
+    let error = format!("{} is still in use: restart the node", path.display());
     Err(io::Error::new(io::ErrorKind::ResourceBusy, error))
 }
 

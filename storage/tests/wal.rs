@@ -132,7 +132,7 @@ fn entry_without_its_first_part_is_detected() {
     assert!(wal.segments() > 2);
     drop(wal);
     baton_storage::Disk::remove(&disk.mount(), &name(1)).expect("removed");
-    assert!(damage_error(&disk).contains("group 1: entries 1 to 1 are not all there"));
+    assert!(damage_error(&disk).contains("group 1: entries 1 to 1 are incomplete"));
 }
 
 /// A readable frame proves that the previous one was durable, so a gap before it is damage.

@@ -125,11 +125,11 @@ fn explain(reason: LagReason, count: usize, topics: BTreeSet<&str>) -> String {
         LagReason::UnknownTopic => format!("The upstream does not have {topics}."),
         LagReason::NoLeader => format!("The upstream has no leader for {partitions}."),
         LagReason::MissingAcl => format!(
-            "Baton's account (--upstream-user) lacks the ACL DESCRIBE on {topics}: grant it at the \
-             upstream."
+            "Baton's account (--upstream-user) lacks the DESCRIBE ACL on {topics}: grant it in the \
+             Kafka cluster."
         ),
         LagReason::Unreachable => format!("No broker returns the end offsets of {topics}."),
-        LagReason::Stale => "The offsets are those of the last successful read.".into(),
+        LagReason::Stale => "The offsets are from the last successful read.".into(),
         LagReason::Other => format!("The lag of {partitions} is unknown."),
     }
 }

@@ -73,7 +73,7 @@ fn responses(mut generator: SchemaGenerator) -> Schemas {
         ("KeyPage", Page::<KeyView>::json_schema(&mut generator).to_value()),
         ("TopicPage", Page::<TopicView>::json_schema(&mut generator).to_value()),
         ("ErrorCode", one_of(&codes, "Why a request failed.")),
-        ("CommitErrorCode", one_of(code::COMMIT, "Why an offset of a commit is rejected.")),
+        ("CommitErrorCode", one_of(code::COMMIT, "Why an offset in a commit was rejected.")),
         ("OpenApi", json!({"type": "object", "description": "This document."})),
     ];
     let mut all = generator.take_definitions(false);

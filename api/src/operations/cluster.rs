@@ -66,7 +66,7 @@ impl<B: Backend> Operation<B> {
             path: "/v1/topics/{topic}/layout",
             role: Some(Read),
             handler: |method, _| on(method, topics::layout::<B>),
-            summary: "Get the zones and weights of a topic's partitions",
+            summary: "Get a topic's partition zones and weights",
             body: None,
             response: Json("TopicLayout"),
             query: &[],
@@ -76,8 +76,8 @@ impl<B: Backend> Operation<B> {
             path: "/v1/topics/{topic}/layout",
             role: Some(Admin),
             handler: |method, _| on(method, topics::put_layout::<B>),
-            summary: "Replace the zones and weights; the next target assignment of a group uses \
-                      them",
+            summary: "Replace a topic's partition zones and weights. They apply from a group's \
+                      next target assignment",
             body: Some("TopicLayout"),
             response: Json("TopicLayout"),
             query: &[],
@@ -89,16 +89,16 @@ impl<B: Backend> Operation<B> {
             handler: |method, _| {
                 on(method, events::stream::<B>).layer(Extension(events::Slots::default()))
             },
-            summary: "Follow what changes in the groups and in the cluster, as server-sent events",
+            summary: "Stream group and cluster changes as server-sent events",
             body: None,
             response: Events,
             query: &[
-                optional("group", Type::Text, "Only events of this group."),
+                optional("group", Type::Text, "Only events for this group."),
                 optional(
                     "since",
                     Type::Text,
-                    "Continue after the event with this id, at any node. The header Last-Event-ID \
-                     has the same effect. Default: begin now.",
+                    "Resume after the event with this id, on any node. The Last-Event-ID header \
+                     has the same effect. Default: start now.",
                 ),
             ],
         },
@@ -117,7 +117,7 @@ impl<B: Backend> Operation<B> {
             path: "/v1/whoami",
             role: Some(Read),
             handler: |method, _| on(method, ops::whoami),
-            summary: "Get the name and the role of the principal that sends the request",
+            summary: "Get the caller's principal name and role",
             body: None,
             response: Json("Whoami"),
             query: &[],
@@ -127,7 +127,7 @@ impl<B: Backend> Operation<B> {
             path: "/v1/nodes/{id}",
             role: Some(Admin),
             handler: |method, _| on(method, nodes::put::<B>),
-            summary: "Add a node to the cluster, or replace another; repeat until `done` is true",
+            summary: "Add a node to the cluster, or replace another. Poll until `done` is true",
             body: Some("NodeRequest"),
             response: Json("NodeChangeResponse"),
             query: &[],
@@ -137,7 +137,8 @@ impl<B: Backend> Operation<B> {
             path: "/v1/nodes/{id}",
             role: Some(Admin),
             handler: |method, _| on(method, nodes::delete::<B>),
-            summary: "Remove a node from the cluster, or cancel its addition; repeat until `done` is true",
+            summary: "Remove a node from the cluster, or cancel its addition. Poll until `done` \
+                      is true",
             body: None,
             response: Json("NodeChangeResponse"),
             query: &[],
@@ -147,7 +148,7 @@ impl<B: Backend> Operation<B> {
             path: "/v1/nodes/{id}/drain",
             role: Some(Admin),
             handler: |method, _| on(method, nodes::drain::<B>),
-            summary: "Start to transfer the leaderships of a node to others, until it restarts",
+            summary: "Drain a node: move its shard leaderships to other nodes until it restarts",
             body: None,
             response: Empty,
             query: &[],
@@ -157,7 +158,7 @@ impl<B: Backend> Operation<B> {
             path: "/v1/nodes/{id}/drain",
             role: Some(Admin),
             handler: |method, _| on(method, nodes::cancel_drain::<B>),
-            summary: "Cancel the drain of a node, so that it accepts leaderships again",
+            summary: "Cancel a node's drain so that it can lead shards again",
             body: None,
             response: Empty,
             query: &[],
@@ -167,8 +168,8 @@ impl<B: Backend> Operation<B> {
             path: "/v1/upgrade/finish",
             role: Some(Admin),
             handler: |method, _| on(method, upgrade::finish::<B>),
-            summary: "Use the formats of the new version now; no node can return to the earlier \
-                      one",
+            summary: "Finish an upgrade: switch to the new version's formats. No node can be \
+                      rolled back afterwards",
             body: None,
             response: Json("FinishUpgradeResponse"),
             query: &[],
@@ -179,20 +180,20 @@ impl<B: Backend> Operation<B> {
             // It contains the offsets of all groups.
             role: Some(Admin),
             handler: |method, _| on(method, backup::get::<B>),
-            summary: "Get the records of a backup; the leader of the shard has them",
+            summary: "Get backup records from the shard's leader",
             body: None,
             response: JsonLines,
             query: &[
                 optional(
                     "shard",
                     Type::Count,
-                    "The shard whose groups are returned. Without it, the topics and settings are.",
+                    "The shard whose groups to return. Omit it to get the topics and settings.",
                 ),
                 optional(
                     "count",
                     Type::Boolean,
-                    "End with the line {\"count\":N}, the number of records. A response that \
-                     lacks it is truncated.",
+                    "End with the line {\"count\":N}, the number of records. A response without it \
+                     is truncated.",
                 ),
             ],
         },
@@ -203,7 +204,7 @@ impl<B: Backend> Operation<B> {
             handler: |method, shared| {
                 on(method, metrics::get).layer(Extension(shared.registry.clone()))
             },
-            summary: "Get metrics in the text format of Prometheus",
+            summary: "Get metrics in the Prometheus text format",
             body: None,
             response: Text,
             query: &[],
@@ -213,7 +214,7 @@ impl<B: Backend> Operation<B> {
             path: "/healthz",
             role: None,
             handler: |method, _| on(method, ops::healthz),
-            summary: "Check that the process runs",
+            summary: "Liveness probe: check that the process is running",
             body: None,
             response: Text,
             query: &[],
@@ -223,7 +224,8 @@ impl<B: Backend> Operation<B> {
             path: "/readyz",
             role: None,
             handler: |method, _| on(method, ops::readyz::<B>),
-            summary: "Check that the node can serve requests: a quorum answers for every shard",
+            summary: "Readiness probe: check that the node can serve requests and every shard has \
+                      a quorum",
             body: None,
             response: Text,
             query: &[],
@@ -233,7 +235,7 @@ impl<B: Backend> Operation<B> {
             path: "/openapi.json",
             role: Some(Read),
             handler: |method, shared| on(method, ops::openapi).layer(Extension(shared.document)),
-            summary: "Get this document",
+            summary: "Get the OpenAPI document",
             body: None,
             response: Json("OpenApi"),
             query: &[],

@@ -16,7 +16,8 @@ impl<B: Backend> Operation<B> {
             path: "/v1/groups/{group}/members/{member}/heartbeat",
             role: Some(Member),
             handler: |method, _| on(method, member::heartbeat::<B>),
-            summary: "Join the group, renew the session, confirm revocations, wait for changes",
+            summary: "Send a heartbeat: join the group, renew the session, confirm revocations \
+                      and wait for changes",
             body: Some("HeartbeatRequest"),
             response: Json("HeartbeatResponse"),
             query: &[MIN_META_REVISION],
@@ -31,11 +32,7 @@ impl<B: Backend> Operation<B> {
             body: None,
             response: Empty,
             query: &[
-                optional(
-                    "incarnation",
-                    Type::Id,
-                    "Leave: the incarnation of the process that leaves.",
-                ),
+                optional("incarnation", Type::Id, "Leave: the incarnation of the leaving process."),
                 optional(
                     "assignment_revision",
                     Type::Count,
@@ -50,8 +47,8 @@ impl<B: Backend> Operation<B> {
                 optional(
                     "force",
                     Type::Boolean,
-                    "Removal by an administrator, without the other parameters. The partitions of \
-                     the member are held until it has certainly stopped.",
+                    "Remove the member as an administrator; omit the other parameters. Its \
+                     partitions are held until it is certain to have stopped.",
                 ),
             ],
         },
@@ -64,13 +61,13 @@ impl<B: Backend> Operation<B> {
             body: None,
             response: Json("OffsetsResponse"),
             query: &[
-                optional("topic", Type::Text, "Only offsets of this topic."),
+                optional("topic", Type::Text, "Only offsets for this topic."),
                 optional(
                     "partition",
                     Type::Count,
-                    "Only the offset of this partition; requires `topic`.",
+                    "Only the offset for this partition; requires `topic`.",
                 ),
-                optional("key", Type::Text, "Only the offset of this key."),
+                optional("key", Type::Text, "Only the offset for this key."),
             ],
         },
         Operation {
@@ -89,7 +86,7 @@ impl<B: Backend> Operation<B> {
             path: "/v1/groups/{group}/offsets",
             role: Some(Admin),
             handler: |method, _| on(method, offsets::delete::<B>),
-            summary: "Delete the committed offsets of a topic",
+            summary: "Delete a group's committed offsets for a topic",
             body: None,
             response: Json("DeleteOffsetsResponse"),
             query: &[Parameter {
@@ -104,7 +101,8 @@ impl<B: Backend> Operation<B> {
             path: "/v1/groups/{group}/lag",
             role: Some(Read),
             handler: |method, _| on(method, lag::of_group::<B>),
-            summary: "Get the offsets of a Kafka group and its lag by partition, by member and in total",
+            summary: "Get a Kafka group's offsets and its lag per partition, per member and in \
+                      total",
             body: None,
             response: Json("GroupLagView"),
             query: &[],
@@ -114,7 +112,7 @@ impl<B: Backend> Operation<B> {
             path: "/v1/lag",
             role: Some(Read),
             handler: |method, _| on(method, lag::list::<B>),
-            summary: "List the lag of all Kafka groups, as their leaders have last read it",
+            summary: "List the lag of all Kafka groups, as last read by their leaders",
             body: None,
             response: Json("LagList"),
             query: &[],
@@ -139,7 +137,7 @@ impl<B: Backend> Operation<B> {
             path: "/v1/groups/{group}",
             role: Some(Read),
             handler: |method, _| on(method, groups::describe::<B>),
-            summary: "Get a group with its members, held partitions and the reasons for a delay",
+            summary: "Get a group with its members, held partitions and the reasons for any delay",
             body: None,
             response: Json("GroupView"),
             query: &[MIN_META_REVISION],
@@ -155,8 +153,8 @@ impl<B: Backend> Operation<B> {
             query: &[optional(
                 "force",
                 Type::Boolean,
-                "Delete the group although it has keys, or partitions are held. A removed member \
-                 and a new owner may then use the same partition.",
+                "Delete the group even if it has keys or held partitions. A removed member and a \
+                 new owner may then use the same partition.",
             )],
         },
         Operation {
@@ -164,7 +162,7 @@ impl<B: Backend> Operation<B> {
             path: "/v1/groups/{group}/repair",
             role: Some(Admin),
             handler: |method, _| on(method, groups::repair::<B>),
-            summary: "Lift the quarantine of a group after a fault",
+            summary: "Lift a group's quarantine after a fault",
             body: None,
             response: Empty,
             query: &[],
@@ -174,8 +172,8 @@ impl<B: Backend> Operation<B> {
             path: "/v1/groups/{group}/rebalance",
             role: Some(Admin),
             handler: |method, _| on(method, groups::rebalance::<B>),
-            summary: "Compute a new target now, or let a classic group join again. Refused if the \
-                      group has no members",
+            summary: "Compute a new target assignment now, or make a classic group rejoin. Fails \
+                      if the group has no members",
             body: None,
             response: Json("RebalanceResponse"),
             query: &[],
@@ -186,7 +184,7 @@ impl<B: Backend> Operation<B> {
             // A plan changes nothing.
             role: Some(Read),
             handler: |method, _| on(method, groups::plan::<B>),
-            summary: "Compute which partitions would move if the group changed. Changes nothing",
+            summary: "Preview which partitions would move if the group changed (a dry run)",
             body: Some("PlanRequest"),
             response: Json("PlanResponse"),
             query: &[],
@@ -196,8 +194,8 @@ impl<B: Backend> Operation<B> {
             path: "/v1/groups/{group}/pause",
             role: Some(Admin),
             handler: |method, _| on(method, groups::pause::<B>),
-            summary: "Pause rebalancing, for example during a deployment. A member that joins \
-                      takes the place of one that left; nothing else moves",
+            summary: "Pause rebalancing, for example during a deployment. A joining member \
+                      replaces a member that left; nothing else moves",
             body: Some("PauseRequest"),
             response: Json("PauseResponse"),
             query: &[],
@@ -207,7 +205,8 @@ impl<B: Backend> Operation<B> {
             path: "/v1/groups/{group}/members/{member}/drain",
             role: Some(Admin),
             handler: |method, _| on(method, groups::drain_member::<B>),
-            summary: "Let a member hand its partitions over while it runs. Ends with its process",
+            summary: "Drain a member: it hands over its partitions and keeps running. The drain \
+                      lasts until its process exits",
             body: None,
             response: Json("DrainResponse"),
             query: &[],
@@ -217,7 +216,7 @@ impl<B: Backend> Operation<B> {
             path: "/v1/groups/{group}/members/{member}/drain",
             role: Some(Admin),
             handler: |method, _| on(method, groups::end_drain::<B>),
-            summary: "Let a drained member have partitions again",
+            summary: "Cancel a member's drain so that it can own partitions again",
             body: None,
             response: Json("DrainResponse"),
             query: &[],
@@ -227,7 +226,7 @@ impl<B: Backend> Operation<B> {
             path: "/v1/groups/{group}/drain",
             role: Some(Admin),
             handler: |method, _| on(method, groups::drain::<B>),
-            summary: "Drain several members, or all members in a rack, with one rebalance",
+            summary: "Drain several members, or all members in a rack, in a single rebalance",
             body: Some("DrainRequest"),
             response: Json("DrainResponse"),
             query: &[],
@@ -237,7 +236,8 @@ impl<B: Backend> Operation<B> {
             path: "/v1/groups/{group}/resume",
             role: Some(Admin),
             handler: |method, _| on(method, groups::resume::<B>),
-            summary: "End the pause: one rebalance follows for all changes since it began",
+            summary: "Resume rebalancing. A single rebalance covers all changes made during the \
+                      pause",
             body: None,
             response: Empty,
             query: &[],
@@ -257,14 +257,14 @@ impl<B: Backend> Operation<B> {
             path: "/v1/groups/{group}/load",
             role: Some(Read),
             handler: |method, _| on(method, load::of_group::<B>),
-            summary: "Get the measured load of a group with the assignor load",
+            summary: "Get the measured load of a group that uses the `load` assignor",
             body: None,
             response: Json("GroupLoad"),
             query: &[optional(
                 "per_member",
                 Type::Number,
-                "The load that one member should carry. The response then has `members_needed`, or \
-                 the status 503 until a minute has been measured.",
+                "The load that one member should carry. The response then includes \
+                 `members_needed`, or has status 503 until a minute has been measured.",
             )],
         },
         Operation {
@@ -272,16 +272,16 @@ impl<B: Backend> Operation<B> {
             path: "/v1/groups/{group}/history",
             role: Some(Read),
             handler: |method, _| on(method, groups::history::<B>),
-            summary: "Get the changes of a group and their causes, oldest first",
+            summary: "Get a group's history: its changes and their causes, oldest first",
             body: None,
             response: Json("HistoryResponse"),
             query: &[
                 optional(
                     "since",
                     Type::Count,
-                    "First revision to return; `next` of the previous response.",
+                    "First revision to return; use `next` from the previous response.",
                 ),
-                optional("member", Type::Text, "Only changes that concern this member."),
+                optional("member", Type::Text, "Only changes that affect this member."),
                 optional(
                     "partition",
                     Type::Text,
@@ -299,7 +299,7 @@ impl<B: Backend> Operation<B> {
             path: "/v1/groups/{group}/settings",
             role: Some(Read),
             handler: |method, _| on(method, groups::settings::<B>),
-            summary: "Get the settings of a group with their defaults and ranges",
+            summary: "Get a group's settings with their defaults and ranges",
             body: None,
             response: Json("SettingList"),
             query: &[],
@@ -309,7 +309,7 @@ impl<B: Backend> Operation<B> {
             path: "/v1/groups/{group}/config",
             role: Some(Read),
             handler: |method, _| on(method, groups::config::<B>),
-            summary: "Get the settings of a group, which need not exist yet",
+            summary: "Get a group's effective settings. The group need not exist yet",
             body: None,
             response: Json("GroupConfig"),
             query: &[],
@@ -319,7 +319,7 @@ impl<B: Backend> Operation<B> {
             path: "/v1/groups/{group}/config",
             role: Some(Admin),
             handler: |method, _| on(method, groups::patch_config::<B>),
-            summary: "Change settings of a group; null resets a setting to its default",
+            summary: "Change a group's settings; null resets a setting to its default",
             body: Some("GroupConfigPatch"),
             response: Json("GroupConfig"),
             query: &[],

@@ -88,7 +88,7 @@ async fn a_client_that_leaks_streams_locks_nobody_out() {
     let at = listener.local_addr().unwrap();
     tokio::spawn(serve_limited(listener, router(Fake::default()), std::future::pending(), 8, None));
     let mut leaked = Vec::new();
-    for expected in ["event: change", "event: change", "serves 2 event streams"] {
+    for expected in ["event: change", "event: change", "limit of 2 event streams"] {
         let mut stream = open(at, "/v1/events?group=g", "").await;
         read_until(&mut stream, expected).await;
         leaked.push(stream);

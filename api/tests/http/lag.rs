@@ -47,7 +47,7 @@ async fn a_hidden_topic_has_a_row_and_a_note_that_names_the_acl() {
     assert_eq!(lags(&view), json!([null, 0, 0]));
     let row = &view["partitions"][1];
     assert_eq!((&row["partition"], &row["reason"]), (&Value::Null, &json!("missing_acl")));
-    assert!(view["notes"][0]["text"].as_str().unwrap().contains("ACL DESCRIBE on topic u"));
+    assert!(view["notes"][0]["text"].as_str().unwrap().contains("DESCRIBE ACL on topic u"));
 }
 
 #[tokio::test]

@@ -17,18 +17,17 @@ pub struct TopicRequest {
     pub partitions: i32,
 }
 
-/// Body and response of `/v1/topics/{topic}/layout`: properties of partitions that the assignors
-/// `rack-aware` and `weighted` use. The lists may be shorter than the topic; the other partitions
-/// have no zones and weight 1.
+/// Body and response of `/v1/topics/{topic}/layout`: properties of partitions that the `rack-aware`
+/// and `weighted` assignors use. The lists may be shorter than the topic; the other partitions have
+/// no zones and weight 1.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TopicLayout {
-    /// For each partition the zones that are close to it, at most 16. Used by the assignor
-    /// rack-aware.
+    /// For each partition, the zones close to it, at most 16. Used by the `rack-aware` assignor.
     #[serde(default, deserialize_with = "null_as_default")]
     pub zones: Vec<Vec<String>>,
-    /// The weight of each partition. Used by the assignor weighted.
+    /// The weight of each partition. Used by the `weighted` assignor.
     #[serde(default, deserialize_with = "null_as_default")]
     pub weights: Vec<u32>,
 }
@@ -37,13 +36,13 @@ pub struct TopicLayout {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TopicView {
-    /// Name of the topic.
+    /// Topic name.
     pub topic: String,
-    /// 32 hexadecimal digits; a topic that is deleted and created again has a new id.
+    /// 32 hexadecimal digits; a topic that is deleted and recreated gets a new id.
     pub topic_id: String,
     /// Number of partitions.
     pub partitions: i32,
-    /// Whether it is a topic of the upstream Kafka cluster.
+    /// Whether the topic belongs to the upstream Kafka cluster.
     #[serde(default)]
     pub upstream: bool,
 }
@@ -52,7 +51,7 @@ pub struct TopicView {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Page<T> {
-    /// The items of this page, ordered by name.
+    /// The items on this page, ordered by name.
     pub items: Vec<T>,
     /// Value of `page` for the next page; null on the last page.
     pub next: Option<String>,
@@ -91,8 +90,8 @@ pub enum GroupState {
     Dead,
 }
 
-/// The protocol of a group. Those of Kafka Streams applications are `consumer`, and their
-/// `protocol_type` is `streams`: older clients know no other value.
+/// The protocol of a group. Kafka Streams groups are `consumer`, and their `protocol_type` is
+/// `streams`: older clients know no other value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -105,7 +104,7 @@ pub enum GroupType {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupSummary {
-    /// Id of the group.
+    /// Group id.
     pub group: String,
     /// Whether the coordinator (`consumer`) or a member (`classic`) computes the assignment.
     #[serde(rename = "type")]
@@ -114,23 +113,23 @@ pub struct GroupSummary {
     pub state: GroupState,
     /// Number of members.
     pub members: u64,
-    /// Increases with every change of the group.
+    /// Increases with every change to the group.
     pub revision: u64,
-    /// Number of partitions of the subscribed topics; null if it is unknown, because the members
-    /// are Kafka clients but no consumers.
+    /// Number of partitions of the subscribed topics; null if the members are Kafka clients other
+    /// than consumers.
     #[serde(default)]
     pub partitions: Option<u64>,
-    /// Number of these partitions that stand still: no member has them, or theirs sends no
-    /// heartbeats. Null if it is unknown.
+    /// Number of stalled partitions: they have no owner, or their owner has stopped sending
+    /// heartbeats. Null if unknown.
     #[serde(default)]
     pub unowned_partitions: Option<u64>,
-    /// Why the group needs attention; null if it needs none.
+    /// Why the group needs attention; null if it does not.
     #[serde(default)]
     pub problem: Option<String>,
-    /// The kind of the problem, for programs; absent if it has no code.
+    /// Machine-readable problem code; absent if it has no code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem_code: Option<GroupProblemCode>,
-    /// How long the problem has lasted; null if that is unknown.
+    /// How long the problem has lasted; null if unknown.
     #[serde(default)]
     pub problem_since_ms: Option<u64>,
     /// The protocol type that the members of a classic group send, for example `consumer`. It is
@@ -157,14 +156,14 @@ pub enum GroupProblemCode {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupView {
-    /// Id of the group.
+    /// Group id.
     pub group: String,
     /// Whether the coordinator (`consumer`) or a member (`classic`) computes the assignment.
     #[serde(rename = "type")]
     pub kind: GroupType,
     /// Whether the group is empty, rebalancing or stable.
     pub state: GroupState,
-    /// Increases with every change of members or subscriptions.
+    /// Increases whenever membership or subscriptions change.
     pub group_epoch: i32,
     /// The group epoch that the target assignment was computed for.
     pub target_epoch: i32,
@@ -184,12 +183,12 @@ pub struct GroupView {
     pub unplaced: Option<u64>,
     /// Partitions that removed members may still use.
     pub holds: Vec<HoldView>,
-    /// Members that delay the rebalance, or send no heartbeats.
+    /// Members that are delaying the rebalance or have stopped sending heartbeats.
     pub stuck_because: Vec<StuckView>,
     /// Why the group is quarantined; null if it is not.
     #[serde(default)]
     pub quarantined: Option<String>,
-    /// Remaining time of the pause of rebalancing; null if it is not paused.
+    /// Time until rebalancing resumes; null if it is not paused.
     #[serde(default)]
     pub paused_for_ms: Option<u64>,
     /// Generation of a classic group; null in a consumer group.
@@ -212,7 +211,7 @@ pub struct GroupView {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MemberView {
-    /// Id of the member.
+    /// Member id.
     pub member_id: String,
     /// Id of a static member; null for other members.
     pub instance_id: Option<String>,
@@ -221,7 +220,7 @@ pub struct MemberView {
     pub incarnation: String,
     /// The epoch that the member has reached; in a classic group, the generation.
     pub member_epoch: i32,
-    /// Whether the member has reached its target, or what it waits for.
+    /// Whether the member has reached its target, or what it is waiting for.
     pub member_state: MemberState,
     /// Partitions that the member owns and may keep using.
     pub assigned: Vec<TopicPartitions>,
@@ -235,24 +234,24 @@ pub struct MemberView {
     /// Also subscribes to topics whose whole name matches.
     #[serde(default)]
     pub subscribed_regex: Option<String>,
-    /// Zone of the member.
+    /// The member's zone.
     #[serde(default)]
     pub rack: Option<String>,
-    /// The member hands its partitions over to others until its process ends.
+    /// The member is handing over its partitions. The drain lasts until its process exits.
     #[serde(default)]
     pub draining: bool,
     /// The member is removed after this time without a heartbeat.
     pub session_remaining_ms: u64,
-    /// The protocol of the member: Baton's, or one of Kafka's.
+    /// The member's protocol: Baton's, or one of Kafka's.
     #[serde(rename = "type", default)]
     pub kind: MemberType,
     /// The name that a Kafka client gives itself.
     #[serde(default)]
     pub client_id: Option<String>,
-    /// The address that the member joined from; null if it is unknown.
+    /// The address that the member joined from; null if unknown.
     #[serde(default)]
     pub host: Option<String>,
-    /// Where the member takes requests; absent if it has stated no address.
+    /// Where the member accepts requests; absent if it has not advertised an address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
     /// Unix time of the last join in milliseconds; null if unknown.
@@ -261,19 +260,22 @@ pub struct MemberView {
     /// Time since the last heartbeat, or since the leader took over if that was later.
     #[serde(default)]
     pub since_heartbeat_ms: u64,
-    /// Tasks of a Kafka Streams application whose state the member follows, to take them over.
+    /// Kafka Streams standby tasks: the member replicates their state so that it can take them
+    /// over.
     #[serde(default)]
     pub standby: Vec<TopicPartitions>,
     /// The member prepares partitions before they move to it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub prepares: bool,
-    /// The most partitions that the member takes; absent without a limit.
+    /// The maximum number of partitions the member accepts; absent if there is no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_partitions: Option<u32>,
-    /// The process stops, and works until the next owners of its partitions are prepared.
+    /// The process is shutting down and keeps working until its partitions' next owners are
+    /// prepared.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub handing_over: bool,
-    /// The planned moves to the member, and the partitions that it is the standby of.
+    /// Partitions that are planned to move to the member, and partitions for which it is the
+    /// standby.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub upcoming: Vec<PreparationView>,
 }
@@ -296,11 +298,11 @@ pub enum MemberType {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HoldView {
-    /// Name of the topic.
+    /// Topic name.
     pub topic: String,
-    /// Number of the partition, from 0.
+    /// Partition number, starting at 0.
     pub partition: i32,
-    /// The name, if the partition is a key.
+    /// The key's name, if the partition is a key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// The removed member that may still use the partition.
@@ -309,25 +311,25 @@ pub struct HoldView {
     pub remaining_ms: u64,
 }
 
-/// A member that delays the rebalance with a partition that it has not released, or that sends no
-/// heartbeats while it has the partition.
+/// A member that is delaying the rebalance because it has not released a partition, or that owns
+/// the partition and has stopped sending heartbeats.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StuckView {
-    /// The member that has not released the partition, or sends no heartbeats.
+    /// The member that has not released the partition or has stopped sending heartbeats.
     pub member_id: String,
-    /// Name of the topic.
+    /// Topic name.
     pub topic: String,
-    /// Number of the partition, from 0.
+    /// Partition number, starting at 0.
     pub partition: i32,
-    /// The name, if the partition is a key.
+    /// The key's name, if the partition is a key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// Time since the last change of this member, or since its last heartbeat if it is silent.
+    /// Time since this member last changed, or since its last heartbeat if it is silent.
     pub since_ms: u64,
     /// Upper limit for the delay.
     pub at_most_ms: u64,
-    /// What the group waits for, as a sentence.
+    /// What the group is waiting for, in human-readable form.
     #[serde(default)]
     pub reason: String,
 }
@@ -365,16 +367,16 @@ pub struct AssignmentResponse {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct OwnerView {
-    /// Name of the topic.
+    /// Topic name.
     pub topic: String,
-    /// Number of the partition, from 0.
+    /// Partition number, starting at 0.
     pub partition: i32,
-    /// The name, if the partition is a key.
+    /// The key's name, if the partition is a key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// Member id; null if the partition has no owner.
     pub owner: Option<String>,
-    /// Fencing token of the owner.
+    /// The owner's fencing token.
     pub token: Option<u64>,
     /// Whether the partition is in use, being revoked, held for a removed member, or free.
     pub state: OwnerState,

@@ -13,13 +13,13 @@ pub struct ClusterView {
     pub name: Option<String>,
     /// The responding node.
     pub node_id: u64,
-    /// The id for the next new node. Ids of removed nodes are never used again.
+    /// The id for the next new node. Ids of removed nodes are never reused.
     #[serde(default)]
     pub next_node_id: u64,
     /// Revision of topics and settings that the responding node has applied.
     pub meta_revision: u64,
-    /// Options of `baton serve` that a new node needs too, as the responding node has them. `FILE`
-    /// replaces paths.
+    /// The responding node's `baton serve` options that a new node also needs. `FILE` replaces
+    /// paths.
     #[serde(default)]
     pub new_node_options: Vec<String>,
     /// The formats and features that the cluster uses. Every node supports them.
@@ -37,8 +37,8 @@ pub struct ClusterView {
     pub meta: ShardView,
     /// The shards, ordered by number.
     pub shards: Vec<ShardView>,
-    /// What keeps groups from working outside Baton, for example at the upstream Kafka cluster, as
-    /// any node sees it.
+    /// Problems outside Baton that keep groups from working, for example in the upstream Kafka
+    /// cluster, as seen by any node.
     #[serde(default)]
     pub problems: Vec<ClusterProblem>,
 }
@@ -47,7 +47,7 @@ pub struct ClusterView {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClusterProblem {
-    /// The group; null if it concerns several.
+    /// The group; null if several are affected.
     pub group: Option<String>,
     /// What happened and what to do.
     pub text: String,
@@ -62,8 +62,7 @@ pub struct ClusterProblem {
 pub struct NextFeatureLevel {
     /// Number of the feature level.
     pub level: u16,
-    /// Unix time at which the cluster begins to use it. Until then, all nodes can return to the
-    /// earlier version.
+    /// Unix time at which the cluster starts using it. Until then, every node can be rolled back.
     pub begins_at_ms: u64,
 }
 
@@ -79,7 +78,7 @@ pub struct FinishUpgradeResponse {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeView {
-    /// Id of the node.
+    /// Node id.
     pub node_id: u64,
     /// HTTP address (`host:port`); null while the responding node does not know it.
     pub http: Option<String>,
@@ -90,27 +89,27 @@ pub struct NodeView {
     pub voter: bool,
     /// Whether the node has recently answered the responding node.
     pub alive: bool,
-    /// Whether the node transfers its leaderships before it stops.
+    /// Whether the node is transferring its leaderships before it stops.
     pub draining: bool,
     /// The version of the node and its commit; null while the responding node does not know it.
     #[serde(default)]
     pub version: Option<String>,
-    /// Why the node makes no progress; null if it works.
+    /// Why the node is stalled; null if it is not.
     #[serde(default)]
     pub stall: Option<String>,
-    /// How far its wall clock is ahead of that of the cluster; null if that is unknown.
+    /// How far its wall clock is ahead of the cluster's; null if unknown.
     #[serde(default)]
     pub clock_offset_ms: Option<i64>,
     /// The node's own `--cluster-name`; null if it has none.
     #[serde(default)]
     pub cluster_name: Option<String>,
-    /// Time since its process started; null if that is unknown.
+    /// Time since its process started; null if unknown.
     #[serde(default)]
     pub uptime_ms: Option<u64>,
-    /// The file system of its data directory; null if that is unknown.
+    /// The file system of its data directory; null if unknown.
     #[serde(default)]
     pub disk: Option<Usage>,
-    /// The resident memory of its process, and how much it may use; null if that is unknown.
+    /// The resident memory of its process, and how much it may use; null if unknown.
     #[serde(default)]
     pub memory: Option<Usage>,
 }
@@ -121,7 +120,7 @@ pub struct NodeView {
 pub struct Usage {
     /// Bytes in use.
     pub used_bytes: u64,
-    /// Bytes in use and available together.
+    /// Bytes in use plus bytes available.
     pub total_bytes: u64,
 }
 
@@ -141,13 +140,13 @@ pub struct NodeRequest {
     pub replaces: Option<u64>,
 }
 
-/// Response of `PUT` and `DELETE /v1/nodes/{id}`. Repeat the request until `done` is true.
+/// Response of `PUT` and `DELETE /v1/nodes/{id}`. Poll until `done` is true.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeChangeResponse {
     /// Whether the change is complete.
     pub done: bool,
-    /// What the change waits for, or its result.
+    /// What the change is waiting for, or its result.
     pub detail: String,
 }
 
@@ -155,12 +154,12 @@ pub struct NodeChangeResponse {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ShardView {
-    /// Number of the shard, from 0.
+    /// Shard number, starting at 0.
     pub shard: u16,
-    /// Whether a quorum of the voters answers now. Without it, requests to the shard fail.
+    /// Whether a quorum of voters is responding. Without it, requests to the shard fail.
     #[serde(default)]
     pub quorum: bool,
-    /// Id of the leading node; null if there is no leader that a quorum answers.
+    /// Id of the leading node; null if no leader has a quorum.
     pub leader: Option<u64>,
     /// The current Raft term.
     pub term: u64,

@@ -40,26 +40,26 @@ codes! {
         "Correct the field that the detail names."
     INVALID_REQUEST 400 false
         "The request is malformed"
-        "Correct the request as the detail describes."
+        "Correct the request as described in the detail."
     UNSUPPORTED_ASSIGNOR 400 false
-        "The assignor is unknown"
-        "Use uniform, range, rack-aware or weighted, or omit the field."
+        "Unknown assignor"
+        "Use uniform, range, rack-aware, weighted or load, or omit the field."
     UNAUTHENTICATED 401 false
         "The request is not authenticated"
-        "Send a valid token in the header authorization: Bearer TOKEN, or use a client certificate."
+        "Send a valid API token as authorization: Bearer TOKEN, or use a client certificate."
     FORBIDDEN 403 false
-        "The principal may not do this"
-        "Use the token of a principal with the role that the detail names."
+        "Permission denied"
+        "Use the API token of a principal that has the role named in the detail."
     FOREIGN_ORIGIN 403 false
-        "A foreign web page may not change anything"
-        "Open the dashboard at the address of a node. Behind a proxy, use HTTPS or let the proxy \
-         pass the Host header on. A program must not send the Origin header."
+        "Cross-origin changes are not allowed"
+        "Open the dashboard at a node's address. Behind a proxy, use HTTPS or have the proxy \
+         forward the Host header. Programs must not send the Origin header."
     NOT_FOUND 404 false
         "The path does not exist"
         "See /openapi.json for the paths."
     METHOD_NOT_ALLOWED 405 false
         "The path does not support this method"
-        "See /openapi.json for the methods of the path."
+        "See /openapi.json for the supported methods."
     REQUEST_TIMEOUT 408 true
         "The body did not arrive in time"
         "Retry, and send the body immediately after the headers."
@@ -81,14 +81,14 @@ codes! {
         "The topic does not exist"
         "Create the topic with PUT /v1/topics/{topic}."
     UNKNOWN_KEY 404 false
-        "The group does not have the key"
+        "The key does not exist in this group"
         "Check the name, or add the key with `baton keys add` or PATCH /v1/groups/{group}/keys."
     GROUP_HAS_KEYS 409 false
         "The group has keys"
         "Remove the keys first, or delete with force=true."
     TOO_MANY_KEYS_REMOVED 409 false
         "The replacement would remove more than half of the keys"
-        "Check that the list is complete. If it is, repeat the request with force=true."
+        "Check that the list is complete. If it is, retry with force=true."
     FENCED_MEMBER_EPOCH 409 false
         "The member epoch is not valid"
         "Stop using all partitions, then join with member_epoch 0."
@@ -100,15 +100,16 @@ codes! {
         "Stop using all partitions, then leave, or join with member_epoch 0."
     MEMBER_ID_IN_USE 409 true
         "Another process uses this member id"
-        "Wait, use another member id, or set predecessor_dead if that process is certainly dead."
+        "Wait, use another member id, or set predecessor_dead if you are sure that the other \
+         process is dead."
     UNRELEASED_INSTANCE_ID 409 false
         "The instance id belongs to another member"
         "Stop that member, or use another instance id."
     INCONSISTENT_GROUP_PROTOCOL 409 false
-        "The group uses another protocol"
+        "The group uses a different protocol"
         "Use another group, or stop the members that use the other protocol."
     STALE_LEAVE 409 false
-        "The leave is older than the member's last join"
+        "The leave request is older than the member's last join"
         "Nothing to do. The request changed nothing."
     NON_EMPTY_GROUP 409 true
         "The group has members"
@@ -130,20 +131,20 @@ codes! {
         "The cluster already exists"
         "Join the existing cluster."
     WRONG_CLUSTER 409 true
-        "The node belongs to another cluster"
-        "Correct the addresses of the nodes, or the cluster id in BATON_CLUSTER."
+        "The node belongs to a different cluster"
+        "Correct the node addresses, or the cluster id in BATON_CLUSTER."
     LIMIT_REACHED 429 false
-        "A limit is reached"
-        "Stay within the limit that the problem names."
+        "A limit was reached"
+        "Stay within the limit named in the response."
     STATE_BUDGET_EXCEEDED 429 true
-        "The cluster has no memory for more state"
+        "The cluster's state budget is exhausted"
         "Delete groups, offsets or topics that are no longer needed, or give the nodes more memory."
     INTERNAL 500 false
         "Internal server error"
-        "Report this error together with the log of the server."
+        "Report this error together with the server log."
     FENCED_INSTANCE_ID 409 false
         "Another process has taken over the instance id"
-        "Stop this process. Start it again only after the other one has ended."
+        "Stop this process. Restart it only after the other process has exited."
     STALE_MEMBER_EPOCH 409 false
         "The member epoch is out of date"
         "Send a heartbeat, then retry with the new epoch."
@@ -152,18 +153,18 @@ codes! {
         "Nothing to do. The group needs no repair."
     EMPTY_GROUP 409 false
         "The group has no members"
-        "Nothing to do. The first member that joins gets a new target."
+        "Nothing to do. A new target assignment is computed when the first member joins."
     REBALANCING_PAUSED 409 true
-        "Rebalancing of the group is paused"
+        "Rebalancing is paused for this group"
         "Wait for retry_after_ms, or send POST /v1/groups/{group}/resume."
     UPGRADE_INCOMPLETE 409 true
-        "The upgrade of the cluster is not complete"
+        "The cluster upgrade is not finished"
         "Run the new version on every node. Then run `baton upgrade finish`, or send POST \
-         /v1/upgrade/finish. No node can return to the earlier version afterwards."
+         /v1/upgrade/finish. No node can be rolled back afterwards."
     CLASSIC_GROUP 409 false
         "The group uses the classic protocol"
-        "Move its members to the protocol that the coordinator assigns partitions for, in Kafka \
-         clients with group.protocol=consumer."
+        "Move its members to the protocol in which the coordinator assigns partitions: in Kafka \
+         clients, set group.protocol=consumer."
     GROUP_QUARANTINED 503 true
         "The group is quarantined after a fault"
         "Run `baton group repair GROUP`, or send POST /v1/groups/{group}/repair."

@@ -15,13 +15,13 @@ pub struct EventsQuery {
     pub since: Option<String>,
 }
 
-/// Data of the event `change`: a new entry of a group's history.
+/// Data of the event `change`: a new entry in a group's history.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ChangeEvent {
-    /// Id of the group.
+    /// Group id.
     pub group: String,
-    /// The new entry of the group's history.
+    /// The new entry in the group's history.
     pub record: HistoryRecord,
 }
 
@@ -29,7 +29,7 @@ pub struct ChangeEvent {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupDeletedEvent {
-    /// Id of the group.
+    /// Group id.
     pub group: String,
     /// Always true.
     pub deleted: bool,

@@ -20,7 +20,7 @@ pub struct HistoryQuery {
     pub key: Option<String>,
 }
 
-/// The changes of a group and their causes, oldest first.
+/// A group's changes and their causes, oldest first.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HistoryResponse {
@@ -28,13 +28,13 @@ pub struct HistoryResponse {
     pub records: Vec<HistoryRecord>,
     /// Value of `since` to continue after this response.
     pub next: u64,
-    /// When no quorum answered for the group, so that nothing could change: the newest 20 times since
-    /// the start of the responding node.
+    /// Periods in which the group had no quorum and could not change: the last 20 since the
+    /// responding node started.
     #[serde(default)]
     pub outages: Vec<Outage>,
 }
 
-/// A time in which no quorum of the nodes answered.
+/// A period without a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Outage {
@@ -54,16 +54,16 @@ pub struct HistoryRecord {
     pub at_ms: u64,
     /// Kind of the change, for example `joined`, `left`, `expired`, `moved` or `stable`.
     pub kind: String,
-    /// Reason for the change, as a sentence for operators.
+    /// Human-readable reason for the change.
     pub cause: String,
-    /// The member that the change concerns.
+    /// The member affected by the change.
     pub member_id: Option<String>,
     /// Partitions whose owner changed, at most 1,000.
     pub moved: Vec<Moved>,
     /// Duration of a completed rebalance.
     pub took_ms: Option<u64>,
-    /// Set if the member's session expired or it was taken over: the time from its last heartbeat, or
-    /// from the end of its connection, until `at_ms`.
+    /// Set if the member's session expired or it was taken over: the time from its last heartbeat,
+    /// or from when its connection closed, until `at_ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_ms: Option<u64>,
     /// Keys that were added, removed, reweighted or given up, at most 1,000.
@@ -79,11 +79,11 @@ pub struct HistoryRecord {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Moved {
-    /// Name of the topic.
+    /// Topic name.
     pub topic: String,
-    /// Number of the partition, from 0.
+    /// Partition number, starting at 0.
     pub partition: i32,
-    /// The name, if the partition is a key.
+    /// The key's name, if the partition is a key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// Previous owner; null if the partition had none.

@@ -12,15 +12,15 @@ pub const KEYS_TOPIC: &str = "@keys";
 /// Maximum number of keys of a group, and of each list in a request.
 pub const KEYS_MAX: usize = 100_000;
 
-/// Body of `PATCH /v1/groups/{group}/keys`. It applies as a whole or not at all, and can be retried.
+/// Body of `PATCH /v1/groups/{group}/keys`. The change is atomic and safe to retry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct KeysPatch {
-    /// Keys to add. An existing key only gets the weight, if one is set.
+    /// Keys to add. For an existing key, only the weight is updated, if given.
     #[serde(default, deserialize_with = "limited_or_null")]
     pub add: Vec<NewKey>,
-    /// Keys to remove, with their offsets. Names that are no keys are ignored.
+    /// Keys to remove, with their offsets. Unknown keys are ignored.
     #[serde(default, deserialize_with = "limited_or_null")]
     pub remove: Vec<String>,
 }
@@ -32,7 +32,7 @@ pub struct KeysPatch {
 pub struct NewKey {
     /// Any text of 1 to 249 bytes without control characters.
     pub key: String,
-    /// The load of the key relative to the others; 1 if never set. Used by the assignor `weighted`.
+    /// The load of the key relative to the others; 1 if never set. Used by the `weighted` assignor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weight: Option<u32>,
 }
@@ -42,7 +42,7 @@ pub struct NewKey {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct KeysRequest {
-    /// All keys of the group. Those that it has keep their owners, weights and offsets.
+    /// All keys of the group. Existing keys keep their owners, weights and offsets.
     #[serde(deserialize_with = "limited")]
     pub keys: Vec<String>,
 }
@@ -59,23 +59,23 @@ pub struct SetKeysQuery {
     pub dry_run: bool,
 }
 
-/// What a change of the keys did. Each list has at most 1,000 names.
+/// The result of changing keys. Each list has at most 1,000 names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct KeysChangeResponse {
     /// Number of keys afterwards.
     pub count: u64,
-    /// The first of the new keys.
+    /// The added keys, up to the list limit.
     pub added: Vec<String>,
     /// Number of new keys.
     pub added_count: u64,
-    /// The first of the removed keys.
+    /// The removed keys, up to the list limit.
     pub removed: Vec<String>,
     /// Number of removed keys.
     pub removed_count: u64,
-    /// The first of the existing keys that got another weight.
+    /// The existing keys whose weight changed, up to the list limit.
     pub reweighted: Vec<String>,
-    /// Number of existing keys that got another weight.
+    /// Number of existing keys whose weight changed.
     pub reweighted_count: u64,
 }
 
@@ -96,19 +96,20 @@ pub struct KeysQuery {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct KeyView {
-    /// Name of the key.
+    /// Key name.
     pub key: String,
     /// Its number: the key is this partition of the topic `@keys`.
     pub partition: i32,
-    /// Used by the assignor `weighted`.
+    /// Used by the `weighted` assignor.
     pub weight: u32,
     /// Whether the key is in use, being revoked, held for a removed member, or free.
     pub state: OwnerState,
     /// The owner; null if the key has none.
     pub member_id: Option<String>,
-    /// Where the owner takes requests; null if it has stated no address or does not run.
+    /// Where the owner accepts requests; null if it has not advertised an address or is not
+    /// running.
     pub address: Option<String>,
-    /// Fencing token of the owner.
+    /// The owner's fencing token.
     pub token: Option<u64>,
     /// The committed offset; null if there is none.
     pub offset: Option<i64>,
@@ -138,10 +139,10 @@ pub struct RoutesQuery {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum KeyHash {
-    /// As the producers of Java, kafka-python, kafkajs and franz-go.
+    /// Matches the Java, kafka-python, kafkajs and franz-go producers.
     #[default]
     Murmur2,
-    /// As the producers of librdkafka.
+    /// Matches librdkafka's producers.
     Crc32,
 }
 
@@ -173,8 +174,8 @@ fn murmur2(bytes: &[u8]) -> u32 {
     hash ^ hash >> 15
 }
 
-/// Where requests for keys or partitions go. A route can be outdated: the member that gets a request
-/// checks whether it is the owner.
+/// Where requests for keys or partitions go. A route can be stale, so the member that receives a
+/// request must check whether it is the owner.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RoutesResponse {
@@ -202,7 +203,7 @@ pub struct Route {
     pub partition: i32,
     /// Null while no member works on it.
     pub member_id: Option<String>,
-    /// What the member has stated as its `address`; null if it has stated none.
+    /// The `address` that the member advertised; null if there is none.
     pub address: Option<String>,
 }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupLagView {
-    /// Id of the group.
+    /// Group id.
     pub group: String,
     /// The lag of all its partitions. Null if Baton stores the group's offsets, which then have no
     /// lag: `GET /v1/groups/{group}/offsets` returns them.
@@ -25,7 +25,7 @@ pub struct GroupLagView {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Lag {
     /// Records between the committed offsets and the end offsets. A lower bound if some partitions
-    /// are unknown. Null if it is unknown: it is 0 only if no partition can be behind.
+    /// are unknown. Null if unknown: it is 0 only if no partition can be behind.
     pub lag: Option<u64>,
     /// Partitions that may have a lag which `lag` omits. A topic whose partitions are unknown counts
     /// once.
@@ -34,7 +34,7 @@ pub struct Lag {
     pub age_ms: Option<u64>,
     /// Why the offsets cannot be read now; null if they can.
     pub problem: Option<String>,
-    /// While there is a `problem`: the lag as of `age_ms` ago, if it was known.
+    /// If there is a `problem`, the lag as of `age_ms` ago, if it was known.
     pub stale_lag: Option<u64>,
 }
 
@@ -42,9 +42,9 @@ pub struct Lag {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MemberLag {
-    /// Id of the member.
+    /// Member id.
     pub member_id: String,
-    /// A lower bound if some partitions are unknown; null if it is unknown.
+    /// A lower bound if some partitions are unknown; null if unknown.
     pub lag: Option<u64>,
     /// Partitions that may have a lag which `lag` omits.
     pub unknown_partitions: u64,
@@ -54,17 +54,17 @@ pub struct MemberLag {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PartitionLagView {
-    /// Name of the topic.
+    /// Topic name.
     pub topic: String,
-    /// Number of the partition. Null stands for a whole topic whose partitions are unknown.
+    /// Partition number. Null stands for a whole topic whose partitions are unknown.
     pub partition: Option<i32>,
     /// The member that reads the partition; null if none does.
     pub owner: Option<String>,
     /// Null if the group has no commit.
     pub committed_offset: Option<i64>,
-    /// The high watermark; null if it is unknown.
+    /// The high watermark; null if unknown.
     pub end_offset: Option<i64>,
-    /// The difference of the two offsets; null if there is a `reason`.
+    /// The difference between the two offsets; null if there is a `reason`.
     pub lag: Option<u64>,
     /// Why the lag is unknown; null if it is known.
     pub reason: Option<LagReason>,
@@ -87,7 +87,7 @@ pub enum LagReason {
     MissingAcl,
     /// The partition's leader does not answer.
     Unreachable,
-    /// The offsets are those of an earlier read.
+    /// The offsets are from an earlier read.
     Stale,
     /// A reason that this version does not know.
     #[serde(other)]
@@ -118,7 +118,7 @@ pub struct LagList {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupLagSummary {
-    /// Id of the group.
+    /// Group id.
     pub group: String,
     /// Number of its members.
     pub members: u64,
@@ -130,11 +130,11 @@ pub struct GroupLagSummary {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TopicStatus {
-    /// Name of the topic.
+    /// Topic name.
     pub topic: String,
     /// 32 hexadecimal digits.
     pub topic_id: String,
-    /// Whether it is a topic of the upstream Kafka cluster.
+    /// Whether the topic belongs to the upstream Kafka cluster.
     pub upstream: bool,
     /// All partitions, ordered by number.
     pub partitions: Vec<PartitionStatus>,
@@ -150,13 +150,13 @@ pub struct TopicStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PartitionStatus {
-    /// Number of the partition.
+    /// Partition number.
     pub partition: i32,
     /// The zones that are close to it.
     pub zones: Vec<String>,
-    /// Its weight for the assignor `weighted`.
+    /// Its weight for the `weighted` assignor.
     pub weight: u32,
-    /// The high watermark at the upstream; null if it is unknown, or if only Baton has the topic.
+    /// The high watermark at the upstream; null if unknown, or if only Baton has the topic.
     pub end_offset: Option<i64>,
     /// Why the upstream has not returned the end offset; null otherwise.
     pub reason: Option<LagReason>,

@@ -51,9 +51,9 @@ pub const CLUSTER_HEADER: &str = "x-baton-cluster";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TopicPartitions {
-    /// Name of the topic.
+    /// Topic name.
     pub topic: String,
-    /// Numbers of the partitions.
+    /// Partition numbers.
     pub partitions: Vec<i32>,
     /// If the partitions are keys: their names, in the same order. A name is empty if its key is gone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

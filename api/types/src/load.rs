@@ -5,12 +5,12 @@
 use crate::null_as_default;
 use serde::{Deserialize, Serialize};
 
-/// What a load counts, per second.
+/// The unit of load, per second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(inline))]
 #[serde(rename_all = "snake_case")]
 pub enum LoadUnit {
-    /// Seconds of CPU time, so cores.
+    /// CPU seconds per second, that is, cores.
     Cpu,
     /// Whatever the program counts.
     Own,
@@ -18,15 +18,15 @@ pub enum LoadUnit {
     Records,
 }
 
-/// The rates of a member since its last report. An invalid value drops the report with a notice, and
-/// never fails the heartbeat.
+/// A member's load since its last report. A report with an invalid value is dropped with a notice;
+/// it never fails the heartbeat.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct LoadReport {
     /// `cpu` or `own`. The group uses the unit of most members.
     pub unit: LoadUnit,
-    /// The partitions with the most load, at most 1,000 in all.
+    /// The partitions with the most load, at most 1,000 in total.
     #[serde(default, deserialize_with = "null_as_default")]
     pub topics: Vec<TopicLoad>,
     /// The load that is divided evenly among the member's other partitions, 0 to 1e12.
@@ -39,9 +39,9 @@ pub struct LoadReport {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TopicLoad {
-    /// Name of the topic.
+    /// Topic name.
     pub topic: String,
-    /// Numbers of the partitions. Those that the member does not own are ignored.
+    /// Partition numbers. Those that the member does not own are ignored.
     pub partitions: Vec<i32>,
     /// The load of each of them, 0 to 1e12.
     pub values: Vec<Option<f64>>,
@@ -55,13 +55,13 @@ pub struct LoadQuery {
     pub per_member: Option<f64>,
 }
 
-/// Response of `GET /v1/groups/{group}/load`. Loads are means of the last minute.
+/// Response of `GET /v1/groups/{group}/load`. Loads are averages over the last minute.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupLoad {
     /// Null if nothing was measured.
     pub unit: Option<LoadUnit>,
-    /// The load of all partitions together.
+    /// The total load of all partitions.
     pub total: f64,
     /// How many members the group needs if each carries `per_member`; at least 1. A partition counts
     /// as at most one member. Absent without `per_member`.
@@ -73,7 +73,7 @@ pub struct GroupLoad {
     pub largest: Vec<PartitionLoad>,
     /// The busiest member for each 20 s of the last 15 minutes, oldest first.
     pub peaks: Vec<LoadPeak>,
-    /// Why the group is not balanced by load, or cannot become even.
+    /// Why the group is not balanced by load, or cannot be balanced evenly.
     pub problems: Vec<LoadProblem>,
 }
 
@@ -81,7 +81,7 @@ pub struct GroupLoad {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MemberLoad {
-    /// Id of the member.
+    /// Member id.
     pub member_id: String,
     /// The sum over its partitions.
     pub load: f64,
@@ -91,8 +91,8 @@ pub struct MemberLoad {
     pub partitions: u64,
     /// Unix time in milliseconds since which its share is above 1.25; null if it is not.
     pub overloaded_since_ms: Option<u64>,
-    /// The records per second that a Kafka consumer managed while it fell behind; null if it did
-    /// not. It gets at most 80 % of that.
+    /// The records per second that a Kafka consumer sustained while falling behind; null if it has
+    /// not fallen behind. It is assigned at most 80 % of that.
     pub limit: Option<f64>,
 }
 
@@ -100,18 +100,18 @@ pub struct MemberLoad {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PartitionLoad {
-    /// Name of the topic.
+    /// Topic name.
     pub topic: String,
-    /// Number of the partition, from 0.
+    /// Partition number, starting at 0.
     pub partition: i32,
-    /// The name, if the partition is a key.
+    /// The key's name, if the partition is a key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// The member that has it or is about to get it.
     pub member_id: Option<String>,
     /// The measured load.
     pub load: f64,
-    /// What it counts as, in shares of a mean member. A weight replaces the measurement.
+    /// Its load as a fraction of an average member's share. A weight overrides the measurement.
     pub share: f64,
 }
 
@@ -125,13 +125,13 @@ pub struct LoadPeak {
     pub share: f64,
 }
 
-/// Why a group is not balanced by load, or cannot become even.
+/// Why a group is not balanced by load, or cannot be balanced evenly.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LoadProblem {
-    /// The kind of the problem, for programs.
+    /// Machine-readable problem code.
     pub code: LoadProblemCode,
-    /// What is wrong and what to do, as a sentence.
+    /// What is wrong and what to do, in human-readable form.
     pub detail: String,
 }
 
@@ -140,13 +140,14 @@ pub struct LoadProblem {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(inline))]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum LoadProblemCode {
-    /// The group uses another assignor than `load`.
+    /// The group uses an assignor other than `load`.
     OtherAssignor,
     /// The clients of a classic group assign its partitions.
     ClassicGroup,
-    /// Members send no reports.
+    /// Members send no load reports, or a member appears stuck because it now reports almost no
+    /// load.
     NoReports,
-    /// Members report in another unit than most.
+    /// Members report in a different unit from the majority.
     OtherUnit,
     /// The offsets of a Kafka group cannot be read, for example without an ACL.
     OffsetsUnreadable,
@@ -166,14 +167,15 @@ pub struct LoadMove {
     pub moved: crate::Moved,
     /// The load of the partition.
     pub size: f64,
-    /// The load of the member that gives it, before the move.
+    /// The source member's load before the move.
     pub from_before: f64,
-    /// The same after the move.
+    /// That member's load after the move.
     pub from_after: f64,
-    /// The load of the member that gets it, before the move.
+    /// The destination member's load before the move.
     pub to_before: f64,
-    /// The same after the move.
+    /// That member's load after the move.
     pub to_after: f64,
-    /// The gain in percent of the price. Below 100 the move does not pay yet, and is not made.
+    /// The gain as a percentage of the move's price. Below 100, the move is not yet worthwhile and
+    /// is not made.
     pub gain_percent: u32,
 }

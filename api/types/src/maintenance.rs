@@ -17,7 +17,7 @@ pub struct PauseRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PauseResponse {
-    /// Remaining time of the pause.
+    /// Time until rebalancing resumes.
     pub paused_for_ms: u64,
 }
 
@@ -49,13 +49,13 @@ pub struct DrainResponse {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct PlanRequest {
-    /// Members that are gone.
+    /// Plan as if these members had left.
     #[serde(default, deserialize_with = "null_as_default")]
     pub without: Vec<String>,
-    /// Racks whose members are gone.
+    /// Plan as if the members in these racks had left.
     #[serde(default, deserialize_with = "null_as_default")]
     pub without_racks: Vec<String>,
-    /// Number of partitions by topic. The topic may not exist yet.
+    /// Number of partitions by topic. The topic need not exist yet.
     #[serde(default, deserialize_with = "null_as_default")]
     pub partitions: BTreeMap<String, i32>,
     /// uniform, range, rack-aware, weighted or load.
@@ -71,13 +71,14 @@ pub struct PlanResponse {
     pub assignor: String,
     /// Number of partitions of all subscribed topics.
     pub partitions: u64,
-    /// Partitions that would change their owner.
+    /// Partitions that would change owner.
     pub moves: Vec<Moved>,
     /// Current members.
     pub members: Vec<PlannedMember>,
     /// Whether consumer.assignment.moves.max delays further moves until these are done.
     pub moves_left: bool,
-    /// The figures of the moves by load, at most 1,000, and of the best ones that do not pay yet.
+    /// Details of the load-based moves, at most 1,000, and of the best candidates that are not yet
+    /// worthwhile.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub by_load: Vec<LoadMove>,
 }
@@ -86,7 +87,7 @@ pub struct PlanResponse {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PlannedMember {
-    /// Id of the member.
+    /// Member id.
     pub member_id: String,
     /// Number of its partitions now.
     pub before: u64,

@@ -13,18 +13,18 @@ pub struct HeartbeatRequest {
     pub member_epoch: i32,
     /// 32 random hexadecimal digits, new at every process start.
     pub incarnation: String,
-    /// States that every earlier process with this member id is dead, so that the join need not
+    /// Asserts that every earlier process with this member id is dead, so that the join need not
     /// wait for its session to expire.
     #[serde(default, deserialize_with = "null_as_default")]
     pub predecessor_dead: bool,
     /// Makes the member static: it can leave and return with `static`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instance_id: Option<String>,
-    /// Zone of the member; used by the assignor rack-aware.
+    /// The member's zone; used by the `rack-aware` assignor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
     /// Share of the load relative to the other members, 0 to 1,000,000; 1 if never set. Used by the
-    /// assignors `weighted` and `load`.
+    /// `weighted` and `load` assignors.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity: Option<u64>,
     /// Maximum time to confirm a revocation, 1,000 to 3,600,000; 60,000 if not set at the join.
@@ -41,7 +41,7 @@ pub struct HeartbeatRequest {
         skip_serializing_if = "std::ops::Not::not"
     )]
     pub keys: bool,
-    /// Only in a join: the member runs a singleton job. The group's name becomes its only key, and the
+    /// Join only: the member runs a singleton job. The group's name becomes its only key, and the
     /// member subscribes to it.
     #[serde(
         default,
@@ -49,7 +49,7 @@ pub struct HeartbeatRequest {
         skip_serializing_if = "std::ops::Not::not"
     )]
     pub singleton: bool,
-    /// Only in a join: where the member takes requests, for example `10.0.3.4:8080`. Routes contain
+    /// Join only: where the member accepts requests, for example `10.0.3.4:8080`. Routes contain
     /// this text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
@@ -57,8 +57,8 @@ pub struct HeartbeatRequest {
     /// subscribed_topics. An empty string removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subscribed_regex: Option<String>,
-    /// uniform, range, rack-aware, weighted or load. The group uses the one that most members name,
-    /// unless it has the setting `consumer.assignor`.
+    /// uniform, range, rack-aware, weighted or load. The group uses the assignor that most members
+    /// request, unless `consumer.assignor` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assignor: Option<String>,
     /// The partitions that the member uses now. If absent, the heartbeat confirms no revocation:
@@ -71,7 +71,7 @@ pub struct HeartbeatRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assignment_revision: Option<u64>,
     /// Long poll: the server delays the response until something changes for this member, at most
-    /// this long. 0 turns it off. The server limits it to 10,000 and to a third of `lease_ms`, and
+    /// this long. 0 disables it. The server limits it to 10,000 and to a third of `lease_ms`, and
     /// may respond up to a twelfth earlier.
     #[serde(default, deserialize_with = "null_as_default")]
     pub wait_ms: u64,
@@ -79,40 +79,42 @@ pub struct HeartbeatRequest {
     /// 30,000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
-    /// States that the member stops partitions in `taken` at their last deadline (`safety.md`
-    /// 14), and confirms each partition alone. Send this field, `leaving_ms` and `give_up` only if
-    /// `accepts` in the last response names them.
+    /// Declares that the member stops partitions in `taken` at their last deadline (safety rule 14)
+    /// and confirms each partition individually. Send this field, `leaving_ms` and `give_up` only
+    /// if `accepts` in the last response names them.
     #[serde(
         default,
         deserialize_with = "null_as_default",
         skip_serializing_if = "std::ops::Not::not"
     )]
     pub obeys_taken: bool,
-    /// The process stops, and can still work for this time, 0 to 3,600,000. The member gets nothing
-    /// more, and each of its partitions is free when it is confirmed.
+    /// The process is shutting down and can keep working for this long, 0 to 3,600,000. The member
+    /// is assigned nothing new, and each of its partitions is freed as soon as its release is
+    /// confirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leaving_ms: Option<u64>,
-    /// Partitions that the member cannot work on, at most 1,000. Others get them, and this member
-    /// not for ten minutes.
+    /// Partitions that the member cannot work on, at most 1,000. They are reassigned, and this
+    /// member does not get them back for ten minutes.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     pub give_up: Vec<GiveUp>,
-    /// Only in a join: the member loads the partitions in `upcoming` and reports them in `prepared`.
-    /// Their owners work until then.
+    /// Join only: the member loads the partitions in `upcoming` and reports them in `prepared`.
+    /// Their current owners keep working until then.
     #[serde(
         default,
         deserialize_with = "null_as_default",
         skip_serializing_if = "std::ops::Not::not"
     )]
     pub prepares: bool,
-    /// Only in a join: the member gets at most this many partitions. Those that no member has room
+    /// Join only: the member gets at most this many partitions. Partitions that no member has room
     /// for stay unowned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_partitions: Option<u32>,
-    /// The preparations that have ended since the last accepted heartbeat, at most 1,000.
+    /// The preparations that have finished since the last accepted heartbeat, at most 1,000.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     pub prepared: Vec<Prepared>,
-    /// The process stops. It gets nothing more, and each of its partitions is revoked when the next
-    /// owner is prepared. Send `leaving_ms` to stop waiting. Requires `obeys_taken`.
+    /// The process is shutting down. It is assigned nothing new, and each of its partitions is
+    /// revoked when the next owner is prepared. Send `leaving_ms` to stop waiting. Requires
+    /// `obeys_taken`.
     #[serde(
         default,
         deserialize_with = "null_as_default",
@@ -129,11 +131,11 @@ pub struct HeartbeatRequest {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct GiveUp {
-    /// Name of the topic.
+    /// Topic name.
     pub topic: String,
-    /// Number of the partition, from 0.
+    /// Partition number, starting at 0.
     pub partition: i32,
-    /// For operators: the history of the group contains it.
+    /// Recorded in the group's history, for operators.
     pub reason: String,
 }
 
@@ -150,9 +152,9 @@ pub struct MetaQuery {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Owned {
-    /// Name of the topic.
+    /// Topic name.
     pub topic: String,
-    /// Numbers of the partitions.
+    /// Partition numbers.
     pub partitions: Vec<i32>,
 }
 
@@ -160,13 +162,13 @@ pub struct Owned {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HeartbeatResponse {
-    /// Id of the member.
+    /// Member id.
     pub member_id: String,
     /// Send it with the next heartbeat.
     pub member_epoch: i32,
-    /// Increases with every change of members or subscriptions.
+    /// Increases whenever membership or subscriptions change.
     pub group_epoch: i32,
-    /// Whether the member has reached its target, or what it waits for.
+    /// Whether the member has reached its target, or what it is waiting for.
     pub member_state: MemberState,
     /// Time until the next heartbeat.
     pub heartbeat_interval_ms: u64,
@@ -182,11 +184,11 @@ pub struct HeartbeatResponse {
     /// The member stops these partitions, then confirms with this `assignment_revision`.
     pub pending_revocation: Vec<TopicPartitions>,
     /// The member stops using these partitions at their previous deadline: this response does not
-    /// renew their lease (`safety.md` 14).
+    /// renew their lease (safety rule 14).
     pub taken: Vec<TopicPartitions>,
     /// The limit of the long poll that the server applied.
     pub waited_at_most_ms: u64,
-    /// What the request did not achieve although it was accepted, and what to do.
+    /// Warnings about an accepted request that did not have its full effect, and what to do.
     #[serde(default)]
     pub notices: Vec<Notice>,
     /// The newer fields that the next heartbeat may contain: `obeys_taken`, `leaving_ms`,
@@ -213,13 +215,13 @@ pub enum RequestField {
     Other,
 }
 
-/// Something that an accepted heartbeat did not achieve.
+/// A warning about an accepted heartbeat that did not have its full effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Notice {
-    /// The kind of the notice, for programs.
+    /// Machine-readable notice code.
     pub code: NoticeCode,
-    /// What happened and what to do, as a sentence.
+    /// What happened and what to do, in human-readable form.
     pub detail: String,
 }
 
@@ -228,13 +230,13 @@ pub struct Notice {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(inline))]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum NoticeCode {
-    /// The subscription or other metadata was ignored: the request was taken for a retry.
+    /// The subscription or other metadata was ignored: the request was treated as a retry.
     MetadataIgnored,
     /// The request does not confirm a revocation that the group waits for.
     RevocationUnconfirmed,
     /// The member subscribes to topics that do not exist.
     MissingTopics,
-    /// The regular expression of the member matches no topic.
+    /// The member's regular expression matches no topic.
     RegexMatchesNothing,
     /// The member subscribes to keys, and the group has none.
     NoKeys,
@@ -260,9 +262,9 @@ pub enum MemberState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AssignedTopic {
-    /// Name of the topic.
+    /// Topic name.
     pub topic: String,
-    /// 32 hexadecimal digits; a topic that is deleted and created again has a new id.
+    /// 32 hexadecimal digits; a topic that is deleted and recreated gets a new id.
     pub topic_id: String,
     /// The granted partitions with their fencing tokens.
     pub partitions: Vec<AssignedPartition>,
@@ -272,9 +274,9 @@ pub struct AssignedTopic {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AssignedPartition {
-    /// Number of the partition, from 0.
+    /// Partition number, starting at 0.
     pub partition: i32,
-    /// The name, if the partition is a key.
+    /// The key's name, if the partition is a key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// Fencing token; increases with every grant, below 2^53.

@@ -31,10 +31,10 @@ pub struct CommitRequest {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct CommitOffset {
-    /// Name of the topic. Required without `key`.
+    /// Topic name. Required without `key`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
-    /// Number of the partition, from 0. Required without `key`.
+    /// Partition number, starting at 0. Required without `key`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<i32>,
     /// Name of a key, in place of topic and partition. Either all offsets of a commit have one, or
@@ -67,11 +67,11 @@ pub struct CommitResponse {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CommitResult {
-    /// Name of the topic.
+    /// Topic name.
     pub topic: String,
-    /// Number of the partition, from 0.
+    /// Partition number, starting at 0.
     pub partition: i32,
-    /// The name, if the partition is a key.
+    /// The key's name, if the partition is a key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// Why the offset is rejected; null if it is committed.
@@ -104,11 +104,11 @@ pub struct OffsetsResponse {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CommittedOffset {
-    /// Name of the topic.
+    /// Topic name.
     pub topic: String,
-    /// Number of the partition, from 0.
+    /// Partition number, starting at 0.
     pub partition: i32,
-    /// The name, if the partition is a key.
+    /// The key's name, if the partition is a key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// Position in the partition. By convention, the next record to process.

@@ -17,7 +17,7 @@ pub struct Problem {
     pub title: String,
     /// HTTP status.
     pub status: u16,
-    /// The error code, for programs. Its meaning never changes.
+    /// Machine-readable error code. Its meaning never changes.
     pub code: String,
     /// What happened in this case.
     pub detail: String,
@@ -25,13 +25,13 @@ pub struct Problem {
     pub action: String,
     /// Whether the same request, unchanged, may succeed later.
     pub retriable: bool,
-    /// Minimum time before a retry. The `Retry-After` header has the same time in seconds.
+    /// Minimum time before a retry. The `Retry-After` header gives the same delay in seconds.
     #[serde(default)]
     pub retry_after_ms: Option<u64>,
     /// The limit that was reached.
     #[serde(default)]
     pub limit: Option<String>,
-    /// The parts of `detail`, if the code is INVALID_FIELD and the node can tell the field.
+    /// The parts of `detail`, if the code is INVALID_FIELD and the node can identify the field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub invalid: Option<Box<InvalidField>>,
 }

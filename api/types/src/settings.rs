@@ -8,30 +8,30 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupConfig {
-    /// A member without a heartbeat for this long is removed. At least three intervals. Where
-    /// nobody has set it, members of Kafka's consumer protocol have 45000.
+    /// A member that sends no heartbeat for this long is removed. Must be at least three heartbeat
+    /// intervals. If unset, members that use Kafka's consumer protocol get 45000.
     #[serde(rename = "consumer.session.timeout.ms")]
     pub session_timeout_ms: u64,
-    /// Time between two heartbeats of a member.
+    /// Time between a member's heartbeats.
     #[serde(rename = "consumer.heartbeat.interval.ms")]
     pub heartbeat_interval_ms: u64,
-    /// Shorter heartbeat interval for members with a pending change; 0 turns it off.
+    /// Shorter heartbeat interval for members with a pending change; 0 disables it.
     #[serde(rename = "consumer.heartbeat.interval.pending.ms")]
     pub pending_interval_ms: u64,
-    /// Minimum time between two target assignments. Unless it is 0, a large group waits at least
-    /// 1 ms for every 20 members.
+    /// Minimum time between target assignments. Unless it is 0, a large group waits at least 1 ms
+    /// for every 20 members.
     #[serde(rename = "consumer.assignment.interval.ms")]
     pub assignment_interval_ms: u64,
     /// How long an offset is kept after its commit if no member subscribes to its topic, and an
     /// empty group after its last change.
     #[serde(rename = "offsets.retention.minutes")]
     pub offsets_retention_minutes: u64,
-    /// Maximum number of partitions that one run of the assignor weighted or load moves away from an
-    /// owner that could keep them; 0 for no limit.
+    /// Maximum number of partitions that one run of the `weighted` or `load` assignor moves away
+    /// from an owner that could keep them; 0 for no limit.
     #[serde(rename = "consumer.assignment.moves.max", default)]
     pub moves_max: u64,
-    /// A Kafka client whose connection has ended is removed if it does not return within this time;
-    /// 0 turns it off. It applies to classic members only if it is set for the group. Static
+    /// A Kafka client whose connection has closed is removed if it does not return within this
+    /// time; 0 disables it. It applies to classic members only if it is set for the group. Static
     /// members keep their partitions until their session expires.
     #[serde(
         rename = "consumer.disconnect.timeout.ms",
@@ -58,68 +58,66 @@ pub struct GroupConfig {
         skip_serializing_if = "Option::is_none"
     )]
     pub standby_replicas: Option<u64>,
-    /// A worker whose connection closes is removed if it sends no heartbeat within this time; 0 turns
-    /// it off, otherwise 100 up to the session timeout. A worker that is only cut off may then go on
-    /// working until its lease expires, so set it only if all side effects are fenced. Static members
-    /// are never removed early.
+    /// A worker whose connection closes is removed if it sends no heartbeat within this time; 0
+    /// disables it, otherwise 100 up to the session timeout. A worker that is only cut off may then
+    /// go on working until its lease expires, so set it only if all side effects are fenced. Static
+    /// members are never removed early.
     #[serde(
         rename = "consumer.takeover.timeout.ms",
         default,
         skip_serializing_if = "Option::is_none"
     )]
     pub takeover_timeout_ms: Option<u64>,
-    /// The assignor of the group; absent if its members vote. Members that request `range` win over
-    /// it.
+    /// The group's assignor; absent if its members vote. Members that request `range` override it.
     #[serde(rename = "consumer.assignor", default, skip_serializing_if = "Option::is_none")]
     pub assignor: Option<String>,
-    /// What a move of the assignor `load` has to gain, in percent of the usual price. A higher one
-    /// makes fewer moves and a less even group.
+    /// What a move of the `load` assignor has to gain, as a percentage of the default price. A
+    /// higher value means fewer moves and a less even group.
     #[serde(rename = "consumer.load.move.price", default, skip_serializing_if = "Option::is_none")]
     pub move_price: Option<u64>,
-    /// A member of a Kafka Streams application without a heartbeat for this long is removed.
+    /// A Kafka Streams member that sends no heartbeat for this long is removed.
     #[serde(
         rename = "streams.session.timeout.ms",
         default,
         skip_serializing_if = "Option::is_none"
     )]
     pub streams_session_timeout_ms: Option<u64>,
-    /// Time between two heartbeats of a member of a Kafka Streams application.
+    /// Time between a Kafka Streams member's heartbeats.
     #[serde(
         rename = "streams.heartbeat.interval.ms",
         default,
         skip_serializing_if = "Option::is_none"
     )]
     pub streams_heartbeat_interval_ms: Option<u64>,
-    /// How long an empty group of a Kafka Streams application waits for more members before it
-    /// assigns tasks.
+    /// How long an empty Kafka Streams group waits for more members before it assigns tasks.
     #[serde(
         rename = "streams.initial.rebalance.delay.ms",
         default,
         skip_serializing_if = "Option::is_none"
     )]
     pub streams_initial_delay_ms: Option<u64>,
-    /// Minimum time between two assignments of the tasks of a Kafka Streams application.
+    /// Minimum time between task assignments in a Kafka Streams application.
     #[serde(
         rename = "streams.assignment.interval.ms",
         default,
         skip_serializing_if = "Option::is_none"
     )]
     pub streams_assignment_interval_ms: Option<u64>,
-    /// Number of standby tasks for each task with state. The setting of the application is ignored.
+    /// Number of standby tasks for each task with state. The application's own setting is ignored.
     #[serde(
         rename = "streams.num.standby.replicas",
         default,
         skip_serializing_if = "Option::is_none"
     )]
     pub streams_standbys: Option<u64>,
-    /// How often members of a Kafka Streams application report how far the state of their tasks is.
+    /// How often Kafka Streams members report how far the state of their tasks is.
     #[serde(
         rename = "streams.task.offset.interval.ms",
         default,
         skip_serializing_if = "Option::is_none"
     )]
     pub streams_offset_interval_ms: Option<u64>,
-    /// Number of records that a standby task may lack and still count as up to date.
+    /// Number of records that a standby task may lag by and still count as up to date.
     #[serde(
         rename = "streams.acceptable.recovery.lag",
         default,
@@ -293,7 +291,7 @@ pub struct SettingView {
     pub name: String,
     /// The group's own value; null if the default applies.
     pub value: Option<u64>,
-    /// The value of groups that do not set it.
+    /// The value for groups that do not set it.
     pub default: u64,
     /// The default for members of Kafka's consumer protocol; null if it is the same.
     pub kafka_default: Option<u64>,

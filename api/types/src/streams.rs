@@ -18,7 +18,7 @@ pub fn subtopology_of(topic: &str) -> Option<&str> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StreamsView {
-    /// Version of the topology, as the application states it.
+    /// Version of the topology, as declared by the application.
     pub topology_epoch: i32,
     /// The parts of the topology.
     pub subtopologies: Vec<SubtopologyView>,

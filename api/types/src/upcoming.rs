@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct UpcomingTopic {
-    /// Name of the topic.
+    /// Topic name.
     pub topic: String,
     /// 32 hexadecimal digits. Prepared state is valid only for a grant with the same id.
     pub topic_id: String,
@@ -18,12 +18,13 @@ pub struct UpcomingTopic {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct UpcomingPartition {
-    /// Number of the partition, from 0.
+    /// Partition number, starting at 0.
     pub partition: i32,
-    /// The name, if the partition is a key. Prepared state is valid only for a grant of this name.
+    /// The key's name, if the partition is a key. Prepared state is valid only for a grant of this
+    /// name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// Identifies this preparation; below 2^53. With another id the member starts again.
+    /// Identifies this preparation; below 2^53. If the id changes, the member starts over.
     pub id: u64,
     /// The member gets the partition only if its owner disappears. Absent for a planned move.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -33,19 +34,19 @@ pub struct UpcomingPartition {
     pub from: Option<String>,
 }
 
-/// A preparation that has ended.
+/// A finished preparation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Prepared {
-    /// Name of the topic.
+    /// Topic name.
     pub topic: String,
-    /// Number of the partition, from 0.
+    /// Partition number, starting at 0.
     pub partition: i32,
     /// The `id` in `upcoming`.
     pub id: u64,
     /// Why the preparation failed; absent if the member is prepared. The partition then moves cold,
-    /// and the history of the group contains the text.
+    /// and the text is recorded in the group's history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
@@ -54,30 +55,30 @@ pub struct Prepared {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PreparationView {
-    /// Name of the topic.
+    /// Topic name.
     pub topic: String,
-    /// Number of the partition, from 0.
+    /// Partition number, starting at 0.
     pub partition: i32,
-    /// The name, if the partition is a key.
+    /// The key's name, if the partition is a key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// True if the member is its standby, false if it moves to the member.
     pub standby: bool,
-    /// How far the member is.
+    /// The progress of the preparation.
     pub state: PreparationState,
     /// Time until a move that waits for the member happens cold; absent for others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remaining_ms: Option<u64>,
 }
 
-/// How far a member is with a preparation.
+/// The progress of a preparation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(inline))]
 #[serde(rename_all = "snake_case")]
 pub enum PreparationState {
-    /// The member loads the partition, or has not started yet.
+    /// The member is loading the partition, or has not started yet.
     Preparing,
-    /// The member can start to work at once.
+    /// The member can start working immediately.
     Prepared,
     /// The member has reported an error, or has exceeded `consumer.prepare.timeout.ms`.
     Failed,

@@ -41,8 +41,10 @@ const SILENT: &str = r"Measuring the load: no load reports from w\n4.";
 fn overloaded_members_limits_and_problems_are_explained_as_plain_text() {
     let since = time_of_day(1_000_000_000_000);
     let expected = [
-        "The load is 300 records/s in all. The busiest member has 1.62 of its share.",
-        &format!(r"w\n3 has 1.62 of its share (162 records/s), and is overloaded since {since}."),
+        "The total load is 300 records/s. The busiest member has 1.62 of its share.",
+        &format!(
+            r"w\n3 has 1.62 of its share (162 records/s), and has been overloaded since {since}."
+        ),
         "w1 has 0.50 of its share (50.00 records/s).",
         "  It fell behind at 120 records/s, so it gets at most 80 % of that.",
         SILENT,

@@ -43,9 +43,9 @@ fn silent_member_explains_a_stable_group() {
     g.members[0].assigned = serde_json::from_value(assigned).unwrap();
     assert_eq!(
         explain(&g).unwrap(),
-        "eve sends no heartbeats: 2 partitions (orders 0-1) stand still.\n  The last one came \
-         5.2 s ago. If it stays silent, it is removed in 9.8 s, and other members get its \
-         partitions."
+        "eve has stopped sending heartbeats: 2 partitions (orders 0-1) are stalled.\n  The last \
+         one arrived 5.2 s ago. If it stays silent, it is removed in 9.8 s, and other members get \
+         its partitions."
     );
     assert!(is_stuck(&g));
 }
@@ -61,7 +61,7 @@ fn problems_of_the_upstream_explain_a_group() {
         problem(None, "quotas are low"),
         ClusterProblem {
             topics: vec!["late".into()],
-            ..problem(Some("billing"), "members read nothing of late")
+            ..problem(Some("billing"), "members receive no records from late")
         },
         problem(Some("other"), "not locked"),
     ];
@@ -71,7 +71,7 @@ fn problems_of_the_upstream_explain_a_group() {
     outside.remove_explained(&mut g);
     assert_eq!(
         outside.add_to(&g, explain(&g)).as_deref(),
-        Some("members read nothing of late\nThe Kafka cluster: quotas are low")
+        Some("members receive no records from late\nThe Kafka cluster: quotas are low")
     );
     // A topic whose name only occurs in the text is still missing.
     g.missing_topics = vec!["read".into()];
@@ -182,9 +182,9 @@ fn preparations_are_explained_but_only_unplaced_partitions_need_attention() {
     let mut g = warm_group();
     assert_eq!(
         warm::moves(&g).unwrap(),
-        "eve is stopping, and works until its successors are prepared.\nben is preparing 1 \
-         partition (orders 0), while eve keeps working.\n  Each moves when it is prepared, or cold \
-         in at most 9.0 s."
+        "eve is shutting down and keeps working until its successors are prepared.\nben is \
+         preparing 1 partition (orders 0), while eve keeps working.\n  Each moves when it is \
+         prepared, or cold in at most 9.0 s."
     );
     assert!(is_stuck(&g) && explain(&g).unwrap().contains("No member has room for 2 partitions"));
     Focus { partition: Some("orders:1".into()), ..Focus::default() }.narrow(&mut g);

@@ -141,7 +141,7 @@ pub enum ClassicCode {
     MemberIdRequired,
     #[error("another process has this group.instance.id now: stop this process")]
     FencedInstanceId,
-    #[error("the generation is not the group's: join again")]
+    #[error("the generation is stale: join again")]
     IllegalGeneration,
     #[error("a rebalance is in progress: join again")]
     RebalanceInProgress,

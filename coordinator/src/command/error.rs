@@ -29,8 +29,8 @@ pub enum GroupError {
     )]
     FencedRemoved { remaining_ms: u64 },
     #[error(
-        "another process runs under this member id; its session ends in {remaining_ms} ms unless \
-         it is renewed: wait, take another id, or state predecessor_dead"
+        "another process is using this member id; its session expires in {remaining_ms} ms unless \
+         it is renewed: wait, use another id, or set predecessor_dead"
     )]
     MemberIdInUse { remaining_ms: u64 },
     #[error("instance id {instance} is in use by member {holder}")]
@@ -92,8 +92,8 @@ pub enum GroupError {
     #[error("outcome unknown: {reason}; retry")]
     Unavailable { reason: String },
     #[error(
-        "group {group} has no members, so there is nothing to rebalance: the first member that \
-         joins gets a new target"
+        "group {group} has no members, so there is nothing to rebalance: a new target is computed \
+         when the first member joins"
     )]
     EmptyGroup { group: GroupId },
     /// `consequence` is a sentence.
@@ -107,7 +107,7 @@ pub enum GroupError {
     )]
     RebalancingPaused { remaining_ms: u64 },
     #[error(
-        "the cluster keeps the formats of an earlier version, which do not support this: run \
+        "the cluster still uses the previous version's formats, which do not support this: run \
          `baton upgrade finish` when every node has the new version"
     )]
     UpgradeIncomplete,
@@ -169,8 +169,8 @@ impl fmt::Display for Blockers {
         let (members, sessions) = match self.count {
             // Sent by a node of feature level 1.
             0 => return f.write_str("members"),
-            1 => ("1 member".into(), "session ends"),
-            n => (format!("{n} members"), "sessions end"),
+            1 => ("1 member".into(), "session expires"),
+            n => (format!("{n} members"), "sessions expire"),
         };
         let ms = self.remaining_ms;
         write!(f, "{members} ({}), whose {sessions} in {ms} ms unless renewed", self.names())

@@ -136,7 +136,7 @@ pub struct PreparationView {
 pub enum Notice {
     #[error(
         "the subscription or other metadata in this request was ignored, because the request was \
-         taken for a late copy or a retry of an earlier one: send the change in a heartbeat with \
+         treated as a late copy or a retry of an earlier one: send the change in a heartbeat with \
          member_epoch {epoch} and assignment_revision {}", revision.0
     )]
     MetadataIgnored { epoch: Epoch, revision: AssignmentRevision },

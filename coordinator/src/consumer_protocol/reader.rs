@@ -28,7 +28,7 @@ impl<'a> Reader<'a> {
 
     fn take(&mut self, field: &'static str, n: usize) -> Result<&'a [u8], Malformed> {
         let rest = &self.bytes[self.at..];
-        let taken = rest.get(..n).ok_or_else(|| self.refuse(field, "breaks off"))?;
+        let taken = rest.get(..n).ok_or_else(|| self.refuse(field, "is truncated"))?;
         self.at += n;
         Ok(taken)
     }

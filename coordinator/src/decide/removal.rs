@@ -77,7 +77,7 @@ pub fn expire_session(draft: &mut Draft, group: &GroupId, member: &MemberId) {
 
 /// The text of the history for a Kafka member that has lost its connection.
 pub fn disconnected(member: &MemberId, after_ms: u64) -> String {
-    format!("the connection of {member} ended, and it did not return within {after_ms} ms")
+    format!("the connection of {member} closed, and it did not return within {after_ms} ms")
 }
 
 /// Like a session that has expired: Kafka's members have no lease.

@@ -46,7 +46,7 @@ pub fn record_planned(draft: &mut Draft, planned: &Planned, outdated: &OutdatedT
         }
         draft.add_record(Record::Upcoming(Box::new(change)));
         if !waiting.is_empty() {
-            let cause = format!("{member} prepares {names} while the present owners work");
+            let cause = format!("{member} prepares {names} while the current owners keep working");
             draft.add_history("preparing", cause, Some(&member), Vec::new());
             draft.name_planned(moved);
         }
@@ -127,7 +127,7 @@ pub fn move_prepared(draft: &mut Draft, member: Option<&MemberId>) {
         return;
     }
     let inputs = g.target_inputs.clone();
-    let cause = format!("the preparation of {} has ended: the move follows", g.labels(&moving));
+    let cause = format!("the preparation of {} has finished: the move follows", g.labels(&moving));
     draft.bump_epoch("prepared", cause, member);
     // A partition on its way to a standby has no owner yet. The next target finds its place.
     if has_all_holders {

@@ -17,7 +17,7 @@ pub fn apply_record(
     last_token: &mut u64,
 ) -> Result<(), Violation> {
     match r {
-        Record::Created if slot.is_some() => Err(broken("the group exists already")),
+        Record::Created if slot.is_some() => Err(broken("the group already exists")),
         Record::Created => {
             *slot = Some(Arc::new(Group::new()));
             Ok(())

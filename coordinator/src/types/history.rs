@@ -116,7 +116,7 @@ mod tests {
     fn text_of_a_user_is_not_taken_for_the_length_of_a_session() {
         let id = session_expired(&"ann".into(), 1);
         assert_eq!(silent_ms("expired", &session_expired(&id.as_str().into(), 7)), Some(7));
-        let lost = format!("the connection of {id} ended, and it did not return within 5 ms");
+        let lost = format!("the connection of {id} closed, and it did not return within 5 ms");
         assert_eq!(silent_ms("expired", &lost), None);
         assert_eq!(silent_ms("removed", &format!("root removed {id}")), None);
     }

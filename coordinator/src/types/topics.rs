@@ -176,11 +176,11 @@ pub enum MetaError {
     #[error("{limit} is limited to {max}")]
     LimitReached { limit: String, max: u64 },
     #[error(
-        "node {node} is registered with another data directory: a node id is never used again; \
-         join with a new id"
+        "node {node} is registered with another data directory: node ids are never reused; join \
+         with a new id"
     )]
     OtherDirectory { node: u64 },
-    #[error("the cluster exists already")]
+    #[error("the cluster already exists")]
     ClusterExists,
 }
 

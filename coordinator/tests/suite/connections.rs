@@ -32,7 +32,7 @@ fn a_member_without_a_connection_dies_before_its_session_ends() {
     assert!(has_members(&w));
     w.advance(1);
     assert!(!has_members(&w));
-    let cause = "the connection of a ended, and it did not return within 15000 ms";
+    let cause = "the connection of a closed, and it did not return within 15000 ms";
     assert!(w.history.values().any(|h| h.kind == "expired" && h.cause == cause));
 }
 

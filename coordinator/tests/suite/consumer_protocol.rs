@@ -170,7 +170,7 @@ fn error_names_the_field_and_its_position() {
     );
     assert_eq!(
         ConsumerProtocolAssignment::decode(&[0]).unwrap_err().to_string(),
-        "the assignment is malformed at byte 0: version breaks off"
+        "the assignment is malformed at byte 0: version is truncated"
     );
     let long = ConsumerProtocolSubscription {
         topics: vec!["x".repeat(40_000).as_str().into()],

@@ -64,7 +64,7 @@ fn refusal_names_members_of_both_kafka_protocols() {
     w.advance(5_000);
     for error in refused_requests(&mut w) {
         let text = error.to_string();
-        assert!(text.contains("1 member (k), whose session ends in 10000 ms"), "{text}");
+        assert!(text.contains("1 member (k), whose session expires in 10000 ms"), "{text}");
     }
 
     let mut w = ShardHarness::new(&[("t", 1)]);
@@ -77,7 +77,7 @@ fn refusal_names_members_of_both_kafka_protocols() {
     w.advance(4_000);
     for error in refused_requests(&mut w) {
         let text = error.to_string();
-        let expected = format!("1 member ({}), whose session ends in 6000 ms", c.id);
+        let expected = format!("1 member ({}), whose session expires in 6000 ms", c.id);
         assert!(text.contains(&expected), "{text}");
     }
     assert_eq!(describe(&mut w).classic_sessions[&c.id], 6_000);

@@ -31,7 +31,7 @@ fn member_that_delays_a_rebalance_is_named() {
     let counts = |w: &ShardHarness| (overview(w).partitions, overview(w).unowned);
     assert_eq!((counts(&w), problem(&w)), ((Some(4), Some(0)), None));
     w.advance(1);
-    let text = "waits for a to release 2 partitions".into();
+    let text = "waiting for a to release 2 partitions".into();
     assert_eq!(overview(&w).problem, Some(GroupProblem { text, for_ms: Some(10_000) }));
     w.settle(&mut [&mut a, &mut b]);
     assert_eq!((counts(&w), problem(&w)), ((Some(4), Some(0)), None));
@@ -114,11 +114,11 @@ fn silent_member_is_a_problem_before_its_session_ends() {
     w.renew(&mut b);
     assert_eq!((overview(&w).unowned, problem(&w)), (Some(0), None));
     w.advance(1_000);
-    let text = "a sends no heartbeats: 2 partitions stand still".into();
+    let text = "a has stopped sending heartbeats: 2 partitions are stalled".into();
     assert_eq!(overview(&w).problem, Some(GroupProblem { text, for_ms: Some(3_000) }));
     assert_eq!(overview(&w).unowned, Some(2));
     w.advance(2_000);
-    let text = "a and 1 other send no heartbeats: 4 partitions stand still";
+    let text = "a and 1 other have stopped sending heartbeats: 4 partitions are stalled";
     assert_eq!(problem(&w).as_deref(), Some(text));
 }
 
@@ -141,5 +141,5 @@ fn a_topic_that_hides_one_of_kafka_needs_attention() {
     w.join_kafka(&mut b);
     w.settle_kafka(&mut [&mut a, &mut b]);
     let text = problem(&w).expect("a problem");
-    assert!(text.contains("nothing of u") && text.contains("baton topic delete u"), "{text}");
+    assert!(text.contains("no records from u") && text.contains("baton topic delete u"), "{text}");
 }

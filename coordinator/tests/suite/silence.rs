@@ -36,7 +36,7 @@ fn killed_member_is_silent_until_its_session_ends() {
     let stuck: Vec<_> =
         view.stuck_because.iter().map(|s| (s.member.as_str(), s.since_ms, s.at_most_ms)).collect();
     assert_eq!(stuck, [("a", 2_001, 12_999); 2]);
-    assert!(view.stuck_because[0].reason.starts_with("a sends no heartbeats"));
+    assert!(view.stuck_because[0].reason.starts_with("a has stopped sending heartbeats"));
 
     w.renew(&mut a);
     assert_eq!((silence(&w), describe(&mut w).stuck_because), (None, vec![]));

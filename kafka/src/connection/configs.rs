@@ -103,7 +103,7 @@ pub fn of_node(key: i16, version: i16, body: &[u8], upstream: &Upstream) -> Opti
         BROKER.contains(&kind) && name.parse().is_ok_and(|id| upstream.is_node(id))
     };
     let result = |sets: bool| match sets {
-        true => (INVALID_REQUEST, Some("a node of Baton has no settings of Kafka".to_owned())),
+        true => (INVALID_REQUEST, Some("a Baton node has no Kafka broker settings".to_owned())),
         false => (0, None),
     };
     match key {

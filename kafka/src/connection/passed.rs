@@ -122,7 +122,7 @@ impl Session<'_> {
             Client::open_for_client(&address, config, account).await
         };
         let connected = first_success(addresses, connect).await;
-        connected.ok_or_else(|| io::Error::other("no broker of the upstream is known"))?
+        connected.ok_or_else(|| io::Error::other("no upstream broker is known"))?
     }
 }
 

@@ -195,12 +195,12 @@ impl NodeGroups {
             let names = names.join(", ");
             (
                 INVALID_CONFIG,
-                format!("{name} is not a setting of groups in Baton; there are {names}"),
+                format!("{name} is not a Baton group setting; the settings are {names}"),
             )
         })?;
         if known == Setting::OffsetsRetention && value.is_some() {
-            let detail = "the Kafka cluster keeps the offsets of its clients as long as this \
-                          setting of its brokers says";
+            let detail = "offset retention for Kafka clients is controlled by this setting on the \
+                          Kafka brokers";
             return Err((INVALID_CONFIG, format!("{name}: {detail}")));
         }
         let value =

@@ -198,7 +198,9 @@ impl<'a> Waiting<'a> {
         let waiting = Self(count);
         match count.fetch_add(1, Ordering::AcqRel) {
             ..WAITING_MAX => Ok(waiting),
-            _ => Err(LaneError::Unavailable("too many offset requests of the group wait".into())),
+            _ => Err(LaneError::Unavailable(
+                "too many offset requests are queued for the group".into(),
+            )),
         }
     }
 }
@@ -389,7 +391,9 @@ impl Lane {
         }
         if RETRIABLE.contains(&code) {
             state.coordinator = None;
-            return Err(Attempt::Retry(format!("the upstream's coordinator has code {code}")));
+            return Err(Attempt::Retry(format!(
+                "the upstream's coordinator returned error code {code}"
+            )));
         }
         self.is_stalled.store(false, Ordering::Relaxed);
         Ok(())

@@ -188,7 +188,7 @@ impl Lanes {
         match lane.run_unlocked(&delete, 1, error).await {
             Ok(response) => match error(&response) {
                 code if existed && code == GROUP_ID_NOT_FOUND => (NONE, None),
-                code => (code, Some(format!("the upstream answers with code {code}"))),
+                code => (code, Some(format!("the upstream returned error code {code}"))),
             },
             Err(e) => (e.code(), Some(e.to_string())),
         }

@@ -117,7 +117,7 @@ impl UpstreamGroup {
             }
         };
         first_success(self.connections.addresses(), ask).await.unwrap_or_else(|| {
-            Err(LockError::Unavailable("no address of the upstream is configured".into()))
+            Err(LockError::Unavailable("no upstream address is configured".into()))
         })
     }
 
@@ -189,7 +189,7 @@ impl UpstreamGroup {
                 return check(joined.error_code, group).map(|()| joined);
             }
         }
-        let reason = "the upstream allows none of the session timeouts of Baton: check its settings \
+        let reason = "the upstream allows none of Baton's session timeouts: check its settings \
                       group.min.session.timeout.ms and group.max.session.timeout.ms";
         Err(LockError::Unavailable(reason.into()))
     }
@@ -334,13 +334,13 @@ impl UpstreamGroup {
 fn check(code: i16, group: &str) -> Result<(), LockError> {
     if let Some(right) = account::missing_right(code) {
         account::warn_of_missing(right, group);
-        return Err(LockError::Unavailable(format!("the account of Baton needs {right}")));
+        return Err(LockError::Unavailable(format!("Baton's account needs {right}")));
     }
     match code {
         NONE => Ok(()),
-        code if RETRIABLE.contains(&code) => {
-            Err(LockError::Unavailable(format!("the upstream's coordinator has code {code}")))
-        }
+        code if RETRIABLE.contains(&code) => Err(LockError::Unavailable(format!(
+            "the upstream's coordinator returned error code {code}"
+        ))),
         code => Err(LockError::Refused(code)),
     }
 }

@@ -64,7 +64,7 @@ impl Caller {
         match self.denied.names.get(name) {
             Some(code) => Err(LaneError::Rejected {
                 code: *code,
-                message: format!("the client has no right to use {name}"),
+                message: format!("the client is not authorized to use {name}"),
             }),
             None => Ok(()),
         }

@@ -101,7 +101,7 @@ impl NodeGroups {
             return Err((*code, "the client may not describe a topic of the topology".into()));
         }
         if !self.has_streams_groups() {
-            let message = "finish the upgrade of Baton before you start Kafka Streams applications \
+            let message = "finish the Baton upgrade before you start Kafka Streams applications \
                            with the protocol `streams`";
             return Err((UNSUPPORTED_VERSION, message.into()));
         }
@@ -115,7 +115,7 @@ impl NodeGroups {
             Ok(_) => Err((UNEXPECTED, "unexpected response: report this as a bug".into())),
             // Kafka's code for this ends the client. With this one it waits for the other members.
             Err(e @ RequestError::Group(GroupError::NotConvertible { .. })) if joins => {
-                let text = format!("a Kafka Streams application waits to join: {e}");
+                let text = format!("a Kafka Streams application is waiting to join: {e}");
                 warnings::report("streams", group, text);
                 Err((COORDINATOR_LOAD_IN_PROGRESS, e.to_string()))
             }

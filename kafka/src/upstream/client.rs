@@ -170,8 +170,9 @@ impl Client {
         if mechanism == Mechanism::Plain {
             return self.send_sasl(credentials.plain()).await.map(drop);
         }
-        let scram = Scram::new(credentials)
-            .map_err(|e| refused(&format!("the system provides no random bytes: {e}")))?;
+        let scram = Scram::new(credentials).map_err(|e| {
+            refused(&format!("cannot get random bytes from the operating system: {e}"))
+        })?;
         let response = self.send_sasl(scram.first()).await?;
         let (last, proof) =
             scram.last(&response).ok_or_else(|| refused("its SCRAM response is not valid"))?;
@@ -245,13 +246,13 @@ impl Client {
         let frame = self.reader.frame(FRAME_MAX).await?;
         let response = decode_response::<R>(&frame, version, self.correlation_id)?;
         if client_id == CLIENT_ID && response.throttle_ms() > 0 && warnings::is_due("quotas") {
-            let text = "quotas of the upstream slow Baton down, and with it the commits of all \
+            let text = "the upstream's quotas are throttling Baton, which slows commits for all \
                         groups: exempt its account, or the client id baton";
             warnings::show("quotas", None, text);
             tracing::warn!(
                 throttle_ms = response.throttle_ms(),
-                "quotas of the upstream slow Baton down, and with it the commits of all groups: set \
-                 higher ones for its account, or for the client id {CLIENT_ID}"
+                "the upstream's quotas are throttling Baton, which slows commits for all groups: \
+                 raise them for its account, or for the client id {CLIENT_ID}"
             );
         }
         Ok(response)

@@ -148,7 +148,7 @@ async fn change(node: &Node, commands: Vec<MetaCommand>) {
     stream::iter(commands)
         .for_each_concurrent(CHANGES_AT_ONCE, async |command| {
             if let Err(error) = node.change_metadata(command.clone()).await {
-                tracing::debug!(%error, ?command, "cannot take over a topic of the upstream");
+                tracing::debug!(%error, ?command, "cannot import an upstream topic");
                 let mut failed = super::locked(&failed);
                 failed.0 += 1;
                 if matches!(error, MetaRequestError::Meta(_)) || failed.1.is_none() {
@@ -159,8 +159,7 @@ async fn change(node: &Node, commands: Vec<MetaCommand>) {
         .await;
     let (topics, error) = failed.into_inner().unwrap_or_default();
     let Some(error) = error else { return warnings::end("topics") };
-    let text =
-        "cannot take over topics of the upstream, retrying: members get no partitions of them";
+    let text = "cannot import upstream topics, retrying: members get no partitions of them";
     if warnings::is_due("topics") {
         tracing::warn!(topics, %error, "{text}");
     }

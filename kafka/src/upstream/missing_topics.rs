@@ -97,16 +97,16 @@ fn explain(
     };
     let internal = list(true).map(|names| {
         format!(
-            "members read nothing of {names}: Baton does not assign internal topics of the Kafka \
-             cluster. Set group.protocol=classic for these clients"
+            "members receive no records from {names}: Baton does not assign internal topics of the \
+             Kafka cluster. Set group.protocol=classic for these clients"
         )
     });
     let is_full = known.topics.len() >= known.topics_max();
     let left_out = is_full.then(|| list(false)).flatten().map(|names| {
         format!(
-            "members read nothing of {names}: the Kafka cluster has more topics than the {} that \
-             Baton follows. Delete unused topics, or set group.protocol=classic for \
-             these clients",
+            "members receive no records from {names}: the Kafka cluster has more topics than the \
+             {} that Baton follows. Delete unused topics, or set group.protocol=classic for these \
+             clients",
             known.topics_max()
         )
     });
@@ -135,7 +135,7 @@ mod tests {
         assert_eq!(explain(&late, &upstream, &known), None, "late will be followed");
         let (text, topics) = explain(&missing, &upstream, &known).expect("one topic is internal");
         assert_eq!(topics, [TopicName::from("__consumer_offsets")]);
-        assert!(text.contains("nothing of __consumer_offsets: Baton"), "{text}");
+        assert!(text.contains("no records from __consumer_offsets: Baton"), "{text}");
 
         assert_eq!(left_out(&upstream, &known), 0);
         for n in 0..known.topics_max() {
@@ -146,6 +146,6 @@ mod tests {
         assert_eq!(left_out(&upstream, &known), 1);
         let (text, topics) = explain(&late, &upstream, &known).expect("there is no room for late");
         assert_eq!(topics, [TopicName::from("late")]);
-        assert!(text.contains("nothing of late: the Kafka cluster has more topics"), "{text}");
+        assert!(text.contains("no records from late: the Kafka cluster has more topics"), "{text}");
     }
 }

@@ -123,12 +123,12 @@ impl From<ConnectionError> for Failure {
 fn explain_closed(has_answered: bool) -> &'static str {
     match has_answered {
         true => {
-            "a broker closes connections: it stops, or has reached max.connections or \
-             max.connections.per.ip"
+            "a broker is closing connections: it is shutting down or has reached max.connections \
+             or max.connections.per.ip"
         }
         false => {
-            "a broker closes connections: if it demands TLS or authentication, set --upstream-tls \
-             or --upstream-user"
+            "a broker is closing connections: if it requires TLS or authentication, set \
+             --upstream-tls or --upstream-user"
         }
     }
 }
@@ -168,7 +168,7 @@ impl Watcher {
                     self.gateway.config.upstream.addresses.note(&address, true);
                     warnings::end("upstream");
                     if std::mem::take(&mut self.has_failed) {
-                        tracing::info!(address, "the upstream Kafka cluster answers again");
+                        tracing::info!(address, "the upstream Kafka cluster is reachable again");
                     }
                     return Some((broker, answer));
                 }
@@ -274,7 +274,7 @@ impl Watcher {
     fn check(&self, address: &str, answer: &MetadataResponse) -> Result<(), ConnectionError> {
         let is_own = |b: &Broker| self.gateway.config.is_own(&b.host, b.port);
         if answer.brokers.iter().any(is_own) {
-            let reason = "is the address of a Baton node: set that of the Kafka cluster";
+            let reason = "is the address of a Baton node: use the Kafka cluster's address";
             return Err(ConnectionError::Refused(format!("{address} {reason}")));
         }
         if let Some(b) = answer.brokers.iter().find(|b| b.node_id > HIGH_FIRST_NODE_ID) {
@@ -370,8 +370,8 @@ fn warn_of_missing_apis(address: &str, versions: &ApiVersionsResponse) {
 }
 
 fn warn_of_brokers(left_out: usize, reachable: usize) {
-    let text = "clients cannot reach all brokers of the upstream: leave more ports between the \
-                nodes of Baton on the same host";
+    let text = "clients cannot reach all brokers of the upstream: leave more ports between Baton \
+                nodes on the same host";
     if warnings::is_due("slots") {
         tracing::warn!(left_out, reachable, "{text}");
     }

@@ -196,7 +196,7 @@ impl Inner {
         self.lag.read_for_user(refresh).await;
         let reading = self.lag.get(id).unwrap_or_default();
         let is_old = reading.read_at.is_none_or(|at| at + INTERVAL_MS + FRESH_MS < asked);
-        let late = is_old.then(|| "the upstream has not answered in time".into());
+        let late = is_old.then(|| "the upstream did not respond in time".into());
         Ok(Some(GroupLag {
             topics: reading.topics.to_vec(),
             owners: readers::owners(&group),

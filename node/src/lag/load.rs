@@ -12,7 +12,7 @@ pub(super) fn reading(topics: &[TopicOffsets], at: Millis, problem: Option<&str>
         OffsetReading { at, problem: problem.map(String::from), ..Default::default() };
     for t in topics {
         if t.problem == Some(UnknownOffset::NotAuthorized) {
-            let why = format!("Baton's Kafka account lacks the ACL DESCRIBE on topic {}", t.topic);
+            let why = format!("Baton's Kafka account lacks the DESCRIBE ACL on topic {}", t.topic);
             reading.problem.get_or_insert(why);
         }
         for p in &t.partitions {

@@ -105,25 +105,25 @@ impl GroupTotals {
         )?;
         samples.gauge(
             "baton_problem_groups",
-            "Groups that need attention and that this node leads. GET /v1/groups has the reasons.",
+            "Groups led by this node that need attention. GET /v1/groups has the reasons.",
             self.problems,
         )?;
         samples.gauge(
             "baton_unowned_partitions",
-            "Partitions that stand still, in the groups that this node leads: they have no owner, or it \
-             sends no heartbeats.",
+            "Stalled partitions in the groups that this node leads: they have no owner, or their \
+             owner has stopped sending heartbeats.",
             self.unowned,
         )?;
         samples.labeled_gauge(
             "baton_group_unowned_partitions",
-            "Partitions that stand still, by group. A node names at most 100 groups that it leads, \
-             those with the most partitions.",
+            "Stalled partitions per group. A node reports at most 100 of the groups it leads, \
+             those with the most stalled partitions.",
             largest(self.unowned_by_group, NAMED_GROUPS_MAX),
         )?;
         samples.labeled_gauge(
             "baton_group_stuck_seconds",
-            "Time for which a rebalance has made no progress, if it is more than 10 s. A node names \
-             at most 100 groups that it leads, those that wait longest.",
+            "How long a rebalance has made no progress, if more than 10 s. A node reports at most \
+             100 of the groups it leads, those that have waited longest.",
             largest(self.stuck, NAMED_GROUPS_MAX),
         )
     }

@@ -13,9 +13,9 @@ pub fn add_lag(samples: &mut Samples, inner: &Inner) -> Result {
     let lags = current.iter().filter_map(|g| Some((g.group.clone(), g.total.lag()?)));
     samples.labeled_gauge(
         "baton_group_lag_records",
-        "Records between the committed offsets of a Kafka group and the ends of its partitions. \
-         Absent while that is unknown. A node names at most 10,000 groups that it leads, those with \
-         the most lag.",
+        "Consumer lag: records between a Kafka group's committed offsets and its partitions' end \
+         offsets. Absent while unknown. A node reports at most 10,000 of the groups it leads, \
+         those with the most lag.",
         largest(lags.collect(), LAG_SERIES_MAX),
     )?;
     samples.gauge(

@@ -17,8 +17,8 @@ pub fn add_load(samples: &mut Samples, inner: &Inner) -> Result {
     };
     samples.labeled_gauge(
         "baton_group_load",
-        "The load of a group with the assignor load in the last 20 s, in the group's unit. A node \
-         names at most 1,000 groups that it leads, the most uneven ones.",
+        "Load over the last 20 s of a group that uses the load assignor, in the group's unit. A \
+         node reports at most 1,000 of the groups it leads, the least balanced ones.",
         each(|slot| slot.total),
     )?;
     samples.labeled_gauge(
@@ -28,8 +28,8 @@ pub fn add_load(samples: &mut Samples, inner: &Inner) -> Result {
     )?;
     samples.labeled_gauge(
         "baton_group_load_largest_ratio",
-        "The load of the group's largest partition relative to the share of a member. Above 1, no \
-         move makes the group even.",
+        "The load of the group's largest partition relative to a member's share. Above 1, no move \
+         can balance the group.",
         each(|slot| slot.largest.into()),
     )?;
     samples.labeled_counter(

@@ -72,7 +72,7 @@ fn others_take_over_from_a_stalled_disk_shard_or_runtime() {
 
         w.disks[&3].wal.set_hanging(true);
         declare(w.any(0), 7).await;
-        assert_others_take_over(&w, "a write to its disk does not return").await;
+        assert_others_take_over(&w, "a disk write is hanging").await;
         ask_until_available(&w.nodes[&3], "g", admin_commit(1, 1, "")).await;
         w.disks[&3].wal.set_hanging(false);
         wait_until_recovered(&w).await;
@@ -86,7 +86,7 @@ fn others_take_over_from_a_stalled_disk_shard_or_runtime() {
 
         let (blocked, wait) = Blocked::new();
         own.spawn(async move { wait() });
-        assert_others_take_over(&w, "its threads do not run its tasks").await;
+        assert_others_take_over(&w, "its threads are not running any tasks").await;
         drop(blocked);
         wait_until_recovered(&w).await;
         w.stop_all().await;

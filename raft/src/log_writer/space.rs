@@ -126,8 +126,8 @@ impl<D: Disk> Writer<D> {
         if full {
             tracing::error!(
                 disk,
-                "the disk is full: this node accepts no changes. Free some space, then it \
-                 continues by itself"
+                "the disk is full: this node accepts no changes. Free some space, and it resumes \
+                 automatically"
             );
         } else {
             tracing::info!(disk, "the disk has space again, accepting changes");

@@ -43,12 +43,7 @@ fn mib(bytes: u64) -> u64 {
 impl Progress {
     fn start(group: GroupNo, to: NodeId, length: u64) -> Progress {
         let now = Instant::now();
-        tracing::info!(
-            group,
-            node = to,
-            mib = mib(length),
-            "copying the state of a group to a node"
-        );
+        tracing::info!(group, node = to, mib = mib(length), "copying a group's state to a node");
         Progress { group, to, length, copied: 0, advanced: now, logged: now }
     }
 
@@ -66,7 +61,7 @@ impl Progress {
             self.logged = Instant::now();
             let (group, node) = (self.group, self.to);
             let (mib, of) = (mib(copied), mib(self.length));
-            tracing::info!(group, node, mib, of, "copying the state of a group");
+            tracing::info!(group, node, mib, of, "copying a group's state");
         }
     }
 }
@@ -104,7 +99,7 @@ impl PeerClient {
             match self.try_copy(vote, &stored, &mut progress).await {
                 Ok(response) => {
                     let (group, node, seconds) = (self.group, self.to, began.elapsed().as_secs());
-                    tracing::info!(group, node, seconds, "the state of a group is copied");
+                    tracing::info!(group, node, seconds, "finished copying a group's state");
                     return Ok(response);
                 }
                 Err(failure) => {
@@ -142,7 +137,7 @@ impl PeerClient {
             tracing::error!(
                 group = self.group,
                 reason = %e,
-                "the snapshot file of this node is damaged and cannot be copied; the next snapshot \
+                "this node's snapshot file is damaged and cannot be copied; the next snapshot \
                  replaces it. Check the disk"
             );
             Rt::sleep(LOG_INTERVAL).await;
@@ -196,12 +191,7 @@ impl PeerClient {
         let sent = self.call(SNAPSHOT, body, true, timeout).await;
         sent.map_err(|failure| {
             let (group, node) = (self.group, self.to);
-            tracing::warn!(
-                group,
-                node,
-                mib,
-                "the state of a group cannot be copied: {failure}{advice}"
-            );
+            tracing::warn!(group, node, mib, "cannot copy a group's state: {failure}{advice}");
             unreachable(io::Error::other(failure.to_string()))
         })
     }

@@ -69,7 +69,7 @@ pub async fn handle(
             let bytes = bytes_after(&part, body).unwrap_or_default().to_vec();
             if part.offset == 0 && !bytes.is_empty() {
                 let mib = part.length.div_ceil(1 << 20);
-                tracing::info!(group, mib, "receiving the state of a group from its leader");
+                tracing::info!(group, mib, "receiving a group's state from its leader");
             }
             reply(raft.extension::<Incoming>().add_to_snapshot(raft, part, bytes).await)
         }
@@ -100,7 +100,7 @@ async fn installed(
     let answer = installation.await;
     match &answer {
         Ok(response) if response.vote == vote => {
-            tracing::info!(group, "the state of a group has arrived from its leader");
+            tracing::info!(group, "received a group's state from its leader");
             #[cfg(madsim)]
             report_promise(raft, group, vote.leader_id.term, heard_at);
         }

@@ -31,7 +31,7 @@ impl RaftNode {
         let Some(before) = counted_starts(&lock(&self.shared.logs)) else { return };
         let stored = tokio::time::timeout(COUNT_TIMEOUT, self.store_start(before + 1)).await;
         if !matches!(stored, Ok(Ok(()))) {
-            tracing::warn!("the start of this node is not counted: its disk is full or slow");
+            tracing::warn!("this node's start was not recorded: its disk is full or slow");
         }
     }
 

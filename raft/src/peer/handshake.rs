@@ -274,7 +274,7 @@ pub(super) async fn exchange_statements(
     let theirs = take(s).await?;
     if !theirs.is_empty() {
         restore_guard.report_refusal(peer, &String::from_utf8_lossy(&theirs));
-        return Err(refused("the peer refuses the data directory of this node"));
+        return Err(refused("the peer refuses this node's data directory"));
     }
-    verdict.map_err(|_| refused("the data directory of the peer was restored from an old copy"))
+    verdict.map_err(|_| refused("the peer's data directory was restored from an old copy"))
 }

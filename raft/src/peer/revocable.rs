@@ -30,7 +30,7 @@ impl AsyncRead for Revocable {
     ) -> Poll<io::Result<()>> {
         self.removal.take_if(|removal| removal.as_mut().poll(context).is_ready());
         if self.removal.is_none() {
-            return Poll::Ready(Err(io::Error::other("the secret of the connection was removed")));
+            return Poll::Ready(Err(io::Error::other("the connection's secret was removed")));
         }
         Pin::new(&mut self.stream).poll_read(context, buffer)
     }

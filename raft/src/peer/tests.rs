@@ -223,8 +223,8 @@ async fn restored_directory_is_refused_by_its_peers() {
     assert_eq!(exchange_positions(&a, &b).await, (Ok(()), Ok(())));
     let restored = test_node(1, "secret", 1);
     let (mine, theirs) = exchange_positions(&restored, &b).await;
-    assert_eq!(mine, Err("the peer refuses the data directory of this node".into()));
-    assert_eq!(theirs, Err("the data directory of the peer was restored from an old copy".into()));
+    assert_eq!(mine, Err("the peer refuses this node's data directory".into()));
+    assert_eq!(theirs, Err("the peer's data directory was restored from an old copy".into()));
     let why = timeout(Duration::from_secs(5), restored.failure.wait())
         .await
         .expect("the failure is reported");
@@ -375,7 +375,7 @@ async fn replies_match_their_requests() {
     }
     assert!(matches!(
         call(&peers, b"never", 100).await,
-        Err(PeerError::OutcomeUnknown(why)) if why.contains("in time")
+        Err(PeerError::OutcomeUnknown(why)) if why.contains("timed out")
     ));
     assert!(matches!(
         peers.call(9, 0, 5, vec![], false, Duration::from_secs(1)).await,
@@ -409,7 +409,7 @@ async fn slow_peer_keeps_its_connection_and_silent_peer_loses_it() {
     assert!(
         matches!(
             call(&peers, b"never", 1_600).await,
-            Err(PeerError::OutcomeUnknown(why)) if why.contains("in time")
+            Err(PeerError::OutcomeUnknown(why)) if why.contains("timed out")
         ),
         "pings keep the connection open"
     );

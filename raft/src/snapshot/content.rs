@@ -118,7 +118,7 @@ impl StoredSnapshot {
         };
         let start = stored.read(0, HEADER)?;
         if &start[..8] != MAGIC {
-            return Err(invalid("this is no snapshot"));
+            return Err(invalid("this is not a snapshot"));
         }
         let number = |bytes: &[u8]| bytes.iter().rev().fold(0u64, |n, b| n << 8 | u64::from(*b));
         stored.checksum = number(&start[8..12]) as u32;

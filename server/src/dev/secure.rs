@@ -57,7 +57,7 @@ impl SecureFiles {
   baton status
   baton topic declare hello --partitions 4
   curl --cacert {ca} -H \"authorization: Bearer $(cat {admin})\" https://{http}/v1/whoami
-A reader may not change anything:
+The read role cannot change anything:
   baton topic delete hello --token-file {reader}
 For a new worker: baton token create NAME --role member --groups PREFIX --file {}",
             self.path("principals")

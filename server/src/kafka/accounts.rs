@@ -78,7 +78,7 @@ impl Accounts for ClientAccounts {
         }
         let why = match (subject, name) {
             (None, _) => "the client has no certificate".into(),
-            (Some(None), _) => "the subject of the certificate cannot be read".into(),
+            (Some(None), _) => "cannot read the certificate's subject".into(),
             (Some(Some(subject)), None) => {
                 format!("no rule applies to the certificate of {subject}")
             }
@@ -98,7 +98,7 @@ impl Accounts for ClientAccounts {
     ) -> BoxFuture<'a, String> {
         Box::pin(self.map.wait_for(move |_| match self.find(certificate) {
             Ok(account) if account.as_ref().map(|a| a.user.as_str()) == user => None,
-            Ok(_) => Some(self.named("the account of the client has changed")),
+            Ok(_) => Some(self.named("the client's account has changed")),
             Err(why) => Some(why),
         }))
     }

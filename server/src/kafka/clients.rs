@@ -11,7 +11,7 @@ use std::{net::IpAddr, path::PathBuf, sync::Arc};
 #[derive(clap::Args, Clone, Debug)]
 #[group(skip)]
 pub struct ClientOptions {
-    /// With TLS: the domain whose names lead to the nodes, so that one port is enough for all brokers
+    /// With TLS: a domain whose subdomains resolve to the nodes, so that all brokers share one port
     #[arg(
         long,
         value_name = "DOMAIN:PORT,...",
@@ -22,16 +22,17 @@ pub struct ClientOptions {
     /// Certificate for Kafka clients (PEM) [default: --tls-cert]
     #[arg(long, value_name = "FILE")]
     pub kafka_cert: Option<PathBuf>,
-    /// Private key of this certificate (PEM)
+    /// Private key for --kafka-cert (PEM)
     #[arg(long, value_name = "FILE")]
     pub kafka_key: Option<PathBuf>,
-    /// CA of the certificates of Kafka clients (PEM) [default: --tls-ca]
+    /// CA certificate (PEM) to verify Kafka clients with [default: --tls-ca]
     #[arg(long, value_name = "FILE")]
     pub kafka_ca: Option<PathBuf>,
-    /// Accounts at the upstream for clients with a certificate, and rules that find them
+    /// File with upstream accounts for clients that present a certificate, and the rules that map
+    /// certificates to accounts
     #[arg(long, value_name = "FILE")]
     pub kafka_accounts: Option<PathBuf>,
-    /// Refuse Kafka clients that have no account in --kafka-accounts
+    /// Reject Kafka clients that have no account in --kafka-accounts
     #[arg(long)]
     pub kafka_accounts_only: bool,
 }
@@ -82,7 +83,7 @@ impl ClientOptions {
         };
         let files = self.own_files(node)?.or_else(|| node.files.clone());
         if files.is_none_or(|files| files.ca.is_none()) {
-            bail!("--kafka-accounts needs --kafka-ca, the CA of the certificates of Kafka clients");
+            bail!("--kafka-accounts needs --kafka-ca, the CA for Kafka client certificates");
         }
         if !has_account {
             bail!(
@@ -116,9 +117,9 @@ impl ClientOptions {
         let domain = domains.find(|domain| tls.check_address(&any_broker(domain)).is_err())?;
         let domain = domain.rsplit_once(':')?.0;
         Some(format!(
-            "the certificate in {file} is not valid for *.{domain}, the names of the brokers for \
-             Kafka clients: make another one, for example with `baton certificate node \
-             '*.{domain}' {domain}`"
+            "the certificate in {file} is not valid for *.{domain}, the broker names that Kafka \
+             clients use: create a new one, for example with `baton certificate node '*.{domain}' \
+             {domain}`"
         ))
     }
 }
@@ -126,7 +127,7 @@ impl ClientOptions {
 fn domain(text: &str) -> Result<Domain> {
     let (name, port) = text.rsplit_once(':').unwrap_or((text, ""));
     if name.starts_with('[') || name.parse::<IpAddr>().is_ok() {
-        bail!("--kafka-domain {text}: an IP address has no names below it, write a domain");
+        bail!("--kafka-domain {text}: expected a domain, not an IP address");
     }
     Ok(Domain::new(name, port.parse()?))
 }
@@ -167,7 +168,7 @@ mod tests {
         let text = problem(&["kafka.test", "b1.kafka.test"]).expect("not valid");
         assert!(text.contains("baton certificate node '*.Kafka.Test' Kafka.Test"), "{text}");
         ca.issue_expired(&["*.kafka.test"]).expect("a certificate").write(&dir).expect("written");
-        assert!(options.problem(&node).is_some_and(|text| text.contains("has ended")));
+        assert!(options.problem(&node).is_some_and(|text| text.contains("expired on")));
         let entry = options.entry(&node, false).expect("valid");
         assert_eq!(entry.domains, [Domain::new("kafka.test", 443)]);
         std::fs::remove_dir_all(dir).expect("removed");

@@ -47,9 +47,9 @@ fn a_damaged_backup_is_refused_and_changes_nothing() {
     let folder = Folder::new("damaged");
     for (text, expected) in [
         (OF_0_2.replace("\"format\":1", "\"format\":2"), "format 2 of baton 0.2.0"),
-        (OF_0_2.replace(":4711", ":4712"), "has another checksum"),
+        (OF_0_2.replace(":4711", ":4712"), "does not match the file"),
         (OF_0_2.replace("\"offset\":", "\"x\":"), "cannot be read"),
-        ("hello\n".to_string(), "is not a backup"),
+        ("hello\n".to_string(), "is not a Baton backup"),
     ] {
         let error = folder.error_of(&text);
         assert!(error.contains(expected), "{expected:?}: {error}");

@@ -227,7 +227,10 @@ fn a_quoted_data_directory_is_refused_unless_the_data_is_there() {
         assert!(!done && !printed.contains("no errors"), "{printed}");
     }
     let (_, printed) = dir.run(&["serve"], &env);
-    assert!(printed.contains("has quotes") && printed.contains("unknown level"), "{printed}");
+    assert!(
+        printed.contains("is surrounded by quotes") && printed.contains("unknown level"),
+        "{printed}"
+    );
     assert_eq!(fs::read_dir(dir.0.join("volume")).unwrap().count(), 0);
 
     // An earlier version has created the directory with the quotes in its name.
@@ -240,9 +243,7 @@ fn a_quoted_data_directory_is_refused_unless_the_data_is_there() {
     fs::create_dir_all(wrong.parent().unwrap()).unwrap();
     fs::rename(dir.0.join("here"), &wrong).unwrap();
     let _node = Node::start(&dir, &env);
-    eventually("a warning", &dir, || {
-        dir.log().contains("The data of this node is there").then_some(())
-    });
+    eventually("a warning", &dir, || dir.log().contains("This node's data is there").then_some(()));
     eventually("the start", &dir, || dir.log().contains("started").then_some(()));
 }
 

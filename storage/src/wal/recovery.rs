@@ -112,7 +112,7 @@ pub(super) fn scan<D: Disk>(disk: &D, o: &WalOptions) -> Result<Option<Recovered
             || !p.incomplete.is_empty()
         {
             return corrupt(format!(
-                "group {g}: entries {} to {} are not all there",
+                "group {g}: entries {} to {} are incomplete",
                 p.purged + 1,
                 p.last
             ));

@@ -44,8 +44,8 @@ impl<F: DiskFile> Spare<F> {
                 }
                 Err(io::Error::new(
                     e.kind(),
-                    "the disk is full: no log segment can be allocated, so new entries are refused \
-                     until space is free",
+                    "the disk is full: no log segment can be allocated, so new entries are \
+                     rejected until space is freed",
                 ))
             }
             other => other,

@@ -45,7 +45,7 @@ pub fn resume(draft: &mut Draft, group: &GroupId) -> Result<Response, GroupError
 /// The time of the pause that ends at `until_ms` has passed.
 pub fn expire_pause(draft: &mut Draft, until_ms: u64) {
     if draft.group().and_then(|g| g.pause).is_some_and(|p| p.until_ms == until_ms) {
-        end_pause(draft, "the time of the pause has passed".into());
+        end_pause(draft, "the pause has expired".into());
     }
 }
 

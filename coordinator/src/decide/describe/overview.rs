@@ -46,12 +46,12 @@ impl GroupOverview {
         let Some(s) = silence else { return self };
         self.unowned = self.unowned.map(|n| (n + s.partitions).min(self.partitions.unwrap_or(n)));
         let who = match s.members {
-            1 => format!("{} sends", s.member),
-            n => format!("{} and {} send", s.member, count(n as usize - 1, "other")),
+            1 => format!("{} has", s.member),
+            n => format!("{} and {} have", s.member, count(n as usize - 1, "other")),
         };
-        let stand = if s.partitions == 1 { "stands" } else { "stand" };
+        let verb = if s.partitions == 1 { "is" } else { "are" };
         let partitions = count(s.partitions as usize, noun(self.is_streams));
-        let text = format!("{who} no heartbeats: {partitions} {stand} still");
+        let text = format!("{who} stopped sending heartbeats: {partitions} {verb} stalled");
         let other = self.problem.take();
         let for_ms = other.as_ref().and_then(|p| p.for_ms).max(Some(s.for_ms));
         let text = other.map_or(text.clone(), |p| format!("{text}; {}", p.text));
@@ -111,7 +111,7 @@ fn find_problem(
     let last_change = g.history.named.values().max().map(|at| times.wall_ms.saturating_sub(*at));
     let (text, for_ms, tolerated_ms) = match g.state() {
         _ if g.quarantined.is_some() => {
-            ("quarantined after a fault: `baton group repair` ends it".into(), None, 0)
+            ("quarantined after a fault: run `baton group repair`".into(), None, 0)
         }
         GroupState::Empty if g.keys_count() > 0 => {
             (format!("no members, but {}", count(g.keys_count(), "key")), last_change, EMPTY_MS)
@@ -135,8 +135,8 @@ fn find_problem(
 fn permanent_defect(g: &Group, image: &Metadata, unowned: u64) -> Option<String> {
     if let Some(topic) = topic_without_records(g, image) {
         return Some(format!(
-            "members read nothing of {topic}: a topic that was created over HTTP hides that of the \
-             Kafka cluster. `baton topic delete {topic}` ends this"
+            "members receive no records from {topic}: a topic created over HTTP hides the Kafka \
+             topic of the same name. Run `baton topic delete {topic}`"
         ));
     }
     if let Some(problem) = streams::problem(g) {
@@ -149,10 +149,12 @@ fn permanent_defect(g: &Group, image: &Metadata, unowned: u64) -> Option<String>
         return Some(describe_missing(missing, number));
     }
     match (g.keys_count(), subscribed.contains(keys_topic())) {
-        (0, true) => return Some("members wait for keys: add some with `baton keys add`".into()),
+        (0, true) => {
+            return Some("members are waiting for keys: add some with `baton keys add`".into());
+        }
         (keys @ 1.., false) => {
             let keys = count(keys, "key");
-            return Some(format!("no member gets {keys}: start workers with the option `keys`"));
+            return Some(format!("no member gets {keys}: start workers with the `keys` option"));
         }
         _ => {}
     }
@@ -191,7 +193,7 @@ fn delay(g: &Group, times: OverviewTimes) -> (String, Option<u64>) {
     let text = if is_held {
         format!("{partitions} of {member}, which was removed, may still be in use")
     } else {
-        format!("waits for {member} to release {partitions}")
+        format!("waiting for {member} to release {partitions}")
     };
     // The member may have changed last long before the rebalance.
     let unchanged = g.history.named.get(member).map(|at| times.wall_ms.saturating_sub(*at));

@@ -298,8 +298,8 @@ fn list_blockers(g: &Group, times: &LeaderTimes) -> Vec<StuckView> {
                 since_ms: *silent_ms,
                 at_most_ms: times.session_remaining(member),
                 reason: format!(
-                    "{member} sends no heartbeats. If it stays silent, it is removed when its \
-                     session ends, and other members get the partition"
+                    "{member} has stopped sending heartbeats. If it stays silent, it is removed \
+                     when its session expires, and other members get the partition"
                 ),
             };
             all.insert(p, stuck);

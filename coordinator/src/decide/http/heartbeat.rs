@@ -111,7 +111,7 @@ fn validate_level_5(draft: &Draft, h: &Heartbeat) -> Result<(), GroupError> {
     ];
     let field = of_joins.into_iter().find(|(_, is_set)| *is_set).map(|(field, _)| field);
     if let Some(field) = field.filter(|_| h.epoch != 0) {
-        return invalid(field, "only a join states it");
+        return invalid(field, "it is allowed only in a join");
     }
     if h.profile.max_partitions == Some(0) {
         return invalid("max_partitions", "it must be at least 1");

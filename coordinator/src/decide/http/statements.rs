@@ -45,8 +45,10 @@ pub fn record_statements(draft: &mut Draft, group: &GroupId, h: &Heartbeat) {
         draft.bump_epoch("leaving", cause, Some(&h.member));
     }
     if hands_over {
-        let cause =
-            format!("{} is stopping, and works until its successors are prepared", h.member);
+        let cause = format!(
+            "{} is shutting down and keeps working until its successors are prepared",
+            h.member
+        );
         draft.bump_epoch("handing_over", cause, Some(&h.member));
     }
     update_statements(draft, &h.member, |s| {

@@ -27,7 +27,7 @@ impl Lane {
             }
             if self.is_stalled.load(Relaxed) || since.elapsed() >= SLOW_ANSWER_TIMEOUT {
                 self.is_stalled.store(true, Relaxed);
-                return Err(LaneError::Unavailable("the upstream does not answer in time".into()));
+                return Err(LaneError::Unavailable("the upstream did not respond in time".into()));
             }
             if self.awaits_first_lock() {
                 since = Instant::now();

@@ -42,8 +42,8 @@ impl Lane {
         if result.error_code == GROUP_AUTHORIZATION_FAILED && warnings::is_due("group settings") {
             tracing::info!(
                 group = self.group.as_str(),
-                "settings that groups have at the upstream do not count: the account of Baton lacks \
-                 the right to describe the configs of groups"
+                "group settings at the upstream are ignored: Baton's account lacks the \
+                 DESCRIBE_CONFIGS ACL on groups"
             );
         }
         let settings = settings(&result.configs, self.node.metadata().feature_level);
@@ -57,12 +57,12 @@ impl Lane {
             Ok(_) => tracing::info!(
                 group = self.group.as_str(),
                 ?settings,
-                "took over the settings that the group has at the upstream"
+                "imported the group's settings from the upstream"
             ),
             Err(MetaRequestError::Meta(error @ MetaError::Invalid { .. })) => tracing::warn!(
                 group = self.group.as_str(),
                 %error,
-                "the settings that the group has at the upstream do not count: set others in Baton"
+                "the group's settings at the upstream are ignored: set them in Baton"
             ),
             Err(error) => {
                 state.has_settings = false;

@@ -259,7 +259,7 @@ impl Lane {
         let stopped: Option<Vec<bool>> = described.members.iter().map(has_stopped).collect();
         let stopped = stopped.ok_or_else(|| LaneError::Rejected {
             code: UNKNOWN_MEMBER_ID,
-            message: "a client that uses the address of the upstream has joined".into(),
+            message: "a client has joined through the upstream's address".into(),
         })?;
         let all = stopped.into_iter().all(|s| s);
         if all {

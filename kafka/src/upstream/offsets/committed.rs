@@ -27,7 +27,7 @@ pub async fn read(
 ) -> BTreeMap<String, Result<Commits, String>> {
     let find = |address: String| async move { find_coordinators(brokers, &address, groups).await };
     let found = first_success(brokers.connections.addresses(), find).await;
-    let found = found.unwrap_or_else(|| Err("no address of the upstream is known".into()));
+    let found = found.unwrap_or_else(|| Err("no upstream address is known".into()));
     let mut results = BTreeMap::new();
     let mut by_coordinator: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (group, coordinator) in found.unwrap_or_else(|problem| all_failed(groups, &problem)) {
@@ -125,13 +125,13 @@ fn commits<'a>(
 fn check(code: i16) -> Result<(), String> {
     match code {
         NONE => Ok(()),
-        GROUP_AUTHORIZATION_FAILED => Err("Baton's account (--upstream-user) lacks the ACL \
-                                           DESCRIBE on this group: grant it at the upstream"
+        GROUP_AUTHORIZATION_FAILED => Err("Baton's account (--upstream-user) lacks the DESCRIBE \
+                                           ACL on this group: grant it at the upstream"
             .into()),
         _ if RETRIABLE.contains(&code) => {
             Err("the group's coordinator at the upstream is not available".into())
         }
-        _ => Err(format!("the upstream answers with error code {code}")),
+        _ => Err(format!("the upstream returned error code {code}")),
     }
 }
 
@@ -143,7 +143,7 @@ mod tests {
     fn an_error_is_not_taken_for_a_group_without_commits() {
         let read = |code| commits(code, [("a", 0, 7), ("a", 1, -1), ("b", 0, -1)].into_iter());
         assert_eq!(read(0), Ok([("a".into(), [(0, 7)].into())].into()));
-        assert!(read(30).is_err_and(|text| text.contains("ACL DESCRIBE on this group")));
+        assert!(read(30).is_err_and(|text| text.contains("DESCRIBE ACL on this group")));
         assert!((-1..=140).filter(|code| ![0, 69].contains(code)).all(|code| read(code).is_err()));
     }
 }

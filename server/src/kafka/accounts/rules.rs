@@ -70,7 +70,8 @@ impl Rule {
         };
         let pattern = &r.written;
         Some(format!(
-            "the rule for {pattern} may name another account than in Baton 0.2. As in Kafka, {why}"
+            "the rule for {pattern} may map to a different account than in Baton 0.2. As in Kafka, \
+             {why}"
         ))
     }
 }
