@@ -24,7 +24,7 @@ export class ApiError extends Error {
     readonly status: number,
     readonly problem: Problem,
   ) {
-    const text = problem.detail ?? problem.title ?? `the node answered with status ${status}`;
+    const text = problem.detail ?? problem.title ?? `the node responded with status ${status}`;
     super(`${text.charAt(0).toUpperCase()}${plain(text.slice(1))}.`);
   }
 }

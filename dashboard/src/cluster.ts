@@ -48,13 +48,13 @@ export function clusterProblems(c: ClusterView): Attention[] {
   if (lost > 0) {
     add(
       'no quorum',
-      `${lost} of ${c.shards.length + 1} shards cannot serve requests: start the nodes that are dead`,
+      `${lost} of ${c.shards.length + 1} shards cannot serve requests: start the dead nodes`,
     );
   }
   for (const n of c.nodes) {
-    const more = spareNodes(c) > 0 ? 'another node can still fail' : 'NO other node may fail';
-    if (!n.alive)
-      add(`node ${n.node_id}`, lost > 0 ? 'does not answer' : `does not answer; ${more}`);
+    const more =
+      spareNodes(c) > 0 ? 'another node can still fail' : 'NO other node can fail safely';
+    if (!n.alive) add(`node ${n.node_id}`, lost > 0 ? 'not responding' : `not responding; ${more}`);
     if (hasWrongClock(n)) add(`node ${n.node_id}`, `its clock is ${clockText(n.clock_offset_ms!)}`);
     if (n.cluster_name && n.cluster_name !== c.name) {
       const remedy = 'set the same --cluster-name on every node';

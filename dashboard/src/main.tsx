@@ -32,7 +32,7 @@ function Login({ reason }: { reason: string }) {
   return (
     <form class="login" onSubmit={submit}>
       <h1>Log in</h1>
-      <p>This cluster wants a token. The browser forgets it when you close the tab.</p>
+      <p>This cluster requires an API token. The browser forgets it when you close the tab.</p>
       <label>
         Token
         <input ref={input} type="password" autocomplete="current-password" required autofocus />
@@ -52,8 +52,7 @@ function Failure() {
   if (!failure.value) {
     return lostNode.value === null ? null : (
       <div role="status" class="dim">
-        Node {lostNode.value} stopped answering. This page continues with node{' '}
-        {cluster.value?.node_id}.
+        Node {lostNode.value} stopped responding. This page now uses node {cluster.value?.node_id}.
       </div>
     );
   }
@@ -65,8 +64,8 @@ function Failure() {
     <div role="alert" class="failure">
       <strong>{text}</strong>{' '}
       {hasData &&
-        `The page shows the state of ${duration(Math.max(1_000, Date.now() - since))} ago. `}
-      It tries again.
+        `This page shows the state as of ${duration(Math.max(1_000, Date.now() - since))} ago. `}
+      Retrying.
       {unreachable && others.length > 0 && (
         <>
           {' Continue on '}

@@ -41,4 +41,5 @@ export function useResource<T>(
   return { data: current.data, error: current.error, reload: () => setRound((n) => n + 1) };
 }
 
-const describe = (e: unknown) => (e instanceof ApiError ? e.message : 'This node does not answer.');
+const describe = (e: unknown) =>
+  e instanceof ApiError ? e.message : 'This node is not responding.';

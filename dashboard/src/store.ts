@@ -132,7 +132,7 @@ function report(e: unknown) {
   const answered = e instanceof ApiError;
   if (answered && e.status === 401) return;
   failure.value = {
-    text: answered ? e.message : 'This node does not answer.',
+    text: answered ? e.message : 'This node is not responding.',
     since: failure.value?.since ?? Date.now(),
     unreachable: !answered,
   };

@@ -41,8 +41,8 @@ const STEPS = [60_000, 300_000, 900_000, 3_600_000, 10_800_000, 21_600_000];
 const KINDS: Record<Segment['kind'], string> = {
   owned: 'owned by',
   revoking: 'being revoked from',
-  silent: 'stands still: no heartbeat from',
-  unowned: 'stands still: no owner',
+  silent: 'stalled: no heartbeat from',
+  unowned: 'stalled: no owner',
   unrecorded: 'owned; the owner is not recorded',
 };
 
@@ -354,12 +354,12 @@ export function Timeline({ lanes, now, label }: Props) {
         </div>
       )}
       <p class="legend" aria-hidden="true">
-        <span class="unowned">no owner</span> <span class="silent">owner sends no heartbeat</span>{' '}
+        <span class="unowned">no owner</span> <span class="silent">no heartbeat from owner</span>{' '}
         <span class="revoking">asked to stop</span>
         {lanes.some((l) => l.preparations.length > 0) && (
           <>
             {' '}
-            <span class="preparing">next owner prepares</span> <span class="cold">cold move</span>
+            <span class="preparing">next owner preparing</span> <span class="cold">cold move</span>
           </>
         )}
       </p>

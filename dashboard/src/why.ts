@@ -38,7 +38,7 @@ export function explain(detail: GroupDetail, now: number): Reason[] {
   for (const [member, held] of Map.groupBy(g.holds, (h) => h.member_id)) {
     reasons.push({
       text: `${member} was removed but may still use ${listPartitions(byTopic(held))}.`,
-      then: `These ${nounOf(held)}s are free in at most ${left(Math.max(...held.map((h) => h.remaining_ms)))}, or as soon as the process leaves.`,
+      then: `These ${nounOf(held)}s will be free in at most ${left(Math.max(...held.map((h) => h.remaining_ms)))}, or as soon as the process leaves.`,
     });
   }
   const silent = silentMembers(g);
@@ -63,27 +63,27 @@ export function explain(detail: GroupDetail, now: number): Reason[] {
       text: `Waiting for ${host(member)}: asked ${duration(since)} ago to release ${partitions}.`,
       then:
         `Ends in at most ${left(Math.max(...delays.map((d) => d.at_most_ms)))}, when ${member} is removed. ` +
-        'Sooner: stop that process, or remove it here.',
+        'To speed this up, stop that process or remove it here.',
       detail: `${plain(delays[0]!.reason)}.`,
       member,
     });
   }
   if (reasons.length === 0 && g.state === 'preparing_rebalance') {
     reasons.push({
-      text: 'The members of the group are joining again.',
-      then: 'Those that do not are removed.',
+      text: 'The group’s members are rejoining.',
+      then: 'Members that do not rejoin are removed.',
     });
   }
   if (reasons.length === 0 && g.state === 'completing_rebalance') {
     reasons.push({
-      text: 'The leader of the group computes the assignment.',
-      then: 'It is removed if it does not answer.',
+      text: 'The group’s leader is computing the assignment.',
+      then: 'It is removed if it does not respond.',
     });
   }
   if (g.keys && !g.members.some((m) => m.subscribed_topics.includes(KEYS_TOPIC))) {
     reasons.push({
-      text: `No member works on the group’s ${count(g.keys, 'key')}.`,
-      then: 'Start workers with the option “keys”.',
+      text: `No member is working on the group’s ${count(g.keys, 'key')}.`,
+      then: 'Start workers with the “keys” option.',
     });
   }
   if (g.unplaced) {
@@ -95,7 +95,7 @@ export function explain(detail: GroupDetail, now: number): Reason[] {
   if (g.streams?.problem) {
     reasons.push({
       text: `The Kafka Streams application cannot work: ${plain(g.streams.problem)}.`,
-      then: 'The logs of its instances have the details.',
+      then: 'See its instances’ logs for details.',
     });
   } else if (g.missing_topics.length > 0) {
     reasons.push({

@@ -104,7 +104,7 @@ async function setting(browser, url) {
     await page.getByLabel('Value for demo').fill(text);
     await page.getByRole('button', { name: 'Save' }).click();
   };
-  await item.getByText('Minimum time between two target assignments.').waitFor(WAIT);
+  await item.getByText('Minimum time between target assignments.').waitFor(WAIT);
   await item.getByRole('button').click();
   await save('1h');
   await page.getByRole('alert').getByText('Enter a whole number from 0 to 15 s.').waitFor();

@@ -82,7 +82,7 @@ export function Moves({ plan }: { plan: Plan }) {
               ? `${count(n, noun)} more`
               : n < 0
                 ? `${count(-n, noun)} fewer`
-                : 'as many, but others'}
+                : 'as many, but different ones'}
           </li>
         ))}
         {sorted.length > 12 && <li>and {sorted.length - 12} more members</li>}
@@ -114,9 +114,9 @@ const MEMBER_ACTIONS = {
 function memberEffect(kind: keyof typeof MEMBER_ACTIONS, sessionMs: number, noun: string): string {
   if (kind === 'undrain') return `It gets its share of the ${noun}s again.`;
   if (kind === 'drain') {
-    return `Its ${noun}s move to other members one after the other. The process keeps running without ${noun}s, and you can then stop it.`;
+    return `Its ${noun}s move to other members one at a time. The process keeps running without ${noun}s, and you can then stop it.`;
   }
-  return `The process is not stopped. Its ${noun}s stand still until it confirms that it stopped, or for at most ${duration(sessionMs)}. Other members then get them. A process that still runs can join again.`;
+  return `The process is not stopped. Its ${noun}s are stalled until it confirms that it has stopped, or for at most ${duration(sessionMs)}. Other members then get them. A process that is still running can rejoin.`;
 }
 
 function MemberDialog({
@@ -172,8 +172,8 @@ function GroupDialog({
   const body = kind === 'pause' ? { for_ms: pauseMs } : undefined;
   const [title, confirm] = {
     rebalance: [`Rebalance ${group} now?`, 'Rebalance'],
-    pause: [`Pause rebalancing of ${group}?`, 'Pause'],
-    resume: [`Resume rebalancing of ${group}?`, 'Resume'],
+    pause: [`Pause rebalancing for ${group}?`, 'Pause'],
+    resume: [`Resume rebalancing for ${group}?`, 'Resume'],
   }[kind] as [string, string];
   return (
     <Dialog
@@ -185,8 +185,8 @@ function GroupDialog({
       {kind === 'pause' ? (
         <>
           <p>
-            Members keep their partitions. A member that joins takes the place of one that left.
-            Without one, the partitions of a member that left stand still until the pause ends.
+            Members keep their partitions. A joining member replaces a member that left. Otherwise,
+            a departed member’s partitions are stalled until the pause ends.
           </p>
           <label>
             {'Length '}
@@ -203,8 +203,8 @@ function GroupDialog({
         <>
           <p>
             {detail.view.type === 'classic'
-              ? 'All members stop and join again. Every partition stands still meanwhile.'
-              : 'The assignment is computed again. Only partitions that get another owner stand still for a moment.'}
+              ? 'All members stop and rejoin. Every partition is stalled in the meantime.'
+              : 'The assignment is recomputed. Only partitions that change owner pause briefly.'}
           </p>
           <Preview group={group} request={{}} />
         </>
@@ -245,7 +245,7 @@ function DeleteDialog({ view, offsets }: { view: GroupView; offsets: GroupOffset
       {keys && (
         <p>
           <strong>It also deletes the group’s {keys}, with their weights.</strong> Workers get no
-          key until you add the keys again.
+          keys until you add the keys again.
         </p>
       )}
       <Command text={curl(path, 'DELETE')} />

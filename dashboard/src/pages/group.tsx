@@ -47,7 +47,7 @@ function Why({ detail: d }: { detail: GroupDetail }) {
   if (reasons.length === 0) return null;
   return (
     <section class="attention" aria-labelledby="why">
-      <h2 id="why">What it waits for</h2>
+      <h2 id="why">What it is waiting for</h2>
       {reasons.map((r, i) => {
         const member = d.view.members.find((m) => m.member_id === r.member);
         return (
@@ -151,7 +151,7 @@ function Ownership({ detail: d, lanes }: { detail: GroupDetail; lanes: Lane[] })
   }, [lanes, search]);
   const unowned = lanes.filter((l) => standsStill(l.segments.at(-1))).length;
   const noun = nounOf(lanes);
-  const label = `Owners of ${count(lanes.length, noun)} over time. Now ${unowned ? `${unowned} stand still` : 'all have an owner'}. Choose “Table” for the details.`;
+  const label = `Owners of ${count(lanes.length, noun)} over time. Now ${unowned ? `${unowned} stalled` : 'all have an owner'}. Choose “Table” for the details.`;
   if (lanes.length === 0) return null;
   return (
     <section aria-labelledby="owners">
@@ -196,7 +196,7 @@ const SUBTOPOLOGY_COLUMNS: Column<SubtopologyView>[] = [
     cell: (s) => [...s.source_topics, ...s.repartition_source_topics].join(', '),
   },
   {
-    head: 'Keeps its state in',
+    head: 'State stored in',
     cell: (s) => s.state_changelog_topics.join(', ') || '–',
     class: 'wide',
   },
@@ -258,7 +258,7 @@ function Summary({ detail: d, lanes, total }: SummaryProps) {
   ];
   const headline =
     still > 0
-      ? `${still} of ${count(lanes.length, noun)} stand still.`
+      ? `${still} of ${count(lanes.length, noun)} stalled.`
       : lanes.length > 0
         ? `All ${count(lanes.length, noun)} have an owner.`
         : '';

@@ -169,7 +169,7 @@ export function GroupsPage() {
           empty={
             all.length
               ? 'No group has this name.'
-              : 'There are no groups yet. A group begins with its first key or member.'
+              : 'There are no groups yet. A group is created by its first key or member.'
           }
         />
       </section>

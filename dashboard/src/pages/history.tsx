@@ -67,13 +67,15 @@ function KeyHistory({ group, name }: { group: string; name: string }) {
   if (!data) return <p class={error ? 'alert' : 'dim'}>{error ?? 'Loading …'}</p>;
   if (data.records.length === 0)
     return (
-      <p class="dim">No change names this key. A large change names only its first 1,000 keys.</p>
+      <p class="dim">
+        No change mentions this key. A large change lists only its first 1,000 keys.
+      </p>
     );
   return (
     <ol class="key-history">
       {[...data.records].reverse().map((r, i) => {
         const moves = r.moved.filter((m) => m.key === name).map(moveText);
-        if (r.kind === 'preparing') moves.push(`${r.member_id} begins to prepare it`);
+        if (r.kind === 'preparing') moves.push(`${r.member_id} starts preparing it`);
         return (
           <li key={i}>
             <time dateTime={new Date(r.at_ms).toISOString()}>{time(r.at_ms)}</time>{' '}

@@ -87,7 +87,7 @@ function Peaks({ peaks, marks, now }: { peaks: GroupLoad['peaks']; marks: Mark[]
   return (
     <figure class="peaks">
       <figcaption class="dim">
-        Share of the busiest member in the last 15 minutes: at most {shareText(highest)}, now{' '}
+        The busiest member’s share in the last 15 minutes: at most {shareText(highest)}, now{' '}
         {shareText(peaks.at(-1)!.share)}. ▲ {count(moves, 'move')} by load.
       </figcaption>
       <div class="plot">

@@ -14,8 +14,8 @@ function Replace({ node, view }: { node: NodeView; view: ClusterView }) {
   return (
     <Dialog title={`Replace node ${node.node_id}`} onClose={() => (replaced.value = null)}>
       <p>
-        Do this only if the machine or the disk of node {node.node_id} is lost. If it only stopped,
-        start it again: it keeps its data.
+        Do this only if node {node.node_id} has lost its machine or disk. If it merely stopped,
+        restart it: it keeps its data.
       </p>
       <ol>
         <li>
@@ -24,11 +24,11 @@ function Replace({ node, view }: { node: NodeView; view: ClusterView }) {
         </li>
         <li>The command prints the line that starts the new node. Run it on the new machine.</li>
         <li>
-          Wait until the first command ends. It ends when the new node has its share:
+          Wait for the first command to finish, which it does when the new node hosts its shards:
           <Command text={`baton cluster --servers ${server}`} />
         </li>
       </ol>
-      <p>Never start node {node.node_id} again afterwards. Workers notice nothing.</p>
+      <p>Never start node {node.node_id} again afterwards. Workers are not affected.</p>
     </Dialog>
   );
 }
@@ -50,18 +50,18 @@ function spareText(view: ClusterView): { answer: string; text: string } {
       answer: 'Yes.',
       text: `${count(spare, 'more node')} can fail, and every group is still served.`,
     };
-  if (dead.length) return { answer: 'No.', text: `Start ${names}, or replace what is lost.` };
+  if (dead.length) return { answer: 'No.', text: `Start ${names}, or replace any lost node.` };
   return {
     answer: 'No.',
     text:
       view.nodes.length < 3
-        ? 'The cluster has too few nodes: three can lose one, five can lose two.'
-        : 'Some shards do not have all their copies yet. This takes some seconds.',
+        ? 'The cluster has too few nodes: three tolerate one failure, five tolerate two.'
+        : 'Some shards are not fully replicated yet. This page updates when they are.',
   };
 }
 
 const state = (n: NodeView) =>
-  !n.alive ? 'does not answer' : !n.voter ? 'joining' : n.draining ? 'draining' : 'ok';
+  !n.alive ? 'not responding' : !n.voter ? 'joining' : n.draining ? 'draining' : 'ok';
 
 function nodeColumns(view: ClusterView): Column<NodeView>[] {
   const leads = (n: NodeView) => view.shards.filter((s) => s.leader === n.node_id).length;
@@ -135,7 +135,7 @@ const SHARD_COLUMNS: Column<ShardView & { name: string }>[] = [
         <span class="alert">{s.quorum ? 'none' : 'no quorum'}</span>
       ),
   },
-  { head: 'Copies on', cell: (s) => s.voters.join(', '), class: 'wide' },
+  { head: 'Replicas on', cell: (s) => s.voters.join(', '), class: 'wide' },
   { head: 'Applied', cell: (s) => formatNumber(s.applied), class: 'number' },
   {
     head: 'Behind',
@@ -167,7 +167,7 @@ export function NodesPage() {
         {view.next_feature_level && (
           <>
             <p>
-              All nodes are upgraded. They can return to the earlier version until{' '}
+              All nodes are upgraded. They can be rolled back until{' '}
               {time(view.next_feature_level.begins_at_ms)}. This ends that time now, and enables the
               new features:
             </p>
@@ -198,7 +198,7 @@ export function NodesPage() {
       <section>
         <h2>Shards</h2>
         <p class="dim">
-          Each group belongs to one shard. “Applied” and “behind” are those of node {view.node_id}.
+          Each group belongs to one shard. “Applied” and “behind” refer to node {view.node_id}.
         </p>
         <Table
           label="Shards"

@@ -44,7 +44,7 @@ function Change({ group, setting: s, onClose }: ChangeProps) {
       </div>
       <p id="allowed" class="dim">
         Allowed: {range}
-        {unitOf(s.name) && ', with the unit ms, s, min, h or d'}. Leave it empty for the default (
+        {unitOf(s.name) && ', with a unit of ms, s, min, h or d'}. Leave it empty for the default (
         {defaultText(s)}).
       </p>
       {isValid && <Command text={curl(path, 'PATCH', body)} />}

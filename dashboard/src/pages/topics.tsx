@@ -152,7 +152,7 @@ export function TopicPage({ topic }: { topic: string }) {
     return <Pending title={topic} error={isOld ? 'This node runs an older version.' : error} />;
   const facts = [
     count(t.partitions.length, 'partition'),
-    t.upstream ? 'a topic of the Kafka cluster' : 'exists only in Baton',
+    t.upstream ? 'a Kafka topic' : 'exists only in Baton',
     `id\u00a0${t.topic_id}`,
   ];
   return (
