@@ -24,7 +24,10 @@ pub fn all() -> Command {
             plain("fix", "Apply clippy's suggestions and format all code"),
             plain("layers", "Check the dependencies between crates and modules"),
             plain("features", "Check that dependencies are compiled once"),
-            plain("style", "Check the lengths of files and functions, and names in documents"),
+            plain(
+                "style",
+                "Check the lengths of files and functions, and names and links in documents",
+            ),
             plain("languages", "Test the clients in Python and TypeScript")
                 .arg(long.help("Run the longer tests of `soak members`")),
             plain("vectors", "Record the steps that the clients in other languages replay"),

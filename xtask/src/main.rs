@@ -14,6 +14,8 @@ mod languages;
 mod layers;
 mod packages;
 mod platforms;
+#[cfg(test)]
+mod reference;
 mod release;
 mod soak;
 mod style;

@@ -2,8 +2,6 @@
 //! or a second version of Kafka.
 
 mod runbook;
-#[cfg(test)]
-mod settings;
 
 use crate::{
     arguments::VALUES,

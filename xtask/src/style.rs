@@ -1,4 +1,6 @@
-//! Limits on lengths, names in documents that must exist, and readers of the wall clock.
+//! Limits on lengths, names and links in documents, and readers of the wall clock.
+
+pub mod links;
 
 use anyhow::{Context, Result, bail};
 use std::{fs, path::Path, process::Command};
@@ -18,19 +20,21 @@ const NODE_CRATES: &[&str] = &["api", "coordinator", "kafka", "node", "raft", "s
 /// Fails with every violation of the limits.
 pub fn check() -> Result<()> {
     let out = Command::new("git")
-        .args(["ls-files", "--cached", "--others", "--exclude-standard", "*.rs", "*.md"])
+        .args(["ls-files", "--cached", "--others", "--exclude-standard"])
         .output()
         .context("git cannot be started")?;
     let names = String::from_utf8(out.stdout).context("a file name is not UTF-8")?;
     let mut found = Vec::new();
     for name in names.lines().filter(|name| Path::new(name).is_file()) {
-        let text = fs::read_to_string(name).with_context(|| format!("{name} cannot be read"))?;
+        let bytes = fs::read(name).with_context(|| format!("{name} cannot be read"))?;
+        let Ok(text) = String::from_utf8(bytes) else { continue };
+        found.extend(links::broken(Path::new(""), name, &text));
         if name.ends_with(".md") {
             found.extend(
                 wide_lines(&text).map(|line| format!("{name}:{line}: wrap at 100 columns")),
             );
             found.extend(missing_names(&text).into_iter().map(|what| format!("{name}: {what}")));
-        } else {
+        } else if name.ends_with(".rs") {
             found.extend(long_code(name, &text));
             if reads_wall_clock(name, &text) {
                 found.push(format!("{name}: use the node's clock instead of SystemTime"));

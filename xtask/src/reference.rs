@@ -1,0 +1,87 @@
+//! Generates the reference pages from the built server, and fails if a page is stale. To rewrite
+//! the pages: `cargo build && BLESS=1 cargo test -p baton-xtask reference`.
+
+mod commands;
+mod errors;
+mod examples;
+mod help;
+mod http;
+mod metrics;
+mod program;
+mod settings;
+
+use crate::skip;
+use anyhow::{Result, bail};
+use std::{env, fs};
+
+const BLESS: &str = "cargo build && BLESS=1 cargo test -p baton-xtask reference";
+const COLUMNS: usize = 100;
+
+fn compare(name: &str, generate: fn() -> Result<String>) -> Result<()> {
+    if !program::is_built() {
+        return skip(&format!("{name} is not compared, it needs the server: run `cargo build`"));
+    }
+    let page = format!("<!-- Generated. Do not edit: run `{BLESS}`. -->\n\n{}", generate()?);
+    let path = program::root().join("docs/reference").join(name);
+    if env::var_os("BLESS").is_some() {
+        fs::write(&path, &page)?;
+    }
+    let written = fs::read_to_string(&path).unwrap_or_default();
+    if page != written {
+        let different = page.lines().zip(written.lines()).find(|(now, written)| now != written);
+        bail!("{name} is stale: run `{BLESS}`. First difference: {different:#?}");
+    }
+    Ok(())
+}
+
+/// Wraps each line of a text as Markdown.
+fn wrap(text: &str) -> String {
+    let mut lines = Vec::new();
+    for long in text.lines() {
+        let indent = if long.starts_with("- ") { "  " } else { "" };
+        let mut line = String::new();
+        for word in long.split_inclusive(' ') {
+            if line.chars().count() + word.trim_end().chars().count() > COLUMNS {
+                lines.push(line.trim_end().to_string());
+                line = indent.into();
+            }
+            line += word;
+        }
+        lines.push(line);
+    }
+    lines.join("\n") + "\n"
+}
+
+fn table(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    let mut table = format!("| {} |\n{}|\n", head.join(" | "), "|---".repeat(head.len()));
+    for row in rows {
+        let cells: Vec<_> = row.iter().map(|c| c.replace('|', "\\|").replace('\n', " ")).collect();
+        table += &format!("| {} |\n", cells.join(" | "));
+    }
+    table
+}
+
+#[test]
+fn commands_are_current() -> Result<()> {
+    compare("commands.md", commands::page)
+}
+
+#[test]
+fn errors_are_current() -> Result<()> {
+    compare("errors.md", errors::page)
+}
+
+#[test]
+fn http_operations_are_current() -> Result<()> {
+    compare("http.md", http::page)
+}
+
+#[test]
+fn metrics_are_current() -> Result<()> {
+    compare("metrics.md", metrics::page)
+}
+
+#[test]
+fn settings_are_current() -> Result<()> {
+    compare("settings.md", settings::page)
+}
