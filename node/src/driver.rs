@@ -5,6 +5,7 @@
 
 mod actions;
 mod callers;
+mod decided;
 mod leadership;
 mod lease_check;
 
@@ -25,6 +26,7 @@ use baton_coordinator::{
 };
 use baton_raft::GroupHandle;
 use callers::Caller;
+use decided::Decided;
 use std::{
     collections::{BTreeMap, VecDeque},
     future::Future,
@@ -166,7 +168,7 @@ pub struct ShardDriver {
 
     proposals: Arc<Proposals>,
     /// Responses for the next lease check.
-    decided: Vec<DecidedResponse>,
+    decided: Decided<DecidedResponse>,
 
     lease_check: Pending<Result<Term, String>>,
     /// Responses that wait for the running lease check.
@@ -224,7 +226,7 @@ impl ShardDriver {
             last_ticket: 0,
             callers_swept: now,
             proposals: Arc::default(),
-            decided: Vec::new(),
+            decided: Decided::new(),
             lease_check: None,
             checked_responses: Vec::new(),
             check_timers: false,
@@ -283,6 +285,8 @@ impl ShardDriver {
 
     /// One step of the loop. Returns whether the shard has more to do.
     fn handle_event(&mut self, event: Event, now: Now) -> bool {
+        // The tasks of the responses that leave now run before the next ones leave.
+        let must_yield = matches!(event, Event::LeaseChecked(_)) && self.decided.has_backlog();
         match event {
             Event::LeaseChecked(result) => self.finish_lease_check(result, now),
             Event::CaughtUp(result) => self.start_leading(result, now),
@@ -300,7 +304,7 @@ impl ShardDriver {
                 self.handle_message(message, now);
             }
         }
-        self.run_shard(now)
+        self.run_shard(now) || must_yield
     }
 
     /// How long the loop may sleep.
@@ -337,17 +341,17 @@ impl ShardDriver {
         let waited = now.mono_ms.saturating_sub(arrived);
         let refusal = if request.budget_ms.is_some_and(|b| b < waited) {
             Some(Outcome::unknown(
-                "the timeout_ms of the request passed while it was queued: nothing was changed",
+                "the request's timeout_ms expired while it was queued: nothing was changed",
             ))
         } else if !self.cluster_exists && !restores_backup(&request.command) {
             Some(Outcome::NotExecuted("the cluster is forming".into()))
         } else if self.lapsed {
-            Some(Outcome::NotExecuted("the leader of the shard cannot reach a majority".into()))
+            Some(Outcome::NotExecuted("the shard's leader cannot reach a majority".into()))
         } else if self.shared.shard().leading_term().is_none() {
             Some(Outcome::NotExecuted("this node does not serve the shard".into()))
         } else if self.group.transfer_count() != self.transfers_before {
             // The lease check of every response would fail. The next leader can serve the request.
-            Some(Outcome::NotExecuted("the leadership of the shard is being transferred".into()))
+            Some(Outcome::NotExecuted("the shard's leadership is being transferred".into()))
         } else {
             self.refuse_without_space(&request.command)
         };
@@ -362,7 +366,8 @@ impl ShardDriver {
         self.shared.latency.queue.record(Duration::from_millis(waited));
         let is_long_poll =
             wait_ms > 0 || matches!(&request.command, Command::Heartbeat(h) if h.wait_ms > 0);
-        self.callers.insert(ticket, Caller { reply, arrived, is_long_poll });
+        let group = request.group.clone();
+        self.callers.insert(ticket, Caller { reply, group, arrived, is_long_poll });
         self.shared.shard().handle_long_poll(ticket, request, wait_ms, now);
     }
 
@@ -438,6 +443,6 @@ fn needs_space(command: &Command) -> bool {
 /// The result of a request whose response has no valid lease.
 fn lease_lost() -> Result<Response, GroupError> {
     Err(GroupError::Unavailable {
-        reason: "the leader of the shard lost its leadership or its lease".into(),
+        reason: "the shard's leader lost its leadership or its lease".into(),
     })
 }

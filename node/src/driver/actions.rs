@@ -1,6 +1,6 @@
 //! Execution of the actions that a shard returns.
 
-use super::{DecidedResponse, ShardDriver, lease_lost};
+use super::{Caller, DecidedResponse, ShardDriver, lease_lost};
 use crate::latency::between;
 use baton_coordinator::{
     command::GroupError,
@@ -42,7 +42,9 @@ impl ShardDriver {
                         self.respond(ticket, result, None, now.mono_ms)
                     }
                     (result, Some(term)) => {
-                        self.decided.push(DecidedResponse { ticket, term, result })
+                        if let Some(Caller { group, .. }) = self.callers.get(&ticket) {
+                            self.decided.push(group, DecidedResponse { ticket, term, result })
+                        }
                     }
                     (_, None) => self.respond(ticket, lease_lost(), None, now.mono_ms),
                 },

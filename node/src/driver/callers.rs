@@ -5,7 +5,7 @@ use crate::latency::{ShardLatency, between};
 use baton_coordinator::{
     command::{GroupError, Response},
     shard::Ticket,
-    types::ids::{Millis, Term},
+    types::ids::{GroupId, Millis, Term},
 };
 use std::collections::BTreeSet;
 use tokio::sync::oneshot;
@@ -17,6 +17,7 @@ const REFUSALS_PER_STEP: usize = 50;
 /// The sender of a request that the shard has not answered yet.
 pub(super) struct Caller {
     pub reply: oneshot::Sender<DecidedOutcome>,
+    pub group: GroupId,
     pub arrived: Millis,
     /// The response may wait for news.
     pub is_long_poll: bool,

@@ -81,7 +81,7 @@ impl ShardDriver {
         self.lease_check = None;
         self.lapsed = false;
         let unchecked: Vec<_> =
-            self.checked_responses.drain(..).chain(self.decided.drain(..)).collect();
+            self.checked_responses.drain(..).chain(self.decided.take_all()).collect();
         for r in unchecked {
             self.respond(r.ticket, lease_lost(), None, now.mono_ms);
         }

@@ -31,7 +31,7 @@ impl ShardDriver {
             return;
         }
         self.check_began = now.mono_ms;
-        self.checked_responses = std::mem::take(&mut self.decided);
+        self.checked_responses = self.decided.take_batch();
         self.check_timers = timers_due;
         let group = self.group.clone();
         self.lease_check = Some(Box::pin(async move {
@@ -70,7 +70,7 @@ impl ShardDriver {
         (self.lapsed, self.check_succeeded) = (false, now.mono_ms);
         let mut shard = self.shared.shard();
         if lapsed {
-            tracing::info!(shard = shard.id(), term, "lease lapsed, restarting all timers");
+            tracing::info!(shard = shard.id(), term, "lease expired, restarting all timers");
             shard.lead(self.node, term, now);
         } else if self.check_timers {
             shard.handle_timeout(now);
