@@ -11,8 +11,8 @@ fn set_full(w: &NodeHarness, nodes: impl IntoIterator<Item = u64>, full: bool) {
     }
 }
 
-/// Commits offsets of other groups until these nodes report a full disk.
-async fn fill_logs(w: &NodeHarness, nodes: &[u64]) {
+/// Commits offsets of other groups until `count` nodes report a full disk.
+async fn fill_logs(w: &NodeHarness, count: usize) {
     eventually("the disks are full", async || {
         let mut commits = tokio::task::JoinSet::new();
         for n in 0..8 {
@@ -23,8 +23,8 @@ async fn fill_logs(w: &NodeHarness, nodes: &[u64]) {
             });
         }
         let results = commits.join_all().await;
-        let full = nodes.iter().map(|id| metric(&w.nodes[id], "baton_disk_full", ""));
-        if full.sum::<f64>() == nodes.len() as f64 { Ok(()) } else { Err(results) }
+        let full = w.nodes.values().map(|node| metric(node, "baton_disk_full", ""));
+        if full.sum::<f64>() >= count as f64 { Ok(()) } else { Err(results) }
     })
     .await;
 }
@@ -48,7 +48,8 @@ async fn heartbeats_and_reads_go_on_while_all_disks_are_full() {
     rebalance(&w, &mut members).await;
     ask_until_available(w.any(0), "other", admin_commit(1, 7, "")).await;
     set_full(&w, [1, 2, 3], true);
-    fill_logs(&w, &[1, 2, 3]).await;
+    // Changes are refused from the second full disk on, so the third node may never notice.
+    fill_logs(&w, 2).await;
     let refused = ask(w.any(0), admin_commit(1, 8, "")).await;
     println!("{refused:?}");
     assert_refused(refused);
@@ -97,7 +98,7 @@ async fn node_with_the_only_full_disk_gives_its_leaderships_away() {
     declare(w.any(0), 6).await;
     let full = w.leader_of("g").await;
     set_full(&w, [full], true);
-    fill_logs(&w, &[full]).await;
+    fill_logs(&w, 1).await;
     eventually("others lead", async || {
         let shards = w.nodes[&full].cluster().shards;
         let ready = w.nodes[&full].ready();
