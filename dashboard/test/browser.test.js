@@ -1,6 +1,7 @@
 // The dashboard in a real browser, with a real cluster.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
+import { isDeepStrictEqual } from 'node:util';
 import { WAIT, assertNoProblems, openPage, startBrowser } from './browser.js';
 import { Member, createTopic, forEach, request, sleep, startCluster } from './cluster.js';
 import { total } from './lag.js';
@@ -21,18 +22,29 @@ after(async () => {
   await cluster?.stop();
 });
 
+async function waitForShare(name) {
+  for (const end = Date.now() + WAIT.timeout; Date.now() < end; await sleep(100)) {
+    const { members } = await request(url, 'GET', '/v1/groups/demo');
+    const { assigned, target } = members.find((m) => m.member_id === name);
+    if (assigned[0]?.partitions.length === 3 && isDeepStrictEqual(assigned, target)) return;
+  }
+  assert.fail(`${name} does not get its share`);
+}
+
 test('the pause after a frozen worker is shown, and its end', async (t) => {
   const page = await openPage(browser, `${url}/#/groups/demo`);
   const worker = page.getByRole('cell', { name: /^ben-\d+$/ });
   await worker.waitFor(WAIT);
   const name = await worker.textContent();
+  // No partition stalls unless the worker has some that are going to stay with it.
+  await waitForShare(name);
   // A killed worker could be taken over too quickly for a pause to show.
   const pid = Number(name.split('-')[1]);
   process.kill(pid, 'SIGSTOP');
   t.after(() => process.kill(pid, 'SIGKILL'));
   await page.getByText(new RegExp(`^${name}.* has sent no heartbeat for`)).waitFor(WAIT);
   await page
-    .getByText(/^\d of 12 partitions stand still\.$/)
+    .getByText(/^\d of 12 partitions stalled\.$/)
     .first()
     .waitFor(WAIT);
   const entry = page
@@ -63,11 +75,11 @@ test('a stuck group is explained and can be freed', async () => {
     .click(WAIT);
   await page.getByText(/^Waiting for worker-7.*: asked .* ago to release payments/).waitFor(WAIT);
   await page
-    .getByRole('region', { name: 'What it waits for' })
+    .getByRole('region', { name: 'What it is waiting for' })
     .getByRole('button', { name: 'Remove worker-7' })
     .click();
   const dialog = page.getByRole('dialog', { name: 'Remove worker-7?' });
-  await dialog.getByText('Its partitions stand still until').waitFor();
+  await dialog.getByText('Its partitions are stalled until').waitFor();
   stuck.stop();
   await dialog.getByRole('button', { name: 'Remove', exact: true }).click();
   await dialog.waitFor({ state: 'detached' });
@@ -164,7 +176,7 @@ test('a Kafka Streams group shows its tasks, their standbys and what it waits fo
   await page.getByText('Protocol: Kafka, streams.').waitFor(WAIT);
   view.streams.problem = `topic ${topic} does not exist`;
   await page
-    .getByRole('region', { name: 'What it waits for' })
+    .getByRole('region', { name: 'What it is waiting for' })
     .getByText(`The Kafka Streams application cannot work: topic ${topic} does not exist.`)
     .waitFor(WAIT);
   assert.equal(await page.locator('main img, main b').count(), 0);
@@ -179,7 +191,7 @@ test('keys are shown by name, and are deleted only after a warning', async () =>
   await change({ add: [{ key: 'acme' }, { key: odd }, { key: 'gone' }] });
   await request(url, 'PUT', `${group}/offsets`, { offsets: [{ key: odd, offset: 42 }] });
   const page = await openPage(browser, `${url}/#/groups/tenants`);
-  await page.getByText('No member works on the group’s 3 keys.').waitFor(WAIT);
+  await page.getByText('No member is working on the group’s 3 keys.').waitFor(WAIT);
   const joinsWith = { keys: true, address: '10.0.3.4:8080' };
   const ann = new Member(url, 'tenants', 'ann', [], { joinsWith });
   const running = ann.run(100);
@@ -268,7 +280,7 @@ test('a node that stops is named, and the page continues with another', async ()
   try {
     await page.getByRole('heading', { name: 'Can another node fail? No.' }).waitFor(WAIT);
     await page
-      .getByRole('row', { name: /^3 does not answer/ })
+      .getByRole('row', { name: /^3 not responding/ })
       .getByRole('button', { name: 'Replace' })
       .click();
     await page.getByRole('dialog').getByText('baton node replace 3 HOST:PORT').waitFor();
@@ -285,12 +297,12 @@ test('a node that stops is named, and the page continues with another', async ()
   await page.getByRole('heading', { name: 'demo' }).waitFor(WAIT);
   process.kill(first, 'SIGSTOP');
   try {
-    const notice = /^Node 1 stopped answering. This page continues with node [23]\.$/;
+    const notice = /^Node 1 stopped responding. This page now uses node [23]\.$/;
     await page.getByRole('status').getByText(notice).waitFor(WAIT);
     await page.getByRole('heading', { name: 'demo' }).waitFor(WAIT);
     await page.getByRole('link', { name: 'Nodes', exact: true }).click();
     await page.getByRole('heading', { name: /^Nodes, as node [23] sees them$/ }).waitFor(WAIT);
-    await page.getByRole('row', { name: /^1 does not answer/ }).waitFor(WAIT);
+    await page.getByRole('row', { name: /^1 not responding/ }).waitFor(WAIT);
   } finally {
     process.kill(first, 'SIGCONT');
   }
