@@ -15,6 +15,8 @@ pub use shares::{Row, Shares, WEIGHTS, dot};
 use crate::types::{ids::*, load::*, shared::Shared, state::Member};
 use std::{collections::BTreeMap, sync::Arc};
 
+/// A member with more shares than this is overloaded, and so is any member of such a partition.
+pub const OVERLOADED: f32 = 1.25;
 /// The reports of a member that count in one slot. It sends two.
 const REPORTS_MAX: usize = 4;
 /// A partition does not return to the member that it left within this time, ms.

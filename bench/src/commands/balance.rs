@@ -52,7 +52,11 @@ pub fn run(options: Options) -> Result<()> {
         return Ok(());
     }
     let is_wanted = |(name, _): &&workloads::Named| name.contains(&options.name);
-    let sets = [("tuning", workloads::TUNING), ("validation", workloads::VALIDATION)];
+    let sets = [
+        ("tuning", workloads::TUNING),
+        ("validation", workloads::VALIDATION),
+        ("small", workloads::SMALL),
+    ];
     let exists = sets.iter().any(|(_, set)| set.iter().any(|named| is_wanted(&named)));
     ensure!(exists, "no workload has {:?} in its name", options.name);
     print_head();

@@ -21,10 +21,11 @@ use std::collections::BTreeMap;
 
 /// A member that has joined within this time gets only free partitions, ms: in a deployment, those
 /// of the next member that stops.
-const WAIT_MS: u64 = 40_000;
+const WAIT_MS: u64 = 45_000;
 /// Until this time after its join, moves to a member are cheap.
 const FILL_MS: u64 = 80_000;
-/// The part of the price for a move to such a member, or to the partition's standby.
+/// The part of the price for a move to such a member, to the partition's standby, or away from a
+/// member that stays overloaded.
 const CHEAP: f32 = 0.2;
 /// The part of its limit that a Kafka consumer gets, so that it works its lag off.
 const HEADROOM: f32 = 0.8;

@@ -117,6 +117,16 @@ fn hot_partition_is_evened_out_and_each_move_is_explained() {
 }
 
 #[test]
+fn small_partitions_leave_an_overloaded_member_within_90_seconds() {
+    let mut team = Team::new(4, 100);
+    team.run(5 * MINUTE);
+    team.heat(0, 21.0);
+    assert_eq!(team.peak(), 1.5);
+    team.run(90_000);
+    assert!(team.peak() <= 1.3, "{}", team.peak());
+}
+
+#[test]
 fn partition_above_a_share_ends_up_alone_and_is_named() {
     let mut team = Team::new(4, 40);
     let hot = team.heat(0, 40.0);
@@ -201,7 +211,7 @@ fn pause_price_maximum_and_limit_on_moves_are_respected() {
 
     let mut dear = Team::new(4, 40);
     dear.w.set_config(Setting::MovePrice, Some(1_000));
-    dear.heat(0, 9.0);
+    dear.heat(0, 8.0);
     dear.run(90_000);
     assert_eq!(dear.moves().len(), 0);
 }

@@ -8,7 +8,7 @@
 use super::CHEAP;
 use crate::{
     assign::spec::{GroupSpec, Owners},
-    load::{Row, Shares, dot},
+    load::{OVERLOADED, RECENT_SLOTS, Row, Shares, dot},
 };
 use std::{
     array::from_fn,
@@ -179,13 +179,17 @@ impl<'a> Rule<'a> {
     /// The move away from a member with the highest gain minus price, if that is above `floor`.
     fn best_move(&self, from: u32, floor: f32) -> Option<Move> {
         let (mut best, mut best_net) = (None, floor);
+        // The calm past of a member that has become overloaded counts against every move, so its
+        // small partitions would take minutes to pay their full price.
+        let is_urgent = self.loads[from as usize][..RECENT_SLOTS].iter().all(|u| *u > OVERLOADED);
         let mut of_topic: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
         for p in self.movable[from as usize].iter().rev().take(TRIED).copied() {
             let (c, row) = (&self.candidates[p], &self.shares.rows[p]);
             let relief = dot(row, &self.slopes[from as usize]);
             let receivers = of_topic.entry(c.topic).or_insert_with(|| self.receivers_of(c.topic));
             for to in receivers.iter().copied().filter(|to| *to != from && !c.barred.contains(to)) {
-                let rate = if to == c.standby { CHEAP } else { self.members[to as usize].rate };
+                let is_cheap = is_urgent || to == c.standby;
+                let rate = if is_cheap { CHEAP } else { self.members[to as usize].rate };
                 let price = c.price * rate;
                 // Strain is convex, so no gain is above this bound.
                 let bound = relief - dot(row, &self.slopes[to as usize]);

@@ -6,12 +6,10 @@ use crate::{
         load::{Measurements, Weighed},
     },
     command::*,
-    load::{History, RECENT_SLOTS, Row, SLOT_MS},
+    load::{History, OVERLOADED, RECENT_SLOTS, Row, SLOT_MS},
     types::{history::list_members, ids::*, load::*, shared::Shared, state::*, topics::Metadata},
 };
 
-/// A member with more shares than this is overloaded, and so is any member of such a partition.
-const OVERLOADED: f32 = 1.25;
 /// The partitions that are listed.
 const LARGEST_MAX: usize = 500;
 /// The hot partitions that are named as problems.
@@ -48,7 +46,7 @@ pub fn load_view(
     view.problems.extend((!stalled.is_empty()).then(|| LoadProblem {
         kind: LoadProblemKind::NoReports,
         detail: format!(
-            "almost no load is reported any more by {}, which gets no further partitions by load: \
+            "almost no load is being reported by {}, which gets no further partitions by load: \
              check whether its handlers are stuck",
             list_members(&stalled)
         ),
@@ -62,7 +60,8 @@ pub fn load_view(
     view.problems.extend(hot.map(|x| LoadProblem {
         kind: LoadProblemKind::HotPartition,
         detail: format!(
-            "{} alone has {:.2} of a member's share: no move and no further member helps, split it",
+            "{} alone has {:.2} of a member's share: neither moves nor more members will help, so \
+             split it",
             g.label(&x.partition),
             x.share
         ),
@@ -123,7 +122,7 @@ fn unused(g: &Group, default_assignor: &str) -> Option<LoadProblem> {
                 .into(),
         ),
         (GroupKind::Streams(_), _) => {
-            (OtherAssignor, "a Kafka Streams application has an assignor of its own".into())
+            (OtherAssignor, "a Kafka Streams application has its own assignor".into())
         }
         (GroupKind::Consumer, LOAD_ASSIGNOR) => return None,
         (GroupKind::Consumer, _) if g.members.is_empty() => {
@@ -131,7 +130,7 @@ fn unused(g: &Group, default_assignor: &str) -> Option<LoadProblem> {
         }
         (GroupKind::Consumer, name) if g.config.chosen_assignor() == Some(LOAD_ASSIGNOR) => (
             OtherAssignor,
-            format!("its members request the assignor {name}, which joins of topics depend on"),
+            format!("its members request the {name} assignor, which topic joins depend on"),
         ),
         (GroupKind::Consumer, name) => (
             OtherAssignor,
@@ -161,8 +160,10 @@ fn missing_measurements(g: &Group, of: &Measurements) -> Vec<LoadProblem> {
         }
     }
     let silent = (!silent.is_empty()).then(|| {
-        let detail =
-            format!("no load reports from {}: they need a library of 0.3", list_members(&silent));
+        let detail = format!(
+            "no load reports from {}: they need client library 0.3 or later",
+            list_members(&silent)
+        );
         problem(LoadProblemKind::NoReports, detail)
     });
     let other = (!other.is_empty()).then(|| {
