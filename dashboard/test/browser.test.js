@@ -1,7 +1,6 @@
 // The dashboard in a real browser, with a real cluster.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { isDeepStrictEqual } from 'node:util';
 import { WAIT, assertNoProblems, openPage, startBrowser } from './browser.js';
 import { Member, createTopic, forEach, request, sleep, startCluster } from './cluster.js';
 import { total } from './lag.js';
@@ -22,36 +21,25 @@ after(async () => {
   await cluster?.stop();
 });
 
-async function waitForShare(name) {
-  for (const end = Date.now() + WAIT.timeout; Date.now() < end; await sleep(100)) {
-    const { members } = await request(url, 'GET', '/v1/groups/demo');
-    const { assigned, target } = members.find((m) => m.member_id === name);
-    if (assigned[0]?.partitions.length === 3 && isDeepStrictEqual(assigned, target)) return;
+test('the stall after a frozen worker is shown, and its end', async () => {
+  // The demo's own deployments and crashes would merge with this rebalance in the history.
+  await createTopic(url, 'jobs', 12);
+  const [ann, ben] = ['ann', 'ben'].map((id) => new Member(url, 'frozen', id, ['jobs']));
+  void ann.run();
+  void ben.run();
+  const page = await openPage(browser, `${url}/#/groups/frozen`);
+  for (const end = Date.now() + WAIT.timeout; ; await sleep(100)) {
+    if ([ann, ben].every((m) => m.owned[0]?.partitions.length === 6)) break;
+    assert.ok(Date.now() < end, 'the members do not get their shares');
   }
-  assert.fail(`${name} does not get its share`);
-}
-
-test('the pause after a frozen worker is shown, and its end', async (t) => {
-  const page = await openPage(browser, `${url}/#/groups/demo`);
-  const worker = page.getByRole('cell', { name: /^ben-\d+$/ });
-  await worker.waitFor(WAIT);
-  const name = await worker.textContent();
-  // No partition stalls unless the worker has some that are going to stay with it.
-  await waitForShare(name);
-  // A killed worker could be taken over too quickly for a pause to show.
-  const pid = Number(name.split('-')[1]);
-  process.kill(pid, 'SIGSTOP');
-  t.after(() => process.kill(pid, 'SIGKILL'));
-  await page.getByText(new RegExp(`^${name}.* has sent no heartbeat for`)).waitFor(WAIT);
-  await page
-    .getByText(/^\d of 12 partitions stalled\.$/)
-    .first()
-    .waitFor(WAIT);
+  ben.stop();
+  await page.getByText(/^ben.* has sent no heartbeat for/).waitFor(WAIT);
+  await page.getByText('6 of 12 partitions stalled.').first().waitFor(WAIT);
   const entry = page
     .getByRole('listitem')
-    .filter({ hasText: `${name} sent no heartbeat for its session` })
+    .filter({ hasText: 'ben sent no heartbeat for its session' })
     .first();
-  await entry.getByText(/\d stalled for up to 1\d s/).waitFor(WAIT);
+  await entry.getByText(/\d+ stalled for up to \d\d s/).waitFor(WAIT);
   await page.getByText('All 12 partitions have an owner.').first().waitFor(WAIT);
   // The drawing has the same content as a table.
   await page.getByRole('button', { name: 'Table', exact: true }).click();
