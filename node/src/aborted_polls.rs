@@ -1,6 +1,9 @@
 //! Tells the leader of a group that a client has aborted its long poll (`safety.md` 44).
 //!
 //! The notice is sent once. If it is lost, the member's session expires as usual.
+//!
+//! A node that has just resumed from a pause drops notices. Its sockets hold polls that their clients
+//! have given up long ago, and the heartbeats that replace them may still be unread.
 
 use crate::{
     driver::ShardMessage,
@@ -47,6 +50,9 @@ impl Node {
 }
 
 fn tell_leader(inner: Arc<Inner>, aborted: AbortedPoll) {
+    if inner.has_just_resumed() {
+        return;
+    }
     match inner.leader(shard_of(&aborted.group, inner.config.shards) + 1) {
         Some(leader) if leader == inner.config.node => inner.poll_aborted(aborted),
         Some(leader) => {
@@ -63,7 +69,9 @@ impl Inner {
     /// Passes the notice to the shard, which ignores it unless this node leads it.
     pub fn poll_aborted(&self, aborted: AbortedPoll) {
         let shard = &self.shards[usize::from(shard_of(&aborted.group, self.config.shards))];
-        if let Some(queue) = lock(&shard.requests).clone() {
+        if !self.has_just_resumed()
+            && let Some(queue) = lock(&shard.requests).clone()
+        {
             let _ = queue.try_send(ShardMessage::PollAborted(aborted));
         }
     }

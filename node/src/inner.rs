@@ -7,6 +7,7 @@ use crate::{
     gateway_calls::GatewayHandler,
     lag::LagCache,
     outages::Outages,
+    pauses::Pauses,
     placement::Nodes,
     profile::NodeProfile,
     routes::ServedVersions,
@@ -75,6 +76,7 @@ pub struct Inner {
     pub served_routes: Mutex<ServedVersions>,
     /// The number of long polls that were given an id.
     pub watched_polls: AtomicU64,
+    pub pauses: Mutex<Pauses>,
 }
 
 impl Inner {
@@ -108,6 +110,7 @@ impl Inner {
             lag: LagCache::default(),
             served_routes: Mutex::default(),
             watched_polls: AtomicU64::new(0),
+            pauses: Mutex::new(Pauses::new(config.clock.mono_ms())),
             config,
         })
     }

@@ -60,6 +60,7 @@ mod metrics;
 mod node;
 mod outages;
 mod panics;
+mod pauses;
 mod placement;
 mod pool;
 mod profile;

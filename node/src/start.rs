@@ -11,7 +11,7 @@ use crate::{
     membership,
     node::Node,
     panics::{self, catch_panic},
-    quorum, replicas, stall,
+    pauses, quorum, replicas, stall,
     state_machine::{MetaStateMachine, ShardStateMachine, SharedShard, lock},
     upgrade,
 };
@@ -102,6 +102,7 @@ fn run(
         inner.spawn(addresses::follow(inner.clone()));
         inner.spawn(membership::place_shards(inner.clone()));
         inner.spawn(replicas::remove_moved(inner.clone()));
+        inner.spawn(pauses::watch(inner.clone()));
         lock(&inner.tasks).push(raft.spawn(Box::pin(stall::watch(inner.clone(), raft.clone()))));
         Ok(node)
     })
