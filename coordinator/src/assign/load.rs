@@ -24,8 +24,7 @@ use std::collections::BTreeMap;
 const WAIT_MS: u64 = 45_000;
 /// Until this time after its join, moves to a member are cheap.
 const FILL_MS: u64 = 80_000;
-/// The part of the price for a move to such a member, to the partition's standby, or away from a
-/// member that stays overloaded.
+/// The part of the price for a move to such a member, or to the partition's standby.
 const CHEAP: f32 = 0.2;
 /// The part of its limit that a Kafka consumer gets, so that it works its lag off.
 const HEADROOM: f32 = 0.8;

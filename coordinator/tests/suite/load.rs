@@ -123,7 +123,7 @@ fn small_partitions_leave_an_overloaded_member_within_90_seconds() {
     team.heat(0, 21.0);
     assert_eq!(team.peak(), 1.5);
     team.run(90_000);
-    assert!(team.peak() <= 1.3, "{}", team.peak());
+    assert!(team.peak() <= 1.25, "{}", team.peak());
 }
 
 #[test]

@@ -4,11 +4,14 @@
 //! how much lower the strain of both members would have been over the history. So a large difference
 //! moves partitions soon, a small one only if it lasts, and partitions that peak together are
 //! separated. Each move lowers the strain, so the moves end.
+//!
+//! After a *surge*, a member's calm past would count against every move, and its small partitions
+//! would take minutes to pay. So the gain in the recent slots alone is enough, at a lower price.
 
 use super::CHEAP;
 use crate::{
     assign::spec::{GroupSpec, Owners},
-    load::{OVERLOADED, RECENT_SLOTS, Row, Shares, dot},
+    load::{RECENT_SLOTS, Row, Shares, dot},
 };
 use std::{
     array::from_fn,
@@ -19,6 +22,13 @@ use std::{
 /// In shares. Below the knee, strain counts only in part.
 const KNEE: f32 = 1.1;
 const BELOW: f32 = 0.25;
+/// In a surge, the load of all recent slots is above this, and `SURGE_RISE` above the earlier mean.
+const SURGE_LOAD: f32 = 1.2;
+const SURGE_RISE: f32 = 0.35;
+/// The part of the price for a move away from a member in a surge, and the largest partition that it
+/// applies to. Larger ones pay in time, and moving them sooner would chase spikes.
+const SURGE_RATE: f32 = 0.5;
+const SURGE_SIZE_MAX: f32 = 0.1;
 /// The members with the lowest pressure that are tried as receivers.
 const RECEIVERS: usize = 4;
 /// The largest partitions of a member that are tried.
@@ -41,6 +51,16 @@ fn slope(u: f32) -> f32 {
 
 fn strain(u: f32) -> f32 {
     slope(u) * (u - KNEE) / 2.0
+}
+
+fn is_surge(load: &Row, shares: &Shares) -> bool {
+    let slots = shares.weights.iter().filter(|weight| **weight > 0.0).count();
+    let Some((recent, earlier)) = load[..slots].split_at_checked(RECENT_SLOTS) else {
+        return false;
+    };
+    let least = recent.iter().copied().fold(f32::INFINITY, f32::min);
+    let rise = least - earlier.iter().sum::<f32>() / earlier.len() as f32;
+    !earlier.is_empty() && least > SURGE_LOAD && rise > SURGE_RISE
 }
 
 /// A partition.
@@ -84,6 +104,8 @@ pub struct Rule<'a> {
     /// The load of each member relative to its capacity, and the weighted slope of its strain.
     loads: Vec<Row>,
     slopes: Vec<Row>,
+    /// Whether each member was in a surge before the first move.
+    surges: Vec<bool>,
     /// The partitions of each member that may still move, the largest last.
     movable: Vec<Vec<usize>>,
     counts: Vec<usize>,
@@ -112,8 +134,19 @@ impl<'a> Rule<'a> {
             own.sort_by(|a, b| candidates[*a].size.total_cmp(&candidates[*b].size).then(b.cmp(a)));
         }
         let (slopes, receivers) = (loads.clone(), BTreeSet::new());
-        let mut rule =
-            Self { spec, shares, candidates, members, loads, slopes, movable, counts, receivers };
+        let surges = loads.iter().map(|load| is_surge(load, shares)).collect();
+        let mut rule = Self {
+            spec,
+            shares,
+            candidates,
+            members,
+            loads,
+            slopes,
+            surges,
+            movable,
+            counts,
+            receivers,
+        };
         (0..rule.members.len() as u32).for_each(|m| rule.rank(m));
         rule
     }
@@ -179,25 +212,27 @@ impl<'a> Rule<'a> {
     /// The move away from a member with the highest gain minus price, if that is above `floor`.
     fn best_move(&self, from: u32, floor: f32) -> Option<Move> {
         let (mut best, mut best_net) = (None, floor);
-        // The calm past of a member that has become overloaded counts against every move, so its
-        // small partitions would take minutes to pay their full price.
-        let is_urgent = self.loads[from as usize][..RECENT_SLOTS].iter().all(|u| *u > OVERLOADED);
+        let is_in_surge = self.surges[from as usize] && self.loads[from as usize][0] > SURGE_LOAD;
         let mut of_topic: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
         for p in self.movable[from as usize].iter().rev().take(TRIED).copied() {
             let (c, row) = (&self.candidates[p], &self.shares.rows[p]);
-            let relief = dot(row, &self.slopes[from as usize]);
+            let is_urgent = is_in_surge && c.size < SURGE_SIZE_MAX;
+            let sum = |a: &Row, b: &Row| {
+                let recent = || (0..RECENT_SLOTS).map(|s| a[s] * b[s]).sum();
+                if is_urgent { dot(a, b).max(recent()) } else { dot(a, b) }
+            };
             let receivers = of_topic.entry(c.topic).or_insert_with(|| self.receivers_of(c.topic));
             for to in receivers.iter().copied().filter(|to| *to != from && !c.barred.contains(to)) {
-                let is_cheap = is_urgent || to == c.standby;
-                let rate = if is_cheap { CHEAP } else { self.members[to as usize].rate };
-                let price = c.price * rate;
+                let rate = if to == c.standby { CHEAP } else { self.members[to as usize].rate };
+                let price = c.price * if is_urgent { rate.min(SURGE_RATE) } else { rate };
                 // Strain is convex, so no gain is above this bound.
-                let bound = relief - dot(row, &self.slopes[to as usize]);
+                let (high, low) = (&self.slopes[from as usize], &self.slopes[to as usize]);
+                let bound = sum(row, &from_fn(|s| high[s] - low[s]));
                 if bound <= 0.0 || bound - price <= best_net.max(best_net * BETTER) {
                     continue;
                 }
                 let gains = self.gains(row, from, to);
-                let gain = dot(&gains, &self.shares.weights);
+                let gain = sum(&gains, &self.shares.weights);
                 if gains[0] > 0.0 && gain > 0.0 && gain - price > best_net {
                     (best, best_net) = (Some((p, to, gain, price)), gain - price);
                 }
