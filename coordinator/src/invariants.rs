@@ -31,7 +31,7 @@ pub fn check_change(before: &Group, after: &Group) -> Vec<String> {
         None => table.all().iter().collect(),
     });
     let had: Vec<Partition> = had.map(|(number, _)| key_partition(*number)).collect();
-    let granted = after.owners.changed_since(&before.owners).map(|(p, _)| p);
+    let granted = after.owners.differences(&before.owners, Owner::eq).map(|(p, _)| p);
     keys(after, granted.chain(&had), &mut broken);
     for (id, m) in changed_members(after, before) {
         member_epoch(after, id, m, &mut broken);
@@ -44,8 +44,7 @@ fn changed_members<'a>(
     g: &'a Group,
     other: &'a Group,
 ) -> impl Iterator<Item = (&'a MemberId, &'a Shared<Member>)> {
-    let is_shared = |id, m| other.members.get(id).is_some_and(|x| x.is_same(m));
-    g.members.changed_since(&other.members).filter(move |(id, m)| !is_shared(id, m))
+    g.members.differences(&other.members, Shared::is_same)
 }
 
 /// I1 one-owner: a partition is assigned, pending revocation or held at most once, and the owner
@@ -77,12 +76,12 @@ fn changed_owners(before: &Group, after: &Group, broken: &mut Vec<String>) {
         m.pending.changed_since(revoked).for_each(|(p, x)| pending(after, id, p, x, broken));
     }
     after.holds.changed_since(&before.holds).for_each(|(p, h)| held(after, p, h, broken));
-    for (p, o) in after.owners.changed_since(&before.owners) {
+    for (p, o) in after.owners.differences(&before.owners, Owner::eq) {
         if !has_claim(after, p, &o.member) {
             broken.push(format!("I1 one-owner: {p} is not at {}, its owner", o.member));
         }
     }
-    for (p, old) in before.owners.changed_since(&after.owners) {
+    for (p, old) in before.owners.differences(&after.owners, Owner::eq) {
         let owner = after.owners.get(p).map(|o| &o.member);
         if owner != Some(&old.member) && has_claim(after, p, &old.member) {
             broken.push(format!("I1 one-owner: {p} is at {}, but owned by {owner:?}", old.member));

@@ -55,10 +55,23 @@ impl<K: Ord, V> SharedMap<K, V> {
     pub fn changed_since<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = (&'a K, &'a V)> {
         let mut shared = old.chunks.iter().peekable();
         let is_own = move |chunk: &&Chunk<K, V>| {
-            while shared.next_if(|old| old[0].0 < chunk[0].0).is_some() {}
+            let is_before = |old: &&Chunk<K, V>| !Arc::ptr_eq(old, chunk) && old[0].0 < chunk[0].0;
+            while shared.next_if(is_before).is_some() {}
             shared.next_if(|old| Arc::ptr_eq(old, chunk)).is_none()
         };
         self.chunks.iter().filter(is_own).flat_map(|c| c.iter()).map(|(k, v)| (k, v))
+    }
+    /// The entries that `old` lacks, or has with a value that is not the same.
+    pub fn differences<'a>(
+        &'a self,
+        old: &'a Self,
+        is_same: impl Fn(&V, &V) -> bool,
+    ) -> impl Iterator<Item = (&'a K, &'a V)> {
+        let mut before = old.changed_since(self).peekable();
+        self.changed_since(old).filter(move |(key, value)| {
+            while before.next_if(|(k, _)| k < key).is_some() {}
+            before.next_if(|(k, v)| k == key && is_same(v, value)).is_none()
+        })
     }
 
     /// The chunk that has the key or could take it, and the position there.
@@ -312,6 +325,8 @@ mod tests {
             prop_assert!(mine.iter().eq(&tree));
             let changed: BTreeMap<_, _> = mine.changed_since(&old).collect();
             prop_assert!(mine.iter().all(|(k, v)| old.get(k) == Some(v) || changed.contains_key(k)));
+            let different = mine.iter().filter(|(k, v)| old.get(k) != Some(v));
+            prop_assert!(mine.differences(&old, u8::eq).eq(different));
             let bytes = bincode::serialize(&mine).unwrap();
             prop_assert_eq!(&bytes, &bincode::serialize(&tree).unwrap());
             prop_assert!(bincode::deserialize::<SharedMap<u32, u8>>(&bytes).unwrap() == mine);
