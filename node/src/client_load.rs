@@ -15,11 +15,11 @@ use std::{
     time::Duration,
 };
 
-/// Clients that may wait for a shard before the first join is refused. Joins that return later cost
-/// further rebalances, so a burst that the shard can decide in time is admitted whole.
-const BURST_MAX: usize = 3_000;
-/// The same while other clients have been asked to return.
-const WAITING_MAX: usize = 1_000;
+/// Clients that may wait for a shard before a join is refused. Joins that return later cost further
+/// rebalances, so a burst that the shard can decide in time is admitted whole.
+const WAITING_MAX: usize = 3_000;
+/// Refused joins return at about this rate. A slower one leaves the shard idle while they wait.
+const JOINS_PER_MS: usize = 4;
 /// The longest time for which clients are asked to wait before they repeat a join.
 const JOIN_RETRY_AFTER_MS: Millis = 10_000;
 /// The same for other requests. A member must reach its leader before its lease ends.
@@ -55,8 +55,7 @@ impl ClientLoad {
         if is_long_poll || matches!(command, Command::Heartbeat(h) if h.wait_ms > 0) {
             return Some(WaitingClient(None));
         }
-        let max = if self.returning.load(Relaxed) == 0 { BURST_MAX } else { WAITING_MAX };
-        if self.waiting.load(Relaxed) >= max && is_join(command) {
+        if self.waiting.load(Relaxed) >= WAITING_MAX && is_join(command) {
             return None;
         }
         self.waiting.fetch_add(1, Relaxed);
@@ -64,9 +63,12 @@ impl ClientLoad {
     }
 
     fn retry_after_ms(&self, command: &Command) -> Millis {
-        let longest = if is_join(command) { JOIN_RETRY_AFTER_MS } else { RETRY_AFTER_MS };
         let clients = self.waiting.load(Relaxed) + self.returning.load(Relaxed);
-        retry_after_ms(clients, longest, random())
+        if is_join(command) {
+            retry_after_ms(clients / JOINS_PER_MS, JOIN_RETRY_AFTER_MS, random())
+        } else {
+            retry_after_ms(clients, RETRY_AFTER_MS, random())
+        }
     }
 
     /// When a client may repeat a request that has failed. Counts the client until then.
@@ -125,13 +127,6 @@ mod tests {
     use super::*;
     use baton_coordinator::command::Heartbeat;
 
-    #[test]
-    fn a_burst_of_joins_is_admitted_while_no_client_has_to_return() {
-        let (load, join) = (ClientLoad::default(), Command::Heartbeat(Heartbeat::default()));
-        let waiting: Vec<_> = (0..=BURST_MAX).map(|_| load.admit(&join, false)).collect();
-        assert_eq!(waiting.iter().flatten().count(), BURST_MAX);
-    }
-
     #[tokio::test]
     async fn joins_are_refused_while_many_clients_wait() {
         let load = Arc::new(ClientLoad::default());
@@ -145,10 +140,11 @@ mod tests {
         let mut waiting: Vec<_> = (0..WAITING_MAX).map(|_| load.admit(&join, false)).collect();
         assert!(waiting.iter().all(Option::is_some));
         assert!(load.admit(&join, false).is_none() && load.admit(&heartbeat, false).is_some());
-        let pauses: Vec<Millis> = (0..3_000).map(|_| load.ask_to_return(&join)).collect();
+        let pauses: Vec<Millis> = (0..7_000).map(|_| load.ask_to_return(&join)).collect();
         let mean = |pauses: &[Millis]| pauses.iter().sum::<Millis>() / pauses.len() as Millis;
-        let (first, last) = (mean(&pauses[..500]), mean(&pauses[2_500..]));
+        let (first, last) = (mean(&pauses[..500]), mean(&pauses[6_500..]));
         assert!(last > first + 1_000, "{first} ms, then {last} ms");
+        assert!(last < 3_000, "10,000 joins return while the shard is still busy: {last} ms");
         assert!(load.ask_to_return(&heartbeat) <= 1_500, "a member has a lease");
         waiting.pop();
         assert!(load.admit(&join, false).is_some());

@@ -364,10 +364,10 @@ impl ShardDriver {
         self.last_ticket += 1;
         let ticket = Ticket(self.last_ticket);
         self.shared.latency.queue.record(Duration::from_millis(waited));
-        let is_long_poll =
-            wait_ms > 0 || matches!(&request.command, Command::Heartbeat(h) if h.wait_ms > 0);
+        let asked_ms =
+            if let Command::Heartbeat(h) = &request.command { h.wait_ms } else { wait_ms };
         let group = request.group.clone();
-        self.callers.insert(ticket, Caller { reply, group, arrived, is_long_poll });
+        self.callers.insert(ticket, Caller { reply, group, arrived, wait_ms: asked_ms });
         self.shared.shard().handle_long_poll(ticket, request, wait_ms, now);
     }
 

@@ -42,8 +42,11 @@ impl ShardDriver {
                         self.respond(ticket, result, None, now.mono_ms)
                     }
                     (result, Some(term)) => {
-                        if let Some(Caller { group, .. }) = self.callers.get(&ticket) {
-                            self.decided.push(group, DecidedResponse { ticket, term, result })
+                        if let Some(Caller { group, arrived, wait_ms, .. }) =
+                            self.callers.get(&ticket)
+                        {
+                            let response = DecidedResponse { ticket, term, result };
+                            self.decided.push(group, arrived.saturating_add(*wait_ms), response)
                         }
                     }
                     (_, None) => self.respond(ticket, lease_lost(), None, now.mono_ms),

@@ -19,13 +19,13 @@ pub(super) struct Caller {
     pub reply: oneshot::Sender<DecidedOutcome>,
     pub group: GroupId,
     pub arrived: Millis,
-    /// The response may wait for news.
-    pub is_long_poll: bool,
+    /// How long the response may wait for news. 0 unless the request is a long poll.
+    pub wait_ms: Millis,
 }
 
 impl Caller {
     fn respond(self, outcome: DecidedOutcome, latency: &ShardLatency, now: Millis) {
-        let kind = if self.is_long_poll { &latency.long_poll } else { &latency.request };
+        let kind = if self.wait_ms > 0 { &latency.long_poll } else { &latency.request };
         kind.record(between(self.arrived, now));
         // The caller may have stopped waiting.
         let _ = self.reply.send(outcome);
@@ -50,7 +50,7 @@ impl ShardDriver {
 
     /// The leadership has ended. The next steps of the loop refuse all long polls.
     pub(super) fn end_long_polls(&mut self) {
-        let polls = self.callers.extract_if(.., |_, caller| caller.is_long_poll);
+        let polls = self.callers.extract_if(.., |_, caller| caller.wait_ms > 0);
         self.ended_polls.extend(polls.map(|(_, caller)| caller));
     }
 

@@ -31,7 +31,7 @@ impl ShardDriver {
             return;
         }
         self.check_began = now.mono_ms;
-        self.checked_responses = self.decided.take_batch();
+        self.checked_responses = self.decided.take_batch(now.mono_ms);
         self.check_timers = timers_due;
         let group = self.group.clone();
         self.lease_check = Some(Box::pin(async move {
