@@ -15,7 +15,7 @@ use std::{
     thread::sleep,
     time::{Duration, Instant},
 };
-use tokio::runtime::{Builder, Runtime};
+use tokio::{runtime::Builder, sync::oneshot};
 
 const LONG_POLL_MS: u64 = 2_500;
 const SESSION: Duration = Duration::from_secs(15);
@@ -114,7 +114,7 @@ fn cluster(partitions: usize) -> Result<ProcessCluster> {
 
 /// Workers on a thread of their own. They stop when this is dropped.
 struct Fleet {
-    _runtime: Runtime,
+    _stop: oneshot::Sender<()>,
     counts: Arc<Counts>,
     size: u64,
 }
@@ -122,7 +122,8 @@ struct Fleet {
 impl Fleet {
     /// Starts a worker for each item of `groups`.
     fn start(groups: Vec<String>, behaviour: Behaviour) -> Result<Fleet> {
-        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+        // The multi-threaded scheduler lets some tasks wait for seconds, and their requests time out.
+        let runtime = Builder::new_current_thread().enable_all().build()?;
         let (size, behaviour) = (groups.len() as u64, Arc::new(behaviour));
         let counts = Arc::new(Counts::default());
         let shared = counts.clone();
@@ -131,7 +132,9 @@ impl Fleet {
                 tokio::spawn(Worker::new(group, behaviour.clone(), shared.clone()).run());
             }
         });
-        Ok(Fleet { _runtime: runtime, counts, size })
+        let (stop, stopped) = oneshot::channel();
+        std::thread::spawn(move || runtime.block_on(stopped));
+        Ok(Fleet { _stop: stop, counts, size })
     }
 
     fn wait_for_shares(&self) -> Result<()> {
