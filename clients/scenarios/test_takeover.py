@@ -173,25 +173,6 @@ def test_a_fault_of_a_node_removes_nobody(own_group: Group, fault: str, node: st
 
 
 @for_soak
-def test_a_node_that_resumes_reports_no_poll_that_was_closed_meanwhile(own_group: Group) -> None:
-    """The node cannot tell this crash from a worker whose next heartbeat it has not read yet."""
-    group, (leader, follower) = own_group, own_group.nodes()
-    group.server.set_session(group.name, 15_000)
-    group.add("python", leader)
-    group.add("python", leader)
-    with Proxy("nginx", "", follower, group.server.folder) as proxy:
-        member = group.add("python", proxy.address)
-        group.wait_for_long_poll(member)
-        pid = pid_of(group.server, follower)
-        os.kill(pid, signal.SIGSTOP)
-        group.workers.pop(member).signal(signal.SIGKILL)
-        time.sleep(0.7)
-        os.kill(pid, signal.SIGCONT)
-        assert wait_until(lambda: group.removals().get(member)) == "expired"
-        assert group.is_taken_over(partial(group.add, "python", proxy.address))
-
-
-@for_soak
 def test_a_frozen_worker_is_not_removed(group: Group, library: str) -> None:
     group.server.set_session(group.name, 60_000)
     group.add(library)

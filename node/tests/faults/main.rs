@@ -8,4 +8,5 @@ mod clocks;
 mod full_disks;
 mod lag;
 mod memory;
+mod pauses;
 mod stalls;
