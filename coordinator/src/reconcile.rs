@@ -22,7 +22,7 @@ use crate::{
     records::Reconciled,
     types::{ids::*, state::*},
 };
-use std::collections::BTreeSet;
+use std::{borrow::Cow, collections::BTreeSet};
 use step::*;
 
 /// The pending partitions that this heartbeat confirms as stopped.
@@ -35,11 +35,30 @@ pub fn confirmed_revocations(m: &Member, heartbeat: &Heartbeat) -> Vec<Partition
         Some(owned) => owned,
         None => return Vec::new(),
     };
+    let owned = with_misspelled(m, owned);
     m.pending
         .iter()
         .filter(|(p, x)| !owned.contains(*p) && heartbeat.assignment_revision >= x.revoked_at)
         .map(|(p, _)| p.clone())
         .collect()
+}
+
+/// Adds the pending partitions whose numbers `owned` lists under a topic that the member does not
+/// have. Its client has probably misspelled the topic, and still works on them.
+fn with_misspelled<'a>(m: &Member, owned: &'a BTreeSet<Partition>) -> Cow<'a, BTreeSet<Partition>> {
+    let is_foreign = |p: &&Partition| {
+        !m.subscribed.contains(&p.topic)
+            && !m.assigned.contains_key(p)
+            && !m.pending.contains_key(p)
+    };
+    let mut owned = Cow::Borrowed(owned);
+    if !m.pending.is_empty() {
+        let numbers: BTreeSet<i32> = owned.iter().filter(is_foreign).map(|p| p.partition).collect();
+        for p in m.pending.keys().filter(|p| numbers.contains(&p.partition)) {
+            owned.to_mut().insert(p.clone());
+        }
+    }
+    owned
 }
 
 /// Whether the heartbeat is decided in the same way without `owned`, which can be long.

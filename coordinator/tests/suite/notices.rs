@@ -63,6 +63,9 @@ fn heartbeat_that_cannot_confirm_a_revocation_says_what_to_send() {
         let silent = Heartbeat { owned: None, ..a.heartbeat_request() };
         assert_eq!(w.heartbeat(silent).expect("accepted").notices, unconfirmed);
     }
+    let owned = Some((0..4).map(|number| Partition::new("misspelled", number)).collect());
+    let misspelled = Heartbeat { owned, assignment_revision: revision, ..a.heartbeat_request() };
+    assert_eq!(w.heartbeat(misspelled).expect("accepted").notices, unconfirmed);
     let old = Heartbeat { assignment_revision: AssignmentRevision(1), ..a.heartbeat_request() };
     assert_eq!(w.heartbeat(old).expect("accepted").notices, unconfirmed);
     let Ok(Response::Group(view)) = w.request(Command::Describe) else { panic!("no group") };
