@@ -10,9 +10,29 @@ use hyper::{
 };
 use hyper_util::rt::TokioIo;
 use std::{
-    sync::Arc,
+    io,
+    net::SocketAddrV4,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
+use tokio::net::{TcpSocket, TcpStream};
+
+/// Connects to a loopback address from one of 250 others. From a single address, Linux takes
+/// milliseconds to find a free port once 14,000 are in use.
+async fn connect(address: &str) -> io::Result<TcpStream> {
+    static OPENED: AtomicUsize = AtomicUsize::new(0);
+    match address.parse::<SocketAddrV4>() {
+        Ok(to) if cfg!(target_os = "linux") && to.ip().is_loopback() => {
+            let (socket, host) = (TcpSocket::new_v4()?, OPENED.fetch_add(1, Relaxed) % 250 + 1);
+            socket.bind(([127, 0, 1, host as u8], 0).into())?;
+            socket.connect(to.into()).await
+        }
+        _ => TcpStream::connect(address).await,
+    }
+}
 
 /// One persistent connection.
 pub struct Connection {
@@ -24,8 +44,7 @@ pub struct Connection {
 
 impl Connection {
     pub async fn open(address: &str) -> Result<Connection> {
-        let stream =
-            tokio::net::TcpStream::connect(address).await.with_context(|| address.to_string())?;
+        let stream = connect(address).await.with_context(|| address.to_string())?;
         stream.set_nodelay(true)?;
         let (sender, connection) = handshake(TokioIo::new(stream)).await?;
         // The task ends when the sender is dropped.
