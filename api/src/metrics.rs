@@ -60,6 +60,8 @@ fn connection_metrics(pool: &Pool) -> Registry {
     registry.register("baton_http_connections_max", help, ConstGauge::new(max));
     let help = "Idle HTTP connections closed because this node reached its connection limit";
     registry.register("baton_http_connections_evicted", help, ConstCounter::new(pool.evictions()));
+    let help = "HTTP requests refused because this node reached its connection limit";
+    registry.register("baton_http_connections_refused", help, ConstCounter::new(pool.refusals()));
     let largest = Family::<[(&str, String); 1], Gauge>::default();
     if let Some((address, count)) = pool.largest_user() {
         largest.get_or_create(&[("client", address.to_string())]).set(count as i64);

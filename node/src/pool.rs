@@ -35,6 +35,7 @@ pub struct Pool {
     clients: Mutex<BTreeMap<Client, BTreeMap<u64, Arc<Use>>>>,
     last_id: AtomicU64,
     evictions: AtomicU64,
+    refusals: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -60,9 +61,9 @@ pub struct Busy(Arc<Slot>);
 
 impl Pool {
     pub fn new(max: usize, idle_after: Duration) -> Arc<Pool> {
-        let (clients, last_id, evictions) = Default::default();
+        let (clients, last_id, evictions, refusals) = Default::default();
         let (free, began) = (Arc::new(Semaphore::new(max)), Instant::now());
-        Arc::new(Pool { max, free, idle_after, began, clients, last_id, evictions })
+        Arc::new(Pool { max, free, idle_after, began, clients, last_id, evictions, refusals })
     }
 
     /// A free slot, or an idle one of a client that has at least `at_least`.
@@ -112,6 +113,15 @@ impl Pool {
         Some(())
     }
 
+    /// Notes that a client is turned away for lack of a slot. Returns the number of refusals.
+    pub fn refuse(&self) -> u64 {
+        let refusals = self.refusals.fetch_add(1, Relaxed) + 1;
+        if refusals.is_power_of_two() {
+            tracing::warn!(max = self.max, refusals, "at the connection limit, refusing a client");
+        }
+        refusals
+    }
+
     /// The number of slots that a client has.
     pub fn count(&self, client: Client) -> usize {
         self.clients().get(&client).map_or(0, BTreeMap::len)
@@ -126,6 +136,10 @@ impl Pool {
 
     pub fn evictions(&self) -> u64 {
         self.evictions.load(Relaxed)
+    }
+
+    pub fn refusals(&self) -> u64 {
+        self.refusals.load(Relaxed)
     }
 
     fn now(&self) -> u64 {

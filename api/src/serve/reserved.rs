@@ -12,14 +12,7 @@ use axum::{
 };
 use baton_node::Pool;
 use baton_security::NodeTls;
-use std::{
-    collections::VecDeque,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 use tokio::{net::TcpStream, sync::oneshot};
 
 const PATHS: [&str; 4] = ["/healthz", "/readyz", "/metrics", "/v1/cluster"];
@@ -41,8 +34,7 @@ pub struct ReservedConnections {
 impl ReservedConnections {
     pub fn new(router: Router, tls: Option<Arc<NodeTls>>, pool: Arc<Pool>) -> Self {
         let connections_max = pool.max;
-        let state = (pool, Arc::default());
-        let router = router.layer(middleware::from_fn_with_state(state, serve_one));
+        let router = router.layer(middleware::from_fn_with_state(pool, serve_one));
         Self { router, tls, connections_max, open: VecDeque::new() }
     }
 
@@ -80,20 +72,14 @@ impl ReservedConnections {
     }
 }
 
-/// Serves a health check and refuses any other request. The state is the other connections, and the
-/// number of refusals.
-async fn serve_one(
-    State((pool, refused)): State<(Arc<Pool>, Arc<AtomicU64>)>,
-    mut request: Request,
-    next: Next,
-) -> Response {
+/// Serves a health check and refuses any other request. The state is the other connections.
+async fn serve_one(State(pool): State<Arc<Pool>>, mut request: Request, next: Next) -> Response {
     let mut response = if PATHS.contains(&request.uri().path()) {
         // For the metrics.
         request.extensions_mut().get_or_insert_default::<Connection>().pool = Some(pool);
         next.run(request).await
     } else {
-        let number = refused.fetch_add(1, Ordering::Relaxed);
-        ApiError::from(too_many_connections(pool.max, number)).into_response()
+        ApiError::from(too_many_connections(pool.max, pool.refuse())).into_response()
     };
     response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     response

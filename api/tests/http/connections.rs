@@ -108,6 +108,8 @@ async fn health_is_served_when_all_connections_are_in_use() {
         pauses.push(refused.problem(code::TOO_MANY_CONNECTIONS).retry_after_ms);
     }
     assert!(pauses[0] != pauses[1] && pauses[1] != pauses[2], "{pauses:?}");
+    let metrics = call(at, "GET", "/metrics", "").await.body;
+    assert!(metrics.contains("baton_http_connections_refused_total 3\n"), "{metrics}");
 }
 
 #[tokio::test]
