@@ -115,7 +115,9 @@ pub(super) fn decide_command(
         recorded_revision,
     };
     let slot = draft.unwrap_or_else(|| builder.group(view.state, &w.group));
-    match decide_on_draft(view, builder, &attempt, slot) {
+    let outcome = decide_on_draft(view, builder, &attempt, slot);
+    end_target_job(view.leader, w, &outcome);
+    match outcome {
         Outcome::MustWait => return false,
         Outcome::MetadataIsOld => {
             if attempt.reuses_draft {
@@ -137,6 +139,14 @@ pub(super) fn decide_command(
         Outcome::Decided(decision) => apply_decision(view, builder, &attempt, *decision),
     }
     true
+}
+
+/// The job that has computed a target ends when the target is decided.
+fn end_target_job(leader: &mut LeaderState, w: &QueuedCommand, outcome: &Outcome) {
+    let is_target = matches!(w.source, CommandSource::JobOutput(JobOutput::Target { .. }));
+    if is_target && !matches!(outcome, Outcome::MustWait) {
+        leader.group_mut(&w.group).jobs.remove(&JobKind::Assign);
+    }
 }
 
 /// Lets a job respond to a request that takes long: a plan, or the description of a large group.

@@ -168,10 +168,13 @@ impl Shard {
             return;
         }
         let g = l.group_mut(&group);
-        g.jobs.remove(&kind);
+        // A target counts as running until it is decided. Otherwise a heartbeat that is queued before
+        // it could start the next job, which would rely on preparations that this target drops.
+        if !matches!(result, Ok(JobOutput::Target { .. })) {
+            g.jobs.remove(&kind);
+        }
         match kind {
             JobKind::Resolve => g.regexes_at = Some(now.mono_ms),
-            // The heartbeats that are queued before the result must not start the next job.
             JobKind::Assign => g.assigned_at = Some(now.mono_ms),
             JobKind::Slot | JobKind::Respond => {}
         }

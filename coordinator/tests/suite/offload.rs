@@ -195,6 +195,21 @@ fn lost_job_is_started_again_without_a_heartbeat() {
 }
 
 #[test]
+fn next_job_waits_for_a_target_that_is_still_queued() {
+    let mut w = ShardHarness::with_limits(&[("t", 6)], offload_all());
+    w.auto_jobs = false;
+    w.join(&mut HttpMember::new("a", &["t"]));
+    w.submit(Command::Heartbeat(HttpMember::new("b", &["t"]).join_request()), 0);
+    assert!(w.run_job());
+    // The join is decided before the target, but after the assignment interval.
+    w.now.mono_ms += 150;
+    w.run();
+    w.advance(200);
+    let Task::Assign { group, .. } = &w.jobs[0].task else { panic!("another kind of job") };
+    assert!(!group.target.is_empty(), "the job starts from the previous target");
+}
+
+#[test]
 fn group_has_one_job_of_each_kind() {
     let mut w = ShardHarness::new(&[("t", 4), ("u", 1)]);
     w.auto_jobs = false;
