@@ -139,7 +139,7 @@ pub struct Simulation {
     /// The arrival time of the last successful heartbeat of each process.
     last_heartbeats: BTreeMap<(GroupId, MemberId, Incarnation), Ms>,
     /// By process.
-    contacts: BTreeMap<usize, aborted_polls::Contact>,
+    contacts: BTreeMap<(usize, usize), aborted_polls::Contact>,
     /// The last batch that each node proposed: term, base sequence, groups.
     proposed: BTreeMap<usize, (Term, u64, BTreeSet<GroupId>)>,
     offsets: BTreeMap<GroupPartition, i64>,

@@ -5,11 +5,12 @@ use super::*;
 /// Connections that close within this time close together.
 const TOGETHER_MS: Ms = 90;
 
-/// What a leader has learned about the connection of a process.
+/// What a leader has learned about the connection of a process. Kept by node and process, because a
+/// deposed leader may get the next heartbeat.
 #[derive(Clone, Copy)]
 pub(super) struct Contact {
-    /// The leader, and since when it leads.
-    leader: (usize, Ms),
+    /// Since when the node leads.
+    led_at: Ms,
     /// The newest heartbeat that has arrived.
     call: usize,
     /// When the notice arrived that it was aborted.
@@ -64,8 +65,8 @@ impl Simulation {
                 .and_then(|g| g.members.get(&h.member))
                 .is_some_and(|m| m.incarnation == h.incarnation)
         {
-            let leader = (n, self.replicas.nodes[n].led_at);
-            self.contacts.insert(i, Contact { leader, call, aborted_at: None });
+            let led_at = self.replicas.nodes[n].led_at;
+            self.contacts.insert((n, i), Contact { led_at, call, aborted_at: None });
         }
     }
 
@@ -76,7 +77,7 @@ impl Simulation {
         if !self.replicas.nodes[n].up || self.now < self.replicas.nodes[n].paused {
             return;
         }
-        match self.contacts.get_mut(&i).filter(|x| x.call == call && x.leader.0 == n) {
+        match self.contacts.get_mut(&(n, i)).filter(|x| x.call == call) {
             Some(contact) => drop(contact.aborted_at.get_or_insert(self.now)),
             None => self.event_counts.hit("abort of an earlier long poll"),
         }
@@ -91,8 +92,8 @@ impl Simulation {
         let aborted_at = |incarnation: Incarnation| {
             let i = self.processes.iter().position(|p| p.incarnation == incarnation)?;
             self.contacts
-                .get(&i)
-                .filter(|x| x.leader == (n, self.replicas.nodes[n].led_at))?
+                .get(&(n, i))
+                .filter(|x| x.led_at == self.replicas.nodes[n].led_at)?
                 .aborted_at
         };
         let Some(m) = g.members.get(id) else { return Ok(()) };
