@@ -28,7 +28,7 @@ const SURGE_RISE: f32 = 0.35;
 /// The part of the price for a move away from a member in a surge, and the largest partition that it
 /// applies to. Larger ones pay in time, and moving them sooner would chase spikes.
 const SURGE_RATE: f32 = 0.5;
-const SURGE_SIZE_MAX: f32 = 0.1;
+const SURGE_SIZE_MAX: f32 = 0.33;
 /// The members with the lowest pressure that are tried as receivers.
 const RECEIVERS: usize = 4;
 /// The largest partitions of a member that are tried.
