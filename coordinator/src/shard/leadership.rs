@@ -88,6 +88,8 @@ impl Shard {
         for ArmedTimer { group, timer, at } in in_flight {
             l.timers.arm(&group, timer, at);
         }
+        // Heartbeats that were refused during a lapse are newer than those that this leader knows.
+        l.groups.values_mut().for_each(|g| g.contacts.forget_all());
         self.refresh_groups(now);
     }
 

@@ -43,6 +43,11 @@ impl Contacts {
         self.newest.remove(member);
         self.suspects.remove(member);
     }
+
+    pub(super) fn forget_all(&mut self) {
+        self.newest.clear();
+        self.suspects.clear();
+    }
 }
 
 /// Notes a heartbeat that has arrived. It clears its member of any suspicion.

@@ -180,6 +180,7 @@ fn leader_that_was_stalled_or_is_new_removes_nobody() {
         let mut p = four();
         p.abort(0);
         p.w.shard.lead(1, term, p.w.now);
+        p.abort(1);
         assert_eq!(p.removed(), 0);
     }
 }
