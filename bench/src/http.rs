@@ -20,8 +20,8 @@ use std::{
 };
 use tokio::net::{TcpSocket, TcpStream};
 
-/// Connects to a loopback address from one of 250 others. From a single address, Linux takes
-/// milliseconds to find a free port once 14,000 are in use.
+/// Connects to a loopback address from one of 250 others. From a single address, the search for a
+/// free port becomes slow once about half of the ephemeral ports are in use.
 async fn connect(address: &str) -> io::Result<TcpStream> {
     static OPENED: AtomicUsize = AtomicUsize::new(0);
     match address.parse::<SocketAddrV4>() {

@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 const TICK_MS: Millis = 100;
 /// A longer time between two ticks is a pause.
 const PAUSE_MS: Millis = 500;
-/// The time that a node gets to work off what has arrived during a pause.
+/// The time that a node gets to catch up on what arrived during a pause.
 const RECOVERY_MS: Millis = 2_000;
 
 pub struct Pauses {

@@ -4,8 +4,8 @@
 //! once, the requests of all other groups would queue behind those tasks. So a group with many
 //! responses sends them over several lease checks, the most urgent first.
 //!
-//! No response is held until its client times out. The client would retry on a new connection, which
-//! costs more than the response, and the backlog would grow until members lose their leases.
+//! Overdue responses bypass this pacing. A client that times out retries on a new connection, which
+//! costs more than the response, so the backlog would grow until members lose their leases.
 
 use baton_coordinator::types::ids::{GroupId, Millis};
 use std::collections::BTreeMap;
