@@ -7,9 +7,13 @@ mod backlog;
 #[cfg(not(madsim))]
 mod reserved;
 
-use crate::{caller::Connection, stopping::Stopping};
+use crate::{
+    caller::Connection,
+    lanes::{Lanes, Seat},
+    stopping::Stopping,
+};
 use axum::{
-    Extension, Router,
+    Router,
     http::{HeaderValue, header},
 };
 use baton_api_types::{PROBLEM_JSON, Problem, code};
@@ -105,7 +109,7 @@ pub async fn serve_until(
     let slots = &pool.free;
     let stop = Stop::new();
     let mut leaving = pin!(leaving);
-    let router = router.layer(Extension(Stopping(stop.graceful.clone())));
+    let lanes = Lanes::new();
     #[cfg(not(madsim))]
     let mut reserved =
         reserved::ReservedConnections::new(router.clone(), tls.clone(), pool.clone());
@@ -122,7 +126,7 @@ pub async fn serve_until(
         };
         match accepted {
             Ok((stream, client)) => match pool.take(Some(client.ip()), 0).await {
-                Some(slot) => spawn_client(stream, &tls, &router, &stop, slot),
+                Some(slot) => spawn_client(stream, &tls, &router, &stop, slot, lanes.seat()),
                 #[cfg(not(madsim))]
                 None => reserved.accept(stream, stop.clone()),
                 #[cfg(madsim)]
@@ -155,12 +159,14 @@ fn spawn_client(
     router: &Router,
     stop: &Stop,
     slot: Arc<Slot>,
+    seat: Arc<Seat>,
 ) {
     let (router, tls, stop) = (router.clone(), tls.clone(), stop.clone());
     tokio::spawn(async move {
         let keep_alive = KeepAlive::new(KEEP_ALIVE, slot.pool.free.clone(), slot.pool.max);
-        let served =
-            pin!(serve_client(stream, tls, router, stop, IDLE_LIMITS, keep_alive, Some(&slot)));
+        let place = Some((&slot, &seat));
+        let served = pin!(serve_client(stream, tls, router, stop, IDLE_LIMITS, keep_alive, place));
+        let served = pin!(seat.run(served));
         tokio::select! { biased;
             // A panic, for example in the body of a response, closes only this connection.
             _ = baton_node::catch_panic(served) => {}
@@ -232,8 +238,9 @@ async fn serve_client(
     stop: Stop,
     limits: IdleLimits,
     keep_alive: Arc<KeepAlive>,
-    slot: Option<&Arc<Slot>>,
+    place: Option<(&Arc<Slot>, &Arc<Seat>)>,
 ) {
+    let (slot, seat) = place.map(|(slot, seat)| (slot, seat.clone())).unzip();
     let _ = stream.set_nodelay(true);
     // A client that reads nothing would otherwise keep its connection, and its stream of events.
     #[cfg(all(target_os = "linux", not(madsim)))]
@@ -244,24 +251,25 @@ async fn serve_client(
         let _ = socket.set_tcp_keepalive(&probes.with_interval(PROBE_INTERVAL));
     }
     let (address, pool) = (stream.peer_addr().ok(), slot.map(|slot| slot.pool.clone()));
-    let mut client = Connection { address, pool, ..Connection::default() };
+    let mut client = Connection { address, pool, seat, ..Connection::default() };
     let Some(tls) = tls else {
         #[cfg(madsim)]
         let stream = crate::flush_on_write::FlushOnWrite::new(stream);
         return serve_http(stream, client, router, stop, limits, keep_alive, slot).await;
     };
+    // Boxed, because the task of every connection would have room for the state of TLS.
     let accepted = tokio::select! { biased;
         _ = stop.graceful.acquire() => return,
-        accepted = accept_tls(&tls, stream) => accepted,
+        accepted = Box::pin(accept_tls(&tls, stream)) => accepted,
     };
     if let Some((stream, names)) = accepted {
         client.certificate_names = names.into();
-        serve_http(stream, client, router, stop, limits, keep_alive, slot).await;
+        Box::pin(serve_http(stream, client, router, stop, limits, keep_alive, slot)).await;
     }
 }
 
 /// Starts TLS. Returns the DNS names in the certificate of the client too.
-async fn accept_tls(tls: &NodeTls, stream: TcpStream) -> Option<(impl Stream, Vec<String>)> {
+async fn accept_tls(tls: &NodeTls, stream: TcpStream) -> Option<(Box<impl Stream>, Vec<String>)> {
     let client = stream.peer_addr().ok();
     #[cfg(not(madsim))]
     {
@@ -274,7 +282,7 @@ async fn accept_tls(tls: &NodeTls, stream: TcpStream) -> Option<(impl Stream, Ve
             return None;
         }
     }
-    let accepted = tls.accept(stream).await;
+    let accepted = tls.accept(stream).await.map(|(stream, names)| (Box::new(stream), names));
     accepted.inspect_err(|error| tracing::debug!(?client, %error, "TLS handshake failed")).ok()
 }
 
@@ -298,12 +306,19 @@ async fn serve_http(
     let router = TowerToHyperService::new(router);
     let service = service_fn(|mut request: hyper::Request<hyper::body::Incoming>| {
         request.extensions_mut().insert(client.clone());
+        request.extensions_mut().insert(Stopping(stop.graceful.clone()));
+        let seat = client.seat.as_ref();
+        if let Some(seat) = seat {
+            let path = request.uri().path().strip_prefix("/v1/groups/");
+            seat.begin_request(path.and_then(|path| path.split('/').next()));
+        }
         keep_alive.has_served.store(true, Ordering::Relaxed);
         let (busy, response, stop) = (slot.map(Slot::busy), router.call(request), &stop);
         let on_abort = &client.on_abort;
         async move {
             let mut response = response.await;
             on_abort.take();
+            seat.inspect(|seat| seat.end_request());
             if let Ok(response) = &mut response
                 && stop.is_leaving()
             {

@@ -151,7 +151,7 @@ const CLI_LAYERS: Layers = &[
 ];
 
 const API_LAYERS: Layers = &[
-    &["backend", "flush_on_write", "limits", "line", "readings", "stopping"],
+    &["backend", "flush_on_write", "lanes", "limits", "line", "readings", "stopping"],
     &["error", "node"],
     &["caller", "convert", "identity", "json", "metadata", "page"],
     &["extract", "group_request", "origin", "revocation"],

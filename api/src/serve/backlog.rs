@@ -3,8 +3,9 @@
 use std::{io, net::SocketAddr};
 use tokio::net::{TcpListener, TcpStream};
 
-/// After this many new connections, the requests of the open ones are served.
-const ACCEPTS_IN_A_ROW: u64 = 16;
+/// After this many new connections, the requests of the open ones are served. It exceeds what a lane
+/// passes on, so that a burst queues in the node, which notices it, and not in the kernel.
+const ACCEPTS_IN_A_ROW: u64 = 128;
 
 #[derive(Default)]
 pub(super) struct Backlog {
