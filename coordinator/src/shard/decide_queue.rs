@@ -43,10 +43,11 @@ pub(super) fn decide_queue(view: &mut LeaderView, budget: Budget, now: Now) {
     }
     let mut rejected = check_drafts(view, &mut builder);
     mark_unfinished(view.leader, &builder, queue.iter().chain(&rejected).chain(&waiting));
-    // A large change takes several entries. The commands of other groups go before its next step, so
-    // that they do not wait for all of them. Within a group the order stays.
+    // A large change takes several entries, and so do many small ones. The commands of other groups
+    // go first in the next one, so that they do not wait for all. Within a group the order stays.
+    let filled = builder.batches.keys().filter(|_| builder.is_full(view.limits));
     let continued: BTreeSet<&GroupId> =
-        builder.unfinished.iter().chain(&rejected).map(|w| &w.group).collect();
+        builder.unfinished.iter().chain(&rejected).map(|w| &w.group).chain(filled).collect();
     let (mut later, others): (VecDeque<_>, VecDeque<_>) =
         waiting.into_iter().partition(|w| continued.contains(&w.group));
     queue.extend(others);

@@ -152,7 +152,7 @@ impl Group {
     /// The minimum time between two targets. A target costs time in proportion to the members, so
     /// the interval of a large group grows with them, unless it is set to 0.
     pub fn assignment_interval_ms(&self) -> u64 {
-        const MEMBERS_PER_MS: u64 = 20;
+        const MEMBERS_PER_MS: u64 = 10;
         let configured = match self.kind() {
             GroupKind::Streams(_) => self.config.streams.assignment_interval_ms,
             GroupKind::Consumer | GroupKind::Classic(_) => self.config.assignment_interval_ms,

@@ -181,6 +181,20 @@ fn long_queue_is_split_into_entries_of_limited_size() {
     }
 }
 
+#[test]
+fn a_group_that_filled_an_entry_lets_others_go_first_in_the_next() {
+    let mut w =
+        ShardHarness::with_limits(&[("t", 4)], Limits { entry_bytes: 4_000, ..Limits::default() });
+    for n in 0..100 {
+        queue_join(&mut w, 900 + n, "large", &format!("m{n:02}"));
+    }
+    queue_join(&mut w, 1_000, "small", "a");
+    w.run();
+    let has_small = |e: &LogEntry| e.batches.iter().any(|b| b.group.as_str() == "small");
+    assert!(w.log.len() > 5, "{} entries", w.log.len());
+    assert_eq!(w.log.iter().position(has_small), Some(1));
+}
+
 /// The entry of another leader came first for one of the two groups.
 #[test]
 fn batch_that_is_not_applied_fails_only_its_own_commands() {

@@ -204,7 +204,7 @@ fn the_assignment_interval_grows_with_the_members_unless_it_is_0() {
     w.join(&mut HttpMember::new("a", &["t"]));
     let mut g = w.group().clone();
     let member = g.members[&"a".into()].clone();
-    for (members, expected_ms) in [(1, 100), (2_000, 100), (10_000, 500)] {
+    for (members, expected_ms) in [(1, 100), (1_000, 100), (10_000, 1_000)] {
         g.members.extend((1..members).map(|n| (format!("m{n}").into(), member.clone())));
         assert_eq!(g.assignment_interval_ms(), expected_ms);
     }
