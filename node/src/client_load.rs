@@ -14,12 +14,15 @@ use std::{
     },
     time::Duration,
 };
+use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Clients that may wait for a shard before a join is refused. Joins that return later cost further
-/// rebalances, so a burst that the shard can decide in time is admitted whole.
-const WAITING_MAX: usize = 3_000;
+/// Joins that this node passes to a shard at a time. More would only lengthen the shard's queue, in
+/// which the heartbeats of current members wait too.
+const JOINS_MAX: usize = 512;
+/// A further join waits this long for its turn before it is refused.
+const JOIN_WAIT: Duration = Duration::from_millis(300);
 /// Refused joins return at about this rate. A slower one leaves the shard idle while they wait.
-const JOINS_PER_MS: usize = 4;
+const JOINS_PER_MS: usize = 2;
 /// The longest time for which clients are asked to wait before they repeat a join.
 const JOIN_RETRY_AFTER_MS: Millis = 10_000;
 /// The same for other requests. A member must reach its leader before its lease ends.
@@ -29,20 +32,29 @@ const RETRY_AFTER_MS: Millis = 1_000;
 const RETRIES_PER_CLIENT_RETRY: Millis = 8;
 
 /// Clients of one shard on this node, without long polls.
-#[derive(Default)]
 pub struct ClientLoad {
+    joins: Semaphore,
     /// They wait for a response.
     waiting: AtomicUsize,
     /// They were asked to return, and that time has not come.
     returning: AtomicUsize,
 }
 
+impl Default for ClientLoad {
+    fn default() -> Self {
+        ClientLoad { joins: Semaphore::new(JOINS_MAX), waiting: 0.into(), returning: 0.into() }
+    }
+}
+
 /// Counts a client while it waits for a response.
-pub struct WaitingClient<'a>(Option<&'a ClientLoad>);
+pub struct WaitingClient<'a> {
+    load: Option<&'a ClientLoad>,
+    _turn: Option<SemaphorePermit<'a>>,
+}
 
 impl Drop for WaitingClient<'_> {
     fn drop(&mut self) {
-        if let Some(load) = self.0 {
+        if let Some(load) = self.load {
             load.waiting.fetch_sub(1, Relaxed);
         }
     }
@@ -51,15 +63,17 @@ impl Drop for WaitingClient<'_> {
 impl ClientLoad {
     /// Counts the sender of a request. Returns None if it must return later. `is_long_poll`: the
     /// response to a Kafka member may wait.
-    pub fn admit(&self, command: &Command, is_long_poll: bool) -> Option<WaitingClient<'_>> {
+    pub async fn admit(&self, command: &Command, is_long_poll: bool) -> Option<WaitingClient<'_>> {
         if is_long_poll || matches!(command, Command::Heartbeat(h) if h.wait_ms > 0) {
-            return Some(WaitingClient(None));
-        }
-        if self.waiting.load(Relaxed) >= WAITING_MAX && is_join(command) {
-            return None;
+            return Some(WaitingClient { load: None, _turn: None });
         }
         self.waiting.fetch_add(1, Relaxed);
-        Some(WaitingClient(Some(self)))
+        let mut client = WaitingClient { load: Some(self), _turn: None };
+        if is_join(command) {
+            let turn = tokio::time::timeout(JOIN_WAIT, self.joins.acquire());
+            client._turn = Some(turn.await.ok()?.ok()?);
+        }
+        Some(client)
     }
 
     fn retry_after_ms(&self, command: &Command) -> Millis {
@@ -133,21 +147,27 @@ mod tests {
         let join = Command::Heartbeat(Heartbeat::default());
         let heartbeat = Command::Heartbeat(Heartbeat { epoch: 1, ..Heartbeat::default() });
         let long_poll = Command::Heartbeat(Heartbeat { wait_ms: 9, ..Heartbeat::default() });
-        let polls: Vec<_> = (0..2 * WAITING_MAX).map(|_| load.admit(&long_poll, false)).collect();
-        let kafka_polls: Vec<_> =
-            (0..2 * WAITING_MAX).map(|_| load.admit(&heartbeat, true)).collect();
+        let admit = async |count, command, is_long_poll| {
+            let mut clients = Vec::new();
+            for _ in 0..count {
+                clients.push(load.admit(command, is_long_poll).await.expect("admitted"));
+            }
+            clients
+        };
+        let polls = admit(2 * JOINS_MAX, &long_poll, false).await;
+        let kafka_polls = admit(2 * JOINS_MAX, &heartbeat, true).await;
         assert!(load.ask_to_return(&join) <= 300, "long polls are no load");
-        let mut waiting: Vec<_> = (0..WAITING_MAX).map(|_| load.admit(&join, false)).collect();
-        assert!(waiting.iter().all(Option::is_some));
-        assert!(load.admit(&join, false).is_none() && load.admit(&heartbeat, false).is_some());
+        let mut waiting = admit(JOINS_MAX, &join, false).await;
+        assert!(load.admit(&join, false).await.is_none());
+        assert!(load.admit(&heartbeat, false).await.is_some());
         let pauses: Vec<Millis> = (0..7_000).map(|_| load.ask_to_return(&join)).collect();
         let mean = |pauses: &[Millis]| pauses.iter().sum::<Millis>() / pauses.len() as Millis;
         let (first, last) = (mean(&pauses[..500]), mean(&pauses[6_500..]));
         assert!(last > first + 1_000, "{first} ms, then {last} ms");
-        assert!(last < 3_000, "10,000 joins return while the shard is still busy: {last} ms");
+        assert!(last < 4_500, "7,000 joins return while the shard is still busy: {last} ms");
         assert!(load.ask_to_return(&heartbeat) <= 1_500, "a member has a lease");
-        waiting.pop();
-        assert!(load.admit(&join, false).is_some());
+        let (queued, _) = tokio::join!(load.admit(&join, false), async { drop(waiting.pop()) });
+        assert!(queued.is_some(), "a join gets the turn that ends while it waits");
         drop((polls, kafka_polls));
     }
 }

@@ -90,6 +90,10 @@ impl Inner {
             Command::KafkaCommit(_) | Command::KafkaFetch(_) => true,
             _ => return None,
         };
+        // These always queue. Waiting for the shard's lock would only block this thread.
+        if matches!(&request.command, Command::Heartbeat(h) if h.epoch == 0 || h.wait_ms > 0) {
+            return None;
+        }
         let (shared, now) = (self.shards.get(usize::from(shard))?, self.config.clock.now());
         let last_check = *lock(&shared.lease);
         let LeaseCheck { term, began, transfers } =
@@ -179,8 +183,8 @@ impl Inner {
         }
     }
 
-    /// Releases an outcome while its lease check is valid. Otherwise checks the lease again, and
-    /// replaces the outcome if the lease is lost.
+    /// Releases an outcome while its lease check is valid. Otherwise it needs a later check, and
+    /// is replaced if the lease is lost.
     pub async fn respond_under_lease(&self, shard: u16, decided: DecidedOutcome) -> Outcome {
         let DecidedOutcome { outcome, lease_check } = decided;
         baton_raft::failpoint!("answer about to leave", shard + 1);
@@ -188,6 +192,7 @@ impl Inner {
         let known = baton_raft::faults::term_snapshot(shard + 1);
         let Some((term, began)) = lease_check else { return outcome };
         if !self.lease_check_is_valid(began, self.now())
+            && !self.has_later_check(shard, term, began)
             && !Box::pin(self.has_lease(shard + 1, term)).await
         {
             return Outcome::unknown("the leader lost its lease before it could respond");
@@ -195,6 +200,18 @@ impl Inner {
         #[cfg(madsim)]
         baton_raft::faults::report_response(shard + 1, term, known);
         outcome
+    }
+
+    /// Whether the driver has checked the lease of `term` since `began`, and that check is valid.
+    fn has_later_check(&self, shard: u16, term: Term, began: Millis) -> bool {
+        let last = *lock(&self.shards[usize::from(shard)].lease);
+        last.is_some_and(|check| {
+            check.term == term
+                && check.began > began
+                && self.raft.get().and_then(|r| r.transfer_count(shard + 1))
+                    == Some(check.transfers)
+                && self.lease_check_is_valid(check.began, self.now())
+        })
     }
 
     /// Whether this node has the lease of `term` at a moment after this call.

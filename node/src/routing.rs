@@ -30,7 +30,8 @@ impl Inner {
         long_poll: Option<LongPoll>,
     ) -> Result<Response, RequestError> {
         let load = self.client_load(shard);
-        let Some(_waiting) = load.admit(&request.command, long_poll.is_some()) else {
+        let start = self.now();
+        let Some(_waiting) = load.admit(&request.command, long_poll.is_some()).await else {
             return Err(RequestError::Unavailable {
                 reason: format!(
                     "too many clients are waiting for shard {shard}: nothing was changed"
@@ -39,7 +40,6 @@ impl Inner {
                 retry_after_ms: load.ask_to_return(&request.command),
             });
         };
-        let start = self.now();
         let end = start + deadline.as_millis() as Millis;
         let retry_until = end.min(start + RETRY_MS);
         let budget = request.budget_ms;

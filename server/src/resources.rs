@@ -93,6 +93,18 @@ fn cgroup_limit(root: &Path, groups: &str) -> Option<u64> {
     groups.lines().filter_map(limit).min()
 }
 
+/// The runtime of a node. A long step of one shard occupies a thread and can block a second one on
+/// the shard's lock, so a small machine gets more threads than it has cores.
+pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    const THREADS_MIN: usize = 4;
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    if cores < THREADS_MIN && std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        builder.worker_threads(THREADS_MIN);
+    }
+    builder.enable_all().build()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

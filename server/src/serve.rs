@@ -218,7 +218,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
     };
     let directory = &data.node.directory;
     tracing::info!(node = id, data = %dir.display(), %directory, http, peer, "starting");
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let runtime = crate::resources::runtime()?;
     let process = Process { signals, delay: Duration::from_millis(options.stop_delay_ms), profile };
     let served = serve(config, &data, backup, port, security, gateway, process);
     let result = runtime.block_on(served);

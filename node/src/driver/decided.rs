@@ -11,7 +11,7 @@ use baton_coordinator::types::ids::{GroupId, Millis};
 use std::collections::BTreeMap;
 
 /// The responses that one lease check takes from a group's backlog, unless more are overdue.
-const BATCH: usize = 64;
+const BATCH: usize = 256;
 /// A response is overdue this long after its client began to expect it. Libraries wait for 1.5 s.
 const OVERDUE_MS: Millis = 800;
 

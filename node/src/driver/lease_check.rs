@@ -34,13 +34,15 @@ impl ShardDriver {
         self.checked_responses = self.decided.take_batch(now.mono_ms);
         self.check_timers = timers_due;
         let group = self.group.clone();
-        self.lease_check = Some(Box::pin(async move {
+        // A task of its own, or each of its waits would last until the end of a step of the shard.
+        let check = tokio::spawn(async move {
             match tokio::time::timeout(CHECK_TIMEOUT, group.check_lease()).await {
                 Ok(Ok(term)) => Ok(term),
                 Ok(Err(e)) => Err(e.to_string()),
                 Err(_) => Err("the lease check timed out".into()),
             }
-        }));
+        });
+        self.lease_check = Some(Box::pin(async { check.await.map_err(|e| e.to_string())? }));
     }
 
     /// Releases or replaces the responses that waited for the lease check. Fires the due timers, or
