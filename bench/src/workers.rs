@@ -41,6 +41,8 @@ pub struct Counts {
     pub accepted: AtomicU64,
     /// Requests that were refused or got no response in time.
     pub failed: AtomicU64,
+    /// The failed requests that got a response.
+    pub refused: AtomicU64,
     pub request_bytes: AtomicU64,
     /// Partitions that the workers have received.
     pub grants: AtomicU64,
@@ -123,6 +125,9 @@ impl Worker {
         let is_accepted = matches!(outcome, HeartbeatOutcome::Accepted(_));
         let count = if is_accepted { &self.counts.accepted } else { &self.counts.failed };
         count.fetch_add(1, Relaxed);
+        if matches!(outcome, HeartbeatOutcome::Refused(_)) {
+            self.counts.refused.fetch_add(1, Relaxed);
+        }
         outcome
     }
 

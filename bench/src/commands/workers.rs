@@ -128,8 +128,12 @@ impl Fleet {
         let counts = Arc::new(Counts::default());
         let shared = counts.clone();
         runtime.spawn(async move {
-            for group in groups {
+            for (n, group) in groups.into_iter().enumerate() {
                 tokio::spawn(Worker::new(group, behaviour.clone(), shared.clone()).run());
+                // Otherwise the first workers would use up their timeouts while the others connect.
+                if n % 50 == 49 {
+                    tokio::task::yield_now().await;
+                }
             }
         });
         let (stop, stopped) = oneshot::channel();
@@ -233,14 +237,16 @@ fn storm(o: &Options, route: Route, members: usize) -> Result<()> {
     let (began, nodes_ms, own_ms) = (Instant::now(), cluster_cpu_ms(&w), cpu_ms(own));
     let fleet = Fleet::start(vec!["crew".into(); members], behaviour)?;
     let formed = fleet.wait_for_shares();
+    let (refused, failed) = (fleet.counts.refused.load(Relaxed), fleet.counts.failed.load(Relaxed));
     println!(
         "{members} members join at once: {:.2} s; longest heartbeat of other groups {} ms; {} \
-         requests, {} failed, {} losses; CPU time of the nodes {:.1} s, of the workers {:.1} s; \
+         requests, {} refused, {} timed out, {} losses; CPU time of the nodes {:.1} s, of the workers {:.1} s; \
          largest node {} MiB",
         began.elapsed().as_secs_f64(),
         others.counts.longest_us.load(Relaxed) / 1_000,
-        fleet.counts.accepted.load(Relaxed) + fleet.counts.failed.load(Relaxed),
-        fleet.counts.failed.load(Relaxed),
+        fleet.counts.accepted.load(Relaxed) + failed,
+        refused,
+        failed - refused,
         fleet.counts.losses.load(Relaxed) + others.counts.losses.load(Relaxed),
         (cluster_cpu_ms(&w) - nodes_ms) / 1_000.0,
         (cpu_ms(own) - own_ms) / 1_000.0,
