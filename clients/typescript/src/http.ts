@@ -242,6 +242,12 @@ export class Client {
       disconnect();
       throw error;
     }
+    if (status === 401 && this.#token) {
+      this.#readToken();
+      if (request.headers.authorization !== `Bearer ${this.#token}`) {
+        throw new Error('the API token was rotated during the request');
+      }
+    }
     const leader = this.#servers.findIndex(
       ({ host, tls }) => host === response.headers['x-baton-leader'] && tls === server.tls,
     );

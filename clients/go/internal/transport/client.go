@@ -195,7 +195,8 @@ func (c *Client) firstAnswer(ctx context.Context, r Request, content []byte, fir
 func (c *Client) ask(ctx context.Context, index int, r Request, content []byte) answer {
 	server := c.settings.Servers[index]
 	header := http.Header{"Content-Type": {"application/json"}}
-	if token := c.currentToken(); token != "" {
+	token := c.currentToken()
+	if token != "" {
 		header.Set("Authorization", "Bearer "+token)
 	}
 	if cluster, _ := c.current(); cluster != "" {
@@ -204,6 +205,9 @@ func (c *Client) ask(ctx context.Context, index int, r Request, content []byte) 
 	response, body, err := c.exchange(ctx, server, r, header, content)
 	if err != nil {
 		return answer{err: err}
+	}
+	if response.StatusCode == http.StatusUnauthorized && c.currentToken() != token {
+		return answer{err: errors.New("the API token was rotated during the request")}
 	}
 	a := interpret(response.StatusCode, body)
 	if a.err == nil {

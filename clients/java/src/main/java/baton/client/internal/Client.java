@@ -160,6 +160,9 @@ public final class Client {
       request.header(CLUSTER, identity.cluster());
     }
     Reply reply = exchange(index, request);
+    if (reply.status() == 401 && !credentials.token(warn).equals(token)) {
+      throw new Failure("no answer from " + server + ": the API token was rotated meanwhile");
+    }
     Json json = reply.json();
     boolean isSuccess = reply.status() / 100 == 2;
     if (json == null || (isSuccess && r.expected != null && !json.has(r.expected))) {
