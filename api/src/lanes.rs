@@ -23,7 +23,7 @@ const SCHEDULED_MAX: usize = 32;
 /// A lane is behind if this many connections wait and the first is [`BEHIND_AFTER`] overdue.
 const BEHIND_FROM: usize = 200;
 const BEHIND_AFTER: Duration = Duration::from_millis(100);
-/// The time between the returns of two refused joins.
+/// Retries of refused joins are spaced this far apart.
 const JOIN_INTERVAL: Duration = Duration::from_micros(500);
 const RETRY_AFTER_MIN: Duration = Duration::from_millis(300);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(10);
@@ -37,7 +37,7 @@ struct Lane {
     /// By deadline, then in the order of their arrival. Empty unless `scheduled` is at its maximum.
     waiting: BTreeMap<(Instant, u64), Arc<Seat>>,
     arrivals: u64,
-    /// When the last refused join returns.
+    /// When the last refused join will be retried.
     last_return: Option<Instant>,
 }
 
@@ -48,7 +48,7 @@ impl Lane {
     }
 }
 
-/// The place of one connection.
+/// The scheduling state of one connection.
 pub(crate) struct Seat {
     lanes: Lanes,
     state: Mutex<State>,

@@ -61,8 +61,8 @@ impl Drop for WaitingClient<'_> {
 }
 
 impl ClientLoad {
-    /// Counts the sender of a request. Returns None if it must return later. `is_long_poll`: the
-    /// response to a Kafka member may wait.
+    /// Counts the sender of a request. A join waits for its turn, and gets None if that takes too
+    /// long. `is_long_poll`: the response to a Kafka member may wait.
     pub async fn admit(&self, command: &Command, is_long_poll: bool) -> Option<WaitingClient<'_>> {
         if is_long_poll || matches!(command, Command::Heartbeat(h) if h.wait_ms > 0) {
             return Some(WaitingClient { load: None, _turn: None });

@@ -1,4 +1,4 @@
-//! The memory, disk space and open files that the operating system allows this process.
+//! The memory, disk space, cores and open files that the operating system allows this process.
 
 use baton_node::Usage;
 use std::{ffi::CString, fs, os::unix::ffi::OsStrExt, path::Path};
