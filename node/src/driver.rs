@@ -75,8 +75,6 @@ impl From<Outcome> for DecidedOutcome {
 }
 
 /// What the queue of a shard contains.
-// The queue contains requests almost only, so the size of the other variant does not matter.
-#[allow(clippy::large_enum_variant)]
 pub enum ShardMessage {
     Request(ShardRequest),
     /// The client of a Kafka member waits for another response too: that to the member's heartbeat
@@ -96,7 +94,8 @@ pub enum ShardMessage {
 
 /// A request in the queue of a shard.
 pub struct ShardRequest {
-    pub request: Request,
+    /// Boxed, or each future on its way would have room for a copy.
+    pub request: Box<Request>,
     pub arrived: Millis,
     /// How long the response to the heartbeat of a Kafka member may wait.
     pub wait_ms: Millis,
@@ -120,8 +119,6 @@ struct Proposals {
 }
 
 /// What the loop of the driver reacts to.
-// One event exists at a time, so its size does not matter.
-#[allow(clippy::large_enum_variant)]
 enum Event {
     LeaseChecked(Result<Term, String>),
     CaughtUp(Result<(), String>),
@@ -368,7 +365,7 @@ impl ShardDriver {
             if let Command::Heartbeat(h) = &request.command { h.wait_ms } else { wait_ms };
         let group = request.group.clone();
         self.callers.insert(ticket, Caller { reply, group, arrived, wait_ms: asked_ms });
-        self.shared.shard().handle_long_poll(ticket, request, wait_ms, now);
+        self.shared.shard().handle_long_poll(ticket, *request, wait_ms, now);
     }
 
     /// Refuses a change that nobody could store. Whatever is in the log of a full disk blocks its

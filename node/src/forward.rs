@@ -283,21 +283,37 @@ pub async fn handle_peer_request(inner: &Arc<Inner>, from: NodeId, body: Vec<u8>
         let reason = "this version cannot read the request".into();
         return encode(FeatureLevel::OLDEST, &PeerResponse::NotExecuted(reason));
     };
+    match request {
+        PeerRequest::Request(request) => encode(level, &execute(inner, request).await),
+        // Boxed, or every long poll would have room for all other requests.
+        request => Box::pin(answer(inner, from, level, request, &body)).await,
+    }
+}
+
+async fn execute(inner: &Inner, request: Box<Request>) -> PeerResponse {
+    let wait = waiting_time(&request);
+    match inner.request_local(request, wait).await {
+        Outcome::Done(result) => PeerResponse::Done(result),
+        Outcome::NotExecuted(reason) => PeerResponse::NotExecuted(reason),
+    }
+}
+
+async fn answer(
+    inner: &Arc<Inner>,
+    from: NodeId,
+    level: FeatureLevel,
+    request: PeerRequest,
+    body: &[u8],
+) -> Vec<u8> {
     let response = match request {
         PeerRequest::Ping(mut status) => {
             let message = PeerRequest::Ping(status.clone());
-            read_rest(&mut status, &message, &body);
+            read_rest(&mut status, &message, body);
             inner.receive_status(from, status);
             let own = inner.own_status();
             return encode_status(&PeerResponse::Pong(own.clone()), &own);
         }
-        PeerRequest::Request(request) => {
-            let wait = waiting_time(&request);
-            match inner.request_local(*request, wait).await {
-                Outcome::Done(result) => PeerResponse::Done(result),
-                Outcome::NotExecuted(reason) => PeerResponse::NotExecuted(reason),
-            }
-        }
+        PeerRequest::Request(request) => execute(inner, request).await,
         PeerRequest::Meta(command) => match inner.propose_meta(&command).await {
             Ok(result) => PeerResponse::Meta(result),
             Err(PeerCallError::NotExecuted(reason)) => PeerResponse::NotExecuted(reason),

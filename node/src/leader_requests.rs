@@ -33,7 +33,7 @@ pub struct LongPoll {
 
 impl Inner {
     /// Executes a request that another node has forwarded.
-    pub async fn request_local(&self, request: Request, wait: Duration) -> Outcome {
+    pub async fn request_local(&self, request: Box<Request>, wait: Duration) -> Outcome {
         let shard = shard_of(&request.group, self.config.shards);
         match self.try_fast_path(shard, &request) {
             Some(decided) => self.respond_under_lease(shard, decided).await,
@@ -52,7 +52,7 @@ impl Inner {
         request.budget_ms = Some(wait.as_millis() as Millis);
         let decided = match self.try_fast_path(shard, &request) {
             Some(decided) => decided,
-            None => self.enqueue_and_wait(shard, request, wait, None).await,
+            None => self.enqueue_and_wait(shard, Box::new(request), wait, None).await,
         };
         let term = decided.lease_check.map(|(term, _)| term);
         let reason = match (self.respond_under_lease(shard, decided).await, term) {
@@ -70,7 +70,7 @@ impl Inner {
     pub async fn submit(
         &self,
         shard: u16,
-        request: Request,
+        request: Box<Request>,
         wait: Duration,
         long_poll: Option<LongPoll>,
     ) -> Outcome {
@@ -122,7 +122,7 @@ impl Inner {
     async fn enqueue_and_wait(
         &self,
         shard: u16,
-        request: Request,
+        request: Box<Request>,
         wait: Duration,
         long_poll: Option<LongPoll>,
     ) -> DecidedOutcome {
@@ -154,7 +154,7 @@ impl Inner {
         if let Outcome::Done(Ok(Response::HistoryAt { first, next })) = decided.outcome
             && let Some((group, since)) = history
         {
-            decided.outcome = self.read_history(shard, group, first, next, since).await;
+            decided.outcome = Box::pin(self.read_history(shard, group, first, next, since)).await;
         }
         decided
     }

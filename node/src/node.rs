@@ -47,9 +47,10 @@ impl Node {
     /// `deadline` is how long the caller waits, including the wait of a long poll.
     pub fn request(
         &self,
-        mut request: Request,
+        request: Request,
         deadline: Duration,
     ) -> BoxFuture<'_, Result<Response, RequestError>> {
+        let mut request = Box::new(request);
         Box::pin(async move {
             let shard = shard_of(&request.group, self.0.config.shards);
             self.omit_needless_owned(&mut request);
@@ -98,7 +99,7 @@ impl Node {
         Box::pin(async move {
             let shard = shard_of(&request.group, self.0.config.shards);
             let deadline = deadline + Duration::from_millis(long_poll.for_ms);
-            self.0.route_to_leader(shard, request, deadline, Some(long_poll)).await
+            self.0.route_to_leader(shard, Box::new(request), deadline, Some(long_poll)).await
         })
     }
 

@@ -25,7 +25,7 @@ impl Inner {
     pub async fn route_to_leader(
         &self,
         shard: u16,
-        mut request: Request,
+        mut request: Box<Request>,
         deadline: Duration,
         long_poll: Option<LongPoll>,
     ) -> Result<Response, RequestError> {
@@ -99,14 +99,14 @@ impl Inner {
         &self,
         leader: NodeId,
         shard: u16,
-        request: Request,
+        request: Box<Request>,
         wait: Duration,
         long_poll: Option<LongPoll>,
     ) -> (Outcome, bool) {
         if leader == self.config.node {
             return (self.submit(shard, request, wait, long_poll).await, true);
         }
-        let request = PeerRequest::Request(Box::new(request));
+        let request = PeerRequest::Request(request);
         match forward::exchange(self, leader, &request, wait).await {
             Ok(PeerResponse::Done(result)) => (Outcome::Done(result), true),
             Ok(PeerResponse::NotExecuted(reason)) => (Outcome::NotExecuted(reason), true),

@@ -92,7 +92,7 @@ fn openraft_config(c: &RaftConfig) -> Result<Config, RaftStartError> {
     config.validate().map_err(|e| RaftStartError::Config(e.to_string()))
 }
 
-/// Handles one message of a peer and returns the reply.
+/// Handles one Raft message of a peer and returns the reply.
 async fn handle(
     shared: Arc<Shared>,
     from: NodeId,
@@ -100,9 +100,6 @@ async fn handle(
     kind: u8,
     body: Vec<u8>,
 ) -> Vec<u8> {
-    if kind == network::FORWARD {
-        return (shared.forward)(from, body).await;
-    }
     if kind == network::POSITIONS {
         shared.restore_guard.record_statement(from, &body);
         return Vec::new();
@@ -194,15 +191,19 @@ impl RaftNode {
         let outside = Executor::current();
         let handler: Handler = Arc::new(move |from, group, kind, body| {
             let (shared, outside) = (shared.upgrade(), outside.clone());
-            Box::pin(async move {
-                let Some(shared) = shared else { return network::refuse("stopped") };
-                let may_take_long = matches!(kind, network::FORWARD | network::SNAPSHOT);
-                let answer = handle(shared, from, group, kind, body);
-                if !may_take_long {
-                    return answer.await;
-                }
-                outside.run(answer).await.unwrap_or_else(network::refuse)
-            })
+            let Some(shared) = shared else {
+                return Box::pin(async { network::refuse("stopped") });
+            };
+            // Boxed separately, or every long poll would have room for the messages of Raft.
+            let answer = match kind {
+                network::FORWARD => (shared.forward)(from, body),
+                _ => Box::pin(handle(shared, from, group, kind, body)),
+            };
+            if !matches!(kind, network::FORWARD | network::SNAPSHOT) {
+                return answer;
+            }
+            // These may take long.
+            Box::pin(async move { outside.run(answer).await.unwrap_or_else(network::refuse) })
         });
         let s = &self.shared;
         let task = s.thread.executor.spawn(peer::serve(
