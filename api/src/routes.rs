@@ -8,7 +8,7 @@ use crate::{
     identity::ClusterId,
     limits::HEADERS_MAX,
     metrics, openapi,
-    operations::{Operation, Shared},
+    operations::{HEARTBEAT, Operation, Shared},
     ops, origin,
     readings::{ReadingMetrics, Readings, TakeReadings},
     requests::{HttpRequests, Labels},
@@ -62,13 +62,21 @@ fn router_with<B: Backend>(
     let shared =
         Shared { registry: Arc::new(registry), document: ops::Document(openapi::document) };
     let state = (node.clone(), authenticator, requests, ClusterId::of(node.clone()));
-    Operation::<B>::all()
-        .fold(Router::new(), |router, o| router.route(o.path, o.route(&shared)))
+    let around = middleware::from_fn_with_state(state, around_request::<B>);
+    let routes = |of_heartbeats: bool| {
+        Operation::<B>::all()
+            .filter(|o| (o.path == HEARTBEAT.path) == of_heartbeats)
+            .fold(Router::new(), |router, o| router.route(o.path, o.route(&shared)))
+    };
+    // No page sends heartbeats, so they skip the cost of CORS.
+    let heartbeats = routes(true).method_not_allowed_fallback(no_such_method);
+    routes(false)
         .merge(dashboard::routes())
         .fallback(no_such_path)
         .method_not_allowed_fallback(no_such_method)
-        .layer(middleware::from_fn_with_state(state, around_request::<B>))
+        .layer(around.clone())
         .layer(dashboard::cross_origin(node.clone()))
+        .merge(heartbeats.layer(around))
         .with_state(node)
 }
 
