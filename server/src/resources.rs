@@ -1,7 +1,14 @@
 //! The memory, disk space, cores and open files that the operating system allows this process.
 
 use baton_node::Usage;
-use std::{ffi::CString, fs, os::unix::ffi::OsStrExt, path::Path};
+use std::{
+    cell::Cell,
+    ffi::CString,
+    fs,
+    os::unix::ffi::OsStrExt,
+    path::Path,
+    time::{Duration, Instant},
+};
 
 /// Open files of a node besides its clients' connections: log, checkpoints, peers, health checks.
 const OTHER_FILES: u64 = 1_000;
@@ -102,7 +109,21 @@ pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     if cores < THREADS_MIN && std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
         builder.worker_threads(THREADS_MIN);
     }
-    builder.enable_all().build()
+    builder.on_thread_park(release_free_memory).enable_all().build()
+}
+
+/// Returns this thread's unused memory to the system, at most every two seconds. mimalloc does that
+/// only while it allocates, so an idle node would keep what its last rebalance has needed.
+fn release_free_memory() {
+    // SAFETY: this is the signature in mimalloc.h, and the call has no preconditions.
+    unsafe extern "C" {
+        safe fn mi_collect(force: bool);
+    }
+    thread_local! { static RELEASED: Cell<Instant> = Cell::new(Instant::now()); }
+    if RELEASED.get().elapsed() >= Duration::from_secs(2) {
+        RELEASED.set(Instant::now());
+        mi_collect(false);
+    }
 }
 
 #[cfg(test)]

@@ -72,6 +72,9 @@ impl KvLocation for SledLocation {
     }
 }
 
+/// Each round frees up to 512 objects.
+const RECLAIM_ROUNDS: usize = 64;
+
 /// [`Kv`] on sled.
 #[derive(Clone, Debug)]
 pub struct SledKv {
@@ -114,7 +117,11 @@ impl Kv for SledKv {
         Ok(self.db.apply_batch(batch)?)
     }
     fn flush(&self) -> io::Result<()> {
-        self.db.flush().map(|_| ()).map_err(Into::into)
+        self.db.flush()?;
+        // sled frees replaced pages and write buffers a few at a time, during later operations. An
+        // idle node would keep twice the size of its last checkpoint.
+        (0..RECLAIM_ROUNDS).for_each(|_| sled::pin().flush());
+        Ok(())
     }
     fn free_bytes(&self) -> io::Result<u64> {
         free_bytes(&self.path)
