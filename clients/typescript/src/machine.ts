@@ -586,7 +586,9 @@ export class Machine {
     const isSettled = this.#isSettled();
     if (this.#applied !== this.seen && (isSettled || this.#canState)) {
       this.#applied = this.seen;
-      if (isSettled) this.#reportNews(now);
+      // A revocation is confirmed at once. Otherwise the next long poll names the revision.
+      if (isSettled && (this.#isRevoking || this.#inFlight)) this.#reportNews(now);
+      else if (isSettled) this.#due = now;
     }
   }
 

@@ -119,8 +119,11 @@ func (m *Machine) applyAssignmentStep(now time.Duration) {
 	// coordinator learns of each of them alone.
 	if isSettled := m.isSettled(); m.applied != m.seen && (isSettled || m.canState) {
 		m.applied = m.seen
-		if isSettled {
+		// A revocation is confirmed at once. Otherwise the next long poll names the revision.
+		if isSettled && (m.isRevoking || m.inFlight != nil) {
 			m.reportNews(now)
+		} else if isSettled {
+			m.due = now
 		}
 	}
 }

@@ -615,8 +615,11 @@ class Machine:
         is_settled = self._is_settled()
         if self._applied != self.seen and (is_settled or self._can_state):
             self._applied = self.seen
-            if is_settled:
+            # A revocation is confirmed at once. Otherwise the next long poll names the revision.
+            if is_settled and (self._is_revoking or self.in_flight is not None):
                 self._report_news(now)
+            elif is_settled:
+                self._due = now
 
     def _has_given_up(self, partition: Partition, token: int) -> bool:
         return partition in self._given_up and self._given_up[partition][0] == token

@@ -94,8 +94,11 @@ impl MemberStateMachine {
         let is_settled = self.is_settled();
         if self.applied != self.seen && (is_settled || self.statements.are_accepted) {
             self.applied = self.seen;
-            if is_settled {
+            // A revocation is confirmed at once. Otherwise the next long poll names the revision.
+            if is_settled && (self.is_revoking || self.in_flight.is_some()) {
                 self.report_news(now);
+            } else if is_settled {
+                self.due = now;
             }
         }
     }

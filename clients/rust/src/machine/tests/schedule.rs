@@ -8,9 +8,6 @@ fn long_polling(long_poll_ms: u64) -> (MemberStateMachine, OutgoingHeartbeat) {
     let mut m = machine_with(|c| c.long_poll_ms = long_poll_ms);
     let b = heartbeat(&mut m, 0);
     accept(&mut m, b.ticket, ok(1, 10, &[(0, 5), (1, 6)], &[]), 20);
-    let confirm = heartbeat(&mut m, 20);
-    assert_eq!(confirm.body.wait_ms, 0, "a confirmation is no long poll");
-    accept(&mut m, confirm.ticket, ok(1, 10, &[], &[]), 30);
     let poll = heartbeat(&mut m, 30);
     let longest = long_poll_ms.min(1_000 / LONG_POLL_FRACTION);
     assert!(
@@ -37,12 +34,10 @@ fn a_settled_member_long_polls_without_pause() {
     accept(&mut m, poll.ticket, ok(2, 10, &[], &[]), 40);
     let next = heartbeat(&mut m, 40);
     assert!(next.body.wait_ms > 0 && next.body.member_epoch == 2);
-    // A grant is confirmed first.
+    // Neither does a grant.
     accept(&mut m, next.ticket, ok(3, 12, &[(0, 5), (1, 6), (2, 9)], &[]), 50);
-    let confirm = heartbeat(&mut m, 50);
-    assert_eq!((confirm.body.wait_ms, owned(&confirm)), (0, vec![0, 1, 2]));
-    accept(&mut m, confirm.ticket, ok(3, 12, &[], &[]), 60);
-    assert!(heartbeat(&mut m, 60).body.wait_ms > 0);
+    let next = heartbeat(&mut m, 50);
+    assert!(next.body.wait_ms > 0 && next.body.assignment_revision == Some(12));
 }
 
 #[test]

@@ -398,7 +398,12 @@ public final class Machine {
     // coordinator learns of each of them alone.
     if (applied != seen && holdings.isSettled()) {
       applied = seen;
-      reportNews(now);
+      // A revocation is confirmed at once. Otherwise the next long poll names the revision.
+      if (isRevoking || inFlight != null) {
+        reportNews(now);
+      } else {
+        due = now;
+      }
     } else if (canState) {
       applied = seen;
     }
