@@ -10,6 +10,7 @@
 //! is in flight. Commands for a group in that entry wait for it, and so does every command that
 //! writes records.
 
+mod bursts;
 mod classic;
 mod copies;
 mod decide_command;

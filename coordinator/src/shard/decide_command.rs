@@ -28,7 +28,7 @@ struct Attempt<'a> {
     /// The draft of an earlier command of this entry is changed in place.
     reuses_draft: bool,
     assignment_interval_ms: Millis,
-    /// When the assignment interval has passed, on the leader's clock.
+    /// When the assignment interval and a burst of joins have passed, on the leader's clock.
     next_assignment: Millis,
     /// The metadata revision that the group has recorded.
     recorded_revision: u64,
@@ -99,6 +99,8 @@ pub(super) fn decide_command(
     let assignment_interval_ms = group.map_or(0, Group::assignment_interval_ms);
     let recorded_revision = group.map_or(0, |g| g.metadata_revision);
     let saved = SavedValues::of(view.leader, &w.group);
+    let due = saved.assigned_at.map_or(0, |at| at + assignment_interval_ms);
+    let next_assignment = group.map_or(due, |g| view.leader.group(&w.group).burst.delay(g, due));
     // Taking the draft out of the builder avoids a copy when it is changed.
     let check_later = builder.may_check_later(&w.group);
     let draft = if check_later { builder.drafts.remove(&w.group) } else { None };
@@ -111,7 +113,7 @@ pub(super) fn decide_command(
         check_later,
         reuses_draft: draft.is_some(),
         assignment_interval_ms,
-        next_assignment: saved.assigned_at.map_or(0, |at| at + assignment_interval_ms),
+        next_assignment,
         recorded_revision,
     };
     let slot = draft.unwrap_or_else(|| builder.group(view.state, &w.group));

@@ -1,7 +1,7 @@
 //! What a leader remembers about one group. A new leader starts without it, and it is dropped with
 //! the group. The group's timers are in `timers`, which orders those of all groups.
 
-use super::{long_polls::LongPoll, takeover::Contacts};
+use super::{bursts::Burst, long_polls::LongPoll, takeover::Contacts};
 use crate::{
     decide::{classic::VolatileState, offload::JobKind},
     load::LoadMemory,
@@ -22,6 +22,7 @@ pub(super) struct LeaderGroup {
     pub(super) contacts: Contacts,
     /// When the target was last computed.
     pub(super) assigned_at: Option<Millis>,
+    pub(super) burst: Burst,
     /// The metadata revision that the group was last compared with.
     pub(super) checked_revision: Option<u64>,
     /// Newer metadata arrived while a batch of the group was in flight.
@@ -51,6 +52,7 @@ impl LeaderGroup {
         released: BTreeSet::new(),
         contacts: Contacts::NEW,
         assigned_at: None,
+        burst: Burst::NONE,
         checked_revision: None,
         has_pending_metadata: false,
         behind: None,

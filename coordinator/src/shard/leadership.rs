@@ -230,6 +230,7 @@ impl Shard {
         classic::restart_rejected(l, &mut self.out, &self.state, &self.limits, now);
         for (id, members) in std::mem::take(&mut l.changed) {
             let group = self.state.groups.get(&id).map(|g| &**g);
+            l.group_mut(&id).burst.poll(now.mono_ms);
             follow_group(l, &id, group, &members, now);
             if let Some(g) = group
                 && std::mem::take(&mut l.group_mut(&id).has_pending_metadata)

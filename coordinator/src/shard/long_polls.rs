@@ -30,9 +30,14 @@ pub(super) struct LongPoll {
 /// To decide a heartbeat and respond costs as much as this many partitions in a step.
 const PARTITIONS_PER_HEARTBEAT: usize = 20;
 
+/// The heartbeats that take as long as a step may.
+fn heartbeats_per_step(limits: &Limits) -> usize {
+    limits.step_partitions / PARTITIONS_PER_HEARTBEAT
+}
+
 /// Whether a response to every member would take longer than a step may.
 fn is_large(g: &Group, limits: &Limits) -> bool {
-    g.members.len() * PARTITIONS_PER_HEARTBEAT > limits.step_partitions
+    g.members.len() > heartbeats_per_step(limits)
 }
 
 /// The longest wait of a Kafka member, ms: as for HTTP members a part of the session, so that a
@@ -238,7 +243,9 @@ pub(super) fn end_earlier_long_poll(
 /// `changed` are the members that the batch names.
 ///
 /// In a large group, members that only get a new epoch go on waiting. Otherwise each join would
-/// cost a record and a response for every member at once, and other groups would wait.
+/// cost a record and a response for every member at once, and other groups would wait. Members
+/// whose partitions change are woken a step at a time, each by the batch of the step before. So new
+/// heartbeats do not queue behind thousands of long polls, and time out.
 pub(super) fn wake_long_polls(
     l: &mut LeaderState,
     id: &GroupId,
@@ -252,8 +259,13 @@ pub(super) fn wake_long_polls(
         return requeue_long_polls(l, id, now);
     };
     let mut woken: Vec<MemberId> = changed.iter().cloned().collect();
+    let mut room = heartbeats_per_step(limits).max(1);
     for (member, poll) in &mut l.group_mut(id).long_polls {
         if poll.has_its_target && poll.passed_over == Some(g.target_epoch) {
+            continue;
+        }
+        if room == 0 && matches!(poll.response, Response::Heartbeat(_)) {
+            (poll.has_its_target, poll.passed_over) = (false, Some(g.target_epoch));
             continue;
         }
         let has_news = match (&poll.response, g.members.get(member)) {
@@ -262,6 +274,10 @@ pub(super) fn wake_long_polls(
         };
         match if has_news { NextStep::Now } else { next_step(g, member) } {
             NextStep::Now => woken.push(member.clone()),
+            NextStep::Move => {
+                room = room.saturating_sub(1);
+                woken.push(member.clone());
+            }
             step => {
                 poll.has_its_target = step == NextStep::None;
                 poll.passed_over = Some(g.target_epoch);
@@ -278,6 +294,8 @@ enum NextStep {
     None,
     /// When another member releases one of its target.
     AfterRelease,
+    /// It gains or loses partitions with its next heartbeat, which therefore writes a record.
+    Move,
     /// Now, or only a decision can tell.
     Now,
 }
@@ -292,7 +310,8 @@ fn next_step(g: &Group, id: &MemberId) -> NextStep {
     let is_complete = missing.peek().is_none();
     let can_grant = missing.any(|p| !g.owners.contains_key(p));
     match m.kind() {
-        _ if can_grant || assigned.next().is_some() => NextStep::Now,
+        MemberKind::Http if can_grant || assigned.peek().is_some() => NextStep::Move,
+        _ if can_grant || assigned.peek().is_some() => NextStep::Now,
         MemberKind::Http if is_complete => NextStep::None,
         MemberKind::Http => NextStep::AfterRelease,
         MemberKind::Consumer if is_complete && m.state == MemberState::Stable => NextStep::None,

@@ -60,8 +60,11 @@ impl Shard {
             if only_offsets(&b.records) {
                 continue;
             }
+            let group = self.state.groups.get(&b.group);
+            if let Some(g) = group {
+                l.group_mut(&b.group).burst.replay(&b.records, g);
+            }
             let members = if b.records.contains(&Record::Repaired) {
-                let group = self.state.groups.get(&b.group);
                 group.map(|g| g.members.keys().cloned().collect()).unwrap_or_default()
             } else {
                 members_of(&b.records)

@@ -189,3 +189,33 @@ fn a_new_epoch_alone_is_no_news_in_a_large_group() {
     w.advance(3_000);
     assert_eq!(view(&mut w, b_waits).member_epoch, b.epoch + 1);
 }
+
+#[test]
+fn a_heartbeat_does_not_queue_behind_all_long_polls_of_a_large_group() {
+    // Two heartbeats in each step.
+    let limits = Limits { step_partitions: 40, ..Limits::default() };
+    let mut w = ShardHarness::with_limits(&[("t", 11)], limits);
+    let mut first = HttpMember::new("first", &["t"]);
+    w.join(&mut first);
+    let mut others: Vec<_> = (0..10).map(|n| HttpMember::new(&format!("m{n}"), &["t"])).collect();
+    others.iter_mut().for_each(|m| drop(w.join(m)));
+    let polls: Vec<Ticket> = others.iter().map(|m| w.start_long_poll(m, 3_000)).collect();
+    w.advance(200);
+    assert_eq!(w.renew(&mut first).pending_revocation.len(), 10);
+
+    w.auto_commit = false;
+    w.send(Command::Heartbeat(first.heartbeat_request()));
+    w.commit();
+    w.run();
+    let heartbeat = w.send(Command::Heartbeat(first.heartbeat_request()));
+    assert!(w.response(heartbeat).is_none(), "the first grants are in flight");
+    w.commit();
+    w.run();
+    assert!(w.response(heartbeat).is_some_and(|r| r.is_ok()));
+    assert_eq!(w.group().owners.len(), 1 + 2);
+
+    w.commit_all();
+    for poll in polls {
+        assert_eq!(view(&mut w, poll).assignment.map(|a| a.len()), Some(1), "no time has passed");
+    }
+}

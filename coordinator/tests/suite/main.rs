@@ -4,6 +4,7 @@ mod assignor_choice;
 mod assignor_digests;
 mod assignors;
 mod budget;
+mod bursts;
 mod classic;
 mod client_assignors;
 mod common;
