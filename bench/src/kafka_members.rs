@@ -201,6 +201,7 @@ struct Member {
     /// The connection to the coordinator.
     client: Option<Client>,
     connected: Instant,
+    has_pipelined: bool,
     epoch: i32,
     owned: Vec<Partitions>,
     /// The coordinator has not confirmed `owned` yet.
@@ -217,6 +218,7 @@ impl Member {
             n,
             client: None,
             connected: Instant::now(),
+            has_pipelined: false,
             epoch: 0,
             owned,
             is_changed: true,
@@ -258,13 +260,17 @@ impl Member {
                 ..Default::default()
             };
             client.request(&name, 3).await?;
-            // librdkafka shows that it allows two requests in flight when it reads its offsets.
-            let nothing = DescribeGroupsRequest::default();
-            client.pipeline(&[nothing.clone(), nothing], 5).await?;
             (self.client, self.connected) = (Some(client), Instant::now());
+            self.has_pipelined = false;
         }
         let (request, sent) = (self.request(), Instant::now());
         let client = self.client.as_mut().context("the member is connected")?;
+        // librdkafka shows that it allows two requests in flight when it reads its offsets.
+        if !self.has_pipelined && self.owned.iter().any(|t| !t.partitions.is_empty()) {
+            let nothing = DescribeGroupsRequest::default();
+            client.pipeline(&[nothing.clone(), nothing], 5).await?;
+            self.has_pipelined = true;
+        }
         let response = client.request(&request, 1).await?;
         match response.error_code {
             0 => {}
