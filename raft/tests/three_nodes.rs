@@ -186,8 +186,9 @@ async fn disk_failure_stops_only_its_node() {
     let leader = c.leader(1).await;
     let group = c.group(leader, 1);
     c.disks[&leader].0.fail_syncs(1);
-    let refused = group.propose(b"lost?".to_vec()).await.unwrap_err();
-    assert!(refused.outcome_unknown, "{refused}");
+    // The two followers may commit the entry before the leader's sync fails.
+    let proposed = group.propose(b"lost?".to_vec()).await;
+    assert!(proposed.as_ref().err().is_none_or(|e| e.outcome_unknown), "{proposed:?}");
     // The log is shared, so all groups of the node must stop.
     let start = Instant::now();
     while (0..2).any(|no| c.group(leader, no).status().failed.is_none()) {
@@ -211,6 +212,7 @@ async fn disk_failure_stops_only_its_node() {
     c.stop(leader).await;
     c.write(1, 5, 5).await;
     let mut payloads = c.agreed(1).await;
+    assert!(proposed.is_err() || payloads.iter().any(|p| p == b"lost?"), "it was acknowledged");
     payloads.retain(|p| p != b"lost?");
     assert_eq!(payloads, expected(1, 10));
     for id in c.nodes.keys().copied().collect::<Vec<_>>() {
