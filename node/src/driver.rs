@@ -94,7 +94,7 @@ pub enum ShardMessage {
 
 /// A request in the queue of a shard.
 pub struct ShardRequest {
-    /// Boxed, or each future on its way would have room for a copy.
+    /// Boxed to keep the futures that pass it along small.
     pub request: Box<Request>,
     pub arrived: Millis,
     /// How long the response to the heartbeat of a Kafka member may wait.

@@ -285,7 +285,7 @@ pub async fn handle_peer_request(inner: &Arc<Inner>, from: NodeId, body: Vec<u8>
     };
     match request {
         PeerRequest::Request(request) => encode(level, &execute(inner, request).await),
-        // Boxed, or every long poll would have room for all other requests.
+        // Boxed to keep the future of a long poll small.
         request => Box::pin(answer(inner, from, level, request, &body)).await,
     }
 }

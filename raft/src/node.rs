@@ -194,7 +194,7 @@ impl RaftNode {
             let Some(shared) = shared else {
                 return Box::pin(async { network::refuse("stopped") });
             };
-            // Boxed separately, or every long poll would have room for the messages of Raft.
+            // Boxed separately to keep the future of a long poll small.
             let answer = match kind {
                 network::FORWARD => (shared.forward)(from, body),
                 _ => Box::pin(handle(shared, from, group, kind, body)),

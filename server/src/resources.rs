@@ -113,7 +113,7 @@ pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
 }
 
 /// Returns this thread's unused memory to the system, at most every two seconds. mimalloc does that
-/// only while it allocates, so an idle node would keep what its last rebalance has needed.
+/// only while it allocates, so an idle node would stay at its peak from the last rebalance.
 fn release_free_memory() {
     // SAFETY: this is the signature in mimalloc.h, and the call has no preconditions.
     unsafe extern "C" {

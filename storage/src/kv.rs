@@ -119,7 +119,7 @@ impl Kv for SledKv {
     fn flush(&self) -> io::Result<()> {
         self.db.flush()?;
         // sled frees replaced pages and write buffers a few at a time, during later operations. An
-        // idle node would keep twice the size of its last checkpoint.
+        // idle node would never free those of its last checkpoint.
         (0..RECLAIM_ROUNDS).for_each(|_| sled::pin().flush());
         Ok(())
     }

@@ -244,8 +244,8 @@ pub(super) fn end_earlier_long_poll(
 ///
 /// In a large group, members that only get a new epoch go on waiting. Otherwise each join would
 /// cost a record and a response for every member at once, and other groups would wait. Members
-/// whose partitions change are woken a step at a time, each by the batch of the step before. So new
-/// heartbeats do not queue behind thousands of long polls, and time out.
+/// whose partitions change are woken a step at a time, and each step's batch wakes the next. This
+/// keeps new heartbeats from timing out behind thousands of long polls.
 pub(super) fn wake_long_polls(
     l: &mut LeaderState,
     id: &GroupId,
