@@ -365,9 +365,7 @@ fn add_to_entry(
     if records.iter().any(Record::is_target) {
         view.leader.group_mut(&w.group).assigned_at = Some(now_ms);
     }
-    // The leader's volatile state of a classic group changes when a conversion is applied. Further
-    // commands wait for that, because they would be decided with the old volatile state.
-    if records.iter().any(is_conversion) {
+    if records.iter().any(ends_batch) {
         builder.blocked.insert(w.group.clone());
     }
     builder.add_records(view.state, &w.group, records);
@@ -431,8 +429,10 @@ fn refuse_after_batch(
     }
 }
 
-fn is_conversion(r: &Record) -> bool {
-    let Record::Classic(c) = r else { return false };
+/// Whether further commands of the group must wait until this record is applied. Only then does the
+/// leader drop the jobs, timers and other volatile state of a deleted or converted group.
+fn ends_batch(r: &Record) -> bool {
+    let Record::Classic(c) = r else { return matches!(r, Record::Deleted) };
     matches!(
         **c,
         ClassicRecord::Closed | ClassicRecord::Upgraded { .. } | ClassicRecord::Downgraded(_)

@@ -150,6 +150,29 @@ fn target_of_a_deleted_group_is_discarded() {
     );
 }
 
+/// Found by the core simulation: the deletion and the join shared an entry, so the job survived.
+#[test]
+fn target_of_a_group_that_is_recreated_immediately_is_discarded() {
+    let mut w = ShardHarness::with_limits(&[("t", 4)], offload_all());
+    w.auto_jobs = false;
+    let mut before = HttpMember::new("a", &["nothing"]);
+    w.join(&mut before);
+    assert_eq!(w.jobs.len(), 1);
+    let mut a = HttpMember::new("a", &["t"]);
+    a.incarnation = Incarnation(99);
+    w.submit(before.leave_request(), 0);
+    w.submit(Command::DeleteGroup { force: true }, 0);
+    w.submit(Command::Heartbeat(a.join_request()), 0);
+    w.auto_jobs = true;
+    w.run();
+    w.join(&mut a);
+    for _ in 0..5 {
+        w.advance(1_000);
+        w.renew(&mut a);
+    }
+    assert_eq!(a.owned.len(), 4, "{:#?}", w.group());
+}
+
 /// The late result of the first run is discarded.
 #[test]
 fn lost_job_is_started_again_after_its_deadline() {
