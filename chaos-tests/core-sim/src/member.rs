@@ -397,7 +397,9 @@ impl HttpMember {
             return; // The lease has already expired.
         }
         self.obey(v, self.deadline);
-        self.deadline = sent + v.lease_ms;
+        // An older response may be from an earlier membership, which had a longer session.
+        let older = v.assignment_revision.0 < self.received;
+        self.deadline = (sent + v.lease_ms).min(if older { self.deadline } else { Ms::MAX });
         if let Some((topics, regex)) = self.join_subscription.take() {
             self.subscription_unconfirmed = topics != self.subscribed || regex != self.regex;
         }
@@ -406,7 +408,6 @@ impl HttpMember {
         self.predecessor_dead = false; // This concerned only processes before the join.
         self.epoch = self.epoch.max(v.member_epoch);
         self.interval = v.heartbeat_interval_ms;
-        let older = v.assignment_revision.0 < self.received;
         if (v.assignment_revision.0 > self.received
             || (older && v.assignment.is_some() && baton_seeded_bugs::on(27)))
             && let Some(a) = &v.assignment
