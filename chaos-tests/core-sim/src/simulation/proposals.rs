@@ -7,6 +7,10 @@ use baton_coordinator::{
     records::{Batch, Joined, LogEntry, Reconciled, Record},
 };
 
+/// The longest commit after the faults have ended. With slower commits, a member cannot meet the
+/// shortest rebalance timeout reliably, and its group need not settle.
+const HEALTHY_COMMIT_MS: Ms = 300;
+
 /// The kinds of history records that count as events.
 const COUNTED_KINDS: [(&str, &str); 9] = [
     ("leaving", "member says that it leaves"),
@@ -217,7 +221,8 @@ impl Simulation {
 
     /// Returns the time until the entry commits.
     fn run_proposal_scenarios(&mut self, n: usize, changes: ProposedChanges) -> Ms {
-        let mut delay = TICK + self.rng.below(self.plan.commit_ms);
+        let longest = if self.faults_over() { HEALTHY_COMMIT_MS } else { Ms::MAX };
+        let mut delay = TICK + self.rng.below(self.plan.commit_ms.min(longest));
         if self.plan.scenarios && !self.faults_over() && !changes.removed.is_empty() {
             // Scenario: a heartbeat of the member arrives between the proposal and the commit of
             // its removal.
