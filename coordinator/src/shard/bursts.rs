@@ -29,12 +29,15 @@ impl Burst {
 
     /// Takes note of a batch that has led to `g`.
     pub(super) fn replay(&mut self, records: &[Record], g: &Group) {
-        let joins = records.iter().filter(|r| matches!(r, Record::Joined(_))).count();
-        if joins > 0 {
-            self.joined_at = None;
-        }
-        if records.iter().filter(|r| matches!(r, Record::Epoch { .. })).count() > joins {
-            self.urgent_epoch = g.epoch;
+        // The history record after an epoch names its cause.
+        for pair in records.windows(2) {
+            match pair {
+                [Record::Epoch { .. }, Record::History(h)] if h.kind == "joined" => {
+                    self.joined_at = None
+                }
+                [Record::Epoch { .. }, _] => self.urgent_epoch = g.epoch,
+                _ => {}
+            }
         }
     }
 

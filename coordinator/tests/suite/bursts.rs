@@ -52,7 +52,16 @@ fn a_burst_delays_the_target_by_ten_seconds_at_most() {
 
 #[test]
 fn other_changes_do_not_wait_for_a_burst() {
-    let changes: [fn(&mut ShardHarness, &HttpMember) -> Command; 3] = [
+    let changes: [fn(&mut ShardHarness, &HttpMember) -> Command; 6] = [
+        |_, _| Command::Rebalance,
+        |_, first| {
+            let subscribed_topics = Some(topics(&["t", "u"]));
+            Command::Heartbeat(Heartbeat { subscribed_topics, ..first.heartbeat_request() })
+        },
+        |w, first| {
+            w.delete_topic("t");
+            Command::Heartbeat(first.heartbeat_request())
+        },
         |_, first| first.leave_request(),
         |_, _| Command::RemoveMember { member: "first".into() },
         |w, first| {
@@ -74,6 +83,33 @@ fn other_changes_do_not_wait_for_a_burst() {
         join(&mut w, 5, 30);
         assert_eq!(targets(&w), 2, "the next burst waits again after change {n}");
     }
+}
+
+/// A rejoin raises no epoch, so it must not be taken for the cause of another one in its batch.
+#[test]
+fn a_leave_does_not_wait_if_another_member_rejoins_in_the_same_batch() {
+    let (mut w, first) = harness();
+    let mut second = HttpMember::new("second", &["t"]);
+    w.join(&mut second);
+    join(&mut w, 50, 1);
+    join(&mut w, 5, 30);
+    w.submit(Command::Heartbeat(second.join_request()), 0);
+    w.submit(first.leave_request(), 0);
+    w.run();
+    join(&mut w, 1, 1);
+    assert_eq!(targets(&w), 2);
+}
+
+#[test]
+fn one_target_follows_a_burst_of_kafka_members() {
+    let (mut w, _) = harness();
+    for (n, gap_ms) in [1; 50].into_iter().chain([39; 20]).enumerate() {
+        w.advance(gap_ms);
+        w.join_kafka(&mut KafkaMember::new(&format!("k{n}"), &["t"]));
+    }
+    assert_eq!(targets(&w), 1);
+    w.advance(100);
+    assert_eq!((targets(&w), w.group().target_epoch), (2, w.group().epoch));
 }
 
 #[test]
