@@ -115,7 +115,8 @@ pub fn move_prepared(draft: &mut Draft, member: Option<&MemberId>) {
     for (id, m) in members {
         let ended = m.upcoming.moves.iter().filter(|(p, x)| x.has_ended() && !g.targets(id, p));
         for (p, _) in ended {
-            let holder = g.owners.get(p).map(|o| &o.member).filter(|h| g.targets(h, p));
+            let owner = g.owners.get(p).filter(|o| o.state == OwnerState::Assigned);
+            let holder = owner.map(|o| &o.member).filter(|h| g.targets(h, p));
             has_all_holders &= holder.is_some();
             for member in holder.into_iter().chain([id]) {
                 toggled.entry(member.clone()).or_default().push(p.clone());
@@ -129,7 +130,8 @@ pub fn move_prepared(draft: &mut Draft, member: Option<&MemberId>) {
     let inputs = g.target_inputs.clone();
     let cause = format!("the preparation of {} has finished: the move follows", g.labels(&moving));
     draft.bump_epoch("prepared", cause, member);
-    // A partition on its way to a standby has no owner yet. The next target finds its place.
+    // A partition on its way to a standby is not assigned yet. The next target finds its place, and
+    // ends the standby's preparation.
     if has_all_holders {
         let epoch = draft.group().map_or(0, |g| g.epoch);
         let toggled = toggled.into_iter().map(|(m, list)| (m, PartitionSet::from_iter(list)));

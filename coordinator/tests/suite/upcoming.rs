@@ -214,6 +214,26 @@ fn standbys_in_other_racks_take_over_and_the_group_is_balanced_afterwards() {
     assert_eq!([&n2, &s1].map(|m| (m.count(), m.upcoming.len())), [(6, 6), (6, 6)]);
 }
 
+/// Found by the core simulation: what a had prepared counted as a move back from c.
+#[test]
+fn partition_does_not_return_to_a_standby_that_never_received_it() {
+    let (mut w, mut a, mut b) = planned(harness(4));
+    w.set_config(Setting::StandbyReplicas, Some(1));
+    renew(&mut w, &mut [&mut a, &mut b]);
+    a.send(&mut w, a.reports(None));
+    b.send(&mut w, b.reports(None));
+    let revoked = w.heartbeat(a.request()).expect("accepted").pending_revocation;
+    assert_eq!(revoked.len(), 2);
+    let mut c = Worker::join(&mut w, "c");
+    w.request(b.member.leave_request()).expect("b leaves");
+    w.set_config(Setting::StandbyReplicas, Some(0));
+    renew(&mut w, &mut [&mut c]);
+    assert!(revoked.iter().all(|p| w.group().targets(&a.member.id, p)), "until c is prepared");
+    c.send(&mut w, c.reports(None));
+    prepare(&mut w, &mut [&mut a, &mut c]);
+    assert_eq!((a.count(), c.count(), w.group().has_planned_moves()), (2, 2, false));
+}
+
 #[test]
 fn new_members_take_their_share_of_the_standbys() {
     let mut w = harness(60);
