@@ -94,7 +94,8 @@ fn clusters() -> Result<()> {
 }
 
 fn core() -> Result<()> {
-    run_command(&mut simulated_command("run --quiet -p baton-core-sim -- run --seeds 0..20000"))
+    let command = "run --quiet -p baton-core-sim -- run --seeds 0..20000 --jobs 2";
+    run_command(&mut simulated_command(command))
 }
 
 fn upgrades() -> Result<()> {
