@@ -163,6 +163,7 @@ async fn too_large_requests_and_unknown_paths_get_a_problem_document() {
     call(at, "GET", "/v2/x", "").await.problem(code::NOT_FOUND);
     call(at, "GET", "/v1/groups/g/events", "").await.problem(code::NOT_FOUND);
     call(at, "PUT", "/v1/groups/g", "").await.problem(code::METHOD_NOT_ALLOWED);
+    call(at, "GET", "/v1/groups/g/members/m/heartbeat", "").await.problem(code::METHOD_NOT_ALLOWED);
 }
 
 #[tokio::test]
