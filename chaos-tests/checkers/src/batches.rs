@@ -128,10 +128,11 @@ fn check_offset_changes(b: &Batch, g: &Group) -> CheckResult {
 /// A conforming member has to give up partitions of a deleted topic at once, also if a topic with
 /// the same name exists again (`safety.md` 13).
 pub fn check_deleted_topics_revoked(id: &GroupId, g: &Group) -> CheckResult {
-    // The group stores no metadata of topics without subscribers, so it can miss their deletion. A
-    // member that has unsubscribed loses such partitions at its next heartbeat.
+    // The group stores no metadata of topics without subscribers, so it can miss their deletion, even
+    // if another member subscribes later. A member that has unsubscribed loses such partitions at its
+    // next heartbeat.
     let deleted = |m: &Member, p: &Partition, id: u128| {
-        g.topics.get(&p.topic).map_or_else(|| g.subscribes(m, &p.topic), |t| t.id != id)
+        g.subscribes(m, &p.topic) && g.topics.get(&p.topic).is_none_or(|t| t.id != id)
     };
     for (m, x) in g.members.iter().filter(|(_, x)| x.has_lease() && x.epoch != STATIC_LEAVE_EPOCH) {
         if let Some(p) =
