@@ -18,7 +18,7 @@ const REST: Duration = Duration::from_secs(10);
 
 #[derive(clap::Args)]
 pub struct Options {
-    /// Members of the large group; the limit of open files must be higher
+    /// Members of the large group; the open file limit must be three times as high
     #[arg(default_value_t = 10_000)]
     members: usize,
 }
