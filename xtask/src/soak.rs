@@ -6,7 +6,7 @@ mod runbook;
 use crate::{
     arguments::VALUES,
     bugs,
-    cargo::{cargo, run as run_command, run_package, simulated_command},
+    cargo::{cargo, cargo_command, run as run_command, run_package, simulated_command},
     install, kubernetes, languages, platforms, upgrade, verify,
 };
 use anyhow::{Result, bail};
@@ -27,6 +27,7 @@ const PARTS: &[Part] = &[
     Part { name: "bugs", what: "every seeded bug is found", run: bugs::detect },
     Part { name: "upgrade", what: "upgrades from earlier versions under load", run: upgrades },
     Part { name: "nemesis", what: "100 killed nodes", run: nemesis },
+    Part { name: "steps", what: "no shard step exceeds a tenth of the leader lease", run: steps },
     Part { name: "members", what: "an hour of faults in Python and Node.js", run: languages::soak },
     Part { name: "warm", what: "an hour of hand-overs, standbys and takeovers", run: warm },
     Part { name: "copy", what: "1 GiB of state over 20 Mbit/s to a new node", run: copy },
@@ -105,6 +106,12 @@ fn upgrades() -> Result<()> {
 fn nemesis() -> Result<()> {
     cargo(verify::BINARIES)?;
     run_package("baton-process-tests --bin nemesis", &["--kills".into(), "100".into()])
+}
+
+fn steps() -> Result<()> {
+    cargo(verify::BINARIES)?;
+    let command = "test -p baton-process-tests --test steps -- --nocapture";
+    run_command(cargo_command(command).env("BATON_SOAK", "1"))
 }
 
 fn warm() -> Result<()> {
