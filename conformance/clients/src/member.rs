@@ -299,7 +299,8 @@ pub fn read_records(members: &mut [Member], expected: Range<u64>) -> Result<()> 
     if !read.iter().copied().eq(expected.clone()) {
         let twice: BTreeSet<u64> =
             read.windows(2).filter(|pair| pair[0] == pair[1]).map(|pair| pair[0]).collect();
-        bail!("{} records were read instead of {expected:?}, twice: {twice:?}", read.len());
+        let others: Vec<&u64> = read.iter().filter(|r| !expected.contains(r)).collect();
+        bail!("records {expected:?} were expected; read twice: {twice:?}, also read: {others:?}");
     }
     Ok(())
 }
