@@ -80,7 +80,7 @@ pub fn detect() -> Result<()> {
 }
 
 /// Like [`detect`], without the bugs whose tests take minutes to build.
-pub fn detect_quickly() -> Result<()> {
+fn detect_quickly() -> Result<()> {
     patch_copy()?;
     run_command(in_copy(simulated_command(CORE_SIM)).arg("bugs"))?;
     // This test is part of the patches: it needs a command that breaks an invariant.

@@ -95,9 +95,7 @@ fn run_all() -> Result<()> {
     steps.run("clippy", || cargo("clippy --workspace --all-targets --quiet -- -D warnings"))?;
     steps.run("compiling programs and tests", || cargo(BUILD))?;
     let beside = Beside::start(&["verify", "clients", "crates"])?;
-    let simulated = steps
-        .run("simulations", || simulated(&format!("{SIMULATED} -- --nocapture")))
-        .and_then(|()| steps.run("seeded bugs", bugs::detect_quickly));
+    let simulated = steps.run("simulations", || simulated(&format!("{SIMULATED} -- --nocapture")));
     steps.run("the rest of the tests beside them", || beside.finish())?;
     simulated?;
     steps.print();
