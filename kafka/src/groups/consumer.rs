@@ -45,6 +45,10 @@ impl NodeGroups {
         match result {
             Ok(Response::ConsumerGroupHeartbeat(view)) => {
                 let mut response = response(view, &self.topic_names());
+                if let Some(assignment) = &response.assignment {
+                    let mut topics = assignment.topic_partitions.iter();
+                    caller.heartbeats.note_assignment(topics.any(|t| !t.partitions.is_empty()));
+                }
                 if !member_id.is_empty() {
                     response.member_id = Some(member_id);
                 }
@@ -62,6 +66,9 @@ fn command(caller: &Caller, h: Heartbeat) -> ConsumerHeartbeat {
         true => MemberId::generate(&caller.client_id, caller.new_member_bits()),
         false => member.clone(),
     };
+    let reports_none = h.topic_partitions.as_ref().is_some_and(Vec::is_empty);
+    let is_premature =
+        h.member_epoch > 0 && reports_none && caller.heartbeats.may_start_partitions();
     ConsumerHeartbeat {
         version: caller.version,
         member,
@@ -77,7 +84,7 @@ fn command(caller: &Caller, h: Heartbeat) -> ConsumerHeartbeat {
         }),
         subscribed_regex: h.subscribed_topic_regex,
         assignor: h.server_assignor,
-        owned: h.topic_partitions.map(|topics| {
+        owned: h.topic_partitions.filter(|_| !is_premature).map(|topics| {
             topics.into_iter().map(|t| (t.topic_id, t.partitions.into_iter().collect())).collect()
         }),
         client: ClientInfo {
@@ -86,7 +93,8 @@ fn command(caller: &Caller, h: Heartbeat) -> ConsumerHeartbeat {
             address: None,
         },
         streams: None,
-        is_after_loss: h.member_epoch > 0 && !caller.heartbeats.have_begun(),
+        // Without its report, the request would no longer count as one that asks for the assignment.
+        is_after_loss: is_premature || h.member_epoch > 0 && !caller.heartbeats.have_begun(),
     }
 }
 

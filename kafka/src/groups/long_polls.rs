@@ -108,6 +108,8 @@ pub struct Heartbeats {
     /// The connection commits in transactions. franz-go then sends a heartbeat before it ends each
     /// transaction, and waits for the response.
     has_transactions: AtomicBool,
+    /// The last assignment that was sent on this connection has partitions.
+    has_partitions: AtomicBool,
     pipelining: Mutex<Pipelining>,
     last: Mutex<Option<Last>>,
     commits: Mutex<Commits>,
@@ -187,6 +189,16 @@ impl Heartbeats {
     /// that has not changed. So the first response on a connection has it.
     pub fn have_begun(&self) -> bool {
         locked(&self.last).is_some()
+    }
+    pub fn note_assignment(&self, has_partitions: bool) {
+        self.has_partitions.store(has_partitions, Relaxed);
+    }
+    /// Whether the client may be about to start partitions although it reports none.
+    ///
+    /// librdkafka reports no partitions while it looks up the topics of its first assignment, and
+    /// starts that assignment afterwards. Only its reply to an empty assignment releases everything.
+    pub fn may_start_partitions(&self) -> bool {
+        self.habit() == Habit::GivesUp && self.has_partitions.load(Relaxed)
     }
     /// Whether the client has closed the connection.
     pub fn have_ended(&self) -> bool {

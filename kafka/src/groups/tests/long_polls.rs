@@ -165,3 +165,53 @@ async fn classic_members_get_long_polls_only_if_they_leave_when_they_close() {
         assert_eq!(count_requests(&groups)[0], long_polls, "{heartbeat:?} {strategy} {is_on}");
     }
 }
+
+/// Sends heartbeats until one assigns this many partitions. Returns the epoch and the partitions.
+async fn until_assigned(
+    groups: &NodeGroups,
+    heartbeats: &Arc<Heartbeats>,
+    mut request: ConsumerGroupHeartbeatRequest,
+    count: usize,
+) -> (i32, Vec<ConsumerGroupHeartbeatRequestTopicPartitions>) {
+    for _ in 0..600 {
+        let response = call_on(groups, heartbeats, None, 1, &request).await;
+        assert_eq!((response.error_code, response.error_message), (0, None));
+        request.member_epoch = response.member_epoch;
+        let topics = response.assignment.into_iter().flat_map(|a| a.topic_partitions);
+        let owned: Vec<_> = topics
+            .map(|t| ConsumerGroupHeartbeatRequestTopicPartitions {
+                topic_id: t.topic_id,
+                partitions: t.partitions,
+            })
+            .collect();
+        if owned.iter().map(|t| t.partitions.len()).sum::<usize>() == count {
+            return (response.member_epoch, owned);
+        }
+        sleep(Duration::from_millis(50)).await;
+    }
+    panic!("{} does not get {count} partitions", request.member_id)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn librdkafka_releases_nothing_before_it_has_started_its_first_assignment() {
+    let (groups, _upstream) = start().await;
+    let [first, second] = [(); 2].map(|()| Arc::new(Heartbeats::default()));
+    first.set_client("confluent-kafka-python", "");
+    // Until it starts partitions, each request has all fields, as a join does.
+    let full = |member_epoch| ConsumerGroupHeartbeatRequest { member_epoch, ..heartbeat(0) };
+    let (epoch, _) = until_assigned(&groups, &first, full(0), 2).await;
+    let mut other = ConsumerGroupHeartbeatRequest { member_id: "n".into(), ..heartbeat(0) };
+    other.member_epoch = call_on(&groups, &second, None, 1, &other).await.member_epoch;
+
+    let (epoch, kept) = until_assigned(&groups, &first, full(epoch), 1).await;
+    let again = call_on(&groups, &first, None, 1, &full(epoch)).await;
+    assert_eq!((again.error_code, again.assignment.is_some()), (0, true));
+    let waiting = call_on(&groups, &second, None, 1, &other).await;
+    let topics = waiting.assignment.expect("the response to a full request").topic_partitions;
+    assert!(topics.is_empty(), "the first member may still start {topics:?}");
+
+    let report = ConsumerGroupHeartbeatRequest { topic_partitions: Some(kept), ..heartbeat(epoch) };
+    assert_eq!(call_on(&groups, &first, None, 1, &report).await.error_code, 0);
+    other.member_epoch = waiting.member_epoch;
+    until_assigned(&groups, &second, other, 1).await;
+}
