@@ -93,7 +93,7 @@ fn command(caller: &Caller, h: Heartbeat) -> ConsumerHeartbeat {
             address: None,
         },
         streams: None,
-        // Without its report, the request would no longer count as one that asks for the assignment.
+        // A full request still gets the assignment if its report is ignored.
         is_after_loss: is_premature || h.member_epoch > 0 && !caller.heartbeats.have_begun(),
     }
 }

@@ -108,7 +108,7 @@ pub struct Heartbeats {
     /// The connection commits in transactions. franz-go then sends a heartbeat before it ends each
     /// transaction, and waits for the response.
     has_transactions: AtomicBool,
-    /// The last assignment that was sent on this connection has partitions.
+    /// The last assignment sent on this connection was not empty.
     has_partitions: AtomicBool,
     pipelining: Mutex<Pipelining>,
     last: Mutex<Option<Last>>,
@@ -193,10 +193,10 @@ impl Heartbeats {
     pub fn note_assignment(&self, has_partitions: bool) {
         self.has_partitions.store(has_partitions, Relaxed);
     }
-    /// Whether the client may be about to start partitions although it reports none.
+    /// Whether the client may be about to consume partitions although it reports none.
     ///
     /// librdkafka reports no partitions while it looks up the topics of its first assignment, and
-    /// starts that assignment afterwards. Only its reply to an empty assignment releases everything.
+    /// applies that assignment afterwards. Its empty report only counts after an empty assignment.
     pub fn may_start_partitions(&self) -> bool {
         self.habit() == Habit::GivesUp && self.has_partitions.load(Relaxed)
     }
