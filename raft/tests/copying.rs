@@ -3,6 +3,7 @@
 
 mod common;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
@@ -25,17 +26,22 @@ impl Setup {
     async fn new(bytes_per_second: u64, snapshot_every: u64, sizes: &[usize]) -> Setup {
         let cluster = Cluster::new();
         let link = Link::open(cluster.addresses[&3].clone(), bytes_per_second).await;
-        let mut voters = cluster.addresses.clone();
-        voters.insert(3, link.address.clone());
         let mut setup = Setup { cluster, link, snapshot_every };
         for id in 1..=2 {
             setup.start(id).await;
         }
-        setup.cluster.nodes[&1].0.initialize(1, voters).await.unwrap();
+        setup.cluster.nodes[&1].0.initialize(1, setup.peers()).await.unwrap();
         for size in sizes {
             setup.write(*size).await;
         }
         setup
+    }
+
+    /// A node that knew the third one's own address would bypass the link after a failed connection.
+    fn peers(&self) -> BTreeMap<u64, String> {
+        let mut peers = self.cluster.addresses.clone();
+        peers.insert(3, self.link.address.clone());
+        peers
     }
 
     async fn start(&mut self, id: u64) {
@@ -48,7 +54,7 @@ impl Setup {
         };
         let (wal, snapshots, state) = &self.cluster.disks[&id];
         let disks = (wal.mount(), snapshots.mount(), state.mount());
-        let (peers, segment) = (&self.cluster.addresses, 4 << 20);
+        let (peers, segment) = (&self.peers(), 4 << 20);
         let node =
             common::start_with_segments(segment, config, disks, peers, machines.clone()).await;
         self.cluster.nodes.insert(id, (node, machines));
