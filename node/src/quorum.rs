@@ -8,7 +8,7 @@
 
 use crate::{
     forward::{PeerRequest, Phase},
-    inner::{Inner, META},
+    inner::{Inner, META, PeerStatus},
     state_machine::lock,
 };
 use baton_coordinator::types::ids::Millis;
@@ -123,14 +123,20 @@ impl Inner {
         if group.caught_up_for().is_some() {
             return true;
         }
+        let status = group.status();
+        let is_level_with = |peer: &PeerStatus| {
+            // Earlier versions do not report how far they are.
+            status.last_applied >= peer.status.hosted_shards.get(&no).map_or(0, |r| r.applied)
+        };
         let has_all = self.quorum_answers(no)
             && self.leader(no).is_some_and(|leader| {
-                leader == self.config.node
-                    || lock(&self.peers).get(&leader).is_some_and(|peer| {
-                        // Earlier versions do not report how far they are.
-                        let report = peer.status.hosted_shards.get(&no);
-                        group.status().last_applied >= report.map_or(0, |r| r.applied)
-                    })
+                let peers = lock(&self.peers);
+                if leader == self.config.node {
+                    // A node can be elected before it has applied its log.
+                    status.voters.iter().filter_map(|voter| peers.get(voter)).all(is_level_with)
+                } else {
+                    peers.get(&leader).is_some_and(is_level_with)
+                }
             });
         if has_all {
             group.note_caught_up();
