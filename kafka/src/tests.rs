@@ -349,6 +349,8 @@ async fn groups_and_metadata_are_served_while_the_upstream_is_away() {
 async fn random_requests_end_only_their_own_connection() {
     let mut s = setup(None).await;
     let mut good = connect(&s, None).await.expect("listening");
+    // Without a first request, the connection would time out on a busy machine.
+    good.request(&MetadataRequest::default(), 12).await.expect("answered");
     let mut rng = Rng(1);
     for _ in 0..300 {
         let mut stream = TcpStream::connect(&s.address).await.expect("listening");

@@ -72,11 +72,14 @@ async fn later_process_of_a_node_replaces_the_earlier_one() {
     .await;
 
     let earlier = w.nodes.remove(&3).unwrap();
+    // The earlier process must not acknowledge entries that the copy lacks.
+    w.disks[&3].wal.set_hanging(true);
     let (wal, snapshots) = (w.disks[&3].wal.copy(), w.disks[&3].snapshots.copy());
     w.peers.insert(3, free_addresses(1)[&1].clone());
     w.nodes.insert(3, Node::start(w.config(3), wal, snapshots).await.unwrap());
-    let failure = tokio::time::timeout(Duration::from_secs(20), earlier.wait_for_failure());
-    let failure = failure.await.expect("the earlier process ends");
+    let failure = tokio::time::timeout(Duration::from_secs(20), earlier.wait_for_failure()).await;
+    w.disks[&3].wal.set_hanging(false);
+    let failure = failure.expect("the earlier process ends");
     assert!(failure.contains("later process") || failure.contains("old copy"), "{failure}");
     earlier.shutdown().await;
     wait_until_found(&w).await;

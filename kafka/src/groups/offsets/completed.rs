@@ -50,21 +50,17 @@ impl<T: Send + 'static> Drop for Completed<T> {
 #[cfg(all(test, not(madsim)))]
 mod tests {
     use super::*;
-    use std::time::Duration;
-    use tokio::{
-        sync::oneshot,
-        time::{sleep, timeout},
-    };
+    use futures_util::FutureExt;
+    use tokio::sync::oneshot;
 
     #[tokio::test]
     async fn work_goes_on_without_its_caller() {
         assert_eq!(Completed::new(async { 5 }).await, 5);
         let (sender, receiver) = oneshot::channel();
-        let slow = Completed::new(async move {
-            sleep(Duration::from_millis(20)).await;
-            sender.send(7)
-        });
-        assert!(timeout(Duration::from_millis(1), slow).await.is_err());
+        let (resume, resumed) = oneshot::channel();
+        let slow = Completed::new(async move { sender.send(resumed.await.expect("resumed")) });
+        assert!(slow.now_or_never().is_none());
+        resume.send(7).expect("the work still waits");
         assert_eq!(receiver.await, Ok(7));
     }
 }
