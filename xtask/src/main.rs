@@ -1,6 +1,7 @@
 //! Developer commands: `cargo xtask COMMAND`. CI runs `cargo xtask verify`.
 
 mod arguments;
+mod background;
 mod bugs;
 mod cargo;
 mod client_packages;

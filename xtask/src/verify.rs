@@ -6,16 +6,17 @@
 
 use crate::{
     arguments::VALUES,
+    background::Background,
     bugs,
     cargo::{cargo, cargo_command, simulated, simulated_command},
     dashboard, features, languages, layers, skip, style,
 };
-use anyhow::{Context, Result, bail};
+use anyhow::Result;
 use clap::{Arg, builder::PossibleValue};
 use std::{
-    env, fs, io,
-    process::{Child, Command},
-    time::Instant,
+    env, io,
+    process::Command,
+    time::{Duration, Instant},
 };
 
 /// The programs that the process tests start.
@@ -32,6 +33,8 @@ const CRATES: &str = "test --workspace --exclude baton-process-tests";
 const PROCESSES: &str = "test -p baton-process-tests -- --nocapture --test-threads=1";
 
 const BESIDE_LOG: &str = "target/verify-beside.log";
+/// A test that prints nothing for this long hangs. The slowest ones take two minutes.
+const SILENCE_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 struct Steps(Vec<(u64, &'static str)>);
@@ -94,9 +97,9 @@ fn run_all() -> Result<()> {
     steps.run("files of the dashboard", dashboard::check)?;
     steps.run("clippy", || cargo("clippy --workspace --all-targets --quiet -- -D warnings"))?;
     steps.run("compiling programs and tests", || cargo(BUILD))?;
-    let beside = Beside::start(&["verify", "clients", "crates"])?;
+    let beside = start_beside(&["verify", "clients", "crates"])?;
     let simulated = steps.run("simulations", || simulated(&format!("{SIMULATED} -- --nocapture")));
-    steps.run("the rest of the tests beside them", || beside.finish())?;
+    steps.run("the rest of the tests beside them", || beside.finish(SILENCE_MAX, io::stdout()))?;
     simulated?;
     steps.print();
     println!("\n=== real processes");
@@ -111,29 +114,15 @@ fn test_clients(steps: &mut Steps) -> Result<()> {
     steps.run("worker libraries", languages::test)
 }
 
-/// A command of xtask that runs beside the next steps. They give way to it, because its tests depend
-/// on timing.
-struct Beside(Child);
-
-impl Beside {
-    fn start(args: &[&str]) -> Result<Beside> {
-        let log = fs::File::create(BESIDE_LOG).context(BESIDE_LOG)?;
-        let mut command = Command::new(env::current_exe()?);
-        let command = command.args(args).stdout(log.try_clone()?).stderr(log);
-        let child = command.spawn().context("xtask cannot be started again")?;
-        println!("\n=== tests with clients and of each crate begin; {BESIDE_LOG} has their output");
-        // Without `renice` everything only takes longer.
-        let own = std::process::id().to_string();
-        let _ = Command::new("renice").args(["-n", "10", "-p", &own]).output();
-        Ok(Beside(child))
-    }
-
-    /// Waits for the end and prints the output.
-    fn finish(mut self) -> Result<()> {
-        let status = self.0.wait()?;
-        io::copy(&mut fs::File::open(BESIDE_LOG)?, &mut io::stdout())?;
-        if status.success() { Ok(()) } else { bail!("the tests with clients or of a crate failed") }
-    }
+/// Starts a command of xtask that runs beside the next steps. They give way to it, because its tests
+/// depend on timing.
+fn start_beside(args: &[&str]) -> Result<Background> {
+    let started = Background::start(Command::new(env::current_exe()?).args(args), BESIDE_LOG)?;
+    println!("\n=== tests with clients and of each crate begin; {BESIDE_LOG} has their output");
+    // Without `renice` everything only takes longer.
+    let own = std::process::id().to_string();
+    let _ = Command::new("renice").args(["-n", "10", "-p", &own]).output();
+    Ok(started)
 }
 
 /// What the commands of `verify` and of README compile of other people's code must be the same.
