@@ -247,3 +247,34 @@ fn unknown_assignor_is_rejected_and_an_empty_group_gets_nothing() {
         assert_eq!(client::assign(name, &ClientGroup::default()), Some(Assignment::new()));
     }
 }
+
+/// Balancing this group makes a move and reverses it in every pass.
+#[test]
+fn sticky_assignor_ends_although_moves_go_in_circles() {
+    let topic = |partitions| {
+        let racks = (0..partitions).map(|p| [format!("r{}", p.min(1))].into()).collect();
+        ClientTopic { partitions, racks }
+    };
+    let topics = [("a", 4), ("b", 10), ("c", 8)].map(|(t, n)| (t.into(), topic(n))).into();
+    let mut group = ClientGroup { topics, members: BTreeMap::new() };
+    for (id, topics, owned, generation) in [
+        ("m0", &["b", "c"][..], &[][..], -1),
+        ("m1", &["a"], &[("a", 0), ("b", 2)], 0),
+        ("m2", &["a", "b", "c"], &[], 0),
+        ("m3", &["a"], &[("a", 7)], 1),
+        ("m4", &["c"], &[("a", 1), ("b", 2)], 0),
+    ] {
+        let subscription = ConsumerProtocolSubscription {
+            topics: topics.iter().map(|t| (*t).into()).collect(),
+            rack: (id == "m4").then(|| "r2".into()),
+            ..Default::default()
+        };
+        let mut member = ClientMember { instance: None, subscription };
+        claim(&mut member, owned.iter().map(|(t, p)| Partition::new(*t, *p)).collect(), generation);
+        group.members.insert(id.into(), member);
+    }
+    group.topics.get_mut(&TopicName::from("b")).unwrap().racks[0] = ["r2".into()].into();
+    let out = run("sticky", &group);
+    assert_eq!(valid(&group, &out).unwrap(), BTreeSet::new());
+    assert_eq!(out.values().map(|owned| owned.len()).collect::<Vec<_>>(), [6, 2, 6, 2, 6]);
+}

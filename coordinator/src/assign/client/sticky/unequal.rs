@@ -8,6 +8,9 @@ use super::{super::racks::Racks, super::subscribers, claims::Claims, movements::
 use crate::assign::spec::{GroupSpec, Owners, UNASSIGNED};
 use std::collections::BTreeSet;
 
+/// After this many passes that do not make the assignment more even, no move is reversed any more.
+const FRUITLESS_PASSES_MAX: usize = 16;
+
 /// Which members may get back a partition that they had in an older generation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum GoesBackTo {
@@ -165,6 +168,7 @@ impl Balancer<'_> {
     /// moved.
     fn even_out(&mut self, partitions: &[usize]) -> bool {
         let mut moved_ever = false;
+        let (mut best, mut fruitless) = (self.unevenness(), 0);
         loop {
             let mut moved = false;
             let mut even = self.is_even();
@@ -173,7 +177,9 @@ impl Balancer<'_> {
                     break;
                 }
                 if let Some(to) = self.better_owner(p) {
-                    self.relocate(p, to);
+                    // Reversing earlier moves can go in circles. Moving `p` itself always helps.
+                    let reverses = fruitless < FRUITLESS_PASSES_MAX;
+                    self.relocate(if reverses { self.substitute(p, to) } else { p }, to);
                     moved = true;
                     even = self.is_even();
                 }
@@ -182,7 +188,15 @@ impl Balancer<'_> {
             if !moved {
                 return moved_ever;
             }
+            let unevenness = self.unevenness();
+            fruitless += usize::from(unevenness >= best);
+            best = best.min(unevenness);
         }
+    }
+
+    /// Falls with each move to a member that has at least two partitions fewer.
+    fn unevenness(&self) -> u64 {
+        self.sizes.iter().map(|size| (*size as u64).pow(2)).sum()
     }
 
     /// A member that should have the partition instead of its owner: the previous owner, or else
@@ -204,12 +218,14 @@ impl Balancer<'_> {
         self.by_load.iter().map(|(_, m)| *m).find(|m| self.spec.subscribes(*m, topic))
     }
 
-    /// Moves the partition, or another one of its topic that reverses an earlier move.
-    fn relocate(&mut self, partition: usize, to: u32) {
-        let topic = self.topic_of[partition];
-        let p = self.movements.better(topic, partition, self.owners[partition], to);
+    /// A partition of the same topic whose move reverses an earlier one, or else `p`.
+    fn substitute(&self, p: usize, to: u32) -> usize {
+        self.movements.better(self.topic_of[p], p, self.owners[p], to)
+    }
+
+    fn relocate(&mut self, p: usize, to: u32) {
         let from = self.owners[p];
-        self.movements.record(topic, p, from, to);
+        self.movements.record(self.topic_of[p], p, from, to);
         for (member, change) in [(from, -1), (to, 1)] {
             let size = &mut self.sizes[member as usize];
             self.by_load.remove(&(*size, member));
