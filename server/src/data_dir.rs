@@ -128,10 +128,17 @@ pub struct DataDir {
 
 /// The lock of a data directory. Dropping it releases the lock.
 pub struct Lock {
-    _file: File,
+    file: File,
     /// When `LOCK` was last changed, in ns of Unix time, by this process and before.
     pub changed_ns: u64,
     pub changed_before_ns: Option<u64>,
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // Closing is not enough while a child process that is starting has a copy of the descriptor.
+        let _ = self.file.unlock();
+    }
 }
 
 /// Locks `dir` and creates it if it is missing. `program` appears in the error if another process
@@ -169,7 +176,7 @@ pub fn lock(dir: &Path, program: &str) -> Result<Lock> {
             file.set_len(0)?;
             write!(file, "{}", std::process::id())?;
             file.sync_all()?;
-            Ok(Lock { changed_ns: changed_ns(&file)?, changed_before_ns, _file: file })
+            Ok(Lock { changed_ns: changed_ns(&file)?, changed_before_ns, file })
         })
         .with_context(|| format!("cannot write {}", path.display()))
 }
