@@ -70,16 +70,25 @@ async fn later_process_of_a_node_replaces_the_earlier_one() {
         if logs[&0].meta.contains_key(&64) { Ok(()) } else { Err("not yet") }
     })
     .await;
+    // Otherwise the earlier process could acknowledge entries that the copy lacks.
+    eventually("node 3 has applied all entries", async || {
+        let positions = |id| {
+            let cluster = w.nodes[&id].cluster();
+            let groups = cluster.shards.into_iter().chain([cluster.meta]);
+            groups.map(|group| (group.applied, group.last_log)).collect::<Vec<_>>()
+        };
+        let all = [1, 2, 3].map(positions);
+        let is_applied = all[2].iter().all(|(applied, last)| applied == last);
+        if is_applied && all[0] == all[2] && all[1] == all[2] { Ok(()) } else { Err(all) }
+    })
+    .await;
 
     let earlier = w.nodes.remove(&3).unwrap();
-    // The earlier process must not acknowledge entries that the copy lacks.
-    w.disks[&3].wal.set_hanging(true);
     let (wal, snapshots) = (w.disks[&3].wal.copy(), w.disks[&3].snapshots.copy());
     w.peers.insert(3, free_addresses(1)[&1].clone());
     w.nodes.insert(3, Node::start(w.config(3), wal, snapshots).await.unwrap());
-    let failure = tokio::time::timeout(Duration::from_secs(20), earlier.wait_for_failure()).await;
-    w.disks[&3].wal.set_hanging(false);
-    let failure = failure.expect("the earlier process ends");
+    let failure = tokio::time::timeout(Duration::from_secs(20), earlier.wait_for_failure());
+    let failure = failure.await.expect("the earlier process ends");
     assert!(failure.contains("later process") || failure.contains("old copy"), "{failure}");
     earlier.shutdown().await;
     wait_until_found(&w).await;
