@@ -173,9 +173,9 @@ async fn form_cluster_with_disk_failure(operation: u64) -> bool {
     let mut w = NodeHarness::stopped(3);
     w.disks[&3].wal.crash_at(operation);
     let [first, second, third] = [1, 2, 3].map(|id| tokio::spawn(w.start_node(id)));
-    // The start can fail or never end. The timeout gives the other nodes time to form the cluster.
-    let failed = tokio::time::timeout(Duration::from_millis(2_500), third).await;
-    if let Ok(Ok(Ok(node))) = failed {
+    // The start can fail. Until it has ended, it keeps the port that the restart needs.
+    let started = tokio::time::timeout(Duration::from_secs(60), third).await;
+    if let Ok(node) = started.expect("the start ends").unwrap() {
         tokio::time::sleep(Duration::from_millis(1_500)).await;
         node.shutdown().await;
     }
