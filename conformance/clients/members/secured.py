@@ -104,7 +104,7 @@ def config(address, user, password="secret", **other):
 
 
 @cache
-def administrator(address, user):
+def administrator(address, user, attempt):
     """Stays until the end: librdkafka crashes if its own thread releases the last reference."""
     return AdminClient(config(address, user))
 
@@ -146,6 +146,19 @@ def outcome(action, *args):
         return action(*args)
     except KafkaException as e:
         return e.args[0].name()
+
+
+def administer(action, address, user, *args):
+    """Retries with a new client if the coordinator has moved, which librdkafka does not do.
+
+    A new cluster spreads its leaders during the first seconds.
+    """
+    for attempt in range(5):
+        result = outcome(action, administrator(address, user, attempt), *args)
+        if "NOT_COORDINATOR" not in str(result):
+            break
+        time.sleep(1)
+    return result
 
 
 def read(address, group, user, protocol, topic="orders", count=6, password="secret"):
@@ -196,28 +209,24 @@ def copy(address, user, transaction, consumer, values):
     producer.commit_transaction(PATIENCE_S)
 
 
-def offsets(address, user, group, topics):
+def offsets(admin, group, topics):
     asked = [TopicPartition(t, 0) for t in topics] or None
-    admin = administrator(address, user)
     result = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group, asked)])
     partitions = result[group].result().topic_partitions
     return [(p.topic, p.offset, p.error and p.error.name()) for p in partitions]
 
 
-def reset(address, user, group):
-    admin = administrator(address, user)
+def reset(admin, group):
     asked = [ConsumerGroupTopicPartitions(group, [TopicPartition("orders", 0, 1)])]
     partitions = admin.alter_consumer_group_offsets(asked)[group].result().topic_partitions
     return [p.error and p.error.name() for p in partitions]
 
 
-def describe(address, user, group):
-    admin = administrator(address, user)
+def describe(admin, group):
     return admin.describe_consumer_groups([group])[group].result().state.name
 
 
-def delete(address, user, group):
-    admin = administrator(address, user)
+def delete(admin, group):
     admin.delete_consumer_groups([group])[group].result()
 
 
@@ -245,13 +254,13 @@ def try_protocol(address, prefix, protocol):
         }
         results.update((name, future.result()) for name, future in running.items())
     for user in ["no-group", "describes-group", "describes-topic", "no-topic", "owner"]:
-        results[f"{user} describes"] = outcome(describe, address, user, group)
+        results[f"{user} describes"] = administer(describe, address, user, group)
         results[f"{user} reads offsets"] = [
-            outcome(offsets, address, user, group, topics) for topics in [[], ["orders"]]
+            administer(offsets, address, user, group, topics) for topics in [[], ["orders"]]
         ]
-        results[f"{user} resets"] = outcome(reset, address, user, group)
+        results[f"{user} resets"] = administer(reset, address, user, group)
     for user in ["describes-group", "owner"]:
-        results[f"{user} deletes"] = outcome(delete, address, user, group)
+        results[f"{user} deletes"] = administer(delete, address, user, group)
     return results
 
 
