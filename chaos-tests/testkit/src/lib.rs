@@ -1,6 +1,15 @@
 //! Helpers that the tests of several crates share.
 
-use std::process::Command;
+mod ports;
+mod wait;
+
+use std::{io::Write, process::Command};
+
+pub use ports::{reserve_address, reserve_ports};
+pub use wait::{Attempt, PATIENCE, eventually, eventually_async, try_eventually};
+
+/// Starts each line that [`skip`] prints.
+pub const SKIPPED: &str = "SKIPPED: ";
 
 /// Says that something is not tested, for example because a program is missing. An error if the
 /// variable `BATON_NO_SKIPS` is set, as in CI.
@@ -8,8 +17,8 @@ pub fn skip(what: &str) -> Result<(), String> {
     if std::env::var_os("BATON_NO_SKIPS").is_some() {
         return Err(format!("{what}, and BATON_NO_SKIPS is set"));
     }
-    println!("SKIPPED: {what}");
-    Ok(())
+    // `cargo test` would hide the output of `eprintln!`.
+    std::io::stderr().write_all(format!("{SKIPPED}{what}\n").as_bytes()).map_err(|e| e.to_string())
 }
 
 /// Removes what cargo has said about its package to the program that starts this command. `ring`
