@@ -1,15 +1,20 @@
 //! Helpers that the tests of several crates share.
 
+mod files;
 mod ports;
 mod wait;
 
 use std::{io::Write, process::Command};
 
+pub use files::{source_files, workspace_root};
 pub use ports::{reserve_address, reserve_ports};
 pub use wait::{Attempt, PATIENCE, eventually, eventually_async, try_eventually};
 
 /// Starts each line that [`skip`] prints.
 pub const SKIPPED: &str = "SKIPPED: ";
+/// Starts the line on which a chaos test prints its number of faults, which `cargo xtask test` adds
+/// up.
+pub const FAULTS_INJECTED: &str = "faults injected: ";
 
 /// Says that something is not tested, for example because a program is missing. An error if the
 /// variable `BATON_NO_SKIPS` is set, as in CI.
