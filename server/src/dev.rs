@@ -4,18 +4,18 @@
 //! never outlive it: it stops them when it receives a signal, and the kernel kills them if it dies.
 
 mod kafka;
+mod ports;
 mod secure;
 
 use crate::{
     config, data_dir, demo, kafka::UpstreamSecurity, print_line, serve, settings, signals,
 };
 use anyhow::{Context, Result, bail};
-use baton_kafka::upstream::SLOTS;
+use ports::Ports;
 use secure::SecureFiles;
 use serde::{Deserialize, Serialize};
 use std::{
     fs::{self, OpenOptions},
-    net::TcpListener,
     os::unix::process::{CommandExt, ExitStatusExt},
     path::{Path, PathBuf},
     process::{Child, Command, ExitCode, ExitStatus, Stdio},
@@ -28,12 +28,12 @@ pub struct Options {
     /// Data directory; reused on the next start
     #[arg(long, value_name = "DIR", default_value = "./baton-data")]
     data: PathBuf,
-    /// HTTP port of node 1; node 2 uses the next port, and so on
+    /// HTTP port of node 1; node 2 uses the next port, and so on; 0 picks all ports
     #[arg(
         long,
         value_name = "PORT",
         default_value = "7600",
-        value_parser = clap::value_parser!(u16).range(1..=65_526)
+        value_parser = clap::value_parser!(u16).range(0..=65_526)
     )]
     http_port: u16,
     /// Number of nodes, 1 to 9; fixed at the first start
@@ -49,14 +49,10 @@ pub struct Options {
     upstream: Option<String>,
     #[command(flatten)]
     upstream_security: UpstreamSecurity,
-    /// Kafka port of node 1; each node uses 101 ports
-    #[arg(
-        long,
-        value_name = "PORT",
-        default_value = "19092",
-        value_parser = clap::value_parser!(u16).range(1..=64_626)
-    )]
-    kafka_port: u16,
+    /// Kafka port of node 1; each node uses 101 ports; 0 picks them [default: 19092, or 0 with
+    /// --http-port 0]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(0..=64_626))]
+    kafka_port: Option<u16>,
     /// Use TLS and API tokens; creates a test CA, certificates and principals
     #[arg(long)]
     secure: bool,
@@ -97,23 +93,14 @@ struct Node {
 
 pub fn run(options: Options) -> Result<ExitCode> {
     let stop = signals::stop_signals()?;
-    let Options { data, http_port, nodes: count, upstream, kafka_port, .. } = options;
     let (data, warning) =
-        settings::data_directory(&data, "dev.json").map_err(anyhow::Error::msg)?;
+        settings::data_directory(&options.data, "dev.json").map_err(anyhow::Error::msg)?;
     warning.iter().for_each(|text| print_line(text));
     let _lock = data_dir::lock(&data, "`baton dev`")?;
-    let file = dev_file(&data, count)?;
-    let secret = secret_file(&data)?;
-    let http: Vec<String> =
-        (0..file.nodes).map(|i| format!("127.0.0.1:{}", http_port + i as u16)).collect();
-    check_ports(&http, &file.peer_ports, &data)?;
-
-    let addresses: Vec<String> = (0..file.nodes as u16)
-        .map(|i| format!("127.0.0.1:{}", kafka_port + i * (SLOTS + 1)))
-        .collect();
-    let mut nodes = nodes(&data, &http, &file.peer_ports, &secret)?;
-    if let Some(upstream) = &upstream {
-        kafka::serve_clients(&mut nodes, &addresses, upstream, &options.upstream_security);
+    let ports = choose_ports(&options, &data)?;
+    let mut nodes = nodes(&data, &ports.http, &ports.peers, &secret_file(&data)?)?;
+    if let Some(upstream) = &options.upstream {
+        kafka::serve_clients(&mut nodes, &ports.kafka, upstream, &options.upstream_security);
     }
     let secure = options.secure.then(|| SecureFiles::open(&data)).transpose()?;
     for node in &mut nodes {
@@ -123,7 +110,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
     }
     let scheme = if options.secure { "https" } else { "http" };
     print_line(&format!("starting {} nodes; data and logs are in {}", nodes.len(), data.display()));
-    for (node, address) in nodes.iter().zip(&http) {
+    for (node, address) in nodes.iter().zip(&ports.http) {
         print_line(&format!(
             "  node {}  {scheme}://{address}  pid {}  log {}",
             node.id,
@@ -131,10 +118,10 @@ pub fn run(options: Options) -> Result<ExitCode> {
             node.log.display()
         ));
     }
-    if let Some(upstream) = upstream {
-        kafka::announce(addresses, upstream, nodes[0].log.clone());
+    if let Some(upstream) = options.upstream {
+        kafka::announce(ports.kafka.clone(), upstream, nodes[0].log.clone());
     }
-    let result = supervise(&mut nodes, &http, secure.as_ref(), &stop, options.demo);
+    let result = supervise(&mut nodes, &ports, secure.as_ref(), &stop, options.demo);
     let clean = stop_all(&mut nodes);
     result?;
     Ok(if clean { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -144,14 +131,14 @@ pub fn run(options: Options) -> Result<ExitCode> {
 /// not become ready.
 fn supervise(
     nodes: &mut [Node],
-    http: &[String],
+    ports: &Ports,
     secure: Option<&SecureFiles>,
     stop: &Receiver<&'static str>,
     with_demo: bool,
 ) -> Result<()> {
     let (tx, ready) = channel();
     let security = secure.map(SecureFiles::client).unwrap_or_default();
-    let (addresses, client) = (http.to_vec(), security.clone());
+    let (addresses, client) = (ports.http.clone(), security.clone());
     std::thread::spawn(move || {
         let _ = tx.send(wait_ready(&addresses, client));
     });
@@ -168,9 +155,9 @@ fn supervise(
         if !is_ready && let Ok(result) = ready.try_recv() {
             result?;
             is_ready = true;
-            print_welcome(http, secure);
+            print_welcome(ports, secure);
             if with_demo {
-                let (servers, security) = (http.to_vec(), security.clone());
+                let (servers, security) = (ports.http.clone(), security.clone());
                 std::thread::spawn(move || {
                     if let Err(e) = demo::run(servers, security) {
                         print_line(&format!("the demo has failed: {e:#}"));
@@ -184,8 +171,8 @@ fn supervise(
     }
 }
 
-fn print_welcome(http: &[String], secure: Option<&SecureFiles>) {
-    let a = &http[0];
+fn print_welcome(ports: &Ports, secure: Option<&SecureFiles>) {
+    let a = &ports.http[0];
     let commands = secure.map_or_else(|| unprotected_commands(a), |s| s.commands(a));
     let scheme = if secure.is_some() { "https" } else { "http" };
     print_line(&format!(
@@ -194,7 +181,7 @@ To test a failover, run `kill -9 PID` with the pid of a node; it restarts after 
 Ctrl-C stops the cluster.\n",
         RESTART_DELAY.as_secs()
     ));
-    print_line(&format!("ready http={}", http.join(",")));
+    print_line(&ports.ready_line());
 }
 
 fn unprotected_commands(a: &str) -> String {
@@ -203,8 +190,20 @@ fn unprotected_commands(a: &str) -> String {
   curl http://{a}/v1/groups/g1")
 }
 
-/// Reads `dev.json`, or creates it with free ports for the peers.
-fn dev_file(data: &Path, nodes: u64) -> Result<DevFile> {
+/// Chooses the ports, and stores new peer ports in `dev.json`.
+fn choose_ports(options: &Options, data: &Path) -> Result<Ports> {
+    let path = data.join("dev.json");
+    let stored = read_dev_file(data, options.nodes)?.map(|file| file.peer_ports);
+    let ports = Ports::choose(options, stored.as_deref(), &path)?;
+    if stored.as_ref() != Some(&ports.peers) {
+        let file = DevFile { format: 1, nodes: options.nodes, peer_ports: ports.peers.clone() };
+        data_dir::write_new(&path, serde_json::to_string_pretty(&file)?.as_bytes(), 0o644)?;
+    }
+    Ok(ports)
+}
+
+/// Returns `None` at the first start.
+fn read_dev_file(data: &Path, nodes: u64) -> Result<Option<DevFile>> {
     let path = data.join("dev.json");
     match fs::read(&path) {
         Ok(bytes) => {
@@ -222,13 +221,9 @@ fn dev_file(data: &Path, nodes: u64) -> Result<DevFile> {
                     f.nodes
                 );
             }
-            Ok(f)
+            Ok(Some(f))
         }
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
-            let file = DevFile { format: 1, nodes, peer_ports: free_ports(nodes as usize)? };
-            data_dir::write_new(&path, serde_json::to_string_pretty(&file)?.as_bytes(), 0o644)?;
-            Ok(file)
-        }
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(e) => Err(e).with_context(|| format!("cannot read {}", path.display())),
     }
 }
@@ -242,47 +237,6 @@ fn secret_file(data: &Path) -> Result<PathBuf> {
         data_dir::write_new(&path, secret.as_bytes(), 0o600)?;
     }
     Ok(path)
-}
-
-/// Finds `n` free ports on loopback. They are below the range that the kernel uses for outgoing
-/// connections, because the cluster keeps them for later starts.
-fn free_ports(n: usize) -> Result<Vec<u16>> {
-    let mut ports = Vec::new();
-    for _ in 0..1000 {
-        let port = 17_000 + u16::from_le_bytes(data_dir::random_bytes()?) % 14_000;
-        if !ports.contains(&port) && check_port(&format!("127.0.0.1:{port}")).is_ok() {
-            ports.push(port);
-        }
-        if ports.len() == n {
-            return Ok(ports);
-        }
-    }
-    bail!("found no {n} free ports on 127.0.0.1")
-}
-
-fn check_port(address: &str) -> std::io::Result<()> {
-    TcpListener::bind(address).map(drop)
-}
-
-fn check_ports(http: &[String], peer_ports: &[u16], data: &Path) -> Result<()> {
-    for address in http {
-        check_port(address).with_context(|| {
-            format!(
-                "{address} is not available; stop the other process or choose other ports with \
-                 --http-port"
-            )
-        })?;
-    }
-    for port in peer_ports {
-        check_port(&format!("127.0.0.1:{port}")).with_context(|| {
-            format!(
-                "127.0.0.1:{port} is not available, but the nodes need it as a peer port (see {}); \
-                 stop the other process",
-                data.join("dev.json").display()
-            )
-        })?;
-    }
-    Ok(())
 }
 
 /// The nodes with their command lines, not started yet.
