@@ -3,8 +3,10 @@
 //!
 //! `cargo run --release -p baton-node --example million [COMMITS [SEGMENT_KIB [DIR]]]`
 
-#[path = "../tests/bound/mod.rs"]
-mod bound;
+#[path = "../tests/common/mod.rs"]
+mod common;
+#[path = "../tests/node/bound/workload.rs"]
+mod workload;
 
 use std::path::PathBuf;
 
@@ -19,7 +21,7 @@ fn main() {
     };
     let temporary = std::env::temp_dir().join(format!("baton-million-{}", std::process::id()));
     let dir = args.get(2).map_or(temporary.clone(), PathBuf::from);
-    let workload = bound::Workload {
+    let workload = workload::Workload {
         dir: dir.clone(),
         commits: number(0, 1_000_000),
         segment_bytes: number(1, 1024) << 10,
@@ -28,7 +30,7 @@ fn main() {
         .enable_all()
         .build()
         .expect("the runtime starts");
-    let report = runtime.block_on(bound::run(workload));
+    let report = runtime.block_on(workload::run(workload));
     report.print();
     if dir == temporary {
         let _ = std::fs::remove_dir_all(&temporary);

@@ -1,4 +1,6 @@
 //! After an upgrade the nodes can return to the earlier version for some time.
+//!
+//! This is a separate binary, because the rollback window applies to the whole process.
 #![cfg(not(madsim))]
 
 mod common;

@@ -52,6 +52,7 @@ pub enum FoundBy {
     /// The simulated cluster, by one of these invariants.
     Cluster(&'static [&'static str]),
     /// A test target of a package, which fails with `SEEDED_BUG` set. `lib`: the unit tests.
+    /// A filter for test names may follow the target, after a space.
     Test { package: &'static str, target: &'static str },
 }
 
@@ -273,13 +274,13 @@ pub const BUGS: &[SeededBug] = &[
         number: 31,
         what: "the write-ahead log does not wipe a torn tail",
         rule: 28,
-        found_by: Test { package: "baton-storage", target: "crash" },
+        found_by: Test { package: "baton-storage", target: "storage crash::" },
     },
     SeededBug {
         number: 100,
         what: "a checkpoint is written ahead of the durable log",
         rule: 28,
-        found_by: Test { package: "baton-raft", target: "checkpoints" },
+        found_by: Test { package: "baton-raft", target: "raft checkpoints::" },
     },
     SeededBug {
         number: 203,

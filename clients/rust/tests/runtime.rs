@@ -1,4 +1,6 @@
 //! A member in a program whose runtime is blocked, and the signals of `run`.
+//!
+//! This is a separate binary, because signals affect the whole process.
 
 mod common;
 

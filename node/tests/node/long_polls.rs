@@ -1,8 +1,6 @@
 //! Long polls when the leader changes, and those for routes.
-#![cfg(not(madsim))]
 
-mod common;
-
+use crate::common::*;
 use baton_coordinator::{
     command::*,
     routes::Selection,
@@ -10,7 +8,6 @@ use baton_coordinator::{
     types::keys::keys_topic,
 };
 use baton_node::{RequestError, RoutesQuery};
-use common::*;
 use std::time::Duration;
 use tokio::{task::JoinSet, time::sleep};
 

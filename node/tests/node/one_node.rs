@@ -1,9 +1,7 @@
 //! The behavior of a node under load and faults: late requests, a full queue, a full or failed disk,
 //! jobs, expired members.
-#![cfg(not(madsim))]
 
-mod common;
-
+use crate::common::*;
 use baton_coordinator::{
     command::*,
     shard::{Timer, shard_of},
@@ -11,7 +9,6 @@ use baton_coordinator::{
     types::topics::MetaCommand,
 };
 use baton_node::{Node, NodeConfig, RequestError};
-use common::*;
 use std::{
     collections::BTreeSet,
     thread::JoinHandle,

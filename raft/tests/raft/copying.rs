@@ -1,16 +1,14 @@
 //! A node that is far behind catches up over a slow link, and the leader keeps its lease meanwhile.
-#![cfg(not(madsim))]
-
-mod common;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use baton_raft::RaftConfig;
-use common::Machine;
-use common::cluster::Cluster;
-use common::link::Link;
+
+use crate::common::cluster::Cluster;
+use crate::common::link::Link;
+use crate::common::{self, Machine};
 
 const LIMIT: Duration = Duration::from_secs(60);
 

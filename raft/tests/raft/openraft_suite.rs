@@ -1,7 +1,4 @@
 //! The storage test suite of openraft, run on the log store and the state machine adapter.
-#![cfg(not(madsim))]
-
-mod common;
 
 use std::{
     path::PathBuf,
@@ -18,9 +15,10 @@ use baton_storage::{
     Disk, Kv, RealDisk, SimDisk, SimKv, SledKv,
     wal::{Wal, WalOptions},
 };
-use common::Machine;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
+
+use crate::common::Machine;
 
 type Storage = Result<((), GroupLogStore, StateMachineAdapter), StorageError<TypeConfig>>;
 

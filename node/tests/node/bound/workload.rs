@@ -5,13 +5,10 @@
 //! entries wait for that. Entries that were already accepted can begin one further segment, and one
 //! is the spare segment. See `docs/operations/storage.md`.
 
-#[path = "../common/mod.rs"]
-pub mod common;
-
+use crate::common::*;
 use baton_coordinator::command::*;
 use baton_node::{Node, NodeConfig};
 use baton_storage::{RealDisk, SledLocation};
-use common::*;
 use std::{
     path::{Path, PathBuf},
     sync::{

@@ -1,13 +1,11 @@
 //! What lies between a client and a node: proxies that fail, and addresses that lead elsewhere.
 
-mod common;
-
+use crate::common::{Request, http, serve_raw, unused_address};
 use baton_client::{
     Credentials, Error,
     http::{HttpClient, Method, Reply},
 };
 use baton_security::{NodeTls, test_ca::TestCa};
-use common::{Request, http, serve_raw, unused_address};
 use std::{
     sync::{Arc, Mutex},
     time::Duration,

@@ -1,9 +1,7 @@
 //! A listener that fails, and the end of a member.
 
-mod common;
-
+use crate::common::{self, Reply, no_content, ok, serve};
 use baton_client::{EndReason, Event, Guard, Listener, Member, Partition};
-use common::{Reply, no_content, ok, serve};
 use std::{
     collections::BTreeSet,
     sync::{Arc, Mutex},

@@ -1,22 +1,22 @@
 //! The size of a data directory does not grow with the number of commits. The example `million`
 //! runs the same workload with a million commits, and `cargo run -p baton-bench -- state` commits
 //! the offsets of large groups for half an hour.
-#![cfg(not(madsim))]
 
-#[path = "bound/mod.rs"]
-mod bound;
+mod workload;
 
+use crate::common::*;
 use baton_coordinator::{command::*, types::encoding::FeatureLevel};
 use baton_node::NodeConfig;
 use baton_storage::{Kv, SledKv};
-use bound::{SLED_FACTOR, SLED_FLOOR, common::*};
 use std::time::Duration;
+use workload::{SLED_FACTOR, SLED_FLOOR};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_directory_stays_within_its_bounds() {
     let dir = std::env::temp_dir().join(format!("baton-bound-{}", std::process::id()));
-    let workload = bound::Workload { dir: dir.clone(), commits: 50_000, segment_bytes: 256 << 10 };
-    let report = bound::run(workload).await;
+    let workload =
+        workload::Workload { dir: dir.clone(), commits: 50_000, segment_bytes: 256 << 10 };
+    let report = workload::run(workload).await;
     report.print();
     let _ = std::fs::remove_dir_all(&dir);
     let written = report.written;
@@ -32,7 +32,7 @@ async fn large_groups_leave_no_files_behind() {
     let dir = std::env::temp_dir().join(format!("baton-bound-large-{}", std::process::id()));
     let mut config = NodeConfig { shards: 2, ..NodeHarness::stopped(1).config(1) };
     config.raft.checkpoint_ms = 20;
-    let node = bound::start(&config, &dir).await;
+    let node = workload::start(&config, &dir).await;
     declare(&node, PARTITIONS).await;
     eventually("the feature level is raised", async || {
         let level = node.metadata().feature_level;
@@ -69,10 +69,10 @@ async fn large_groups_leave_no_files_behind() {
     assert!(largest.max() < Some(8 << 10), "a value is not stored in parts");
     drop(stored);
     assert!(content > 300_000, "{content} bytes are too few to test the bound");
-    assert_eq!(bound::size(&state.join("blobs")), 0);
-    assert!(bound::size(&state) < SLED_FACTOR * content + SLED_FLOOR);
+    assert_eq!(workload::size(&state.join("blobs")), 0);
+    assert!(workload::size(&state) < SLED_FACTOR * content + SLED_FLOOR);
 
-    let node = bound::start(&config, &dir).await;
+    let node = workload::start(&config, &dir).await;
     let Response::Offsets(offsets) = ask_until_available(&node, "g", fetch_offsets()).await else {
         panic!("no offsets")
     };

@@ -1,8 +1,5 @@
 //! Checkpoints of a group: crashes at every operation of checkpoint, log and snapshot, damaged
 //! stores, and a log that is older than the state.
-#![cfg(not(madsim))]
-
-mod common;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,10 +10,11 @@ use baton_raft::internal::{
 };
 use baton_raft::{CheckpointReader, CheckpointStore, FrozenChanges, RaftStartError, StateMachine};
 use baton_storage::{Crash, KvLocation, SimDisk, SimKv, SledLocation};
-use common::{Machine, open};
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage, RaftStateMachine};
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, RaftSnapshotBuilder};
+
+use crate::common::{Machine, open};
 
 type Entry = openraft::alias::EntryOf<TypeConfig>;
 type LogId = openraft::alias::LogIdOf<TypeConfig>;

@@ -1,6 +1,6 @@
 //! The recorded steps in `clients/vectors/` are those of this state machine.
 
-#[path = "../examples/vectors/main.rs"]
+#[path = "../../examples/vectors/main.rs"]
 mod generator;
 
 use std::process::Command;

@@ -1,10 +1,8 @@
 //! Event streams of three nodes in one process.
 
-mod common;
-
+use crate::common::*;
 use baton_coordinator::{command::*, shard::shard_of};
 use baton_node::{Event, EventReader, Node};
-use common::*;
 use std::time::Duration;
 
 /// The next event that `wanted` accepts.

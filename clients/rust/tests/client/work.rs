@@ -1,9 +1,7 @@
 //! One function for each partition, against a scripted server.
 
-mod common;
-
+use crate::common::{self, Reply, no_content, ok, serve};
 use baton_client::{Guard, ListenerError, Member, NotOwner, Router};
-use common::{Reply, no_content, ok, serve};
 use serde_json::{Value, json};
 use std::{
     sync::{Arc, Mutex},
@@ -252,7 +250,7 @@ async fn a_partition_has_a_guard_only_while_its_function_has_a_fresh_state() {
 
 #[test]
 fn the_readme_lists_every_option() {
-    let source = include_str!("../src/builder.rs");
+    let source = include_str!("../../src/builder.rs");
     let (_, methods) = source.split_once("impl<L> Builder<L> {").expect("the builder's methods");
     let (methods, _) = methods.split_once("\n}\n").expect("the end of the block");
     let mut options: Vec<&str> = methods
@@ -260,7 +258,7 @@ fn the_readme_lists_every_option() {
         .filter(|method| !method.contains("#[doc(hidden)]"))
         .filter_map(|method| method.split_once("pub fn ")?.1.split(['(', '<']).next())
         .collect();
-    let readme = include_str!("../README.md");
+    let readme = include_str!("../../README.md");
     let (_, table) = readme.split_once("| method | type |").expect("the table of options");
     let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
     let mut listed: Vec<&str> = rows.filter_map(|row| row.split('`').nth(1)).collect();

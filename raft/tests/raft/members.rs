@@ -1,12 +1,9 @@
 //! Changes of the members of a group.
-#![cfg(not(madsim))]
-
-mod common;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use common::cluster::Cluster;
+use crate::common::cluster::Cluster;
 
 /// A node with a full disk votes, but takes no entries. With its vote a leader is elected that cannot
 /// commit its first entry. It must not change the voters (`safety.md` 35).

@@ -1,7 +1,4 @@
 //! Settings, positions, snapshots, elections and restarts of single nodes and small clusters.
-#![cfg(not(madsim))]
-
-mod common;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -11,7 +8,8 @@ use baton_storage::{
     Disk, SimDisk, SimKv,
     wal::{Wal, WalOptions},
 };
-use common::Machine;
+
+use crate::common::{self, Machine};
 
 #[derive(Clone, Default)]
 struct Disks(SimDisk, SimDisk, SimKv);

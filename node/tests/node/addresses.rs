@@ -1,10 +1,8 @@
 //! Nodes that return with another address, and two processes of one node (`safety.md` 34).
 
-mod common;
-
+use crate::common::*;
 use baton_node::{Node, NodeConfig, RequestError};
 use baton_storage::wal::{Wal, WalOptions};
-use common::*;
 use std::time::Duration;
 
 /// Waits until every node shows the present addresses, and all groups are served through all nodes.

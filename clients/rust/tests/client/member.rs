@@ -1,9 +1,7 @@
 //! A member and a scripted server on loopback, with short leases.
 
-mod common;
-
+use crate::common::{self, Reply, no_content, ok, problem, serve, unused_address};
 use baton_client::{Event, Guard, Listener, Member, Partition, StopReason, clock};
-use common::{Reply, no_content, ok, problem, serve, unused_address};
 use serde_json::{Value, json};
 use std::{
     sync::{

@@ -1,12 +1,10 @@
 //! Three nodes in one process: requests through any node, loss of a leader, restarts, leadership
 //! transfers and cluster formation.
 
-mod common;
-
+use crate::common::*;
 use baton_coordinator::{command::*, types::ids::*, types::topics::MetaCommand};
 use baton_node::{MetaRequestError, Node, NodeConfig, RequestError, StartError};
 use baton_storage::{Crash, SimDisk};
-use common::*;
 use std::{
     collections::BTreeMap,
     time::{Duration, Instant},

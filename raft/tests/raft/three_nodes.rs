@@ -1,15 +1,13 @@
 //! Clusters of three nodes in one process, connected over loopback, on simulated disks.
-#![cfg(not(madsim))]
-
-mod common;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use baton_raft::{PeerError, RaftConfig};
 use baton_storage::{SimDisk, SimKv};
-use common::Machine;
-use common::cluster::{Cluster, expected};
+
+use crate::common::cluster::{Cluster, expected};
+use crate::common::{self, Machine};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn group_survives_leader_failure_and_restarts() {

@@ -1,13 +1,10 @@
 //! Restarts of a node: from its checkpoint and the log after it, from the whole log, and with a
 //! damaged checkpoint. The state is the same each time.
-#![cfg(not(madsim))]
 
-mod common;
-
+use crate::common::*;
 use baton_coordinator::{command::*, types::ids::*};
 use baton_node::{Node, NodeConfig, StartError, StoppedNodes};
 use baton_storage::{Crash, Disk, KvLocation, RealDisk, SimDisk, SimKv, SledLocation};
-use common::*;
 use std::{
     path::{Path, PathBuf},
     time::Duration,

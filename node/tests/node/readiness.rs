@@ -1,11 +1,8 @@
 //! When a node is ready, and what it does with requests for groups that another node leads.
-#![cfg(not(madsim))]
 
-mod common;
-
+use crate::common::*;
 use baton_coordinator::{command::*, shard::shard_of};
 use baton_node::RequestError;
-use common::*;
 use std::time::Duration;
 
 /// Five nodes: each shard is on three of them.

@@ -1,9 +1,6 @@
 //! A node that has left a group removes its data.
-#![cfg(not(madsim))]
 
-mod common;
-
-use common::cluster::{Cluster, expected};
+use crate::common::cluster::{Cluster, expected};
 
 /// A node leaves a group, removes its data, and returns later (`safety.md` 33).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,10 +1,8 @@
 //! More nodes than voters of a shard: votes and leaderships move when nodes come and go, and every
 //! node knows all groups.
 
-mod common;
-
+use crate::common::*;
 use baton_node::{Node, NodeChange, NodeConfig, StoppedNodes};
-use common::*;
 use tokio::runtime::Handle;
 
 /// Repeats a change of the nodes until it is done.

@@ -1,0 +1,10 @@
+//! The client against scripted servers on loopback.
+
+#[path = "../common/mod.rs"]
+mod common;
+
+mod listener_failures;
+mod member;
+mod proxies;
+mod vectors;
+mod work;

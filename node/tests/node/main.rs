@@ -1,0 +1,16 @@
+//! Nodes in one process, connected over loopback.
+#![cfg(not(madsim))]
+
+#[path = "../common/mod.rs"]
+mod common;
+
+mod addresses;
+mod bound;
+mod cluster;
+mod events;
+mod faults;
+mod long_polls;
+mod one_node;
+mod placement;
+mod readiness;
+mod restart;

@@ -1,0 +1,4 @@
+//! Certificates and TLS handshakes.
+
+mod certificates;
+mod tls;
