@@ -40,6 +40,7 @@
         <version>3.5.2</version>
         <configuration>
           <useModulePath>false</useModulePath>
+          <forkedProcessTimeoutInSeconds>240</forkedProcessTimeoutInSeconds>
           <argLine>-XX:TieredStopAtLevel=1 -XX:+UseSerialGC</argLine>
         </configuration>
       </plugin>

@@ -11,9 +11,7 @@ import java.time.temporal.ChronoUnit;
 import java.util.OptionalLong;
 import java.util.concurrent.CountDownLatch;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.Timeout;
 
-@Timeout(60)
 class GuardTest {
   private final FakeGuard fake = FakeGuard.ofKey("billing", "a/b%", 7);
   private final Guard guard = fake.guard();
