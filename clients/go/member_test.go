@@ -2,19 +2,21 @@ package baton
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -43,23 +45,41 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-func startNode(t *testing.T) Connection {
-	binary := os.Getenv("BATON")
-	if binary == "" {
-		binary = "../../target/debug/baton"
+func serverBinary(t *testing.T) string {
+	if binary := os.Getenv("BATON"); binary != "" {
+		return binary
+	}
+	binary := filepath.Join(cmp.Or(os.Getenv("CARGO_TARGET_DIR"), "target"), "debug", "baton")
+	if !filepath.IsAbs(binary) {
+		binary = filepath.Join("..", "..", binary)
 	}
 	if _, err := os.Stat(binary); err != nil && os.Getenv("BATON_NO_SKIPS") == "" {
 		t.Skip("needs the server: run `cargo build`, or set BATON")
 	}
-	listener := must(net.Listen("tcp", "127.0.0.1:0"))
-	port := strconv.Itoa(listener.Addr().(*net.TCPAddr).Port)
-	listener.Close()
-	node := exec.Command(binary, "dev", "--nodes", "1", "--data", t.TempDir(), "--http-port", port)
+	return binary
+}
+
+// A timeout runs no cleanup, so on Linux these make the node die with the thread that starts it.
+var nodeAttributes syscall.SysProcAttr
+
+var readyLine = regexp.MustCompile(`(?m)^ready http=(\S+).*\n`)
+
+func startNode(t *testing.T) Connection {
+	node := exec.Command(serverBinary(t), "dev", "--nodes", "1", "--data", t.TempDir(), "--http-port", "0")
+	output := must(os.Create(filepath.Join(t.TempDir(), "output")))
+	defer output.Close()
+	node.Stdout, node.Stderr, node.SysProcAttr = output, os.Stderr, &nodeAttributes
+	runtime.LockOSThread() // The thread now lives as long as the test.
 	if err := node.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = errors.Join(node.Process.Signal(os.Interrupt), node.Wait()) })
-	c := Connection{Servers: []string{"127.0.0.1:" + port}, Logger: quiet}
+	t.Cleanup(func() { _ = errors.Join(node.Process.Signal(syscall.SIGTERM), node.Wait()) })
+	var ready [][]byte
+	eventually(t, "the node is ready", func() bool {
+		ready = readyLine.FindSubmatch(must(os.ReadFile(output.Name())))
+		return ready != nil
+	})
+	c := Connection{Servers: []string{string(ready[1])}, Logger: quiet}
 	eventually(t, "the node takes keys", func() bool {
 		_, err := must(NewKeys("ready", c)).Add(context.Background(), "key")
 		return err == nil

@@ -1,0 +1,7 @@
+package baton
+
+import "syscall"
+
+func init() {
+	nodeAttributes.Pdeathsig = syscall.SIGKILL
+}
