@@ -20,4 +20,5 @@ try {
   npm('install', '--no-save', '--no-audit', '--no-fund', ...packages);
 }
 npm('run', 'build');
+npm('run', 'test:types');
 npm('test');

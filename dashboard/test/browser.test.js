@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { WAIT, assertNoProblems, openPage, startBrowser } from './browser.js';
-import { Member, createTopic, forEach, request, sleep, startCluster } from './cluster.js';
+import { Member, createTopic, forEach, request, startCluster, until } from './cluster.js';
 import { total } from './lag.js';
 import { testLoad } from './load.js';
 import { CLUSTER_NAME, testOffsets } from './offsets.js';
@@ -10,10 +10,8 @@ import { CLUSTER_NAME, testOffsets } from './offsets.js';
 let browser, cluster, url;
 
 before(async () => {
-  [browser, cluster] = await Promise.all([
-    startBrowser(),
-    startCluster('--demo', '--cluster-name', CLUSTER_NAME),
-  ]);
+  browser = await startBrowser();
+  cluster = await startCluster('--demo', '--cluster-name', CLUSTER_NAME);
   url = cluster.urls[0];
 });
 after(async () => {
@@ -28,10 +26,7 @@ test('the stall after a frozen worker is shown, and its end', async () => {
   void ann.run();
   void ben.run();
   const page = await openPage(browser, `${url}/#/groups/frozen`);
-  for (const end = Date.now() + WAIT.timeout; ; await sleep(100)) {
-    if ([ann, ben].every((m) => m.owned[0]?.partitions.length === 6)) break;
-    assert.ok(Date.now() < end, 'the members do not get their shares');
-  }
+  await until(() => [ann, ben].every((m) => m.owned[0]?.partitions.length === 6));
   ben.stop();
   await page.getByText(/^ben.* has sent no heartbeat for/).waitFor(WAIT);
   await page.getByText('6 of 12 partitions stalled.').first().waitFor(WAIT);
@@ -294,6 +289,5 @@ test('a node that stops is named, and the page continues with another', async ()
   } finally {
     process.kill(first, 'SIGCONT');
   }
-  await sleep(100);
   await page.close();
 });

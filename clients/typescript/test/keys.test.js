@@ -6,7 +6,7 @@ import { createInterface } from 'node:readline';
 import { after, before, test } from 'node:test';
 import { Keys, Lost, Member, NotOwner, Router, singleton, sleep } from '../dist/index.js';
 import { TestGuard } from '../dist/testing.js';
-import { freePort, missing, recorder, Server, until } from './server.js';
+import { missing, recorder, reservePort, Server, until } from './server.js';
 
 const options = { skip: missing };
 const NAMES = ['..', 'a/b', 'a b+c&d', '100%', '<b>"', '__proto__', '🙂', 'tenants:1'];
@@ -123,7 +123,7 @@ test('a router waits for an owner, and retries only what may succeed', options, 
   const first = member(t, 'routed', { address: 'first:1' });
   assert.deepEqual(new Set(await found), new Set(['first:1']));
 
-  const closed = `http://127.0.0.1:${await freePort()}`;
+  const closed = `http://127.0.0.1:${await reservePort()}`;
   const attempts = [() => Promise.reject(new NotOwner()), () => fetch(closed), () => 'done'];
   assert.equal(await r.call('..', () => attempts.shift()()), 'done');
   await assert.rejects(r.call('..', JSON.parse), SyntaxError);

@@ -12,6 +12,8 @@ const options = { skip: missing };
 const work = async (tenant) => {
   while (await sleep(100, tenant.signal)) tenant.check();
 };
+/** Blocks the event loop without using CPU time. */
+const block = (ms) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 let server;
 
 before(async () => {
@@ -35,8 +37,7 @@ test('a blocked event loop keeps its partitions', options, async () => {
   await until(() => m.guards.length === 6);
   const { guards } = m;
   const tokens = guards.map((guard) => guard.check());
-  const end = performance.now() + 4_000;
-  while (performance.now() < end);
+  block(4_000);
   assert.deepEqual(
     guards.map((guard) => guard.check()),
     tokens,
@@ -50,8 +51,7 @@ test('a member whose event loop has stalled gives up', options, async () => {
   const m = member('stalled', work, { stallTimeout: 1_000, logger });
   await until(() => m.guards.length === 6);
   const { guards } = m;
-  const end = performance.now() + 5_000;
-  while (performance.now() < end);
+  block(5_000);
   for (const guard of guards) assert.throws(() => guard.check(), Lost);
   await until(() => logger.count(/stallTimeout/));
   await m.leave();

@@ -1,48 +1,24 @@
 // The packed package in a project of its own, with the examples of its README.
 import assert from 'node:assert/strict';
-import { spawn, spawnSync } from 'node:child_process';
+import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import * as fs from 'node:fs';
-import { tmpdir } from 'node:os';
-import { basename, dirname, join } from 'node:path';
+import { basename, join } from 'node:path';
 import { after, before, test } from 'node:test';
-import { fileURLToPath } from 'node:url';
 import { buildSync } from 'esbuild';
 import kafkajs from 'kafkajs';
 import pg from 'pg';
 import { Keys } from '../dist/index.js';
 import { TABLE } from '../dist/postgres.js';
-import { freePort, lacks, missing, Server, until } from './server.js';
+import { install, modules, node, project, root, source, write } from './project.js';
+import { lacks, missing, reservePort, Server, until } from './server.js';
 
-const source = fileURLToPath(new URL('..', import.meta.url));
-const modules = join(source, 'node_modules');
-const root = fs.mkdtempSync(join(tmpdir(), 'baton-package-'));
-const project = join(root, 'project');
-const readme = fs.readFileSync(join(source, 'README.md'), 'utf8');
-const examples = Object.fromEntries(
-  [...readme.matchAll(/```js\n\/\/ (\S+)\n(.*?)```/gs)].map(([, name, code]) => [name, code]),
-);
-const NATIVE = process.env.BATON_SOAK ? ['node-rdkafka', '@confluentinc/kafka-javascript'] : [];
 let server;
-
-function execute(cwd, command, ...args) {
-  const env = { ...process.env, BATON_SERVERS: server?.address };
-  const { status, stdout, stderr } = spawnSync(command, args, { cwd, env, encoding: 'utf8' });
-  assert.equal(status, 0, stdout + stderr);
-  return stdout;
-}
-
-const node = (...args) => execute(project, process.execPath, ...args);
 
 const addKeys = (group, names) => new Keys(group, { servers: server.address }).add(names);
 
-function write(files) {
-  for (const [name, text] of Object.entries(files)) fs.writeFileSync(join(project, name), text);
-}
-
 /** Runs a program until `isDone(stdout)` is true, then stops it with SIGTERM. */
 async function runUntil(t, file, variables, isDone) {
-  const env = { ...process.env, BATON_SERVERS: server.address, ...variables };
+  const env = { ...process.env, ...variables };
   const child = spawn(process.execPath, [file], { cwd: project, env });
   t.after(() => child.kill('SIGKILL'));
   const output = { stdout: '', stderr: '' };
@@ -55,76 +31,12 @@ async function runUntil(t, file, variables, isDone) {
 }
 
 before(async () => {
-  // A copy without dist/, so that `npm pack` has to build.
-  const copy = join(root, 'copy');
-  const filter = (path) => !/^(dist|node_modules)$|\.tgz$/.test(basename(path));
-  fs.cpSync(source, copy, { recursive: true, filter });
-  fs.symlinkSync(modules, join(copy, 'node_modules'));
-  execute(copy, 'npm', 'pack', '--pack-destination', root);
-  fs.mkdirSync(project);
-  write({ 'package.json': '{}', ...examples });
-  const tarball = fs.readdirSync(root).find((name) => name.endsWith('.tgz'));
-  execute(project, 'npm', 'install', '--offline', '--no-audit', '--no-fund', join(root, tarball));
-  for (const name of ['pg', 'kafkajs', 'drizzle-orm', '@types/node', '@types/pg', ...NATIVE]) {
-    const link = join(project, 'node_modules', name);
-    fs.mkdirSync(dirname(link), { recursive: true });
-    fs.symlinkSync(join(modules, name), link);
-  }
-  if (!missing) server = await Server.start();
+  install(source, '--ignore-scripts');
+  if (missing) return;
+  server = await Server.start();
+  process.env.BATON_SERVERS = server.address;
 });
-after(async () => {
-  await server?.stop();
-  fs.rmSync(root, { recursive: true });
-});
-
-const TYPED = `
-import { Kafka } from 'kafkajs';
-import { Client, Pool } from 'pg';
-import { BatonError, Member, run, sleep, type Guard, type Logger, type Options } from 'baton-client';
-import { consume } from 'baton-client/kafka';
-import { fence, fenced, register } from 'baton-client/postgres';
-import { TestGuard } from 'baton-client/testing';
-
-const logger: Logger = console;
-const options: Options = { group: 'g', topic: 't', logger, instanceId: process.env['POD'] };
-async function bill(tenant: Guard): Promise<void> {
-  const pool = new Pool();
-  await register(pool, tenant, { timeout: 1 });
-  await fence(new Client(), tenant);
-  const { rows } = await fenced(pool, tenant, (db) => db.query<{ n: number }>('select 1 as n'));
-  await sleep(rows[0].n, tenant.signal);
-  // @ts-expect-error The rows have their type.
-  rows[0].other;
-}
-export const connected: boolean = new Member(bill, options).connected;
-bill(new TestGuard()).catch((error: unknown) => error instanceof BatonError && error.code.length);
-// @ts-expect-error The options have their type.
-run(bill, { group: 'g', topic: 't', maxFailures: 'many' });
-const load = async (tenant: import('baton-client').Upcoming) => ({ name: String(tenant) });
-run((_, state) => state.name.length, { group: 'g', keys: true, prepare: load, discard: (state) => state.name });
-// @ts-expect-error: the handler expects another state
-run((_, state: number) => state, { group: 'g', keys: true, prepare: load });
-consume(new Kafka({ brokers: [] }).consumer({ groupId: 'g' }), (record) => record.value?.length, options);
-`;
-const tsc = (...args) =>
-  node(join(modules, 'typescript/bin/tsc'), '--strict', '--noEmit', '--target', 'es2022', ...args);
-
-test('strict TypeScript compiles as ESM and as CommonJS', () => {
-  write({ 'typed.mts': TYPED, 'typed.cts': TYPED, 'typed.ts': TYPED });
-  tsc('--module', 'nodenext', 'typed.mts', 'typed.cts');
-  tsc('--module', 'commonjs', 'typed.ts');
-});
-
-test('the types fit Drizzle and the native Kafka clients', () => {
-  const clients = NATIVE.map(
-    (name, i) => `import { KafkaConsumer as C${i} } from '${name}';
-    consume(new C${i}({}, {}), (record) => record.value?.length, { group: 'g', topic: 't' });`,
-  );
-  const consume = "import { consume } from 'baton-client/kafka';";
-  write({ 'others.mts': [examples['drizzle.mjs'], consume, ...clients].join('\n') });
-  // Drizzle's declarations name drivers that are not installed.
-  tsc('--module', 'nodenext', '--skipLibCheck', 'others.mts');
-});
+after(() => server?.stop());
 
 test('both builds recognize each other', () => {
   write({
@@ -181,7 +93,7 @@ test('the first example runs as a bundle, and logs to stderr', { skip: missing }
 test('the example of a health probe', { skip: missing }, async (t) => {
   let status = 502;
   const gate = (_, forward) => (status === 502 ? { status } : forward());
-  const env = { PORT: await freePort(), BATON_SERVERS: await server.proxy(t, gate) };
+  const env = { PORT: await reservePort(), BATON_SERVERS: await server.proxy(t, gate) };
   await runUntil(t, 'probe.mjs', env, async () => {
     const found = await fetch(`http://127.0.0.1:${env.PORT}`).catch(() => undefined);
     if (found && status === 502) assert.equal((status = found.status), 503);

@@ -1,32 +1,12 @@
 // A real server for the tests. BATON names the program.
-import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdtempSync } from 'node:fs';
 import { createServer as createHttpServer } from 'node:http';
-import { createServer } from 'node:net';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
-import { fileURLToPath } from 'node:url';
-import { setTimeout as sleep } from 'node:timers/promises';
+import { launch, missing, until } from './testkit.js';
 
-const built = fileURLToPath(new URL('../../../target/debug/baton', import.meta.url));
-const program = process.env.BATON ?? (existsSync(built) ? built : undefined);
+export { missing, reservePort, until } from './testkit.js';
 
-/** Why the tests with a server cannot run; false if they can. */
-export const missing =
-  program === undefined && 'they need a server: run `cargo build`, or set BATON';
 if (missing && process.env.BATON_NO_SKIPS) throw new Error(missing);
-
-export async function until(condition, seconds = 60) {
-  const end = Date.now() + seconds * 1_000;
-  for (;;) {
-    const result = await condition();
-    if (result) return result;
-    if (Date.now() > end) throw new Error(`not true in time: ${condition}`);
-    await sleep(50);
-  }
-}
 
 /** The reason to skip tests that need a variable; false if it is set. */
 export function lacks(variable) {
@@ -43,24 +23,12 @@ export function recorder() {
   return { info: keep, warn: keep, error: keep, lines, count };
 }
 
-export function freePort() {
-  return new Promise((resolve) => {
-    const probe = createServer().listen(0, '127.0.0.1', () => {
-      const { port } = probe.address();
-      probe.close(() => resolve(port));
-    });
-  });
-}
-
 /** One node with the topic `tenants`. */
 export class Server {
   static async start() {
     const server = new Server();
-    const port = await freePort();
-    server.address = `127.0.0.1:${port}`;
-    const data = mkdtempSync(join(tmpdir(), 'baton-client-'));
-    const options = ['dev', '--nodes', '1', '--http-port', String(port), '--data', data];
-    server.process = spawn(program, options, { stdio: 'ignore' });
+    server.cluster = await launch('--nodes', '1');
+    server.address = server.cluster.addresses[0];
     await server.declare('tenants', 6);
     return server;
   }
@@ -120,12 +88,10 @@ export class Server {
   /** A member that is silent loses its partitions after 3 s. */
   shortenSessions(group) {
     const setting = { 'consumer.session.timeout.ms': 3_000 };
-    return this.call('PATCH', `/v1/groups/${group}/config`, setting);
+    return until(() => this.call('PATCH', `/v1/groups/${group}/config`, setting));
   }
 
   stop() {
-    const ended = new Promise((resolve) => this.process.on('exit', resolve));
-    this.process.kill();
-    return ended;
+    return this.cluster.stop();
   }
 }
