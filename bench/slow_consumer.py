@@ -24,7 +24,9 @@ from confluent_kafka.cimpl import NewTopic
 ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT / "clients" / "scenarios"))
 
-from cluster import Server, wait_until  # noqa: E402
+from testkit import wait_until  # noqa: E402
+
+from cluster import Server  # noqa: E402
 from processes import Process  # noqa: E402
 
 BUSY = 0.7
@@ -137,7 +139,6 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("baton", type=Path, help="the server binary")
     parser.add_argument("--kafka", default="127.0.0.1:9092", help="default: 127.0.0.1:9092")
-    parser.add_argument("--kafka-port", default="19092", help="of Baton; default: 19092")
     parser.add_argument("--consumers", type=int, default=6, help="per group; default: 6")
     parser.add_argument("--partitions", type=int, default=48, help="default: 48")
     parser.add_argument("--minutes", type=int, default=15, help="default: 15")
@@ -161,11 +162,11 @@ def main() -> None:
         topic = Topic(arguments.kafka, partitions, rate)
         stack.callback(topic.delete)
         topic.fill(arguments.backlog)
-        options = "--upstream", arguments.kafka, "--kafka-port", arguments.kafka_port
+        options = "--upstream", arguments.kafka
         server = stack.enter_context(Server(folder, options=options))
         groups = [Group("baton", topic), Group("kafka", topic)]
         server.configure(groups[0].name, {"consumer.assignor": "load"})
-        addresses = f"127.0.0.1:{arguments.kafka_port}", arguments.kafka
+        addresses = server.kafka, arguments.kafka
         for group, address in zip(groups, addresses, strict=True):
             stack.callback(group.stop)
             group.start(address, consumers, folder)

@@ -21,7 +21,9 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT / "clients" / "scenarios"))
 
-from cluster import Server, wait_until  # noqa: E402
+from testkit import wait_until  # noqa: E402
+
+from cluster import Server  # noqa: E402
 from processes import Process  # noqa: E402
 
 SETTLE_SECONDS = 300

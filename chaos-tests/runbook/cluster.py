@@ -3,40 +3,43 @@
 import json
 import os
 import signal
-import socket
 import ssl
 import subprocess
-import time
+import sys
 import urllib.error
 import urllib.request
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, ClassVar
 
 ROOT = Path(__file__).resolve().parents[2]
-PROGRAMS = ROOT / "target" / "debug"
-BATON = str(PROGRAMS / "baton")
+sys.path.append(str(ROOT / "clients" / "scenarios"))
+
+import testkit  # noqa: E402
+
+BATON = str(testkit.baton_path())
+PROGRAMS = testkit.baton_path().parent
 # Long enough for a busy machine.
 PATIENCE = 240.0
-# Below the ports that the kernel gives to outgoing connections.
-PORTS = iter(range(20_000 + os.getpid() % 8_000, 32_000))
-
-
-def free_port() -> int:
-    """A port on loopback that no process uses. Each call returns another one."""
-    for port in PORTS:
-        with socket.socket() as free:
-            if free.connect_ex(("127.0.0.1", port)) != 0:
-                return port
-    raise AssertionError("no port is free")
+accepts, reserve_port, reserve_ports = testkit.accepts, testkit.reserve_port, testkit.reserve_ports
 
 
 def wait_until(what: str, is_true: Callable[[], object]) -> None:
-    end = time.monotonic() + PATIENCE
-    while not is_true():
-        if time.monotonic() > end:
-            raise AssertionError(f"not within {PATIENCE:.0f} s: {what}")
-        time.sleep(0.3)
+    testkit.wait_until(is_true, PATIENCE, what, interval=0.3)
+
+
+@contextmanager
+def deadline(name: str, seconds: int) -> Iterator[None]:
+    def fail(*_: object) -> None:
+        raise AssertionError(f"timed out after {seconds} s: {name}")
+
+    signal.signal(signal.SIGALRM, fail)
+    signal.alarm(seconds)
+    try:
+        yield
+    finally:
+        signal.alarm(0)
 
 
 def clean_environment() -> dict[str, str]:
@@ -116,14 +119,14 @@ class Cluster:
         self.folder = folder
         self.variables: dict[str, str] = {}
         self.programs: list[subprocess.Popen[bytes]] = []
-        peers = {n: f"127.0.0.1:{free_port()}" for n in (1, 2, 3)}
+        peers = {n: f"127.0.0.1:{reserve_port()}" for n in (1, 2, 3)}
         shared = {
             "peers": ",".join(f"{n}={address}" for n, address in peers.items()),
             "wal-segment-mib": "1",
             **(options or {}),
         }
         self.nodes = [
-            Node(n, folder / f"node-{n}", {"http": f"127.0.0.1:{free_port()}", **shared})
+            Node(n, folder / f"node-{n}", {"http": f"127.0.0.1:{reserve_port()}", **shared})
             for n in peers
         ]
 

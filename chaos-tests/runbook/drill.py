@@ -8,7 +8,6 @@ drill with Kafka the built `baton-kafka-clients` and Java.
 import os
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -21,7 +20,18 @@ import credentials
 import process
 import recovery
 import resources
-from cluster import BATON, PROGRAMS, ROOT, Cluster, Node, free_port, wait_until
+from cluster import (
+    BATON,
+    PROGRAMS,
+    ROOT,
+    Cluster,
+    Node,
+    accepts,
+    deadline,
+    reserve_port,
+    reserve_ports,
+    wait_until,
+)
 from page import SECTIONS, Operator
 
 Drill = Callable[[Operator], None]
@@ -32,6 +42,7 @@ LEFT_OUT = {"BatonShardStopped", "BatonGroupQuarantined", "Roll back an upgrade"
 FAKETIME = sorted(Path("/usr/lib").glob("*/faketime/libfaketime.so.1"))
 # A part of the response to a successful commit.
 STORED = '"results"'
+GATEWAY_PORTS = 101
 KAFKA = PROGRAMS / "baton-kafka-clients"
 
 
@@ -138,7 +149,7 @@ def address_changed(operator: Operator) -> None:
     node = operator.cluster.nodes[2]
     node.end()
     old = node.options["peers"].rsplit("=", 1)[1]
-    new = f"127.0.0.1:{free_port()}"
+    new = f"127.0.0.1:{reserve_port()}"
     node.options["peers"] = node.options["peers"].replace(old, new)
     node.start()
     operator.run("baton cluster", new)
@@ -166,7 +177,7 @@ def lost_node(operator: Operator) -> None:
     lost.end(signal.SIGKILL)
     shutil.rmtree(lost.data)
     wait_until("the node is dead", lambda: "DEAD" in cluster.run("baton cluster"))
-    address = f"127.0.0.1:{free_port()}"
+    address = f"127.0.0.1:{reserve_port()}"
     started: list[Node] = []
 
     def replace() -> None:
@@ -175,7 +186,7 @@ def lost_node(operator: Operator) -> None:
         log = cluster.folder / "programs.log"
         wait_until("the command for the new node", lambda: "--node-id 4 --join" in log.read_text())
         peers = log.read_text().split("--peers ")[1].split()[0]
-        options = {"http": f"127.0.0.1:{free_port()}", "peers": peers, "join": ""}
+        options = {"http": f"127.0.0.1:{reserve_port()}", "peers": peers, "join": ""}
         started.append(Node(4, cluster.folder / "node-4", options))
         cluster.nodes[2] = started[0]
         started[0].start()
@@ -348,7 +359,8 @@ def certificate_has_ended(operator: Operator) -> None:
 @drill("BatonUpstreamProblem", "new")
 def upstream_problem(operator: Operator) -> None:
     cluster, node = operator.cluster, operator.cluster.nodes[0]
-    node.options |= {"kafka": f"127.0.0.1:{free_port()}", "upstream": f"127.0.0.1:{free_port()}"}
+    listen = reserve_ports(GATEWAY_PORTS)[0]
+    node.options |= {"kafka": f"127.0.0.1:{listen}", "upstream": f"127.0.0.1:{reserve_port()}"}
     try:
         cluster.start()
         operator.run("baton status", "the upstream Kafka cluster is unreachable")
@@ -360,9 +372,9 @@ def upstream_problem(operator: Operator) -> None:
 def kafka_unreachable(operator: Operator) -> None:
     if not KAFKA.exists() or shutil.which("java") is None:
         raise Skipped("Kafka needs Java, and `cargo build -p baton-kafka-clients`")
-    cluster, kafka, node = operator.cluster, free_port(), operator.cluster.nodes[0]
-    free_port()  # for the controller of Kafka
-    listen = free_port()
+    cluster, node = operator.cluster, operator.cluster.nodes[0]
+    # Kafka's controller uses the second port.
+    kafka, listen = reserve_ports(2)[0], reserve_ports(GATEWAY_PORTS)[0]
     node.options |= {"kafka": f"127.0.0.1:{listen}", "upstream": f"127.0.0.1:{kafka}"}
     log = f"cat {node.log}"
     broker = None
@@ -376,12 +388,7 @@ def kafka_unreachable(operator: Operator) -> None:
         )
         words = [str(KAFKA), "kafka", "--port", str(kafka)]
         broker = subprocess.Popen(words, cwd=ROOT, start_new_session=True)
-
-        def serves_clients() -> bool:
-            with socket.socket() as client:
-                return client.connect_ex(("127.0.0.1", listen)) == 0
-
-        wait_until("Baton serves Kafka clients", serves_clients)
+        wait_until("Baton serves Kafka clients", lambda: accepts(listen))
     finally:
         if broker is not None:
             os.killpg(broker.pid, signal.SIGINT)
@@ -414,7 +421,8 @@ def run(sections: list[str], folder: Path) -> list[str]:
             else:
                 cluster = Cluster(folder / str(number))
             operator = Operator(section, cluster)
-            function(operator)
+            with deadline(section, 900):
+                function(operator)
             operator.finish()
             if kind == "plain" and cluster.nodes[0].process:
                 cluster.wait_until_ready()

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from cluster import Node, free_port, wait_until
+from cluster import Node, deadline, reserve_port, wait_until
 
 MEMORY_MIB = 1024
 REPETITIONS_MAX = 20_000
@@ -100,7 +100,7 @@ def peak_mib(node: Node) -> int:
 
 
 def run(name: str, folder: Path) -> bool:
-    options = {"http": f"127.0.0.1:{free_port()}", "peers": f"1=127.0.0.1:{free_port()}"}
+    options = {"http": f"127.0.0.1:{reserve_port()}", "peers": f"1=127.0.0.1:{reserve_port()}"}
     node = Node(1, folder / name, options | {"memory-mib": str(MEMORY_MIB)})
     node.start()
     try:
@@ -125,8 +125,12 @@ def run(name: str, folder: Path) -> bool:
 
 def main() -> None:
     folder = Path(tempfile.mkdtemp(prefix="baton-exhaust-"))
+    failed = []
     try:
-        failed = [name for name in sys.argv[1:] or CASES if not run(name, folder)]
+        for name in sys.argv[1:] or CASES:
+            with deadline(name, 3_600):
+                if not run(name, folder):
+                    failed.append(name)
     finally:
         shutil.rmtree(folder)
     if failed:

@@ -7,7 +7,7 @@ import socket
 import subprocess
 from collections.abc import Callable
 
-from cluster import BATON, Node, free_port, wait_until
+from cluster import BATON, Node, reserve_port, wait_until
 from page import Operator
 
 # While the file in HANG exists, no sync returns, as on a detached network volume.
@@ -85,7 +85,7 @@ def near_connection_limit(operator: Operator) -> None:
 
 def added_by_mistake(operator: Operator) -> None:
     cluster = operator.cluster
-    typo = f"127.0.0.1:{free_port()}"
+    typo = f"127.0.0.1:{reserve_port()}"
     add = cluster.start_program(BATON, "node", "add", typo, f"--servers={cluster.servers}")
     operator.run("baton node list", "joining")
     add.kill()

@@ -2,20 +2,15 @@
 
 import json
 import os
-import shutil
-import socket
+import re
 import subprocess
-import time
 import urllib.request
+from contextlib import contextmanager
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
+from testkit import WITH_PARENT, baton_path, wait_until
 
-
-def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
+READY = re.compile(r"^ready http=(\S+)(?: kafka=(\S+))?\n", re.M)
 
 
 def skip(what):
@@ -34,50 +29,57 @@ def needed(variable, what):
     )
 
 
-def wait_until(condition, seconds=60):
-    end = time.monotonic() + seconds
-    while not (result := condition()):
-        assert time.monotonic() < end, "the condition is not true in time"
-        time.sleep(0.05)
-    return result
+@contextmanager
+def new_database(name):
+    """The URL of a temporary database in the PostgreSQL at BATON_POSTGRES."""
+    url = needed("BATON_POSTGRES", "the fence")
+    import psycopg
+
+    with psycopg.connect(url, autocommit=True) as admin:
+        admin.execute(f"create database {name}")
+        yield f"{url.rpartition('/')[0]}/{name}"
+        admin.execute(f"drop database {name} with (force)")
 
 
 def server_binary():
-    built = ROOT / "target" / "debug" / "baton"
-    found = os.environ.get("BATON") or (str(built) if built.exists() else shutil.which("baton"))
-    return found or skip("workers are not tested, they need a server: `cargo build`, or set BATON")
+    if not os.environ.get("BATON") and not baton_path().exists():
+        skip("workers are not tested, they need a server: `cargo build`, or set BATON")
+    return str(baton_path())
 
 
 class Server:
     """`baton dev`. `address` is that of its first node, `addresses` those of all, by host name."""
 
-    wait_until = staticmethod(wait_until)
-
     def __init__(self, folder, nodes=1, options=()):
         self.folder = Path(folder)
         log = self.folder / "dev.log"
         command = [server_binary(), "dev", "--nodes", str(nodes), "--data", self.folder / "data"]
-        # The nodes take consecutive ports, and only the first one is known to be free.
-        for _ in range(10):
-            port = free_port()
-            with log.open("w") as output:
-                self.process = subprocess.Popen(
-                    [*command, "--http-port", str(port), *options], stdout=output, stderr=output
-                )
-            wait_until(lambda: "\nready " in log.read_text() or self.process.poll() is not None)
-            if self.process.poll() is None:
-                break
-        assert self.process.poll() is None, log.read_text()
-        self.port = port
-        self.address = f"127.0.0.1:{port}"
-        self.addresses = ",".join(f"localhost:{port + node}" for node in range(nodes))
+        with log.open("w") as output:
+            self.process = subprocess.Popen(
+                [*WITH_PARENT, *command, "--http-port", "0", *options], stdout=output, stderr=output
+            )
+        try:
+            wait_until(lambda: READY.search(log.read_text()) or self.process.poll() is not None)
+            assert self.process.poll() is None, "`baton dev` has exited"
+        except BaseException:
+            self.__exit__()
+            print(log.read_text())
+            raise
+        http, self.kafka = READY.search(log.read_text()).groups()
+        self.nodes = http.split(",")
+        self.address = self.nodes[0]
+        self.port = int(self.address.rpartition(":")[2])
+        self.addresses = http.replace("127.0.0.1", "localhost")
 
     def __enter__(self):
         return self
 
     def __exit__(self, *_):
         self.process.terminate()
-        self.process.wait(30)
+        try:
+            self.process.wait(30)
+        finally:
+            self.process.kill()
 
     def call(self, method, path, body=None):
         content = None if body is None else json.dumps(body).encode()

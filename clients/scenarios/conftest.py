@@ -1,20 +1,54 @@
 """Fixtures of the scenarios. A test that takes `library` runs once for each library."""
 
-import fcntl
 import os
-import pickle
 import secrets
-import shutil
 import signal
+import tempfile
+from pathlib import Path
 
 import pytest
 
-from cluster import Server, needed
-from libraries import INSTALLERS, IS_SOAK, LIBRARIES
+from cluster import Server, new_database, skip
+from install import install_missing, load
+from libraries import IS_SOAK, LIBRARIES, Unavailable, for_soak
 from processes import Process
 
 # A background job ignores Ctrl-C, and the workers would inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def pytest_configure(config):
+    # The processes of pytest-xdist inherit the variable.
+    if not os.environ.get("BATON_INSTALLED"):
+        folder = tempfile.TemporaryDirectory(prefix="baton-installed-")
+        config.add_cleanup(folder.cleanup)
+        os.environ["BATON_INSTALLED"] = folder.name
+
+
+def installed_folder():
+    return Path(os.environ["BATON_INSTALLED"]).resolve()
+
+
+def packages_of(test):
+    """The package of the test's `library`, and those in its `packages` marks."""
+    packages = {package for mark in test.iter_markers("packages") for package in mark.args}
+    if "library" in test.fixturenames:
+        packages.add(LIBRARIES[test.callspec.params["library"]].package)
+    return packages
+
+
+def pytest_collection_modifyitems(config, items):
+    if IS_SOAK and config.getoption("timeout") is None:
+        for test in items:
+            test.add_marker(pytest.mark.timeout(900))
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_finish(session):
+    """pytest-xdist starts no test until this has returned in all its processes."""
+    tests = [test for test in session.items if IS_SOAK or for_soak.mark not in test.iter_markers()]
+    if not session.config.option.collectonly:
+        install_missing(installed_folder(), sorted(set().union(*map(packages_of, tests))))
 
 
 def pytest_generate_tests(metafunc):
@@ -34,23 +68,18 @@ def server(tmp_path_factory):
         yield server
 
 
-@pytest.fixture(scope="session")
-def installed(tmp_path_factory):
-    """Installs a package when the first test needs it, once for all processes of pytest-xdist."""
-    base = tmp_path_factory.getbasetemp()
-    base = base.parent if "PYTEST_XDIST_WORKER" in os.environ else base
+@pytest.fixture
+def installed(request):
+    """Looks up a package that was installed before the first test."""
 
-    def install(package):
-        folder, record = base / f"installed-{package}", base / f"installed-{package}.pickle"
-        with (base / f"installed-{package}.lock").open("w") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
-            if not record.exists():
-                shutil.rmtree(folder, ignore_errors=True)
-                folder.mkdir()
-                record.write_bytes(pickle.dumps(INSTALLERS[package](folder)))
-        return pickle.loads(record.read_bytes())
+    def installed(package):
+        assert package in packages_of(request.node), f'add @pytest.mark.packages("{package}")'
+        try:
+            return load(installed_folder(), package)
+        except Unavailable as reason:
+            skip(str(reason))
 
-    return install
+    return installed
 
 
 @pytest.fixture
@@ -101,11 +130,6 @@ def worker(server, start, library, name):
 def database(name):
     """A connection to a new database, whose URL is in `url`."""
     psycopg = pytest.importorskip("psycopg")
-    url = needed("BATON_POSTGRES", "the fence")
-    with psycopg.connect(url, autocommit=True) as admin:
-        admin.execute(f"create database {name}")
-        own = f"{url.rpartition('/')[0]}/{name}"
-        with psycopg.connect(own, autocommit=True) as connection:
-            connection.url = own
-            yield connection
-        admin.execute(f"drop database {name} with (force)")
+    with new_database(name) as url, psycopg.connect(url, autocommit=True) as connection:
+        connection.url = url
+        yield connection

@@ -2,7 +2,8 @@
 
 import pytest
 
-from cluster import needed, wait_until
+from cluster import needed
+from testkit import wait_until
 
 
 class Broker:

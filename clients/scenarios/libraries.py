@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster import ROOT, skip
+from testkit import ROOT, baton_path
 
 CLIENTS = ROOT / "clients"
 WORKERS = Path(__file__).parent / "workers"
@@ -60,6 +60,10 @@ class Installation:
     environment: dict[str, str] = field(default_factory=dict)
 
 
+class Unavailable(Exception):
+    """A package cannot be built on this machine, so its tests are skipped."""
+
+
 def run(*command, **options):
     done = subprocess.run(command, capture_output=True, text=True, timeout=900, **options)
     assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
@@ -84,11 +88,23 @@ def install_python(folder):
     return Installation(folder, [sys.executable, "-u"], {"PYTHONPATH": str(folder / "site")})
 
 
+def install_python_types(folder: Path) -> Installation:
+    """The wheel and a filled mypy cache, with which a type check needs little CPU time."""
+    installation = install_python(folder)
+    installation.environment["MYPY_CACHE_DIR"] = str(folder / "cache")
+    mypy = [sys.executable, "-m", "mypy", "--strict"]
+    code = "from baton_client import kafka, postgres"
+    run(*mypy, "-c", code, cwd=folder, env=installation.environment)
+    return installation
+
+
 def install_released_python(folder: Path) -> Installation:
     """The library of Baton 0.2.0, from the repository's history."""
     archive = ["git", "archive", "-o", folder / "src.tar", f"{RELEASE_0_2_0}:clients/python/src"]
     if subprocess.run(archive, cwd=ROOT, capture_output=True).returncode:
-        skip("the library of 0.2.0 is not tested: it needs the whole history of the repository")
+        raise Unavailable(
+            "the library of 0.2.0 is not tested: it needs the whole history of the repository"
+        )
     run("tar", "-xf", "src.tar", cwd=folder)
     shutil.copy(WORKERS / "worker_0_2_0.py", folder)
     return Installation(folder, [sys.executable, "-u"])
@@ -96,9 +112,11 @@ def install_released_python(folder: Path) -> Installation:
 
 def install_node(folder):
     source = CLIENTS / "typescript"
-    if shutil.which("npm") is None or not (source / "node_modules").exists():
-        skip("Node.js is not tested: it needs npm, and `npm ci` in clients/typescript")
-    run("npm", "pack", "--pack-destination", folder, cwd=source)
+    if shutil.which("npm") is None or not (source / "dist").exists():
+        raise Unavailable(
+            "Node.js is not tested: run `npm ci && npm run build` in clients/typescript"
+        )
+    run("npm", "pack", "--ignore-scripts", "--pack-destination", folder, cwd=source)
     (folder / "package.json").write_text("{}")
     package = next(folder.glob("baton-client-*.tgz"))
     run("npm", "install", "--no-audit", "--no-fund", package, "pg", "kafkajs", cwd=folder)
@@ -113,16 +131,18 @@ def install_node(folder):
 
 def install_rust(example, folder):
     """An example is a crate of its own, so it sees only the public API."""
-    built = ROOT / "target" / "debug" / "examples" / example
+    built = baton_path().parent / "examples" / example
     if not built.exists():
-        skip(f"Rust is not tested: run `cargo build -p baton-client --example {example}`")
+        raise Unavailable(
+            f"Rust is not tested: run `cargo build -p baton-client --example {example}`"
+        )
     return Installation(folder, [shutil.copy(built, folder)])
 
 
 def install_go(folder: Path) -> Installation:
     """A module that has a copy of the library, with the worker and all examples as programs."""
     if shutil.which("go") is None:
-        skip("Go is not tested: it needs the command go")
+        raise Unavailable("Go is not tested: it needs the command go")
     project = folder / "project"
     shutil.copytree(CLIENTS / "go", folder / "baton")
     shutil.copytree(CLIENTS / "go" / "examples", project)
@@ -135,14 +155,14 @@ def install_go(folder: Path) -> Installation:
         (project / name / "main.go").write_text(code)
     run("go", "mod", "edit", "-replace=baton=../baton", cwd=project)
     race = ["-race"] if IS_SOAK else []
-    run("go", "build", *race, "-o", folder, "./...", cwd=project)
+    run("go", "build", "-buildvcs=false", *race, "-o", folder, "./...", cwd=project)
     return Installation(folder, [], {"GORACE": "halt_on_error=1"})
 
 
 def maven(source: Path, folder: Path, *arguments: str) -> None:
     """Builds a copy of a project."""
     if shutil.which("mvn") is None:
-        skip("Java is not tested: it needs a JDK and Maven")
+        raise Unavailable("Java is not tested: it needs a JDK and Maven")
     shutil.copytree(source, folder, ignore=shutil.ignore_patterns("target"))
     quick = ["-Dmaven.test.skip", "-Dmaven.javadoc.skip"]
     options = {"MAVEN_OPTS": " ".join([*JAVA[1:3], os.environ.get("MAVEN_OPTS", "")])}
@@ -166,15 +186,25 @@ def install_java(folder: Path) -> Installation:
     return Installation(folder, JAVA, {"LC_ALL": "C.UTF-8"})
 
 
+def java_readme_blocks(language: str) -> list[str]:
+    page = (CLIENTS / "java" / "README.md").read_text()
+    return re.findall(rf"```{language}\n(.*?)```", page, re.DOTALL)
+
+
 def install_java_projects(folder: Path) -> Installation:
     """As in the library's README, which installs it into the local Maven repository."""
     maven(CLIENTS / "java", folder / "library", "install")
     maven(CLIENTS / "java" / "examples" / "spring", folder / "spring", "package")
+    project = folder / "readme"
+    project.mkdir()
+    (project / "pom.xml").write_text(java_readme_blocks("xml")[0])
+    run("mvn", "-B", "-q", "dependency:copy-dependencies", cwd=project)
     return Installation(folder, JAVA)
 
 
 INSTALLERS = {
     "python": install_python,
+    "python-types": install_python_types,
     "python-0.2.0": install_released_python,
     "node": install_node,
     "go": install_go,
@@ -183,3 +213,4 @@ INSTALLERS = {
     "java": install_java,
     "java-projects": install_java_projects,
 }
+SOAK_PACKAGES = ["python-0.2.0", "java-projects"]

@@ -5,7 +5,7 @@ import signal
 import subprocess
 from pathlib import Path
 
-from cluster import wait_until
+from testkit import WITH_PARENT, wait_until
 
 
 class Process:
@@ -19,7 +19,7 @@ class Process:
         inherited = {k: v for k, v in os.environ.items() if not k.startswith(("BATON", "PYTHON"))}
         with (self.folder / "out").open("w") as out, (self.folder / "log").open("w") as log:
             self.process = subprocess.Popen(
-                command,
+                [*WITH_PARENT, *command],
                 cwd=self.folder,
                 env=inherited | {name: str(value) for name, value in environment.items()},
                 stdout=out,
@@ -42,7 +42,7 @@ class Process:
         return [words[1:] for words in lines if words[:1] == [kind]]
 
     def wait_for(self, kind, count=1, seconds=60):
-        wait_until(lambda: len(self.events(kind)) >= count, seconds)
+        wait_until(lambda: len(self.events(kind)) >= count, seconds, f"{count} of `{kind}`")
         return self.events(kind)
 
     def working(self):

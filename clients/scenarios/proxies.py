@@ -2,11 +2,11 @@
 
 import shutil
 import signal
-import socket
 from pathlib import Path
 
-from cluster import free_port, skip, wait_until
+from cluster import skip
 from processes import Process
+from testkit import accepts, reserve_port, wait_until
 
 NGINX = """
 daemon off; pid nginx.pid; error_log stderr;
@@ -38,7 +38,7 @@ class Proxy:
     def __init__(self, program: str, option: str, node: str, folder: Path) -> None:
         path = shutil.which(program) or shutil.which(program, path="/usr/sbin")
         path = path or skip(f"takeover behind {program} is not tested: install it")
-        self.port, self.folder, self.starts = free_port(), folder, 0
+        self.port, self.folder, self.starts = reserve_port(), folder, 0
         self.address = f"127.0.0.1:{self.port}"
         file = folder / f"{program}.conf"
         is_nginx = program == "nginx"
@@ -65,5 +65,4 @@ class Proxy:
 
     def listens(self) -> bool:
         assert self.process.process.poll() is None, self.process.log
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", self.port)) == 0
+        return accepts(self.port)

@@ -2,8 +2,9 @@
 
 import pytest
 
-from cluster import Server, free_port, wait_until
+from cluster import Server
 from ingress import Ingress
+from testkit import reserve_port, wait_until
 
 
 @pytest.fixture(scope="module")
@@ -45,7 +46,7 @@ def test_a_worker_follows_only_most_addresses_and_only_without_a_lease(server, o
 def test_a_pinned_worker_uses_no_other_cluster(server, other, worker, name):
     server.declare(name, 1)
     with Ingress(other.address) as a, Ingress(other.address) as b:
-        servers = f"{a.url},{b.url},localhost:{free_port()}"
+        servers = f"{a.url},{b.url},localhost:{reserve_port()}"
         process = worker("loop", BATON_SERVERS=servers, BATON_CLUSTER=cluster_id(server).upper())
         wait_until(lambda: a.forwarded >= 2 and b.forwarded >= 1)
         b.node = server.address

@@ -4,7 +4,7 @@ import signal
 
 import pytest
 
-from cluster import wait_until
+from testkit import wait_until
 
 
 @pytest.fixture

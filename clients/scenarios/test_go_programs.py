@@ -2,8 +2,12 @@
 
 import re
 
-from cluster import Server, wait_until
+import pytest
 
+from cluster import Server
+from testkit import wait_until
+
+pytestmark = pytest.mark.packages("go")
 TENANTS = ["acme", "bolt", "cato"]
 
 

@@ -3,8 +3,8 @@
 import signal
 from collections import Counter
 
-from cluster import wait_until
 from libraries import for_soak
+from testkit import wait_until
 
 
 def test_workers_share_the_partitions_and_hand_them_over(server, worker, name):
@@ -35,18 +35,19 @@ def test_any_other_exit_is_a_failure(server, worker, name):
     server.declare(name, 1)
     broken = worker("crash")
     broken.wait_for("start", 2)
-    assert "no configuration" in broken.log
+    wait_until(lambda: "no configuration" in broken.log)
     worker("loop").wait_for("use")
     broken.stop()
 
 
 def test_a_handler_without_progress_loses_its_partition(server, worker, name):
     server.declare(name, 1)
-    server.shorten_sessions(name)
+    # The lease must outlast the progress timeout, even in a JVM that starts on a busy machine.
+    server.set_session(name, 9_000)
     hung = worker("blocking", PROGRESS_TIMEOUT_MS=1_000)
     hung.wait_for("start")
     worker("loop").wait_for("use")
-    assert "progress" in hung.log
+    wait_until(lambda: "progress" in hung.log)
 
 
 def test_the_release_waits_for_blocking_work(server, worker, name):

@@ -1,22 +1,25 @@
 """The Java library's README, and the calls that the shared scenarios do not make."""
 
-import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from cluster import Server, wait_until
-from libraries import CLIENTS, JAVA, Installation, for_soak, run
+import pytest
+
+from cluster import Server
+from libraries import JAVA, Installation, for_soak, java_readme_blocks
 from processes import Process
+from testkit import wait_until
 
 
+@pytest.mark.packages("java")
 def test_keys_offsets_singletons_and_routes(
     server: Server, start: Callable[..., Process], name: str
 ) -> None:
     server.declare(name, 3)
     process = start("java", ["Calls.jar"], GROUP=name)
-    assert process.process.wait(180) == 0
+    assert process.process.wait() == 0
     assert process.output.splitlines() == [
         "empty 0",
         "added 40",
@@ -31,6 +34,7 @@ def test_keys_offsets_singletons_and_routes(
     ]
 
 
+@pytest.mark.packages("java")
 def test_a_failure_is_logged_from_a_shutdown_hook(
     server: Server, start: Callable[..., Process], name: str
 ) -> None:
@@ -38,11 +42,12 @@ def test_a_failure_is_logged_from_a_shutdown_hook(
     process = start("java", ["Hook.jar"], GROUP=name)
     process.wait_for("start")
     process.process.terminate()
-    process.process.wait(120)
+    process.process.wait()
     assert "the final flush failed" in process.log
 
 
 @for_soak
+@pytest.mark.packages("java-projects")
 def test_the_readme_works_in_a_new_project(
     server: Server,
     installed: Callable[[str], Installation],
@@ -51,11 +56,10 @@ def test_the_readme_works_in_a_new_project(
     tmp_path: Path,
 ) -> None:
     def blocks(language: str) -> list[str]:
-        page = (CLIENTS / "java" / "README.md").read_text().replace('"billing"', f'"{name}"')
-        return re.findall(rf"```{language}\n(.*?)```", page, re.DOTALL)
+        return [code.replace('"billing"', f'"{name}"') for code in java_readme_blocks(language)]
 
     def work(file: str, has_worked: Callable[[Process], object]) -> None:
-        command = [*JAVA[:-1], "-cp", tmp_path / "target/dependency/*", tmp_path / file]
+        command = [*JAVA[:-1], "-cp", project / "target/dependency/*", tmp_path / file]
         environment = {"BATON_SERVERS": server.addresses, "JDBC_URL": jdbc}
         process = Process(command, tmp_path / f"run-{file}", environment)
         try:
@@ -65,13 +69,11 @@ def test_the_readme_works_in_a_new_project(
             process.kill()
             print(process.log)
 
-    installed("java-projects")
+    project = installed("java-projects").folder / "readme"
     url = urlsplit(database.url)
     jdbc = f"jdbc:postgresql://{url.hostname}:{url.port}{url.path}?user={url.username}"
-    (tmp_path / "pom.xml").write_text(blocks("xml")[0])
     for source in blocks("java"):
         (tmp_path / source.split()[1]).write_text(source)
-    run("mvn", "-B", "-q", "dependency:copy-dependencies", cwd=tmp_path)
     database.execute(blocks("sql")[0])
     server.set_keys(name, ["acme"])
     work("Worker.java", lambda process: "working on acme with token" in process.output)

@@ -2,8 +2,8 @@
 
 import pytest
 
-from cluster import wait_until
 from kafka_broker import Broker
+from testkit import wait_until
 
 
 @pytest.fixture

@@ -2,8 +2,8 @@
 
 import signal
 
-from cluster import wait_until
 from ingress import Ingress
+from testkit import wait_until
 
 
 def test_the_lease_is_renewed_while_the_runtime_is_occupied(server, worker, name):

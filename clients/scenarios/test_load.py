@@ -5,9 +5,10 @@ from typing import Any
 
 import pytest
 
-from cluster import Server, wait_until
+from cluster import Server
 from libraries import for_soak, run
 from processes import Process
+from testkit import wait_until
 
 pytestmark = for_soak
 PARTITIONS = 4

@@ -6,9 +6,12 @@ import urllib.request
 
 import pytest
 
-from cluster import ROOT, Server, free_port, server_binary, wait_until
+from cluster import Server, server_binary
 from kafka_broker import Broker
 from libraries import for_soak, run
+from testkit import ROOT, reserve_port, wait_until
+
+pytestmark = pytest.mark.packages("python", "node")
 
 
 def snippets(page):
@@ -51,12 +54,14 @@ def pages_server(tmp_path_factory):
 
 
 @pytest.fixture
-def example(pages_server, installed, start):
+def example(pages_server, installed, start, name):
     """Starts an example of a page, or a module with the examples beside it."""
+
+    own = f"pages-{name}"
 
     def example(name, *arguments, **environment):
         package = "node" if name.endswith(".mjs") else "python"
-        folder = installed(package).folder / f"pages-{pages_server.port}"
+        folder = installed(package).folder / own
         if not folder.exists():
             (folder / "shop").mkdir(parents=True)
             for file, code in (FILES | DJANGO_PROJECT).items():
@@ -190,7 +195,7 @@ def status(port, path):
 
 @for_soak
 def test_fastapi(pages_server, example):
-    port = free_port()
+    port = reserve_port()
     process = example("uvicorn", "api:app", "--workers", 2, "--port", port, "--app-dir", "FOLDER")
     wait_until(lambda: len(set(pages_server.owners("billing").values())) == 2)
     wait_until(lambda: status(port, "/ready") == 200 and process.events("working"))
@@ -233,7 +238,7 @@ urlpatterns = [path("", lambda request: HttpResponse(Account.objects.count()))]
 @for_soak
 @pytest.mark.parametrize("kind", ["sync", "gevent"])
 def test_django_with_gunicorn(pages_server, example, accounts, kind):
-    port = free_port()
+    port = reserve_port()
     options = ["--config", "FOLDER/gunicorn_conf.py", "--chdir", "FOLDER", "--worker-class", kind]
     options += ["--workers", 2, "--bind", f"127.0.0.1:{port}"]
     process = example("gunicorn", "shop.wsgi", *options, DATABASE_URL=accounts.url)

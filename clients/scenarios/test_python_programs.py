@@ -5,9 +5,10 @@ import textwrap
 
 import pytest
 
-from cluster import wait_until
 from libraries import for_soak, run
+from testkit import reserve_port, wait_until
 
+pytestmark = pytest.mark.packages("python")
 PRELUDE = """
 import asyncio, concurrent.futures, functools, os, sys, threading, time
 import baton_client as baton
@@ -71,6 +72,7 @@ def test_members_work_and_leave_when_the_program_exits(server, program, name, fi
 )
 def test_the_lease_is_renewed_while_the_program_is_blocked(server, program, name, first, block):
     server.set_session(name, 6_000)
+    port = reserve_port()
     code = f"""
     import logging
     logging.getLogger("baton_client").setLevel("DEBUG")
@@ -78,7 +80,7 @@ def test_the_lease_is_renewed_while_the_program_is_blocked(server, program, name
     member = baton.Member(loop, stall_timeout=600, **WHERE)
     while len(member.guards) < 2: time.sleep(0.05)
     say("blocking")
-    server = baton.Member(print, group="unreachable", topic="t", servers="localhost:1")
+    server = baton.Member(print, group="unreachable", topic="t", servers="localhost:{port}")
     {block}
     say("owns", len(member.guards), member.connected)
     os._exit(0)
@@ -266,8 +268,9 @@ kafka.consume(None, print, group="g", topic="t", servers=1)  # type: ignore[arg-
 """
 
 
+@pytest.mark.packages("python-types")
 def test_the_wheel_is_typed_and_needs_no_other_package(installed, tmp_path):
-    environment = installed("python").environment
+    environment = installed("python-types").environment
     (tmp_path / "typed.py").write_text(TYPED)
     # With --strict, an ignored error that does not occur is an error.
     run(sys.executable, "-m", "mypy", "--strict", "typed.py", cwd=tmp_path, env=environment)

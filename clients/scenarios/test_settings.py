@@ -5,9 +5,10 @@ import subprocess
 
 import pytest
 
-from cluster import Server, free_port, server_binary, wait_until
+from cluster import Server, server_binary
 from ingress import Ingress
 from libraries import run
+from testkit import reserve_port, wait_until
 
 
 class SecureServer(Server):
@@ -56,7 +57,7 @@ def test_an_error_carries_the_code_of_the_server(server, worker, name):
 
 
 def test_a_server_that_is_down_is_named(worker):
-    port = free_port()
+    port = reserve_port()
     process = worker("loop", BATON_SERVERS=f"localhost:{port}")
     wait_until(lambda: f"localhost:{port}" in process.log and "refused" in process.log.lower())
 

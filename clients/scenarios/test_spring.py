@@ -5,14 +5,18 @@ from collections.abc import Callable
 from typing import Any
 from urllib.parse import urlsplit
 
-from cluster import Server, wait_until
+import pytest
+
+from cluster import Server
 from libraries import for_soak
 from processes import Process
+from testkit import wait_until
 
 TENANTS = ["acme", "bolt", "cato", "a/b c"]
 
 
 @for_soak
+@pytest.mark.packages("java-projects")
 def test_java_replicas_keep_invoice_numbers_consecutive_when_they_freeze_and_stop(
     server: Server, start: Callable[..., Process], name: str, database: Any
 ) -> None:

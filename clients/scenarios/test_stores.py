@@ -2,7 +2,6 @@
 
 import json
 import shutil
-import socket
 import subprocess
 import sys
 import types
@@ -10,9 +9,10 @@ import types
 import pytest
 
 from baton_client import testing
-from cluster import free_port, skip, wait_until
+from cluster import skip
 from libraries import for_soak, run
 from test_pages import FILES
+from testkit import WITH_PARENT, accepts, reserve_port, wait_until
 
 # Names that a store could confuse, and the one with the longest resource.
 KEYS = ["acme", "Acme", "acme ", "ácme", "a/b", "a%2Fb", "..", "}{", "a?b#c+", "🦀", "/" * 249]
@@ -24,19 +24,14 @@ def load(name):
     return module
 
 
-def accepts(port):
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
-
-
 @pytest.fixture
 def store(tmp_path):
     """Starts the server of a store, which ends with the test."""
     running = []
 
     def start(*command):
-        port = free_port()
-        command = [part.replace("PORT", str(port)) for part in command]
+        port = reserve_port()
+        command = WITH_PARENT + [part.replace("PORT", str(port)) for part in command]
         running.append(subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.DEVNULL))
         wait_until(lambda: accepts(port))
         return port

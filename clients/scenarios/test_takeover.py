@@ -12,10 +12,11 @@ from typing import Any
 
 import pytest
 
-from cluster import Server, wait_until
+from cluster import Server
 from libraries import LIBRARIES, for_soak
 from processes import Process
 from proxies import Proxy
+from testkit import wait_until
 
 TAKEOVER_MS = 250
 # One worker for each implementation of the protocol.
@@ -51,7 +52,7 @@ class Group:
         """The addresses of the group's leader and of a follower."""
         with urllib.request.urlopen(f"http://{self.server.address}{self.path}/config") as response:
             leader = response.headers["x-baton-leader"]
-        nodes = [f"127.0.0.1:{self.server.port + node}" for node in range(3)]
+        nodes = self.server.nodes
         assert leader in nodes
         return leader, next(node for node in nodes if node != leader)
 
@@ -117,12 +118,13 @@ def own_group(start: Callable[..., Process], name: str, tmp_path: Path) -> Itera
 
 def pid_of(server: Server, address: str) -> int:
     """The process of a node. `baton dev` restarts a node that has exited."""
-    node = int(address.rpartition(":")[2]) - server.port + 1
+    node = server.nodes.index(address) + 1
     return int(
         re.findall(rf"node {node} .*?pid (\d+)", (server.folder / "dev.log").read_text())[-1]
     )
 
 
+@pytest.mark.packages("python", "node")
 def test_the_partitions_of_a_killed_worker_are_taken_over(group: Group) -> None:
     survivor = group.workers[group.add("python")]
     assert group.is_taken_over(partial(group.add, "node"))
@@ -141,6 +143,7 @@ def test_each_library_is_taken_over_through_each_node(
 
 @for_soak
 @pytest.mark.parametrize("why", ["off", "static"])
+@pytest.mark.packages("python")
 def test_the_session_decides_without_the_setting_and_for_a_static_member(
     group: Group, why: str
 ) -> None:
@@ -153,6 +156,7 @@ def test_the_session_decides_without_the_setting_and_for_a_static_member(
 @for_soak
 @pytest.mark.parametrize("node", ["leader", "follower"])
 @pytest.mark.parametrize("fault", ["SIGKILL", "SIGTERM", "frozen-1", "frozen-6"])
+@pytest.mark.packages(*MIXED)
 def test_a_fault_of_a_node_removes_nobody(own_group: Group, fault: str, node: str) -> None:
     group, nodes = own_group, own_group.nodes()
     # Only half of the workers use the follower, so the rule for a common cause does not save them.
@@ -187,6 +191,7 @@ def test_a_frozen_worker_is_not_removed(group: Group, library: str) -> None:
 
 
 @for_soak
+@pytest.mark.packages(*(library.package for library in LIBRARIES.values()))
 def test_rebalances_remove_nobody(group: Group) -> None:
     group.server.set_session(group.name, 60_000)
     nodes = group.nodes()
@@ -210,6 +215,7 @@ def test_rebalances_remove_nobody(group: Group) -> None:
         ("haproxy", "option abortonclose", True),
     ],
 )
+@pytest.mark.packages("python")
 def test_a_crash_is_noticed_if_the_proxy_passes_it_on(
     group: Group, tmp_path: Path, program: str, option: str, is_noticed: bool
 ) -> None:
@@ -221,6 +227,7 @@ def test_a_crash_is_noticed_if_the_proxy_passes_it_on(
 @for_soak
 @pytest.mark.parametrize(("program", "option"), [("nginx", ""), ("haproxy", "option abortonclose")])
 @pytest.mark.parametrize("node", ["leader", "follower"])
+@pytest.mark.packages(*MIXED)
 def test_a_restart_of_the_proxy_of_all_workers_removes_nobody(
     group: Group, tmp_path: Path, program: str, option: str, node: str
 ) -> None:

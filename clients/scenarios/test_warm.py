@@ -9,9 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from cluster import Server, wait_until
+from cluster import Server
 from libraries import for_soak
 from processes import Process
+from testkit import wait_until
 
 # The shutdown timeout of a worker that must not be the reason why it stops.
 PATIENT = {"SHUTDOWN_TIMEOUT_MS": 600_000}
@@ -276,6 +277,7 @@ def test_a_member_without_prepare_shares_the_group(group: Group) -> None:
 
 @for_soak
 @pytest.mark.parametrize("group", ["topic"], indirect=True)
+@pytest.mark.packages("python-0.2.0")
 def test_a_member_of_the_released_library_shares_the_group(group: Group, start) -> None:
     where = {"GROUP": group.name, "TOPIC": group.name}
     share_a_group(group, lambda: start("python-0.2.0", ["worker_0_2_0.py"], **where))

@@ -1,12 +1,16 @@
 """A real server and a real PostgreSQL for the tests."""
 
+import secrets
+
 import pytest
-from cluster import Server, needed
+from cluster import Server, new_database
 
 
 @pytest.fixture(scope="session")
 def postgres_url():
-    return needed("BATON_POSTGRES", "the fence")
+    """Each process of pytest-xdist has its own database."""
+    with new_database(f"p{secrets.token_hex(6)}") as url:
+        yield url
 
 
 @pytest.fixture(scope="session")

@@ -5,9 +5,9 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from cluster import free_port
 from confluent_kafka import Consumer
 from kafka_broker import Broker
+from testkit import reserve_port, wait_until
 
 import baton_client as baton
 from baton_client import kafka
@@ -48,8 +48,8 @@ def consume(server, topic, monkeypatch):
 def test_partitions_fail_while_kafka_does_not_answer(server, consume, monkeypatch, caplog):
     monkeypatch.setattr("baton_client._positions.SILENCE_SECONDS", 0.5)
     monkeypatch.setattr("baton_client._readers.ASK_SECONDS", 0.2)
-    consume(f"localhost:{free_port()}", print)
-    server.wait_until(lambda: "giving up" in caplog.text)
+    consume(f"localhost:{reserve_port()}", print)
+    wait_until(lambda: "giving up" in caplog.text)
     assert "cannot be read from Kafka" in caplog.text
 
 
@@ -75,5 +75,5 @@ def test_a_record_that_hangs_is_logged(server, broker, consume, monkeypatch, cap
     monkeypatch.setattr("baton_client._positions.SLOW_RECORD_SECONDS", 0.2)
     finish = threading.Event()
     consume(broker.address, lambda *_: finish.wait(60))
-    server.wait_until(lambda: "the record at offset 0 has been processing" in caplog.text)
+    wait_until(lambda: "the record at offset 0 has been processing" in caplog.text)
     finish.set()

@@ -7,7 +7,7 @@ import urllib.request
 from urllib.parse import urlencode
 
 import pytest
-from cluster import free_port, wait_until
+from testkit import reserve_port, wait_until
 
 import baton_client as baton
 from baton_client import testing
@@ -88,7 +88,7 @@ def test_keys_are_changed_and_listed(keys):
 
 
 def test_a_change_tries_the_next_node(server, group):
-    dead = f"127.0.0.1:{free_port()}"
+    dead = f"127.0.0.1:{reserve_port()}"
     assert baton.Keys(group, servers=[dead, server.address]).add("acme").count == 1
     with pytest.raises(baton.NoAnswer, match=dead):
         baton.Keys(group, servers=dead).add("acme", timeout=0.1)
@@ -201,7 +201,7 @@ def test_a_call_is_retried_until_the_owner_takes_it(keys, join, router):
             raise errors.pop()
         return address
 
-    with join(address=f"127.0.0.1:{free_port()}") as first:
+    with join(address=f"127.0.0.1:{reserve_port()}") as first:
         assert router.call("acme", send).startswith("127.") and not errors
         errors.append(PermissionError())
         with pytest.raises(PermissionError):

@@ -8,6 +8,7 @@ from decimal import Decimal
 from typing import Any
 
 import pytest
+from testkit import wait_until
 
 import baton_client as baton
 from baton_client import _cpu, _meter, testing
@@ -130,5 +131,5 @@ def test_a_member_reports_the_cpu_time_of_a_running_handler(
     options = {"group": f"load-{style}", "topic": "tenants", "servers": server.address}
     server.shorten_sessions(options["group"])
     with baton.Member(plain if style == "thread" else task, assignor="load", **options):
-        server.wait_until(shows_the_hot_partition)
+        wait_until(shows_the_hot_partition)
     assert not _cpu.readers

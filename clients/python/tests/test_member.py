@@ -10,7 +10,7 @@ import threading
 import time
 
 import pytest
-from cluster import free_port
+from testkit import WITH_PARENT, reserve_port, wait_until
 
 import baton_client as baton
 from baton_client import _clock, testing
@@ -18,11 +18,21 @@ from baton_client import _clock, testing
 ALL = set(range(6))
 
 
-def worker(server, group, code, **environment):
-    """A process that runs `code` with the address of the server and the name of the group."""
-    settings = {"BATON_SERVERS": server.address, "GROUP": group, **environment}
-    command = [sys.executable, "-u", "-c", textwrap.dedent(code)]
-    return subprocess.Popen(command, env=os.environ | settings, stdout=subprocess.PIPE)
+@pytest.fixture
+def worker(server):
+    """Starts a process that runs `code` in a group. It is killed at the end of the test."""
+    running = []
+
+    def worker(group, code):
+        environment = os.environ | {"BATON_SERVERS": server.address, "GROUP": group}
+        command = [*WITH_PARENT, sys.executable, "-u", "-c", textwrap.dedent(code)]
+        running.append(subprocess.Popen(command, env=environment, stdout=subprocess.PIPE))
+        return running[-1]
+
+    yield worker
+    for process in running:
+        with process:
+            process.kill()
 
 
 def test_two_members_share_the_partitions_and_the_first_one_takes_over(server):
@@ -39,11 +49,11 @@ def test_two_members_share_the_partitions_and_the_first_one_takes_over(server):
 
     settings = {"group": "share", "topic": "tenants", "servers": server.address}
     with baton.Member(work("a"), **settings):
-        server.wait_until(lambda: working["a"] == ALL)
+        wait_until(lambda: working["a"] == ALL)
         with baton.Member(work("b"), **settings):
-            server.wait_until(lambda: len(working["a"]) == len(working["b"]) == 3)
+            wait_until(lambda: len(working["a"]) == len(working["b"]) == 3)
             assert not working["a"] & working["b"]
-        server.wait_until(lambda: working["a"] == ALL)
+        wait_until(lambda: working["a"] == ALL)
     assert working == {"a": set(), "b": set()}
     assert server.owners("share") == {}
 
@@ -64,7 +74,7 @@ def test_offsets_continue_at_the_next_owner(server):
     for _ in range(2):
         done.clear()
         with baton.Member(work, **settings):
-            assert done.wait(20)
+            assert done.wait(60)
 
 
 def test_a_failing_function_is_called_again(server, monkeypatch):
@@ -77,7 +87,7 @@ def test_a_failing_function_is_called_again(server, monkeypatch):
             raise OSError("the database is away")
 
     with baton.Member(work, group="fails", topic="tenants", servers=server.address):
-        server.wait_until(lambda: all(calls.count(partition) == 3 for partition in ALL))
+        wait_until(lambda: all(calls.count(partition) == 3 for partition in ALL))
 
 
 def test_another_member_gets_what_fails(server, monkeypatch):
@@ -90,9 +100,9 @@ def test_another_member_gets_what_fails(server, monkeypatch):
 
     settings = {"group": "gives-up", "topic": "tenants", "servers": server.address}
     with baton.Member(fail, **settings):
-        server.wait_until(lambda: len(calls) >= 6)
+        wait_until(lambda: len(calls) >= 6)
         with baton.Member(lambda tenant: None, **settings) as other:
-            server.wait_until(lambda: len(other.guards) == 6)
+            wait_until(lambda: len(other.guards) == 6)
 
 
 def test_one_function_without_progress_costs_one_partition(server):
@@ -107,10 +117,10 @@ def test_one_function_without_progress_costs_one_partition(server):
 
     settings = {"group": "hangs", "topic": "tenants", "servers": server.address}
     with baton.Member(work, progress_timeout=2, **settings) as member:
-        server.wait_until(lambda: len(member.guards) == 6)
+        wait_until(lambda: len(member.guards) == 6)
         tokens = {guard.partition: guard.token for guard in member.guards}
         with baton.Member(lambda tenant: None, **settings) as other:
-            server.wait_until(lambda: 0 in {guard.partition for guard in other.guards})
+            wait_until(lambda: 0 in {guard.partition for guard in other.guards})
             kept = {guard.partition: guard.token for guard in member.guards}
             # Of its share of three, it may have got one in exchange for partition 0.
             assert len(kept.items() & tokens.items()) >= 2
@@ -118,6 +128,8 @@ def test_one_function_without_progress_costs_one_partition(server):
 
 
 def test_members_that_stop_at_once_hold_nothing(server):
+    # A partition that is held for a session would outlast the test.
+    server.set_session("stops", 600_000)
 
     def work(tenant):
         while tenant.wait(1):
@@ -126,17 +138,14 @@ def test_members_that_stop_at_once_hold_nothing(server):
 
     settings = {"group": "stops", "topic": "tenants", "servers": server.address}
     members = [baton.Member(work, **settings) for _ in range(4)]
-    server.wait_until(lambda: sum(len(member.guards) for member in members) == 6)
+    wait_until(lambda: sum(len(member.guards) for member in members) == 6)
     leaving = [threading.Thread(target=member.leave) for member in members]
     for thread in leaving:
         thread.start()
     for thread in leaving:
         thread.join()
-    began = time.monotonic()
     with baton.Member(work, **settings) as member:
-        server.wait_until(lambda: len(member.guards) == 6)
-    # A held partition would be free after the session of 15 s.
-    assert time.monotonic() - began < 12
+        wait_until(lambda: len(member.guards) == 6)
 
 
 def test_members_that_stop_while_they_join_are_not_in_the_group(server):
@@ -161,8 +170,7 @@ def test_a_blocked_event_loop_keeps_its_partitions(server):
 
         settings = {"group": "blocked", "topic": "tenants", "servers": server.address}
         async with baton.Member(work, **settings) as member:
-            while len(member.guards) < 6:  # noqa: ASYNC110
-                await asyncio.sleep(0.05)
+            await asyncio.to_thread(wait_until, lambda: len(member.guards) == 6)
             tokens = {guard.partition: guard.check() for guard in member.guards}
             time.sleep(4)  # noqa: ASYNC251
             assert {guard.partition: guard.check() for guard in member.guards} == tokens
@@ -181,10 +189,10 @@ def test_a_member_whose_event_loop_has_stalled_gives_up(server):
 
         settings = {"group": "stalled", "topic": "tenants", "servers": server.address}
         async with baton.Member(work, stall_timeout=1, **settings) as member:
-            while len(member.guards) < 6:  # noqa: ASYNC110
-                await asyncio.sleep(0.05)
+            await asyncio.to_thread(wait_until, lambda: len(member.guards) == 6)
             guards = member.guards
-            time.sleep(5)  # noqa: ASYNC251
+            # This blocks the event loop.
+            wait_until(lambda: server.owners("stalled") == {})
             for guard in guards:
                 with pytest.raises(baton.Lost):
                     guard.check()
@@ -192,7 +200,7 @@ def test_a_member_whose_event_loop_has_stalled_gives_up(server):
     asyncio.run(main())
 
 
-def test_sigterm_gives_the_partitions_back(server):
+def test_sigterm_gives_the_partitions_back(server, worker):
     code = """
     import os, baton_client as baton
     def work(tenant):
@@ -202,17 +210,17 @@ def test_sigterm_gives_the_partitions_back(server):
     baton.run(work, group=os.environ["GROUP"], topic="tenants")
     print("left")
     """
-    process = worker(server, "sigterm", code)
+    process = worker("sigterm", code)
     started = [process.stdout.readline() for _ in ALL]
     assert all(line.startswith(b"work") for line in started), started
     process.send_signal(signal.SIGTERM)
-    output = process.communicate(timeout=20)[0].decode()
+    output = process.communicate(timeout=60)[0].decode()
     assert process.returncode == 0, output
     assert output.count("end") == 6 and output.endswith("left\n"), output
     assert server.owners("sigterm") == {}
 
 
-def test_a_forked_child_owns_nothing_and_the_parent_goes_on(server):
+def test_a_forked_child_owns_nothing_and_the_parent_goes_on(server, worker):
     code = """
     import os, time, baton_client as baton
     member = baton.Member(lambda tenant: None, group=os.environ["GROUP"], topic="tenants")
@@ -227,14 +235,14 @@ def test_a_forked_child_owns_nothing_and_the_parent_goes_on(server):
     os.wait()
     print("parent owns", len([guard.check() for guard in guards]))
     """
-    process = worker(server, "forked", code)
+    process = worker("forked", code)
     output = process.communicate(timeout=60)[0].decode()
     assert "child lost\n" in output and "parent owns 6\n" in output, output
     # The end of the program was a leave, too.
     assert server.owners("forked") == {}
 
 
-def test_a_frozen_process_knows_that_it_has_lost(server):
+def test_a_frozen_process_knows_that_it_has_lost(server, worker):
     code = """
     import os, time, baton_client as baton
     from baton_client import _clock
@@ -249,25 +257,23 @@ def test_a_frozen_process_knows_that_it_has_lost(server):
     baton.run(work, group=os.environ["GROUP"], topic="tenants")
     """
     server.shorten_sessions("frozen")
-    process = worker(server, "frozen", code)
-    server.wait_until(lambda: set(server.owners("frozen")) == ALL)
+    process = worker("frozen", code)
+    wait_until(lambda: set(server.owners("frozen")) == ALL)
     assert process.stdout.readline().startswith(b"use")
     process.send_signal(signal.SIGSTOP)
-    server.wait_until(lambda: server.owners("frozen") == {}, 40)
+    wait_until(lambda: server.owners("frozen") == {})
     resumed = _clock.now()
     process.send_signal(signal.SIGCONT)
     lines = list(iter(process.stdout.readline, b"lost\n"))
     used = [int(line.split()[1]) for line in lines if line.startswith(b"use")]
     assert all(at < resumed for at in used), (used[-1], resumed)
-    process.kill()
-    process.communicate()
 
 
 def test_a_worker_without_a_topic_or_a_server_says_so(server, caplog):
-    closed = f"127.0.0.1:{free_port()}"
+    closed = f"127.0.0.1:{reserve_port()}"
     for address, text in ((server.address, "topic nothing does not exist"), (closed, closed)):
         member = baton.Member(print, group="idle", topic="nothing", servers=address)
-        server.wait_until(lambda text=text: text in caplog.text)
+        wait_until(lambda text=text: text in caplog.text)
         assert member.leave()
     assert caplog.text.count("topic nothing does not exist") == 1
 
@@ -295,13 +301,13 @@ def test_a_guard_that_saw_the_lease_expire_stays_failed_and_is_replaced(server):
     calls = []
     settings = {"group": "late", "topic": "tenants", "servers": server.address}
     with baton.Member(calls.append, **settings) as member:
-        server.wait_until(lambda: len(calls) == 6)
+        wait_until(lambda: len(calls) == 6)
         first = calls[0]
         # As if a renewal arrived just after this guard has looked at the clock.
         first._cap = 0
         assert not first.active
         first._cap = 1 << 63
-        server.wait_until(lambda: len(calls) == 12 and len(member.guards) == 6)
+        wait_until(lambda: len(calls) == 12 and len(member.guards) == 6)
         with pytest.raises(baton.Lost):
             first.check()
 
@@ -313,7 +319,7 @@ def test_commits_that_share_a_request_get_their_own_results(server):
 
         settings = {"group": "batch", "topic": "tenants", "servers": server.address}
         async with baton.Member(work, **settings) as member:
-            await asyncio.to_thread(server.wait_until, lambda: len(member.guards) == 6)
+            await asyncio.to_thread(wait_until, lambda: len(member.guards) == 6)
             good, *others = sorted(member.guards, key=str)
             commits = [good.commit_async(n, timeout=60) for n in range(20)]
             commits += [
@@ -339,7 +345,7 @@ def test_reads_that_share_a_request_get_their_own_offsets(server):
 
     async def main():
         async with baton.Member(work, group="many", topic="many", servers=server.address) as member:
-            await asyncio.to_thread(server.wait_until, lambda: len(server.offsets("many")) == 100)
+            await asyncio.to_thread(wait_until, lambda: len(server.offsets("many")) == 100)
             guards = member.guards
             offsets = await asyncio.gather(*(guard.committed_async(60) for guard in guards))
             found.update(zip((guard.partition for guard in guards), offsets, strict=True))

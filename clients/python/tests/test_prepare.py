@@ -11,7 +11,8 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from cluster import Server, wait_until
+from cluster import Server
+from testkit import wait_until
 
 import baton_client as baton
 from baton_client import _connection, _fence, _work, kafka, testing

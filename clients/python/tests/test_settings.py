@@ -48,7 +48,7 @@ def generator(tenant):
         {"stall_timeout": "30"},
         {"stall_timeout": float("nan")},
         {"handler": None},
-        {"handler": generator},
+        pytest.param({"handler": generator}, id="generator"),
         {"topic": []},
         {"servers": " , "},
         {"servers": "localhost:port"},

@@ -1,6 +1,6 @@
 // The Node.js worker of the scenarios. ../README.md describes what it does.
-import { pbkdf2 } from 'node:crypto';
-import { appendFileSync, existsSync, readFileSync, rmSync, statSync } from 'node:fs';
+import { execFileSync } from 'node:child_process';
+import { appendFileSync, existsSync, open, openSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { BatonError, Member, run, sleep } from 'baton-client';
@@ -78,14 +78,12 @@ function warm(guard, { size }) {
 
 /** Keeps a queue in front of libuv's thread pool that takes many seconds to drain. */
 async function hog(guard) {
-  const job = () => promisify(pbkdf2)('a', 'b', 100_000, 32, 'sha512');
-  for (let i = 0; i < 200; i++) {
-    void (async () => {
-      while (!existsSync('finish')) await job();
-    })();
-  }
+  // Opening a named pipe blocks a thread of the pool until the pipe has a writer.
+  execFileSync('mkfifo', ['pipe']);
+  for (let i = 0; i < 200; i++) open('pipe', 'r', () => {});
   print('hogging', guard.partition);
   await untilFile('finish');
+  openSync('pipe', 'r+');
   await loop(guard);
 }
 
