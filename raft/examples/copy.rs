@@ -19,6 +19,7 @@ use baton_raft::{
 };
 use baton_storage::wal::{Wal, WalOptions};
 use baton_storage::{RealDisk, SledLocation};
+use baton_testkit::{PATIENCE, eventually_async, reserve_address, try_eventually};
 
 // The tests also use the rest.
 #[allow(dead_code)]
@@ -103,19 +104,12 @@ async fn receive(listen: String, directory: &Path) {
     node.shutdown().await;
 }
 
-fn free_address() -> String {
-    let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-    socket.local_addr().expect("it has an address").to_string()
-}
-
 async fn copy(mib: u64, mbit: u64, directory: &Path) -> bool {
-    let address = free_address();
+    let address = reserve_address();
     let node = start(1, address.clone(), &directory.join("1")).await;
     node.initialize(GROUP, BTreeMap::from([(1, address)])).await.expect("an empty group");
     let group = node.group(GROUP).expect("the group runs");
-    while group.barrier().await.is_err() {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually_async("the node leads", async || group.barrier().await).await;
     let mut writers = tokio::task::JoinSet::new();
     for _ in 0..WRITERS {
         let group = group.clone();
@@ -129,11 +123,11 @@ async fn copy(mib: u64, mbit: u64, directory: &Path) -> bool {
     // The new node has to get nearly everything in the snapshot.
     let snapshot = directory.join("1/snapshots/snapshot-00001");
     let length = || std::fs::metadata(&snapshot).map_or(0, |file| file.len());
-    while length() + 2 * SNAPSHOT_BYTES < mib << 20 {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let (is_complete, limit) =
+        (|| length() + 2 * SNAPSHOT_BYTES >= mib << 20, PATIENCE + Duration::from_secs(mib));
+    try_eventually("the snapshot is complete", limit, is_complete).expect("a snapshot");
     tokio::time::sleep(Duration::from_secs(3)).await;
-    let to = free_address();
+    let to = reserve_address();
     let mut receiver = Command::new(std::env::current_exe().expect("this program"))
         .args(["--receive", &to, "--dir"])
         .arg(directory.join("2"))

@@ -1,5 +1,7 @@
 use super::*;
 use baton_storage::{SimDisk, wal::WalOptions};
+use baton_testkit::{PATIENCE, eventually_async};
+use futures_util::FutureExt;
 use tokio::time::timeout;
 
 const SEGMENT: u64 = 64 << 10;
@@ -28,19 +30,10 @@ fn submit(
     rx
 }
 async fn write(writer: &LogWriter, group: GroupNo, records: Vec<WalRecord>) -> io::Result<()> {
-    timeout(Duration::from_secs(20), submit(writer, group, records))
+    timeout(PATIENCE, submit(writer, group, records))
         .await
         .expect("the writer replies")
         .expect("the writer is running")
-}
-async fn until(what: &str, mut is: impl FnMut() -> bool) {
-    for _ in 0..2_000 {
-        if is() {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    panic!("{what} within 20 s");
 }
 /// Whether a write is stalled. The time is shorter than the interval between two retries.
 async fn is_stalled(reply: &mut oneshot::Receiver<io::Result<()>>) -> bool {
@@ -56,25 +49,24 @@ async fn fill_disk(disk: &SimDisk) -> (LogWriter, Arc<NodeFailure>, u64) {
         write(&writer, 2, vec![entry(2, i, 100)]).await.unwrap();
     }
     disk.set_full(true);
-    let mut last = 10;
-    loop {
-        last += 1;
+    for last in 11..1_000 {
         let mut reply = submit(&writer, 1, vec![entry(1, last, 4_000)]);
-        if is_stalled(&mut reply).await {
-            drop(reply);
+        // The writer has tried the entry once it replies to later requests.
+        write(&writer, 2, vec![]).await.unwrap();
+        writer.durable_positions().await.unwrap();
+        if reply.try_recv().is_err() {
             return (writer, failure, last);
         }
     }
+    panic!("the full disk stalls no entry")
 }
 
 #[tokio::test]
 async fn full_disk_stalls_entries_but_not_votes_and_purges() {
     let disk = SimDisk::new();
     let (writer, _, last) = fill_disk(&disk).await;
-    until("the full disk is reported", || writer.health().is_full()).await;
-    timeout(Duration::from_secs(5), writer.health().changed.notified())
-        .await
-        .expect("log retention is notified");
+    eventually_async("the full disk is reported", async || writer.health().is_full()).await;
+    timeout(PATIENCE, writer.health().changed.notified()).await.expect("log retention is notified");
     let mut more = submit(&writer, 1, vec![entry(1, last + 1, 10)]);
     let mut barrier = submit(&writer, 1, vec![]);
     let mut truncation =
@@ -101,13 +93,9 @@ async fn full_disk_stalls_entries_but_not_votes_and_purges() {
     assert!(is_stalled(&mut other).await);
     disk.set_full(false);
     for reply in [more, barrier, truncation, early_purge, other] {
-        timeout(Duration::from_secs(20), reply)
-            .await
-            .expect("space is free again")
-            .unwrap()
-            .unwrap();
+        timeout(PATIENCE, reply).await.expect("space is free again").unwrap().unwrap();
     }
-    until("free space is reported", || !writer.health().is_full()).await;
+    eventually_async("free space is reported", async || !writer.health().is_full()).await;
     writer.stop().await;
     let (wal, logs) = Wal::open(disk.mount(), WalOptions::new(SEGMENT, [7; 24])).unwrap();
     assert_eq!((wal.last(1), wal.last(2)), (last, 10), "the order of entries changed");
@@ -120,12 +108,14 @@ async fn stalled_writes_fail_when_the_writer_stops() {
     let (writer, _, last) = fill_disk(&disk).await;
     let mut waiting = submit(&writer, 1, vec![entry(1, last + 1, 10)]);
     assert!(is_stalled(&mut waiting).await);
-    timeout(Duration::from_secs(5), writer.stop()).await.expect("the writer stops on a full disk");
+    timeout(PATIENCE, writer.stop()).await.expect("the writer stops on a full disk");
     let e = waiting.await.unwrap().unwrap_err();
     assert_eq!(e.kind(), io::ErrorKind::StorageFull);
     assert!(e.to_string().contains("not in the log"), "{e}");
-    until("the writer has stopped", || writer.submit(1, vec![], WriteCallback::Ignore).is_err())
-        .await;
+    eventually_async("the writer has stopped", async || {
+        writer.submit(1, vec![], WriteCallback::Ignore).is_err()
+    })
+    .await;
     assert!(writer.durable_positions().await.is_err());
 }
 
@@ -150,7 +140,7 @@ async fn failed_sync_fails_all_later_writes() {
         "the disk works again, but the log must stay closed"
     );
     assert!(writer.durable_positions().await.is_err());
-    let why = timeout(Duration::from_secs(5), failure.wait()).await.expect("a failure is reported");
+    let why = timeout(PATIENCE, failure.wait()).await.expect("a failure is reported");
     assert!(why.contains("restart the node"), "{why}");
     let before = disk.ops();
     assert!(write(&writer, 1, vec![entry(1, 2, 100)]).await.is_err());
@@ -162,6 +152,7 @@ async fn failed_sync_fails_all_later_writes() {
 #[tokio::test]
 async fn idle_writer_allocates_the_next_segment() {
     let disk = SimDisk::new();
+    let began = std::time::Instant::now();
     let (writer, _) = start_with(&disk, 8 << 20, 4);
     write(&writer, 1, vec![entry(1, 1, 10)]).await.unwrap();
     let spare = || {
@@ -171,11 +162,11 @@ async fn idle_writer_allocates_the_next_segment() {
             .any(|n| n == "spare.tmp")
             .then(|| baton_storage::DiskFile::len(&disk.open("spare.tmp").unwrap()).unwrap())
     };
-    until("the allocation has started", || spare().is_some()).await;
-    assert!(spare().is_some_and(|n| n < 8 << 20), "allocated in one step: {:?}", spare());
-    until("the next segment is allocated", || spare() == Some(8 << 20)).await;
+    eventually_async("the next segment is allocated", async || spare() == Some(8 << 20)).await;
+    assert!(began.elapsed() >= 6 * PREALLOCATE_INTERVAL, "allocated without pauses");
     let idle = async {
         tokio::time::sleep(Duration::from_millis(100)).await;
+        writer.durable_positions().await.unwrap();
         let before = disk.ops();
         tokio::time::sleep(Duration::from_millis(300)).await;
         disk.ops() == before
@@ -217,12 +208,11 @@ async fn pinning_groups_are_reported_and_an_oversized_log_delays_writes() {
         write(&writer, 1, vec![entry(1, i, 8_000)]).await.unwrap();
         write(&writer, 1, vec![WalRecord::Purge { group: 1, upto: i }]).await.unwrap();
     }
-    until("the log is small again", || !health.oversized.load(Ordering::Acquire)).await;
+    eventually_async("the log is small again", async || !health.oversized.load(Ordering::Acquire))
+        .await;
     assert!(!health.is_pinning(3));
     assert!(health.bytes() < 5 * SEGMENT);
-    let began = std::time::Instant::now();
-    health.wait_for_log_space().await;
-    assert!(began.elapsed() < Duration::from_millis(SPACE_TIMEOUT_MS));
+    assert!(health.wait_for_log_space().now_or_never().is_some(), "a small log delays writes");
     writer.stop().await;
 }
 
@@ -233,7 +223,7 @@ async fn large_batches_are_split_and_keep_their_order() {
     let replies: Vec<_> =
         (1..=20).map(|i| submit(&writer, 1, vec![entry(1, i, 1 << 20)])).collect();
     for reply in replies {
-        timeout(Duration::from_secs(20), reply).await.unwrap().unwrap().unwrap();
+        timeout(PATIENCE, reply).await.unwrap().unwrap().unwrap();
     }
     writer.stop().await;
     let (wal, logs) = Wal::open(disk.mount(), WalOptions::new(16 << 20, [7; 24])).unwrap();

@@ -3,6 +3,7 @@ use std::sync::{Condvar, Mutex};
 
 use baton_storage::wal::{Wal, WalOptions};
 use baton_storage::{Disk, DiskFile, SimDisk, SimFile, SimKv};
+use baton_testkit::{PATIENCE, eventually_async};
 use openraft::EntryPayload;
 use openraft::impls::leader_id_std::LeaderId;
 use openraft::vote::RaftLeaderId;
@@ -23,7 +24,6 @@ use crate::types::{Entry, LogId, Payload, SnapshotMeta};
 const GROUP: GroupNo = 1;
 /// The node that leads the group in these tests. Only its messages exist.
 const LEADER: NodeId = 2;
-const LIMIT: Duration = Duration::from_secs(20);
 
 /// Stops a thread until the gate is open.
 #[derive(Default)]
@@ -207,7 +207,7 @@ fn snapshot(index: u64, size: usize) -> Snapshot {
 }
 
 async fn within<T>(what: &str, result: impl Future<Output = T>) -> T {
-    timeout(LIMIT, result).await.unwrap_or_else(|_| panic!("nothing after {LIMIT:?}: {what}"))
+    timeout(PATIENCE, result).await.unwrap_or_else(|_| panic!("nothing after {PATIENCE:?}: {what}"))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -245,7 +245,7 @@ async fn second_snapshot_waits_for_the_first() {
     };
     follower.machine.gate.set_closed(true);
     let first = follower.install(vote(), 25);
-    while handled().await != Some(id(25)) {}
+    eventually_async("the first snapshot is taken", async || handled().await == Some(id(25))).await;
     let next = Vote::new_committed(2, 3);
     let mut replies = vec![follower.append(26..41, None)];
     handled().await;
@@ -275,12 +275,7 @@ async fn snapshot_of_known_entries_only_commits_them() {
     within("entries", follower.append(0..20, None)).await.unwrap().unwrap();
     assert_eq!(within("a snapshot", follower.install(vote(), 5)).await.unwrap(), Ok(vote()));
     let group = follower.node.group(GROUP).unwrap();
-    let applied = async {
-        while group.status().last_applied < 6 {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    within("the committed entries", applied).await;
+    eventually_async("the entries are applied", async || group.status().last_applied >= 6).await;
     assert_eq!(*follower.machine.loaded.lock().unwrap(), None);
     assert_eq!((group.status().last_log, group.status().failed), (20, None));
     follower.node.shutdown().await;
@@ -390,7 +385,7 @@ async fn peers_of_earlier_versions_get_whole_messages() {
     ] {
         let follower = Arc::new(Follower::start().await);
         let (mut client, kinds) = connect(&follower, refused).await;
-        let option = RPCOption::new(LIMIT);
+        let option = RPCOption::new(PATIENCE);
         let copied = client.full_snapshot(
             vote(),
             snapshot(5, 3 << 20),

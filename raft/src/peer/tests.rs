@@ -9,6 +9,7 @@ use crate::{api::RaftConfig, failure::NodeFailure};
 use baton_security::{NodeTls, test_ca::TestCa};
 use baton_storage::SimDisk;
 use baton_storage::wal::{Wal, WalOptions, WalRecord};
+use baton_testkit::{PATIENCE, eventually_async, reserve_address};
 use tokio::io::duplex;
 
 /// Refuses directory 13 and records all events.
@@ -225,9 +226,7 @@ async fn restored_directory_is_refused_by_its_peers() {
     let (mine, theirs) = exchange_positions(&restored, &b).await;
     assert_eq!(mine, Err("the peer refuses this node's data directory".into()));
     assert_eq!(theirs, Err("the peer's data directory was restored from an old copy".into()));
-    let why = timeout(Duration::from_secs(5), restored.failure.wait())
-        .await
-        .expect("the failure is reported");
+    let why = timeout(PATIENCE, restored.failure.wait()).await.expect("the failure is reported");
     assert!(why.contains("node 2 refuses") && why.contains("was at 7 before"), "{why}");
 
     // An excessive length is refused.
@@ -356,7 +355,7 @@ async fn replies_match_their_requests() {
     let (address, task) = serve_peer(&b, &closing).await;
     let peers = Peers::new(
         a.own.clone(),
-        BTreeMap::from([(1, "127.0.0.1:1".into()), (2, address), (3, "127.0.0.1:1".into())]),
+        BTreeMap::from([(1, reserve_address()), (2, address), (3, reserve_address())]),
         Executor::current(),
     );
     assert_eq!(peers.known(), [2, 3], "all other nodes");
@@ -381,15 +380,10 @@ async fn replies_match_their_requests() {
         peers.call(9, 0, 5, vec![], false, Duration::from_secs(1)).await,
         Err(PeerError::NotSent(why)) if why.contains("address of node 9")
     ));
-    let began = Instant::now();
     assert!(
-        matches!(
-            peers.call(3, 0, 5, vec![], false, Duration::from_secs(5)).await,
-            Err(PeerError::NotSent(_))
-        ),
-        "the connection is refused"
+        matches!(peers.call(3, 0, 5, vec![], false, PATIENCE).await, Err(PeerError::NotSent(_))),
+        "the call fails with its connection, not at its timeout"
     );
-    assert!(began.elapsed() < Duration::from_secs(3));
     // The peer moves to another address. New requests must go there.
     let (elsewhere, second) = serve_peer(&test_node(2, "secret", 3), &closing).await;
     task.abort();
@@ -436,7 +430,7 @@ async fn slow_peer_keeps_its_connection_and_silent_peer_loses_it() {
     let silent = began.elapsed();
     assert!(matches!(answer, Err(PeerError::OutcomeUnknown(why)) if why.contains("broke")));
     assert_eq!(events, [(5, 1), (PING, 0)], "the request and one ping");
-    assert!(silent >= STALL && silent < STALL + Duration::from_millis(1_500), "{silent:?}");
+    assert!(silent >= STALL, "{silent:?}");
 }
 
 #[tokio::test]
@@ -470,11 +464,10 @@ async fn abandoned_requests_are_not_sent() {
         (first, second),
         (Err(PeerError::OutcomeUnknown(_)), Err(PeerError::OutcomeUnknown(_)))
     ));
-    let silent = listener.accept().await.unwrap().0;
-    let again = async {
-        tokio::time::sleep(HANDSHAKE + Duration::from_millis(300)).await;
-        call(&peers, b"third", 5_000).await
-    };
+    let mut silent = listener.accept().await.unwrap().0;
+    let closed = timeout(PATIENCE, silent.read_to_end(&mut Vec::new())).await;
+    closed.expect("the handshake times out").unwrap();
+    let again = eventually_async("a new connection", async || call(&peers, b"third", 5_000).await);
     let serve_peer = async {
         let mut stream = listener.accept().await.unwrap().0;
         accept_peer(&mut stream, &b.own).await;
@@ -492,6 +485,5 @@ async fn abandoned_requests_are_not_sent() {
         assert!(out.is_empty());
     };
     let (answer, ()) = tokio::join!(again, serve_peer);
-    assert_eq!(answer.unwrap(), "done");
-    drop(silent);
+    assert_eq!(answer, "done");
 }

@@ -1,10 +1,10 @@
 //! A cluster of three nodes in one process, connected over loopback, on simulated disks.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 use baton_raft::{GroupHandle, RaftConfig, RaftNode};
 use baton_storage::{SimDisk, SimKv};
+use baton_testkit::{eventually_async, reserve_address};
 
 use super::Machine;
 
@@ -17,13 +17,7 @@ pub struct Cluster {
 
 impl Cluster {
     pub fn new() -> Cluster {
-        // Binds all sockets before it releases them, so that the ports differ.
-        let sockets: Vec<_> =
-            (1..=3).map(|_| std::net::TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let addresses = (1..=3)
-            .zip(&sockets)
-            .map(|(id, s)| (id, s.local_addr().unwrap().to_string()))
-            .collect();
+        let addresses = (1..=3).map(|id| (id, reserve_address())).collect();
         let disks =
             (1..=3).map(|id| (id, (SimDisk::new(), SimDisk::new(), SimKv::default()))).collect();
         Cluster { addresses, disks, nodes: BTreeMap::new() }
@@ -69,66 +63,56 @@ impl Cluster {
 
     /// Waits for a leader that a quorum confirms.
     pub async fn leader(&self, no: u16) -> u64 {
-        let start = Instant::now();
-        loop {
+        eventually_async(&format!("group {no} has a leader"), async || {
             for id in self.nodes.keys() {
                 if self.group(*id, no).status().is_leader
                     && self.group(*id, no).barrier().await.is_ok()
                 {
-                    return *id;
+                    return Some(*id);
                 }
             }
-            assert!(start.elapsed() < Duration::from_secs(20), "no leader of group {no}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+            None
+        })
+        .await
     }
 
     /// Proposes `n` payloads and retries each until it is accepted.
     pub async fn write(&self, no: u16, from: u64, n: u64) {
         for i in from..from + n {
             let payload = format!("g{no} {i}").into_bytes();
-            loop {
-                let leader = self.leader(no).await;
-                match self.group(leader, no).propose(payload.clone()).await {
-                    Ok((index, reply)) => {
-                        assert!(index > 0);
-                        assert_eq!(reply, [b"did ", &payload[..]].concat());
-                        break;
-                    }
-                    Err(e) => println!("retry {i}: {e}"),
-                }
-            }
+            let (index, reply) = eventually_async("the entry is accepted", async || {
+                self.group(self.leader(no).await, no).propose(payload.clone()).await
+            })
+            .await;
+            assert!(index > 0);
+            assert_eq!(reply, [b"did ", &payload[..]].concat());
         }
     }
 
     /// Waits until all running nodes have applied the same entries. Returns the distinct payloads
     /// in order.
     pub async fn agreed(&self, no: u16) -> Vec<Vec<u8>> {
-        let start = Instant::now();
-        loop {
+        let states = eventually_async("the replicas converge", async || {
             let states: Vec<_> = self
                 .nodes
                 .values()
                 .map(|(_, m)| m[no as usize].state.lock().unwrap().clone())
                 .collect();
-            if states.iter().all(|s| s.index == states[0].index && s.index > 0) {
-                assert!(
-                    states
-                        .iter()
-                        .all(|s| s.chain == states[0].chain && s.payloads == states[0].payloads),
-                    "replicas differ"
-                );
-                let mut payloads = states[0].payloads.clone();
-                payloads.dedup();
-                return payloads;
+            let indexes: Vec<_> = states.iter().map(|s| s.index).collect();
+            if indexes.iter().all(|i| *i == indexes[0] && *i > 0) {
+                Ok(states)
+            } else {
+                Err(indexes)
             }
-            assert!(
-                start.elapsed() < Duration::from_secs(20),
-                "the replicas did not converge: {:?}",
-                states.iter().map(|s| s.index).collect::<Vec<_>>()
-            );
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        })
+        .await;
+        assert!(
+            states.iter().all(|s| s.chain == states[0].chain && s.payloads == states[0].payloads),
+            "replicas differ"
+        );
+        let mut payloads = states[0].payloads.clone();
+        payloads.dedup();
+        payloads
     }
 }
 

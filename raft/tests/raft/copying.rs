@@ -1,16 +1,15 @@
 //! A node that is far behind catches up over a slow link, and the leader keeps its lease meanwhile.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use baton_raft::RaftConfig;
+use baton_testkit::eventually_async;
 
 use crate::common::cluster::Cluster;
 use crate::common::link::Link;
 use crate::common::{self, Machine};
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 /// Three nodes. The last one is behind a link.
 struct Setup {
@@ -59,27 +58,39 @@ impl Setup {
     }
 
     async fn write(&self, size: usize) {
-        let leader = self.cluster.leader(1).await;
-        self.cluster.group(leader, 1).propose(vec![7; size]).await.unwrap();
+        eventually_async("the entry is accepted", async || {
+            self.cluster.group(self.cluster.leader(1).await, 1).propose(vec![7; size]).await
+        })
+        .await;
     }
 
     fn applied(&self, id: u64) -> u64 {
         self.cluster.nodes[&id].1[1].state.lock().unwrap().index
     }
 
-    /// Waits until the third node has everything up to the last entries. Calls `each` every 20 ms.
-    async fn catch_up(&self, mut each: impl AsyncFnMut()) {
-        let began = Instant::now();
-        while self.applied(3) + 5 < self.applied(1).max(self.applied(2)) {
-            each().await;
-            assert!(
-                began.elapsed() < LIMIT,
-                "node 3 is at {} of {}, after {} bytes",
-                self.applied(3),
-                self.applied(1),
-                self.link.carried.load(Relaxed)
-            );
-            tokio::time::sleep(Duration::from_millis(20)).await;
+    async fn wait_until_carried(&self, bytes: u64) {
+        eventually_async(&format!("the link has carried {bytes} bytes"), async || {
+            let carried = self.link.carried.load(Relaxed);
+            if carried >= bytes { Ok(()) } else { Err(carried) }
+        })
+        .await
+    }
+
+    /// Waits until the third node has applied the entry `target()`. Calls `each` every 20 ms.
+    async fn catch_up(&self, target: impl Fn() -> u64, mut each: impl AsyncFnMut()) {
+        let caught_up = eventually_async("node 3 catches up", async || {
+            let (at, target, bytes) = (self.applied(3), target(), self.link.carried.load(Relaxed));
+            (at >= target).then_some(()).ok_or(format!("at {at} of {target}, after {bytes} bytes"))
+        });
+        let meanwhile = async {
+            loop {
+                each().await;
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::select! {
+            () = caught_up => {}
+            () = meanwhile => {}
         }
     }
 
@@ -99,23 +110,22 @@ async fn node_catches_up_although_the_log_grows_and_the_connection_breaks() {
     let leader = setup.cluster.leader(1).await;
     let term = setup.cluster.group(leader, 1).status().term;
     setup.start(3).await;
-    let cuts = AtomicU64::new(0);
+    let mut cuts = 0;
     // Beside the writes, which may take longer than the copy. It has 6 MB.
     let cut_twice = async {
-        while cuts.load(Relaxed) < 2 {
-            if setup.link.carried.load(Relaxed) > 2_000_000 * (cuts.load(Relaxed) + 1) {
-                setup.link.cut();
-                cuts.fetch_add(1, Relaxed);
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
+        for bytes in [2_000_000, 4_000_000] {
+            setup.wait_until_carried(bytes).await;
+            setup.link.cut();
+            cuts += 1;
         }
         std::future::pending().await
     };
+    let nearly_all = || setup.applied(1).max(setup.applied(2)) - 5;
     tokio::select! {
         () = cut_twice => {}
-        () = setup.catch_up(async || setup.write(10).await) => {}
+        () = setup.catch_up(nearly_all, async || setup.write(10).await) => {}
     }
-    assert_eq!(cuts.into_inner(), 2);
+    assert_eq!(cuts, 2);
     // A snapshot that was being built at the beginning may cost a second copy.
     let copies = setup.cluster.nodes[&3].1[1].state.lock().unwrap().restored;
     assert!((1..=2).contains(&copies), "{copies} copies");
@@ -133,21 +143,15 @@ async fn leader_keeps_its_lease_during_a_backlog() {
     let leader = setup.cluster.leader(1).await;
     let term = setup.cluster.group(leader, 1).status().term;
     setup.start(3).await;
-    while setup.link.carried.load(Relaxed) < 10_000 {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    setup.wait_until_carried(10_000).await;
     setup.cluster.stop(3 - leader).await;
     let (mut held, mut lost) = (0, 0);
     let last = setup.applied(leader);
-    let began = Instant::now();
-    while setup.applied(3) < last {
-        match setup.cluster.group(leader, 1).check_lease().await {
-            Ok(_) => held += 1,
-            Err(_) => lost += 1,
-        }
-        assert!(began.elapsed() < LIMIT, "node 3 is at {} of {last}", setup.applied(3));
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let check_lease = async || match setup.cluster.group(leader, 1).check_lease().await {
+        Ok(_) => held += 1,
+        Err(_) => lost += 1,
+    };
+    setup.catch_up(|| last, check_lease).await;
     assert!(held > 10 * lost, "the lease was valid {held} times, and not valid {lost} times");
     assert_eq!(setup.cluster.group(leader, 1).status().term, term, "the leader changed");
     let (carried, all) = (setup.link.carried.load(Relaxed), sizes.iter().sum::<usize>() as u64);

@@ -1,7 +1,8 @@
 //! Changes of the members of a group.
 
+use baton_testkit::eventually_async;
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::common::cluster::Cluster;
 
@@ -17,13 +18,13 @@ async fn leader_without_a_committed_entry_does_not_change_the_members() {
     let first = c.leader(1).await;
     let (next, full) = (first % 3 + 1, (first + 1) % 3 + 1);
     c.disks[&full].0.set_full(true);
-    let start = Instant::now();
-    while !c.nodes[&full].0.is_disk_full() {
+    eventually_async("the disk is full", async || {
         let leader = c.leader(1).await;
         // An error means that the leader changes.
         let _ = c.group(leader, 1).propose(vec![7; 2_000]).await;
-        assert!(start.elapsed() < Duration::from_secs(20), "the disk of node {full} is not full");
-    }
+        c.nodes[&full].0.is_disk_full()
+    })
+    .await;
     c.write(1, 0, 1).await;
     // Only `next` has all entries.
     if c.leader(1).await == next {
@@ -31,10 +32,11 @@ async fn leader_without_a_committed_entry_does_not_change_the_members() {
     }
     c.stop(first).await;
     let group = c.group(next, 1);
-    while !group.status().is_leader {
-        assert!(start.elapsed() < Duration::from_secs(40), "no leader: {:?}", group.status());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually_async("the next node leads", async || {
+        let status = group.status();
+        if status.is_leader { Ok(()) } else { Err(status) }
+    })
+    .await;
 
     let voters: BTreeSet<u64> = (1..=3).collect();
     let address = c.addresses[&full].clone();

@@ -8,15 +8,13 @@ use baton_storage::{
     Disk, SimDisk, SimKv,
     wal::{Wal, WalOptions},
 };
+use baton_testkit::{PATIENCE, eventually_async, reserve_address};
 
 use crate::common::{self, Machine};
 
 #[derive(Clone, Default)]
 struct Disks(SimDisk, SimDisk, SimKv);
 
-fn address() -> String {
-    std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
-}
 fn config(listen: &str) -> RaftConfig {
     RaftConfig {
         node: 1,
@@ -67,15 +65,8 @@ async fn start_leader(
     let node = start(config, disks, machine).await;
     node.initialize(1, voters).await.unwrap();
     let group = node.group(1).unwrap();
-    until("it leads", async || group.barrier().await.is_ok()).await;
+    eventually_async("it leads", async || group.barrier().await.is_ok()).await;
     (node, group)
-}
-async fn until(what: &str, is: impl AsyncFn() -> bool) {
-    let began = Instant::now();
-    while !is().await {
-        assert!(began.elapsed() < Duration::from_secs(20), "timeout after 20 s: {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
 fn has_snapshot(disks: &Disks) -> bool {
     disks.1.list().unwrap().iter().any(|n| n == "snapshot-00001")
@@ -84,7 +75,7 @@ fn has_snapshot(disks: &Disks) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn proposals_return_their_position_starting_at_one() {
     let (disks, machine) = (Disks::default(), Machine::default());
-    let (node, group) = start_leader(config(&address()), &disks, &machine).await;
+    let (node, group) = start_leader(config(&reserve_address()), &disks, &machine).await;
     assert_eq!(
         (group.number(), group.leader(), node.leader(1), node.leader(7)),
         (1, Some(1), Some(1), None)
@@ -97,7 +88,7 @@ async fn proposals_return_their_position_starting_at_one() {
         assert_eq!(reply, [&b"did "[..], &[7; 1_000]].concat());
         assert!(last == 0 || index == last + 1, "{index} after {last}");
         // The status may lag behind.
-        until("the status is up to date", async || {
+        eventually_async("the status is up to date", async || {
             (group.status().last_applied, group.status().last_log) == (index, index)
         })
         .await;
@@ -129,14 +120,10 @@ async fn proposals_return_their_position_starting_at_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restart_with_a_vote_waits_for_the_restart_guard() {
     let (disks, machine) = (Disks::default(), Machine::default());
-    let guarded = RaftConfig { guard_ms: 2_500, ..config(&address()) };
-    let began = Instant::now();
-    let (node, _) = start_leader(guarded.clone(), &disks, &machine).await;
-    assert!(
-        began.elapsed() < Duration::from_millis(2_500),
-        "the first start waited for the restart guard: {:?}",
-        began.elapsed()
-    );
+    let guarded = RaftConfig { guard_ms: 2_500, ..config(&reserve_address()) };
+    let endless = RaftConfig { guard_ms: 3_600_000, ..guarded.clone() };
+    let first = tokio::time::timeout(PATIENCE, start_leader(endless, &disks, &machine));
+    let (node, _) = first.await.expect("the first start does not wait for the restart guard");
     node.shutdown().await;
     let began = Instant::now();
     let node = start(guarded, &disks, &Machine::default()).await;
@@ -150,15 +137,15 @@ async fn restart_with_a_vote_waits_for_the_restart_guard() {
 async fn stopped_group_is_initialized_if_its_log_is_used() {
     let disks = Disks::default();
     let empty = async |listen: &str| start_without_groups(config(listen), &disks).await.unwrap();
-    let node = empty(&address()).await;
+    let node = empty(&reserve_address()).await;
     node.mark_used().await.unwrap();
     node.shutdown().await;
-    let node = empty(&address()).await;
+    let node = empty(&reserve_address()).await;
     assert!(!node.is_initialized(0) && !node.is_initialized(1) && node.group(0).is_none());
     node.shutdown().await;
-    let (node, _) = start_leader(config(&address()), &disks, &Machine::default()).await;
+    let (node, _) = start_leader(config(&reserve_address()), &disks, &Machine::default()).await;
     node.shutdown().await;
-    let node = empty(&address()).await;
+    let node = empty(&reserve_address()).await;
     assert!(!node.is_initialized(0) && node.is_initialized(1));
     node.shutdown().await;
 }
@@ -167,12 +154,15 @@ async fn stopped_group_is_initialized_if_its_log_is_used() {
 async fn settings_that_break_leases_are_refused() {
     for (bad, expected) in [
         (
-            RaftConfig { lease_age_ms: 543, ..config(&address()) },
+            RaftConfig { lease_age_ms: 543, ..config(&reserve_address()) },
             "lease_age_ms must be at most 542",
         ),
-        (RaftConfig { lease_age_ms: 700, ..config(&address()) }, "lease_age_ms"),
-        (RaftConfig { guard_ms: 663, ..config(&address()) }, "guard_ms must be at least 664"),
-        (RaftConfig { heartbeat_ms: 400, ..config(&address()) }, "settings"),
+        (RaftConfig { lease_age_ms: 700, ..config(&reserve_address()) }, "lease_age_ms"),
+        (
+            RaftConfig { guard_ms: 663, ..config(&reserve_address()) },
+            "guard_ms must be at least 664",
+        ),
+        (RaftConfig { heartbeat_ms: 400, ..config(&reserve_address()) }, "settings"),
     ] {
         match start_without_groups(bad, &Disks::default()).await {
             Err(e @ RaftStartError::Config(_)) => assert!(e.to_string().contains(expected), "{e}"),
@@ -181,17 +171,21 @@ async fn settings_that_break_leases_are_refused() {
     }
     // The limits themselves are valid.
     let (disks, machine) = (Disks::default(), Machine::default());
-    start(RaftConfig { lease_age_ms: 542, guard_ms: 664, ..config(&address()) }, &disks, &machine)
-        .await
-        .shutdown()
-        .await;
+    start(
+        RaftConfig { lease_age_ms: 542, guard_ms: 664, ..config(&reserve_address()) },
+        &disks,
+        &machine,
+    )
+    .await
+    .shutdown()
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_is_taken_after_the_configured_bytes() {
     let (disks, machine) = (Disks::default(), Machine::default());
     let (node, group) = start_leader(
-        RaftConfig { snapshot_bytes: 200_000, ..config(&address()) },
+        RaftConfig { snapshot_bytes: 200_000, ..config(&reserve_address()) },
         &disks,
         &machine,
     )
@@ -204,8 +198,8 @@ async fn snapshot_is_taken_after_the_configured_bytes() {
     for _ in 0..60 {
         group.propose(vec![7; 10_000]).await.unwrap();
     }
-    until("a snapshot", async || has_snapshot(&disks)).await;
-    until("the log is purged", async || node.log_bytes() < 8 << 16).await;
+    eventually_async("a snapshot", async || has_snapshot(&disks)).await;
+    eventually_async("the log is purged", async || node.log_bytes() < 8 << 16).await;
     // The limit counts from the last snapshot, so 40 kB cause at most one.
     let mut snapshots = 0;
     for _ in 0..4 {
@@ -219,13 +213,15 @@ async fn snapshot_is_taken_after_the_configured_bytes() {
     for _ in 0..30 {
         group.propose(vec![7; 10_000]).await.unwrap();
     }
-    until("the next snapshot", async || disks.1.ops() > at).await;
+    eventually_async("the next snapshot", async || disks.1.ops() > at).await;
     node.shutdown().await;
     // Snapshot and log together restore all entries.
     let again = Machine::default();
-    let node = start(config(&address()), &disks, &again).await;
-    until("all entries are restored", async || again.state.lock().unwrap().payloads.len() == 109)
-        .await;
+    let node = start(config(&reserve_address()), &disks, &again).await;
+    eventually_async("all entries are restored", async || {
+        again.state.lock().unwrap().payloads.len() == 109
+    })
+    .await;
     assert_eq!(machine.state.lock().unwrap().chain, again.state.lock().unwrap().chain);
     node.shutdown().await;
 }
@@ -234,17 +230,20 @@ async fn snapshot_is_taken_after_the_configured_bytes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_group_releases_old_segments() {
     let (disks, machine) = (Disks::default(), Machine::default());
-    let listen = address();
+    let listen = reserve_address();
     let (node, group) =
         start_leader(RaftConfig { snapshot_bytes: 300_000, ..config(&listen) }, &disks, &machine)
             .await;
     node.initialize(0, BTreeMap::from([(1, listen)])).await.unwrap();
-    until("it leads the idle group", async || node.group(0).unwrap().barrier().await.is_ok()).await;
+    eventually_async("it leads the idle group", async || {
+        node.group(0).unwrap().barrier().await.is_ok()
+    })
+    .await;
     node.group(0).unwrap().propose(b"single entry".to_vec()).await.unwrap();
     for _ in 0..150 {
         group.propose(vec![7; 10_000]).await.unwrap();
     }
-    until("old segments are removed", async || node.log_bytes() < 10 << 16).await;
+    eventually_async("old segments are removed", async || node.log_bytes() < 10 << 16).await;
     assert!(
         disks.1.list().unwrap().iter().any(|n| n == "snapshot-00000"),
         "no snapshot of the idle group: {:?}",
@@ -253,9 +252,10 @@ async fn idle_group_releases_old_segments() {
     node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn node_with_disabled_elections_leads_only_after_they_are_enabled() {
-    let addresses: BTreeMap<u64, String> = (1..=2).map(|n| (n, address())).collect();
+/// Starts two nodes, and disables the elections of their leader. Returns the nodes and the
+/// position of that node once the other node leads.
+async fn replace_leader(election_min_ms: u64) -> (Vec<RaftNode>, usize) {
+    let addresses: BTreeMap<u64, String> = (1..=2).map(|n| (n, reserve_address())).collect();
     let disks: Vec<Disks> = vec![Disks::default(), Disks::default()];
     let mut nodes = Vec::new();
     for n in 1..=2u64 {
@@ -263,8 +263,8 @@ async fn node_with_disabled_elections_leads_only_after_they_are_enabled() {
         let config = RaftConfig {
             node: n,
             heartbeat_ms: 150,
-            election_min_ms: 800,
-            election_max_ms: 1_600,
+            election_min_ms,
+            election_max_ms: 2 * election_min_ms,
             lease_age_ms: 1_000,
             ..config(&addresses[&n])
         };
@@ -288,22 +288,35 @@ async fn node_with_disabled_elections_leads_only_after_they_are_enabled() {
         }
         None
     };
-    until("the group has a leader", async || leader().await.is_some()).await;
-    let old = leader().await.unwrap();
-    groups[old].disable_elections().await;
-    let began = Instant::now();
-    until("the other node leads", async || leader().await == Some(1 - old)).await;
-    assert!(
-        began.elapsed() < Duration::from_millis(1_200),
-        "an election instead of a transfer: {:?}",
-        began.elapsed()
-    );
+    let old = eventually_async("the group has a leader", async || leader().await).await;
+    eventually_async("the other node leads", async || {
+        // A transfer is refused after a late heartbeat.
+        groups[old].disable_elections().await;
+        groups[1 - old].barrier().await
+    })
+    .await;
+    (nodes, old)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_with_disabled_elections_transfers_its_leadership() {
+    // No election timeout expires during the test.
+    let (nodes, old) = replace_leader(600_000).await;
     assert!(nodes[old].transfer_count(1).unwrap() > 0);
+    for node in nodes {
+        node.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_with_disabled_elections_leads_only_after_they_are_enabled() {
+    let (nodes, old) = replace_leader(800).await;
+    let groups: Vec<GroupHandle> = nodes.iter().map(|n| n.group(1).unwrap()).collect();
     // Now only the node that may not start elections is left to lead.
     groups[1 - old].disable_elections().await;
     tokio::time::sleep(Duration::from_millis(300)).await;
     groups[old].enable_elections();
-    until("the enabled node leads", async || leader().await == Some(old)).await;
+    eventually_async("the enabled node leads", async || groups[old].barrier().await).await;
     for node in nodes {
         node.shutdown().await;
     }
@@ -313,17 +326,19 @@ async fn node_with_disabled_elections_leads_only_after_they_are_enabled() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recent_entries_are_kept_after_a_snapshot() {
     let (disks, machine) = (Disks::default(), Machine::default());
-    let (node, group) =
-        start_leader(RaftConfig { snapshot_every: 50, ..config(&address()) }, &disks, &machine)
-            .await;
-    let mut written = 0;
-    while !has_snapshot(&disks) && written < 500 {
+    let (node, group) = start_leader(
+        RaftConfig { snapshot_every: 50, ..config(&reserve_address()) },
+        &disks,
+        &machine,
+    )
+    .await;
+    for written in 0..50 {
+        assert!(written >= 40 || !has_snapshot(&disks), "a snapshot after {written} entries");
         group.propose(b"x".to_vec()).await.unwrap();
-        written += 1;
-        tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    assert!((40..60).contains(&written), "a snapshot after {written} entries");
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    eventually_async("a snapshot", async || has_snapshot(&disks)).await;
+    eventually_async("the log is purged", async || common::open(disks.0.copy()).1[&1].purged > 0)
+        .await;
     node.shutdown().await;
     let (_, logs) = Wal::open(disks.0.mount(), WalOptions::new(1 << 16, [7; 24])).unwrap();
     let (purged, last) = (logs[&1].purged, logs[&1].last);
@@ -335,7 +350,7 @@ async fn recent_entries_are_kept_after_a_snapshot() {
 
 /// Starts start_three nodes with one group. Returns them and the leader once all nodes know it.
 async fn start_three() -> (BTreeMap<u64, RaftNode>, u64) {
-    let addresses: BTreeMap<u64, String> = (1..=3).map(|n| (n, address())).collect();
+    let addresses: BTreeMap<u64, String> = (1..=3).map(|n| (n, reserve_address())).collect();
     let mut nodes = BTreeMap::new();
     for n in 1..=3u64 {
         let d = Disks::default();
@@ -360,12 +375,10 @@ async fn start_three() -> (BTreeMap<u64, RaftNode>, u64) {
     }
     nodes[&1].initialize(1, addresses.clone()).await.unwrap();
     let group = |n: u64| nodes[&n].group(1).unwrap();
-    let leads = async |n: u64| group(n).barrier().await.is_ok();
-    until("the group has a leader", async || leads(1).await || leads(2).await || leads(3).await)
-        .await;
-    let leader = nodes.keys().copied().find(|n| group(*n).status().is_leader).unwrap();
-    until("all nodes know the leader", async || {
-        nodes.keys().all(|n| group(*n).leader() == Some(leader))
+    let leader = eventually_async("all nodes know the leader", async || {
+        let leader = group(1).leader()?;
+        group(leader).barrier().await.ok()?;
+        nodes.keys().all(|n| group(*n).leader() == Some(leader)).then_some(leader)
     })
     .await;
     (nodes, leader)
@@ -381,7 +394,7 @@ async fn node_with_disabled_elections_still_votes() {
     let term = group(leader).status().term;
     group(first).disable_elections().await;
     nodes[&leader].shutdown().await;
-    until("the other node leads", async || leads(other).await).await;
+    eventually_async("the other node leads", async || leads(other).await).await;
     assert_eq!(
         (group(other).status().term, group(first).term_and_leadership()),
         (term + 1, (term + 1, false)),
@@ -401,9 +414,15 @@ async fn removed_leader_transfers_its_leadership() {
         nodes.keys().copied().filter(|n| *n != leader).collect();
     let (term, before) = (group(leader).status().term, group(leader).transfer_count());
     group(leader).set_voters(others.clone()).await.unwrap();
-    until("another node leads", async || others.iter().any(|n| group(*n).status().is_leader)).await;
+    eventually_async("another node leads", async || {
+        others.iter().any(|n| group(*n).status().is_leader)
+    })
+    .await;
     assert!(group(leader).transfer_count() > before, "the transfer was not counted");
-    until("the old leader has stepped down", async || !group(leader).term_and_leadership().1).await;
+    eventually_async("the old leader has stepped down", async || {
+        !group(leader).term_and_leadership().1
+    })
+    .await;
     let next = others.iter().copied().find(|n| group(*n).status().is_leader).unwrap();
     assert_eq!(group(next).status().voters, others.iter().copied().collect::<Vec<_>>());
     assert!(group(next).status().term > term);
@@ -420,7 +439,7 @@ async fn removed_leader_transfers_its_leadership() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shutdown_writes_a_complete_checkpoint() {
     let (disks, machine) = (Disks::default(), Machine::default());
-    let (node, group) = start_leader(config(&address()), &disks, &machine).await;
+    let (node, group) = start_leader(config(&reserve_address()), &disks, &machine).await;
     for i in 0..5u8 {
         group.propose(vec![i]).await.unwrap();
     }
@@ -436,7 +455,7 @@ async fn shutdown_writes_a_complete_checkpoint() {
     );
     drop(checkpoints);
     let again = Machine::default();
-    let node = start(config(&address()), &disks, &again).await;
+    let node = start(config(&reserve_address()), &disks, &again).await;
     {
         let state = again.state.lock().unwrap();
         assert_eq!((state.payloads.len(), state.restored), (5, 1));

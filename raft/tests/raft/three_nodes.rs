@@ -1,10 +1,11 @@
 //! Clusters of three nodes in one process, connected over loopback, on simulated disks.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use baton_raft::{PeerError, RaftConfig};
 use baton_storage::{SimDisk, SimKv};
+use baton_testkit::{PATIENCE, eventually_async};
 
 use crate::common::cluster::{Cluster, expected};
 use crate::common::{self, Machine};
@@ -37,19 +38,16 @@ async fn group_survives_leader_failure_and_restarts() {
 
     // Opaque calls to another node and to the node itself.
     let node = c.nodes[&leader].0.clone();
-    let answer = node.call(follower, b"hello".to_vec(), Duration::from_secs(5)).await.unwrap();
+    let answer = node.call(follower, b"hello".to_vec(), PATIENCE).await.unwrap();
     assert_eq!(answer, format!("{leader} to {follower}: hello").into_bytes());
-    assert!(node.call(leader, b"hello".to_vec(), Duration::from_secs(5)).await.is_ok());
-    assert!(matches!(
-        node.call(9, Vec::new(), Duration::from_secs(5)).await,
-        Err(PeerError::NotSent(_))
-    ));
+    assert!(node.call(leader, b"hello".to_vec(), PATIENCE).await.is_ok());
+    assert!(matches!(node.call(9, Vec::new(), PATIENCE).await, Err(PeerError::NotSent(_))));
     drop(node);
 
     // The other nodes elect a new leader.
     let watch = c.group(follower, 1);
     c.stop(leader).await;
-    tokio::time::timeout(Duration::from_secs(20), watch.changed()).await.expect("a change");
+    tokio::time::timeout(PATIENCE, watch.changed()).await.expect("a change");
     c.write(1, 50, 50).await;
     assert_ne!(c.leader(1).await, leader);
 
@@ -66,6 +64,7 @@ async fn group_survives_leader_failure_and_restarts() {
     }
     c.write(1, 100, 1).await;
     assert_eq!(c.agreed(1).await, expected(1, 101));
+    c.leader(0).await;
     assert_eq!(c.agreed(0).await, expected(0, 3));
     for (_, machines) in c.nodes.values() {
         assert_eq!(machines[1].state.lock().unwrap().restored, 1, "the snapshot was not used");
@@ -86,19 +85,19 @@ async fn leadership_is_transferred_on_request() {
     let old = c.leader(1).await;
     let new = old % 3 + 1;
     assert_eq!(c.agreed(1).await.len(), 5);
-    let start = Instant::now();
     // On an overloaded machine the transfer may be refused because of a late heartbeat.
-    while c.leader(1).await != new {
-        let _ = c.group(old, 1).transfer_leadership_to(new).await;
-        assert!(start.elapsed() < Duration::from_secs(20), "leadership did not move");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually_async("the leadership moves", async || match c.leader(1).await {
+        leader if leader == new => Ok(()),
+        leader => Err(c.group(leader, 1).transfer_leadership_to(new).await),
+    })
+    .await;
     assert!(c.group(old, 1).check_lease().await.is_err());
     // A transfer to a stopped node is refused: the leader would serve nothing for an election
     // timeout.
     let away = new % 3 + 1;
     c.stop(away).await;
-    tokio::time::sleep(Duration::from_millis(400)).await;
+    // The node counts as stopped after 300 ms of silence.
+    tokio::time::sleep(Duration::from_secs(1)).await;
     let (leader, term) = (c.leader(1).await, c.group(new, 1).status().term);
     assert_eq!(leader, new);
     let refused = c.group(leader, 1).transfer_leadership_to(away).await.unwrap_err();
@@ -122,9 +121,9 @@ async fn peer_with_a_wrong_secret_is_refused() {
         [Machine::default(), Machine::default()],
     )
     .await;
-    let answer = outsider.call(1, b"hello".to_vec(), Duration::from_secs(5)).await;
+    let answer = outsider.call(1, b"hello".to_vec(), PATIENCE).await;
     assert!(matches!(answer, Err(PeerError::NotSent(_))), "{answer:?}");
-    let answer = c.nodes[&1].0.call(2, b"hello".to_vec(), Duration::from_secs(5)).await;
+    let answer = c.nodes[&1].0.call(2, b"hello".to_vec(), PATIENCE).await;
     assert!(matches!(answer, Err(PeerError::NotSent(_))), "{answer:?}");
     outsider.shutdown().await;
     c.stop(1).await;
@@ -154,9 +153,7 @@ async fn replayed_handshake_is_refused() {
     from.read_exact(&mut proof).await.unwrap();
     to.write_all(&proof).await.unwrap();
     let first_byte = async |s: &mut TcpStream| {
-        tokio::time::timeout(Duration::from_secs(20), s.read_u8())
-            .await
-            .expect("a reply or a closed connection")
+        tokio::time::timeout(PATIENCE, s.read_u8()).await.expect("a reply or a closed connection")
     };
     assert!(first_byte(&mut to).await.is_ok(), "the original proof is refused");
 
@@ -188,20 +185,18 @@ async fn disk_failure_stops_only_its_node() {
     let proposed = group.propose(b"lost?".to_vec()).await;
     assert!(proposed.as_ref().err().is_none_or(|e| e.outcome_unknown), "{proposed:?}");
     // The log is shared, so all groups of the node must stop.
-    let start = Instant::now();
-    while (0..2).any(|no| c.group(leader, no).status().failed.is_none()) {
-        assert!(
-            start.elapsed() < Duration::from_secs(20),
-            "still running: {:?} {:?}",
-            c.group(leader, 0).status(),
-            group.status()
-        );
+    eventually_async("all groups stop", async || {
+        let statuses = [0, 1].map(|no| c.group(leader, no).status());
+        if statuses.iter().all(|status| status.failed.is_some()) {
+            return Ok(());
+        }
         // An idle group notices the failure at its next write.
         let _ = c.group(leader, 0).propose(b"x".to_vec()).await;
         let _ = c.nodes[&(leader % 3 + 1)].0.group(0).unwrap().propose(b"x".to_vec()).await;
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    let why = tokio::time::timeout(Duration::from_secs(5), c.nodes[&leader].0.wait_for_failure())
+        Err(statuses)
+    })
+    .await;
+    let why = tokio::time::timeout(PATIENCE, c.nodes[&leader].0.wait_for_failure())
         .await
         .expect("the failure is reported");
     assert!(why.contains("the log cannot be written") && why.contains("restart the node"), "{why}");
@@ -260,22 +255,22 @@ async fn node_with_a_full_disk_votes_but_does_not_lead() {
         state.set_full(on);
     };
     set_full(true);
-    let start = Instant::now();
     let (mut written, mut refused) = (0, None);
-    while c.group(full, 1).status().is_leader {
+    eventually_async("the full node steps down", async || {
+        if !c.group(full, 1).status().is_leader {
+            return Ok(());
+        }
         // The last entry may stay pending until the node learns of the new leader.
         match tokio::time::timeout(Duration::from_secs(1), c.group(full, 1).propose(vec![7; 2_000]))
             .await
         {
             Ok(Ok(_)) => written += 1,
-            Ok(Err(e)) => refused = refused.or(Some(e)).filter(|e| e.leader.is_none()),
+            Ok(Err(e)) => refused = refused.take().or(Some(e)).filter(|e| e.leader.is_none()),
             Err(_) => {}
         }
-        assert!(
-            start.elapsed() < Duration::from_secs(20),
-            "it still leads after {written} entries"
-        );
-    }
+        Err(format!("it leads after {written} entries"))
+    })
+    .await;
     assert!(written > 5 && c.nodes[&full].0.is_disk_full(), "{written} entries");
     assert!(
         refused.as_ref().is_none_or(|e| e.reason.contains("disk") && !e.outcome_unknown),
@@ -290,17 +285,12 @@ async fn node_with_a_full_disk_votes_but_does_not_lead() {
     let third = *others.iter().find(|id| **id != second).unwrap();
     c.stop(second).await;
     // A majority now needs the vote of the full node.
-    let start = Instant::now();
-    while !c.group(third, 1).status().is_leader {
-        assert!(
-            start.elapsed() < Duration::from_secs(20),
-            "no leader with the vote of the full node: {:?}",
-            c.group(full, 1).status()
-        );
+    eventually_async("a leader with the vote of the full node", async || {
         assert!(!c.group(full, 1).term_and_leadership().1, "the full node leads");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    assert_eq!(c.group(full, 1).status().term, c.group(third, 1).status().term);
+        let [leader, voter] = [third, full].map(|id| c.group(id, 1).status());
+        if leader.is_leader && leader.term == voter.term { Ok(()) } else { Err([leader, voter]) }
+    })
+    .await;
     assert!(c.group(full, 1).status().failed.is_none());
     c.start(second).await;
     c.write(1, 110, 10).await;
@@ -310,7 +300,7 @@ async fn node_with_a_full_disk_votes_but_does_not_lead() {
     set_full(false);
     let agreed = c.agreed(1).await;
     assert!(agreed.ends_with(&expected(1, 120)[100..]));
-    assert!(!c.nodes[&full].0.is_disk_full());
+    eventually_async("free space is reported", async || !c.nodes[&full].0.is_disk_full()).await;
     for id in 1..=3 {
         c.stop(id).await;
     }
@@ -337,7 +327,7 @@ async fn restored_directory_is_refused_by_peers() {
     c.stop(old).await;
     c.disks.insert(old, copy);
     c.start(old).await;
-    let why = tokio::time::timeout(Duration::from_secs(10), c.nodes[&old].0.wait_for_failure())
+    let why = tokio::time::timeout(PATIENCE, c.nodes[&old].0.wait_for_failure())
         .await
         .expect("the node is refused");
     assert!(why.contains("restored from an old copy") && why.contains("new node id"), "{why}");
