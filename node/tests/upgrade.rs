@@ -7,6 +7,7 @@ mod common;
 
 use baton_coordinator::types::{config::Setting, encoding::FeatureLevel, topics::MetaCommand};
 use baton_node::Node;
+use baton_testkit::eventually_async;
 use common::*;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -28,7 +29,7 @@ async fn the_earlier_formats_stay_until_the_time_is_over_or_an_operator_ends_it(
         Some((FeatureLevel::NEWEST, since + ROLLBACK_WINDOW.as_millis() as u64)),
     );
     for node in w.nodes.values() {
-        eventually("every node knows the time", async || match levels(node) {
+        eventually_async("every node knows the time", async || match levels(node) {
             found if found == waiting => Ok(()),
             found => Err(format!("{found:?}")),
         })
@@ -37,14 +38,14 @@ async fn the_earlier_formats_stay_until_the_time_is_over_or_an_operator_ends_it(
 
     // The time does not begin again when a node restarts, and does not end while one is away.
     w.nodes.remove(&1).unwrap().shutdown().await;
-    eventually("no time without all nodes", async || match levels(&w.nodes[&2]) {
+    eventually_async("no time without all nodes", async || match levels(&w.nodes[&2]) {
         (FeatureLevel::OLDEST, None) => Ok(()),
         found => Err(format!("{found:?}")),
     })
     .await;
     let node = w.start_node(1).await.unwrap();
     w.nodes.insert(1, node);
-    eventually("the same time as before", async || match levels(&w.nodes[&1]) {
+    eventually_async("the same time as before", async || match levels(&w.nodes[&1]) {
         found if found == waiting => Ok(()),
         found => Err(format!("{found:?}")),
     })
@@ -54,7 +55,7 @@ async fn the_earlier_formats_stay_until_the_time_is_over_or_an_operator_ends_it(
     let settings = [(Setting::TakeoverTimeout, Some(250))].into();
     let new = MetaCommand::SetGroupConfig { group: "g".into(), settings };
     for node in w.nodes.values() {
-        eventually("a refusal", async || match node.change_metadata(new.clone()).await {
+        eventually_async("a refusal", async || match node.change_metadata(new.clone()).await {
             Err(e) if e.to_string().contains("baton upgrade finish") => Ok(()),
             other => Err(format!("{other:?}")),
         })
@@ -62,12 +63,12 @@ async fn the_earlier_formats_stay_until_the_time_is_over_or_an_operator_ends_it(
     }
 
     let raise = MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST };
-    eventually("an operator ends the wait", async || {
+    eventually_async("an operator ends the wait", async || {
         w.nodes[&2].change_metadata(raise.clone()).await.map_err(|e| e.to_string())
     })
     .await;
     assert_eq!(levels(&w.nodes[&2]), (FeatureLevel::NEWEST, None));
-    eventually("the new setting", async || {
+    eventually_async("the new setting", async || {
         w.nodes[&3].change_metadata(new.clone()).await.map_err(|e| e.to_string())
     })
     .await;

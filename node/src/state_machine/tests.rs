@@ -5,6 +5,7 @@ use baton_coordinator::{
 };
 use baton_raft::{Changes, CheckpointStore, internal::GroupCheckpoint};
 use baton_storage::SimKv;
+use baton_testkit::PATIENCE;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -183,7 +184,7 @@ async fn change_of_the_metadata_wakes_drivers_and_waiting_tasks() {
     assert!(!waiting.is_finished());
     let second = apply(&mut machine, 2, &declare("b")).unwrap().unwrap();
     assert!(second > first);
-    assert_eq!(timeout(Duration::from_secs(5), waiting).await.unwrap().unwrap(), second);
+    assert_eq!(timeout(PATIENCE, waiting).await.unwrap().unwrap(), second);
     for s in &shards {
         assert!(woken(&s.wake).await);
     }

@@ -1,18 +1,22 @@
 //! Test clusters of nodes in one process, connected over loopback, and members of their groups.
 #![allow(dead_code)]
 
-use baton_coordinator::{command::*, shard::shard_of, types::ids::*, types::topics::MetaCommand};
-use baton_node::{Node, NodeConfig, RequestError, StartError};
+use baton_coordinator::{
+    command::*,
+    shard::{Timer, shard_of},
+    types::config::Setting,
+    types::ids::*,
+    types::topics::MetaCommand,
+};
+use baton_node::{MetaRequestError, Node, NodeConfig, RequestError, StartError};
 use baton_raft::RaftConfig;
 use baton_storage::SimDisk;
+use baton_testkit::{PATIENCE, eventually_async, reserve_address};
 use prometheus_client::{encoding::prometheus_text, registry::Registry};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt::Debug,
     future::Future,
-    net::TcpListener,
-    sync::atomic::{AtomicU16, Ordering::Relaxed},
-    time::{Duration, Instant},
+    time::Duration,
 };
 use tokio::runtime::Handle;
 
@@ -47,7 +51,7 @@ impl NodeHarness {
         NodeHarness {
             place_shards: true,
             configure: Box::new(|_| {}),
-            peers: free_addresses(n),
+            peers: reserve_peers(n),
             disks: (1..=n).map(|id| (id, Disks::new())).collect(),
             nodes: BTreeMap::new(),
         }
@@ -107,13 +111,13 @@ impl NodeHarness {
 
     pub async fn wait_until_ready(&self) {
         for node in self.nodes.values() {
-            eventually("every node is ready", async || node.ready()).await;
+            eventually_async("every node is ready", async || node.ready()).await;
         }
     }
 
     /// Waits until each shard has three voters, and no other node has its data.
     pub async fn wait_until_on_three_nodes(&self) {
-        eventually("each shard is on three nodes", async || {
+        eventually_async("each shard is on three nodes", async || {
             for shard in 0..4 {
                 let found = self.nodes.iter().map(|(id, node)| (id, node.data_and_vote(shard)));
                 let found: Vec<_> = found.filter(|(_, found)| *found != (false, false)).collect();
@@ -152,7 +156,7 @@ impl NodeHarness {
     /// Waits until the group has a leader that is running.
     pub async fn leader_of(&self, group: &str) -> u64 {
         let shard = usize::from(shard_of(&group.into(), 4));
-        eventually("the group has a leader", async || {
+        eventually_async("the group has a leader", async || {
             let leader = self.any(0).cluster().shards[shard].leader;
             leader.filter(|l| self.nodes.contains_key(l)).ok_or("no leader")
         })
@@ -160,32 +164,9 @@ impl NodeHarness {
     }
 }
 
-/// Addresses of nodes 1 to `n`. The ports are below the range of outgoing connections, so that a
-/// restarted node finds its port free.
-pub fn free_addresses(n: u64) -> BTreeMap<u64, String> {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let first = std::process::id() as u16 % 997 * 4;
-    let free = std::iter::repeat_with(|| 12_000 + (first + NEXT.fetch_add(1, Relaxed)) % 4_000)
-        .map(|port| format!("127.0.0.1:{port}"))
-        .filter(|a| TcpListener::bind(a).is_ok());
-    (1..=n).zip(free).collect()
-}
-
-/// Repeats `f` until it succeeds, for at most 20 s.
-pub async fn eventually<T, E: Debug, F: Future<Output = Result<T, E>>>(
-    what: &str,
-    mut f: impl FnMut() -> F,
-) -> T {
-    let start = Instant::now();
-    loop {
-        match f().await {
-            Ok(t) => return t,
-            Err(e) if start.elapsed() > Duration::from_secs(20) => {
-                panic!("{what}: not within 20 s: {e:?}")
-            }
-            Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
-        }
-    }
+/// Reserves the addresses of nodes 1 to `n`.
+pub fn reserve_peers(n: u64) -> BTreeMap<u64, String> {
+    (1..=n).map(|id| (id, reserve_address())).collect()
 }
 
 pub fn request(group: &str, command: Command) -> Request {
@@ -199,11 +180,21 @@ pub async fn ask(node: &Node, command: Command) -> Result<Response, RequestError
 
 /// Sends a request until the group is available. Panics if the group refuses it.
 pub async fn ask_until_available(node: &Node, group: &str, command: Command) -> Response {
-    eventually(group, async || match node.request(request(group, command.clone()), WAIT).await {
-        Err(RequestError::Group(e)) => panic!("{group}: {e}"),
+    // A request that needs more time than each attempt has would never succeed.
+    let deadline = PATIENCE / 3;
+    // The future is `Send` only if the closure borrows nothing.
+    let (node, request) = (node.clone(), request(group, command));
+    eventually_async(group, async move || match node.request(request.clone(), deadline).await {
+        Err(RequestError::Group(e)) => panic!("{}: {e}", request.group),
         result => result,
     })
     .await
+}
+
+/// The number of long polls that wait in the shard of the group "g".
+pub fn count_long_polls(node: &Node) -> usize {
+    let timers = node.inspect(shard_of(&"g".into(), 4), |shard| shard.due_timers(u64::MAX));
+    timers.unwrap().1.iter().filter(|(.., t)| matches!(t, Timer::EndLongPoll { .. })).count()
 }
 
 /// Declares the topic "orders".
@@ -213,8 +204,22 @@ pub async fn declare(node: &Node, partitions: i32) {
         partitions,
         id_if_new: Node::random_id(),
     };
-    let revision = node.change_metadata(declare).await.unwrap();
+    let revision = eventually_async("the topic is declared", async || {
+        match node.change_metadata(declare.clone()).await {
+            Err(MetaRequestError::Meta(e)) => panic!("{e}"),
+            result => result,
+        }
+    })
+    .await;
     assert!(node.metadata().revision >= revision);
+}
+
+/// Keeps the members of a group from expiring while a slow test sends no heartbeats.
+pub async fn extend_sessions(node: &Node, group: &str) {
+    let settings = [(Setting::SessionTimeout, Some(300_000))].into();
+    let change = MetaCommand::SetGroupConfig { group: group.into(), settings };
+    eventually_async("the timeout is set", async || node.change_metadata(change.clone()).await)
+        .await;
 }
 
 /// The metrics of a node in the format of Prometheus.
@@ -332,8 +337,8 @@ pub fn fetch_offsets() -> Command {
 /// Sends heartbeats through changing nodes until the members share the 6 partitions evenly. Fails if
 /// two members own the same partition.
 pub async fn rebalance(w: &NodeHarness, members: &mut [Member]) {
-    let start = Instant::now();
-    for i in 0.. {
+    let mut i = 0;
+    eventually_async("an even assignment", async || {
         for (k, m) in members.iter_mut().enumerate() {
             match m.heartbeat(w.any(i + k)).await {
                 Ok(()) | Err(RequestError::Unavailable { .. }) => {}
@@ -344,10 +349,8 @@ pub async fn rebalance(w: &NodeHarness, members: &mut [Member]) {
         let distinct: BTreeSet<&&Partition> = owned.iter().collect();
         assert_eq!(owned.len(), distinct.len(), "two owners of one partition: {owned:?}");
         let even = members.iter().all(|m| m.owned.len() == 6 / members.len());
-        if owned.len() == 6 && even {
-            return;
-        }
-        assert!(start.elapsed() < Duration::from_secs(20), "no even assignment: {owned:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        i += 1;
+        if owned.len() == 6 && even { Ok(()) } else { Err(format!("{owned:?}")) }
+    })
+    .await
 }

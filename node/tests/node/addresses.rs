@@ -1,15 +1,16 @@
 //! Nodes that return with another address, and two processes of one node (`safety.md` 34).
 
 use crate::common::*;
-use baton_node::{Node, NodeConfig, RequestError};
+use baton_node::{Node, NodeConfig};
 use baton_storage::wal::{Wal, WalOptions};
+use baton_testkit::{PATIENCE, eventually_async, reserve_address};
 use std::time::Duration;
 
 /// Waits until every node shows the present addresses, and all groups are served through all nodes.
 async fn wait_until_found(w: &NodeHarness) {
     w.wait_until_ready().await;
     for node in w.nodes.values() {
-        eventually("the cluster knows the addresses, and any node can fail", async || {
+        eventually_async("the cluster knows the addresses, and any node can fail", async || {
             let cluster = node.cluster();
             let stored = cluster.nodes.iter().map(|n| (n.id, n.peer.clone()));
             let found = stored.collect::<std::collections::BTreeMap<_, _>>() == w.peers
@@ -30,7 +31,7 @@ async fn moved_nodes_serve_again_by_themselves() {
     wait_until_found(&w).await;
     // Only the settings of the moved node name its new address.
     w.stop(3).await;
-    w.peers.insert(3, free_addresses(1)[&1].clone());
+    w.peers.insert(3, reserve_address());
     w.restart(3).await.unwrap();
     wait_until_found(&w).await;
 
@@ -39,10 +40,10 @@ async fn moved_nodes_serve_again_by_themselves() {
     for id in 1..=3 {
         w.stop(id).await;
     }
-    w.peers = free_addresses(3);
+    w.peers = reserve_peers(3);
     let mut outdated = w.config(1);
     outdated.peers.insert(2, w.peers[&3].clone());
-    outdated.peers.insert(3, free_addresses(1)[&1].clone());
+    outdated.peers.insert(3, reserve_address());
     for id in 1..=3 {
         let disks = w.disks.get_mut(&id).unwrap();
         (disks.wal, disks.snapshots) = (disks.wal.mount(), disks.snapshots.mount());
@@ -60,7 +61,7 @@ async fn later_process_of_a_node_replaces_the_earlier_one() {
     let mut w = NodeHarness::start(3).await;
     declare(w.any(1), 6).await;
     wait_until_found(&w).await;
-    eventually("node 3 counts its starts, from feature level 4 on", async || {
+    eventually_async("node 3 counts its starts, from feature level 4 on", async || {
         let mut ident = w.disks[&3].directory.to_be_bytes().to_vec();
         ident.extend(3_u64.to_be_bytes());
         let options = WalOptions::new(1 << 20, ident.try_into().unwrap());
@@ -69,7 +70,7 @@ async fn later_process_of_a_node_replaces_the_earlier_one() {
     })
     .await;
     // Otherwise the earlier process could acknowledge entries that the copy lacks.
-    eventually("node 3 has applied all entries", async || {
+    eventually_async("node 3 has applied all entries", async || {
         let positions = |id| {
             let cluster = w.nodes[&id].cluster();
             let groups = cluster.shards.into_iter().chain([cluster.meta]);
@@ -83,9 +84,9 @@ async fn later_process_of_a_node_replaces_the_earlier_one() {
 
     let earlier = w.nodes.remove(&3).unwrap();
     let (wal, snapshots) = (w.disks[&3].wal.copy(), w.disks[&3].snapshots.copy());
-    w.peers.insert(3, free_addresses(1)[&1].clone());
+    w.peers.insert(3, reserve_address());
     w.nodes.insert(3, Node::start(w.config(3), wal, snapshots).await.unwrap());
-    let failure = tokio::time::timeout(Duration::from_secs(20), earlier.wait_for_failure());
+    let failure = tokio::time::timeout(PATIENCE, earlier.wait_for_failure());
     let failure = failure.await.expect("the earlier process ends");
     assert!(failure.contains("later process") || failure.contains("old copy"), "{failure}");
     earlier.shutdown().await;
@@ -100,19 +101,22 @@ async fn node_that_cannot_be_reached_is_not_spare() {
     declare(w.any(1), 6).await;
     wait_until_found(&w).await;
     w.stop(3).await;
-    let listens = free_addresses(2);
     let mut config = NodeConfig { ..w.config(3) };
-    config.raft.listen = listens[&1].clone();
-    config.peers.insert(3, listens[&2].clone());
+    config.raft.listen = reserve_address();
+    config.peers.insert(3, reserve_address());
     let disks = &w.disks[&3];
     let node = Node::start(config, disks.wal.mount(), disks.snapshots.mount()).await.unwrap();
     w.nodes.insert(3, node);
-    tokio::time::sleep(Duration::from_secs(4)).await;
+    for id in [1, 2] {
+        eventually_async("node 3 counts as dead", async || !w.nodes[&id].cluster().nodes[2].alive)
+            .await;
+    }
+    // Its own messages do not revive it.
+    tokio::time::sleep(Duration::from_secs(2)).await;
     for id in [1, 2] {
         let cluster = w.nodes[&id].cluster();
         assert_eq!((cluster.spare_nodes, cluster.nodes[2].alive), (Some(0), false), "{cluster:?}");
-        let result = w.nodes[&id].request(request("a", admin_commit(1, 1, "")), WAIT).await;
-        assert!(!matches!(result, Err(RequestError::Unavailable { .. })), "{result:?}");
+        ask_until_available(&w.nodes[&id], "a", admin_commit(1, 1, "")).await;
     }
     w.stop_all().await;
 }

@@ -8,7 +8,7 @@ use crate::common::*;
 use baton_coordinator::{command::*, types::encoding::FeatureLevel};
 use baton_node::NodeConfig;
 use baton_storage::{Kv, SledKv};
-use std::time::Duration;
+use baton_testkit::eventually_async;
 use workload::{SLED_FACTOR, SLED_FLOOR};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -33,15 +33,16 @@ async fn large_groups_leave_no_files_behind() {
     let mut config = NodeConfig { shards: 2, ..NodeHarness::stopped(1).config(1) };
     config.raft.checkpoint_ms = 20;
     let node = workload::start(&config, &dir).await;
+    extend_sessions(&node, "g").await;
     declare(&node, PARTITIONS).await;
-    eventually("the feature level is raised", async || {
+    eventually_async("the feature level is raised", async || {
         let level = node.metadata().feature_level;
         if level == FeatureLevel::NEWEST { Ok(()) } else { Err(level) }
     })
     .await;
     let mut member = Member::new("m");
     let mut commits = 0;
-    for _ in 0..200 {
+    eventually_async("five commits of all partitions", async || {
         let heartbeat = Command::Heartbeat(member.next_heartbeat());
         member.receive(ask_until_available(&node, "g", heartbeat).await);
         if member.owned.len() == PARTITIONS as usize {
@@ -51,12 +52,9 @@ async fn large_groups_leave_no_files_behind() {
             let Response::Committed(results) = response else { panic!("{response:?}") };
             assert!(results.iter().all(|(_, result)| result.is_ok()), "{:?}", results[0]);
         }
-        if commits == 5 {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    assert_eq!(commits, 5, "the member has {} partitions", member.owned.len());
+        if commits == 5 { Ok(()) } else { Err((commits, member.owned.len())) }
+    })
+    .await;
     node.shutdown().await;
     drop(node);
 

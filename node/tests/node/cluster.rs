@@ -5,6 +5,7 @@ use crate::common::*;
 use baton_coordinator::{command::*, types::ids::*, types::topics::MetaCommand};
 use baton_node::{MetaRequestError, Node, NodeConfig, RequestError, StartError};
 use baton_storage::{Crash, SimDisk};
+use baton_testkit::{PATIENCE, eventually_async, reserve_address};
 use std::{
     collections::BTreeMap,
     time::{Duration, Instant},
@@ -72,6 +73,7 @@ async fn every_node_answers_requests() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_keep_their_partitions_when_the_leader_dies() {
     let mut w = NodeHarness::start(3).await;
+    extend_sessions(w.any(0), "g").await;
     declare(w.any(1), 6).await;
     let mut members = vec![Member::new("m1"), Member::new("m2")];
     rebalance(&w, &mut members).await;
@@ -84,17 +86,8 @@ async fn members_keep_their_partitions_when_the_leader_dies() {
     w.stop(leader).await;
     let stopped = Instant::now();
     for m in &mut members {
-        loop {
-            match m.heartbeat(w.any(0)).await {
-                Ok(()) => break,
-                Err(RequestError::Unavailable { .. })
-                    if stopped.elapsed() < Duration::from_secs(10) =>
-                {
-                    tokio::time::sleep(Duration::from_millis(50)).await
-                }
-                Err(e) => panic!("{}: {e}", m.id),
-            }
-        }
+        let heartbeat = Command::Heartbeat(m.next_heartbeat());
+        m.receive(ask_until_available(w.any(0), "g", heartbeat).await);
     }
     println!("failover took {:?}", stopped.elapsed());
     assert_eq!(owned, members.iter().map(|m| m.owned.clone()).collect::<Vec<_>>());
@@ -103,9 +96,9 @@ async fn members_keep_their_partitions_when_the_leader_dies() {
 
     w.restart(leader).await.unwrap();
     let restarted = w.nodes[&leader].clone();
-    eventually("the restarted node is ready", async || restarted.ready()).await;
+    eventually_async("the restarted node is ready", async || restarted.ready()).await;
     rebalance(&w, &mut members).await;
-    eventually("the restarted node has the group", async || {
+    eventually_async("the restarted node has the group", async || {
         let groups = restarted.list_groups().await.unwrap();
         if groups.len() == 1 && groups[0].members == 2 { Ok(()) } else { Err(groups) }
     })
@@ -116,7 +109,7 @@ async fn members_keep_their_partitions_when_the_leader_dies() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leaderships_are_balanced_and_drained() {
     let w = NodeHarness::start(3).await;
-    eventually("no node leads more than 2 of the 4 shards", async || {
+    eventually_async("no node leads more than 2 of the 4 shards", async || {
         let shards = w.any(0).cluster().shards;
         let most = (1..=3).map(|n| shards.iter().filter(|s| s.leader == Some(n)).count()).max();
         if shards.iter().all(|s| s.leader.is_some()) && most <= Some(2) {
@@ -126,6 +119,7 @@ async fn leaderships_are_balanced_and_drained() {
         }
     })
     .await;
+    extend_sessions(w.any(0), "g").await;
     declare(w.any(0), 6).await;
     let mut members = vec![Member::new("m1"), Member::new("m2")];
     rebalance(&w, &mut members).await;
@@ -155,6 +149,7 @@ async fn node_with_an_empty_directory_cannot_rejoin() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn single_node_restarts_with_its_state() {
     let mut w = NodeHarness::start(1).await;
+    extend_sessions(w.any(0), "g").await;
     declare(w.any(0), 6).await;
     let mut members = vec![Member::new("m1"), Member::new("m2")];
     rebalance(&w, &mut members).await;
@@ -172,7 +167,7 @@ async fn form_cluster_with_disk_failure(operation: u64) -> bool {
     w.disks[&3].wal.crash_at(operation);
     let [first, second, third] = [1, 2, 3].map(|id| tokio::spawn(w.start_node(id)));
     // The start can fail. Until it has ended, it keeps the port that the restart needs.
-    let started = tokio::time::timeout(Duration::from_secs(60), third).await;
+    let started = tokio::time::timeout(PATIENCE, third).await;
     if let Ok(node) = started.expect("the start ends").unwrap() {
         tokio::time::sleep(Duration::from_millis(1_500)).await;
         node.shutdown().await;
@@ -181,7 +176,7 @@ async fn form_cluster_with_disk_failure(operation: u64) -> bool {
     w.restart(3).await.unwrap_or_else(|e| panic!("operation {operation}: {e}"));
     let mut formed = false;
     for (id, start) in [(2, second), (1, first)] {
-        let started = tokio::time::timeout(Duration::from_secs(20), start).await;
+        let started = tokio::time::timeout(PATIENCE, start).await;
         let node = started.expect("the node starts in time").unwrap().unwrap();
         formed |= node.cluster().cluster_id != 0;
         w.nodes.insert(id, node);
@@ -212,14 +207,14 @@ async fn node_that_dies_during_cluster_formation_restarts() {
 
 async fn try_start(config: NodeConfig) -> Result<Node, StartError> {
     let start = Node::start(config, SimDisk::new(), SimDisk::new());
-    tokio::time::timeout(Duration::from_secs(20), start).await.expect("a result within 20 s")
+    tokio::time::timeout(PATIENCE, start).await.expect("the start ends")
 }
 
 #[tokio::test]
 async fn invalid_configuration_is_refused() {
     let w = NodeHarness::stopped(1);
     let valid = w.config(1);
-    let other_peer = BTreeMap::from([(2, "127.0.0.1:9".into())]);
+    let other_peer = BTreeMap::from([(2, reserve_address())]);
     for (invalid, message) in [
         (NodeConfig { node: 0, ..valid.clone() }, "node id"),
         (NodeConfig { directory: 0, ..valid.clone() }, "directory"),
@@ -261,7 +256,7 @@ async fn initial_nodes_with_different_settings_form_no_cluster() {
 /// Waits until every running node says whether a quorum answers, in all its reports.
 async fn wait_for_quorum(w: &NodeHarness, expected: bool) {
     for node in w.nodes.values() {
-        eventually(&format!("quorum: {expected}"), async || {
+        eventually_async(&format!("quorum: {expected}"), async || {
             let (status, ready) = (node.cluster(), node.ready());
             let is_expected = ready.is_ok() == expected
                 && metric(node, "baton_ready", "") == f64::from(u8::from(expected))
@@ -285,7 +280,7 @@ async fn nodes_without_a_quorum_are_not_ready() {
     let mut w = NodeHarness::start(3).await;
     declare(w.any(3), 6).await;
     rebalance(&w, &mut [Member::new("m1")]).await;
-    eventually("node 3 has the group", async || {
+    eventually_async("node 3 has the group", async || {
         let groups = w.nodes[&3].list_groups().await.unwrap_or_default();
         if groups.iter().any(|g| !g.lacks_quorum) { Ok(()) } else { Err(format!("{groups:?}")) }
     })
@@ -297,7 +292,7 @@ async fn nodes_without_a_quorum_are_not_ready() {
     let group = w.nodes[&3].list_groups().await.unwrap().remove(0);
     // The command line of Baton 0.2 looks for these words.
     assert!(group.lacks_quorum && group.problem.unwrap().0.contains("has no quorum"));
-    eventually("the reason names the nodes", async || {
+    eventually_async("the reason names the nodes", async || {
         let reason = w.nodes[&3].ready().unwrap_err();
         if reason.contains("no quorum") && reason.contains("(1, 2)") { Ok(()) } else { Err(reason) }
     })
@@ -338,7 +333,7 @@ async fn events_are_counted_by_one_node_and_not_again_after_a_restart() {
     w.stop(follower).await;
     w.restart(follower).await.unwrap();
     let restarted = w.nodes[&follower].clone();
-    eventually("the restarted node is ready", async || restarted.ready()).await;
+    eventually_async("the restarted node is ready", async || restarted.ready()).await;
     assert_eq!(
         [metric(&restarted, COUNTERS[0], ""), metric(&restarted, COUNTERS[1], "")],
         [0.0; 2]

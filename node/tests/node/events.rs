@@ -3,7 +3,7 @@
 use crate::common::*;
 use baton_coordinator::{command::*, shard::shard_of};
 use baton_node::{Event, EventReader, Node};
-use std::time::Duration;
+use baton_testkit::PATIENCE;
 
 /// The next event that `wanted` accepts.
 async fn next<T>(reader: &mut EventReader, wanted: impl Fn(Event) -> Option<T>) -> T {
@@ -14,7 +14,7 @@ async fn next<T>(reader: &mut EventReader, wanted: impl Fn(Event) -> Option<T>) 
             }
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), found).await.expect("an event")
+    tokio::time::timeout(PATIENCE, found).await.expect("an event")
 }
 
 /// The next `count` history records.
@@ -112,15 +112,21 @@ async fn slow_readers_learn_that_they_missed_changes() {
     let w = NodeHarness::start(1).await;
     let node = w.any(0);
     declare(node, 6).await;
+    extend_sessions(node, "g0").await;
     let mut slow = node.events(None, None);
     next(&mut slow, |event| matches!(event, Event::Cluster(_)).then_some(())).await;
     // The state and at least three records for each group, all in the same shard.
     let names =
         (0..).map(|n| format!("g{n}")).filter(|name| shard_of(&name.as_str().into(), 4) == 0);
-    let joins = names.take(1_500).map(|group| {
-        let (node, join) = (node.clone(), Member::new("m").next_heartbeat());
+    let names: Vec<_> = names.take(1_500).collect();
+    // The shard refuses joins while too many of them wait.
+    let joins = names.chunks(50).map(|groups| {
+        let (node, groups) = (node.clone(), groups.to_vec());
         tokio::spawn(async move {
-            ask_until_available(&node, &group, Command::Heartbeat(join)).await;
+            for group in groups {
+                let join = Member::new("m").next_heartbeat();
+                ask_until_available(&node, &group, Command::Heartbeat(join)).await;
+            }
         })
     });
     for join in joins.collect::<Vec<_>>() {
@@ -133,6 +139,12 @@ async fn slow_readers_learn_that_they_missed_changes() {
     });
     assert_eq!(first.await, Event::Reset);
     ask_until_available(node, "g0", Command::RemoveMember { member: "m".into() }).await;
-    assert_eq!(records(&mut slow, 1).await[0].kind, "removed");
+    // On a busy machine the members of the other groups expire meanwhile.
+    let record = next(&mut slow, |event| match event {
+        Event::Recorded { group, record, .. } if group.as_str() == "g0" => Some(record),
+        Event::Reset => panic!("the reader missed changes again"),
+        _ => None,
+    });
+    assert_eq!(record.await.kind, "removed");
     w.stop_all().await;
 }

@@ -1,62 +1,60 @@
 //! Long polls when the leader changes, and those for routes.
 
 use crate::common::*;
-use baton_coordinator::{
-    command::*,
-    routes::Selection,
-    shard::{Timer, shard_of},
-    types::keys::keys_topic,
-};
+use baton_coordinator::{command::*, routes::Selection, shard::shard_of, types::keys::keys_topic};
 use baton_node::{RequestError, RoutesQuery};
+use baton_testkit::{PATIENCE, eventually_async};
 use std::time::Duration;
-use tokio::{task::JoinSet, time::sleep};
+use tokio::task::JoinSet;
 
 /// More than two steps of the driver refuse.
 const MEMBERS: usize = 120;
 
 /// Sends heartbeats until there is no news for any member.
 async fn settle(w: &NodeHarness, members: &mut [Member]) {
-    for _ in 0..100 {
+    eventually_async("the group settles", async || {
         let mut has_news = false;
-        for m in members.iter_mut() {
-            let before = (m.epoch, m.revision);
-            has_news |= m.heartbeat(w.any(0)).await.is_err() || before != (m.epoch, m.revision);
+        // Concurrent heartbeats share their log entries.
+        for batch in members.chunks_mut(30) {
+            let sent = batch.iter().map(|m| {
+                let (node, heartbeat) = (w.any(0).clone(), Command::Heartbeat(m.next_heartbeat()));
+                tokio::spawn(async move { ask_until_available(&node, "g", heartbeat).await })
+            });
+            let sent: Vec<_> = sent.collect();
+            for (m, response) in batch.iter_mut().zip(sent) {
+                let before = (m.epoch, m.revision);
+                m.receive(response.await.unwrap());
+                has_news |= before != (m.epoch, m.revision);
+            }
         }
         let is_one_epoch = members.iter().all(|m| m.epoch == members[0].epoch);
-        if !has_news && is_one_epoch {
-            return;
-        }
-        sleep(Duration::from_millis(50)).await;
-    }
-    panic!("the group does not settle");
+        !has_news && is_one_epoch
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn all_long_polls_end_with_the_leadership() {
     let w = NodeHarness::start(3).await;
+    extend_sessions(w.any(0), "g").await;
     declare(w.any(0), 6).await;
     let mut members: Vec<_> = (0..MEMBERS).map(|n| Member::new(&format!("m{n}"))).collect();
     settle(&w, &mut members).await;
     let shard = shard_of(&"g".into(), 4);
     // The leadership may also move by itself, before all members wait.
-    eventually("all long polls are refused", async || {
+    eventually_async("all long polls are refused", async || {
         let leader = w.leader_of("g").await;
         let (node, mut polls) = (&w.nodes[&leader], JoinSet::new());
         for member in &members {
             let poll = Heartbeat { wait_ms: 60_000, ..member.next_heartbeat() };
             let (node, poll) = (node.clone(), request("g", Command::Heartbeat(poll)));
-            polls.spawn(async move { node.request(poll, Duration::from_secs(10)).await });
+            polls.spawn(async move { node.request(poll, PATIENCE).await });
         }
-        let waiting = || {
-            let timers = node.inspect(shard, |shard| shard.due_timers(u64::MAX)).unwrap().1;
-            timers.iter().filter(|(.., t)| matches!(t, Timer::EndLongPoll { .. })).count()
-        };
-        while waiting() < MEMBERS {
-            if let Some(ended) = polls.try_join_next() {
-                return Err(format!("too early: {ended:?}"));
-            }
-            sleep(Duration::from_millis(10)).await;
-        }
+        eventually_async("all members wait", async || match polls.try_join_next() {
+            Some(ended) => Some(Err(format!("too early: {ended:?}"))),
+            None => (count_long_polls(node) >= MEMBERS).then_some(Ok(())),
+        })
+        .await?;
         node.transfer(shard, leader % 3 + 1).await?;
         polls.join_all().await.into_iter().try_for_each(|result| match result {
             Err(RequestError::Unavailable { reason, .. }) if reason.contains("leadership") => {
@@ -77,7 +75,8 @@ async fn every_node_serves_routes_and_waits_for_their_changes() {
         let change = KeysChange { add: [(name.into(), None)].into(), ..KeysChange::default() };
         let command = request("g", Command::Keys(KeysCommand::Change(change)));
         let send = async || w.any(0).request(command.clone(), Duration::from_secs(5)).await;
-        eventually("the key is added", async || send().await.map_err(|e| format!("{e:?}"))).await;
+        eventually_async("the key is added", async || send().await.map_err(|e| format!("{e:?}")))
+            .await;
     };
     add("first").await;
     for (id, node) in &w.nodes {
@@ -88,7 +87,7 @@ async fn every_node_serves_routes_and_waits_for_their_changes() {
         };
         let round = std::cell::Cell::new(0);
         // A replica that lags or moves meanwhile responds with other keys.
-        eventually("only the new key is listed", async || {
+        eventually_async("only the new key is listed", async || {
             let (all, key) = (routes(None).await?, format!("key-{id}-{}", round.get()));
             round.set(round.get() + 1);
             let (changes, ()) = tokio::join!(routes(Some(all.revision)), add(&key));
@@ -101,7 +100,8 @@ async fn every_node_serves_routes_and_waits_for_their_changes() {
             add(&key).await;
             let selection = Selection::Key(key.as_str().into());
             let query = RoutesQuery { group: "g".into(), selection, since: None, wait_ms: 0 };
-            let found = eventually("the node responds", async || node.routes(query.clone()).await);
+            let found =
+                eventually_async("the node responds", async || node.routes(query.clone()).await);
             assert_eq!(found.await.routes.len(), 1, "node {id} knows {key} at once");
         }
     }

@@ -3,18 +3,16 @@
 
 use crate::common::*;
 use baton_coordinator::{
-    command::*,
-    shard::{Timer, shard_of},
-    types::config::Setting,
-    types::topics::MetaCommand,
+    command::*, shard::shard_of, types::config::Setting, types::topics::MetaCommand,
 };
 use baton_node::{Node, NodeConfig, RequestError};
+use baton_testkit::{PATIENCE, eventually_async};
 use std::{
     collections::BTreeSet,
-    thread::JoinHandle,
+    sync::mpsc,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
-use tokio::runtime::Builder;
+use tokio::{runtime::Builder, task::JoinSet};
 
 /// Starts a cluster of one node.
 async fn start_one(change: impl FnOnce(&mut NodeConfig)) -> (NodeHarness, Node) {
@@ -49,19 +47,21 @@ fn assert_unavailable(result: Result<Response, RequestError>, expected: &str) {
     }
 }
 
-/// Blocks the shard of the group "g". Returns when its driver is blocked too.
-async fn block_shard(node: &Node, ms: u64) -> JoinHandle<()> {
-    let (node, (locked, is_locked)) = (node.clone(), std::sync::mpsc::channel());
-    let thread = std::thread::spawn(move || {
+/// Blocks the shard of the group "g" until the result is dropped. Returns when its driver is
+/// blocked too.
+async fn block_shard(node: &Node) -> mpsc::Sender<()> {
+    let (node, (locked, is_locked)) = (node.clone(), mpsc::channel());
+    let (blocked, released) = mpsc::channel();
+    std::thread::spawn(move || {
         node.inspect(shard_of(&"g".into(), 4), |_| {
             locked.send(()).unwrap();
-            std::thread::sleep(Duration::from_millis(ms));
+            let _ = released.recv_timeout(PATIENCE);
         });
     });
     is_locked.recv().unwrap();
     // The driver uses its shard at least every 100 ms.
     tokio::time::sleep(Duration::from_millis(200)).await;
-    thread
+    blocked
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -76,54 +76,58 @@ async fn targets_are_computed_in_jobs() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn request_is_not_executed_after_its_time_budget() {
-    let (mut w, node) = start_one(|_| {}).await;
+    let (mut w, node) = start_one(|c| c.stall_ms = 600_000).await;
     commit(&node, 1).await.unwrap();
-    let blocked = block_shard(&node, 800).await;
+    let blocked = block_shard(&node).await;
     let with_budget = |budget_ms, offset| {
         let request = request("g", admin_commit(1, offset, ""));
-        node.request(Request { budget_ms: Some(budget_ms), ..request }, WAIT)
+        node.request(Request { budget_ms: Some(budget_ms), ..request }, PATIENCE)
     };
-    let (late, in_time) = tokio::join!(with_budget(100, 2), with_budget(2_500, 3));
+    let release = async move {
+        tokio::time::sleep(Duration::from_millis(600)).await;
+        drop(blocked);
+    };
+    let (late, in_time, ()) = tokio::join!(with_budget(100, 2), with_budget(30_000, 3), release);
     assert_unavailable(late, "nothing was changed");
     assert!(in_time.is_ok(), "{in_time:?}");
-    blocked.join().unwrap();
     let offsets = ask(&node, fetch_offsets()).await;
     assert!(matches!(&offsets, Ok(Response::Offsets(o)) if o[0].offset == 3), "{offsets:?}");
 
-    let blocked = block_shard(&node, 800).await;
+    let blocked = block_shard(&node).await;
     let request = request("g", admin_commit(1, 4, ""));
     let impatient = node.request(request, Duration::from_millis(200)).await;
     assert_unavailable(impatient, "the request timed out");
-    blocked.join().unwrap();
+    drop(blocked);
     w.stop(1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn full_queue_refuses_requests_and_executes_the_others() {
-    let (mut w, node) = start_one(|_| {}).await;
+    let (mut w, node) = start_one(|c| c.stall_ms = 600_000).await;
     commit(&node, 1).await.unwrap();
-    // Longer than the time for which a refused request is repeated.
-    let blocked = block_shard(&node, 2_700).await;
-    let requests: Vec<_> = (0..5_000)
+    let mut blocked = Some(block_shard(&node).await);
+    let mut requests: JoinSet<_> = (0..5_000)
         .map(|offset| {
             let (node, request) = (node.clone(), request("g", admin_commit(1, offset, "")));
-            tokio::spawn(async move { node.request(request, Duration::from_secs(10)).await })
+            async move { node.request(request, PATIENCE).await }
         })
         .collect();
     let (mut done, mut refused) = (0, 0);
-    for r in requests {
-        match r.await.unwrap() {
+    while let Some(result) = requests.join_next().await {
+        match result.unwrap() {
             Ok(_) => done += 1,
             Err(RequestError::Unavailable { reason, leader_http, retry_after_ms }) => {
                 assert!(reason.contains("request queue is full"), "{reason}");
                 assert!(leader_http == Some("http-1".into()) && retry_after_ms > 0);
                 refused += 1;
+                if refused > 500 {
+                    drop(blocked.take());
+                }
             }
             Err(e) => panic!("{e}"),
         }
     }
     assert!(done > 4_000 && refused > 500, "{done} done, {refused} refused");
-    blocked.join().unwrap();
     w.stop(1).await;
 }
 
@@ -131,12 +135,12 @@ async fn full_queue_refuses_requests_and_executes_the_others() {
 async fn node_with_a_full_disk_refuses_changes_until_there_is_space() {
     let (mut w, node) = start_one(|_| {}).await;
     w.disks[&1].wal.set_full(true);
-    let start = Instant::now();
-    while metric(&node, "baton_disk_full", "") == 0.0 {
-        assert!(start.elapsed() < Duration::from_secs(20), "the disk never gets full");
+    eventually_async("the disk is full", async || {
         let request = request("g", admin_commit(6, 0, &"x".repeat(4_000)));
         let _ = node.request(request, Duration::from_millis(150)).await;
-    }
+        metric(&node, "baton_disk_full", "") > 0.0
+    })
+    .await;
     assert_unavailable(commit(&node, 1).await, "the disk of node 1 is full");
     ask_until_available(&node, "g", fetch_offsets()).await;
     assert_eq!(node.ready(), Ok(()), "it still serves heartbeats and reads");
@@ -152,12 +156,12 @@ async fn failed_disk_stops_the_node() {
     w.disks[&1].wal.fail_syncs(1);
     let refused = commit(&node, 1).await;
     assert!(matches!(refused, Err(RequestError::Unavailable { .. })), "{refused:?}");
-    let reason = tokio::time::timeout(Duration::from_secs(10), node.wait_for_failure())
+    let reason = tokio::time::timeout(PATIENCE, node.wait_for_failure())
         .await
         .expect("the node reports the failure");
     assert!(reason.contains("the log cannot be written"), "{reason}");
     assert_eq!(node.ready(), Err(reason.clone()));
-    let later = tokio::time::timeout(Duration::from_secs(1), node.wait_for_failure()).await;
+    let later = tokio::time::timeout(PATIENCE, node.wait_for_failure()).await;
     assert_eq!(later, Ok(reason), "later callers receive the failure too");
     node.shutdown().await;
 }
@@ -220,19 +224,16 @@ async fn silent_members_expire() {
     let counts =
         || ["baton_members_expired_total", "baton_members"].map(|name| metric(&node, name, ""));
     assert_eq!(counts(), [0.0, 2.0]);
-    eventually(
-        "both members expire",
-        async || {
-            if counts() == [2.0, 0.0] { Ok(()) } else { Err(counts()) }
-        },
-    )
+    eventually_async("both members expire", async || {
+        if counts() == [2.0, 0.0] { Ok(()) } else { Err(counts()) }
+    })
     .await;
     assert_eq!(metric(&node, "baton_batches_refused_total", ""), 0.0);
 
     // The commit succeeds when the holds of the expired members have ended.
     let wall_ms = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
     let before = wall_ms();
-    eventually("the partitions are free", async || commit(&node, 1).await).await;
+    eventually_async("the partitions are free", async || commit(&node, 1).await).await;
     let Ok(Response::Offsets(offsets)) = ask(&node, fetch_offsets()).await else {
         panic!("no offsets")
     };
@@ -251,11 +252,11 @@ async fn data_directory_of_another_cluster_is_refused() {
         ..NodeHarness::stopped(0)
     };
     let node = other.start_node(3).await.unwrap();
-    eventually("the node forms a cluster of its own", async || node.ready()).await;
+    eventually_async("the node forms a cluster of its own", async || node.ready()).await;
     node.shutdown().await;
     w.disks.insert(3, other.disks.remove(&3).unwrap());
     w.restart(3).await.unwrap();
-    let reason = tokio::time::timeout(Duration::from_secs(20), w.nodes[&3].wait_for_failure())
+    let reason = tokio::time::timeout(PATIENCE, w.nodes[&3].wait_for_failure())
         .await
         .expect("the node is refused");
     assert!(
@@ -305,17 +306,11 @@ async fn long_polls_of_closed_callers_are_dropped() {
         let (node, request) = (node.clone(), request("g", Command::Heartbeat(long_poll)));
         async move { node.request(request, Duration::from_secs(70)).await }
     });
-    let long_polls = || {
-        let count = node.inspect(shard_of(&"g".into(), 4), |shard| {
-            let timers = shard.due_timers(u64::MAX);
-            timers.iter().filter(|(.., t)| matches!(t, Timer::EndLongPoll { .. })).count()
-        });
-        count.unwrap().1
-    };
+    let long_polls = || count_long_polls(&node);
     let becomes = async |count| if long_polls() == count { Ok(()) } else { Err(long_polls()) };
-    eventually("the shard keeps the long poll", async || becomes(1).await).await;
+    eventually_async("the shard keeps the long poll", async || becomes(1).await).await;
     caller.abort();
-    eventually("the shard drops the long poll", async || becomes(0).await).await;
+    eventually_async("the shard drops the long poll", async || becomes(0).await).await;
     w.stop(1).await;
 }
 
@@ -327,7 +322,7 @@ fn alive_and_draining(w: &NodeHarness, node: u64) -> Vec<(bool, bool)> {
 async fn any_node_can_request_a_leadership_transfer() {
     let w = NodeHarness::start(3).await;
     for (asked, to) in [(1, 3), (2, 1), (3, 2), (1, 2)] {
-        eventually("shard 2 has the requested leader", async || {
+        eventually_async("shard 2 has the requested leader", async || {
             let result = w.nodes[&asked].transfer(2, to).await;
             if (1..=3).all(|n| w.nodes[&n].cluster().shards[2].leader == Some(to)) {
                 Ok(())
@@ -344,7 +339,7 @@ async fn any_node_can_request_a_leadership_transfer() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn nodes_report_draining_and_dead_peers() {
     let mut w = NodeHarness::start(3).await;
-    eventually("all nodes are alive", async || {
+    eventually_async("all nodes are alive", async || {
         let status = [1, 2].map(|n| alive_and_draining(&w, n));
         if status.iter().all(|s| *s == [(true, false); 3]) { Ok(()) } else { Err(status) }
     })
@@ -352,7 +347,7 @@ async fn nodes_report_draining_and_dead_peers() {
     assert!(w.nodes[&1].cluster().nodes.iter().all(|n| n.http == Some(format!("http-{}", n.id))));
     let draining = w.nodes[&2].clone();
     draining.drain().await;
-    eventually("node 1 reports that node 2 is draining", async || {
+    eventually_async("node 1 reports that node 2 is draining", async || {
         let status = alive_and_draining(&w, 1);
         if status[1] == (true, true) { Ok(()) } else { Err(status) }
     })
@@ -361,7 +356,7 @@ async fn nodes_report_draining_and_dead_peers() {
     assert!(draining.cluster().nodes[1].draining);
     let stopped = Instant::now();
     w.stop(3).await;
-    eventually("node 1 reports that node 3 is dead", async || {
+    eventually_async("node 1 reports that node 3 is dead", async || {
         let status = alive_and_draining(&w, 1);
         if status[2].0 { Err(status) } else { Ok(()) }
     })

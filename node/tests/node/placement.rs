@@ -3,13 +3,16 @@
 
 use crate::common::*;
 use baton_node::{Node, NodeChange, NodeConfig, StoppedNodes};
+use baton_testkit::eventually_async;
 use tokio::runtime::Handle;
 
 /// Repeats a change of the nodes until it is done.
 async fn change(w: &NodeHarness, change: NodeChange) {
-    eventually("the change is done", async || match w.any(0).change_nodes(change.clone()).await {
-        Ok(Ok(status)) if status.done => Ok(()),
-        other => Err(other),
+    eventually_async("the change is done", async || {
+        match w.any(0).change_nodes(change.clone()).await {
+            Ok(Ok(status)) if status.done => Ok(()),
+            other => Err(other),
+        }
     })
     .await
 }
@@ -18,7 +21,7 @@ async fn change(w: &NodeHarness, change: NodeChange) {
 async fn wait_until_even(w: &NodeHarness, nodes: &[u64]) {
     w.wait_until_on_three_nodes().await;
     for node in w.nodes.values() {
-        eventually("shards and leaderships are distributed evenly", async || {
+        eventually_async("shards and leaderships are distributed evenly", async || {
             let shards = node.cluster().shards;
             let votes = |n: &u64| shards.iter().filter(|s| s.voters.contains(n)).count();
             let led = |n: &u64| shards.iter().filter(|s| s.leader == Some(*n)).count();
@@ -40,6 +43,7 @@ async fn shards_move_when_nodes_come_and_go() {
     let mut w = NodeHarness::stopped(5);
     let later = w.peers.split_off(&4);
     let mut w = w.start_stopped(&vec![Handle::current(); 3]).await;
+    extend_sessions(w.any(0), "g").await;
     declare(w.any(0), 6).await;
     let mut members = [Member::new("m1"), Member::new("m2")];
     rebalance(&w, &mut members).await;
@@ -56,7 +60,7 @@ async fn shards_move_when_nodes_come_and_go() {
     wait_until_even(&w, &[1, 2, 3, 4, 5]).await;
     rebalance(&w, &mut members).await;
     for node in w.nodes.values() {
-        eventually("every node knows the group", async || {
+        eventually_async("every node knows the group", async || {
             let groups = node.list_groups().await.unwrap();
             if groups.len() == 1 && groups[0].members == 2 { Ok(()) } else { Err(groups) }
         })
@@ -65,7 +69,7 @@ async fn shards_move_when_nodes_come_and_go() {
 
     // A backup from one directory lacks the shards that have moved away, or have never been there.
     for (id, node) in &w.nodes {
-        eventually("the shards of other nodes are missing", async || {
+        eventually_async("the shards of other nodes are missing", async || {
             let (mut stopped, disks) = (StoppedNodes::default(), &w.disks[id]);
             let (wal, snapshots) = (disks.wal.copy(), disks.snapshots.copy());
             stopped.add((*id, disks.directory), 1 << 20, &wal, &snapshots)?;

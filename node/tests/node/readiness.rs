@@ -3,7 +3,8 @@
 use crate::common::*;
 use baton_coordinator::{command::*, shard::shard_of};
 use baton_node::RequestError;
-use std::time::Duration;
+use baton_testkit::{PATIENCE, eventually_async};
+use std::time::{Duration, Instant};
 
 /// Five nodes: each shard is on three of them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -16,7 +17,7 @@ async fn shard_without_a_quorum_does_not_make_other_nodes_unready() {
     for id in lost {
         w.stop(*id).await;
     }
-    eventually("the others are ready without shard 0", async || {
+    eventually_async("the others are ready without shard 0", async || {
         for node in w.nodes.values() {
             node.ready()?;
             if metric(node, "baton_raft_has_quorum", "shard-0") != 0.0 {
@@ -42,7 +43,10 @@ async fn restarted_node_is_ready_when_it_has_what_the_others_have() {
     let committed = w.any(0).cluster().shards[shard].applied;
     w.restart(away).await.unwrap();
     let node = &w.nodes[&away];
-    while node.ready().is_err() {
+    // No pause between the attempts: only the first moment of readiness shows the error.
+    let began = Instant::now();
+    while let Err(reason) = node.ready() {
+        assert!(began.elapsed() < PATIENCE, "{reason}");
         tokio::task::yield_now().await;
     }
     let applied = node.cluster().shards[shard].applied;
@@ -56,13 +60,13 @@ async fn long_poll_through_any_node_may_be_longer_than_the_budget() {
     declare(w.any(0), 6).await;
     let mut members = vec![Member::new("m1")];
     rebalance(&w, &mut members).await;
-    members[0].heartbeat(w.any(0)).await.unwrap();
+    eventually_async("a heartbeat", async || members[0].heartbeat(w.any(0)).await).await;
     for (id, node) in &w.nodes {
         // The API passes on the budget without the long poll, and waits for both.
         let poll = Heartbeat { wait_ms: 900, ..members[0].next_heartbeat() };
         let poll = Request { budget_ms: Some(300), ..request("g", Command::Heartbeat(poll)) };
         // The leadership may move once, soon after the start.
-        eventually(&format!("a long poll through node {id}"), async || {
+        eventually_async(&format!("a long poll through node {id}"), async || {
             node.request(poll.clone(), Duration::from_millis(30_000)).await
         })
         .await;
@@ -82,7 +86,7 @@ async fn refusal_through_another_node_names_the_leader() {
         ..request("g", fetch_offsets())
     };
     for node in w.nodes.values() {
-        eventually("the refusal names the leader", async || {
+        eventually_async("the refusal names the leader", async || {
             let leader = format!("http-{}", w.leader_of("g").await);
             match node.request(early.clone(), Duration::from_millis(400)).await {
                 Err(RequestError::Unavailable { leader_http, .. })

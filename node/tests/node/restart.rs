@@ -5,10 +5,8 @@ use crate::common::*;
 use baton_coordinator::{command::*, types::ids::*};
 use baton_node::{Node, NodeConfig, StartError, StoppedNodes};
 use baton_storage::{Crash, Disk, KvLocation, RealDisk, SimDisk, SimKv, SledLocation};
-use std::{
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use baton_testkit::eventually_async;
+use std::path::{Path, PathBuf};
 
 const GROUPS: [&str; 4] = ["g1", "g2", "g3", "g4"];
 
@@ -27,7 +25,7 @@ async fn start<D: Disk + Clone + Sync>(
     let node = Node::start_with_state(config.clone(), wal.clone(), snapshots.clone(), state)
         .await
         .unwrap();
-    eventually("the node is ready", async || node.ready()).await;
+    eventually_async("the node is ready", async || node.ready()).await;
     node
 }
 
@@ -64,12 +62,17 @@ async fn change_groups(node: &Node, rounds: u32) {
 /// The digest of each shard and the history of each group.
 async fn replicated_state(node: &Node) -> (Vec<u64>, Vec<Vec<HistoryRecord>>) {
     // The leader may still have to record a delayed assignment.
-    tokio::time::sleep(Duration::from_millis(400)).await;
-    let digests = (0..2).map(|s| node.inspect(s, |shard| shard.digest()).unwrap().1).collect();
+    eventually_async("all assignments are recorded", async || {
+        let groups = node.list_groups().await.unwrap_or_default();
+        let assigned = groups.iter().filter(|g| g.state != GroupState::Assigning).count();
+        if assigned == GROUPS.len() { Ok(()) } else { Err(groups) }
+    })
+    .await;
     let mut histories = Vec::new();
     for group in GROUPS {
         histories.push(history(node, group).await);
     }
+    let digests = (0..2).map(|s| node.inspect(s, |shard| shard.digest()).unwrap().1).collect();
     (digests, histories)
 }
 
@@ -79,7 +82,7 @@ async fn checkpoint_and_log_restore_the_same_state_as_the_whole_log() {
     let (wal, snapshots, state) = (SimDisk::new(), SimDisk::new(), SimKv::default());
     let node = start(&config, (&wal, &snapshots), &state).await;
     change_groups(&node, 3).await;
-    eventually("the checkpoint contains the history", async || {
+    eventually_async("the checkpoint contains the history", async || {
         match metric(&node, "baton_history_unwritten_records", "") {
             0.0 => Ok(()),
             unwritten => Err(unwritten),
@@ -172,9 +175,9 @@ async fn damaged_checkpoint_is_set_aside_and_rebuilt() {
     let (wal, snapshots) = (dir.disk("wal"), dir.disk("snapshots"));
     let node = start(&config, (&wal, &snapshots), &dir.state()).await;
     change_groups(&node, 12).await;
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    // The log alone does not contain the state from then on.
+    eventually_async("a snapshot", async || !dir.files("snapshots").is_empty()).await;
     let before = replicated_state(&node).await;
-    assert!(!dir.files("snapshots").is_empty(), "the log alone does not contain the state");
     node.shutdown().await;
     drop(node);
     let mut set_aside = 0;
@@ -225,7 +228,7 @@ async fn stopped_nodes_yield_the_newest_copy_of_each_shard() {
         ask_until_available(w.any(0), "g", admin_commit(1, offset, "")).await;
     }
     let snapshot = format!("snapshot-{:05}", shard + 1);
-    eventually("a snapshot", async || {
+    eventually_async("a snapshot", async || {
         let files = w.disks[&1].snapshots.list().unwrap();
         if files.contains(&snapshot) { Ok(()) } else { Err(files) }
     })

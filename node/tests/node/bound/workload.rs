@@ -9,6 +9,7 @@ use crate::common::*;
 use baton_coordinator::command::*;
 use baton_node::{Node, NodeConfig};
 use baton_storage::{RealDisk, SledLocation};
+use baton_testkit::eventually_async;
 use std::{
     path::{Path, PathBuf},
     sync::{
@@ -128,7 +129,7 @@ pub async fn start(config: &NodeConfig, dir: &Path) -> Node {
     let node = Node::start_with_state(config.clone(), disk("wal"), disk("snapshots"), &state)
         .await
         .expect("the node starts");
-    eventually("the node is ready", async || node.ready()).await;
+    eventually_async("the node is ready", async || node.ready()).await;
     node
 }
 

@@ -3,6 +3,7 @@
 use crate::common::*;
 use baton_coordinator::{command::*, shard::Now};
 use baton_node::Clock;
+use baton_testkit::eventually_async;
 use std::sync::{
     Arc,
     atomic::{AtomicI64, Ordering::Relaxed},
@@ -33,22 +34,25 @@ async fn leader_with_a_wrong_clock_uses_that_of_the_others() {
         let known = async || {
             node.cluster().nodes.iter().try_for_each(|n| n.clock_offset_ms.map(drop).ok_or(n.id))
         };
-        eventually("all clocks are compared", known).await;
+        eventually_async("all clocks are compared", known).await;
     }
     for (round, years) in [10, -50, 236].into_iter().enumerate() {
         let group = format!("g{round}");
         let wrong = w.leader_of(&group).await;
         errors[wrong as usize].store(years * YEAR_US, Relaxed);
         let (before, mut member) = (wall_us(), Member::new("m"));
-        while member.owned.is_empty() {
+        eventually_async("the member has partitions", async || {
             let heartbeat = Command::Heartbeat(member.next_heartbeat());
             member.receive(ask_until_available(w.any(0), &group, heartbeat).await);
-        }
+            !member.owned.is_empty()
+        })
+        .await;
         ask_until_available(w.any(0), &group, Command::Pause { for_ms: 60_000 }).await;
         let right = before - 2_000_000..wall_us() + 2_000_000;
         assert!(member.owned.values().all(|token| right.contains(&token.0)), "{:?}", member.owned);
         let pause = async || w.any(0).read_group(&group.as_str().into(), |g| g.pause);
-        let pause = eventually("the pause", async || pause().await.flatten().ok_or("none")).await;
+        let pause =
+            eventually_async("the pause", async || pause().await.flatten().ok_or("none")).await;
         assert!(right.contains(&((pause.until_ms - 60_000) * 1_000)), "{pause:?}");
 
         let years_off = |seconds: f64| (seconds * 1e6 / YEAR_US as f64).round() as i64;
@@ -57,7 +61,7 @@ async fn leader_with_a_wrong_clock_uses_that_of_the_others() {
         for error in [years, 0] {
             errors[wrong as usize].store(error * YEAR_US, Relaxed);
             for node in w.nodes.values() {
-                eventually("every node shows the offset", async || {
+                eventually_async("every node shows the offset", async || {
                     let ms = node.cluster().nodes[wrong as usize - 1].clock_offset_ms;
                     ms.filter(|ms| years_off(*ms as f64 / 1e3) == error).ok_or(ms)
                 })

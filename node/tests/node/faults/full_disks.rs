@@ -3,6 +3,7 @@
 use crate::common::*;
 use baton_coordinator::{command::*, types::topics::MetaCommand};
 use baton_node::RequestError;
+use baton_testkit::eventually_async;
 
 fn set_full(w: &NodeHarness, nodes: impl IntoIterator<Item = u64>, full: bool) {
     for id in nodes {
@@ -13,7 +14,7 @@ fn set_full(w: &NodeHarness, nodes: impl IntoIterator<Item = u64>, full: bool) {
 
 /// Commits offsets of other groups until `count` nodes report a full disk.
 async fn fill_logs(w: &NodeHarness, count: usize) {
-    eventually("the disks are full", async || {
+    eventually_async("the disks are full", async || {
         let mut commits = tokio::task::JoinSet::new();
         for n in 0..8 {
             let node = w.any(n).clone();
@@ -33,7 +34,8 @@ async fn heartbeats_succeed(w: &NodeHarness, members: &mut [Member]) {
     for (i, member) in members.iter_mut().enumerate() {
         for k in 0..3 {
             let before = member.owned.clone();
-            eventually("a heartbeat", async || member.clone().heartbeat(w.any(i + k)).await).await;
+            eventually_async("a heartbeat", async || member.clone().heartbeat(w.any(i + k)).await)
+                .await;
             member.heartbeat(w.any(i + k)).await.expect("the next one too");
             assert_eq!(member.owned, before);
         }
@@ -43,6 +45,7 @@ async fn heartbeats_succeed(w: &NodeHarness, members: &mut [Member]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn heartbeats_and_reads_go_on_while_all_disks_are_full() {
     let mut w = NodeHarness::start(3).await;
+    extend_sessions(w.any(0), "g").await;
     declare(w.any(0), 6).await;
     let mut members = vec![Member::new("m1"), Member::new("m2")];
     rebalance(&w, &mut members).await;
@@ -58,12 +61,12 @@ async fn heartbeats_and_reads_go_on_while_all_disks_are_full() {
     for node in w.nodes.values() {
         // A node has to hear first that the other disks are full too.
         let ready = async || node.ready();
-        eventually("full disks everywhere do not empty a load balancer", ready).await;
+        eventually_async("full disks everywhere do not empty a load balancer", ready).await;
         let fetched = ask(node, fetch_offsets()).await;
         assert!(matches!(fetched, Ok(Response::Offsets(_))), "{fetched:?}");
         let poll = || Heartbeat { wait_ms: 300, ..members[0].next_heartbeat() };
         // On a busy machine another node may take over meanwhile.
-        eventually("a long poll", async || ask(node, Command::Heartbeat(poll())).await).await;
+        eventually_async("a long poll", async || ask(node, Command::Heartbeat(poll())).await).await;
     }
     let join = Command::Heartbeat(Member::new("m3").next_heartbeat());
     assert_refused(ask(w.any(0), join).await);
@@ -99,7 +102,7 @@ async fn node_with_the_only_full_disk_gives_its_leaderships_away() {
     let full = w.leader_of("g").await;
     set_full(&w, [full], true);
     fill_logs(&w, 1).await;
-    eventually("others lead", async || {
+    eventually_async("others lead", async || {
         let shards = w.nodes[&full].cluster().shards;
         let ready = w.nodes[&full].ready();
         match ready {

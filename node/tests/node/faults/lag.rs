@@ -4,6 +4,7 @@ use crate::common::*;
 use baton_coordinator::{command::*, types::ids::TopicName};
 use baton_node::{Node, OffsetSource, PartitionOffsets, TopicOffsets, WantedOffsets};
 use baton_raft::BoxFuture;
+use baton_testkit::eventually_async;
 use std::{
     sync::{
         Arc,
@@ -52,7 +53,7 @@ fn series(w: &NodeHarness) -> Vec<String> {
 
 async fn wait_for_each_group_once(w: &NodeHarness) {
     let expected: Vec<_> = (0..GROUPS).map(|n| format!("{{group=\"g{n}\"}} 7")).collect();
-    eventually("each group has one series, and every node lists it", async || {
+    eventually_async("each group has one series, and every node lists it", async || {
         for node in w.nodes.values() {
             let listed = node.lag_totals(None).await;
             if listed.groups.iter().filter(|g| g.total.lag() == Some(7)).count() != GROUPS {
@@ -95,7 +96,7 @@ async fn each_lag_is_reported_once_and_only_while_it_can_be_read() {
 
     source.is_away.store(true, Relaxed);
     for node in w.nodes.values() {
-        let stale = eventually("the failure is shown", async || {
+        let stale = eventually_async("the failure is shown", async || {
             let lag = node.group_lag("g0".into()).await.ok().flatten();
             lag.filter(|lag| lag.problem.as_deref() == Some("away")).ok_or("not yet")
         });

@@ -3,6 +3,7 @@
 use crate::common::*;
 use baton_coordinator::{command::*, types::topics::*};
 use baton_node::{MetaRequestError, RequestError};
+use baton_testkit::eventually_async;
 use tokio::runtime::Handle;
 
 const BUDGET: u64 = 200_000;
@@ -18,12 +19,12 @@ async fn growth_is_refused_above_the_smallest_budget_until_state_is_deleted() {
         w.any(n).request(commit, WAIT).await
     };
     let groups = std::cell::Cell::new(0);
-    eventually("a commit is refused", async || match commit(groups.get()).await {
+    eventually_async("a commit is refused", async || match commit(groups.get()).await {
         Err(RequestError::Group(e)) if e.is_over_budget() => Ok(()),
         result => Err(groups.replace(groups.get() + usize::from(result.is_ok()))),
     })
     .await;
-    eventually("the metric shows it", async || {
+    eventually_async("the metric shows it", async || {
         let used = metric(&w.nodes[&3], "baton_state_bytes", "") as u64;
         if used > BUDGET * 8 / 10 { Ok(()) } else { Err(used) }
     })
@@ -36,17 +37,19 @@ async fn growth_is_refused_above_the_smallest_budget_until_state_is_deleted() {
         Err(MetaRequestError::Meta(MetaError::LimitReached { limit, .. })) => Ok(limit),
         other => Err(other),
     };
-    assert_eq!(eventually("a layout is refused", refused).await, STATE_LIMIT);
+    assert_eq!(eventually_async("a layout is refused", refused).await, STATE_LIMIT);
 
-    eventually("an overwriting commit", async || commit(0).await).await;
+    eventually_async("an overwriting commit", async || commit(0).await).await;
     for n in 0..groups.get() {
         let delete = request(&format!("g{n}"), Command::DeleteGroup { force: false });
-        eventually("a deletion", async || match w.any(n).request(delete.clone(), WAIT).await {
-            Ok(_) | Err(RequestError::Group(GroupError::UnknownGroup { .. })) => Ok(()),
-            Err(e) => Err(e),
+        eventually_async("a deletion", async || {
+            match w.any(n).request(delete.clone(), WAIT).await {
+                Ok(_) | Err(RequestError::Group(GroupError::UnknownGroup { .. })) => Ok(()),
+                Err(e) => Err(e),
+            }
         })
         .await;
     }
-    eventually("a new group", async || commit(1_000).await).await;
+    eventually_async("a new group", async || commit(1_000).await).await;
     w.stop_all().await;
 }

@@ -7,12 +7,13 @@ use baton_coordinator::{
     types::{config::Setting, topics::MetaCommand},
 };
 use baton_node::{Clock, Node, RequestError};
+use baton_testkit::eventually_async;
 use std::{
+    cell::Cell,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
-    time::Duration,
 };
 use tokio::runtime::Handle;
 
@@ -26,12 +27,21 @@ async fn is_taken_over(node: &Node, others: &mut [Member], before: impl FnOnce()
     }
     let (poll, on_abort) = node.watch_poll(&"g".into(), &member.id.as_str().into()).unwrap();
     let heartbeat = Heartbeat { wait_ms: 2_000, poll: Some(poll), ..member.next_heartbeat() };
+    let is_answered = Cell::new(false);
+    let poll = async {
+        let response = ask(node, Command::Heartbeat(heartbeat)).await;
+        is_answered.set(true);
+        response
+    };
     let abort = async {
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        eventually_async("the long poll waits", async || {
+            is_answered.get() || count_long_polls(node) > 0
+        })
+        .await;
         before();
         on_abort();
     };
-    let (response, ()) = tokio::join!(ask(node, Command::Heartbeat(heartbeat)), abort);
+    let (response, ()) = tokio::join!(poll, abort);
     matches!(response, Err(RequestError::Group(_)))
 }
 
@@ -59,10 +69,7 @@ async fn an_aborted_poll_removes_its_member_unless_the_node_has_just_resumed() {
     let mut others = [Member::new("a"), Member::new("b")];
 
     // A busy machine pauses the node too, so this may take several attempts.
-    let mut attempts = 1..20;
-    while !is_taken_over(node, &mut others, || {}).await {
-        attempts.next().expect("no member is taken over");
-    }
+    eventually_async("a takeover", async || is_taken_over(node, &mut others, || {}).await).await;
     assert!(!is_taken_over(node, &mut others, || paused_ms.store(600, Relaxed)).await);
     w.stop_all().await;
 }

@@ -2,6 +2,7 @@
 
 use crate::common::*;
 use baton_node::Node;
+use baton_testkit::eventually_async;
 use std::sync::{Arc, Barrier};
 use tokio::runtime::{Builder, Handle};
 
@@ -22,7 +23,7 @@ fn shards_led_by_3(observer: &Node) -> Option<usize> {
 
 async fn wait_until_recovered(w: &NodeHarness) {
     w.wait_until_ready().await;
-    eventually("node 3 leads a shard", async || {
+    eventually_async("node 3 leads a shard", async || {
         let stall = w.any(0).cluster().nodes.remove(2).stall;
         shards_led_by_3(w.any(0)).filter(|led| *led > 0 && stall.is_none()).ok_or(stall)
     })
@@ -30,7 +31,7 @@ async fn wait_until_recovered(w: &NodeHarness) {
 }
 
 async fn assert_others_take_over(w: &NodeHarness, reason: &str) {
-    eventually("the others lead, and know why", async || {
+    eventually_async("the others lead, and know why", async || {
         let cluster = w.any(0).cluster();
         let is_named = cluster.nodes[2].stall.as_ref().is_some_and(|why| why.contains(reason));
         let is_done = shards_led_by_3(w.any(0)) == Some(0) && cluster.meta.leader != Some(3);
@@ -39,7 +40,7 @@ async fn assert_others_take_over(w: &NodeHarness, reason: &str) {
     .await;
     let not_ready =
         async || w.nodes[&3].ready().err().filter(|e| e.contains(reason)).ok_or("ready");
-    eventually("node 3 is not ready", not_ready).await;
+    eventually_async("node 3 is not ready", not_ready).await;
     assert_eq!(metric(w.any(0), "baton_stalled_nodes", ""), 1.0);
     for group in 0..8 {
         ask_until_available(w.any(0), &format!("g{group}"), admin_commit(1, 1, "")).await;
