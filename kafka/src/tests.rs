@@ -20,13 +20,12 @@ use crate::{
     upstream::{Client, NodeAddress, UpstreamConfig, Watcher},
 };
 use baton_security::{Authenticator, Credentials, Mechanism, NodeTls};
-use baton_testkit::Rng;
+use baton_testkit::{PATIENCE, Rng};
 use std::{
     collections::BTreeMap,
     net::{IpAddr, Ipv4Addr},
     ops::RangeInclusive,
     sync::Arc,
-    time::Duration,
 };
 use tokio::{
     io::{AsyncWriteExt, split},
@@ -362,7 +361,7 @@ async fn random_requests_end_only_their_own_connection() {
         });
         stream.write_all(&frame).await.expect("connected");
         stream.shutdown().await.expect("connected");
-        let end = timeout(Duration::from_secs(5), s.ended.recv()).await;
+        let end = timeout(PATIENCE, s.ended.recv()).await;
         assert!(end.is_ok(), "a connection stays open after {frame:?}");
     }
     good.request(&MetadataRequest::default(), 12).await.expect("not affected");

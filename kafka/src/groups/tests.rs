@@ -21,6 +21,7 @@ use baton_coordinator::types::{config::Limits, topics::MetaCommand};
 use baton_node::{Node, NodeConfig};
 use baton_raft::RaftConfig;
 use baton_storage::SimDisk;
+use baton_testkit::{eventually_async, reserve_address};
 use futures_util::future::try_join_all;
 use std::{
     collections::BTreeMap,
@@ -29,10 +30,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::{
-    net::TcpListener,
-    time::{sleep, timeout},
-};
+use tokio::time::timeout;
 
 async fn start() -> (NodeGroups, Arc<FakeUpstream>) {
     start_behind(&[]).await
@@ -46,12 +44,7 @@ async fn start_behind(others: &[String]) -> (NodeGroups, Arc<FakeUpstream>) {
 
 async fn start_nodes(count: u64, others: &[String]) -> (Vec<NodeGroups>, Arc<FakeUpstream>) {
     let (upstream, _) = FakeUpstream::start(None).await;
-    let mut free = Vec::new();
-    for node in 1..=count {
-        free.push((node, TcpListener::bind("127.0.0.1:0").await.expect("a free port")));
-    }
-    let address = |listener: TcpListener| listener.local_addr().expect("bound").to_string();
-    let peers: BTreeMap<_, _> = free.into_iter().map(|(node, l)| (node, address(l))).collect();
+    let peers: BTreeMap<_, _> = (1..=count).map(|node| (node, reserve_address())).collect();
     let mut limits = Limits { external_offsets: true, ..Limits::default() };
     (limits.classic.initial_rebalance_delay_ms, limits.classic.session_timeout_min_ms) = (0, 1);
     let started = peers.iter().map(|(node, address)| {
@@ -71,11 +64,11 @@ async fn start_nodes(count: u64, others: &[String]) -> (Vec<NodeGroups>, Arc<Fak
     let nodes = try_join_all(started).await.expect("started");
     let group = "g".into();
     for node in &nodes {
-        while node.ready().is_err()
-            || !node.is_led_elsewhere(&group) && node.leading_term(&group).await.is_none()
-        {
-            sleep(Duration::from_millis(20)).await;
-        }
+        eventually_async("the node is ready", async || node.ready()).await;
+        eventually_async("the group has a leader", async || {
+            node.is_led_elsewhere(&group) || node.leading_term(&group).await.is_some()
+        })
+        .await;
         node.feature_level_above(1).await;
     }
     let id = Node::random_id();
@@ -143,16 +136,14 @@ fn heartbeat(member_epoch: i32) -> ConsumerGroupHeartbeatRequest {
 /// Joins as the only member and returns its epoch.
 async fn join(groups: &NodeGroups) -> i32 {
     let mut epoch = 0;
-    loop {
+    eventually_async("the member has both partitions", async || {
         let response = call(groups, 1, &heartbeat(epoch)).await;
         assert_eq!((response.error_code, response.error_message), (0, None));
         epoch = response.member_epoch;
         let topics = response.assignment.map(|a| a.topic_partitions).unwrap_or_default();
-        if topics.iter().map(|t| t.partitions.len()).sum::<usize>() == 2 {
-            return epoch;
-        }
-        sleep(Duration::from_millis(50)).await;
-    }
+        (topics.iter().map(|t| t.partitions.len()).sum::<usize>() == 2).then_some(epoch)
+    })
+    .await
 }
 
 async fn commit(groups: &NodeGroups, member_id: &str, epoch: i32, offset: i64) -> i16 {
@@ -277,9 +268,8 @@ async fn the_upstream_coordinates_a_group_until_all_members_use_baton() {
     assert_eq!(call(&groups, 3, &heartbeat).await.error_code, 0);
 
     upstream.group().consumers.remove("direct");
-    while call(&groups, 3, &heartbeat).await.error_code == 0 {
-        sleep(Duration::from_millis(50)).await;
-    }
+    eventually_async("a rebalance", async || call(&groups, 3, &heartbeat).await.error_code != 0)
+        .await;
     assert_eq!(call(&groups, 3, &heartbeat).await.error_code, 27, "join again");
     assert_eq!(commit(&groups, "consumer-1", 1, 7).await, 0, "still in the name of the member");
     join.member_id = "consumer-1".into();

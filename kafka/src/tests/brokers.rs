@@ -7,11 +7,12 @@ use crate::{
     test_upstream::PASSWORD,
     upstream::{Access, UpstreamConfig, Watcher},
 };
+use baton_testkit::reserve_address;
 use std::{path::PathBuf, sync::Arc};
 
 /// A watcher of a new process that names only a broker that no longer exists.
 fn restarted(s: &Setup, file: PathBuf) -> (Arc<Gateway>, Watcher) {
-    let bootstrap = vec!["127.0.0.1:1".to_owned()];
+    let bootstrap = vec![reserve_address()];
     let credentials = s.gateway.config.upstream.credentials.clone();
     let upstream = UpstreamConfig { bootstrap, credentials, ..Default::default() };
     let config = GatewayConfig { upstream, brokers_file: Some(file), ..s.gateway.config.clone() };

@@ -6,6 +6,7 @@ use crate::{
     frames::ConnectionError,
     upstream::{Client, UpstreamConfig},
 };
+use baton_testkit::eventually_async;
 use std::time::Duration;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -21,9 +22,8 @@ async fn the_connection_to_a_broker_ends_with_that_to_the_upstream() {
         let mut client = TcpStream::connect(address).await.expect("listening");
         let frame = request_frame(&produce(0, 10), 9, 1);
         client.write_all(&frame).await.expect("connected");
-        while s.broker.produced.lock().expect("no panic").len() < n + 1 {
-            sleep(Duration::from_millis(5)).await;
-        }
+        let has_arrived = async || s.broker.produced.lock().expect("no panic").len() > n;
+        eventually_async("the records arrive", has_arrived).await;
         s.broker.close_connections();
         assert_eq!(client.read(&mut [0; 1]).await.expect("closed"), 0);
         let end = s.ended.recv().await.expect("a connection has ended");
@@ -55,7 +55,5 @@ async fn baton_notices_that_its_own_connection_is_closed() {
     assert!(client.is_open());
 
     s.broker.close_connections();
-    while client.is_open() {
-        sleep(Duration::from_millis(5)).await;
-    }
+    eventually_async("the connection is closed", async || !client.is_open()).await;
 }

@@ -12,11 +12,11 @@ use crate::{
 };
 use baton_coordinator::types::{config::Setting, topics::MetaCommand};
 use baton_node::Node;
-use std::{sync::Arc, time::Duration};
+use baton_testkit::eventually_async;
+use std::sync::Arc;
 use tokio::{
     io::{AsyncWriteExt, duplex},
     net::TcpListener,
-    time::sleep,
 };
 
 struct Setup {
@@ -141,12 +141,6 @@ async fn the_leader_learns_that_a_member_has_closed_its_connection_to_another_no
     let set = MetaCommand::SetGroupConfig { group: "g".into(), settings };
     s.leader.change_metadata(set).await.expect("set");
     join(&mut s.connect(Some(1)).await).await;
-    let removed = async {
-        while s.leader.has_kafka_members(&"g".into()) {
-            sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(120), removed)
-        .await
-        .expect("before its session expires");
+    let is_removed = async || !s.leader.has_kafka_members(&"g".into());
+    eventually_async("the member is removed before its session expires", is_removed).await;
 }

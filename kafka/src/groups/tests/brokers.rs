@@ -9,19 +9,15 @@ use crate::{
     groups::NodeGroups,
     upstream::{NodeAddress, UpstreamConfig, watch},
 };
-use std::{
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
-};
-use tokio::{net::TcpListener, time::sleep};
+use baton_testkit::{eventually_async, reserve_address};
+use std::sync::{Arc, atomic::Ordering::Relaxed};
+use tokio::net::TcpListener;
 
 #[tokio::test]
 async fn one_broker_that_answers_is_enough() {
     let hung = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let dead = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let [hung_address, dead_address] =
-        [&hung, &dead].map(|l| l.local_addr().expect("bound").to_string());
-    drop(dead);
+    let hung_address = hung.local_addr().expect("bound").to_string();
+    let dead_address = reserve_address();
     let (groups, upstream) = start_behind(&[hung_address, dead_address]).await;
     assert!(join(&groups).await > 0);
     let partitions = vec![OffsetCommitRequestPartition::default()];
@@ -66,7 +62,7 @@ async fn while_the_upstream_is_away_only_members_join_at_a_new_leader() {
     let again = JoinGroupRequest { member_id: first.member_id.clone(), ..join };
     let stranger = JoinGroupRequest { member_id: "stranger".into(), ..classic_join() };
     upstream.is_hung.store(true, Relaxed);
-    for away in [format!("127.0.0.1:{}", upstream.port), "127.0.0.1:1".into()] {
+    for away in [format!("127.0.0.1:{}", upstream.port), reserve_address()] {
         let config = UpstreamConfig { bootstrap: vec![away], ..Default::default() };
         let next = NodeGroups::new(groups.node.clone(), 1, config);
         let joined = call(&next, 3, &again).await;
@@ -105,9 +101,7 @@ async fn the_live_nodes_are_followed_while_brokers_hang() {
     tokio::spawn(watch(gateway.clone(), node));
     for _ in 0..2 {
         gateway.set_live_nodes(&[].into());
-        while gateway.upstream().nodes().is_empty() {
-            sleep(Duration::from_millis(20)).await;
-        }
+        eventually_async("a live node", async || !gateway.upstream().nodes().is_empty()).await;
     }
     assert!(upstream.connections.load(Relaxed) < BROKERS, "the watcher still waits");
 }

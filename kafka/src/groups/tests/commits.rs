@@ -20,9 +20,11 @@ async fn commit_behind_another(
 ) -> Vec<i16> {
     upstream.group().delays_commits = true;
     let mut first = pin!(commit_to(groups, epochs[0], 0));
-    while upstream.group().commits == 0 {
-        assert!(timeout(Duration::from_millis(5), &mut first).await.is_err());
-    }
+    eventually_async("the first commit arrives", async || {
+        assert!(poll!(&mut first).is_pending());
+        upstream.group().commits > 0
+    })
+    .await;
     let others = epochs.iter().zip(1..).map(|(epoch, p)| commit_to(groups, *epoch, p));
     let mut others = pin!(join_all(others));
     assert!(poll!(&mut others).is_pending(), "none is acknowledged before it is stored");
@@ -59,7 +61,7 @@ async fn a_commit_that_fails_before_it_is_sent_is_never_sent() {
         assert_eq!(commit_to(&groups, epoch, partition).await, COORDINATOR_LOAD_IN_PROGRESS);
     }
     upstream.group().delays_commits = false;
-    while commit_to(&groups, epoch, 2).await != 0 {}
+    eventually_async("a commit succeeds", async || commit_to(&groups, epoch, 2).await == 0).await;
     assert_eq!(upstream.group().offsets, [(0, 100), (2, 102)].into());
 }
 
@@ -71,9 +73,7 @@ async fn a_read_gets_its_turn_although_commits_always_wait() {
         (0..20).map(async |partition| while commit_to(&groups, epoch, partition).await == 0 {}),
     );
     let read = async {
-        while upstream.group().commits < 10 {
-            sleep(Duration::from_millis(5)).await;
-        }
+        eventually_async("ten commits", async || upstream.group().commits >= 10).await;
         fetch(&groups, epoch).await
     };
     tokio::select! {

@@ -30,13 +30,11 @@ async fn a_running_group_extends_the_subscription_without_a_new_lock() {
     upstream.group().session_max_ms = Some(6_000);
     let epoch = join(&groups).await;
     assert_eq!(subscribed(&upstream), Some(Vec::new()));
-    let extended = async {
-        while subscribed(&upstream) != Some(vec![TOPIC.into()]) {
-            assert_eq!(commit(&groups, "m", epoch, 5).await, 0);
-            sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(Duration::from_secs(40), extended).await.expect("extended at a renewal");
+    eventually_async("a renewal extends the subscription", async || {
+        assert_eq!(commit(&groups, "m", epoch, 5).await, 0);
+        subscribed(&upstream) == Some(vec![TOPIC.into()])
+    })
+    .await;
     assert_eq!(upstream.group().joins, 1);
 }
 

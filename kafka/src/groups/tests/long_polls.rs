@@ -68,17 +68,10 @@ async fn the_response_to_a_heartbeat_waits_for_news_or_another_request() {
     assert_eq!(count_requests(&groups), [long_polls + 1, others]);
 
     let other = ConsumerGroupHeartbeatRequest { member_id: "n".into(), ..heartbeat(0) };
-    let (changed, joined) = tokio::join!(
-        async {
-            loop {
-                let response = connection.send().await;
-                if response.assignment.is_some() || response.error_code != 0 {
-                    return response;
-                }
-            }
-        },
-        call(&groups, 1, &other)
-    );
+    let changed = eventually_async("the assignment changes", async || {
+        Some(connection.send().await).filter(|r| r.assignment.is_some() || r.error_code != 0)
+    });
+    let (changed, joined) = tokio::join!(changed, call(&groups, 1, &other));
     assert_eq!((changed.error_code, joined.error_code), (0, 0));
     let kept = changed.assignment.map(|a| a.topic_partitions[0].partitions.len());
     assert_eq!(kept, Some(1), "the other partition is for the new member");
@@ -173,7 +166,7 @@ async fn until_assigned(
     mut request: ConsumerGroupHeartbeatRequest,
     count: usize,
 ) -> (i32, Vec<ConsumerGroupHeartbeatRequestTopicPartitions>) {
-    for _ in 0..600 {
+    eventually_async(&format!("{} gets {count} partitions", request.member_id), async || {
         let response = call_on(groups, heartbeats, None, 1, &request).await;
         assert_eq!((response.error_code, response.error_message), (0, None));
         request.member_epoch = response.member_epoch;
@@ -184,12 +177,10 @@ async fn until_assigned(
                 partitions: t.partitions,
             })
             .collect();
-        if owned.iter().map(|t| t.partitions.len()).sum::<usize>() == count {
-            return (response.member_epoch, owned);
-        }
-        sleep(Duration::from_millis(50)).await;
-    }
-    panic!("{} does not get {count} partitions", request.member_id)
+        let assigned: usize = owned.iter().map(|t| t.partitions.len()).sum();
+        if assigned == count { Ok((response.member_epoch, owned)) } else { Err(assigned) }
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -53,9 +53,8 @@ fn streams_heartbeat(member_epoch: i32) -> StreamsGroupHeartbeatRequest {
 
 async fn start_for_streams() -> NodeGroups {
     let (groups, _upstream) = start().await;
-    while groups.hides(api::STREAMS_GROUP_HEARTBEAT) {
-        sleep(Duration::from_millis(20)).await;
-    }
+    eventually_async("the API is offered", async || !groups.hides(api::STREAMS_GROUP_HEARTBEAT))
+        .await;
     let settings = [(Setting::StreamsInitialDelay, Some(0))].into();
     let command = MetaCommand::SetGroupConfig { group: "g".into(), settings };
     groups.node.change_metadata(command).await.expect("changed");
@@ -83,16 +82,13 @@ async fn a_streams_member_has_tasks_once_the_internal_topics_exist() {
         groups.node.change_metadata(follow).await.expect("followed");
     }
     let mut epoch = joined.member_epoch;
-    let tasks = loop {
+    let tasks = eventually_async("the member has tasks", async || {
         let response = call(&groups, 1, &streams_heartbeat(epoch)).await;
         assert_eq!((response.error_code, response.error_message), (0, None));
         epoch = response.member_epoch;
-        let tasks = response.active_tasks.unwrap_or_default();
-        if !tasks.is_empty() {
-            break tasks;
-        }
-        sleep(Duration::from_millis(50)).await;
-    };
+        response.active_tasks.filter(|tasks| !tasks.is_empty())
+    })
+    .await;
     let tasks = tasks.iter().map(|t| (&*t.subtopology_id, &t.partitions[..]));
     assert_eq!(tasks.collect::<Vec<_>>(), [("0", &[0, 1][..]), ("1", &[0, 1])]);
     assert_eq!(commit(&groups, "m", epoch, 5).await, 0);
