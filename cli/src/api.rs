@@ -358,9 +358,7 @@ pub(crate) mod tests {
 
     #[test]
     fn a_node_that_is_out_of_reach_is_ready_if_the_others_hear_it() {
-        let unused = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let out_of_reach = unused.local_addr().expect("it is bound").to_string();
-        drop(unused);
+        let out_of_reach = baton_testkit::reserve_address();
         let readiness = |alive| {
             let node = NodeView { http: Some(out_of_reach.clone()), alive, ..NodeView::default() };
             let servers = vec![balancer(vec![node])];

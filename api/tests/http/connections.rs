@@ -4,6 +4,7 @@ use crate::fake::*;
 use baton_api::*;
 use baton_api_types::code;
 use baton_coordinator::command::*;
+use baton_testkit::{eventually_async, reserve_address};
 use std::{net::SocketAddr, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -24,7 +25,7 @@ async fn open_request(at: SocketAddr) -> TcpStream {
 async fn shutdown_completes_open_requests_and_frees_the_port() {
     let fake = Fake::default().respond(Ok(Response::Heartbeat(heartbeat_view())));
     fake.0.lock().unwrap().delay = Some(Duration::from_millis(300));
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(reserve_address()).await.unwrap();
     let at = listener.local_addr().unwrap();
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let server = tokio::spawn(serve(listener, router(fake.clone()), async {
@@ -38,10 +39,11 @@ async fn shutdown_completes_open_requests_and_frees_the_port() {
         body.len()
     );
     let held = tokio::spawn(async move { raw(at, request.as_bytes()).await });
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    eventually_async("the request is open", async || !fake.0.lock().unwrap().requests.is_empty())
+        .await;
     stop.send(()).unwrap();
     assert_eq!(held.await.unwrap().status, 200);
-    tokio::time::timeout(Duration::from_secs(2), server)
+    tokio::time::timeout(PROMPT_SHUTDOWN, server)
         .await
         .expect("the server stops as soon as no request is open")
         .unwrap();
@@ -62,23 +64,21 @@ async fn connections_above_the_limit_get_a_problem_document() {
         "{text}"
     );
     drop(first);
-    for _ in 0..100 {
-        tokio::time::sleep(Duration::from_millis(20)).await;
+    eventually_async("the server accepts a connection again", async || {
         let mut s = TcpStream::connect(at).await.unwrap();
         s.write_all(b"GET /v1/topics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n")
             .await
             .unwrap();
         let mut text = String::new();
-        if s.read_to_string(&mut text).await.is_ok() && text.starts_with("HTTP/1.1 200") {
-            return;
-        }
-    }
-    panic!("the server does not accept a connection after another was closed");
+        s.read_to_string(&mut text).await.is_ok() && text.starts_with("HTTP/1.1 200")
+    })
+    .await;
 }
 
 /// As many open requests as the node accepts, and more idle clients than it reserves connections for.
 #[tokio::test]
 async fn health_is_served_when_all_connections_are_in_use() {
+    allow_many_connections();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let at = listener.local_addr().unwrap();
     tokio::spawn(serve_limited(
@@ -126,9 +126,10 @@ async fn client_that_leaks_connections_loses_its_own() {
         socket.bind("127.0.0.2:0".parse().unwrap()).unwrap();
         leaked.push(socket.connect(at).await.unwrap());
     }
-    while call(at, "GET", "/v1/topics", "").await.status != 200 {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    eventually_async("a request is served", async || {
+        call(at, "GET", "/v1/topics", "").await.status == 200
+    })
+    .await;
     assert_eq!(leaked[0].read(&mut [0]).await.unwrap(), 0, "the oldest one is closed");
     let metrics = call(at, "GET", "/metrics", "").await.body;
     assert!(metrics.contains("baton_http_largest_client_connections{client=\"127.0.0.1\"}"));

@@ -3,7 +3,7 @@
 use crate::fake::*;
 use baton_api::*;
 use baton_api_types::code;
-use std::time::Duration;
+use baton_testkit::{PATIENCE, eventually_async};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
@@ -21,7 +21,7 @@ pub async fn read_until(stream: &mut TcpStream, end: &str) -> String {
     let mut text = String::new();
     while !text.contains(end) {
         let mut bytes = [0; 4096];
-        let read = tokio::time::timeout(Duration::from_secs(10), stream.read(&mut bytes));
+        let read = tokio::time::timeout(PATIENCE, stream.read(&mut bytes));
         let n = read.await.unwrap_or_else(|_| panic!("no {end:?} in {text:?}")).unwrap();
         assert!(n > 0, "the server closed the stream: {text:?}");
         text.push_str(std::str::from_utf8(&bytes[..n]).unwrap());
@@ -53,6 +53,7 @@ async fn events_have_a_name_an_id_and_json() {
 
 #[tokio::test]
 async fn streams_are_limited_and_end_at_shutdown() {
+    allow_many_connections();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let at = listener.local_addr().unwrap();
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
@@ -70,12 +71,13 @@ async fn streams_are_limited_and_end_at_shutdown() {
     assert_eq!(limit.as_deref(), Some("event streams"));
 
     drop(streams.pop());
-    let mut next = open(at, "/v1/events?group=g", "").await;
-    while !read_until(&mut next, "\r\n\r\n").await.contains("200 OK") {
-        next = open(at, "/v1/events?group=g", "").await;
-    }
+    let mut next = eventually_async("another stream is accepted", async || {
+        let mut next = open(at, "/v1/events?group=g", "").await;
+        read_until(&mut next, "\r\n\r\n").await.contains("200 OK").then_some(next)
+    })
+    .await;
     stop.send(()).unwrap();
-    let stops = tokio::time::timeout(Duration::from_secs(2), server).await;
+    let stops = tokio::time::timeout(PROMPT_SHUTDOWN, server).await;
     stops.expect("the server does not wait for open streams").unwrap();
     let mut rest = Vec::new();
     next.read_to_end(&mut rest).await.unwrap();

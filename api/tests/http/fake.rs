@@ -6,6 +6,7 @@ use baton_coordinator::{
     command::*, routes::Routes, types::ids::*, types::state::*, types::topics::*,
 };
 use baton_node::{GroupLag, GroupTotals, NodeChange, NodeChangeStatus, RoutesQuery, TopicOffsets};
+use baton_testkit::PATIENCE;
 use futures_util::{Stream, StreamExt, stream};
 use prometheus_client::{metrics::gauge::ConstGauge, registry::Registry};
 use serde_json::{Value, json};
@@ -21,6 +22,20 @@ use tokio::{
 };
 
 pub const CLUSTER: u128 = 0xc1;
+/// Less than the 5 s after which a stopping server gives up on its connections.
+pub const PROMPT_SHUTDOWN: Duration = Duration::from_millis(4_500);
+
+/// Raises the limit of open files, which is 1,024 for most users.
+pub fn allow_many_connections() {
+    #[cfg(target_os = "linux")]
+    // SAFETY: both calls get a pointer to a live struct.
+    unsafe {
+        let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+        assert_eq!(libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit), 0);
+        limit.rlim_cur = limit.rlim_max;
+        libc::setrlimit(libc::RLIMIT_NOFILE, &limit);
+    }
+}
 
 /// Records each request and returns the prepared responses in order.
 #[derive(Clone, Default)]
@@ -58,12 +73,12 @@ impl Backend for Fake {
         request: Request,
         deadline: Duration,
     ) -> Result<Response, BackendError> {
+        self.0.lock().unwrap().requests.push((request, deadline));
         let delay = self.0.lock().unwrap().delay;
         if let Some(delay) = delay {
             tokio::time::sleep(delay).await;
         }
         let mut i = self.0.lock().unwrap();
-        i.requests.push((request, deadline));
         i.responses.pop_front().unwrap_or_else(|| {
             Err(BackendError::Group(GroupError::Unavailable {
                 reason: "the fake has no response".into(),
@@ -248,9 +263,7 @@ async fn send(at: SocketAddr, text: &[u8], must_send_all: bool) -> Reply {
         sent.expect("the server reads the whole body");
     }
     let mut all = vec![];
-    let _ = tokio::time::timeout(Duration::from_secs(20), s.read_to_end(&mut all))
-        .await
-        .expect("a response");
+    let _ = tokio::time::timeout(PATIENCE, s.read_to_end(&mut all)).await.expect("a response");
     let all = String::from_utf8(all).unwrap();
     let (head, body) =
         all.split_once("\r\n\r\n").unwrap_or_else(|| panic!("incomplete response: {all:?}"));

@@ -5,6 +5,7 @@
 mod common;
 
 use baton_client::{Event, Guard, Member, StopReason};
+use baton_testkit::{PATIENCE, eventually_async};
 use common::{heartbeat_response, no_content, ok, serve};
 use std::{
     sync::{
@@ -15,8 +16,6 @@ use std::{
     time::Duration,
 };
 use tokio::runtime::{Builder, Runtime};
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 /// A server on a runtime of its own that grants one partition, and counts heartbeats.
 fn server(lease_ms: u64) -> (Runtime, String, Arc<AtomicUsize>) {
@@ -46,20 +45,13 @@ fn a_stalled_runtime_keeps_its_lease_until_the_stall_timeout() {
         let _ = events.send(event.clone());
     });
     let member = runtime.block_on(builder.spawn()).unwrap();
-    let mut events = std::iter::repeat_with(|| received.recv_timeout(LIMIT).unwrap());
+    let mut events = std::iter::repeat_with(|| received.recv_timeout(PATIENCE).unwrap());
     assert!(events.any(|e| matches!(e, Event::Granted { .. })));
     assert!(events.any(|e| matches!(e, Event::Notice { text, .. } if text.contains("not run"))));
     assert!(events.any(|e| matches!(e, Event::Stopped { reason: StopReason::Lapsed, .. })));
     assert!(heartbeats.load(SeqCst) > 1 && !member.connected());
     // It joins again when the runtime runs.
-    runtime.block_on(async {
-        let rejoined = async {
-            while !member.connected() {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        tokio::time::timeout(LIMIT, rejoined).await.unwrap();
-    });
+    runtime.block_on(eventually_async("the member rejoins", async || member.connected()));
 }
 
 #[test]
@@ -101,7 +93,7 @@ fn run_shares_the_signals_with_the_program_and_restores_them() {
             unsafe { libc::raise(libc::SIGTERM) };
             Ok(())
         });
-        tokio::time::timeout(LIMIT, builder.run()).await.unwrap().unwrap();
+        tokio::time::timeout(PATIENCE, builder.run()).await.unwrap().unwrap();
     };
     one_thread().block_on(async {
         let before = [libc::SIGINT, libc::SIGTERM].map(handler_of);
@@ -110,6 +102,6 @@ fn run_shares_the_signals_with_the_program_and_restores_them() {
         let kind = tokio::signal::unix::SignalKind::terminate();
         let mut own = tokio::signal::unix::signal(kind).unwrap();
         run_until_sigterm().await;
-        tokio::time::timeout(LIMIT, own.recv()).await.expect("the program sees the signal too");
+        tokio::time::timeout(PATIENCE, own.recv()).await.expect("the program sees the signal too");
     });
 }

@@ -143,8 +143,8 @@ mod by_address {
 
             let found = connect_any(vec![silent_address, good_address]).await.expect("the second");
             assert_eq!(found.peer_addr().ok(), Some(good_address));
-            drop(good);
-            let error = connect_any(vec![good_address, good_address]).await.expect_err("closed");
+            let closed = baton_testkit::reserve_address().parse().expect("an address");
+            let error = connect_any(vec![closed, closed]).await.expect_err("closed");
             assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
             assert!(connect_any(Vec::new()).await.is_err());
         }

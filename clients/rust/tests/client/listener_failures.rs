@@ -1,15 +1,14 @@
 //! A listener that fails, and the end of a member.
 
-use crate::common::{self, Reply, no_content, ok, serve};
+use crate::common::{self, Log, Reply, contains, no_content, ok, serve, wait_for};
 use baton_client::{EndReason, Event, Guard, Listener, Member, Partition};
+use baton_testkit::eventually_async;
 use std::{
     collections::BTreeSet,
     sync::{Arc, Mutex},
     time::Duration,
 };
-use tokio::time::{sleep, timeout};
-
-type Log = Arc<Mutex<Vec<String>>>;
+use tokio::time::timeout;
 
 /// Fails for some partitions.
 #[derive(Clone, Default)]
@@ -105,19 +104,14 @@ async fn start(listener: Failing, revoked: &Arc<Mutex<BTreeSet<i32>>>) -> Member
     member.spawn().await.unwrap()
 }
 
-async fn until(what: &str, log: &Log, mut condition: impl FnMut() -> bool) {
-    let reached = timeout(Duration::from_secs(8), async {
-        while !condition() {
-            sleep(Duration::from_millis(2)).await;
-        }
-    });
-    assert!(reached.await.is_ok(), "{what}: {:#?}", log.lock().unwrap());
+async fn wait_until_owned(member: &Member, log: &Log, partitions: &[i32]) {
+    eventually_async(&format!("the member owns {partitions:?}"), async || {
+        (owned(member) == partitions).then_some(()).ok_or(log)
+    })
+    .await
 }
 fn owned(member: &Member) -> Vec<i32> {
     member.assignment().iter().filter(|g| g.check().is_ok()).map(number).collect()
-}
-fn contains(log: &Log, text: &str) -> bool {
-    log.lock().unwrap().iter().any(|l| l.starts_with(text))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -125,7 +119,7 @@ async fn a_callback_that_hangs_is_reported() {
     let listener = Failing { hangs: true, ..Failing::default() };
     let log = listener.log.clone();
     let _member = start(listener, &Arc::default()).await;
-    until("it is reported", &log, || contains(&log, "notice on_assigned has run for")).await;
+    wait_for(&log, "notice on_assigned has run for").await;
 }
 
 /// Regression test: one missing file ended all workers of a group, one after the other.
@@ -137,12 +131,12 @@ async fn a_partition_that_cannot_be_prepared_does_not_cost_the_others() {
         let log = listener.log.clone();
         let unprepared = listener.unprepared.clone();
         let member = start(listener, &Arc::default()).await;
-        until("the others work", &log, || owned(&member) == [0, 1, 2]).await;
+        wait_until_owned(&member, &log, &[0, 1, 2]).await;
         let notice = "notice the listener cannot prepare t:3: no file for 3";
-        until("the reason is reported", &log, || contains(&log, notice)).await;
+        wait_for(&log, notice).await;
         assert!(contains(&log, "lost [0, 1, 2, 3]"), "what was begun is aborted first");
         unprepared.lock().unwrap().clear();
-        until("it is tried again", &log, || owned(&member) == [0, 1, 2, 3]).await;
+        wait_until_owned(&member, &log, &[0, 1, 2, 3]).await;
         assert!(!contains(&log, "DELETE"), "the member stays in the group");
         member.leave().await.unwrap();
     }
@@ -154,9 +148,9 @@ async fn a_member_that_can_prepare_nothing_leaves_the_group_for_a_while() {
     listener.unprepared.lock().unwrap().extend(0..4);
     let (log, unprepared) = (listener.log.clone(), listener.unprepared.clone());
     let member = start(listener, &Arc::default()).await;
-    until("it leaves", &log, || contains(&log, "DELETE true")).await;
+    wait_for(&log, "DELETE true").await;
     unprepared.lock().unwrap().clear();
-    until("it comes back", &log, || owned(&member) == [0, 1, 2, 3]).await;
+    wait_until_owned(&member, &log, &[0, 1, 2, 3]).await;
     let log = log.lock().unwrap();
     assert!(log.iter().filter(|l| *l == "join").count() >= 2, "{log:#?}");
     assert!(!log.iter().any(|l| l.starts_with("revoked")), "nothing was prepared: {log:#?}");
@@ -167,10 +161,10 @@ async fn a_partition_that_cannot_be_stopped_does_not_cost_the_others() {
     let listener = Failing { panics_at_revocation: Some(0), ..Failing::default() };
     let (log, revoked) = (listener.log.clone(), Arc::<Mutex<BTreeSet<i32>>>::default());
     let member = start(listener, &revoked).await;
-    until("it has all", &log, || owned(&member) == [0, 1, 2, 3]).await;
+    wait_until_owned(&member, &log, &[0, 1, 2, 3]).await;
     let guard = member.guard("t", 0).unwrap();
     revoked.lock().unwrap().extend([0, 1]);
-    until("the revocation is confirmed", &log, || contains(&log, "confirmed")).await;
+    wait_for(&log, "confirmed").await;
     assert!(guard.check().is_err());
     assert_eq!(owned(&member), [2, 3]);
     let calls = ["revoked [0, 1]", "revoked [0]", "revoked [1]", "notice on_revoked has panicked"];
@@ -199,5 +193,5 @@ async fn a_function_for_events_that_panics_does_not_end_the_member() {
     let member = Member::builder([node], "g").topics(["t"]).on_event(|e| panic!("{e:?}"));
     let member = member.spawn().await.unwrap();
     let log = Log::default();
-    until("it works", &log, || owned(&member) == [0, 1, 2, 3]).await;
+    wait_until_owned(&member, &log, &[0, 1, 2, 3]).await;
 }

@@ -1,7 +1,8 @@
 //! A member and a scripted server on loopback, with short leases.
 
-use crate::common::{self, Reply, no_content, ok, problem, serve, unused_address};
+use crate::common::{self, Log, Reply, contains, no_content, ok, problem, serve, wait_for};
 use baton_client::{Event, Guard, Listener, Member, Partition, StopReason, clock};
+use baton_testkit::{PATIENCE, eventually_async, reserve_address};
 use serde_json::{Value, json};
 use std::{
     sync::{
@@ -14,8 +15,6 @@ use tokio::{
     sync::Notify,
     time::{sleep, timeout},
 };
-
-type Log = Arc<Mutex<Vec<String>>>;
 
 fn response(
     epoch: i32,
@@ -33,7 +32,8 @@ fn is_heartbeat(path: &str) -> bool {
 #[derive(Clone, Default)]
 struct LoggingListener {
     log: Log,
-    revoking: Duration,
+    /// `on_revoked` does not return while the test holds this lock.
+    revoking: Arc<tokio::sync::Mutex<()>>,
 }
 impl LoggingListener {
     fn note(&self, text: String) {
@@ -50,7 +50,7 @@ impl Listener for LoggingListener {
         for g in revoked {
             self.note(format!("revoking {} usable {}", g.partition(), g.check().is_ok()));
         }
-        sleep(self.revoking).await;
+        drop(self.revoking.lock().await);
         self.note("revoked".into());
     }
     async fn on_lost(&self, lost: &[Partition]) {
@@ -60,34 +60,16 @@ impl Listener for LoggingListener {
     }
 }
 
-async fn wait_for(log: &Log, what: &str) {
-    let seen = timeout(Duration::from_secs(8), async {
-        while !log.lock().unwrap().iter().any(|l| l.starts_with(what)) {
-            sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
-    assert!(seen.is_ok(), "no {what:?} in {:?}", log.lock().unwrap());
-}
 /// The guard of partition `number`, which exists soon after `on_assigned` has logged it.
 async fn guard(member: &Member, number: i32) -> Guard {
-    let found = timeout(Duration::from_secs(8), async {
-        loop {
-            if let Some(guard) = member.guard("t", number) {
-                return guard;
-            }
-            sleep(Duration::from_millis(1)).await;
-        }
-    });
-    found.await.expect("a guard after on_assigned has returned")
+    eventually_async("on_assigned has returned", async || member.guard("t", number)).await
 }
 fn position(log: &[String], what: &str) -> usize {
     log.iter().position(|l| l.starts_with(what)).unwrap_or_else(|| panic!("no {what:?} in {log:?}"))
 }
 
-/// Grants partitions 0 and 1, then revokes 0. Logs all requests.
+/// Grants partitions 0 and 1, and revokes 0 once the log says "move t:0". Logs all requests.
 async fn server_that_revokes(log: Log) -> String {
-    let asked = Mutex::new(0);
     serve(move |method, path, body| {
         if method == "DELETE" {
             log.lock().unwrap().push(format!("DELETE {path}"));
@@ -107,12 +89,8 @@ async fn server_that_revokes(log: Log) -> String {
         log.lock()
             .unwrap()
             .push(format!("heartbeat {} {revision} {}", body["member_epoch"], body["owned"]));
-        let mut n = asked.lock().unwrap();
-        *n += 1;
-        match (*n, revision) {
-            (1, _) => response(1, 10, &[(0, 5), (1, 6)], &[], 3_000),
-            (_, 0) => response(1, 10, &[(0, 5), (1, 6)], &[], 3_000),
-            (..5, _) => response(1, 10, &[(0, 5), (1, 6)], &[], 3_000),
+        match (contains(&log, "move t:0"), revision) {
+            (false, _) | (_, 0) => response(1, 10, &[(0, 5), (1, 6)], &[], 3_000),
             (_, 10) => response(2, 11, &[(1, 6)], &[0], 3_000),
             _ => response(2, 11, &[(1, 6)], &[], 3_000),
         }
@@ -124,7 +102,8 @@ async fn server_that_revokes(log: Log) -> String {
 async fn a_member_joins_confirms_a_revocation_commits_and_leaves() {
     let log = Log::default();
     let node = server_that_revokes(log.clone()).await;
-    let listener = LoggingListener { log: log.clone(), revoking: Duration::from_millis(200) };
+    let listener = LoggingListener { log: log.clone(), ..LoggingListener::default() };
+    let revoking = listener.revoking.clone().lock_owned().await;
     let events = log.clone();
     let member = Member::builder([node], "g")
         .topics(["t"])
@@ -146,28 +125,31 @@ async fn a_member_joins_confirms_a_revocation_commits_and_leaves() {
     wait_for(&log, "assigned t:1 6").await;
     let (zero, one) = (guard(&member, 0).await, guard(&member, 1).await);
     assert_eq!(one.check(), Ok(6));
+    log.lock().unwrap().push("move t:0".into());
     wait_for(&log, "revoking t:0 usable true").await;
+    eventually_async("heartbeats continue during the callback", async || {
+        let log = log.lock().unwrap();
+        let since = &log[position(&log, "revoking")..];
+        since.iter().any(|l| l.starts_with(r#"heartbeat 2 10 [{"partitions":[0,1]"#))
+    })
+    .await;
     assert_eq!(zero.check(), Ok(5), "the guard is valid until the callback returns");
+    drop(revoking);
     wait_for(&log, r#"heartbeat 2 11 [{"partitions":[1],"topic":"t"}]"#).await;
     assert!(zero.check().is_err());
     assert!(member.guard("t", 0).is_none());
     {
         let log = log.lock().unwrap();
-        let (start, end) = (position(&log, "revoking"), position(&log, "revoked"));
-        let stop = position(&log, "stopped t:0");
+        let (end, stop) = (position(&log, "revoked"), position(&log, "stopped t:0"));
         assert!(end < stop && stop < position(&log, "heartbeat 2 11"));
         assert!(position(&log, "granted t:0") < position(&log, "assigned t:0"));
-        assert!(
-            log[start..end].iter().any(|l| l.starts_with(r#"heartbeat 2 10 [{"partitions":[0,1]"#)),
-            "heartbeats continue during the callback: {log:?}"
-        );
     }
-    let results = member.commit(&[one.offset(41)], Duration::from_secs(2)).await.unwrap();
+    let results = member.commit(&[one.offset(41)], PATIENCE).await.unwrap();
     assert_eq!(results[0].code, None);
     let mut stale = one.offset(42);
     stale.token = 4;
     assert_eq!(
-        member.commit(&[stale], Duration::from_secs(2)).await.unwrap()[0].code.as_deref(),
+        member.commit(&[stale], PATIENCE).await.unwrap()[0].code.as_deref(),
         Some("STALE_TOKEN")
     );
     member.leave().await.unwrap();
@@ -229,9 +211,7 @@ async fn guards_exist_from_the_end_of_on_assigned_to_the_start_of_on_revoked() {
     assert!(member.guard("t", 0).is_none() && member.assignment().is_empty());
     assert_eq!(guard.check(), Ok(5), "an existing guard is valid until on_revoked returns");
     step.notify_one();
-    while guard.check().is_ok() {
-        sleep(Duration::from_millis(1)).await;
-    }
+    eventually_async("the guard is invalid", async || guard.check().is_err()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -295,6 +275,7 @@ async fn a_response_with_an_old_revision_grants_nothing() {
         .await
         .unwrap();
     wait_for(&log, "assigned t:0 5").await;
+    guard(&member, 0).await;
     sleep(Duration::from_millis(300)).await;
     assert_eq!(
         member
@@ -319,8 +300,8 @@ async fn a_member_without_responses_stops_at_its_deadline_and_rejoins() {
         let mut n = asked.lock().unwrap();
         *n += 1;
         match (*n, body["member_epoch"] == 0) {
-            (1, _) => response(1, 10, &[(0, 5)], &[], 600),
-            (_, true) => response(2, 20, &[(0, 15)], &[], 600),
+            (1, _) => response(1, 10, &[(0, 5)], &[], 3_000),
+            (_, true) => response(2, 20, &[(0, 15)], &[], 60_000),
             (_, false) => None,
         }
     })
@@ -336,10 +317,12 @@ async fn a_member_without_responses_stops_at_its_deadline_and_rejoins() {
     wait_for(&log, "assigned t:0 5").await;
     let old = guard(&member, 0).await;
     let deadline = old.deadline();
-    while old.check().is_ok() {
-        assert!(clock::now() < deadline + 100 * clock::MS);
-        sleep(Duration::from_millis(1)).await;
-    }
+    eventually_async("the lease expires", async || {
+        let (before, is_valid) = (clock::now(), old.check().is_ok());
+        assert!(!is_valid || before <= deadline, "the guard is valid after its deadline");
+        !is_valid
+    })
+    .await;
     assert!(clock::now() >= deadline);
     wait_for(&log, "lost t:0").await;
     wait_for(&log, "assigned t:0 15").await;
@@ -377,7 +360,7 @@ async fn a_member_tries_other_nodes_and_follows_the_leader() {
         if is_heartbeat(path) {
             l.lock().unwrap().push("leader".into());
         }
-        cluster_or(path, response(1, 10, &[(0, 5)], &[], 3_000))
+        cluster_or(path, response(1, 10, &[(0, 5)], &[], 60_000))
     })
     .await;
     let (l, name) = (log.clone(), leader.clone());
@@ -385,23 +368,23 @@ async fn a_member_tries_other_nodes_and_follows_the_leader() {
         if is_heartbeat(path) {
             l.lock().unwrap().push("follower".into());
         }
-        cluster_or(path, response(1, 10, &[(0, 5)], &[], 3_000))
+        cluster_or(path, response(1, 10, &[(0, 5)], &[], 60_000))
             .map(|(status, _, body)| (status, format!("x-baton-leader: {name}\r\n"), body))
     })
     .await;
-    let member = Member::builder([unused_address().await, silent, refusing, follower], "g")
+    let member = Member::builder([reserve_address(), silent, refusing, follower], "g")
         .topics(["t"])
-        .request_timeout(Duration::from_millis(200))
+        .request_timeout(Duration::from_secs(1))
         .spawn()
         .await
         .unwrap();
-    timeout(Duration::from_secs(5), member.joined()).await.unwrap();
-    wait_for(&log, "leader").await;
-    sleep(Duration::from_millis(200)).await;
+    timeout(PATIENCE, member.joined()).await.unwrap();
+    let at_leader = || log.lock().unwrap().iter().filter(|l| *l == "leader").count();
+    eventually_async("the leader gets five heartbeats", async || at_leader() >= 5).await;
+    assert_eq!(guard(&member, 0).await.check(), Ok(5));
     let log = log.lock().unwrap();
     let first = position(&log, "leader");
     assert!(log[first..].iter().all(|l| l == "leader"), "{log:?}");
-    assert_eq!(member.guard("t", 0).unwrap().check(), Ok(5));
 }
 /// The response, or the description of the cluster if the client asks for it.
 fn cluster_or(path: &str, response: Reply) -> Reply {
@@ -425,7 +408,7 @@ async fn a_member_with_a_lease_at_risk_does_not_wait_for_silent_nodes() {
                 return None;
             }
             log.lock().unwrap().push(format!("{name} responds"));
-            response(1, 10, &[(0, 5)], &[], 2_000)
+            response(1, 10, &[(0, 5)], &[], 4_000)
         })
     };
     let nodes = [node("a", false).await, node("b", false).await, node("c", true).await];
@@ -433,17 +416,18 @@ async fn a_member_with_a_lease_at_risk_does_not_wait_for_silent_nodes() {
     let member = Member::builder(nodes, "g")
         .topics(["t"])
         .listener(listener)
-        .request_timeout(Duration::from_millis(1_500))
+        .request_timeout(Duration::from_secs(3))
         .spawn()
         .await
         .unwrap();
     wait_for(&log, "assigned t:0 5").await;
     up.store(false, SeqCst);
     wait_for(&log, "c responds").await;
+    let silent = || log.lock().unwrap().iter().filter(|l| l.ends_with("is silent")).count();
+    eventually_async("the silent nodes get their heartbeats", async || silent() >= 2).await;
     let seen = log.lock().unwrap().clone();
-    let silent = seen.iter().filter(|l| l.ends_with("is silent")).count();
     // One unanswered heartbeat to the leader, then one hedged heartbeat to each node.
-    assert!((2..=4).contains(&silent), "{seen:?}");
+    assert!(silent() <= 4, "{seen:?}");
     sleep(Duration::from_millis(100)).await;
     assert_eq!(member.guard("t", 0).unwrap().check(), Ok(5), "{seen:?}");
     assert!(!log.lock().unwrap().iter().any(|l| l.starts_with("lost")));

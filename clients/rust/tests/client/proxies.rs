@@ -1,24 +1,23 @@
 //! What lies between a client and a node: proxies that fail, and addresses that lead elsewhere.
 
-use crate::common::{Request, http, serve_raw, unused_address};
+use crate::common::{Log, Request, http, serve_raw};
 use baton_client::{
     Credentials, Error,
     http::{HttpClient, Method, Reply},
 };
 use baton_security::{NodeTls, test_ca::TestCa};
+use baton_testkit::{eventually_async, reserve_address};
 use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
 use tokio::{
     net::{TcpListener, TcpStream},
-    time::{sleep, timeout},
+    time::sleep,
 };
 
 const LIMIT: Duration = Duration::from_secs(5);
 const TOPICS: &str = r#"{"items":[],"next":null}"#;
-
-type Log = Arc<Mutex<Vec<String>>>;
 
 fn client(nodes: impl IntoIterator<Item = String>) -> HttpClient {
     let credentials = Credentials { ca: None, token: Some("secret".into()) };
@@ -52,13 +51,11 @@ fn count(log: &Log, what: &str) -> usize {
 
 /// Sends requests until the log contains `what`. Every request must succeed.
 async fn call_until(http: &HttpClient, log: &Log, what: &str) {
-    let reached = timeout(LIMIT, async {
-        while count(log, what) == 0 {
-            get(http).await.expect("the user's address works");
-            sleep(Duration::from_millis(2)).await;
-        }
-    });
-    assert!(reached.await.is_ok(), "no {what} in {:?}", log.lock().unwrap());
+    eventually_async(what, async || {
+        get(http).await.expect("the user's address works");
+        (count(log, what) > 0).then_some(()).ok_or(log)
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -101,7 +98,7 @@ async fn a_named_address_that_leads_elsewhere_gets_no_request() {
         })
     };
     let elsewhere = [
-        unused_address().await,
+        reserve_address(),
         "not an address".into(),
         noted(None).await,
         noted(Some(http(400, "", "<html>The plain HTTP request was sent to HTTPS port"))).await,

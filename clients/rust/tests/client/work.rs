@@ -1,24 +1,11 @@
 //! One function for each partition, against a scripted server.
 
-use crate::common::{self, Reply, no_content, ok, serve};
+use crate::common::{self, Log, Reply, contains, no_content, ok, serve, wait_for};
 use baton_client::{Guard, ListenerError, Member, NotOwner, Router};
+use baton_testkit::PATIENCE;
 use serde_json::{Value, json};
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
-
-type Log = Arc<Mutex<Vec<String>>>;
-
-async fn wait_for(log: &Log, what: &str) {
-    let seen = timeout(Duration::from_secs(8), async {
-        while !log.lock().unwrap().iter().any(|l| l.starts_with(what)) {
-            sleep(Duration::from_millis(5)).await;
-        }
-    });
-    assert!(seen.await.is_ok(), "no {what:?} in {:?}", log.lock().unwrap());
-}
 
 /// A response of a server that accepts statements.
 fn response(revision: u64, assigned: &[(i32, u64)], pending: &[i32]) -> Reply {
@@ -52,21 +39,24 @@ async fn server(log: Log, answer: impl Fn(&Value) -> Reply + Send + Sync + 'stat
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_function_that_hangs_delays_no_other_partition() {
     let log = Log::default();
-    // Asks for partitions 0 and 1 as soon as the member has all three.
-    let node = server(log.clone(), |body| match body["assignment_revision"].as_u64() {
-        Some(10 | 11) => response(11, &[(2, 7)], &[0, 1]),
+    // Asks for partitions 0 and 1 as soon as the three functions run.
+    let seen = log.clone();
+    let all_run = move || (0..3).all(|p| contains(&seen, &format!("running t:{p}")));
+    let node = server(log.clone(), move |body| match body["assignment_revision"].as_u64() {
+        Some(10 | 11) if all_run() => response(11, &[(2, 7)], &[0, 1]),
         _ => response(10, &[(0, 5), (1, 6), (2, 7)], &[]),
     });
-    let events = log.clone();
+    let (events, (release, released)) = (log.clone(), tokio::sync::watch::channel(()));
     let member = Member::builder([node.await], "g")
         .topics(["t"])
         .work(move |guard: Guard| {
-            let log = events.clone();
+            let (log, mut released) = (events.clone(), released.clone());
             async move {
+                log.lock().unwrap().push(format!("running {guard}"));
                 while guard.sleep(Duration::from_secs(60)).await {}
                 log.lock().unwrap().push(format!("ending {guard}"));
                 if guard.partition().partition == 1 {
-                    sleep(Duration::from_millis(700)).await;
+                    released.changed().await?;
                 }
                 Ok(())
             }
@@ -76,8 +66,9 @@ async fn a_function_that_hangs_delays_no_other_partition() {
         .unwrap();
     wait_for(&log, "confirmed, owned [1,2]").await;
     assert!(!log.lock().unwrap().contains(&"confirmed, owned [2]".to_string()));
+    release.send_replace(());
     wait_for(&log, "confirmed, owned [2]").await;
-    member.leave_within(Duration::from_secs(5)).await.unwrap();
+    member.leave_within(PATIENCE).await.unwrap();
     let log = log.lock().unwrap();
     let leaving = log.iter().position(|l| l.starts_with("leaving")).expect("it says so");
     assert!(log.iter().position(|l| l == "left").expect("it leaves") > leaving);
@@ -164,7 +155,7 @@ async fn a_refused_singleton_ends_with_the_message_of_the_server() {
     .await;
     assert!(Member::builder([&node], "job").topics(["@keys"]).spawn().await.is_err());
     let member = Member::builder([node], "job").singleton().spawn().await.unwrap();
-    let reason = timeout(Duration::from_secs(8), member.ended()).await.unwrap();
+    let reason = timeout(PATIENCE, member.ended()).await.unwrap();
     assert!(reason.to_string().contains("from the test script"), "{reason}");
 }
 

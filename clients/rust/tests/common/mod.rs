@@ -1,12 +1,25 @@
 //! An HTTP server on loopback that responds as a script defines.
 #![allow(dead_code, reason = "each test file uses a part")]
 
+use baton_testkit::eventually_async;
 use serde_json::{Value, json};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
 };
+
+pub type Log = Arc<Mutex<Vec<String>>>;
+
+/// Whether a line of the log starts with `text`.
+pub fn contains(log: &Log, text: &str) -> bool {
+    log.lock().unwrap().iter().any(|line| line.starts_with(text))
+}
+
+/// Waits until a line of the log starts with `text`.
+pub async fn wait_for(log: &Log, text: &str) {
+    eventually_async(text, async || contains(log, text).then_some(()).ok_or(log)).await
+}
 
 /// Status, extra header lines with line ends, and body. None: the server never responds.
 pub type Reply = Option<(u16, String, Value)>;
@@ -103,12 +116,6 @@ pub async fn serve_raw(
         }
     });
     address
-}
-
-/// An address that refuses connections.
-pub async fn unused_address() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a free port");
-    listener.local_addr().expect("it is bound").to_string()
 }
 
 async fn connection(mut stream: TcpStream, number: usize, script: Arc<RawScript>) -> Option<()> {
