@@ -12,7 +12,9 @@ use std::{path::PathBuf, sync::Arc};
 
 /// A watcher of a new process that names only a broker that no longer exists.
 fn restarted(s: &Setup, file: PathBuf) -> (Arc<Gateway>, Watcher) {
-    let bootstrap = vec![reserve_address()];
+    // Stored brokers count only for the same bootstrap addresses, so each test keeps its address.
+    thread_local!(static DEAD: String = reserve_address());
+    let bootstrap = vec![DEAD.with(String::clone)];
     let credentials = s.gateway.config.upstream.credentials.clone();
     let upstream = UpstreamConfig { bootstrap, credentials, ..Default::default() };
     let config = GatewayConfig { upstream, brokers_file: Some(file), ..s.gateway.config.clone() };
