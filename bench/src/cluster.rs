@@ -1,13 +1,12 @@
 //! Helpers of the measurements that run a cluster of processes.
 
 use crate::load_members::{LoadMembers, Steady};
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 pub use baton_process_tests::cpu_ms;
 use baton_process_tests::http::call;
 use serde_json::Value;
 use std::{
     fs,
-    path::PathBuf,
     sync::atomic::Ordering::Relaxed,
     time::{Duration, Instant},
 };
@@ -18,15 +17,6 @@ pub const CONNECTIONS: usize = 32;
 /// Maximum number of members on a connection. Each connection has one request in flight, and real
 /// members do not wait for each other.
 const MEMBERS_EACH: usize = 50;
-
-/// The folder of this program, which must contain `baton` too.
-pub fn bins() -> Result<PathBuf> {
-    let bins = std::env::current_exe()?.parent().context("no folder")?.to_path_buf();
-    if !bins.join("baton").exists() {
-        bail!("{} is missing: cargo build --release -p baton-server", bins.join("baton").display());
-    }
-    Ok(bins)
-}
 
 pub fn ask(address: &str, method: &str, path: &str, body: &str) -> Result<Value> {
     let (status, _, answer) = call(address, method, path, body, Duration::from_secs(10))?;

@@ -1,23 +1,16 @@
 //! Apache Kafka with one topic, and three nodes of Baton in front of it.
 
-use crate::cluster::{ask, bins};
-use anyhow::{Context, Result, bail};
+use crate::cluster::ask;
+use anyhow::{Result, bail};
 use baton_kafka_clients::kafka::{self, DEFAULT_VERSION, Kafka};
-use baton_process_tests::{Host, ProcessCluster};
-use std::{
-    process::Command,
-    time::{Duration, Instant},
-};
+use baton_process_tests::{Host, ProcessCluster, launcher::try_output};
+use baton_testkit::{PATIENCE, reserve_ports, try_eventually};
+use std::{process::Command, time::Duration};
 
 /// The topic of all groups.
 pub const TOPIC: &str = "orders";
-/// The brokers of Kafka use this port and the next ones.
-const KAFKA_PORT: u16 = 12_000;
-/// Each node of Baton uses 101 ports.
-const BATON_PORT: u16 = 12_100;
 /// Without those of Kafka's start script that only concern logs and the size of the heap.
 const JVM: &[&str] = &["-Xmx512m", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20"];
-const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct Servers {
     pub kafka: Vec<Kafka>,
@@ -29,22 +22,18 @@ pub struct Servers {
 impl Servers {
     /// Returns when every node knows the topic.
     pub fn start(brokers: u16, partitions: usize) -> Result<Self> {
-        let kafka = Kafka::start_cluster(DEFAULT_VERSION, KAFKA_PORT, brokers, JVM, &[])?;
+        let port = reserve_ports(brokers).start;
+        let kafka = Kafka::start_cluster(DEFAULT_VERSION, port, brokers, JVM, &[])?;
         let upstream: Vec<String> = kafka.iter().map(|k| k.address.to_string()).collect();
         create_topic(&upstream[0], TOPIC, partitions)?;
 
-        let bins = bins()?;
-        let (hosts, addresses) = Host::with_kafka(&bins, BATON_PORT, &upstream.join(","));
+        let (hosts, addresses) =
+            Host::with_kafka(reserve_ports(Host::KAFKA_PORTS).start, &upstream.join(","));
         let (session, here) = (Duration::from_secs(15), "127.0.0.1");
-        let baton = ProcessCluster::start_on(&bins, "bench-kafka", 1, session, hosts, here);
-        let began = Instant::now();
+        let baton = ProcessCluster::start_on("bench-kafka", 1, session, hosts, here);
+        let path = format!("/v1/topics/{TOPIC}");
         for address in &baton.http {
-            while ask(address, "GET", &format!("/v1/topics/{TOPIC}"), "").is_err() {
-                if began.elapsed() > START_TIMEOUT {
-                    bail!("Baton does not know the topic {TOPIC} after {START_TIMEOUT:?}");
-                }
-                std::thread::sleep(Duration::from_millis(100));
-            }
+            try_eventually("Baton knows the topic", PATIENCE, || ask(address, "GET", &path, ""))?;
         }
         Ok(Self { kafka, baton, addresses })
     }
@@ -66,7 +55,7 @@ pub fn tool(class: &str, bootstrap: &str) -> Result<Command> {
 }
 
 pub fn output(command: &mut Command) -> Result<String> {
-    let output = command.output().context("java cannot be started")?;
+    let output = try_output(command, 15 * PATIENCE)?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     if !output.status.success() {
         bail!("{command:?} has failed: {text}{}", String::from_utf8_lossy(&output.stderr));

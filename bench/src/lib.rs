@@ -102,13 +102,15 @@ mod tests {
 
     #[test]
     fn every_command_in_the_documents_is_accepted() {
-        let found = std::process::Command::new("git")
-            .args(["grep", "-hoE", "baton-bench -- [^`#]*", "--", ":/*.md"])
-            .output()
-            .expect("git is installed");
-        let found = String::from_utf8(found.stdout).expect("documents are UTF-8");
-        assert!(found.lines().count() > 10, "{found}");
-        for line in found.lines().filter(|line| !line.contains("--help")) {
+        let (root, mut files) = (baton_testkit::workspace_root(), baton_testkit::source_files());
+        files.retain(|file| file.extension().is_some_and(|extension| extension == "md"));
+        let read = |file| std::fs::read_to_string(root.join(file)).expect("documents are UTF-8");
+        let text: String = files.iter().map(read).collect();
+        let starts = text.match_indices("baton-bench -- ");
+        let found: Vec<&str> =
+            starts.filter_map(|(at, _)| text[at..].split(['`', '#', '\n']).next()).collect();
+        assert!(found.len() > 10, "{found:?}");
+        for line in found.iter().filter(|line| !line.contains("--help")) {
             let parsed = parse_line(&line.replacen(" -- ", " ", 1));
             assert!(parsed.is_ok_and(|a| a.command.is_some()), "{line}");
         }

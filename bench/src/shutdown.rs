@@ -12,7 +12,6 @@ const GROUPS: usize = 16;
 /// Time before and after the stop in which commits are observed.
 const OBSERVED: Duration = Duration::from_millis(700);
 const PAUSE: Duration = Duration::from_millis(2);
-const START_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time in which a started node takes its share of the leaderships again.
 const SPREAD: Duration = Duration::from_secs(5);
 
@@ -34,7 +33,7 @@ pub fn pauses(rt: &Runtime, w: &mut ProcessCluster, rounds: usize) -> Result<Vec
             pauses.push(rt.block_on(commits)??);
         }
         w.start_node(n);
-        w.wait_ready(n, START_TIMEOUT);
+        w.wait_ready(n);
         std::thread::sleep(SPREAD);
     }
     pauses.sort();

@@ -4,13 +4,13 @@
 //! this program. The load generator shares the machine with them.
 
 use crate::{
-    cluster::{CONNECTIONS, ask, bins, gather, rss_kib},
+    cluster::{CONNECTIONS, ask, gather, rss_kib},
     http::{Connection, LoadGenerator},
     load_members::{LoadMembers, Steady},
     shutdown,
 };
 use anyhow::{Context, Result, bail};
-use baton_process_tests::{Host, ProcessCluster, http::call};
+use baton_process_tests::{Host, ProcessCluster, http::call, launcher::find_baton};
 use bytes::Bytes;
 use serde_json::json;
 use std::{
@@ -47,7 +47,7 @@ pub fn run(options: Options) -> Result<()> {
         bail!("--baseline must name a `baton` binary");
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let own = bins()?.join("baton");
+    let own = find_baton()?;
     for round in 1..=options.rounds {
         for (name, baton) in [("baseline", &options.baseline), ("own", &own)] {
             println!("round {round}, {name}:");
@@ -58,18 +58,11 @@ pub fn run(options: Options) -> Result<()> {
 }
 
 fn measure(rt: &Runtime, baton: &Path, partitions: usize) -> Result<()> {
-    let bins = bins()?;
-    let host = Host { baton: baton.to_path_buf(), ..Host::loopback(&bins) };
+    let host = Host { baton: baton.to_path_buf(), ..Host::loopback() };
     // No member expires during the run.
     let session = Duration::from_secs(1_800);
-    let mut w = ProcessCluster::start_on(
-        &bins,
-        "bench-compare",
-        MEMBERS,
-        session,
-        vec![host; NODES],
-        "127.0.0.1",
-    );
+    let mut w =
+        ProcessCluster::start_on("bench-compare", MEMBERS, session, vec![host; NODES], "127.0.0.1");
     std::thread::sleep(REST);
     println!("  memory of an empty node: {} MiB", memory_mib(&w));
 

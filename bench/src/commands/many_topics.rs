@@ -3,7 +3,7 @@
 //! By default the upstream is simulated. It answers only what Baton asks to follow brokers and
 //! topics.
 
-use crate::cluster::{ask, bins, cpu_ms, rss_kib};
+use crate::cluster::{ask, cpu_ms, rss_kib};
 use anyhow::{Context, Result, bail};
 use baton_kafka::{
     codec::{
@@ -21,9 +21,9 @@ use baton_kafka::{
 };
 use baton_kafka_clients::kafka::{DEFAULT_VERSION, Kafka};
 use baton_process_tests::{Host, ProcessCluster};
+use baton_testkit::{reserve_ports, try_eventually};
 use std::{
     net::{SocketAddr, TcpStream},
-    path::Path,
     sync::Arc,
     thread::{self, JoinHandle, sleep},
     time::{Duration, Instant},
@@ -38,10 +38,6 @@ const PARTITIONS: i32 = 3;
 const METADATA_VERSION: i16 = 12;
 /// Options of Java for a broker with thousands of topics.
 const JVM: &[&str] = &["-Xmx2g", "-XX:+UseG1GC"];
-/// The port of each simulated broker, which has its own loopback address.
-const UPSTREAM_PORT: u16 = 12_000;
-/// The nodes have addresses of their own too, so that each has a port for every broker.
-const BATON_PORT: u16 = 12_100;
 const TIMEOUT: Duration = Duration::from_secs(900);
 const IDLE: Duration = Duration::from_secs(60);
 
@@ -50,11 +46,11 @@ fn name(topic: i32) -> String {
 }
 
 /// The answer with all topics.
-fn metadata(topics: i32) -> MetadataResponse {
+fn metadata(topics: i32, port: u16) -> MetadataResponse {
     let broker = |n: i32| MetadataResponseBroker {
         node_id: n,
         host: format!("127.0.1.{n}"),
-        port: i32::from(UPSTREAM_PORT),
+        port: i32::from(port),
         rack: None,
     };
     let partition = |topic: i32, partition_index: i32| {
@@ -121,11 +117,12 @@ async fn serve(stream: tokio::net::TcpStream, metadata: Arc<Vec<u8>>) -> Result<
     }
 }
 
-fn simulate(runtime: &Runtime, topics: i32) -> Result<()> {
-    let metadata = Arc::new(encode(&metadata(topics), METADATA_VERSION));
+/// Each simulated broker has `port` on its own loopback address.
+fn simulate(runtime: &Runtime, topics: i32, port: u16) -> Result<()> {
+    let metadata = Arc::new(encode(&metadata(topics, port), METADATA_VERSION));
     println!("The answer with all topics has {} KB.", metadata.len() / 1_000);
     for broker in 1..=BROKERS {
-        let address = format!("127.0.1.{broker}:{UPSTREAM_PORT}");
+        let address = format!("127.0.1.{broker}:{port}");
         let listener = runtime.block_on(TcpListener::bind(address))?;
         let metadata = metadata.clone();
         runtime.spawn(async move {
@@ -139,7 +136,7 @@ fn simulate(runtime: &Runtime, topics: i32) -> Result<()> {
 
 /// Starts a broker and creates the topics in it.
 fn start_kafka(runtime: &Runtime, topics: i32) -> Result<Kafka> {
-    let mut brokers = Kafka::start_cluster(DEFAULT_VERSION, UPSTREAM_PORT, 1, JVM, &[])?;
+    let mut brokers = Kafka::start_cluster(DEFAULT_VERSION, reserve_ports(1).start, 1, JVM, &[])?;
     let kafka = brokers.pop().context("one broker was started")?;
     let address = kafka.address.to_string();
     runtime.block_on(async {
@@ -187,10 +184,11 @@ fn watch_listener(address: String, slot: i32, began: Instant) -> JoinHandle<Resu
     })
 }
 
-/// Three nodes in front of the upstream, each with an address of its own.
-fn hosts(bins: &Path, upstream: &str) -> (Vec<Host>, Vec<String>) {
-    let (mut hosts, old) = Host::with_kafka(bins, BATON_PORT, upstream);
-    let new: Vec<String> = (2..5).map(|n| format!("127.0.0.{n}:{BATON_PORT}")).collect();
+/// Three nodes in front of the upstream. Each has its own address, and so a port for every broker.
+fn hosts(upstream: &str) -> (Vec<Host>, Vec<String>) {
+    let port = reserve_ports(Host::KAFKA_PORTS).start;
+    let (mut hosts, old) = Host::with_kafka(port, upstream);
+    let new: Vec<String> = (2..5).map(|n| format!("127.0.0.{n}:{port}")).collect();
     for (_, value) in hosts.iter_mut().flat_map(|host| &mut host.env) {
         for (old, new) in old.iter().zip(&new) {
             *value = value.replace(old, new);
@@ -233,30 +231,25 @@ pub fn run(options: Options) -> Result<()> {
     let (upstream, slot) = match &kafka {
         Some(kafka) => (kafka.address.to_string(), 1),
         None => {
-            simulate(&runtime, topics)?;
+            let port = reserve_ports(1).start;
+            simulate(&runtime, topics, port)?;
             // Broker 100 has the slot 0, so broker 200 has the slot 100.
-            (format!("127.0.1.1:{UPSTREAM_PORT}"), BROKERS - 100)
+            (format!("127.0.1.1:{port}"), BROKERS - 100)
         }
     };
-    let bins = bins()?;
-    let (hosts, addresses) = hosts(&bins, &upstream);
+    let (hosts, addresses) = hosts(&upstream);
     let began = Instant::now();
     let listeners: Vec<_> =
         addresses.iter().map(|a| watch_listener(a.clone(), slot, began)).collect();
     let (session, here) = (Duration::from_secs(15), "127.0.0.1");
-    let baton = ProcessCluster::start_on(&bins, "bench-topics", 1, session, hosts, here);
+    let baton = ProcessCluster::start_on("bench-topics", 1, session, hosts, here);
     let mut open = Duration::ZERO;
     for listener in listeners {
         open = open.max(listener.join().ok().context("a thread has panicked")??);
     }
     let last = format!("/v1/topics/{}", name(topics - 1));
     for address in &baton.http {
-        while ask(address, "GET", &last, "").is_err() {
-            if began.elapsed() > TIMEOUT {
-                bail!("the topics are not known after {TIMEOUT:?}");
-            }
-            sleep(Duration::from_millis(100));
-        }
+        try_eventually("the topics are known", TIMEOUT, || ask(address, "GET", &last, ""))?;
     }
     let known = began.elapsed();
     let cpu = || (1..=3).map(|n| cpu_ms(baton.pid(n))).fold(0.0, f64::max) / 1e3;

@@ -2,7 +2,7 @@
 //! cluster, so the output contains comparisons and not only rates.
 
 use crate::{
-    cluster::{CONNECTIONS, ask, bins, cpu_ms, gather, rss_kib},
+    cluster::{CONNECTIONS, ask, cpu_ms, gather, rss_kib},
     handover,
     http::LoadGenerator,
     impatient,
@@ -72,13 +72,11 @@ fn cluster(
     partitions: usize,
     session: Duration,
 ) -> Result<ProcessCluster> {
-    let bins = bins()?;
     Ok(ProcessCluster::start_on(
-        &bins,
         name,
         partitions,
         session,
-        vec![Host::loopback(&bins); nodes],
+        vec![Host::loopback(); nodes],
         "127.0.0.1",
     ))
 }
@@ -353,11 +351,9 @@ fn percentiles(what: &str, mut ms: Vec<f64>) -> String {
 
 /// CPU time of an idle cluster.
 fn idle(_: &Runtime, threads: Option<usize>) -> Result<()> {
-    let bins = bins()?;
-    let mut host = Host::loopback(&bins);
+    let mut host = Host::loopback();
     host.env.extend(threads.map(|n| ("TOKIO_WORKER_THREADS".to_string(), n.to_string())));
     let w = ProcessCluster::start_on(
-        &bins,
         "bench-idle",
         12,
         Duration::from_secs(120),

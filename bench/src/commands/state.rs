@@ -3,9 +3,9 @@
 //!
 //! Fails if `state/` exceeds the bound in `docs/operations/storage.md`.
 
-use crate::cluster::{ask, bins, cpu_ms};
+use crate::cluster::{ask, cpu_ms};
 use anyhow::{Result, ensure};
-use baton_process_tests::{Host, ProcessCluster, TOPIC};
+use baton_process_tests::{Host, ProcessCluster, TOPIC, launcher::find_baton};
 use baton_storage::{Kv, SledKv};
 use serde_json::{Value, json};
 use std::{
@@ -46,7 +46,7 @@ pub struct Options {
 }
 
 pub fn run(Options { seconds, baton }: Options) -> Result<()> {
-    let own = bins()?.join("baton");
+    let own = find_baton()?;
     let builds: Vec<PathBuf> = [own.clone()].into_iter().chain(baton).collect();
     let all: Vec<_> = builds.iter().flat_map(|build| SIZES.map(|size| (build, size))).collect();
     let time = Duration::from_secs(seconds);
@@ -85,11 +85,9 @@ fn measure(
     (groups, partitions): (usize, usize),
     time: Duration,
 ) -> Result<Measured> {
-    let bins = bins()?;
-    let host = Host { baton: baton.into(), ..Host::loopback(&bins) };
+    let host = Host { baton: baton.into(), ..Host::loopback() };
     let name = format!("bench-state-{number}");
-    let mut node =
-        ProcessCluster::start_on(&bins, &name, partitions, SESSION, vec![host], "127.0.0.1");
+    let mut node = ProcessCluster::start_on(&name, partitions, SESSION, vec![host], "127.0.0.1");
     let state = node.dir.join("node-1/state");
     let commit = |group: usize, first: usize, offset: usize| {
         let last = (first + AT_ONCE).min(partitions);

@@ -3,7 +3,7 @@
 mod keys;
 
 use crate::{
-    cluster::{ask, bins, cpu_ms, rss_kib},
+    cluster::{ask, cpu_ms, rss_kib},
     workers::{Behaviour, Counts, Worker},
 };
 use anyhow::{Context, Result, bail};
@@ -100,13 +100,11 @@ fn raise_file_limit() {
 
 /// Three nodes with default settings, apart from the limit of connections.
 fn cluster(partitions: usize) -> Result<ProcessCluster> {
-    let bins = bins()?;
-    let mut host = Host::loopback(&bins);
+    let mut host = Host::loopback();
     host.env.push(("BATON_WAL_SEGMENT_MIB".into(), "64".into()));
     host.env.push(("BATON_HTTP_MAX_CONNECTIONS".into(), "101000".into()));
     let hosts = vec![host; 3];
-    let w =
-        ProcessCluster::start_on(&bins, "bench-workers", partitions, SESSION, hosts, "127.0.0.1");
+    let w = ProcessCluster::start_on("bench-workers", partitions, SESSION, hosts, "127.0.0.1");
     // The nodes balance their leaderships after the start.
     sleep(Duration::from_secs(3));
     Ok(w)

@@ -1,6 +1,7 @@
 //! The machines of the nodes.
 
-use std::path::{Path, PathBuf};
+use crate::launcher::baton_path;
+use std::path::PathBuf;
 
 /// Where and how a node runs. Changes take effect at its next start.
 #[derive(Clone)]
@@ -15,11 +16,14 @@ pub struct Host {
     pub data: Option<PathBuf>,
 }
 impl Host {
-    pub fn loopback(bins: &Path) -> Host {
+    /// How many ports [`Host::with_kafka`] uses.
+    pub const KAFKA_PORTS: u16 = 3 * 101;
+
+    pub fn loopback() -> Host {
         Host {
             ip: "127.0.0.1".into(),
             prefix: Vec::new(),
-            baton: bins.join("baton"),
+            baton: baton_path(),
             env: Vec::new(),
             data: None,
         }
@@ -27,7 +31,7 @@ impl Host {
 
     /// Three hosts on this machine that serve Kafka clients, and the addresses for these clients.
     /// Each uses 101 ports, from `port` on.
-    pub fn with_kafka(bins: &Path, port: u16, upstream: &str) -> (Vec<Host>, Vec<String>) {
+    pub fn with_kafka(port: u16, upstream: &str) -> (Vec<Host>, Vec<String>) {
         let addresses = [0, 1, 2].map(|n| format!("127.0.0.1:{}", port + 101 * n));
         let advertise: Vec<String> =
             (1..).zip(&addresses).map(|(n, a)| format!("{n}={a}")).collect();
@@ -37,10 +41,7 @@ impl Host {
                 ("BATON_KAFKA_ADVERTISE", advertise.join(",")),
                 ("BATON_UPSTREAM", upstream.into()),
             ];
-            Host {
-                env: kafka.map(|(name, value)| (name.into(), value)).into(),
-                ..Host::loopback(bins)
-            }
+            Host { env: kafka.map(|(name, value)| (name.into(), value)).into(), ..Host::loopback() }
         };
         (addresses.iter().map(host).collect(), addresses.into())
     }

@@ -2,14 +2,19 @@
 //! one group with a Rust worker, which takes over what they lose. In a warm fleet, workers in
 //! Rust, Go and Java have the same faults as the others.
 
-use crate::{ProcessCluster, Sink, Worker, warm::WarmGroup};
+use crate::{
+    ProcessCluster, Sink,
+    launcher::{Process, sibling},
+    warm::WarmGroup,
+};
 use baton_checkers::{belief::BeliefEnd, process_run};
+use baton_testkit::{PATIENCE, try_eventually};
 use std::{
     collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
     process::Command,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 /// The session of the group. Faults last longer.
@@ -71,12 +76,13 @@ fn clients() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../clients")
 }
 
-fn build_workers(bins: &Path) {
+fn build_workers() {
     let (mut go, mut maven) = (Command::new("go"), Command::new("mvn"));
-    go.args(["build", "-o"]).arg(bins.join(GO_WORKER)).arg("./internal/chaosworker");
+    go.args(["build", "-o"]).arg(sibling(GO_WORKER)).arg("./internal/chaosworker");
     maven.args(["--batch-mode", "--quiet", "test-compile"]);
     for (mut build, folder) in [(go, "go"), (maven, "java")] {
-        let status = build.current_dir(clients().join(folder)).status();
+        let status = Process::spawn(build.current_dir(clients().join(folder)))
+            .and_then(|mut build| build.wait_within(10 * PATIENCE));
         assert!(status.as_ref().is_ok_and(|s| s.success()), "{build:?}: {status:?}");
     }
 }
@@ -132,16 +138,16 @@ pub struct Fleet {
 impl Fleet {
     pub const SLOTS: usize = 2;
 
-    pub fn start(bins: &Path, name: &str) -> Fleet {
-        let mut cluster = ProcessCluster::start(bins, name, PARTITIONS, SESSION);
+    pub fn start(name: &str) -> Fleet {
+        let mut cluster = ProcessCluster::start(name, PARTITIONS, SESSION);
         cluster.worker("rust", &["--members", "1", "--turn-ms", "50"]);
         Fleet::start_workers(cluster, Kind::ALL.into(), None)
     }
 
     /// With standbys, quick takeover and a maximum of partitions. Two of three workers prepare.
-    pub fn start_warm(bins: &Path, name: &str) -> Fleet {
-        build_workers(bins);
-        let cluster = ProcessCluster::start(bins, name, PARTITIONS, SESSION);
+    pub fn start_warm(name: &str) -> Fleet {
+        build_workers();
+        let cluster = ProcessCluster::start(name, PARTITIONS, SESSION);
         let warm = WarmGroup::configure(&cluster);
         Fleet::start_workers(
             cluster,
@@ -162,14 +168,12 @@ impl Fleet {
 
     /// Waits until every worker has had a partition.
     fn wait_until_working(&self) {
-        let end = Instant::now() + Duration::from_secs(120);
         for name in self.names.values() {
             let records = &self.cluster.workers[name].file;
-            while !fs::read_to_string(records).is_ok_and(|text| text.contains("grant ")) {
-                let log = records.with_extension("log");
-                assert!(Instant::now() < end, "{name} gets no partition, see {}", log.display());
-                std::thread::sleep(Duration::from_millis(50));
-            }
+            let has_grant =
+                || fs::read_to_string(records).is_ok_and(|text| text.contains("grant "));
+            try_eventually(&format!("{name} gets a partition"), 2 * PATIENCE, has_grant)
+                .unwrap_or_else(|e| panic!("{e}"));
         }
     }
 
@@ -219,7 +223,7 @@ impl Fleet {
                 Fault::Frozen => self.cluster.signal_worker(&name, libc::SIGCONT),
                 Fault::Killed => self.start_worker(*kind, *slot),
                 Fault::Stopped => {
-                    self.cluster.wait_for_end(&name);
+                    self.cluster.wait_for_exit(&name);
                     self.start_worker(*kind, *slot);
                 }
                 Fault::Blocked | Fault::Forked | Fault::CutOff | Fault::CutOffBriefly => {}
@@ -245,7 +249,7 @@ impl Fleet {
 
     /// Stops everything and returns what was wrong.
     pub fn check(mut self) -> Vec<String> {
-        self.cluster.wait_until_assigned(SESSION * 5, "every partition has an owner");
+        self.cluster.wait_until_assigned(PATIENCE, "every partition has an owner");
         self.cluster.assert_nodes_alive();
         self.observe();
         self.cluster.stop_workers();
@@ -287,22 +291,6 @@ impl Fleet {
             self.cluster.delete_files();
         }
         wrong
-    }
-}
-
-impl ProcessCluster {
-    /// Waits until a worker that was asked to stop has given its partitions back and has ended.
-    fn wait_for_end(&mut self, name: &str) {
-        let end = Instant::now() + Duration::from_secs(15);
-        let child = self.workers.get_mut(name).and_then(|w: &mut Worker| w.child.take());
-        let Some(mut child) = child else { return };
-        loop {
-            match child.try_wait() {
-                Ok(Some(status)) => break assert!(status.success(), "{name} ended with {status}"),
-                Ok(None) if Instant::now() < end => std::thread::sleep(Duration::from_millis(20)),
-                other => panic!("{name} does not stop on SIGTERM: {other:?}"),
-            }
-        }
     }
 }
 

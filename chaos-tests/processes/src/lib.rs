@@ -5,30 +5,34 @@ pub mod disk;
 mod host;
 pub mod http;
 pub mod languages;
+pub mod launcher;
 pub mod namespaces;
 mod nodes;
-mod programs;
 mod relay;
 mod sink;
 mod warm;
 pub mod worker;
 
 use baton_checkers::worker_log::{WorkerLog, WorkerRecord};
+use baton_testkit::{eventually, reserve_ports, try_eventually};
 use http::{boottime_ns, call};
-use programs::{send_signal, spawn};
+use launcher::{Process, command, create_unique_dir, sibling};
 use serde_json::Value;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     net::TcpListener,
-    path::{Path, PathBuf},
-    process::{Child, Command},
-    sync::{Arc, Mutex},
+    ops::Range,
+    path::PathBuf,
+    sync::{
+        Arc, Mutex,
+        mpsc::{Sender, channel},
+    },
     time::{Duration, Instant},
 };
 
 pub use host::Host;
-pub use programs::{bins, cpu_ms, free_ports};
+pub use launcher::cpu_ms;
 pub use sink::Sink;
 
 pub const GROUP: &str = "workers";
@@ -37,54 +41,55 @@ const SLOW: Duration = Duration::from_secs(3);
 
 pub struct ProcessCluster {
     pub dir: PathBuf,
-    bins: PathBuf,
     pub hosts: Vec<Host>,
     pub http: Vec<String>,
     peers: Vec<String>,
-    nodes: Vec<Option<Child>>,
+    nodes: Vec<Option<Process>>,
     workers: BTreeMap<String, Worker>,
     sink: Arc<Mutex<Sink>>,
     sink_address: String,
     partitions: usize,
     start: Instant,
     keep: bool,
+    node_kills: usize,
+    _ports: Sender<()>,
+}
+
+/// Reserves ports until the returned sender is dropped. A soak test starts hundreds of clusters in
+/// one thread, and would run out of ports otherwise.
+fn reserve_until_dropped(count: u16) -> (Range<u16>, Sender<()>) {
+    let ((reserved, ports), (guard, dropped)) = (channel(), channel());
+    std::thread::spawn(move || {
+        let _ = reserved.send(reserve_ports(count));
+        let _ = dropped.recv();
+    });
+    (ports.recv().expect("free ports"), guard)
 }
 
 struct Worker {
-    child: Option<Child>,
+    child: Option<Process>,
     file: PathBuf,
     killed_at: Option<u64>,
 }
 
 impl ProcessCluster {
-    /// Starts three nodes and a sink, and creates a topic and a group with this session. `bins` is
-    /// the folder of `baton`, `worker` and `model_worker`.
-    pub fn start(bins: &Path, name: &str, partitions: usize, session: Duration) -> ProcessCluster {
-        ProcessCluster::start_on(
-            bins,
-            name,
-            partitions,
-            session,
-            vec![Host::loopback(bins); 3],
-            "127.0.0.1",
-        )
+    /// Starts three nodes and a sink, and creates a topic and a group with this session.
+    pub fn start(name: &str, partitions: usize, session: Duration) -> ProcessCluster {
+        ProcessCluster::start_on(name, partitions, session, vec![Host::loopback(); 3], "127.0.0.1")
     }
 
     /// The same on other hosts. Workers and the sink run at `here`.
     pub fn start_on(
-        bins: &Path,
         name: &str,
         partitions: usize,
         session: Duration,
         hosts: Vec<Host>,
         here: &str,
     ) -> ProcessCluster {
-        let dir =
-            std::env::temp_dir().join(format!("baton-processes-{name}-{}", std::process::id()));
-        let _ = fs::remove_dir_all(&dir);
-        fs::create_dir_all(&dir).expect("temporary folder");
+        let dir = create_unique_dir(&format!("processes-{name}"));
         let count = hosts.len();
-        let ports = free_ports(2 * count);
+        let (ports, guard) = reserve_until_dropped(2 * count as u16);
+        let ports = Vec::from_iter(ports);
         let http =
             hosts.iter().zip(&ports[..count]).map(|(h, p)| format!("{}:{p}", h.ip)).collect();
         let peers =
@@ -102,7 +107,6 @@ impl ProcessCluster {
         });
         let mut w = ProcessCluster {
             dir,
-            bins: bins.to_path_buf(),
             hosts,
             http,
             peers,
@@ -113,12 +117,14 @@ impl ProcessCluster {
             partitions,
             start: Instant::now(),
             keep: true,
+            node_kills: 0,
+            _ports: guard,
         };
         for n in 1..=count {
             w.start_node(n);
         }
         for n in 1..=count {
-            w.wait_ready(n, Duration::from_secs(30));
+            w.wait_ready(n);
         }
         w.ask("PUT", &format!("/v1/topics/{TOPIC}"), &format!("{{\"partitions\":{partitions}}}"));
         w.ask(
@@ -144,11 +150,11 @@ impl ProcessCluster {
         let host = &self.hosts[n - 1];
         let mut c = match host.prefix.split_first() {
             Some((first, rest)) => {
-                let mut c = Command::new(first);
+                let mut c = command(first);
                 c.args(rest).arg(&host.baton);
                 c
             }
-            None => Command::new(&host.baton),
+            None => command(&host.baton),
         };
         let data = host.data.clone().unwrap_or_else(|| self.dir.join(format!("node-{n}")));
         c.args(["serve", "--node-id", &n.to_string(), "--data"])
@@ -170,21 +176,17 @@ impl ProcessCluster {
         if host.ip != "127.0.0.1" {
             c.arg("--insecure");
         }
-        self.nodes[n - 1] = Some(spawn(c, &self.dir.join(format!("node-{n}.log"))));
+        self.nodes[n - 1] = Some(Process::start(&mut c, &self.dir.join(format!("node-{n}.log"))));
     }
-    /// Sends SIGTERM and waits for the end, at most 12 s.
+    /// Sends SIGTERM and waits for the exit.
     pub fn stop_node(&mut self, n: usize) {
-        self.signal_node(n, libc::SIGTERM);
-        let Some(mut c) = self.nodes[n - 1].take() else { return };
-        let end = Instant::now() + Duration::from_secs(12);
-        while !matches!(c.try_wait(), Ok(Some(_)) | Err(_)) {
-            assert!(Instant::now() < end, "node {n} does not stop on SIGTERM");
-            std::thread::sleep(Duration::from_millis(20));
+        if let Some(mut node) = self.nodes[n - 1].take() {
+            node.stop();
         }
     }
     /// Whether the node has ended by itself.
     pub fn ended(&mut self, n: usize) -> bool {
-        self.nodes[n - 1].as_mut().is_some_and(|c| matches!(c.try_wait(), Ok(Some(_))))
+        self.nodes[n - 1].as_mut().is_some_and(|c| c.status().is_some())
     }
     /// All nodes in the format of `--peers`.
     pub fn peer_list(&self) -> String {
@@ -198,44 +200,37 @@ impl ProcessCluster {
     /// Sends SIGKILL. Returns the time before it in ns.
     pub fn kill_node(&mut self, n: usize) -> u64 {
         let at = boottime_ns();
-        if let Some(mut c) = self.nodes[n - 1].take() {
-            let _ = c.kill();
-            let _ = c.wait();
+        if let Some(mut node) = self.nodes[n - 1].take() {
+            self.node_kills += usize::from(node.status().is_none());
+            node.kill();
         }
         at
     }
-    pub fn signal_node(&self, n: usize, signal: i32) {
-        if let Some(c) = &self.nodes[n - 1] {
-            send_signal(c, signal);
+    /// How many running nodes were killed.
+    pub fn node_kills(&self) -> usize {
+        self.node_kills
+    }
+    pub fn signal_node(&mut self, n: usize, signal: i32) {
+        if let Some(c) = &mut self.nodes[n - 1] {
+            c.signal(signal);
         }
     }
-    pub fn wait_ready(&self, n: usize, within: Duration) {
-        let end = Instant::now() + within;
-        loop {
-            let response = call(&self.http[n - 1], "GET", "/readyz", "", SLOW);
-            if response.as_ref().is_ok_and(|a| a.0 == 200) {
-                return;
+    pub fn wait_ready(&self, n: usize) {
+        eventually(&format!("node {n} is ready"), || {
+            match call(&self.http[n - 1], "GET", "/readyz", "", SLOW) {
+                Ok((200, ..)) => Ok(()),
+                other => Err(other),
             }
-            assert!(
-                Instant::now() < end,
-                "node {n} is not ready: {response:?}; see {}",
-                self.dir.display()
-            );
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        });
     }
     pub fn assert_nodes_alive(&mut self) {
         for (i, n) in self.nodes.iter_mut().enumerate() {
-            let status = n.as_mut().map(|c| c.try_wait());
-            assert!(
-                matches!(status, Some(Ok(None))),
-                "node {} ended unexpectedly: {status:?}",
-                i + 1
-            );
+            let status = n.as_mut().map(Process::status);
+            assert!(matches!(status, Some(None)), "node {} ended unexpectedly: {status:?}", i + 1);
         }
     }
     pub fn pid(&self, n: usize) -> u32 {
-        self.nodes[n - 1].as_ref().map_or(0, Child::id)
+        self.nodes[n - 1].as_ref().map_or(0, Process::id)
     }
     /// The node that leads the shard of the group.
     pub fn leader(&self) -> usize {
@@ -244,8 +239,7 @@ impl ProcessCluster {
     /// The leader according to a majority of the nodes. A node that was disconnected or restarted
     /// may still name an old one.
     pub fn leader_of(&self, group: &str) -> usize {
-        let end = Instant::now() + Duration::from_secs(10);
-        loop {
+        eventually("a majority of the nodes names the same leader", || {
             let mut named: BTreeMap<usize, usize> = BTreeMap::new();
             for a in &self.http {
                 // The response names a leader even if the group does not exist.
@@ -260,12 +254,9 @@ impl ProcessCluster {
                     *named.entry(i + 1).or_default() += 1;
                 }
             }
-            if let Some((n, _)) = named.into_iter().find(|(_, votes)| 2 * votes > self.http.len()) {
-                return n;
-            }
-            assert!(Instant::now() < end, "no majority of the nodes names the same leader");
-            std::thread::sleep(Duration::from_millis(100));
-        }
+            let majority = named.iter().find(|(_, votes)| 2 * **votes > self.http.len());
+            majority.map(|(n, _)| *n).ok_or(named)
+        })
     }
 
     /// Starts members of the client library.
@@ -279,7 +270,7 @@ impl ProcessCluster {
     }
     fn start_worker(&mut self, program: &str, name: &str, args: &[&str]) {
         let file = self.dir.join(format!("{name}.records"));
-        let mut c = Command::new(self.bins.join(program));
+        let mut c = command(sibling(program));
         c.args([
             "--name",
             name,
@@ -295,22 +286,19 @@ impl ProcessCluster {
         ])
         .arg(&file)
         .args(args);
-        let child = spawn(c, &self.dir.join(format!("{name}.log")));
+        let child = Process::start(&mut c, &self.dir.join(format!("{name}.log")));
         let before =
             self.workers.insert(name.into(), Worker { child: Some(child), file, killed_at: None });
         assert!(before.is_none(), "worker {name} already exists");
     }
-    pub fn signal_worker(&self, name: &str, signal: i32) {
-        if let Some(c) = &self.workers[name].child {
-            send_signal(c, signal);
+    pub fn signal_worker(&mut self, name: &str, signal: i32) {
+        if let Some(c) = &mut self.workers.get_mut(name).expect("worker").child {
+            c.signal(signal);
         }
     }
     pub fn kill_worker(&mut self, name: &str) {
         let w = self.workers.get_mut(name).expect("worker");
-        if let Some(mut c) = w.child.take() {
-            let _ = c.kill();
-            let _ = c.wait();
-        }
+        drop(w.child.take());
         // The time after the end of the process: it may have used its partitions until then.
         w.killed_at = Some(boottime_ns());
     }
@@ -325,77 +313,74 @@ impl ProcessCluster {
         }
         let end = Instant::now() + Duration::from_secs(10);
         for n in &names {
-            while let Some(c) = self.workers.get_mut(n).and_then(|w| w.child.as_mut()) {
-                match c.try_wait() {
-                    Ok(None) if Instant::now() < end => {
-                        std::thread::sleep(Duration::from_millis(20))
-                    }
-                    Ok(Some(status)) => {
-                        assert!(status.success(), "worker {n} ended with {status}");
-                        self.workers.get_mut(n).expect("worker").child = None;
-                    }
-                    _ => {
-                        println!("worker {n} does not stop and is killed");
-                        self.kill_worker(n);
-                    }
-                }
+            let Some(c) = self.workers.get_mut(n).and_then(|w| w.child.as_mut()) else { continue };
+            if c.wait_within(end.saturating_duration_since(Instant::now())).is_ok() {
+                self.wait_for_exit(n);
+            } else {
+                println!("worker {n} does not stop and is killed");
+                self.kill_worker(n);
             }
         }
+    }
+    /// Waits until a worker that was asked to stop has released its partitions and exited.
+    pub fn wait_for_exit(&mut self, name: &str) {
+        if let Some(mut worker) = self.workers.get_mut(name).and_then(|w| w.child.take()) {
+            worker.wait_for_success();
+        }
+    }
+    /// What a worker has logged so far.
+    pub fn records(&self, name: &str) -> Vec<WorkerRecord> {
+        let text = fs::read_to_string(&self.workers[name].file).unwrap_or_default();
+        // A kill may truncate the last line.
+        let complete = text.rfind('\n').map_or("", |end| &text[..end]);
+        complete.lines().map(|line| line.parse().expect("a record")).collect()
     }
     /// The logs of all workers.
     pub fn worker_logs(&self) -> Vec<WorkerLog> {
         self.workers
-            .values()
-            .map(|w| {
-                let text = fs::read_to_string(&w.file).unwrap_or_default();
-                // A kill may truncate the last line.
-                let complete = text.rfind('\n').map_or("", |end| &text[..end]);
-                let records = complete
-                    .lines()
-                    .map(|l| l.parse::<WorkerRecord>().expect("a record"))
-                    .collect();
-                WorkerLog { records, killed_at: w.killed_at }
-            })
+            .iter()
+            .map(|(name, w)| WorkerLog { records: self.records(name), killed_at: w.killed_at })
             .collect()
+    }
+    /// Waits for a worker's first acknowledged commit.
+    pub fn wait_for_commit(&self, name: &str) {
+        eventually(&format!("worker {name} commits"), || {
+            self.records(name).iter().any(|r| matches!(r, WorkerRecord::Acked { .. }))
+        });
+    }
+    /// The greatest fencing token with an acknowledged commit, by `topic:partition`.
+    pub fn acked_tokens(&self) -> BTreeMap<String, u64> {
+        let mut tokens = BTreeMap::new();
+        for record in self.workers.keys().flat_map(|name| self.records(name)) {
+            if let WorkerRecord::Acked { partition, token, .. } = record {
+                let greatest = tokens.entry(partition).or_default();
+                *greatest = token.max(*greatest);
+            }
+        }
+        tokens
     }
 
     /// Waits until every partition has an owner, and nearly every worker owns some. Prints `what`.
     pub fn wait_until_assigned(&self, within: Duration, what: &str) {
-        let (began, mut last) = (Instant::now(), String::new());
-        while began.elapsed() < within {
-            if let Some(v) = self.try_ask("GET", &format!("/v1/groups/{GROUP}/assignment"), "") {
-                let all = v["partitions"].as_array().cloned().unwrap_or_default();
-                let owned = all
-                    .iter()
-                    .filter(|p| {
-                        p["owner"].is_string()
-                            && p["state"]
-                                .as_str()
-                                .is_some_and(|s| s.eq_ignore_ascii_case("assigned"))
-                    })
-                    .count();
-                last = format!("{owned} of {}", self.partitions);
-                let alive = self.workers.values().filter(|w| w.child.is_some()).count();
-                let owners: std::collections::BTreeSet<&str> =
-                    all.iter().filter_map(|p| p["owner"].as_str()).collect();
-                if owned == self.partitions
-                    && all.len() == self.partitions
-                    && owners.len() >= alive.saturating_sub(4).max(1)
-                {
-                    println!(
-                        "{what}: {owned} partitions, {} owners, after {:.1} s",
-                        owners.len(),
-                        began.elapsed().as_secs_f32()
-                    );
-                    return;
-                }
-            }
-            std::thread::sleep(Duration::from_millis(200));
-        }
-        panic!(
-            "{what}: only {last} partitions assigned after {within:?}; see {}",
-            self.dir.display()
-        );
+        let (began, path) = (Instant::now(), format!("/v1/groups/{GROUP}/assignment"));
+        let alive = self.workers.values().filter(|w| w.child.is_some()).count();
+        let is_owned = |p: &&Value| {
+            p["owner"].is_string()
+                && p["state"].as_str().is_some_and(|s| s.eq_ignore_ascii_case("assigned"))
+        };
+        let state = try_eventually(what, within, || {
+            let assignment = self.try_ask("GET", &path, "")?;
+            let all = assignment["partitions"].as_array().map_or(&[][..], Vec::as_slice);
+            let owned = all.iter().filter(is_owned).count();
+            let owners: BTreeSet<&str> = all.iter().filter_map(|p| p["owner"].as_str()).collect();
+            let state = format!("{owned} of {} partitions, {} owners", all.len(), owners.len());
+            let is_done = owned == self.partitions
+                && all.len() == self.partitions
+                && owners.len() >= alive.saturating_sub(4).max(1);
+            if is_done { Ok(state) } else { Err(state) }
+        });
+        let state = state.unwrap_or_else(|e| panic!("{e}"));
+        println!("{what}: {state}, after {:.1} s", began.elapsed().as_secs_f32());
     }
     /// The committed offsets by `topic:partition`.
     pub fn committed_offsets(&self) -> BTreeMap<String, i64> {
@@ -414,25 +399,21 @@ impl ProcessCluster {
         self.sink.lock().unwrap_or_else(|e| e.into_inner()).clone()
     }
 
-    fn try_ask(&self, method: &str, path: &str, body: &str) -> Option<Value> {
-        self.http.iter().find_map(|a| match call(a, method, path, body, SLOW) {
-            Ok((200 | 201, _, body)) => serde_json::from_str(&body).ok(),
-            _ => None,
-        })
-    }
-    fn ask(&self, method: &str, path: &str, body: &str) -> Value {
-        let end = Instant::now() + Duration::from_secs(15);
-        loop {
-            if let Some(v) = self.try_ask(method, path, body) {
-                return v;
+    fn try_ask(&self, method: &str, path: &str, body: &str) -> Result<Value, String> {
+        let mut failures = Vec::new();
+        for address in &self.http {
+            match call(address, method, path, body, SLOW) {
+                Ok((200 | 201, _, body)) => {
+                    return body.parse().map_err(|e| format!("{e}: {body}"));
+                }
+                other => failures.push(other),
             }
-            assert!(
-                Instant::now() < end,
-                "{method} {path}: {:?}",
-                self.http.iter().map(|a| call(a, method, path, body, SLOW)).collect::<Vec<_>>()
-            );
-            std::thread::sleep(Duration::from_millis(200));
         }
+        Err(format!("{failures:?}"))
+    }
+    /// Sends a request to the nodes in turn until it succeeds.
+    pub fn ask(&self, method: &str, path: &str, body: &str) -> Value {
+        eventually(&format!("{method} {path}"), || self.try_ask(method, path, body))
     }
     /// The run has passed, so its files are deleted unless `BATON_KEEP` is set.
     pub fn delete_files(mut self) {
@@ -442,15 +423,8 @@ impl ProcessCluster {
 
 impl Drop for ProcessCluster {
     fn drop(&mut self) {
-        for c in self
-            .nodes
-            .iter_mut()
-            .flatten()
-            .chain(self.workers.values_mut().filter_map(|w| w.child.as_mut()))
-        {
-            let _ = c.kill();
-            let _ = c.wait();
-        }
+        self.nodes.clear();
+        self.workers.clear();
         if self.keep {
             println!("kept all files in {}", self.dir.display());
         } else {

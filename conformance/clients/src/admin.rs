@@ -1,12 +1,18 @@
 //! A running `admin.py`: creates topics, produces records and checks groups.
 
-use crate::languages;
+use crate::{languages, member::forward_lines};
 use anyhow::{Context, Result, bail};
+use baton_process_tests::launcher::Process;
 use std::{
     cell::RefCell,
-    io::{BufRead, BufReader, Write},
-    process::{Child, ChildStdin, ChildStdout, Stdio},
+    io::Write,
+    process::{ChildStdin, Stdio},
+    sync::mpsc::{Receiver, RecvTimeoutError, channel},
+    time::Duration,
 };
+
+/// Longer than the longest wait in `admin.py`.
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 pub struct Admin {
     addresses: String,
@@ -14,9 +20,9 @@ pub struct Admin {
 }
 
 struct Running {
-    process: Child,
+    process: Process,
     input: ChildStdin,
-    output: BufReader<ChildStdout>,
+    output: Receiver<String>,
 }
 
 impl Admin {
@@ -30,11 +36,11 @@ impl Admin {
     /// tries again.
     pub fn execute(&self, command: &str) -> Result<()> {
         for _ in 0..3 {
-            match self.running.borrow_mut().execute(command).as_deref() {
-                Ok("ok") => return Ok(()),
-                Ok("") | Err(_) => {}
-                Ok(error) if error.contains("_TIMED_OUT") => {}
-                Ok(error) => bail!("{error}"),
+            match self.running.borrow_mut().execute(command)?.as_str() {
+                "ok" => return Ok(()),
+                "" => {}
+                error if error.contains("_TIMED_OUT") => {}
+                error => bail!("{error}"),
             }
             eprintln!("admin.py has crashed or timed out, and starts again: {command}");
             let running = Running::start(&self.addresses)?;
@@ -47,24 +53,27 @@ impl Admin {
 impl Running {
     fn start(addresses: &str) -> Result<Self> {
         let mut command = languages::admin(addresses)?;
-        let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let input = process.stdin.take().context("the process has an input")?;
-        let output = process.stdout.take().context("the process has an output")?;
-        Ok(Self { process, input, output: BufReader::new(output) })
+        let mut process = Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()))?;
+        let input = process.child.stdin.take().context("the process has an input")?;
+        let output = process.child.stdout.take().context("the process has an output")?;
+        let (sender, lines) = channel();
+        forward_lines(output, sender, "");
+        Ok(Self { process, input, output: lines })
     }
 
     /// Returns the answer. It is empty if the process has ended.
     fn execute(&mut self, command: &str) -> Result<String> {
-        writeln!(self.input, "{command}")?;
-        let mut answer = String::new();
-        self.output.read_line(&mut answer)?;
-        Ok(answer.trim_end().to_owned())
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        if writeln!(self.input, "{command}").is_err() {
+            return Ok(String::new());
+        }
+        match self.output.recv_timeout(TIMEOUT) {
+            Ok(answer) => Ok(answer.trim_end().to_owned()),
+            Err(RecvTimeoutError::Disconnected) => Ok(String::new()),
+            Err(RecvTimeoutError::Timeout) => {
+                // A late answer must not be taken for that of the next command.
+                self.process.kill();
+                bail!("admin.py did not answer within {TIMEOUT:?}: {command}")
+            }
+        }
     }
 }

@@ -1,23 +1,12 @@
 //! Three nodes of Baton in front of Kafka.
 
-use crate::{
-    kafka::target_dir,
-    proxy::{self, Proxy},
-};
+use crate::proxy::{self, Proxy};
 use anyhow::Result;
-use baton_process_tests::{Host, ProcessCluster};
-use std::{
-    fs,
-    net::SocketAddr,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use baton_process_tests::{Host, ProcessCluster, launcher::baton_path};
+use baton_testkit::reserve_ports;
+use std::{fs, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
-/// The nodes use 303 ports from this one on.
-const KAFKA_PORT: u16 = 29_100;
 const SESSION: Duration = Duration::from_secs(15);
-const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running cluster. Dropping it stops the nodes.
 pub struct Baton {
@@ -35,41 +24,44 @@ impl Baton {
 
     /// Starts the nodes with further settings in their environment.
     pub fn start_with(kafka: SocketAddr, env: &[(&str, &str)]) -> Self {
-        Self::start_at(kafka, &target_dir().join("debug"), KAFKA_PORT, env)
+        Self::start_at(kafka, reserve_ports(Host::KAFKA_PORTS).start, env)
     }
 
     /// Starts nodes that tell their clients the addresses of a proxy.
     pub fn start_behind_proxy(kafka: SocketAddr) -> Result<(Self, Arc<Proxy>)> {
-        let ports = [0, 1, 2].map(|n| KAFKA_PORT + 101 * n);
+        let first = reserve_ports(Host::KAFKA_PORTS).start;
+        let ports = [0, 1, 2].map(|n| first + 101 * n);
         // The listener of each node, and that for the broker with the id 1.
         let proxy = Proxy::start(ports.into_iter().flat_map(|port| [port, port + 2]))?;
         let [a, b, c] = ports.map(|port| format!("{}:{port}", proxy::HOST));
         let advertise = format!("1={a},2={b},3={c}");
-        let baton = Self::start_with(kafka, &[("BATON_KAFKA_ADVERTISE", &advertise)]);
+        let baton = Self::start_at(kafka, first, &[("BATON_KAFKA_ADVERTISE", &advertise)]);
         Ok((Self { addresses: [a, b, c].join(","), ..baton }, proxy))
     }
 
-    /// Starts the build in a folder, or else that of this worktree. The nodes use 303 ports from
-    /// `port` on.
-    pub fn start_build(kafka: SocketAddr, bins: Option<&PathBuf>, port: u16) -> Self {
-        let own = target_dir().join("debug");
-        Self::start_at(kafka, bins.unwrap_or(&own), port, &[])
+    /// Starts the build in another folder.
+    pub fn start_build(kafka: SocketAddr, folder: &Path) -> Self {
+        Self::start_binary(
+            kafka,
+            &folder.join("baton"),
+            reserve_ports(Host::KAFKA_PORTS).start,
+            &[],
+        )
     }
 
-    /// Starts the build in `bins` with further settings. The nodes use 303 ports from `port` on.
-    pub fn start_at(kafka: SocketAddr, bins: &Path, port: u16, env: &[(&str, &str)]) -> Self {
-        let (mut hosts, addresses) = Host::with_kafka(bins, port, &kafka.to_string());
+    /// Starts the nodes with further settings. They use 303 ports from `port` on.
+    pub fn start_at(kafka: SocketAddr, port: u16, env: &[(&str, &str)]) -> Self {
+        Self::start_binary(kafka, &baton_path(), port, env)
+    }
+
+    fn start_binary(kafka: SocketAddr, binary: &Path, port: u16, env: &[(&str, &str)]) -> Self {
+        let (mut hosts, addresses) = Host::with_kafka(port, &kafka.to_string());
         for host in &mut hosts {
+            host.baton = binary.into();
             host.env.extend(env.iter().map(|(name, value)| ((*name).into(), (*value).into())));
         }
-        let cluster = ProcessCluster::start_on(
-            bins,
-            &format!("kafka-{port}"),
-            1,
-            SESSION,
-            hosts,
-            "127.0.0.1",
-        );
+        let cluster =
+            ProcessCluster::start_on(&format!("kafka-{port}"), 1, SESSION, hosts, "127.0.0.1");
         Self { cluster, port, addresses: addresses.join(",") }
     }
 
@@ -89,7 +81,7 @@ impl Baton {
             self.cluster.kill_node(node);
             while_down();
             self.cluster.start_node(node);
-            self.cluster.wait_ready(node, START_TIMEOUT);
+            self.cluster.wait_ready(node);
         }
     }
 

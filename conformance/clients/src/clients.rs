@@ -95,10 +95,11 @@ fn run_clients(options: &Options) -> Result<()> {
     let (mut alone, mut together) = (Vec::new(), Vec::new());
     let mut is_complete = !options.direct && options.client.is_empty() && options.step.is_empty();
     for version in &options.versions {
+        println!("| {version} | starting the servers ...");
         let mut kafka = Kafka::start(version, options.port, &[])?;
         let upstream = kafka.address.to_string();
         let protocols = if version.starts_with('3') { CLASSIC } else { BOTH };
-        let start = || Baton::start_build(kafka.address, None, options.port + 8);
+        let start = || Baton::start_at(kafka.address, options.port + 8, &[]);
         let mut baton = (!options.direct).then(start);
         if let Some(baton) = baton.as_ref().filter(|_| options.client != TOGETHER) {
             versions::compare(version, kafka.address, &baton.broker_address())?;

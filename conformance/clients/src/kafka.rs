@@ -1,23 +1,27 @@
 //! A real Apache Kafka in KRaft mode, for development, tests and comparisons. Maven fetches its jars.
 
 use anyhow::{Context, Result, bail};
+use baton_process_tests::launcher::{Process, try_output};
+use baton_testkit::{reserve_ports, try_eventually};
 use std::{
     fs::{self, Permissions},
     net::{SocketAddr, TcpStream},
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     thread,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 /// The version that is started if none is given.
 pub const DEFAULT_VERSION: &str = "4.4.0";
 const START_TIMEOUT: Duration = Duration::from_secs(90);
+/// The time limit of a download, a build or a script.
+pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A running broker. Dropping it stops the process and deletes its data.
 pub struct Kafka {
-    process: Child,
+    process: Process,
     /// Options of Java.
     jvm: &'static [&'static str],
     jars: PathBuf,
@@ -26,15 +30,15 @@ pub struct Kafka {
 }
 
 impl Kafka {
-    /// Starts a broker on the loopback address and waits until it accepts connections. Its
-    /// controller uses the next port. `settings` are lines for the file `server.properties`.
+    /// Starts a broker on the loopback address and waits until it accepts connections.
+    /// `settings` are lines for the file `server.properties`.
     pub fn start(version: &str, port: u16, settings: &[String]) -> Result<Self> {
         let mut brokers = Self::start_cluster(version, port, 1, SMALL_JVM, settings)?;
         brokers.pop().context("one broker was started")
     }
 
-    /// Starts a cluster. The brokers use the ports from `port` on; the next one is for the
-    /// controller, which is in the process of the first broker. `jvm` are options of Java.
+    /// Starts a cluster. The brokers use the ports from `port` on. The controller runs in the
+    /// first broker's process. `jvm` are options of Java.
     pub fn start_cluster(
         version: &str,
         port: u16,
@@ -43,18 +47,18 @@ impl Kafka {
         settings: &[String],
     ) -> Result<Vec<Self>> {
         let jars = jars(version)?.join("*");
-        let cluster = cluster_id()?;
+        let (cluster, controller) = (cluster_id()?, controller_port(settings));
         let mut started = Vec::new();
         for n in 0..brokers {
             let data_dir = target_dir().join(format!("kafka/data-{}", port + n));
             let _ = fs::remove_dir_all(&data_dir);
             fs::create_dir_all(&data_dir)?;
             let properties = data_dir.join("server.properties");
-            fs::write(&properties, server_properties(port, n, brokers, &data_dir, settings))?;
-            let format = java(&[&jars], "kafka.tools.StorageTool")
-                .args(["format", "--cluster-id", &cluster, "--config"])
-                .arg(&properties)
-                .output()
+            let text = server_properties(port, controller, n, brokers, &data_dir, settings);
+            fs::write(&properties, text)?;
+            let mut format = java(&[&jars], "kafka.tools.StorageTool");
+            format.args(["format", "--cluster-id", &cluster, "--config"]).arg(&properties);
+            let format = try_output(&mut format, START_TIMEOUT)
                 .context("java cannot be started: install a Java runtime, version 17 or newer")?;
             if !format.status.success() {
                 bail!(
@@ -82,36 +86,31 @@ impl Kafka {
 
     /// Kills the broker and starts it again with its data after a while.
     pub fn interrupt(&mut self, pause: Duration) -> Result<()> {
-        self.process.kill()?;
-        self.process.wait()?;
+        self.process.kill();
         thread::sleep(pause);
         self.process = run_broker(self.jvm, &self.jars, &self.data_dir)?;
         self.wait_until_ready()
     }
 
     fn wait_until_ready(&mut self) -> Result<()> {
-        let end = Instant::now() + START_TIMEOUT;
-        while TcpStream::connect(self.address).is_err() {
-            let exited = self.process.try_wait()?;
-            if exited.is_some() || Instant::now() > end {
-                let log = self.log().unwrap_or_default();
-                bail!("Kafka did not start at {}: {log}", self.address);
-            }
-            thread::sleep(Duration::from_millis(100));
+        let waited = try_eventually("Kafka listens or exits", START_TIMEOUT, || {
+            self.process.status().is_some() || TcpStream::connect(self.address).is_ok()
+        });
+        if waited.is_err() || self.process.status().is_some() {
+            bail!("Kafka did not start at {}: {}", self.address, self.log().unwrap_or_default());
         }
         Ok(())
     }
 
     /// Waits until the process ends.
     pub fn wait(&mut self) -> Result<()> {
-        self.process.wait()?;
+        self.process.child.wait()?;
         Ok(())
     }
 }
 impl Drop for Kafka {
     fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        self.process.kill();
         let _ = fs::remove_dir_all(&self.data_dir);
     }
 }
@@ -119,15 +118,15 @@ impl Drop for Kafka {
 /// Options of Java for a quick start.
 const SMALL_JVM: &[&str] = &["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"];
 
-fn run_broker(jvm: &[&str], jars: &Path, data_dir: &Path) -> Result<Child> {
+fn run_broker(jvm: &[&str], jars: &Path, data_dir: &Path) -> Result<Process> {
     let log = fs::File::create(data_dir.join("server.log"))?;
-    java_with(jvm, &[jars], "kafka.Kafka")
+    let mut broker = java_with(jvm, &[jars], "kafka.Kafka");
+    broker
         .arg(data_dir.join("server.properties"))
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
-        .stderr(log)
-        .spawn()
-        .context("java cannot be started")
+        .stderr(log);
+    Process::spawn(&mut broker).context("java cannot be started")
 }
 
 /// A command that runs a class of Kafka, for example one of its command-line tools.
@@ -173,7 +172,10 @@ pub fn tools() -> Result<PathBuf> {
              org.apache.kafka.tools.{class} \"$@\"\n",
             jars.display()
         );
-        fs::write(&file, script)?;
+        // Another run may be executing the script.
+        if !fs::read_to_string(&file).is_ok_and(|old| old == script) {
+            fs::write(&file, script)?;
+        }
         fs::set_permissions(file, Permissions::from_mode(0o755))?;
     }
     Ok(dir)
@@ -198,22 +200,30 @@ fn fetch(folder: &str, artifacts: &[Artifact<'_>]) -> Result<PathBuf> {
     let dir = target_dir().join("kafka").join(folder);
     let jars = dir.join("jars");
     let complete = dir.join("complete");
+    let _lock = lock(&dir)?;
     if complete.exists() {
         return Ok(jars);
     }
-    fs::create_dir_all(&dir)?;
     fs::write(dir.join("pom.xml"), pom(artifacts))?;
-    let status = Command::new("mvn")
-        .args(["--quiet", "--batch-mode", "dependency:copy-dependencies"])
-        .args(["-DincludeScope=runtime", "-DoutputDirectory=jars"])
-        .current_dir(&dir)
-        .status()
-        .context("mvn cannot be started: install Maven and a Java runtime (Debian: apt-get install maven)")?;
+    let mut maven = Command::new("mvn");
+    maven.args(["--quiet", "--batch-mode", "dependency:copy-dependencies"]);
+    maven.args(["-DincludeScope=runtime", "-DoutputDirectory=jars"]).current_dir(&dir);
+    let status = Process::spawn(&mut maven)
+        .context("install Maven and a Java runtime (Debian: apt-get install maven)")?
+        .wait_within(COMMAND_TIMEOUT)?;
     if !status.success() {
         bail!("Maven cannot fetch {artifacts:?}: check the versions and the network");
     }
     fs::write(complete, "")?;
     Ok(jars)
+}
+
+/// Creates a directory and locks it, so that two runs do not install into it at the same time.
+pub(crate) fn lock(dir: &Path) -> Result<fs::File> {
+    fs::create_dir_all(dir)?;
+    let (file, what) = (fs::File::open(dir)?, format!("{} is unlocked", dir.display()));
+    try_eventually(&what, COMMAND_TIMEOUT, || file.try_lock())?;
+    Ok(file)
 }
 
 fn pom(artifacts: &[Artifact<'_>]) -> String {
@@ -232,15 +242,25 @@ fn pom(artifacts: &[Artifact<'_>]) -> String {
     )
 }
 
+/// The port of the controller's listener in `settings`, or else a reserved port.
+fn controller_port(settings: &[String]) -> u16 {
+    let named = settings.iter().rev().find_map(|setting| {
+        let (_, rest) = setting.split_once("CONTROLLER://")?;
+        rest.split([':', ',', '\n']).nth(1)?.trim().parse().ok()
+    });
+    named.unwrap_or_else(|| reserve_ports(1).start)
+}
+
 /// The settings of broker `n`, from 0.
 fn server_properties(
     port: u16,
+    controller: u16,
     n: u16,
     brokers: u16,
     data_dir: &Path,
     settings: &[String],
 ) -> String {
-    let (listener, controller) = (port + n, port + brokers);
+    let listener = port + n;
     let (roles, controller_listener) = match n {
         0 => ("broker,controller", format!(",CONTROLLER://127.0.0.1:{controller}")),
         _ => ("broker", String::new()),
@@ -276,5 +296,5 @@ fn cluster_id() -> Result<String> {
 
 /// The folder for everything that is built or fetched.
 pub fn target_dir() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target")
+    baton_testkit::workspace_root().join("target")
 }

@@ -25,8 +25,7 @@ const SETTINGS: [&str; 4] = [
 
 pub fn run(version: &str, port: u16) -> Result<()> {
     let brokers = Kafka::start_cluster(version, port, 2, JVM, &SETTINGS.map(String::from))?;
-    let bins = target_dir().join("debug");
-    let baton = Baton::start_at(brokers[0].address, &bins, port + 8, &[]);
+    let baton = Baton::start_at(brokers[0].address, port + 8, &[]);
     let log = |n: u16| target_dir().join(format!("kafka/data-{}/server.log", port + n));
     let setup = json!({
         "kafka": brokers[0].address,
@@ -34,11 +33,12 @@ pub fn run(version: &str, port: u16) -> Result<()> {
         "logs": [log(0), log(1)],
         "baton": baton.addresses,
         "http": baton.http(),
-        "program": bins.join("baton"),
+        "program": baton_process_tests::launcher::baton_path(),
         "tools": kafka::jars(DEFAULT_VERSION)?.join("*"),
         "streams": [kafka::streams_jars()?.join("*"), languages::streams_class("WordCount")?],
     });
-    ensure!(languages::lag()?.arg(setup.to_string()).status()?.success(), "a step has failed");
+    let status = languages::run_series(languages::lag()?.arg(setup.to_string()))?;
+    ensure!(status.success(), "a step has failed");
     baton.delete_files();
     Ok(())
 }

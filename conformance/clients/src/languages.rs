@@ -1,14 +1,15 @@
 //! The clients, and the installation of their languages.
 
 use crate::{
-    kafka::{self, target_dir},
+    kafka::{self, COMMAND_TIMEOUT, target_dir},
     scenarios::{EXACTLY_ONCE, NEW_TOPIC, OTHER_PROTOCOL, STATIC_RESTART},
 };
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
+use baton_process_tests::launcher::{Process, try_output};
 use std::{
     fs,
     path::{Path, PathBuf},
-    process::Command,
+    process::{Command, ExitStatus, Stdio},
 };
 
 /// A client library.
@@ -197,11 +198,12 @@ pub fn installed(
     install: impl FnOnce(&Path) -> Result<()>,
 ) -> Result<PathBuf> {
     let dir = target_dir().join("kafka").join(name);
+    let _lock = kafka::lock(&dir)?;
     let marker = dir.join("installed");
     if fs::read_to_string(&marker).is_ok_and(|text| text == versions) {
         return Ok(dir);
     }
-    fs::create_dir_all(&dir)?;
+    println!("installing {name} ...");
     install(&dir)?;
     fs::write(marker, versions)?;
     Ok(dir)
@@ -276,12 +278,18 @@ fn node_script() -> Result<PathBuf> {
         let mut npm = Command::new("npm");
         succeed(npm.current_dir(dir).args(["install", "--no-audit", "--no-fund"]).args(&packages))
     })?;
+    let _lock = kafka::lock(&dir)?;
     // Node looks for packages beside the script.
     let (script, source) = (dir.join("member.mjs"), fs::read(sources().join("member.mjs"))?);
     if !fs::read(&script).is_ok_and(|copy| copy == source) {
         fs::write(&script, source)?;
     }
     Ok(script)
+}
+
+/// Runs a series of tests that prints its own progress.
+pub fn run_series(command: &mut Command) -> Result<ExitStatus> {
+    Ok(Process::spawn(command)?.wait_within(6 * COMMAND_TIMEOUT)?)
 }
 
 pub fn succeed(command: &mut Command) -> Result<()> {
@@ -291,7 +299,7 @@ pub fn succeed(command: &mut Command) -> Result<()> {
 /// Runs a command to its end, and returns its output.
 pub fn output(command: &mut Command) -> Result<String> {
     let program = command.get_program().to_string_lossy().into_owned();
-    let output = command.output().with_context(|| format!("{program} cannot be started"))?;
+    let output = try_output(command.stdin(Stdio::null()), COMMAND_TIMEOUT)?;
     if !output.status.success() {
         let text = [&output.stdout[..], &output.stderr].map(String::from_utf8_lossy).concat();
         bail!("{program} has failed: {}", text.trim_end());

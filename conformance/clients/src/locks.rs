@@ -59,7 +59,7 @@ impl<'a> Group<'a> {
 
 pub fn run(version: &str, port: u16) -> Result<()> {
     let mut kafka = Kafka::start_cluster(version, port, 1, JVM, &[SETTINGS.into()])?.remove(0);
-    let mut baton = Baton::start_build(kafka.address, None, port + 8);
+    let mut baton = Baton::start_at(kafka.address, port + 8, &[]);
     let protocols = if version.starts_with('3') { CLASSIC } else { BOTH };
     let direct = Target { addresses: kafka.address.to_string(), protocols, upstream: None };
     let through = Target { addresses: baton.addresses.clone(), protocols: BOTH, upstream: None };

@@ -6,7 +6,11 @@ use baton_kafka_clients::{
     kafka::{self, Kafka},
     lag, locks, rebalances, streams, suites, timing, versions,
 };
+use baton_testkit::reserve_ports;
 use std::{env, time::Duration};
+
+/// A run uses 8 ports for Kafka, and the rest for Baton.
+const PORTS: u16 = 320;
 
 const USAGE: &str = "\
 usage: cargo xtask kafka [VERSION] [--port PORT] [SETTING=VALUE …]
@@ -76,9 +80,10 @@ fn main() -> Result<()> {
         Some((command, rest)) if command == "rebalances" => {
             rebalances::run(&rebalance_options(rest)?)
         }
-        Some((command, rest)) if command == "disconnects" => {
-            disconnects::run(rest.first().map_or(kafka::DEFAULT_VERSION, String::as_str), 29_092)
-        }
+        Some((command, rest)) if command == "disconnects" => disconnects::run(
+            rest.first().map_or(kafka::DEFAULT_VERSION, String::as_str),
+            reserve_ports(1).start,
+        ),
         Some((command, rest)) if command == "timing" => {
             let clients::Options { versions, client, step, port, .. } = client_options(rest)?;
             versions.iter().try_for_each(|version| timing::run(version, &client, &step, port))
@@ -98,7 +103,7 @@ fn main() -> Result<()> {
             let options = client_options(rest)?;
             suites::run(&options.client, options.port)
         }
-        Some((command, [])) if command == "held" => held::run(29_092),
+        Some((command, [])) if command == "held" => held::run(reserve_ports(3).start),
         _ => bail!("{USAGE}"),
     }
 }
@@ -124,7 +129,7 @@ fn run_kafka(args: &[String]) -> Result<()> {
 }
 
 fn client_options(args: &[String]) -> Result<clients::Options> {
-    let mut options = clients::Options { port: 29_092, ..Default::default() };
+    let mut options = clients::Options { port: reserve_ports(PORTS).start, ..Default::default() };
     let mut args = args.iter();
     while let Some(arg) = args.next() {
         match arg.as_str() {
@@ -149,7 +154,7 @@ fn rebalance_options(args: &[String]) -> Result<rebalances::Options> {
         protocol: String::new(),
         system: String::new(),
         rounds: 5,
-        port: 29_092,
+        port: reserve_ports(PORTS).start,
         other: None,
         commit_ms: None,
         pause: Duration::from_secs(3),

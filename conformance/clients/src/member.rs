@@ -1,13 +1,16 @@
 //! A process with one member of a group. `README.md` describes what it reads and prints.
 
 use anyhow::{Context, Result, bail};
+use baton_process_tests::launcher::Process;
+use baton_testkit::try_eventually;
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     io::{BufRead, BufReader, Read, Write},
     ops::Range,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     rc::Rc,
+    slice,
     sync::mpsc::{Receiver, Sender, channel},
     thread,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
@@ -53,7 +56,11 @@ impl Owners {
 /// Marks lines that were printed as errors.
 const ERROR: &str = "error: ";
 
-fn forward_lines(output: impl Read + Send + 'static, sender: Sender<String>, prefix: &'static str) {
+pub fn forward_lines(
+    output: impl Read + Send + 'static,
+    sender: Sender<String>,
+    prefix: &'static str,
+) {
     thread::spawn(move || {
         for line in BufReader::new(output).lines().map_while(Result::ok) {
             if sender.send(format!("{prefix}{line}")).is_err() {
@@ -72,7 +79,7 @@ fn now_ms() -> u64 {
 pub struct Member {
     /// The name of its client.
     name: &'static str,
-    process: Child,
+    process: Process,
     lines: Receiver<String>,
     owners: Owners,
     /// The partitions, and when the member got them.
@@ -93,11 +100,11 @@ pub struct Member {
 impl Member {
     pub fn start(name: &'static str, command: &mut Command, owners: &Owners) -> Result<Self> {
         let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut process = command.spawn().with_context(|| format!("cannot start {command:?}"))?;
+        let mut process = Process::spawn(command)?;
         let (sender, lines) = channel();
-        let output = process.stdout.take().context("the process has an output")?;
+        let output = process.child.stdout.take().context("the process has an output")?;
         forward_lines(output, sender.clone(), "");
-        let errors = process.stderr.take().context("the process has an output for errors")?;
+        let errors = process.child.stderr.take().context("the process has an output for errors")?;
         forward_lines(errors, sender, ERROR);
         Ok(Self {
             name,
@@ -119,7 +126,7 @@ impl Member {
         while let Ok(line) = self.lines.try_recv() {
             self.handle_event(&line);
         }
-        if self.process.try_wait()?.is_some() {
+        if self.process.status().is_some() {
             self.read_to_end();
             bail!("the client has ended: {}", self.describe());
         }
@@ -168,7 +175,7 @@ impl Member {
 
     /// Reads the remaining output. The process must have ended.
     fn read_to_end(&mut self) {
-        while let Ok(line) = self.lines.recv() {
+        while let Ok(line) = self.lines.recv_timeout(TIMEOUT) {
             self.handle_event(&line);
         }
     }
@@ -183,7 +190,7 @@ impl Member {
     }
 
     fn send(&mut self, command: &str) -> Result<()> {
-        let input = self.process.stdin.as_mut().context("the process has an input")?;
+        let input = self.process.child.stdin.as_mut().context("the process has an input")?;
         Ok(writeln!(input, "{command}")?)
     }
 
@@ -204,17 +211,9 @@ impl Member {
     fn attempt(&mut self, command: &str) -> Result<bool> {
         self.has_succeeded = None;
         self.send(command)?;
-        let end = Instant::now() + TIMEOUT;
-        loop {
-            self.update()?;
-            if let Some(has_succeeded) = self.has_succeeded {
-                return Ok(has_succeeded);
-            }
-            if Instant::now() > end {
-                bail!("{command} is not done after {} s: {}", TIMEOUT.as_secs(), self.describe());
-            }
-            thread::sleep(Duration::from_millis(10));
-        }
+        let is_done = |members: &mut [Member]| members[0].has_succeeded.is_some();
+        wait_until(slice::from_mut(self), &format!("{command} is done"), is_done)?;
+        Ok(self.has_succeeded == Some(true))
     }
 
     /// Whether the member has received partitions at any time. It may have ended.
@@ -227,15 +226,13 @@ impl Member {
     pub fn close(mut self) -> Result<u64> {
         self.send("close")?;
         let began = Instant::now();
-        while self.process.try_wait()?.is_none() {
-            if began.elapsed() > TIMEOUT {
-                bail!("the client does not close: {}", self.describe());
-            }
-            thread::sleep(Duration::from_millis(10));
-        }
+        let status = self
+            .process
+            .wait_within(TIMEOUT)
+            .with_context(|| format!("the client does not close: {}", self.describe()))?;
         self.owners.calls.borrow_mut().push(("close".into(), began.elapsed()));
         self.read_to_end();
-        if !self.process.wait()?.success() {
+        if !status.success() {
             bail!("the client has failed: {}", self.describe());
         }
         Ok(self.changed_at)
@@ -243,49 +240,45 @@ impl Member {
 }
 impl Drop for Member {
     fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        self.process.kill();
         self.read_to_end();
         self.set_assigned(now_ms(), BTreeSet::new());
     }
 }
 
-/// The end of an error after a timeout, which describes each member.
-fn describe_timeout(members: &[Member]) -> String {
-    let members: Vec<String> = members.iter().map(Member::describe).collect();
-    format!("after {} s: {}", TIMEOUT.as_secs(), members.join("; "))
+fn describe_all(members: &[Member]) -> String {
+    members.iter().map(Member::describe).collect::<Vec<_>>().join("; ")
+}
+
+/// Reads the members' output until `condition` holds. Fails immediately if a member exits.
+fn wait_until(
+    members: &mut [Member],
+    what: &str,
+    mut condition: impl FnMut(&mut [Member]) -> bool,
+) -> Result<()> {
+    let waited = try_eventually(what, TIMEOUT, || {
+        let updated = members.iter_mut().try_for_each(Member::update);
+        (updated.is_err() || condition(members)).then_some(updated)
+    });
+    waited.with_context(|| describe_all(members))?
 }
 
 /// Waits until the members together have all partitions, each of them the same number. Before that
 /// a partition may still move, and its new owner reads records again that were not committed.
 pub fn wait_for_partitions(members: &mut [Member], partitions: u64) -> Result<()> {
-    let end = Instant::now() + TIMEOUT;
-    loop {
-        members.iter_mut().try_for_each(Member::update)?;
+    wait_until(members, "the partitions are divided evenly", |members| {
         let count: usize = members.iter().map(|m| m.assigned.len()).sum();
         let all: BTreeSet<u64> = members.iter().flat_map(|m| m.assigned.keys()).copied().collect();
         let is_balanced = members.iter().all(|m| m.assigned.len() == count / members.len());
-        if count == partitions as usize && all.len() == count && is_balanced {
-            return Ok(());
-        }
-        if Instant::now() > end {
-            bail!("the partitions are not divided evenly {}", describe_timeout(members));
-        }
-        thread::sleep(Duration::from_millis(20));
-    }
+        count == partitions as usize && all.len() == count && is_balanced
+    })
 }
 
 /// Waits until each member has received more assignments than its number in `before`.
 pub fn wait_for_assignments(members: &mut [Member], before: &[u64]) -> Result<()> {
-    let end = Instant::now() + TIMEOUT;
-    while members.iter().zip(before).any(|(m, before)| m.assignments == *before) {
-        members.iter_mut().try_for_each(Member::update)?;
-        if Instant::now() > end {
-            bail!("the group has not been taken over {}", describe_timeout(members));
-        }
-        thread::sleep(Duration::from_millis(10));
-    }
-    Ok(())
+    wait_until(members, "the group is taken over", |members| {
+        members.iter().zip(before).all(|(m, before)| m.assignments != *before)
+    })
 }
 
 /// Waits until the members have read the numbers of a range, each of them once, and nothing else.
@@ -307,34 +300,26 @@ pub fn read_records(members: &mut [Member], expected: Range<u64>) -> Result<()> 
 
 /// Waits until the members have read the numbers of a range at least once.
 pub fn read_all_records(members: &mut [Member], expected: Range<u64>) -> Result<Vec<u64>> {
-    let end = Instant::now() + TIMEOUT;
     let (mut read, mut missing) = (Vec::new(), BTreeSet::from_iter(expected.clone()));
-    while !missing.is_empty() {
-        members.iter_mut().try_for_each(Member::update)?;
+    let waited = wait_until(members, "all records are read", |members| {
         for record in members.iter_mut().flat_map(|m| m.records.drain(..)) {
             missing.remove(&record);
             read.push(record);
         }
-        if Instant::now() > end {
-            let missing = missing.len();
-            bail!("{missing} records of {expected:?} are missing {}", describe_timeout(members));
-        }
-        thread::sleep(Duration::from_millis(10));
-    }
+        missing.is_empty()
+    });
+    waited.with_context(|| format!("{} records of {expected:?} are missing", missing.len()))?;
     Ok(read)
 }
 
 /// Lets the members commit again and again, until `check` succeeds.
 pub fn commit_until(members: &mut [Member], check: impl Fn() -> Result<()>) -> Result<()> {
-    let end = Instant::now() + TIMEOUT;
-    loop {
-        for member in members.iter_mut() {
-            member.attempt("commit")?;
+    let waited = try_eventually("the offsets are committed", TIMEOUT, || {
+        match members.iter_mut().try_for_each(|member| member.attempt("commit").map(drop)) {
+            Ok(()) => check().map(Ok),
+            // A member has exited or hangs, so waiting does not help.
+            failed => Ok(failed),
         }
-        match check() {
-            Ok(()) => return Ok(()),
-            Err(error) if Instant::now() > end => bail!("{error} {}", describe_timeout(members)),
-            Err(_) => thread::sleep(Duration::from_millis(500)),
-        }
-    }
+    });
+    waited.with_context(|| describe_all(members))?
 }

@@ -5,19 +5,20 @@
 
 use crate::{
     admin::Admin,
-    kafka::{Kafka, target_dir},
-    languages::{BOTH, CLIENTS, succeed},
+    kafka::Kafka,
+    languages::{BOTH, CLIENTS, run_series, succeed},
     scenarios::{Case, SCENARIOS, Target},
 };
 use anyhow::{Result, bail};
-use baton_process_tests::{Host, ProcessCluster};
+use baton_process_tests::{
+    Host, ProcessCluster,
+    launcher::{TempDir, baton},
+};
 use std::{env, fs, path::Path, process::Command, time::Duration};
 
 /// The CA that the member programs trust.
 const CA: &str = "KAFKA_CA";
 const DOMAIN: &str = "kafka.test";
-/// Each node has this port, at an address of its own.
-const PORT: u16 = 29_100;
 const SESSION: Duration = Duration::from_secs(15);
 
 /// Runs the scenario in which members come and go, for each client whose name contains `client`.
@@ -33,12 +34,8 @@ fn run_again_with_names() -> Result<()> {
         return baton_testkit::skip("one port is not tested, that needs root")
             .map_err(anyhow::Error::msg);
     }
-    let dir = target_dir().canonicalize()?.join("kafka/one-port");
-    let _ = fs::remove_dir_all(&dir);
-    let baton = |args: &[&str]| {
-        let mut command = Command::new(target_dir().join("debug/baton"));
-        succeed(command.arg("certificate").args(args).arg("--out").arg(&dir))
-    };
+    let dir = TempDir::new("one-port");
+    let baton = |args: &[&str]| succeed(baton(&["certificate"]).args(args).arg("--out").arg(&*dir));
     baton(&["ca"])?;
     baton(&["node", DOMAIN, &format!("*.{DOMAIN}"), "--ca", &dir.to_string_lossy()])?;
     let host = |n: u8| {
@@ -47,38 +44,39 @@ fn run_again_with_names() -> Result<()> {
     let hosts = dir.join("hosts");
     let known = fs::read_to_string("/etc/hosts")?;
     fs::write(&hosts, format!("{known}\n{}", [1, 2, 3].map(host).concat()))?;
-    let status = Command::new("unshare")
+    let mut again = Command::new("unshare");
+    again
         .args(["--mount", "sh", "-c", "mount --bind \"$0\" /etc/hosts && exec \"$@\""])
         .arg(hosts)
         .arg(env::current_exe()?)
         .args(env::args_os().skip(1))
-        .env(CA, dir.join("ca.pem"))
-        .status()?;
+        .env(CA, dir.join("ca.pem"));
+    let status = run_series(&mut again)?;
     if status.success() { Ok(()) } else { bail!("a client does not work through one port") }
 }
 
 /// Starts three nodes that Kafka clients reach at different addresses, but at the same port.
-fn start_baton(kafka: &Kafka, ca: &Path) -> ProcessCluster {
-    let bins = target_dir().join("debug");
-    let (mut hosts, _) = Host::with_kafka(&bins, PORT, &kafka.address.to_string());
+fn start_baton(kafka: &Kafka, port: u16, ca: &Path) -> ProcessCluster {
+    let (mut hosts, _) = Host::with_kafka(port, &kafka.address.to_string());
     let file = |name: &str| ca.with_file_name(name).to_string_lossy().into_owned();
     for (n, host) in (1..).zip(&mut hosts) {
         let settings = [
-            ("BATON_KAFKA", format!("127.0.0.{n}:{PORT}")),
+            ("BATON_KAFKA", format!("127.0.0.{n}:{port}")),
             ("BATON_KAFKA_ADVERTISE", String::new()),
-            ("BATON_KAFKA_DOMAIN", format!("{DOMAIN}:{PORT}")),
+            ("BATON_KAFKA_DOMAIN", format!("{DOMAIN}:{port}")),
             ("BATON_KAFKA_CERT", file(&format!("{DOMAIN}.pem"))),
             ("BATON_KAFKA_KEY", file(&format!("{DOMAIN}.key"))),
         ];
         host.env.extend(settings.map(|(name, value)| (name.into(), value)));
     }
-    ProcessCluster::start_on(&bins, "one-port", 1, SESSION, hosts, "127.0.0.1")
+    ProcessCluster::start_on("one-port", 1, SESSION, hosts, "127.0.0.1")
 }
 
 fn run_clients(version: &str, kafka_port: u16, client: &str, ca: &Path) -> Result<()> {
     let kafka = Kafka::start(version, kafka_port, &[])?;
-    let cluster = start_baton(&kafka, ca);
-    let addresses = format!("bootstrap.{DOMAIN}:{PORT}");
+    let port = kafka_port + 8;
+    let cluster = start_baton(&kafka, port, ca);
+    let addresses = format!("bootstrap.{DOMAIN}:{port}");
     let admin = Admin::start(&addresses)?;
     let target = Target { addresses, protocols: BOTH, upstream: None };
     let mut failed = Vec::new();

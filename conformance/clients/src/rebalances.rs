@@ -26,7 +26,7 @@ pub struct Options {
     /// Only systems whose name in the table contains this text.
     pub system: String,
     pub rounds: usize,
-    /// Kafka uses this port and the next one, Baton the ports from 8 more on.
+    /// Kafka uses this port, Baton the ports from 8 more on.
     pub port: u16,
     /// A folder with another build of `baton`, to compare both.
     pub other: Option<PathBuf>,
@@ -48,9 +48,10 @@ pub fn run(options: &Options) -> Result<()> {
     let target = |addresses| Target { addresses, protocols: BOTH, upstream: None };
     let name = format!("Apache Kafka {}", options.kafka);
     let (mut systems, mut batons) = (vec![(&*name, target(kafka.address.to_string()))], Vec::new());
-    let other = options.other.as_ref().map(|bins| ("other build", Some(bins), 400));
-    for (name, bins, offset) in [("Baton", None, 8)].into_iter().chain(other) {
-        let baton = Baton::start_build(kafka.address, bins, options.port + offset);
+    let own = Baton::start_at(kafka.address, options.port + 8, &[]);
+    let other =
+        options.other.as_ref().map(|dir| ("other build", Baton::start_build(kafka.address, dir)));
+    for (name, baton) in [("Baton", own)].into_iter().chain(other) {
         systems.push((name, target(baton.addresses.clone())));
         batons.push(baton);
     }

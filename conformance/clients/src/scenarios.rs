@@ -81,6 +81,8 @@ pub struct Case<'a> {
     sent: u64,
     /// The times of the steps that have ended.
     pub steps: Vec<Duration>,
+    /// The names of the running scenario's steps.
+    names: &'static [&'static str],
     began: Instant,
 }
 
@@ -95,10 +97,23 @@ impl<'a> Case<'a> {
         let group = format!("{now}-{}-{protocol}", client.name);
         admin.execute(&format!("create {group} {PARTITIONS}"))?;
         let (owners, steps, began) = (Owners::default(), Vec::new(), Instant::now());
-        Ok(Self { client, protocol, target, admin, group, owners, sent: 0, steps, began })
+        Ok(Self {
+            client,
+            protocol,
+            target,
+            admin,
+            group,
+            owners,
+            sent: 0,
+            steps,
+            names: &[],
+            began,
+        })
     }
 
     pub fn run(&mut self, scenario: &Scenario) -> Result<()> {
+        self.names = scenario.steps;
+        self.announce_step();
         (scenario.run)(self)?;
         self.owners.check()?;
         self.finish_step();
@@ -108,6 +123,13 @@ impl<'a> Case<'a> {
     pub fn finish_step(&mut self) {
         self.steps.push(self.began.elapsed());
         self.began = Instant::now();
+        self.announce_step();
+    }
+
+    fn announce_step(&self) {
+        if let Some(step) = self.names.get(self.steps.len()) {
+            println!("{} {}: {step} ...", self.client.name, self.protocol);
+        }
     }
 
     /// Produces the next numbers to the topic.

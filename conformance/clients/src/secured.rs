@@ -2,16 +2,12 @@
 
 use crate::{
     baton::Baton,
-    kafka::{Kafka, target_dir},
+    kafka::{COMMAND_TIMEOUT, Kafka},
     languages::{self, BOTH, CLASSIC, succeed},
 };
 use anyhow::{Result, bail};
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    process::Command,
-    time::Instant,
-};
+use baton_process_tests::launcher::{TempDir, baton, try_output};
+use std::{fs, path::Path, time::Instant};
 
 /// How the users authenticate.
 const LOGINS: [&str; 3] = ["password", "token", "certificate"];
@@ -58,6 +54,7 @@ fn settings(port: u16, certificates: &Path) -> Vec<String> {
 
 /// Fails if a user may do more or less through Baton than directly.
 pub fn run(version: &str, port: u16) -> Result<()> {
+    println!("| {version} | starting Kafka with ACLs ...");
     let certificates = create_certificates()?;
     let kafka = Kafka::start(version, port, &settings(port, &certificates))?;
     let (address, with_tls) = (kafka.address.to_string(), format!("127.0.0.1:{}", port + 2));
@@ -66,6 +63,7 @@ pub fn run(version: &str, port: u16) -> Result<()> {
     fs::write(&account, "SCRAM-SHA-256:baton:secret")?;
     let protocols = if version.starts_with('3') { CLASSIC } else { BOTH };
     for login in LOGINS {
+        println!("| {version} | users and access rules, {login} ...");
         let began = Instant::now();
         let file = |name: &str| certificates.join(name).to_string_lossy().into_owned();
         let with_certificates = [
@@ -81,7 +79,7 @@ pub fn run(version: &str, port: u16) -> Result<()> {
             kafka_address = &with_tls;
         }
         let env: Vec<_> = env.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        let baton = Baton::start_at(kafka.address, &target_dir().join("debug"), port + 8, &env);
+        let baton = Baton::start_at(kafka.address, port + 8, &env);
         let args = [&["compare", kafka_address, &baton.addresses], protocols].concat();
         execute(&args, login, &certificates)?;
         baton.delete_files();
@@ -95,13 +93,9 @@ pub fn run(version: &str, port: u16) -> Result<()> {
 const RULE: &str = "RULE:^CN=([^,]+)$/$1/";
 
 /// Makes the certificates of Kafka, of Baton and of all users, and the accounts of the users.
-pub fn create_certificates() -> Result<PathBuf> {
-    let dir = target_dir().canonicalize()?.join("kafka/certificates");
-    let _ = fs::remove_dir_all(&dir);
-    let baton = |args: &[&str]| {
-        let mut command = Command::new(target_dir().join("debug/baton"));
-        succeed(command.arg("certificate").args(args).arg("--out").arg(&dir))
-    };
+pub fn create_certificates() -> Result<TempDir> {
+    let dir = TempDir::new("certificates");
+    let baton = |args: &[&str]| succeed(baton(&["certificate"]).args(args).arg("--out").arg(&*dir));
     baton(&["ca"])?;
     let ca = dir.to_string_lossy();
     baton(&["node", "localhost", "127.0.0.1", "--ca", &ca])?;
@@ -127,7 +121,7 @@ fn execute(args: &[&str], login: &str, certificates: &Path) -> Result<()> {
     for _ in 0..3 {
         let mut command = languages::secured()?;
         command.args(args).env("LOGIN", login).env("CERTIFICATES", certificates);
-        let output = command.output()?;
+        let output = try_output(&mut command, COMMAND_TIMEOUT)?;
         match output.status.code() {
             Some(0) => return Ok(()),
             Some(_) => bail!("{}", String::from_utf8_lossy(&output.stderr).trim_end()),

@@ -21,8 +21,6 @@ use std::{
 
 /// It knows nothing of the protocol.
 const KAFKA: &str = "3.6.2";
-/// Kafka uses this port and the next one.
-const PORT: u16 = 29_092;
 const PARTITIONS: u64 = 4;
 /// How many words come at once, and how often.
 const WORDS: u64 = 20;
@@ -148,7 +146,7 @@ pub fn run(duration: Duration) -> Result<()> {
     let dir = kafka::target_dir().join("kafka/streams-run");
     let _ = fs::remove_dir_all(&dir);
     fs::create_dir_all(&dir)?;
-    let mut kafka = Kafka::start(KAFKA, PORT, &[])?;
+    let mut kafka = Kafka::start(KAFKA, baton_testkit::reserve_ports(1).start, &[])?;
     let mut baton = Baton::start(kafka.address);
     let (addresses, upstream) = (baton.addresses.clone(), kafka.address.to_string());
     let admin = Admin::start(&upstream)?;

@@ -172,7 +172,7 @@ pub fn run(name: &str, port: u16) -> Result<()> {
         };
         ensure!(direct.len() > selection / 2, "only {} tests pass at Kafka", direct.len());
         let kafka = Kafka::start(DEFAULT_VERSION, port, &[])?;
-        let baton = Baton::start_build(kafka.address, None, port + 8);
+        let baton = Baton::start_at(kafka.address, port + 8, &[]);
         let (broker, node) = (baton.broker_address(), baton.addresses.split(',').next());
         let address = node.filter(|_| !suite.is_at_broker).unwrap_or(&broker);
         let tests = Tests::build(suite, address)?;

@@ -131,7 +131,7 @@ fn too_slow(steps: &[&str], direct: &Times, passed: &Times) -> Vec<String> {
 pub fn run(version: &str, name: &str, step: &str, port: u16) -> Result<()> {
     let kafka = Kafka::start(version, port, &[])?;
     let (baton, address) =
-        (Baton::start_build(kafka.address, None, port + 8), kafka.address.to_string());
+        (Baton::start_at(kafka.address, port + 8, &[]), kafka.address.to_string());
     let (is_old, mut failures) = (version.starts_with('3'), Vec::new());
     let clients = CLIENTS.iter().chain([&KAFKA_STREAMS, &KAFKA_STREAMS_CLASSIC]);
     for client in clients.filter(|client| client.name.contains(name)) {

@@ -89,6 +89,7 @@ pub fn run<'a>(
 ) -> Result<Vec<Group<'a>>> {
     let mut groups = Vec::new();
     for (protocol, names) in GROUPS.iter().filter(|g| target.protocols.contains(&g.0)) {
+        println!("{} {protocol}: {} ...", names.join(", "), STEPS[0]);
         let case = Case::new(&CLIENTS[0], protocol, target, admin)?;
         let mut group = Group { case, members: Vec::new(), names, result: Ok(()) };
         let began = Instant::now();
@@ -98,10 +99,12 @@ pub fn run<'a>(
     }
     let began = Instant::now();
     if let Some(baton) = baton {
+        println!("all groups: {} ...", STEPS[1]);
         baton.kill_each_node(|| groups.iter_mut().for_each(Group::process_records));
     }
     groups.iter_mut().for_each(|g| g.finish_step(began));
     let began = Instant::now();
+    println!("all groups: {} ...", STEPS[2]);
     kafka.interrupt(KAFKA_PAUSE)?;
     for group in &mut groups {
         group.process_records();

@@ -2,12 +2,14 @@
 
 use crate::{kafka, languages::output};
 use anyhow::{Result, ensure};
+use baton_process_tests::launcher::TempDir;
 use std::{env, fs};
 
 /// Lists and describes a group without members, then resets and deletes its offsets and the group.
 pub fn administrate(addresses: &str, group: &str) -> Result<()> {
     let jars = kafka::jars(kafka::DEFAULT_VERSION)?.join("*");
-    let config = kafka::target_dir().join("kafka/tools.properties");
+    let dir = TempDir::new("kafka-tools");
+    let config = dir.join("tools.properties");
     let ca = env::var("KAFKA_CA").map(|ca| {
         format!("security.protocol=SSL\nssl.truststore.type=PEM\nssl.truststore.location={ca}\n")
     });

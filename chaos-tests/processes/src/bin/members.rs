@@ -37,12 +37,11 @@ fn main() -> Result<()> {
     if let Some(what) = missing() {
         bail!("the workers need {what}");
     }
-    let bins = std::env::current_exe()?.parent().context("no folder")?.to_path_buf();
     let end = Instant::now() + Duration::from_secs(60 * minutes);
     while Instant::now() < end {
         println!("\nseed {seed}");
         let start = if is_warm { Fleet::start_warm } else { Fleet::start };
-        let mut fleet = start(&bins, &format!("members-{seed}"));
+        let mut fleet = start(&format!("members-{seed}"));
         let mut random = Rng(seed);
         for _ in 0..ROUNDS {
             if Instant::now() >= end {
@@ -89,5 +88,5 @@ fn run_round(fleet: &mut Fleet, random: &mut Rng, is_warm: bool) {
         fleet.round(&faults);
         fleet.cluster.start_node(node);
     }
-    fleet.cluster.wait_ready(node, Duration::from_secs(30));
+    fleet.cluster.wait_ready(node);
 }

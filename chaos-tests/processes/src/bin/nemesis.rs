@@ -12,6 +12,7 @@ use baton_process_tests::{
     Host, ProcessCluster,
     disk::{SlowSyncs, SmallDisk},
     http::call,
+    launcher::baton_path,
     namespaces::{HUB, Network, address},
 };
 use serde::{Deserialize, Serialize};
@@ -98,12 +99,11 @@ fn main() -> Result<()> {
         println!("no permission for network namespaces, so no partitions");
     }
     let net = tag.as_deref().map(Network::existing);
-    let bins = std::env::current_exe()?.parent().context("no folder")?.to_path_buf();
     let mut done = read(&state)?;
     let mut number =
         first.unwrap_or_else(|| done.iter().map(|e| e.number).max().map_or(1, |n| n + 1));
     while done.iter().map(|e| e.kills).sum::<u64>() < kills {
-        let e = run_episode(number, &bins, net.as_deref(), old.as_deref())?;
+        let e = run_episode(number, net.as_deref(), old.as_deref())?;
         let mut file = OpenOptions::new()
             .create(true)
             .append(true)
@@ -218,7 +218,6 @@ fn pause(ms: u64) {
 struct Episode<'a> {
     cluster: ProcessCluster,
     random: Lcg,
-    bins: &'a Path,
     net: Option<&'a Network>,
     /// The node with a small disk.
     disk: Option<(usize, SmallDisk)>,
@@ -230,13 +229,8 @@ struct Episode<'a> {
 
 /// Runs one cluster with workers and a number of faults. No fault lasts as long as a session, so no
 /// member may be fenced.
-fn run_episode(
-    number: u64,
-    bins: &Path,
-    net: Option<&Network>,
-    old: Option<&Path>,
-) -> Result<EpisodeResult> {
-    let mut e = Episode::start(number, bins, net, old);
+fn run_episode(number: u64, net: Option<&Network>, old: Option<&Path>) -> Result<EpisodeResult> {
+    let mut e = Episode::start(number, net, old);
     let (mut fault_times, mut returned) = (Vec::new(), 1);
     for turn in 0..FAULTS {
         let delay = 300 + e.random.below(900);
@@ -275,18 +269,13 @@ fn run_episode(
 }
 
 impl<'a> Episode<'a> {
-    fn start(
-        number: u64,
-        bins: &'a Path,
-        net: Option<&'a Network>,
-        old: Option<&Path>,
-    ) -> Episode<'a> {
+    fn start(number: u64, net: Option<&'a Network>, old: Option<&Path>) -> Episode<'a> {
         let mut hosts: Vec<Host> = (1..=3)
             .map(|n| Host {
                 ip: net.map_or("127.0.0.1".into(), |_| address(n)),
                 prefix: net.map(|t| t.exec(n)).unwrap_or_default(),
-                baton: old.map_or(bins.join("baton"), Path::to_path_buf),
-                ..Host::loopback(bins)
+                baton: old.map_or_else(baton_path, Path::to_path_buf),
+                ..Host::loopback()
             })
             .collect();
         let mut result = EpisodeResult { number, ..EpisodeResult::default() };
@@ -312,7 +301,7 @@ impl<'a> Episode<'a> {
         }
         let name = format!("nemesis-{number}");
         let here = net.map_or("127.0.0.1".to_string(), |_| address(HUB));
-        let mut cluster = ProcessCluster::start_on(bins, &name, PARTITIONS, SESSION, hosts, &here);
+        let mut cluster = ProcessCluster::start_on(&name, PARTITIONS, SESSION, hosts, &here);
         for i in 0..3 {
             let args = ["--members", "4", "--turn-ms", "50", "--commit-every-ms", "50"];
             cluster.worker(&format!("w{i}"), &args);
@@ -321,7 +310,6 @@ impl<'a> Episode<'a> {
         Episode {
             cluster,
             random: Lcg(number.wrapping_mul(0x9e37_79b9_7f4a_7c15)),
-            bins,
             net,
             disk,
             slow_syncs: SlowSyncs::possible(),
@@ -332,12 +320,12 @@ impl<'a> Episode<'a> {
     }
 
     fn wait_ready(&self) {
-        (1..=3).for_each(|n| self.cluster.wait_ready(n, Duration::from_secs(30)));
+        (1..=3).for_each(|n| self.cluster.wait_ready(n));
     }
 
     fn upgrade(&mut self, n: usize) -> &'static str {
         self.cluster.stop_node(n);
-        self.cluster.hosts[n - 1].baton = self.bins.join("baton");
+        self.cluster.hosts[n - 1].baton = baton_path();
         self.cluster.start_node(n);
         "upgrade"
     }
@@ -376,7 +364,7 @@ impl<'a> Episode<'a> {
                 for n in 1..=3 {
                     w.stop_node(n);
                     w.start_node(n);
-                    w.wait_ready(n, Duration::from_secs(30));
+                    w.wait_ready(n);
                 }
                 "rolling restart"
             }

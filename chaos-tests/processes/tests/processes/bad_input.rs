@@ -2,47 +2,19 @@
 //! problem and the solution, and no data is lost. Linux only. The tests of the HTTP API cover
 //! further malformed requests.
 
-use baton_process_tests::{disk::SmallDisk, http::call, *};
-use baton_testkit::skip;
-use serde_json::{Value, json};
-use std::{
-    fs,
-    net::TcpListener,
-    path::{Path, PathBuf},
-    process::{Command, Output, Stdio},
-    time::{Duration, Instant},
+use baton_process_tests::{
+    disk::SmallDisk,
+    http::call,
+    launcher::{DevCluster, TempDir, baton, output},
+    *,
 };
-
-const SLOW: Duration = Duration::from_secs(3);
-/// The maximum time until a program that must not start ends.
-const ENDS_WITHIN: Duration = Duration::from_secs(30);
-
-/// Runs `baton` until it ends.
-fn run_baton(args: &[&str]) -> Output {
-    let mut child = Command::new(here().join("baton"))
-        .args(args)
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("baton");
-    let end = Instant::now() + ENDS_WITHIN;
-    while child.try_wait().expect("wait").is_none() {
-        if Instant::now() > end {
-            let _ = child.kill();
-            let output = child.wait_with_output().map(|o| {
-                String::from_utf8_lossy(&o.stderr).chars().take(1_500).collect::<String>()
-            });
-            panic!("`baton {}` does not end: {output:?}", args.join(" "));
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    child.wait_with_output().expect("output")
-}
+use baton_testkit::{PATIENCE, eventually, reserve_address, reserve_ports, skip};
+use serde_json::{Value, json};
+use std::{fs, net::TcpListener, time::Duration};
 
 /// Checks that the command fails with an error that contains all `words`.
 fn assert_fails(args: &[&str], words: &[&str]) {
-    let out = run_baton(args);
+    let out = output(&mut baton(args));
     let text = String::from_utf8_lossy(&out.stderr);
     assert!(!out.status.success(), "`baton {}` succeeded: {text}", args.join(" "));
     for w in words {
@@ -54,8 +26,12 @@ fn assert_fails(args: &[&str], words: &[&str]) {
 
 struct Api<'a>(&'a str);
 impl Api<'_> {
+    /// Waits while the shard has no leader, as every client must.
     fn ask(&self, method: &str, path: &str, body: &str) -> (u16, Value) {
-        let (status, _, body) = call(self.0, method, path, body, SLOW).expect("an answer");
+        let (status, _, body) = eventually("the cluster is available", || {
+            let response = call(self.0, method, path, body, PATIENCE).expect("an answer");
+            if response.0 == 503 { Err(response) } else { Ok(response) }
+        });
         (status, serde_json::from_str(&body).unwrap_or(Value::Null))
     }
     /// Checks that a request fails with this status and code, and that the response states what to
@@ -77,13 +53,10 @@ impl Api<'_> {
     }
 }
 
-fn here() -> PathBuf {
-    bins(env!("CARGO_BIN_EXE_worker"))
-}
-
 #[test]
 fn malformed_requests_are_refused_and_change_nothing() {
-    let w = ProcessCluster::start(&here(), "requests", 4, Duration::from_secs(6));
+    let w = ProcessCluster::start("requests", 4, Duration::from_secs(6));
+    w.ask("PATCH", "/v1/groups/g/config", r#"{"consumer.session.timeout.ms":600000}"#);
     let api = Api(&w.http[0]);
     let heartbeat_body = |epoch: i64, incarnation: &str, revision: u64| {
         let mut b = json!({
@@ -143,10 +116,9 @@ fn malformed_requests_are_refused_and_change_nothing() {
 
 #[test]
 fn nodes_with_wrong_data_or_ports_do_not_start() {
-    let mut w = ProcessCluster::start(&here(), "nodes", 4, Duration::from_secs(6));
+    let mut w = ProcessCluster::start("nodes", 4, Duration::from_secs(6));
     let peers = w.peer_list();
-    let spare = free_ports(2);
-    let (http, peer) = (format!("127.0.0.1:{}", spare[0]), format!("127.0.0.1:{}", spare[1]));
+    let (http, peer) = (reserve_address(), reserve_address());
     let dir = w.dir.clone();
     let folder = |n: &str| dir.join(n).display().to_string();
     let secret = folder("secret");
@@ -162,16 +134,20 @@ fn nodes_with_wrong_data_or_ports_do_not_start() {
     println!("an empty folder under a known id");
     assert_refused("2", &folder("fresh"), &peers, &["new node id"]);
     println!("data of another cluster");
-    let mut other = ProcessCluster::start(&here(), "other", 1, Duration::from_secs(6));
+    let mut other = ProcessCluster::start("other", 1, Duration::from_secs(6));
     let foreign = other.dir.join("node-2").display().to_string();
+    eventually("the node has stored its cluster id", || {
+        let file: Value = fs::read_to_string(format!("{foreign}/node.json")).ok()?.parse().ok()?;
+        file["cluster"].as_str().map(drop)
+    });
     other.kill_node(2);
     assert_refused("2", &foreign, &peers, &["cluster"]);
     other.start_node(2);
-    other.wait_ready(2, Duration::from_secs(20));
+    other.wait_ready(2);
     other.delete_files();
     println!("the node itself starts afterwards");
     w.start_node(2);
-    w.wait_ready(2, Duration::from_secs(20));
+    w.wait_ready(2);
     println!("two nodes with one id");
     let changed: Vec<String> = peers
         .split(',')
@@ -184,7 +160,7 @@ fn nodes_with_wrong_data_or_ports_do_not_start() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("port");
     let address = listener.local_addr().expect("address").to_string();
     let node = ["serve", "--node-id", "9", "--data", &folder("nine"), "--http", &address];
-    assert_fails(&[&node[..], &["--peers", "9=127.0.0.1:1"]].concat(), &["in use", &address]);
+    assert_fails(&[&node[..], &["--peers", &format!("9={peer}")]].concat(), &["in use", &address]);
     w.assert_nodes_alive();
     assert_eq!(Api(&w.http[1]).ask("GET", &format!("/v1/topics/{TOPIC}"), "").1["partitions"], 4);
     w.delete_files();
@@ -192,20 +168,12 @@ fn nodes_with_wrong_data_or_ports_do_not_start() {
 
 #[test]
 fn second_dev_cluster_in_one_folder_is_refused() {
-    let dir = std::env::temp_dir().join(format!("baton-second-dev-{}", std::process::id()));
-    let _ = fs::remove_dir_all(&dir);
-    let ports = free_ports(10);
-    let port = ports[0].to_string();
-    let data = dir.display().to_string();
-    let mut first = Command::new(here().join("baton"))
-        .args(["dev", "--nodes", "1", "--data", &data, "--http-port", &port])
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-        .expect("baton");
-    wait_ready(&format!("127.0.0.1:{port}"));
+    let dir = TempDir::new("second-dev");
+    let (data, port) = (dir.display().to_string(), reserve_ports(1).start.to_string());
+    let first = DevCluster::start(&dir, &["--nodes", "1", "--http-port", &port]);
+    assert_eq!(first.http, [format!("127.0.0.1:{port}")]);
     assert_fails(
-        &["dev", "--nodes", "1", "--data", &data, "--http-port", &ports[9].to_string()],
+        &["dev", "--nodes", "1", "--data", &data, "--http-port", "0"],
         &["already runs", &data],
     );
     let elsewhere = dir.join("elsewhere").display().to_string();
@@ -213,39 +181,27 @@ fn second_dev_cluster_in_one_folder_is_refused() {
         &["dev", "--nodes", "1", "--data", &elsewhere, "--http-port", &port],
         &["in use", "--http-port"],
     );
-    let declared =
-        call(&format!("127.0.0.1:{port}"), "PUT", "/v1/topics/kept", "{\"partitions\":2}", SLOW)
-            .expect("an answer");
+    let declared = Api(&first.http[0]).ask("PUT", "/v1/topics/kept", r#"{"partitions":2}"#);
     assert!((200..300).contains(&declared.0), "{declared:?}");
-    stop(&mut first);
-    let mut again = Command::new(here().join("baton"))
-        .args(["dev", "--nodes", "1", "--data", &data, "--http-port", &port])
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-        .expect("baton");
-    wait_ready(&format!("127.0.0.1:{port}"));
-    let kept =
-        call(&format!("127.0.0.1:{port}"), "GET", "/v1/topics/kept", "", SLOW).expect("an answer");
+    first.stop();
+    let again = DevCluster::start(&dir, &["--nodes", "1"]);
+    let kept = Api(&again.http[0]).ask("GET", "/v1/topics/kept", "");
     assert_eq!(kept.0, 200, "the state is lost after a restart: {kept:?}");
-    stop(&mut again);
-    let _ = fs::remove_dir_all(Path::new(&data));
+    again.stop();
 }
 
 /// A node with a full disk refuses writes, reports the reason, and continues when there is room
 /// again. Needs the permission to mount.
 #[test]
 fn node_with_a_full_disk_refuses_writes_until_there_is_room() {
-    let dir = std::env::temp_dir().join(format!("baton-full-disk-{}", std::process::id()));
-    let _ = fs::remove_dir_all(&dir);
+    let dir = TempDir::new("full-disk");
     let Some(disk) = SmallDisk::mount(&dir, 24) else {
         return skip("a full disk is not tested, no permission to mount a file system")
             .expect("nothing may be skipped");
     };
-    let here = here();
-    let host = Host { data: Some(dir.join("node")), ..Host::loopback(&here) };
+    let host = Host { data: Some(dir.join("node")), ..Host::loopback() };
     let mut w =
-        ProcessCluster::start_on(&here, "full", 4, Duration::from_secs(6), vec![host], "127.0.0.1");
+        ProcessCluster::start_on("full", 4, Duration::from_secs(6), vec![host], "127.0.0.1");
     let address = w.http[0].clone();
     let commit = |offset: u64| {
         let metadata = "m".repeat(4_000);
@@ -259,9 +215,9 @@ fn node_with_a_full_disk_refuses_writes_until_there_is_room() {
             "timeout_ms": 1_500
         })
         .to_string();
-        call(&address, "PUT", "/v1/groups/full/offsets", &body, SLOW)
+        call(&address, "PUT", "/v1/groups/full/offsets", &body, PATIENCE)
     };
-    assert_eq!(commit(1).expect("an answer").0, 200);
+    eventually("the first commit", || commit(1).is_ok_and(|a| a.0 == 200));
     disk.fill().expect("ballast");
     // The preallocated part of the log takes some more commits.
     let refused = (2..2_000).find_map(|n| match commit(n) {
@@ -271,39 +227,19 @@ fn node_with_a_full_disk_refuses_writes_until_there_is_room() {
     let (n, response) = refused.expect("writes to a full disk fail");
     println!("commit {n} on a full disk: {response:?}");
     assert!(matches!(&response, Ok((503, _, body)) if body.contains("action")), "{response:?}");
-    let log = fs::read_to_string(w.dir.join("node-1.log")).expect("log");
-    assert!(
-        log.contains("full") || log.contains("No space"),
-        "the log does not say that the disk is full: {log}"
-    );
+    eventually("the log says that the disk is full", || {
+        let log = fs::read_to_string(w.dir.join("node-1.log")).expect("log");
+        (log.contains("full") || log.contains("No space")).then_some(()).ok_or(log)
+    });
     disk.free().expect("room");
-    let end = Instant::now() + Duration::from_secs(20);
-    while !commit(10_000).is_ok_and(|a| a.0 == 200) {
-        assert!(Instant::now() < end, "writes still fail although there is room again");
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    eventually("writes succeed again", || commit(10_000).is_ok_and(|a| a.0 == 200));
     w.assert_nodes_alive();
     w.kill_node(1);
     w.start_node(1);
-    w.wait_ready(1, Duration::from_secs(20));
+    w.wait_ready(1);
     let offsets = Api(&address)
         .ask("GET", &format!("/v1/groups/full/offsets?topic={TOPIC}&partition=0"), "")
         .1;
     assert_eq!(offsets["offsets"][0]["offset"], 10_000, "{offsets}");
     w.delete_files();
-}
-
-fn wait_ready(address: &str) {
-    let end = Instant::now() + Duration::from_secs(30);
-    while !call(address, "GET", "/readyz", "", SLOW).is_ok_and(|a| a.0 == 200) {
-        assert!(Instant::now() < end, "{address} is not ready");
-        std::thread::sleep(Duration::from_millis(100));
-    }
-}
-fn stop(child: &mut std::process::Child) {
-    // SAFETY: no memory is involved; the child has not been waited for, so its pid is still its
-    // own.
-    unsafe { libc::kill(child.id() as i32, libc::SIGTERM) };
-    let status = child.wait().expect("wait");
-    assert!(status.success(), "dev ended with {status}");
 }

@@ -6,25 +6,46 @@
 use baton_checkers::{
     belief::{self, BeliefEnd},
     process_run,
+    worker_log::WorkerRecord,
 };
 use baton_process_tests::*;
-use std::{path::PathBuf, sync::Mutex, time::Duration};
+use baton_testkit::{PATIENCE, eventually};
+use std::time::Duration;
 
-/// Parallel runs would slow each other down.
-static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 const PARTITIONS: usize = 200;
 /// The session of the group.
 const SESSION: Duration = Duration::from_secs(6);
-
-fn here() -> PathBuf {
-    bins(env!("CARGO_BIN_EXE_worker"))
-}
 
 /// Whether the members of the client library respect their leases.
 #[derive(Clone, Copy, PartialEq)]
 enum SelfFencing {
     On,
     Off,
+}
+
+/// Resumes a paused worker once others have taken over all its partitions. The nodes are paused
+/// until it acts, so that only its own lease check can stop it, and not a quick heartbeat response.
+fn resume_after_takeover(w: &mut ProcessCluster, name: &str) {
+    eventually("other workers commit the paused worker's partitions", || {
+        let acked = w.acked_tokens();
+        w.records(name).iter().all(|record| match record {
+            WorkerRecord::Grant { partition, token, .. } => acked.get(partition) > Some(token),
+            _ => true,
+        })
+    });
+    (1..=3).for_each(|n| w.signal_node(n, libc::SIGSTOP));
+    let resumed = http::boottime_ns();
+    w.signal_worker(name, libc::SIGCONT);
+    eventually("the resumed worker uses a partition or fences itself", || {
+        let last_action = w.records(name).iter().rev().find_map(|record| match record {
+            WorkerRecord::Use { at, .. } => Some(*at > resumed),
+            // Its time is that of the lease's expiry, during the pause.
+            WorkerRecord::Fenced { .. } => Some(true),
+            _ => None,
+        });
+        last_action == Some(true)
+    });
+    (1..=3).for_each(|n| w.signal_node(n, libc::SIGCONT));
 }
 
 /// Runs all faults until the workers have stopped. Returns the times at which the leader and then
@@ -41,7 +62,9 @@ fn run_faults(w: &mut ProcessCluster, fencing: SelfFencing) -> (u64, u64) {
     w.model_worker("model", &["--members", "4"]);
     // Its writes are always half sent when it is paused.
     w.worker("paused", &args(&["--members", "2", "--slow-write-ms", "20"]));
-    w.wait_until_assigned(Duration::from_secs(30), "40 members have joined");
+    w.wait_until_assigned(PATIENCE, "40 members have joined");
+    w.wait_for_commit("one0");
+    w.wait_for_commit("paused");
     w.mark_start();
 
     w.wait_for_second(3, "one worker is killed, two join");
@@ -56,14 +79,14 @@ fn run_faults(w: &mut ProcessCluster, fencing: SelfFencing) -> (u64, u64) {
     w.kill_worker("many1");
     w.worker("many4", &args(&["--members", "7"]));
     w.wait_for_second(18, "the paused worker continues");
-    w.signal_worker("paused", libc::SIGCONT);
+    resume_after_takeover(w, "paused");
 
     let leader = w.leader();
     w.wait_for_second(23, &format!("node {leader}, the leader, is killed"));
     let failover = w.kill_node(leader);
     w.wait_for_second(27, "and restarted");
     w.start_node(leader);
-    w.wait_ready(leader, Duration::from_secs(20));
+    w.wait_ready(leader);
     let leader = w.leader();
     let follower = leader % 3 + 1;
     w.wait_for_second(33, &format!("node {follower}, a follower, is paused for 3 s"));
@@ -80,14 +103,14 @@ fn run_faults(w: &mut ProcessCluster, fencing: SelfFencing) -> (u64, u64) {
         w.start_node(n);
     }
     for n in 1..=3 {
-        w.wait_ready(n, Duration::from_secs(20));
+        w.wait_ready(n);
     }
     w.wait_for_second(48, "workers start and stop");
     w.stop_worker("one1");
     w.worker("one8", &args(&["--members", "1"]));
     w.kill_worker("one2");
     w.wait_for_second(60, "the end");
-    w.wait_until_assigned(SESSION * 3, "every partition has an owner");
+    w.wait_until_assigned(PATIENCE, "every partition has an owner");
     w.assert_nodes_alive();
     w.stop_workers();
     (failover, outage)
@@ -95,8 +118,7 @@ fn run_faults(w: &mut ProcessCluster, fencing: SelfFencing) -> (u64, u64) {
 
 #[test]
 fn kills_and_pauses_break_no_invariant() {
-    let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
-    let mut w = ProcessCluster::start(&here(), "kills", PARTITIONS, SESSION);
+    let mut w = ProcessCluster::start("kills", PARTITIONS, SESSION);
     let (failover, outage) = run_faults(&mut w, SelfFencing::On);
 
     let report = process_run::check_run(&w.worker_logs(), &w.committed_offsets());
@@ -142,8 +164,7 @@ fn kills_and_pauses_break_no_invariant() {
 /// Without self-fencing the same run must fail, otherwise the checks would test nothing.
 #[test]
 fn missing_self_fencing_is_detected() {
-    let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
-    let mut w = ProcessCluster::start(&here(), "unfenced", PARTITIONS, SESSION);
+    let mut w = ProcessCluster::start("unfenced", PARTITIONS, SESSION);
     run_faults(&mut w, SelfFencing::Off);
     let (_, violations) = belief::check_workers(&w.worker_logs());
     let two = violations
@@ -164,17 +185,15 @@ fn missing_self_fencing_is_detected() {
 /// The checkers must detect a worker that ignores its lease, and the sink must refuse it.
 #[test]
 fn worker_without_lease_checks_is_detected() {
-    let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
-    let mut w = ProcessCluster::start(&here(), "canary", 20, Duration::from_secs(3));
+    let mut w = ProcessCluster::start("canary", 20, Duration::from_secs(3));
     w.worker("paused", &["--members", "1", "--no-guard"]);
     w.worker("other", &["--members", "1"]);
-    w.wait_until_assigned(Duration::from_secs(20), "both workers have joined");
-    w.mark_start();
-    w.wait_for_second(2, "the worker without lease checks is paused");
+    w.wait_until_assigned(PATIENCE, "both workers have joined");
+    w.wait_for_commit("paused");
+    w.wait_for_commit("other");
     w.signal_worker("paused", libc::SIGSTOP);
-    w.wait_for_second(9, "and continues");
-    w.signal_worker("paused", libc::SIGCONT);
-    w.wait_for_second(11, "the end");
+    resume_after_takeover(&mut w, "paused");
+    eventually("the sink refuses an old fencing token", || w.sink().refused > 0);
     w.stop_workers();
     let (_, violations) = belief::check_workers(&w.worker_logs());
     println!("{} violations, {} writes refused by the sink", violations.len(), w.sink().refused);
@@ -185,7 +204,6 @@ fn worker_without_lease_checks_is_detected() {
         )),
         "the checkers do not detect it: {violations:?}"
     );
-    assert!(w.sink().refused > 0, "the sink accepted an old token");
     w.delete_files();
 }
 

@@ -1,12 +1,10 @@
 //! The disks of all nodes get full at the same time. Needs the permission to mount. Takes some
 //! seconds.
 
-use baton_process_tests::{disk::SmallDisk, http::call, *};
+use baton_process_tests::{disk::SmallDisk, http::call, launcher::TempDir, *};
+use baton_testkit::{eventually, skip};
 use serde_json::{Value, json};
-use std::{
-    fs,
-    time::{Duration, Instant},
-};
+use std::time::Duration;
 
 const SLOW: Duration = Duration::from_secs(15);
 /// The test sends heartbeats more often, also on a busy machine.
@@ -51,35 +49,22 @@ fn heartbeat(address: &str, joined: &Value, wait_ms: u64) -> (u16, Value) {
     ask(address, "POST", MEMBER, &body)
 }
 
-fn eventually<T>(what: &str, mut f: impl FnMut() -> Result<T, String>) -> T {
-    let end = Instant::now() + Duration::from_secs(40);
-    loop {
-        match f() {
-            Ok(done) => return done,
-            Err(why) => assert!(Instant::now() < end, "{what}: {why}"),
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 fn expect_ok((status, body): (u16, Value)) -> Result<Value, String> {
     if status == 200 { Ok(body) } else { Err(format!("{status}: {body}")) }
 }
 
 #[test]
 fn heartbeats_and_reads_go_on_while_all_disks_are_full() {
-    let here = bins(env!("CARGO_BIN_EXE_worker"));
-    let dir = std::env::temp_dir().join(format!("baton-full-disks-{}", std::process::id()));
-    let _ = fs::remove_dir_all(&dir);
+    let dir = TempDir::new("full-disks");
     let mounts = (1..=3).map(|n| SmallDisk::mount(&dir.join(n.to_string()), 24));
     let Some(disks) = mounts.collect::<Option<Vec<SmallDisk>>>() else {
-        return println!("skipped: no permission to mount a file system");
+        return skip("full disks are not tested, no permission to mount a file system")
+            .expect("nothing may be skipped");
     };
     let host =
-        |n: u64| Host { data: Some(dir.join(n.to_string()).join("node")), ..Host::loopback(&here) };
+        |n: u64| Host { data: Some(dir.join(n.to_string()).join("node")), ..Host::loopback() };
     let hosts = (1..=3).map(host).collect();
-    let mut w =
-        ProcessCluster::start_on(&here, "full-disks", PARTITIONS, SESSION, hosts, "127.0.0.1");
+    let mut w = ProcessCluster::start_on("full-disks", PARTITIONS, SESSION, hosts, "127.0.0.1");
     let nodes = w.http.clone();
     let join = json!({
         "member_epoch": 0,

@@ -1,9 +1,10 @@
 //! A group that is too large for one step of a shard settles, and the nodes measure their steps. CPU
 //! time depends on the machine, so only `cargo xtask soak steps` checks the length of the steps.
 
-use baton_process_tests::{ProcessCluster, bins, http::call};
+use baton_process_tests::{ProcessCluster, http::call};
+use baton_testkit::{PATIENCE, eventually};
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const PARTITIONS: usize = 5_000;
 /// A tenth of the 480 ms that a leader lease lasts.
@@ -34,7 +35,7 @@ impl Member {
             body["subscribed_topics"] = json!(["large"]);
         }
         let path = format!("/v1/groups/large/members/{}/heartbeat", self.id);
-        let answer = call(address, "POST", &path, &body.to_string(), Duration::from_secs(10));
+        let answer = call(address, "POST", &path, &body.to_string(), PATIENCE);
         let Ok((200, _, text)) = answer else { return false };
         let answer: Value = serde_json::from_str(&text).expect("the response is JSON");
         self.epoch = answer["member_epoch"].as_i64().expect("an epoch");
@@ -62,30 +63,25 @@ fn owned(topic: &Value) -> Value {
 
 /// The longest step of a node, in s.
 fn longest_step(address: &str) -> f64 {
-    let (_, _, text) =
-        call(address, "GET", "/metrics", "", Duration::from_secs(10)).expect("metrics");
+    let (_, _, text) = call(address, "GET", "/metrics", "", PATIENCE).expect("metrics");
     let line = text.lines().find(|l| l.starts_with("baton_shard_longest_step_seconds "));
     line.and_then(|l| l.rsplit(' ').next()?.parse().ok()).expect("the metric exists")
 }
 
 #[test]
 fn large_group_settles_in_measured_steps() {
-    let bins = bins(env!("CARGO_BIN_EXE_worker"));
-    let w = ProcessCluster::start(&bins, "steps", 1, Duration::from_secs(45));
+    let w = ProcessCluster::start("steps", 1, Duration::from_secs(45));
     let address = &w.http[0];
     let body = json!({"partitions": PARTITIONS}).to_string();
-    let created = call(address, "PUT", "/v1/topics/large", &body, Duration::from_secs(10));
-    assert!(matches!(created, Ok((200 | 201, _, _))), "{created:?}");
+    w.ask("PUT", "/v1/topics/large", &body);
 
-    let end = Instant::now() + Duration::from_secs(60);
     let mut members = vec![Member::new("a")];
     // The second member takes half of the partitions of the first one.
     for join in [None, Some(Member::new("bb"))] {
         members.extend(join);
-        while !members.iter_mut().map(|m| m.heartbeat(address)).fold(true, |all, is| all & is) {
-            assert!(Instant::now() < end, "the group does not settle");
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        eventually("the group settles", || {
+            members.iter_mut().map(|m| m.heartbeat(address)).fold(true, |all, is| all & is)
+        });
     }
     assert_eq!(members.iter().map(Member::partitions).sum::<usize>(), PARTITIONS);
     let steps: Vec<f64> = w.http.iter().map(|a| longest_step(a)).collect();

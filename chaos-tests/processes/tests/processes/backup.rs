@@ -3,36 +3,28 @@
 
 use baton_checkers::belief;
 use baton_process_tests::*;
-use std::{thread::sleep, time::Duration};
+use baton_testkit::{PATIENCE, eventually};
+use std::time::Duration;
 
 const SESSION: Duration = Duration::from_secs(6);
 const PARTITIONS: usize = 40;
 
 /// A request about a group with keys.
 fn tenants(w: &ProcessCluster, method: &str, part: &str, body: &str) -> serde_json::Value {
-    let path = format!("/v1/groups/tenants/{part}");
-    let ask = |_| {
-        let response = http::call(&w.http[0], method, &path, body, Duration::from_secs(5)).ok();
-        response.filter(|(status, ..)| *status == 200).or_else(|| {
-            sleep(Duration::from_millis(200));
-            None
-        })
-    };
-    let (_, _, text) = (0..75).find_map(ask).unwrap_or_else(|| panic!("{method} {path} fails"));
-    serde_json::from_str(&text).expect("JSON")
+    w.ask(method, &format!("/v1/groups/tenants/{part}"), body)
 }
 
 #[test]
 fn a_lost_cluster_returns_from_its_backup() {
-    let bins = bins(env!("CARGO_BIN_EXE_worker"));
-    let mut w = ProcessCluster::start(&bins, "backup", PARTITIONS, SESSION);
+    let mut w = ProcessCluster::start("backup", PARTITIONS, SESSION);
     for name in ["one", "two", "three"] {
         w.worker(name, &["--members", "2"]);
     }
-    w.wait_until_assigned(Duration::from_secs(20), "the workers have joined");
-    sleep(Duration::from_secs(3));
-    let before = w.committed_offsets();
-    assert_eq!(before.len(), PARTITIONS, "every partition has an offset");
+    w.wait_until_assigned(PATIENCE, "the workers have joined");
+    w.wait_for_commit("one");
+    let before = eventually("every partition has an offset", || {
+        Some(w.committed_offsets()).filter(|offsets| offsets.len() == PARTITIONS)
+    });
     let add = r#"{"add": [{"key": "gone"}, {"key": "x/ü", "weight": 3}, {"key": "y"}]}"#;
     tenants(&w, "PATCH", "keys", add);
     let offsets = r#"{"offsets": [{"key": "gone", "offset": 1}, {"key": "x/ü", "offset": 7}]}"#;
@@ -42,8 +34,8 @@ fn a_lost_cluster_returns_from_its_backup() {
 
     // These partitions get tokens that the backup does not contain.
     w.stop_worker("one");
-    sleep(Duration::from_secs(1));
-    w.wait_until_assigned(Duration::from_secs(20), "two workers are left");
+    w.wait_for_exit("one");
+    w.wait_until_assigned(PATIENCE, "two workers are left");
     let last_token = w.tokens().into_iter().max().expect("tokens");
 
     println!("all nodes lose their disks");
@@ -55,7 +47,7 @@ fn a_lost_cluster_returns_from_its_backup() {
         w.start_node(n);
     }
     for n in 1..=3 {
-        w.wait_ready(n, Duration::from_secs(60));
+        w.wait_ready(n);
     }
     // Before a worker can commit again: the cluster assigns partitions only now.
     let restored = w.committed_offsets();
@@ -67,11 +59,14 @@ fn a_lost_cluster_returns_from_its_backup() {
     let keys: Vec<_> =
         keys.map(|k| format!("{} {} {}", k["key"], k["weight"], k["offset"])).collect();
     assert_eq!(keys, [r#""x/ü" 3 7"#, r#""y" 1 null"#]);
-    w.wait_until_assigned(Duration::from_secs(30), "the workers have joined again");
-    let tokens = w.tokens();
-    assert_eq!(tokens.len(), PARTITIONS);
+    w.wait_until_assigned(PATIENCE, "the workers have joined again");
+    let tokens = eventually("every partition has a fencing token", || {
+        Some(w.tokens()).filter(|tokens| tokens.len() == PARTITIONS)
+    });
     assert!(tokens.iter().all(|t| *t > last_token), "{tokens:?} after {last_token}");
-    sleep(Duration::from_secs(2));
+    eventually("every partition has a commit with a new fencing token", || {
+        w.acked_tokens().values().filter(|token| **token > last_token).count() == PARTITIONS
+    });
     w.stop_workers();
 
     let (beliefs, violations) = belief::check_workers(&w.worker_logs());

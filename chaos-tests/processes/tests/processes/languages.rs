@@ -2,10 +2,11 @@
 //! a minute; `cargo xtask soak members` runs the same for an hour.
 
 use baton_process_tests::{
-    ProcessCluster, Sink, bins,
+    ProcessCluster,
     languages::{Fault, Fleet, Kind, missing},
 };
-use std::time::{Duration, Instant};
+use baton_testkit::eventually;
+use std::time::Duration;
 
 #[test]
 fn workers_in_python_and_typescript_lose_no_update() {
@@ -13,7 +14,7 @@ fn workers_in_python_and_typescript_lose_no_update() {
         let why = format!("workers in Python and TypeScript are not tested, they need {what}");
         return baton_testkit::skip(&why).unwrap_or_else(|e| panic!("{e}"));
     }
-    let mut fleet = Fleet::start(&bins(env!("CARGO_BIN_EXE_worker")), "languages");
+    let mut fleet = Fleet::start("languages");
     let [threads, asyncio, typescript] = Kind::ALL;
     let all = |fault| Kind::ALL.map(|kind| (kind, 0, fault));
     let second = |python, node| [(threads, 1, python), (asyncio, 1, python), (typescript, 1, node)];
@@ -27,23 +28,17 @@ fn workers_in_python_and_typescript_lose_no_update() {
 /// Shows that `members --warm` can fail.
 #[test]
 fn a_worker_that_does_not_catch_up_loses_an_update() {
-    let bins = bins(env!("CARGO_BIN_EXE_worker"));
-    let mut cluster = ProcessCluster::start(&bins, "stale", 4, Duration::from_secs(30));
-    let wait_for = |cluster: &ProcessCluster, condition: fn(Sink) -> bool| {
-        let end = Instant::now() + Duration::from_secs(60);
-        while !condition(cluster.sink()) {
-            assert!(Instant::now() < end, "{:?}", cluster.sink().violations);
-            std::thread::sleep(Duration::from_millis(20));
-        }
-    };
+    let mut cluster = ProcessCluster::start("stale", 4, Duration::from_secs(30));
     let options = ["--turn-ms", "10", "--prepare-ms", "500"];
     cluster.worker("first", &options);
-    wait_for(&cluster, |sink| sink.writes > 0);
+    eventually("the first worker writes", || cluster.sink().writes > 0);
     cluster.worker("careful", &options);
-    wait_for(&cluster, |sink| sink.outdated_reads > 0);
+    eventually("a prepared state is outdated", || cluster.sink().outdated_reads > 0);
     assert_eq!(cluster.sink().violations, [""; 0]);
     cluster.worker("careless", &[&options[..], &["--no-catch-up"]].concat());
-    wait_for(&cluster, |sink| sink.violations.iter().any(|v| v.starts_with("lost update")));
+    eventually("an update is lost", || {
+        cluster.sink().violations.iter().any(|v| v.starts_with("lost update"))
+    });
     assert!(cluster.sink().violations.iter().all(|v| v.contains("careless")));
     cluster.delete_files();
 }

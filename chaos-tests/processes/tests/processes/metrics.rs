@@ -1,18 +1,16 @@
 //! The metrics of a running cluster follow the conventions of Prometheus. The alert rules and the
 //! Grafana board in `deploy/` are valid and use only metrics that exist.
 
-use baton_process_tests::{Host, ProcessCluster, bins, http::call};
-use baton_testkit::skip;
+use baton_process_tests::{Host, ProcessCluster, http::call, launcher::output};
+use baton_testkit::{PATIENCE, eventually, skip};
 use serde_json::{Value, json};
 use std::{
     collections::BTreeSet,
     fs::{self, File},
     path::{Path, PathBuf},
     process::Command,
-    time::{Duration, Instant},
+    time::Duration,
 };
-
-const WAIT: Duration = Duration::from_secs(10);
 
 fn deploy(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy").join(file)
@@ -20,11 +18,11 @@ fn deploy(file: &str) -> PathBuf {
 
 #[test]
 fn metrics_follow_the_conventions_of_prometheus() {
-    let bins = bins(env!("CARGO_BIN_EXE_worker"));
-    let mut host = Host::loopback(&bins);
+    let mut host = Host::loopback();
     host.env.push(("BATON_LOG_FORMAT".into(), "json".into()));
     let (hosts, session) = (vec![host; 3], Duration::from_secs(45));
-    let w = ProcessCluster::start_on(&bins, "metrics", 4, session, hosts, "127.0.0.1");
+    let w = ProcessCluster::start_on("metrics", 4, session, hosts, "127.0.0.1");
+    let mut sent = 0.0;
     for group in ["a", "b", "c", "d"] {
         let path = format!("/v1/groups/{group}/members/m/heartbeat");
         let join = json!({
@@ -32,29 +30,34 @@ fn metrics_follow_the_conventions_of_prometheus() {
             "incarnation": "00000000000000000000000000000001",
             "subscribed_topics": ["work"],
         });
-        let joined = call(&w.http[0], "POST", &path, &join.to_string(), WAIT);
-        assert!(matches!(joined, Ok((200, ..))), "{joined:?}");
+        eventually("the member joins", || {
+            sent += 1.0;
+            let joined = call(&w.http[0], "POST", &path, &join.to_string(), PATIENCE);
+            matches!(joined, Ok((200, ..))).then_some(()).ok_or(joined)
+        });
     }
-    let scrape = |node: &String| call(node, "GET", "/metrics", "", WAIT).expect("an answer").2;
+    let scrape = |node: &String| call(node, "GET", "/metrics", "", PATIENCE).expect("an answer").2;
     // A node measures its disk when its Raft groups run.
-    let end = Instant::now() + Duration::from_secs(20);
-    while !w.http.iter().all(|node| scrape(node).contains("baton_disk_free_bytes")) {
-        assert!(Instant::now() < end, "a node does not measure its disk");
-        std::thread::sleep(Duration::from_millis(100));
-    }
-    let scraped: Vec<String> = w.http.iter().map(scrape).collect();
+    eventually("every node measures its disk", || {
+        w.http.iter().all(|node| scrape(node).contains("baton_disk_free_bytes"))
+    });
+    let scraped = eventually("each group and each event is reported by one node", || {
+        let scraped: Vec<String> = w.http.iter().map(scrape).collect();
+        let sums = ["baton_groups", "baton_members", "baton_heartbeats_total"]
+            .map(|name| (name, scraped.iter().map(|text| sum(text, name)).sum::<f64>()));
+        let [groups, members, heartbeats] = sums.map(|(_, sum)| sum);
+        // A join that an election interrupted may be counted too.
+        let is_right = groups == 4.0 && members == 4.0 && (4.0..=sent).contains(&heartbeats);
+        is_right.then_some(scraped).ok_or(sums)
+    });
     for text in &scraped {
         check_names(text);
     }
-    // Each group and each event is reported by one node.
-    for name in ["baton_groups", "baton_members", "baton_heartbeats_total"] {
-        assert_eq!(scraped.iter().map(|text| sum(text, name)).sum::<f64>(), 4.0, "{name}");
-    }
-
-    assert_eq!(
-        (1..=3).map(|n| logged_joins(&w.dir.join(format!("node-{n}.log")))).sum::<usize>(),
-        4
-    );
+    eventually("four joins are logged", || {
+        let joins: usize =
+            (1..=3).map(|n| logged_joins(&w.dir.join(format!("node-{n}.log")))).sum();
+        (joins == 4).then_some(()).ok_or(joins)
+    });
 
     let expressions = board_expressions();
     let rules = fs::read_to_string(deploy("alerts.yml")).expect("the alert rules");
@@ -141,10 +144,9 @@ fn check_with_promtool(metrics: &Path, expressions: &[String]) {
         // `check metrics` reads the standard input.
         let promtool = promtool.args(arguments).stdin(File::open(file).expect("the file exists"));
         let output = match arguments {
-            ["check", "metrics"] => promtool.output(),
-            _ => promtool.arg(file).output(),
+            ["check", "metrics"] => output(promtool),
+            _ => output(promtool.arg(file)),
         };
-        let output = output.expect("promtool can be started");
         let printed = [output.stdout, output.stderr].concat();
         let printed = String::from_utf8_lossy(&printed);
         assert!(output.status.success(), "promtool {arguments:?} {}: {printed}", file.display());

@@ -2,26 +2,25 @@
 
 use baton_checkers::process_run;
 use baton_process_tests::*;
+use baton_testkit::{PATIENCE, eventually};
 use std::{fs, time::Duration};
 
 const SESSION: Duration = Duration::from_secs(6);
 
 #[test]
 fn nodes_are_replaced_added_and_removed_under_load() {
-    let mut w = ProcessCluster::start(&bins(env!("CARGO_BIN_EXE_worker")), "nodes", 40, SESSION);
+    let mut w = ProcessCluster::start("nodes", 40, SESSION);
     for name in ["one", "two", "three"] {
         w.worker(name, &["--members", "2"]);
     }
-    w.wait_until_assigned(Duration::from_secs(20), "the workers have joined");
+    w.wait_until_assigned(PATIENCE, "the workers have joined");
 
     println!("node 2 loses its disk");
     w.lose_node(2);
     w.start_node(2);
     let log = w.dir.join("node-2.log");
     let refusal = "baton node replace 2";
-    while !w.ended(2) {
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    eventually("node 2 exits", || w.ended(2));
     let log = fs::read_to_string(log).expect("its log");
     assert!(log.contains(refusal), "the error does not name the command that helps: {log}");
     w.kill_node(2);
@@ -30,23 +29,23 @@ fn nodes_are_replaced_added_and_removed_under_load() {
     println!("the cluster grows to five nodes and survives the loss of two, one after the other");
     assert_eq!((w.add_node(None), w.add_node(None)), (5, 6));
     let mut nodes = vec![1, 3, 4, 5, 6];
-    w.wait_for_votes(&nodes, Duration::from_secs(5));
+    w.wait_for_votes(&nodes);
     let leader = w.leader();
     w.kill_node(leader);
     nodes.retain(|n| *n != leader);
-    w.wait_for_votes(&nodes, Duration::from_secs(30));
+    w.wait_for_votes(&nodes);
     let other = nodes[0];
     w.kill_node(other);
-    w.wait_until_assigned(Duration::from_secs(20), "three of five nodes are left");
+    w.wait_until_assigned(PATIENCE, "three of five nodes are left");
     for n in [leader, other] {
         w.start_node(n);
-        w.wait_ready(n, Duration::from_secs(20));
+        w.wait_ready(n);
     }
 
     println!("it shrinks to three again, without the nodes that it began with");
     w.remove_node(1);
     w.remove_node(3);
-    w.wait_until_assigned(Duration::from_secs(20), "nodes 4, 5 and 6 are left");
+    w.wait_until_assigned(PATIENCE, "nodes 4, 5 and 6 are left");
     w.stop_workers();
 
     let report = process_run::check_run(&w.worker_logs(), &w.committed_offsets());

@@ -4,39 +4,25 @@ use baton_client::{
     Credentials,
     http::{HttpClient, Method},
 };
-use baton_process_tests::{bins, free_ports};
+use baton_process_tests::launcher::{DevCluster, Process, TempDir, baton, output};
+use baton_testkit::{PATIENCE, eventually_async, reserve_address};
 use std::{
     fs,
-    io::{BufRead, BufReader},
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
-    time::Duration,
+    process::Command,
 };
 
 struct SecureCluster {
-    child: Child,
-    bins: PathBuf,
-    dir: PathBuf,
+    dev: DevCluster,
+    dir: TempDir,
     address: String,
 }
 
 impl SecureCluster {
     fn start() -> SecureCluster {
-        let bins = bins(env!("CARGO_BIN_EXE_worker"));
-        let dir = std::env::temp_dir().join(format!("baton-secure-{}", std::process::id()));
-        let port = free_ports(1)[0];
-        let mut child = Command::new(bins.join("baton"))
-            .args(["dev", "--secure", "--http-port", &port.to_string(), "--data"])
-            .arg(&dir)
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("baton starts");
-        let output = BufReader::new(child.stdout.take().expect("its output"));
-        let mut lines = output.lines().map_while(Result::ok);
-        assert!(lines.any(|line| line.starts_with("ready ")), "the cluster is not ready");
-        // Reads the rest, so that the process can write.
-        std::thread::spawn(move || lines.for_each(drop));
-        SecureCluster { child, bins, dir, address: format!("https://127.0.0.1:{port}") }
+        let dir = TempDir::new("secure");
+        let dev = DevCluster::start(&dir, &["--secure"]);
+        SecureCluster { address: format!("https://{}", dev.http[0]), dev, dir }
     }
 
     fn file(&self, name: &str) -> PathBuf {
@@ -45,35 +31,29 @@ impl SecureCluster {
 
     /// An operator command with the token in a file.
     fn command(&self, token_file: &Path, args: &[&str]) -> Command {
-        let mut command = Command::new(self.bins.join("baton"));
-        command.args(args).args(["--servers", &self.address, "--ca"]).arg(self.file("ca.pem"));
+        let mut command = baton(args);
+        command.args(["--servers", &self.address, "--ca"]).arg(self.file("ca.pem"));
         command.arg("--token-file").arg(token_file);
         command
     }
 
     /// Runs an operator command. Returns its exit code and output.
     fn baton(&self, token_file: &Path, args: &[&str]) -> (Option<i32>, String) {
-        let output = self.command(token_file, args).output().expect("baton runs");
+        let output = output(&mut self.command(token_file, args));
         let text = [output.stdout, output.stderr].concat();
         (output.status.code(), String::from_utf8_lossy(&text).into_owned())
     }
 
     /// Runs `baton node add`, and the command that it prints with the files of this cluster.
     fn add_node(&self) {
-        let [http, peer] = free_ports(2)[..] else { panic!("two ports") };
-        let mut add =
-            self.command(&self.file("admin.token"), &["node", "add", &format!("127.0.0.1:{peer}")]);
-        let mut add = add.stdout(Stdio::piped()).spawn().expect("baton runs");
-        let output = BufReader::new(add.stdout.take().expect("its output"));
-        let mut lines = output.lines().map_while(Result::ok);
-        let printed = lines.by_ref().skip_while(|line| !line.contains("baton serve"));
-        let printed: Vec<String> = printed.take_while(|line| !line.is_empty()).collect();
-        let printed = printed.join(" ").replace('\\', "");
-        let mut node = Command::new(self.bins.join("baton"));
+        let mut add = self.command(&self.file("admin.token"), &["node", "add", &reserve_address()]);
+        let mut add = Process::start(&mut add, &self.dir.join("add.log"));
+        let printed = add.wait_for_line("baton serve ", PATIENCE);
+        let mut node = baton(&["serve"]);
         let mut option = "";
-        for word in printed.split_whitespace().skip(1) {
+        for word in printed.split_whitespace() {
             match option {
-                "--http" => node.arg(format!("127.0.0.1:{http}")),
+                "--http" => node.arg(reserve_address()),
                 "--data" => node.arg(self.dir.join("added")),
                 "--secret-file" => node.arg(self.dir.join("secret")),
                 "--tls-cert" => node.arg(self.file("node.pem")),
@@ -84,33 +64,17 @@ impl SecureCluster {
             };
             option = word;
         }
-        let log = fs::File::create(self.dir.join("added.log")).expect("a file");
-        let mut node = node.stderr(log).spawn().expect("the node starts");
-        let progress: Vec<String> = lines.collect();
-        let status = add.wait().expect("it has ended");
-        let _ = node.kill();
-        let _ = node.wait();
-        assert!(status.success(), "{printed}: {progress:?}");
+        let _node = Process::start(&mut node, &self.dir.join("added.log"));
+        add.wait_for_success();
     }
 
     /// Credentials of a new principal.
     fn new_worker(&self, name: &str) -> Credentials {
-        let created = Command::new(self.bins.join("baton"))
-            .args(["token", "create", name, "--role", "member", "--groups", "billing-", "--file"])
-            .arg(self.file("principals"))
-            .output()
-            .expect("baton runs");
+        let mut create =
+            baton(&["token", "create", name, "--role", "member", "--groups", "billing-"]);
+        let created = output(create.arg("--file").arg(self.file("principals")));
         let token = String::from_utf8(created.stdout).expect("a token");
         Credentials { ca: Some(self.file("ca.pem")), token: Some(token) }
-    }
-}
-
-impl Drop for SecureCluster {
-    fn drop(&mut self) {
-        // SAFETY: a signal to a child that has not been waited for.
-        unsafe { libc::kill(self.child.id() as i32, libc::SIGTERM) };
-        let _ = self.child.wait();
-        let _ = fs::remove_dir_all(&self.dir);
     }
 }
 
@@ -129,8 +93,11 @@ async fn a_secure_cluster_lets_in_only_whom_it_should() {
     assert!(code == Some(1) && !text.contains("CERTIFICATE"), "{code:?} {text}");
 
     let (ann, ben) = (cluster.new_worker("ann"), cluster.new_worker("ben"));
-    // The nodes look at the principals every five seconds.
-    tokio::time::sleep(Duration::from_secs(7)).await;
+    for address in &cluster.dev.http {
+        let http = HttpClient::new(vec![format!("https://{address}")], &ben).expect("valid");
+        let whoami = async || http.call(Method::GET, "/v1/whoami", None, PATIENCE).await;
+        eventually_async("the node reloads the principals", whoami).await;
+    }
     let heartbeat = async |credentials: &Credentials, group: &str, epoch: i32| {
         let http = HttpClient::new(vec![cluster.address.clone()], credentials).expect("valid");
         let body = serde_json::json!({
@@ -140,7 +107,7 @@ async fn a_secure_cluster_lets_in_only_whom_it_should() {
         });
         let path = format!("/v1/groups/{group}/members/m/heartbeat");
         let body = Some(body.to_string().into_bytes());
-        let reply = http.call(Method::POST, &path, body, Duration::from_secs(10)).await;
+        let reply = http.call(Method::POST, &path, body, PATIENCE).await;
         reply.map(drop).map_err(|e| e.to_string())
     };
     heartbeat(&ann, "billing-1", 0).await.expect("ann joins");

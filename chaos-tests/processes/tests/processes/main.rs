@@ -1,0 +1,12 @@
+//! Tests with real node and worker processes. Build the server first: `cargo build`.
+
+mod addresses;
+mod backup;
+mod bad_input;
+mod faults;
+mod full_disks;
+mod languages;
+mod metrics;
+mod nodes;
+mod secure;
+mod steps;
