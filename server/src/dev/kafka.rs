@@ -65,14 +65,12 @@ mod tests {
 
     #[test]
     fn a_cluster_that_cannot_be_used_is_reported_once() {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let addresses = [listener.local_addr().expect("bound").to_string()];
-        wait_until_open(&addresses, Duration::ZERO, || panic!("the port is open"));
-        drop(listener);
+        let addresses = [baton_testkit::reserve_address()];
         let mut listener = None;
         wait_until_open(&addresses, Duration::ZERO, || {
             listener = Some(TcpListener::bind(&addresses[0]).expect("still free"));
         });
         assert!(listener.is_some());
+        wait_until_open(&addresses, Duration::ZERO, || panic!("the port is open"));
     }
 }

@@ -1,10 +1,7 @@
 //! Every subcommand honours `-o json` and the documented exit codes.
 
 use super::*;
-use std::{
-    collections::BTreeSet,
-    io::{BufRead, BufReader},
-};
+use std::collections::BTreeSet;
 
 /// These have no result: they run until they are stopped and log, or they write a script.
 const WITHOUT_RESULT: [&str; 3] = ["serve", "dev", "completion"];
@@ -38,7 +35,7 @@ impl Sweep<'_> {
 
     /// A command prints one JSON value if it succeeds, and only to standard error if it fails.
     fn run(&mut self, line: &str, code: i32) {
-        let Output { status, stdout, stderr } = self.command(line).output().unwrap();
+        let Output { status, stdout, stderr } = output(&mut self.command(line));
         let (stdout, stderr) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
         assert_eq!(status.code(), Some(code), "{line}: {stdout}{stderr}");
         match code {
@@ -47,29 +44,44 @@ impl Sweep<'_> {
         }
     }
 
+    /// Starts a command that writes to the files `stdout` and `stderr`.
+    fn spawn(&mut self, line: &str) -> Process {
+        let [stdout, stderr] =
+            ["stdout", "stderr"].map(|name| File::create(self.dir.path(name)).unwrap());
+        Process::spawn(self.command(line).stdout(stdout).stderr(stderr)).unwrap()
+    }
+
+    fn read(&self, file: &str) -> String {
+        fs::read_to_string(self.dir.path(file)).unwrap()
+    }
+
+    /// Waits for the first complete line that contains `text`.
+    fn wait_for_line(&self, file: &str, text: &str) -> String {
+        eventually(&format!("a line with {text:?} in {file}"), || {
+            let printed = self.read(file);
+            let line =
+                printed.split_inclusive('\n').find(|l| l.ends_with('\n') && l.contains(text));
+            line.map(|line| line.trim_end().to_owned()).ok_or_else(|| self.read("stderr"))
+        })
+    }
+
     /// Starts a command without an end, and reads its first line.
-    fn start(&mut self, line: &str) -> Node {
-        let mut process = Node(self.command(line).stdout(Stdio::piped()).spawn().unwrap());
-        let mut first = String::new();
-        BufReader::new(process.0.stdout.as_mut().unwrap()).read_line(&mut first).unwrap();
-        json_of(line, &first);
+    fn start(&mut self, line: &str) -> Process {
+        let process = self.spawn(line);
+        json_of(line, &self.wait_for_line("stdout", ""));
         process
     }
 
     /// Runs a command that adds a node, and starts the node as the command says.
     fn add_node(&mut self, line: &str, id: u64) -> Node {
         let [http, peer] = addresses();
-        let mut command = self.command(&format!("{line} {peer}"));
-        let mut adding = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let mut advice =
-            BufReader::new(adding.stderr.as_mut().unwrap()).lines().map_while(Result::ok);
-        let start = advice.find(|line| line.contains("baton serve")).expect("a command");
+        let mut adding = self.spawn(&format!("{line} {peer}"));
+        let start = self.wait_for_line("stderr", "baton serve");
         let peers = start.split(' ').skip_while(|word| *word != "--peers").nth(1).unwrap();
         let options = format!("--node-id {id} --data d{id} --http {http} --peers {peers} --join");
         let node = Node::with_options(self.dir, &options);
-        let output = adding.wait_with_output().unwrap();
-        assert!(output.status.success(), "{line}: {output:?}");
-        json_of(line, &String::from_utf8_lossy(&output.stdout));
+        assert!(adding.wait().success(), "{line}: {}", self.read("stderr"));
+        json_of(line, &self.read("stdout"));
         node
     }
 }
@@ -88,7 +100,7 @@ const COMMANDS: &[(&str, i32)] = &[
     ("topic describe t", 0),
     ("topic describe missing", 4),
     ("group list --sort lag", 0),
-    ("group config g --set consumer.session.timeout.ms=30s", 0),
+    ("group config g --set consumer.session.timeout.ms=300s", 0),
     ("group list", 0),
     ("group describe g", 0),
     ("group why g --since 1h", 0),
@@ -173,15 +185,15 @@ fn every_subcommand_prints_json_and_has_the_documented_exit_codes() {
     drop(s.start("worker --group other --topic t"));
     let join = json!({"member_epoch": 0, "incarnation": "1".repeat(32), "rack": "r",
         "subscribed_topics": ["t"]});
-    Client::plain(&http)
-        .send(Method::POST, "/v1/groups/g/members/MEMBER/heartbeat", &join)
-        .unwrap();
+    let client = Client::plain(&http);
+    client.extend_sessions("g");
+    client.send(Method::POST, "/v1/groups/g/members/MEMBER/heartbeat", &join).unwrap();
     drop(s.start("group watch g"));
     NOT_FOUND.iter().for_each(|line| s.run(line, 4));
     COMMANDS.iter().for_each(|(line, code)| s.run(line, *code));
 
     let full_disk = fs::File::create("/dev/full").unwrap();
-    let status = s.command("topic list").stdout(full_disk).status().unwrap();
+    let status = Process::spawn(s.command("topic list").stdout(full_disk)).unwrap().wait();
     assert_eq!(status.code(), Some(1), "the output is lost");
 
     let _others = [s.add_node("node add", 2), s.add_node("node replace 2", 3)];
@@ -195,7 +207,7 @@ fn wrong_usage_exits_with_2() {
     let dir = Dir::new("usage");
     for name in subcommands(&dir) {
         let words: Vec<&str> = name.split(' ').chain(["--servers=ftp://127.0.0.1:1"]).collect();
-        let output = dir.baton(&words, &[]).output().unwrap();
+        let output = output(&mut dir.baton(&words, &[]));
         let error = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{name}: {error}");
         assert!(error.contains("expected HOST:PORT") || error.contains("unexpected"), "{error}");

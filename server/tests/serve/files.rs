@@ -23,8 +23,7 @@ const KAFKA: &[(&str, &str)] = &[
 ];
 
 fn write_files(dir: &Dir, http: &str, peer: &str) {
-    let run =
-        |line: &str| dir.baton(&Vec::from_iter(line.split(' ')), &[]).output().unwrap().stdout;
+    let run = |line: &str| output(&mut dir.baton(&Vec::from_iter(line.split(' ')), &[])).stdout;
     let write = |name: &str, text: &[u8]| fs::write(dir.0.join(name), text).unwrap();
     run("certificate ca");
     run("certificate node localhost 127.0.0.1");
@@ -85,8 +84,6 @@ fn files_from_every_editor_mean_the_same() {
         assert!(printed.contains("ended in a comment") && !printed.contains("pencil"), "{printed}");
 
         let _node = Node::with_options(&dir, "--config node.toml");
-        eventually(editor, &dir, || {
-            run("topic list --ca ca.pem --token-file token").0.then_some(())
-        });
+        eventually(editor, || run("topic list --ca ca.pem --token-file token").0);
     }
 }

@@ -1,46 +1,39 @@
 //! A node with real files, as an operator sets it up.
 
 mod commands;
+mod dev;
 mod files;
 mod text;
 
 use baton_client::{
     Credentials,
-    http::{HttpClient, Method},
+    http::{HttpClient, Method, escape},
 };
+use baton_process_tests::launcher::{self, Process, TempDir, output};
+use baton_testkit::{PATIENCE, eventually, reserve_address, reserve_ports};
 use serde_json::{Value, json};
 use std::{
     fs::{self, File},
-    net::TcpListener,
     path::{Path, PathBuf},
-    process::{Child, Command, Output, Stdio},
-    time::{Duration, Instant},
+    process::{Command, Output, Stdio},
 };
 
-struct Dir(PathBuf);
+struct Dir(TempDir);
 
 impl Dir {
     fn new(name: &str) -> Dir {
-        let path = std::env::temp_dir().join(format!("baton-serve-{name}-{}", std::process::id()));
-        let _ = fs::remove_dir_all(&path);
-        fs::create_dir_all(&path).unwrap();
-        Dir(path)
+        Dir(TempDir::new(&format!("serve-{name}")))
     }
 
     /// A command without settings of its environment.
     fn baton(&self, args: &[&str], env: &[(&str, &str)]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_baton"));
-        for (name, _) in std::env::vars_os() {
-            if name.to_string_lossy().starts_with("BATON_") {
-                command.env_remove(name);
-            }
-        }
-        command.args(args).envs(env.iter().copied()).current_dir(&self.0);
+        let mut command = launcher::baton(args);
+        command.envs(env.iter().copied()).current_dir(&*self.0);
         command
     }
 
     fn run(&self, args: &[&str], env: &[(&str, &str)]) -> (bool, String) {
-        let Output { status, stdout, stderr } = self.baton(args, env).output().unwrap();
+        let Output { status, stdout, stderr } = output(&mut self.baton(args, env));
         (status.success(), String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned())
     }
 
@@ -55,24 +48,25 @@ impl Dir {
 
 impl Drop for Dir {
     fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
+        if std::thread::panicking() {
+            println!("{}", self.log());
+        }
     }
 }
 
-struct Node(Child);
+struct Node(Process);
 
 impl Node {
     fn start(dir: &Dir, env: &[(&str, &str)]) -> Node {
         let log = File::create(dir.0.join("log")).unwrap();
         let mut command = dir.baton(&["serve"], env);
-        Node(command.stdout(Stdio::null()).stderr(log).spawn().unwrap())
+        Node(Process::spawn(command.stdout(Stdio::null()).stderr(log)).unwrap())
     }
 
     /// A small node that shares the log with the others of the test.
     fn with_options(dir: &Dir, options: &str) -> Node {
-        let log = File::options().append(true).create(true).open(dir.0.join("log")).unwrap();
         let mut command = dir.baton(&["serve", "--shards=1", "--wal-segment-mib=1"], &[]);
-        Node(command.args(options.split_whitespace()).stderr(log).spawn().unwrap())
+        Node(Process::start(command.args(options.split_whitespace()), &dir.0.join("log")))
     }
 
     /// A cluster of one node that is ready, and its address.
@@ -80,42 +74,17 @@ impl Node {
         let [http, peer] = addresses();
         let options = format!("--node-id 1 --data d1 --http {http} --peers 1={peer}");
         let (node, client) = (Node::with_options(dir, &options), Client::plain(&http));
-        eventually("the newest features", dir, || {
+        eventually("the newest features", || {
             client.call(Method::GET, "/readyz").ok()?;
             client.call(Method::POST, "/v1/upgrade/finish").ok()
         });
         (node, http)
     }
-
-    fn signal(&self, signal: i32) {
-        // SAFETY: the process is a child that nobody has waited for.
-        unsafe { libc::kill(self.0.id() as i32, signal) };
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 /// Two free addresses on loopback.
 fn addresses() -> [String; 2] {
-    let free = || TcpListener::bind("127.0.0.1:0").unwrap();
-    let (a, b) = (free(), free());
-    [a, b].map(|l| l.local_addr().unwrap().to_string())
-}
-
-fn eventually<T>(what: &str, dir: &Dir, mut f: impl FnMut() -> Option<T>) -> T {
-    let began = Instant::now();
-    loop {
-        if let Some(found) = f() {
-            return found;
-        }
-        assert!(began.elapsed() < Duration::from_secs(60), "{what}: not in time\n{}", dir.log());
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    [reserve_address(), reserve_address()]
 }
 
 struct Client(tokio::runtime::Runtime, HttpClient);
@@ -132,13 +101,19 @@ impl Client {
         Client(tokio::runtime::Runtime::new().unwrap(), http)
     }
 
+    /// Lets the members of a group outlast the test without heartbeats.
+    fn extend_sessions(&self, group: &str) {
+        let config = json!({"consumer.session.timeout.ms": 600_000});
+        self.send(Method::PATCH, &format!("/v1/groups/{}/config", escape(group)), &config).unwrap();
+    }
+
     fn call(&self, method: Method, path: &str) -> Result<String, String> {
         self.send(method, path, &Value::Null)
     }
 
     fn send(&self, method: Method, path: &str, body: &Value) -> Result<String, String> {
         let body = (!body.is_null()).then(|| body.to_string().into_bytes());
-        let reply = self.0.block_on(self.1.call(method, path, body, Duration::from_secs(5)));
+        let reply = self.0.block_on(self.1.call(method, path, body, PATIENCE));
         reply.map(|r| String::from_utf8_lossy(&r.body).into_owned()).map_err(|e| e.to_string())
     }
 }
@@ -148,7 +123,7 @@ fn a_protected_node_survives_what_happens_to_its_files() {
     let dir = Dir::new("files");
     let token = |name: &str| {
         let args = ["token", "create", name, "--role", "admin", "--file", "principals"];
-        let output = dir.baton(&args, &[]).output().unwrap();
+        let output = output(&mut dir.baton(&args, &[]));
         String::from_utf8(output.stdout).unwrap()
     };
     let ann = token("ann");
@@ -176,14 +151,14 @@ fn a_protected_node_survives_what_happens_to_its_files() {
 
     let mut node = Node::start(&dir, &env);
     let client = Client::new(&http, &dir.0.join("ca.pem"), &ann);
-    eventually("the node is ready", &dir, || client.call(Method::GET, "/readyz").ok());
+    eventually("the node is ready", || client.call(Method::GET, "/readyz"));
     let metrics = client.call(Method::GET, "/metrics").unwrap();
     for file in ["127.0.0.1.pem", "ca.pem"] {
         let name = "baton_certificate_expiration_timestamp_seconds";
         assert!(metrics.contains(&format!("{name}{{file=\"{file}\"}}")), "{metrics}");
     }
     // A new cluster has nothing to return to.
-    eventually("the newest features", &dir, || {
+    eventually("the newest features", || {
         let cluster = client.call(Method::GET, "/v1/cluster").ok()?;
         cluster.contains("\"next_feature_level\":null").then_some(())
     });
@@ -192,20 +167,19 @@ fn a_protected_node_survives_what_happens_to_its_files() {
 
     // SIGHUP reads the files again. An empty file locks nobody out.
     let bob = token("bob");
-    node.signal(libc::SIGHUP);
+    node.0.signal(libc::SIGHUP);
     let as_bob = Client::new(&http, &dir.0.join("ca.pem"), &bob);
-    eventually("the new token", &dir, || as_bob.call(Method::GET, "/v1/whoami").ok());
+    eventually("the new token", || as_bob.call(Method::GET, "/v1/whoami"));
     fs::write(dir.0.join("principals"), "").unwrap();
-    node.signal(libc::SIGHUP);
-    eventually("a warning", &dir, || dir.log().contains("contains no principal").then_some(()));
+    node.0.signal(libc::SIGHUP);
+    eventually("a warning", || dir.log().contains("contains no principal"));
     client.call(Method::GET, "/v1/whoami").unwrap();
-    eventually("the metric", &dir, || {
+    eventually("the metric", || {
         let metrics = client.call(Method::GET, "/metrics").ok()?;
         metrics.contains("baton_file_refused{file=\"principals\"} 1").then_some(())
     });
 
-    node.signal(libc::SIGTERM);
-    let status = node.0.wait().unwrap();
+    let status = node.0.stop();
     assert!(status.success(), "{status}: {}", dir.log());
 }
 
@@ -235,16 +209,16 @@ fn a_quoted_data_directory_is_refused_unless_the_data_is_there() {
 
     // An earlier version has created the directory with the quotes in its name.
     let wrong = dir.0.join(&quoted[..]);
-    assert!(wrong.starts_with(&dir.0), "the path is relative");
+    assert!(wrong.starts_with(&*dir.0), "the path is relative");
     let unquoted = [&env[..1], &[("BATON_DATA", "./here")], &env[2..]].concat();
     let node = Node::start(&dir, &unquoted);
-    eventually("the data", &dir, || dir.0.join("here/node.json").exists().then_some(()));
+    eventually("the data", || dir.0.join("here/node.json").exists());
     drop(node);
     fs::create_dir_all(wrong.parent().unwrap()).unwrap();
     fs::rename(dir.0.join("here"), &wrong).unwrap();
     let _node = Node::start(&dir, &env);
-    eventually("a warning", &dir, || dir.log().contains("This node's data is there").then_some(()));
-    eventually("the start", &dir, || dir.log().contains("started").then_some(()));
+    eventually("a warning", || dir.log().contains("This node's data is there"));
+    eventually("the start", || dir.log().contains("started"));
 }
 
 /// The content and the time of the last change of every file below a directory.
@@ -275,16 +249,15 @@ fn the_directory_of_a_killed_node_yields_the_same_backup_and_is_not_changed() {
     ];
     let node = Node::start(&dir, &env);
     let run = |command: &str| dir.run(&command.split(' ').collect::<Vec<_>>(), &env);
-    eventually("a topic", &dir, || run("topic declare orders --partitions 2").0.then_some(()));
+    eventually("a topic", || run("topic declare orders --partitions 2").0);
     let client = HttpClient::new(vec![http.clone()], &Credentials::default()).unwrap();
     let body = br#"{"offsets":[{"topic":"orders","partition":1,"offset":4711}]}"#.to_vec();
-    let commit =
-        client.call(Method::PUT, "/v1/groups/g/offsets", Some(body), Duration::from_secs(60));
+    let commit = client.call(Method::PUT, "/v1/groups/g/offsets", Some(body), PATIENCE);
     tokio::runtime::Runtime::new().unwrap().block_on(commit).unwrap();
-    eventually("a backup", &dir, || run("backup online").0.then_some(()));
+    eventually("a backup", || run("backup online").0);
     let (done, printed) = run("backup offline --data data");
     assert!(!done && printed.contains("is in use"), "{printed}");
-    eventually("the cluster id", &dir, || {
+    eventually("the cluster id", || {
         fs::read_to_string(dir.path("data/node.json")).ok()?.contains("cluster").then_some(())
     });
     drop(node);
@@ -309,20 +282,19 @@ fn a_node_works_and_stops_while_its_log_is_stalled_or_closed() {
         let options =
             format!("serve --node-id 1 --data d --shards 1 --http {http} --peers 1={peer}");
         let mut command = dir.baton(&Vec::from_iter(options.split(' ')), &[]);
-        let mut node = Node(command.stderr(Stdio::piped()).spawn().unwrap());
-        node.0.stderr.take_if(|_| is_closed);
+        let mut node = Node(Process::spawn(command.stderr(Stdio::piped())).unwrap());
+        node.0.child.stderr.take_if(|_| is_closed);
         let client = Client::plain(&http);
-        eventually("the node is ready", &dir, || client.call(Method::GET, "/readyz").ok());
+        eventually("the node is ready", || client.call(Method::GET, "/readyz"));
         // The audit log has the path of each request.
         let path = format!("/{}", "x".repeat(15_000));
-        eventually("dropped lines", &dir, || {
+        eventually("dropped lines", || {
             (0..100).for_each(|_| drop(client.call(Method::POST, &path)));
             let metrics = client.call(Method::GET, "/metrics").ok()?;
             (!metrics.contains("baton_log_dropped_lines_total 0")).then_some(())
         });
         client.send(Method::PUT, "/v1/topics/t", &json!({"partitions": 1})).unwrap();
-        node.signal(libc::SIGTERM);
-        assert!(eventually("the exit", &dir, || node.0.try_wait().unwrap()).success());
+        assert!(node.0.stop().success());
     }
 }
 
@@ -335,7 +307,7 @@ fn a_node_with_another_secret_says_that_it_is_refused() {
         Node::with_options(&dir, &format!("{own} --peers 1={},2={}", first[1], second[1]))
     };
     let _nodes = [start(1, &first[0]), start(2, &second[0])];
-    eventually("the reason", &dir, || {
+    eventually("the reason", || {
         let (_, printed) = dir.run(&["health", "--local", "--servers", &first[0]], &[]);
         printed.contains("refused (node 2: the peer refused").then_some(())
     });

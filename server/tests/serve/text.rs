@@ -2,7 +2,6 @@
 //! much of it.
 
 use super::*;
-use baton_client::http::escape;
 
 /// Names refuse the first text and accept the second. A line that starts with FORGED is not Baton's.
 const HOSTILE: [&str; 2] = ["a\nFORGED\r\x1b[2J\u{9b}", "it's \u{202e}$(x)\u{2028}"];
@@ -96,10 +95,10 @@ fn send_everywhere(client: &Client, document: &Value, text: &str) {
 }
 
 /// The only member of a group gives its partition up.
-fn give_up(client: &Client, dir: &Dir, reason: &str) {
+fn give_up(client: &Client, reason: &str) {
     let path = "/v1/groups/gives-up/members/m/heartbeat";
     let mut request = valid_body("heartbeat");
-    eventually("a partition", dir, || {
+    eventually("a partition", || {
         let response: Value = client.send(Method::POST, path, &request).ok()?.parse().ok()?;
         request["member_epoch"] = response["member_epoch"].clone();
         request["assignment_revision"] = response["assignment_revision"].clone();
@@ -123,7 +122,10 @@ fn text_from_users_is_harmless_in_commands_and_the_log() {
     let document: Value = client.call(Method::GET, "/openapi.json").unwrap().parse().unwrap();
     client.send(Method::PUT, "/v1/topics/t", &json!({"partitions": 1})).unwrap();
     client.send(Method::PUT, "/v1/topics/many", &json!({"partitions": 1_000})).unwrap();
-    give_up(&client, &dir, &HOSTILE.concat());
+    for group in ["busy", "gives-up", HOSTILE[1]] {
+        client.extend_sessions(group);
+    }
+    give_up(&client, &HOSTILE.concat());
     for text in [&"x".repeat(100_000), HOSTILE[1], HOSTILE[0]] {
         send_everywhere(&client, &document, text);
     }
@@ -147,8 +149,7 @@ fn text_from_users_is_harmless_in_commands_and_the_log() {
     let paused = run(&["group", "pause", HOSTILE[1], "--for=1m"]);
     assert!(paused.contains(r"`baton group resume $'it\'s \342\200\256$(x)"), "{paused}");
 
-    node.signal(libc::SIGTERM);
-    node.0.wait().unwrap();
+    node.0.stop();
     let log = dir.log();
     assert_harmless("the log", &log);
     assert!(log.contains(r"\u{202e}") && log.trim_end().ends_with("stopped"), "{log}");
