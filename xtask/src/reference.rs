@@ -18,11 +18,11 @@ const BLESS: &str = "cargo build && BLESS=1 cargo test -p baton-xtask reference"
 const COLUMNS: usize = 100;
 
 fn compare(name: &str, generate: fn() -> Result<String>) -> Result<()> {
-    if !program::is_built() {
-        return skip(&format!("{name} is not compared, it needs the server: run `cargo build`"));
+    if let Err(missing) = baton_process_tests::launcher::find_baton() {
+        return skip(&format!("{name} is not compared: {missing}"));
     }
     let page = format!("<!-- Generated. Do not edit: run `{BLESS}`. -->\n\n{}", generate()?);
-    let path = program::root().join("docs/reference").join(name);
+    let path = baton_testkit::workspace_root().join("docs/reference").join(name);
     if env::var_os("BLESS").is_some() {
         fs::write(&path, &page)?;
     }

@@ -35,7 +35,7 @@ each rejected offset has one of these codes in `results`.
 ";
 
 pub fn page() -> Result<String> {
-    let node = Node::start()?;
+    let node = Node::start();
     let (document, problem) = (node.get("/openapi.json")?, node.get("/v1/topics/orders")?);
     let schemas = &document["components"]["schemas"];
     let mut codes = code::TABLE.to_vec();

@@ -2,18 +2,13 @@
 
 use super::{
     COLUMNS,
-    program::{Node, PATIENCE, Response},
+    program::{Node, Response},
     wrap,
 };
 use anyhow::{Context, Result, bail, ensure};
+use baton_testkit::{PATIENCE, try_eventually};
 use serde_json::Value;
-use std::{
-    collections::BTreeMap,
-    io::BufRead,
-    net::TcpListener,
-    thread::sleep,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, io::BufRead, net::TcpListener, time::Duration};
 
 const SCRIPT: &str = include_str!("examples.txt");
 const ITEMS_MAX: usize = 2;
@@ -113,22 +108,19 @@ impl Request {
     fn send(&self, node: &Node, values: &Values) -> Result<(u16, String)> {
         let real_values = || values.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let [target, body] = [self.target, self.body].map(|text| fill(text, real_values()));
-        let deadline = Instant::now() + PATIENCE;
-        loop {
+        let limit = if self.until.is_empty() { Duration::ZERO } else { PATIENCE };
+        let attempt = || {
             let response = node.send(self.method, &target, &body)?;
             let (status, text) = (response.status, response.text()?);
             let is_expected = match self.status {
                 "" => status < 300,
                 expected => expected == status.to_string(),
             };
-            if is_expected && text.contains(self.until) {
-                let real = &values["peer_address"];
-                return Ok((status, text.replace(real, &fill("$peer_address", shown_values()))));
-            }
-            let may_change = !self.until.is_empty() && Instant::now() < deadline;
-            ensure!(may_change, "unexpected response: {status} {text}");
-            sleep(Duration::from_millis(20));
-        }
+            ensure!(is_expected && text.contains(self.until), "unexpected: {status} {text}");
+            Ok((status, text))
+        };
+        let (status, text) = try_eventually("the expected response", limit, attempt)?;
+        Ok((status, text.replace(&values["peer_address"], &fill("$peer_address", shown_values()))))
     }
 
     fn example(&self, status: u16, output: &str) -> Example {

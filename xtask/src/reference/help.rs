@@ -1,7 +1,7 @@
 //! Reads the program's help texts.
 
-use super::program::baton;
 use anyhow::{Context, Result, ensure};
+use baton_process_tests::launcher::{baton, output};
 
 pub struct Help {
     /// The long description.
@@ -47,7 +47,7 @@ impl Entry {
 impl Help {
     pub fn of(command: &[&str]) -> Result<Help> {
         let print = |option: &str| -> Result<String> {
-            let out = baton(command).arg(option).output()?;
+            let out = output(baton(command).arg(option));
             ensure!(out.status.success(), "baton {command:?} {option} failed");
             Ok(String::from_utf8(out.stdout)?)
         };

@@ -72,7 +72,7 @@ struct Operation<'a> {
 }
 
 pub fn page() -> Result<String> {
-    let node = Node::start()?;
+    let node = Node::start();
     let (document, examples) = (node.get("/openapi.json")?, examples::run(&node)?);
     let schemas = &document["components"]["schemas"];
     let mut operations = Vec::new();

@@ -1,11 +1,9 @@
 //! `metrics.md`, from `/metrics`. A node describes every metric, even one that has no samples yet.
 
-use super::{
-    program::{Node, root},
-    table,
-};
+use super::{program::Node, table};
 use anyhow::{Context, Result, bail, ensure};
-use std::{collections::BTreeMap, fs, process::Command};
+use baton_testkit::{source_files, workspace_root};
+use std::{collections::BTreeMap, fs};
 
 const INTRODUCTION: &str = "\
 # Metrics
@@ -40,10 +38,9 @@ const WITHOUT_SAMPLES: &[(&str, &str)] =
     &[("baton_group_", "group"), ("baton_certificate_", "file"), ("baton_file_", "file")];
 
 pub fn page() -> Result<String> {
-    let text = Node::start().and_then(|node| {
-        node.get("/v1/whoami")?;
-        node.send("GET", "/metrics", "")?.text()
-    })?;
+    let node = Node::start();
+    node.get("/v1/whoami")?;
+    let text = node.send("GET", "/metrics", "")?.text()?;
     let after = |prefix| text.lines().filter_map(move |l| l.strip_prefix(prefix)?.split_once(' '));
     let (helps, types): (BTreeMap<_, _>, BTreeMap<_, _>) =
         (after("# HELP ").collect(), after("# TYPE ").collect());
@@ -90,13 +87,15 @@ fn labels(text: &str, metric: &str) -> Result<String> {
 
 /// Finds metrics that only some nodes register, which the page would lack.
 fn names_in_code() -> Result<Vec<String>> {
-    let files = Command::new("git")
-        .args(["grep", "-lE", "prometheus_client|Samples", "--", "*/src/*.rs", ":!xtask"])
-        .current_dir(root())
-        .output()?;
+    let is_code = |file: &&str| {
+        file.contains("/src/") && file.ends_with(".rs") && !file.starts_with("xtask/")
+    };
     let mut names = Vec::new();
-    for file in String::from_utf8(files.stdout)?.lines() {
-        let code = fs::read_to_string(root().join(file))?;
+    for file in source_files().iter().filter_map(|file| file.to_str()).filter(is_code) {
+        let code = fs::read_to_string(workspace_root().join(file))?;
+        if !code.contains("prometheus_client") && !code.contains("Samples") {
+            continue;
+        }
         let rests = code.split("\"baton_").skip(1).filter_map(|rest| rest.split('"').next());
         let rests = rests.filter(|rest| rest.chars().all(|c| c.is_ascii_lowercase() || c == '_'));
         names.extend(rests.map(|rest| format!("baton_{rest}")));

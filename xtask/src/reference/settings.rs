@@ -1,11 +1,9 @@
 //! `settings.md`. Options come from `--help`, and their ranges from the errors for values that are
 //! too large or too small. Group and topic settings come from the OpenAPI document.
 
-use super::{
-    help::Help,
-    program::{Node, baton},
-};
+use super::{help::Help, program::Node};
 use anyhow::{Context, Result, bail};
+use baton_process_tests::launcher::{baton, output};
 use serde_json::Value;
 
 const INTRODUCTION: &str = "\
@@ -49,7 +47,7 @@ some [assignors](../workers/assignors.md) use, with
 fn range(command: &str, option: &str) -> Result<String> {
     for probe in [u64::MAX, 0] {
         // The unknown option prevents a start if the value is accepted.
-        let out = baton(&[command, &format!("--{option}={probe}"), "--unknown"]).output()?;
+        let out = output(&mut baton(&[command, &format!("--{option}={probe}"), "--unknown"]));
         let error = String::from_utf8_lossy(&out.stderr).into_owned();
         let line = error.lines().next().unwrap_or_default();
         if let Some((_, range)) = line.split_once(" is not in ") {
@@ -124,7 +122,7 @@ fn field_rows(schemas: &Value, names: &[&str], defaults: &Value) -> Result<Strin
 }
 
 pub fn page() -> Result<String> {
-    let node = Node::start()?;
+    let node = Node::start();
     let document = node.get("/openapi.json")?;
     let schemas = &document["components"]["schemas"];
     let parts = [
