@@ -26,6 +26,8 @@ export async function request(url, method, path, body) {
   await until(async () => {
     response = await fetch(url + path, { method, headers, body: body && JSON.stringify(body) });
     text = await response.text();
+    // Hundreds of members must not add to the load that caused this.
+    if (response.status === 503) await sleep(500);
     return response.status !== 503;
   });
   if (!response.ok) throw new Error(`${method} ${path}: ${text}`);
