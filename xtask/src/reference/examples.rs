@@ -8,7 +8,12 @@ use super::{
 use anyhow::{Context, Result, bail, ensure};
 use baton_testkit::{PATIENCE, try_eventually};
 use serde_json::Value;
-use std::{collections::BTreeMap, io::BufRead, net::TcpListener, time::Duration};
+use std::{
+    collections::BTreeMap,
+    io::BufRead,
+    net::TcpListener,
+    time::{Duration, Instant},
+};
 
 const SCRIPT: &str = include_str!("examples.txt");
 const ITEMS_MAX: usize = 2;
