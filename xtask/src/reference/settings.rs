@@ -45,7 +45,7 @@ some [assignors](../workers/assignors.md) use, with
 
 /// The numbers that an option accepts, according to its errors.
 fn range(command: &str, option: &str) -> Result<String> {
-    for probe in [u64::MAX, 0] {
+    for probe in [u64::MAX, 0, u16::MAX.into()] {
         // The unknown option prevents a start if the value is accepted.
         let out = output(&mut baton(&[command, &format!("--{option}={probe}"), "--unknown"]));
         let error = String::from_utf8_lossy(&out.stderr).into_owned();
