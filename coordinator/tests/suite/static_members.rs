@@ -318,3 +318,16 @@ fn static_member_returns_under_another_protocol() {
     assert!(matches!(w.request(classic.join()), Ok(Response::Classic(_))));
     assert_eq!((w.group().members_count(), w.group().holds.len()), (1, 0));
 }
+
+#[test]
+fn heartbeat_overtaken_by_a_temporary_leave_does_not_renew_the_session() {
+    let mut w = ShardHarness::new(&[("t", 2)]);
+    let mut a = HttpMember::new("a", &["t"]);
+    a.apply(&w.heartbeat(with_instance_id(a.join_request())).expect("accepted"));
+    w.advance(w.member("a").session_enforced_ms - 1);
+    leave_static(&mut w, &a);
+    assert_eq!(w.heartbeat(a.heartbeat_request()), Err(GroupError::FencedIncarnation));
+    assert_eq!(w.group().owners.len(), 2);
+    w.advance(2);
+    assert!(w.group().members.is_empty() && w.group().owners.is_empty());
+}

@@ -147,11 +147,11 @@ impl Simulation {
             }
             "expired" if h.cause.contains("sent no heartbeat for its session") => {
                 self.event_counts.hit("sessions expired");
-                self.check_expiry(n, &b.group, m, None)
+                self.check_expiry(n, b, m, None)
             }
             "expired" if h.cause.starts_with("the connection of") => {
                 self.event_counts.hit("client without a connection expired");
-                self.check_expiry(n, &b.group, m, Some(connections::DISCONNECT_MS))
+                self.check_expiry(n, b, m, Some(connections::DISCONNECT_MS))
             }
             "replaced" => match changes.removed.last() {
                 Some((group, holder, _)) if *group == b.group => {
@@ -336,10 +336,11 @@ impl Simulation {
     fn check_expiry(
         &self,
         n: usize,
-        group: &GroupId,
+        batch: &Batch,
         m: &MemberId,
         without_connection: Option<Ms>,
     ) -> CheckResult {
+        let group = &batch.group;
         let Some(g) = self.replicas.nodes[n].shard.group(group) else { return Ok(()) };
         let classic = g
             .classic
@@ -378,7 +379,9 @@ impl Simulation {
                 p.deadline.saturating_sub(p.clock.at(self.now)),
             )?;
         }
-        if let Some(x) = g.members.get(m) {
+        // A heartbeat behind the member's own leave has been refused. Only its response still waits.
+        let is_leave = |r: &Record| matches!(r, Record::StaticMemberLeft { member } if member == m);
+        if let Some(x) = g.members.get(m).filter(|_| !batch.records.iter().any(is_leave)) {
             let hears = |c: &Call| {
                 c.group == *group
                     && matches!(
