@@ -95,7 +95,7 @@ fn json(body: Option<&[u8]>) -> Json {
 
 impl ClientHistory {
     /// Records the start of a request. Returns `None` for requests that are not checked.
-    fn start_request(&mut self, now: u64, sent: &Sent) -> Option<u64> {
+    pub fn start_request(&mut self, now: u64, sent: &Sent) -> Option<u64> {
         let (path, query) = sent.path.split_once('?').unwrap_or((sent.path, ""));
         let segments: Vec<&str> = path.trim_start_matches('/').split('/').skip(1).collect();
         let method = sent.method.as_str();
@@ -249,7 +249,7 @@ impl ClientHistory {
     }
 
     /// Records and checks a response.
-    fn finish_request(&mut self, now: u64, number: u64, response: &Reply) -> CheckResult {
+    pub fn finish_request(&mut self, now: u64, number: u64, response: &Reply) -> CheckResult {
         let Some(calls) = self.open.remove(&number) else { return Ok(()) };
         // The outcome is unknown: the request may still take effect.
         if response.status >= 500 {
@@ -376,6 +376,3 @@ impl RequestRecorder for HistoryRecorder {
         cluster.record_result(verdict);
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -31,7 +31,8 @@ mod warm;
 mod workload;
 
 pub use baton_checkers::{InvariantViolation, linear::Report};
-pub use events::{BATCH, REQUIRED_EVENTS};
+pub use events::{BATCH, FAULTS, REQUIRED_EVENTS};
+pub use history::ClientHistory;
 pub use kafka::{KafkaRun, run_kafka_seed};
 pub use node_commands::NodeCase;
 pub use plan::{DRIFT_PPM, Plan};

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
     io::{IsTerminal, Write},
+    ops::Range,
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
@@ -24,6 +25,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct State {
+    first_seed: u64,
     next_seed: u64,
     next_core_seed: u64,
     simulated_ms: u64,
@@ -40,13 +42,18 @@ struct Failed {
     steps: Vec<String>,
 }
 
-/// Runs for `hours` on `jobs` threads.
-pub fn soak(hours: f64, file: &str, jobs: usize, bug: u8) -> Result<()> {
+/// Runs for `hours` on `jobs` threads. It starts at `first_seed`, unless `file` has a state.
+pub fn soak(hours: f64, file: &str, first_seed: u64, jobs: usize, bug: u8) -> Result<()> {
     let mut state: State = match std::fs::read(file) {
         Ok(bytes) => serde_json::from_slice(&bytes).with_context(|| {
             format!("{file} is not the state of a soak run; choose another --state")
         })?,
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => State::default(),
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => State {
+            first_seed,
+            next_seed: first_seed,
+            next_core_seed: first_seed,
+            ..State::default()
+        },
         Err(e) => return Err(e).with_context(|| format!("cannot read {file}")),
     };
     let folder = Path::new(file).with_extension("failed");
@@ -72,10 +79,9 @@ pub fn soak(hours: f64, file: &str, jobs: usize, bug: u8) -> Result<()> {
             }
         }
         state.next_seed += chunk;
-        for seed in state.next_core_seed..state.next_core_seed + chunk * CORE_RUNS {
-            if baton_core_sim::run(seed, bug, false).broken.is_some() {
-                state.failed.push(core_failed(seed, &folder, bug)?);
-            }
+        let core_seeds = state.next_core_seed..state.next_core_seed + chunk * CORE_RUNS;
+        for seed in failing_core_seeds(core_seeds, jobs.max(1), bug) {
+            state.failed.push(core_failed(seed, &folder, bug)?);
         }
         state.next_core_seed += chunk * CORE_RUNS;
         state.worked_ms += at.elapsed().as_millis() as u64;
@@ -83,9 +89,9 @@ pub fn soak(hours: f64, file: &str, jobs: usize, bug: u8) -> Result<()> {
         progress.print(&state);
     }
     println!(
-        "\n{} cluster runs and {} core runs in total, {} simulated s of the cluster, {} failed",
-        state.next_seed,
-        state.next_core_seed,
+        "\ncluster seeds {:?}, core seeds {:?}: {} simulated s of the cluster, {} failed",
+        state.first_seed..state.next_seed,
+        state.first_seed..state.next_core_seed,
         state.simulated_ms / 1_000,
         state.failed.len()
     );
@@ -98,6 +104,17 @@ pub fn soak(hours: f64, file: &str, jobs: usize, bug: u8) -> Result<()> {
             folder.display()
         )
     }
+}
+
+/// Runs the core simulation on `jobs` threads, and returns the seeds that fail.
+fn failing_core_seeds(seeds: Range<u64>, jobs: usize, bug: u8) -> Vec<u64> {
+    let fails = |seed: &u64| baton_core_sim::run(*seed, bug, false).broken.is_some();
+    std::thread::scope(|scope| {
+        let shares = (0..jobs).map(|job| seeds.clone().skip(job).step_by(jobs));
+        let threads: Vec<_> =
+            shares.map(|share| scope.spawn(move || Vec::from_iter(share.filter(fails)))).collect();
+        threads.into_iter().flat_map(|t| t.join().expect("a run catches panics")).collect()
+    })
 }
 
 /// Shows the progress: continuously on a terminal, otherwise once a minute.
@@ -115,8 +132,8 @@ impl Progress {
             "#".repeat(full),
             ".".repeat(30 - full),
             part * 100.0,
-            s.next_seed,
-            s.next_core_seed,
+            s.next_seed - s.first_seed,
+            s.next_core_seed - s.first_seed,
             s.simulated_ms / 3_600_000,
             s.failed.len()
         );

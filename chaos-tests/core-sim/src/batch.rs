@@ -1,12 +1,13 @@
 //! Runs many seeds on several threads and prints a summary.
 
 use crate::{
-    plan::{BATCH, EventCounts, REQUIRED_EVENTS},
+    plan::{BATCH, EventCounts, FAULTS, REQUIRED_EVENTS},
     run,
     simulation::streams,
 };
 use anyhow::{Result, anyhow, bail};
 use baton_checkers::{linear::Report, names::TestLayer};
+use baton_testkit::FAULTS_INJECTED;
 use std::{
     ops::Range,
     sync::atomic::{AtomicU64, Ordering},
@@ -73,6 +74,13 @@ fn run_seeds(next: &AtomicU64, end: u64, bug: u8) -> Summary {
     }
 }
 
+/// The seeds of a test: `BATON_SEEDS` of them, or else `count`, starting at `BATON_FIRST`.
+pub fn seeds_of_test(count: u64) -> Range<u64> {
+    let number = |name| std::env::var(name).ok().map(|n| n.parse().expect(name));
+    let first = number("BATON_FIRST").unwrap_or(0);
+    first..first + number("BATON_SEEDS").unwrap_or(count)
+}
+
 /// The command that repeats a run.
 pub fn replay_command(seed: u64, bug: u8) -> String {
     let bug = if bug > 0 { format!(" --bug {bug}") } else { String::new() };
@@ -87,17 +95,11 @@ fn cpu_seconds() -> Option<f64> {
     Some(ticks as f64 / 100.0)
 }
 
-/// The required events that did not occur.
-pub fn missing_events(found: &EventCounts) -> Vec<&'static str> {
-    let required = REQUIRED_EVENTS.into_iter().chain(streams::REQUIRED_EVENTS);
-    required.filter(|e| !found.0.contains_key(e)).collect()
-}
-
-/// Runs all seeds and prints a summary.
+/// Runs all seeds and prints a summary. Returns the extent of the linearizability check.
 ///
 /// Fails if an invariant was broken, if a repeated run differed, or if a required event did not
 /// occur.
-pub fn run_batch(seeds: Range<u64>, bug: u8, jobs: usize) -> Result<()> {
+pub fn run_batch(seeds: Range<u64>, bug: u8, jobs: usize) -> Result<Report> {
     let (next, begin) = (AtomicU64::new(seeds.start), Instant::now());
     let parts: Vec<_> = std::thread::scope(|scope| {
         let work = || run_seeds(&next, seeds.end, bug);
@@ -112,7 +114,7 @@ pub fn run_batch(seeds: Range<u64>, bug: u8, jobs: usize) -> Result<()> {
     for (event, n) in &sum.events.0 {
         println!("  {n:>8}  {event}");
     }
-    let missing = missing_events(&sum.events);
+    let missing = sum.events.missing(&[FAULTS, REQUIRED_EVENTS, &streams::REQUIRED_EVENTS]);
     if !missing.is_empty() {
         println!("events that did not occur: {}", missing.join(", "));
     }
@@ -120,6 +122,7 @@ pub fn run_batch(seeds: Range<u64>, bug: u8, jobs: usize) -> Result<()> {
     if !missing.is_empty() && runs >= BATCH && bug == 0 {
         bail!("required events did not occur: {missing:?}");
     }
+    println!("{FAULTS_INJECTED}{}", sum.events.total(FAULTS));
     println!("invariants checked: {}", TestLayer::Core.checks().join(", "));
     println!("linearizability: {}", sum.linearizability);
     let simulated = sum.simulated_ms as f64 / 1_000.0;
@@ -131,7 +134,7 @@ pub fn run_batch(seeds: Range<u64>, bug: u8, jobs: usize) -> Result<()> {
     println!("digest of all runs: {:016x} ({} runs repeated)", sum.digest, sum.repeated);
     if sum.failed.is_empty() {
         println!("{runs} runs, no invariant broken");
-        return Ok(());
+        return Ok(sum.linearizability);
     }
     sum.failed.sort_unstable();
     bail!("{} of {runs} runs failed: {:?}", sum.failed.len(), sum.failed)

@@ -164,8 +164,34 @@ impl FaultPlan {
     }
 }
 
-/// Events that must occur in every batch, because a fault that never occurs tests nothing.
-pub const REQUIRED_EVENTS: [&str; 125] = [
+/// Faults of processes and links. Each must occur in every batch, because a fault that never
+/// occurs tests nothing.
+pub const FAULTS: &[&str] = &[
+    "follower crashed",
+    "leader crashed",
+    "leader disconnected",
+    "leader crashed after a metadata change",
+    "leader paused within its lease",
+    "lease lapsed without an election",
+    "member disconnected: both directions",
+    "member disconnected: responses",
+    "member disconnected: requests",
+    "member killed",
+    "member killed with the leader",
+    "member paused",
+    "follower paused",
+    "client disconnected",
+    "client killed",
+    "client paused",
+    "static client killed and restarted",
+    "classic client paused before its sync",
+    "classic client paused during a join phase",
+    "leader paused just before a member expires",
+    "proxy restarted",
+    "proxy cuts off a member",
+];
+/// What else must occur in every batch: workload, faults of single messages, and consequences.
+pub const REQUIRED_EVENTS: &[&str] = &[
     "old join after a subscription change",
     "session changes while a member is slow",
     "member removed after its session was lowered",
@@ -187,23 +213,12 @@ pub const REQUIRED_EVENTS: [&str; 125] = [
     "elections",
     "sessions expired",
     "fetches",
-    "follower crashed",
     "group emptied and deleted",
     "heartbeat of a member during its removal",
     "leases expired",
-    "leader crashed",
-    "leader disconnected",
     "leadership transferred",
-    "leader crashed after a metadata change",
-    "leader paused within its lease",
     "leader with a wall clock 30 days ahead",
-    "lease lapsed without an election",
     "lost requests",
-    "member disconnected: both directions",
-    "member disconnected: responses",
-    "member disconnected: requests",
-    "member killed",
-    "member killed with the leader",
     "member leaves",
     "member says that it leaves",
     "partition given up",
@@ -211,7 +226,6 @@ pub const REQUIRED_EVENTS: [&str; 125] = [
     "partition confirmed alone",
     "rebalance timeout takes partitions",
     "taken partition free after a session",
-    "member paused",
     "old heartbeat after a revocation",
     "rebalance timeout",
     "two processes with one member id",
@@ -227,7 +241,6 @@ pub const REQUIRED_EVENTS: [&str; 125] = [
     "offsets deleted by an administrator",
     "group of an administrator deleted",
     "all offsets fetched after an election",
-    "follower paused",
     // Kafka clients, static members, regular expressions, conversions, jobs and administrators.
     "administrator deletes offsets",
     "administrator removes a classic member",
@@ -237,10 +250,7 @@ pub const REQUIRED_EVENTS: [&str; 125] = [
     "assignor failed",
     "classic client considers its session expired",
     "classic group became a consumer group",
-    "client disconnected",
-    "client killed",
     "client leaves",
-    "client paused",
     "commit for a partition of another member",
     "consumer group became a classic group",
     "cooperative classic client starts",
@@ -255,7 +265,6 @@ pub const REQUIRED_EVENTS: [&str; 125] = [
     "kafka consumer starts",
     "job result delivered twice",
     "static classic client stops",
-    "static client killed and restarted",
     "static consumer leaves temporarily",
     "instance id of a client taken over",
     "target computed in a job",
@@ -271,20 +280,15 @@ pub const REQUIRED_EVENTS: [&str; 125] = [
     "regular expression of a member changed",
     "topics change while a regular expression is resolved",
     "requests timed out in the queue",
-    "classic client paused before its sync",
     "consumer joins during a classic rebalance",
     "offsets expired",
-    "classic client paused during a join phase",
     "old join after the removal of its member",
-    "leader paused just before a member expires",
     "slow entry just before a member expires",
     "leader with outdated metadata",
     "heartbeat of a Kafka client held",
     "held heartbeat released by another request",
     "client without a connection expired",
     // Planned moves, standbys and quick takeover.
-    "proxy restarted",
-    "proxy cuts off a member",
     "abort of an earlier long poll",
     "member removed early",
     "live member removed early",
@@ -305,6 +309,14 @@ impl EventCounts {
     /// Counts an event.
     pub fn hit(&mut self, what: &'static str) {
         *self.0.entry(what).or_default() += 1;
+    }
+    /// How often any of these events occurred.
+    pub fn total(&self, events: &[&str]) -> u64 {
+        events.iter().filter_map(|event| self.0.get(event)).sum()
+    }
+    /// The events in these lists that did not occur.
+    pub fn missing(&self, required: &[&[&'static str]]) -> Vec<&'static str> {
+        required.concat().into_iter().filter(|event| !self.0.contains_key(event)).collect()
     }
     /// Adds the events of another run.
     pub fn add(&mut self, other: &EventCounts) {

@@ -22,8 +22,8 @@ fn main() -> std::process::ExitCode {
 mod cli {
     use anyhow::{Context, Result, bail};
     use baton_cluster_sim::{
-        BATCH, ClusterRunResult, Plan, REQUIRED_EVENTS, Report, cpu_seconds, run_plan, run_seed,
-        run_seeds, soak,
+        BATCH, ClusterRunResult, FAULTS, Plan, REQUIRED_EVENTS, Report, cpu_seconds, run_plan,
+        run_seed, run_seeds, soak,
     };
     use baton_core_sim::{plan::EventCounts, timeline::About};
     use baton_seeded_bugs::{BUGS, FoundBy};
@@ -37,7 +37,7 @@ usage: cluster-sim COMMAND
   replay SEED [--bug N] [--html FILE]
                                   run one seed, print its events, and reduce it if it fails
   bugs [--seeds N] [--jobs N]     check that the simulation finds the seeded bugs
-  soak --hours H [--state FILE] [--jobs N] [--bug N]
+  soak --hours H [--state FILE] [--first SEED] [--jobs N] [--bug N]
                                   run for a long time and reduce what fails";
 
     pub fn main() -> Result<()> {
@@ -63,6 +63,7 @@ usage: cluster-sim COMMAND
             Some("soak") => soak::soak(
                 value("--hours").context(USAGE)?.parse()?,
                 &value("--state").unwrap_or("target/sim-soak.json".into()),
+                value("--first").map_or(Ok(0), |s| s.parse()).context("--first needs a number")?,
                 jobs,
                 bug,
             ),
@@ -127,8 +128,7 @@ usage: cluster-sim COMMAND
         for (event, n) in &events.0 {
             println!("  {n:>8}  {event}");
         }
-        let missing: Vec<&str> =
-            REQUIRED_EVENTS.into_iter().filter(|e| !events.0.contains_key(e)).collect();
+        let missing = events.missing(&[FAULTS, REQUIRED_EVENTS]);
         if !missing.is_empty() {
             println!("events that did not occur: {}", missing.join(", "));
         }

@@ -31,7 +31,7 @@ fn main() -> Result<()> {
             let seeds = value("--seeds").unwrap_or("0..300".into());
             let (a, b) = seeds.split_once("..").context("--seeds needs a range A..B")?;
             let jobs = value("--jobs").map_or(Ok(1), |j| j.parse());
-            run_batch(a.parse()?..b.parse()?, bug, jobs.context("--jobs needs a number")?)
+            run_batch(a.parse()?..b.parse()?, bug, jobs.context("--jobs needs a number")?).map(drop)
         }
         Some("replay") => {
             let seed = args.get(1).and_then(|s| s.parse().ok()).context(USAGE)?;

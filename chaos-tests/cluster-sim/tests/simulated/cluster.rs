@@ -1,20 +1,14 @@
-//! The simulated cluster. Build it with `RUSTFLAGS="--cfg madsim"` and a separate target folder.
-//! `BATON_SEEDS` sets the maximum number of runs and `BATON_FIRST` the first seed.
-#![cfg(madsim)]
+//! The simulated cluster.
 
 use baton_cluster_sim::{self as cluster, ClusterRunResult, DRIFT_PPM, Plan, Report};
-use baton_core_sim::plan::EventCounts;
+use baton_core_sim::{batch::seeds_of_test, plan::EventCounts};
+use baton_testkit::FAULTS_INJECTED;
 use std::collections::{BTreeMap, BTreeSet};
 
-const RUNS: u64 = 60;
+const RUNS: u64 = 30;
+/// A larger batch ends after this many runs, once every required event has occurred.
+const ENOUGH_RUNS: u64 = 60;
 const MORE_RUNS: u64 = 10;
-
-fn seeds() -> u64 {
-    std::env::var("BATON_SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(cluster::BATCH)
-}
-fn first_seed() -> u64 {
-    std::env::var("BATON_FIRST").ok().and_then(|n| n.parse().ok()).unwrap_or(0)
-}
 
 /// Panics with the last events of a failed run.
 fn check(o: &ClusterRunResult) {
@@ -43,17 +37,16 @@ fn random_numbers_come_from_the_seed() {
 
 /// The events that have not occurred yet.
 fn missing(events: &EventCounts) -> Vec<&'static str> {
-    cluster::REQUIRED_EVENTS.into_iter().filter(|k| !events.0.contains_key(k)).collect()
+    events.missing(&[cluster::FAULTS, cluster::REQUIRED_EVENTS])
 }
 
-/// Runs on two threads: at least [`RUNS`], and more until every required event has occurred. Every
-/// 20th run is repeated to verify that runs are deterministic.
+/// Runs on two threads. Every 20th run is repeated to verify that runs are deterministic.
 #[test]
 fn runs_break_no_invariant() {
     let (mut events, mut digests, mut broken, mut report) =
         (EventCounts::default(), BTreeMap::new(), Vec::new(), Report::default());
-    let end = first_seed() + seeds();
-    let mut next = first_seed()..end.min(first_seed() + RUNS);
+    let std::ops::Range { start, end } = seeds_of_test(RUNS);
+    let mut next = start..end.min(start + ENOUGH_RUNS);
     while !next.is_empty() {
         cluster::run_seeds(next.clone(), 2, 0, |o| {
             println!(
@@ -80,11 +73,12 @@ fn runs_break_no_invariant() {
     for (what, n) in &events.0 {
         println!("  {n:>6}  {what}");
     }
+    println!("{FAULTS_INJECTED}{}", events.total(cluster::FAULTS));
     println!("linearizability: {report}");
     assert!(report.undecided.is_empty() && report.objects > digests.len(), "{report}");
     let missing = missing(&events);
     assert!(
-        seeds() < cluster::BATCH || missing.is_empty(),
+        end - start < cluster::BATCH || missing.is_empty(),
         "required events did not occur: {missing:?}"
     );
 }
@@ -128,7 +122,7 @@ fn node_commands_end_or_are_refused_and_leave_a_quorum() {
     let all = std::env::var_os("BATON_ALL_CASES").is_some();
     let cases = [1, 3, 5].into_iter().flat_map(cluster::NodeCase::all);
     let cases = cases.filter(|case| all || case.nodes < 5 || case.down.is_none_or(|n| n == 2));
-    let failed = (first_seed()..).zip(cases).filter_map(|(seed, case)| {
+    let failed = (seeds_of_test(0).start..).zip(cases).filter_map(|(seed, case)| {
         case.run(seed).err().map(|why| format!("seed {seed}, {case:?}: {why}"))
     });
     assert_eq!(failed.collect::<Vec<_>>().join("\n"), "");

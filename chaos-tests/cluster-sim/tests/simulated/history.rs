@@ -1,4 +1,8 @@
-use super::*;
+//! The recorded history of requests detects responses that are not linearizable.
+
+use baton_checkers::CheckResult;
+use baton_client::{http::Reply, sim_intercept::Sent};
+use baton_cluster_sim::ClientHistory;
 
 fn request(o: &mut ClientHistory, now: u64, method: &str, path: &str, body: &str) -> u64 {
     let method = method.parse().unwrap();

@@ -1,9 +1,10 @@
-//! Simulated clusters with crashing disks, lost connections and membership changes. Build with
-//! `RUSTFLAGS="--cfg madsim"` and a separate target directory. `BATON_SEEDS` sets the number of
-//! seeds (default: 8).
+//! Simulated clusters with crashing disks, lost connections and membership changes. `cargo xtask
+//! test` builds and runs them. `BATON_SEEDS` sets the number of seeds (default: 8).
 #![cfg(madsim)]
 
+#[path = "../common/mod.rs"]
 mod common;
+mod nemesis;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -12,11 +13,10 @@ use std::time::Duration;
 use baton_raft::{GroupHandle, RaftConfig, RaftNode};
 use baton_storage::{SimDisk, SimKv};
 use common::{Machine, State};
-use madsim::net::NetSim;
 use madsim::rand::Rng;
-use madsim::runtime::{Handle, Runtime};
-use madsim::task::NodeId;
+use madsim::runtime::Runtime;
 use madsim::time::{Instant, sleep};
+use nemesis::Nemesis;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Plan {
@@ -68,6 +68,7 @@ struct Observed {
     groups: BTreeMap<u64, GroupHandle>,
     /// Successful membership changes by kind.
     changes: BTreeMap<&'static str, u64>,
+    crashes: u64,
     stop: bool,
 }
 
@@ -267,152 +268,6 @@ async fn run_node(id: u64, cluster: Arc<SimulatedCluster>) {
     cluster.propose(id, group).await;
 }
 
-fn random_member(of: &BTreeSet<u64>) -> u64 {
-    *of.iter().nth(madsim::rand::thread_rng().gen_range(0..of.len())).unwrap()
-}
-fn without(of: &BTreeSet<u64>, one: u64) -> BTreeSet<u64> {
-    of.iter().copied().filter(|id| *id != one).collect()
-}
-/// The nodes of `all` that are no voters, and all voters except a random one.
-fn replace_random(all: &BTreeSet<u64>, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
-    all.difference(voters).copied().chain(without(voters, random_member(voters))).collect()
-}
-
-/// Injects the faults of a plan.
-struct Nemesis {
-    cluster: Arc<SimulatedCluster>,
-    sim: Handle,
-    hosts: BTreeMap<u64, NodeId>,
-}
-
-impl Nemesis {
-    fn start(cluster: Arc<SimulatedCluster>) -> Nemesis {
-        let sim = Handle::current();
-        let hosts = (1..=cluster.plan.nodes())
-            .map(|id| {
-                let cluster = cluster.clone();
-                let host = sim
-                    .create_node()
-                    .name(format!("n{id}"))
-                    .ip(format!("10.0.0.{id}").parse().unwrap())
-                    .init(move || run_node(id, cluster.clone()))
-                    .build();
-                (id, host.id())
-            })
-            .collect();
-        Nemesis { cluster, sim, hosts }
-    }
-
-    fn kill(&self, id: u64) {
-        self.sim.kill(self.hosts[&id]);
-        let (wal, snapshots, state) = &self.cluster.disks[&id];
-        common::crash(wal);
-        common::crash(snapshots);
-        state.crash(madsim::rand::thread_rng().gen_range(0..=state.unsynced()));
-        self.cluster.observed().machines.remove(&id);
-        self.cluster.observed().groups.remove(&id);
-        self.cluster.event("killed", &[id]);
-    }
-
-    fn restart(&self, id: u64) {
-        self.sim.restart(self.hosts[&id]);
-    }
-
-    fn set_link(&self, a: u64, b: u64, up: bool) {
-        let (net, a, b) = (NetSim::current(), self.hosts[&a], self.hosts[&b]);
-        for (x, y) in [(a, b), (b, a)] {
-            if up { net.unclog_link(x, y) } else { net.clog_link(x, y) }
-        }
-    }
-
-    /// Disconnects a node from all others for a random time in ms.
-    async fn isolate(&self, id: u64, from: u64, to: u64) {
-        let others = || self.hosts.keys().copied().filter(|other| *other != id);
-        others().for_each(|other| self.set_link(id, other, false));
-        sleep(Duration::from_millis(random(from, to))).await;
-        others().for_each(|other| self.set_link(id, other, true));
-    }
-
-    async fn crash_nodes(&self, round: u64, leader: u64) {
-        let victims = match round % 4 {
-            0 => vec![leader],
-            1 => vec![leader % 3 + 1],
-            2 => vec![1, 2, 3],
-            _ => vec![random(1, 4)],
-        };
-        // In half of the rounds the disk fails first, during a write.
-        if random(0, 2) == 0 {
-            for id in &victims {
-                self.cluster.disks[id].0.crash_at(random(1, 8));
-                self.cluster.disks[id].1.crash_at(random(1, 8));
-            }
-            sleep(Duration::from_millis(random(20, 1000))).await;
-        }
-        victims.iter().for_each(|id| self.kill(*id));
-        sleep(Duration::from_millis(random(5, 2500))).await;
-        victims.iter().for_each(|id| self.restart(*id));
-    }
-
-    async fn restart_voter(&self, leader: u64) {
-        let (first, second) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-        self.set_link(leader, first, false);
-        sleep(Duration::from_millis(random(600, 1500))).await;
-        self.set_link(leader, second, false);
-        self.kill(second);
-        self.restart(second);
-        sleep(Duration::from_millis(random(800, 3000))).await;
-        self.set_link(leader, first, true);
-        self.set_link(leader, second, true);
-    }
-
-    async fn change_members(&self, round: u64) {
-        let cluster = &self.cluster;
-        let all: BTreeSet<u64> = self.hosts.keys().copied().collect();
-        match round % 4 {
-            0 => cluster.set_voters("added", |_| all.clone(), async |_| {}).await,
-            // May remove the leader.
-            1 => {
-                let change = |now: &BTreeSet<u64>| {
-                    if now.len() > 3 { without(now, random_member(now)) } else { now.clone() }
-                };
-                cluster.set_voters("removed", change, async |_| {}).await
-            }
-            2 => self.replace_by_lagging_node(&all).await,
-            _ => self.kill_leader_during_replacement(all).await,
-        }
-    }
-
-    /// The new voter misses entries after it has caught up, and crashes once it has a vote. Then
-    /// the leader is disconnected.
-    async fn replace_by_lagging_node(&self, all: &BTreeSet<u64>) {
-        let cluster = &self.cluster;
-        let replace = |now: &BTreeSet<u64>| replace_random(all, now);
-        let lag = async |new| self.isolate(new, 300, 2000).await;
-        cluster.set_voters("replaced by a lagging node", replace, lag).await;
-        let new = cluster.leader().and_then(|g| g.status().voters.last().copied()).unwrap_or(4);
-        self.kill(new);
-        self.restart(new);
-        let leader = cluster.observed().last_leader();
-        self.isolate(leader, 800, 3000).await;
-    }
-
-    /// The next leader may know the old voters, the new ones, or both.
-    async fn kill_leader_during_replacement(&self, all: BTreeSet<u64>) {
-        let cluster = self.cluster.clone();
-        let change = madsim::task::spawn(async move {
-            let replace =
-                |now: &BTreeSet<u64>| replace_random(&all, now).into_iter().take(3).collect();
-            cluster.set_voters("replaced while the leader fails", replace, async |_| {}).await;
-        });
-        sleep(Duration::from_millis(random(0, 600))).await;
-        let leader = self.cluster.observed().last_leader();
-        self.kill(leader);
-        sleep(Duration::from_millis(random(5, 2500))).await;
-        self.restart(leader);
-        change.await.unwrap();
-    }
-}
-
 async fn simulate(plan: Plan) -> Outcome {
     let disks = (1..=plan.nodes())
         .map(|id| (id, (SimDisk::new(), SimDisk::new(), SimKv::default())))
@@ -433,6 +288,9 @@ async fn simulate(plan: Plan) -> Outcome {
     sleep(Duration::from_secs(4)).await;
     cluster.observed().stop = true;
     sleep(Duration::from_secs(4)).await;
+    if plan.has_guard() {
+        println!("{}{}", baton_testkit::FAULTS_INJECTED, cluster.observed().crashes);
+    }
     cluster.verify()
 }
 
