@@ -3,7 +3,7 @@
 
 use crate::{
     arguments::{passed_on, values},
-    cargo::{cargo_command, run as run_command, simulated_command},
+    cargo::{cargo_command, run as run_command, simulated_command, target_dir},
 };
 use anyhow::{Context, Result, bail};
 use baton_seeded_bugs::{BUGS, FoundBy};
@@ -129,8 +129,7 @@ pub fn test_commands() -> impl Iterator<Item = String> {
 /// Runs a cargo command in the copy. It shares the compiled dependencies of this workspace. Its
 /// packages have another version, so cargo does not mix them up.
 fn in_copy(mut command: Command) -> Command {
-    let target = std::env::current_dir().unwrap_or_default().join("target");
-    command.env("CARGO_TARGET_DIR", target).current_dir(COPY);
+    command.env("CARGO_TARGET_DIR", target_dir()).current_dir(COPY);
     command
 }
 

@@ -3,14 +3,12 @@
 use anyhow::{Context, Result, bail};
 use std::{env, path::PathBuf, process::Command, time::Instant};
 
+/// The programs that the process tests start.
+pub const BINARIES: &str = "build -p baton-process-tests --bins -p baton-server";
+
 /// Runs cargo with the arguments in `args`, separated by spaces.
 pub fn cargo(args: &str) -> Result<()> {
     run(&mut cargo_command(args))
-}
-
-/// Like [`cargo`], with the deterministic simulator in place of tokio.
-pub fn simulated(args: &str) -> Result<()> {
-    run(&mut simulated_command(args))
 }
 
 pub fn cargo_command(args: &str) -> Command {
@@ -23,13 +21,21 @@ pub fn cargo_command(args: &str) -> Command {
 pub fn simulated_command(args: &str) -> Command {
     let (subcommand, rest) = args.split_once(' ').unwrap_or((args, ""));
     let mut command = cargo_command(subcommand);
-    command.args(["--profile", "sim", "--target-dir"]).arg(simulated_target());
+    command.args(["--profile", "sim", "--target-dir"]).arg(target_dir().join("sim"));
     command.args(rest.split(' ')).env("RUSTFLAGS", "--cfg madsim");
     command
 }
 
-fn simulated_target() -> PathBuf {
-    env::current_dir().unwrap_or_default().join("target/sim")
+/// Cargo's target directory, which contains this program.
+pub fn target_dir() -> PathBuf {
+    let program = env::current_exe().expect("Linux knows the path of a program");
+    let mut directories = program.ancestors().filter(|path| !path.ends_with("deps"));
+    directories.nth(2).expect("the program is in the directory of a profile").into()
+}
+
+/// The path of a program that the default profile has built.
+pub fn built(program: &str) -> PathBuf {
+    target_dir().join("debug").join(program)
 }
 
 /// Runs the command of a package with the arguments of the user.

@@ -1,6 +1,6 @@
 //! The command line of `cargo xtask`.
 
-use crate::{arguments::passed_on, bugs, release, soak, verify};
+use crate::{arguments::passed_on, bugs, release, soak, test, verify};
 use clap::{Arg, ArgAction, Command};
 
 const SIM: &str = "\
@@ -18,6 +18,8 @@ pub fn all() -> Command {
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommands([
+            test::command(),
+            plain("lint", "Check format, structure and documents, and run clippy"),
             verify::command(),
             soak::command(),
             release::command(),
@@ -28,7 +30,7 @@ pub fn all() -> Command {
                 "style",
                 "Check the lengths of files and functions, and names and links in documents",
             ),
-            plain("languages", "Test the clients in Python and TypeScript")
+            plain("languages", "Test the worker libraries")
                 .arg(long.help("Run the longer tests of `soak members`")),
             plain("vectors", "Record the steps that the clients in other languages replay"),
             plain("dashboard", "Check the dashboard's built files, and test it in a browser"),
@@ -79,12 +81,12 @@ mod tests {
 
     #[test]
     fn every_command_that_a_file_names_is_accepted() {
-        let found = std::process::Command::new("git")
-            .args(["grep", "-hIoE", r"cargo xtask [a-z][-A-Za-z0-9 ./=_]*", "--", ":/"])
-            .output()
-            .expect("git is installed");
-        let found = String::from_utf8(found.stdout).expect("the pattern matches ASCII");
-        let lines = found.lines().map(|line| line.trim_start_matches("cargo xtask "));
+        let read = |file| std::fs::read_to_string(baton_testkit::workspace_root().join(file));
+        let texts: Vec<String> = baton_testkit::source_files().into_iter().flat_map(read).collect();
+        let ends_command = |c: char| !c.is_ascii_alphanumeric() && !"- ./=_".contains(c);
+        let lines = texts.iter().flat_map(|text| text.split("cargo xtask ").skip(1));
+        let lines = lines.filter(|rest| rest.starts_with(|c: char| c.is_ascii_lowercase()));
+        let lines = lines.filter_map(|rest| rest.split(ends_command).next());
         // Two spaces separate a comment, and a text may name a command without its arguments.
         let lines = lines.filter_map(|line| line.split("  ").next());
         let lines: Vec<_> = lines.filter(|line| *line != "help COMMAND").collect();

@@ -1,71 +1,35 @@
-//! The dashboard: compares its committed files with its source, and tests it in a browser.
+//! The dashboard's checks that need no browser.
 
-use crate::skip;
-use anyhow::{Context, Result, bail};
+use crate::{
+    cargo::target_dir,
+    job::{self, command},
+    report::Report,
+};
+use anyhow::{Context, Result, ensure};
 use std::{
     collections::BTreeMap,
-    env, fs,
+    fs,
     path::{Path, PathBuf},
-    process::Command,
 };
 
-/// The bundler needs this version.
-const NODE_MIN: (u32, u32) = (20, 19);
-
-/// Builds the dashboard and fails if `dashboard/dist/` has other files. Without Node.js it does
-/// nothing: the committed files are enough to build Baton.
-pub fn check() -> Result<()> {
-    if !node_is_usable("the dashboard is not checked")? {
-        return Ok(());
-    }
-    npm(&["ci", "--no-audit", "--no-fund"])?;
-    npm(&["test"])?;
-    let built = env::current_dir()?.join("target/dashboard");
-    npm(&["run", "build", "--", "--emptyOutDir", "--outDir", &built.to_string_lossy()])?;
-    if files(&built)? != files(Path::new("dashboard/dist"))? {
-        bail!(
-            "dashboard/dist/ does not match its source: run `npm run build` in dashboard/ and \
-             commit the result"
-        );
-    }
+/// Installs the dashboard's packages, runs its unit tests, and checks its committed files.
+pub fn check(report: &Report) -> Result<()> {
+    job::run(&mut command("dashboard", "npm", "ci --no-audit --no-fund"))?;
+    report.test("dashboard", job::run(&mut command("dashboard", "npm", "test")));
+    report.test("dashboard", compare_with_build());
     Ok(())
 }
 
-/// Runs the tests that need a browser and a built server.
-pub fn test_in_browser() -> Result<()> {
-    if !node_is_usable("the dashboard is not checked")? {
-        return Ok(());
-    }
-    let chromium = env::var("CHROMIUM").unwrap_or_else(|_| "/usr/bin/chromium".into());
-    if !Path::new(&chromium).exists() {
-        return skip(&format!(
-            "the dashboard is not tested in a browser, {chromium} does not exist"
-        ));
-    }
-    npm(&["run", "test:browser"])
-}
-
-pub fn node_is_usable(otherwise: &str) -> Result<bool> {
-    let version = Command::new("node").arg("--version").output().map(|out| out.stdout);
-    let version = String::from_utf8(version.unwrap_or_default()).unwrap_or_default();
-    let mut numbers = version.trim_start_matches('v').split('.').map_while(|n| n.parse().ok());
-    let usable = numbers.next().zip(numbers.next()).is_some_and(|found| found >= NODE_MIN);
-    if !usable {
-        let found = if version.is_empty() { "there is none" } else { version.trim() };
-        let (major, minor) = NODE_MIN;
-        skip(&format!("{otherwise}, it needs Node.js {major}.{minor}: {found}"))?;
-    }
-    Ok(usable)
-}
-
-fn npm(args: &[&str]) -> Result<()> {
-    println!("> npm {}", args.join(" "));
-    let status = Command::new("npm")
-        .args(args)
-        .current_dir("dashboard")
-        .status()
-        .context("npm cannot be started")?;
-    if status.success() { Ok(()) } else { bail!("npm {} failed", args.join(" ")) }
+fn compare_with_build() -> Result<String> {
+    let built = target_dir().join("dashboard");
+    let mut build = command("dashboard", "npm", "run build -- --emptyOutDir --outDir");
+    let output = job::run(build.arg(&built))?;
+    ensure!(
+        files(&built)? == files(Path::new("dashboard/dist"))?,
+        "dashboard/dist/ does not match its source: run `npm run build` in dashboard/ and commit \
+         the result"
+    );
+    Ok(output)
 }
 
 /// All files under a folder with their content.

@@ -7,14 +7,14 @@ use crate::{
     skip, unit,
 };
 use anyhow::{Context, Result, bail};
+use baton_testkit::try_eventually;
 use std::{
     env,
     fs::{self, File},
     os::unix::process::{CommandExt, ExitStatusExt},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    thread::sleep,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -353,14 +353,17 @@ impl Running {
     }
 
     fn wait_for(&mut self, otherwise: &str, is_done: impl Fn() -> bool) -> Result<()> {
-        let end = Instant::now() + READY_TIMEOUT;
-        while !is_done() {
-            if Instant::now() > end || self.child.try_wait()?.is_some() {
-                bail!("{otherwise}:\n{}", fs::read_to_string(&self.log)?);
-            }
-            sleep(Duration::from_millis(200));
+        let waited = try_eventually(otherwise, READY_TIMEOUT, || {
+            is_done().then_some(true).or_else(|| self.has_exited().then_some(false))
+        });
+        if !waited.unwrap_or(false) {
+            bail!("{otherwise}:\n{}", fs::read_to_string(&self.log)?);
         }
         Ok(())
+    }
+
+    fn has_exited(&mut self) -> bool {
+        !matches!(self.child.try_wait(), Ok(None))
     }
 
     fn signal(&self, signal: &str) -> Result<()> {
@@ -372,10 +375,7 @@ impl Running {
     /// Stops the process like Ctrl-C. It must end by itself, and without an error.
     fn stop(&mut self) -> Result<()> {
         self.signal("-INT")?;
-        let end = Instant::now() + Duration::from_secs(20);
-        while self.child.try_wait()?.is_none() && Instant::now() < end {
-            sleep(Duration::from_millis(100));
-        }
+        let _ = try_eventually("the exit", Duration::from_secs(20), || self.has_exited());
         match self.child.try_wait()? {
             Some(status) if status.success() => Ok(()),
             Some(status) if self.is_npx && status.signal() == Some(2) => Ok(()),

@@ -1,7 +1,6 @@
 //! Developer commands: `cargo xtask COMMAND`. CI runs `cargo xtask verify`.
 
 mod arguments;
-mod background;
 mod bugs;
 mod cargo;
 mod client_packages;
@@ -10,23 +9,26 @@ mod components;
 mod dashboard;
 mod features;
 mod install;
+mod job;
 mod kubernetes;
-mod languages;
 mod layers;
+mod lint;
 mod packages;
 mod platforms;
 #[cfg(test)]
 mod reference;
 mod release;
+mod report;
 mod soak;
 mod style;
+mod test;
 mod unit;
 mod vectors;
 mod verify;
 
 use anyhow::{Context, Result, bail};
 use arguments::values;
-use cargo::{cargo, cargo_command, run, run_package, simulated_command};
+use cargo::{BINARIES, cargo, cargo_command, run, run_package, simulated_command};
 use std::{env, process::Command};
 
 fn main() -> Result<()> {
@@ -35,31 +37,31 @@ fn main() -> Result<()> {
     let package = |package: &str| run_package(package, &values(arguments));
     let kafka_clients =
         || run_package("baton-kafka-clients", &[vec![name.into()], values(arguments)].concat());
+    // The other commands may have paths as arguments.
+    if ["test", "lint", "verify", "soak"].contains(&name) {
+        env::set_current_dir(baton_testkit::workspace_root())?;
+    }
     match name {
+        "test" => test::run(arguments),
+        "lint" => lint::run(),
         "verify" => verify::run(&values(arguments)),
-        "soak" => soak::run(&values(arguments)),
+        "soak" => soak::run(arguments),
         "release" => release::run(&release::Options::of(arguments)),
         "fix" => {
             cargo("clippy --workspace --all-targets --fix --allow-dirty --allow-staged")?;
-            cargo("fmt")
+            cargo("fmt --all")
         }
         "layers" => layers::check(),
-        "features" => verify::check_features(),
+        "features" => lint::check_features(),
         "style" => style::check(),
-        "dashboard" => {
-            dashboard::check()?;
-            cargo("build -p baton-server")?;
-            dashboard::test_in_browser()
-        }
-        "languages" => {
-            cargo("build -p baton-server")?;
-            if arguments.get_flag("long") { languages::soak() } else { languages::test() }
-        }
+        "dashboard" => test_clients(&["dashboard"], false),
+        "languages" if arguments.get_flag("long") => soak::members(),
+        "languages" => test_clients(&test::clients::LIBRARIES, false),
         "vectors" => vectors::write(),
         "bugs" => bugs::run(arguments),
         "sim" => simulate(&values(arguments)),
         "chaos" => {
-            cargo(verify::BINARIES)?;
+            cargo(BINARIES)?;
             package("baton-process-tests --bin nemesis")
         }
         "upgrade" => upgrade(arguments.get_one::<String>("commit").expect("clap requires it")),
@@ -72,6 +74,11 @@ fn main() -> Result<()> {
         "scenario" => package("baton-scenarios"),
         _ => unreachable!("clap accepts no command {name}"),
     }
+}
+
+fn test_clients(suites: &[&str], soak: bool) -> Result<()> {
+    let suites: Vec<String> = suites.iter().map(|name| name.to_string()).collect();
+    report::Report::collect(|report| test::clients::run(report, &suites, soak))
 }
 
 /// Builds the server of an earlier commit, then upgrades a cluster from it node by node.
@@ -90,7 +97,7 @@ fn upgrade(commit: &str) -> Result<()> {
     run(cargo_command("build -p baton-server")
         .current_dir(&source)
         .env("CARGO_TARGET_DIR", &target))?;
-    cargo(verify::BINARIES)?;
+    cargo(BINARIES)?;
     let log = root.join("nemesis.jsonl");
     let _ = std::fs::remove_file(&log);
     run(cargo_command("run --quiet -p baton-process-tests --bin nemesis -- --kills 10 --old")

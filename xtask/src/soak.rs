@@ -4,13 +4,22 @@
 mod runbook;
 
 use crate::{
-    arguments::VALUES,
+    arguments::{VALUES, values},
     bugs,
-    cargo::{cargo, cargo_command, run as run_command, run_package, simulated_command},
-    install, kubernetes, languages, platforms, upgrade, verify,
+    cargo::{
+        BINARIES, cargo, cargo_command, run as run_command, run_package, simulated_command,
+        target_dir,
+    },
+    install, kubernetes, platforms, simulate_cluster,
+    test::{
+        SIMULATED,
+        clients::{LIBRARIES, build_typescript},
+    },
+    test_clients, upgrade,
 };
 use anyhow::{Result, bail};
-use clap::{Arg, Command, builder::PossibleValue};
+use clap::{Arg, ArgMatches, Command, builder::PossibleValue, value_parser};
+use std::{thread, time::UNIX_EPOCH};
 
 struct Part {
     name: &'static str,
@@ -18,17 +27,25 @@ struct Part {
     run: fn() -> Result<()>,
 }
 
-/// Commits whose data every later version reads: feature levels 1, 3 and 4.
-const EARLIER: [&str; 3] = ["8b2d472", "2f46709", "ae72b757"];
+/// Commits whose data every later version reads: feature levels 1, 3, 4 and 5.
+const EARLIER: [&str; 4] = ["8b2d472", "2f46709", "ae72b757", "5ec827b8"];
+
+const SEED_MINUTES: u32 = 10;
 
 const PARTS: &[Part] = &[
     Part { name: "clusters", what: "400 simulated clusters, node commands", run: clusters },
     Part { name: "core", what: "20,000 runs of the core simulation", run: core },
+    Part {
+        name: "seeds",
+        what: "both simulations on seeds that no run has used",
+        run: || seeds(SEED_MINUTES),
+    },
+    Part { name: "clippy", what: "clippy on the code that needs the simulator", run: clippy },
     Part { name: "bugs", what: "every seeded bug is found", run: bugs::detect },
     Part { name: "upgrade", what: "upgrades from earlier versions under load", run: upgrades },
     Part { name: "nemesis", what: "100 killed nodes", run: nemesis },
     Part { name: "steps", what: "no shard step exceeds a tenth of the leader lease", run: steps },
-    Part { name: "members", what: "an hour of faults in Python and Node.js", run: languages::soak },
+    Part { name: "members", what: "an hour of faults in Python and Node.js", run: members },
     Part { name: "warm", what: "an hour of hand-overs, standbys and takeovers", run: warm },
     Part { name: "copy", what: "1 GiB of state over 20 Mbit/s to a new node", run: copy },
     Part { name: "state", what: "size of state/ after 30 minutes of commits", run: state },
@@ -59,13 +76,17 @@ pub fn command() -> Command {
     let parts = PARTS.iter().map(|part| PossibleValue::new(part.name).help(part.what));
     let parts: Vec<_> = parts.chain([list]).collect();
     let parts = Arg::new(VALUES).value_name("PART").num_args(0..).value_parser(parts);
+    let minutes = Arg::new("minutes").long("minutes").value_name("N");
+    let minutes = minutes.value_parser(value_parser!(u32).range(1..));
     Command::new("soak")
         .about("Run longer versions of the tests")
         .arg(parts.help("Run only these parts"))
+        .arg(minutes.help(format!("How long `seeds` runs [default: {SEED_MINUTES}]")))
 }
 
 /// Runs the named parts, or all of them.
-pub fn run(names: &[String]) -> Result<()> {
+pub fn run(arguments: &ArgMatches) -> Result<()> {
+    let names = values(arguments);
     if names.iter().any(|name| name == "list") {
         PARTS.iter().for_each(|part| println!("{:<10}{}", part.name, part.what));
         return Ok(());
@@ -78,7 +99,11 @@ pub fn run(names: &[String]) -> Result<()> {
     let mut failed = Vec::new();
     for part in parts {
         println!("\n=== {}: {}", part.name, part.what);
-        if let Err(error) = (part.run)() {
+        let result = match (part.name, arguments.get_one("minutes")) {
+            ("seeds", Some(minutes)) => seeds(*minutes),
+            _ => (part.run)(),
+        };
+        if let Err(error) = result {
             println!("{}: {error:#}", part.name);
             failed.push(part.name);
         }
@@ -90,7 +115,7 @@ fn clusters() -> Result<()> {
     let command =
         "run --quiet -p baton-cluster-sim --bin cluster-sim -- run --seeds 0..400 --jobs 2";
     run_command(&mut simulated_command(command))?;
-    let command = "test -p baton-cluster-sim --test cluster node_commands";
+    let command = "test -p baton-cluster-sim --test simulated node_commands";
     run_command(simulated_command(command).env("BATON_ALL_CASES", "1"))
 }
 
@@ -99,24 +124,47 @@ fn core() -> Result<()> {
     run_command(&mut simulated_command(command))
 }
 
+/// The first seed is the time in microseconds. A seed takes far longer than that to run, so every
+/// earlier run has stopped below it, in any checkout.
+fn seeds(minutes: u32) -> Result<()> {
+    let first = UNIX_EPOCH.elapsed()?.as_micros();
+    let (hours, jobs) = (f64::from(minutes) / 60.0, thread::available_parallelism()?);
+    let line = format!("soak --hours {hours:.3} --jobs {jobs} --first {first} --state");
+    let state = target_dir().join(format!("seeds-{first}.json")).display().to_string();
+    simulate_cluster(&Vec::from_iter(line.split(' ').map(String::from).chain([state])))
+}
+
+fn clippy() -> Result<()> {
+    let targets = SIMULATED.trim_start_matches("test ");
+    run_command(&mut simulated_command(&format!("clippy {targets} --bins -- -D warnings")))
+}
+
+/// The libraries' tests with the frameworks, native clients and stores that `verify` leaves out, then
+/// an hour of faults.
+pub fn members() -> Result<()> {
+    test_clients(&LIBRARIES, true)?;
+    cargo(BINARIES)?;
+    run_package("baton-process-tests --bin members", &[])
+}
+
 fn upgrades() -> Result<()> {
     EARLIER.into_iter().try_for_each(upgrade)
 }
 
 fn nemesis() -> Result<()> {
-    cargo(verify::BINARIES)?;
+    cargo(BINARIES)?;
     run_package("baton-process-tests --bin nemesis", &["--kills".into(), "100".into()])
 }
 
 fn steps() -> Result<()> {
-    cargo(verify::BINARIES)?;
-    let command = "test -p baton-process-tests --test steps -- --nocapture";
+    cargo(BINARIES)?;
+    let command = "test -p baton-process-tests --test processes steps:: -- --nocapture";
     run_command(cargo_command(command).env("BATON_SOAK", "1"))
 }
 
 fn warm() -> Result<()> {
-    cargo(verify::BINARIES)?;
-    languages::build_typescript()?;
+    cargo(BINARIES)?;
+    build_typescript()?;
     run_package("baton-process-tests --bin members", &["--warm".into()])
 }
 

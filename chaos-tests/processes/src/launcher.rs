@@ -33,7 +33,8 @@ pub(crate) fn sibling(name: &str) -> PathBuf {
 /// The server binary: the file in the variable `BATON`, or else `baton` from the same build as the
 /// running executable.
 pub fn find_baton() -> io::Result<PathBuf> {
-    let chosen = env::var_os("BATON").filter(|path| !path.is_empty());
+    // The tutorials set `BATON` to the checkout.
+    let chosen = env::var_os("BATON").filter(|path| !path.is_empty() && !Path::new(path).is_dir());
     let path = chosen.map_or_else(|| Ok(sibling("baton")), path::absolute)?;
     if path.is_file() {
         return Ok(path);

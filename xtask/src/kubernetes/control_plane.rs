@@ -11,8 +11,7 @@ use std::{
     fs::{self, File},
     path::PathBuf,
     process::{Child, Command},
-    thread::sleep,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 /// Long enough for a busy machine.
@@ -43,13 +42,8 @@ impl Drop for ControlPlane {
     }
 }
 
-pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) -> Result<()> {
-    let end = Instant::now() + TIMEOUT;
-    while !holds() {
-        ensure!(Instant::now() < end, "not within {TIMEOUT:?}: {what}");
-        sleep(Duration::from_millis(500));
-    }
-    Ok(())
+pub fn wait_until(what: &str, holds: impl FnMut() -> bool) -> Result<()> {
+    Ok(baton_testkit::try_eventually(what, TIMEOUT, holds)?)
 }
 
 impl ControlPlane {

@@ -1,16 +1,16 @@
 //! `cargo xtask soak runbook`: breaks clusters as `docs/operations/runbook.md` describes, and
 //! repairs them with the commands of the page.
 
-use crate::cargo::cargo;
+use crate::cargo::{cargo, target_dir};
 use anyhow::{Context, Result, bail};
-use std::{path::Path, process::Command};
+use std::process::Command;
 
 const FOLDER: &str = "chaos-tests/runbook";
 
 pub fn run() -> Result<()> {
     cargo("build -p baton-server -p baton-kafka-clients")?;
     // `cargo xtask languages` installs the linters.
-    let linters = Path::new("target/python/bin");
+    let linters = target_dir().join("python/bin");
     if linters.exists() {
         python(Command::new(linters.join("ruff")).args(["check", FOLDER]))?;
         python(Command::new(linters.join("ruff")).args(["format", "--check", FOLDER]))?;

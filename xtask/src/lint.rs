@@ -1,0 +1,57 @@
+//! `cargo xtask lint`: the checks of Rust code and documents that run no test.
+
+use crate::{
+    bugs,
+    cargo::{BINARIES, cargo_command, simulated_command},
+    features, job, layers,
+    report::Report,
+    style, test,
+};
+use anyhow::Result;
+use std::process::Command;
+
+pub fn run() -> Result<()> {
+    Report::collect(|report| {
+        check_sources(report);
+        run_clippy(report);
+    })
+}
+
+/// The checks that compile nothing.
+pub fn check_sources(report: &Report) {
+    check(report, "format", || job::run(&mut cargo_command("fmt --all --check")).map(drop));
+    check(report, "layers", layers::check);
+    check(report, "style", style::check);
+    check(report, "patches of seeded bugs", bugs::check);
+    check(report, "features", check_features);
+}
+
+pub fn run_clippy(report: &Report) {
+    let command = "clippy --workspace --all-targets --keep-going --quiet -- -D warnings";
+    check(report, "clippy", || job::run(&mut cargo_command(command)).map(drop));
+}
+
+fn check(report: &Report, name: &str, check: impl FnOnce() -> Result<()>) {
+    if report.step(name, check).is_some() {
+        report.test(name, Ok(String::new()));
+    }
+}
+
+/// The commands of `verify` and of README must compile each dependency with the same features.
+pub fn check_features() -> Result<()> {
+    // `--workspace` needs all features, so it comes first.
+    let commands = [test::WORKSPACE, test::DETERMINISTIC, test::FAILOVER, test::SERVER]
+        .into_iter()
+        .chain([test::README_WORKER, test::clients::PROGRAMS, BINARIES])
+        .chain(["build", "test", "build -p baton-xtask"])
+        .map(String::from)
+        .chain(bugs::test_commands());
+    features::check(commands.map(|c| plan(&c, cargo_command)).collect())?;
+    features::check([test::SIMULATED, bugs::CORE_SIM].map(|c| plan(c, simulated_command)).into())
+}
+
+/// The command that only compiles what `command` runs.
+fn plan(command: &str, cargo: fn(&str) -> Command) -> Command {
+    let command = command.split(" -- ").next().unwrap_or_default().trim_end_matches(" --");
+    cargo(&command.replacen("run ", "build ", 1))
+}

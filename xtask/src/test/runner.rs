@@ -1,0 +1,134 @@
+//! Runs each Rust test in its own process, with a deadline. cargo-nextest does this too, but
+//! README's test command must need no other tool.
+
+use crate::{
+    cargo::built,
+    job::{BUILD_LIMIT, Job},
+    report::Report,
+};
+use anyhow::{Result, ensure};
+use baton_testkit::PATIENCE;
+use serde_json::Value;
+use std::{
+    env,
+    path::{Path, PathBuf},
+    process::Command,
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    thread,
+    time::{Duration, Instant},
+};
+
+/// Slower tests are printed with their time.
+const SLOW: Duration = Duration::from_secs(10);
+
+#[derive(Clone)]
+pub struct Test {
+    /// The package's directory, the target and the function: `raft/simulated lease_never_overlaps`.
+    pub label: String,
+    pub package: String,
+    pub variables: &'static [(&'static str, &'static str)],
+    limit: Duration,
+    name: String,
+    program: PathBuf,
+    directory: PathBuf,
+}
+
+/// Compiles what a `cargo test` command selects, and lists the tests that are not ignored.
+/// `BATON_TEST_SECONDS` overrides their time limit.
+pub fn compile(mut cargo: Command, limit: Duration) -> Result<Vec<Test>> {
+    let chosen = env::var("BATON_TEST_SECONDS").ok().and_then(|text| text.parse().ok());
+    let limit = chosen.map_or(limit, Duration::from_secs);
+    cargo.args(["--no-run", "--message-format=json-render-diagnostics"]);
+    let messages = Job::start_with_progress(&mut cargo)?.finish(BUILD_LIMIT);
+    // The compiler's errors are on stderr, and the captured messages would bury them.
+    let first_line = |e: anyhow::Error| e.to_string().lines().take(1).collect::<String>();
+    let messages = messages.map_err(first_line).map_err(anyhow::Error::msg)?;
+    let (root, mut tests) = (env::current_dir()?, Vec::new());
+    let messages = messages.lines().flat_map(serde_json::from_str::<Value>);
+    for artifact in messages.filter(|message| message["profile"]["test"] == true) {
+        let path = |value: &Value| PathBuf::from(value.as_str().unwrap_or_default());
+        let program = path(&artifact["executable"]);
+        let directory = path(&artifact["manifest_path"]).with_file_name("");
+        let target = directory.strip_prefix(&root)?.join(path(&artifact["target"]["name"]));
+        // For example `path+file:///baton/raft#baton-raft@0.3.0`.
+        let id = artifact["package_id"].as_str().unwrap_or_default();
+        let package = id.rsplit(['#', '@']).nth(1).unwrap_or_default();
+        let ignored = list(&program, &["--ignored"])?;
+        for name in list(&program, &[])?.into_iter().filter(|name| !ignored.contains(name)) {
+            let label = format!("{} {name}", target.display());
+            let (package, program, directory) =
+                (package.into(), program.clone(), directory.clone());
+            tests.push(Test { label, package, variables: &[], limit, name, program, directory });
+        }
+    }
+    ensure!(!tests.is_empty(), "cargo built no test");
+    tests.sort_by(|a, b| a.label.cmp(&b.label));
+    Ok(tests)
+}
+
+fn list(program: &Path, options: &[&str]) -> Result<Vec<String>> {
+    let listed = Job::start(Command::new(program).arg("--list").args(options))?.finish(PATIENCE)?;
+    Ok(listed.lines().filter_map(|line| line.strip_suffix(": test")).map(String::from).collect())
+}
+
+/// Runs the tests in order, `jobs` at a time. A failed test is recorded, and never retried.
+pub fn run(report: &Report, tests: &[Test], jobs: usize) {
+    let next = AtomicUsize::new(0);
+    thread::scope(|scope| {
+        for _ in 0..jobs {
+            scope.spawn(|| {
+                while let Some(test) = tests.get(next.fetch_add(1, Relaxed)) {
+                    report.test(&test.label, test.run());
+                }
+            });
+        }
+    });
+}
+
+impl Test {
+    fn run(&self) -> Result<String> {
+        let mut command = Command::new(&self.program);
+        command.args(["--exact", &self.name, "--nocapture"]).current_dir(&self.directory);
+        command.env("CARGO_MANIFEST_DIR", &self.directory).env("BATON", built("baton"));
+        command.envs(self.variables.iter().copied());
+        let began = Instant::now();
+        let output = Job::start(&mut command)?.finish(self.limit)?;
+        ensure!(output.contains("ok. 1 passed"), "the test did not run to its end\n{output}");
+        if began.elapsed() > SLOW {
+            println!("ok {:>4} s  {}", began.elapsed().as_secs(), self.label);
+        }
+        Ok(output)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_test_that_hangs_or_does_not_run_is_named_and_the_next_one_runs() {
+        while env::var_os("HANG").is_some() {
+            thread::park();
+        }
+        let test = |label: &str, name: &str| Test {
+            label: label.into(),
+            variables: &[("HANG", "1")],
+            limit: if label == "endless" { Duration::from_millis(200) } else { PATIENCE },
+            name: name.into(),
+            program: env::current_exe().unwrap(),
+            package: String::new(),
+            directory: ".".into(),
+        };
+        let tests = [
+            test("endless", thread::current().name().unwrap()),
+            test("missing", "no_such_test"),
+            test("good", "job::tests::a_failure_has_the_output"),
+        ];
+        let report = Report::new();
+        run(&report, &tests, 1);
+        let summary = report.summary();
+        for part in ["FAILED: endless: ", "timed out", "FAILED: missing: ", "1 passed, 2 failed"] {
+            assert!(summary.contains(part), "{summary}");
+        }
+    }
+}
