@@ -196,7 +196,8 @@ mod tests {
     fn no_crate_of_a_node_prints_by_itself() {
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let manifest = include_str!("../Cargo.toml");
-        let crates = manifest.lines().filter_map(|line| line.strip_prefix("baton-"));
+        let lines = manifest.lines().take_while(|line| *line != "[dev-dependencies]");
+        let crates = lines.filter_map(|line| line.strip_prefix("baton-"));
         let names = crates.filter_map(|rest| rest.split(['.', ' ']).next()).chain(["server"]);
         let folder = |name: &str| name.replace("api-", "api/").replace("client", "clients/rust");
         let mut paths: Vec<_> = names.map(|name| root.join(folder(name)).join("src")).collect();

@@ -38,10 +38,16 @@ async fn is_taken_over(node: &Node, others: &mut [Member], before: impl FnOnce()
             is_answered.get() || count_long_polls(node) > 0
         })
         .await;
+        // A poll that closes within 5 ms is no sign of a crash.
+        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         before();
         on_abort();
     };
     let (response, ()) = tokio::join!(poll, abort);
+    // Once most members are silent, none is taken over.
+    let Heartbeat { member, incarnation, assignment_revision, .. } = member.next_heartbeat();
+    let leave = Leave { member, incarnation, assignment_revision, is_static: false };
+    let _ = ask(node, Command::Leave(leave)).await;
     matches!(response, Err(RequestError::Group(_)))
 }
 
