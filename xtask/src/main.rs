@@ -29,9 +29,20 @@ mod verify;
 use anyhow::{Context, Result, bail};
 use arguments::values;
 use cargo::{BINARIES, cargo, cargo_command, run, run_package, simulated_command};
-use std::{env, process::Command};
+use std::{
+    env,
+    process::{Command, ExitCode},
+};
 
-fn main() -> Result<()> {
+fn main() -> Result<ExitCode> {
+    match run_command() {
+        // The summary stays the last thing that the user sees.
+        Err(error) if error.is::<report::Failed>() => Ok(ExitCode::FAILURE),
+        result => result.map(|()| ExitCode::SUCCESS),
+    }
+}
+
+fn run_command() -> Result<()> {
     let matches = commands::all().get_matches();
     let (name, arguments) = matches.subcommand().expect("clap requires a command");
     let package = |package: &str| run_package(package, &values(arguments));

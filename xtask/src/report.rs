@@ -4,9 +4,20 @@ use anyhow::{Result, ensure};
 use baton_testkit::{FAULTS_INJECTED, SKIPPED};
 use std::{
     collections::BTreeSet,
+    fmt,
     sync::{Mutex, MutexGuard, PoisonError},
     time::Instant,
 };
+
+/// The error of a run whose summary has already listed the failures.
+#[derive(Debug)]
+pub struct Failed;
+
+impl fmt::Display for Failed {
+    fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        f.write_str("see the summary above")
+    }
+}
 
 pub struct Report {
     began: Instant,
@@ -29,7 +40,7 @@ impl Report {
         let report = Report::new();
         steps(&report);
         print!("{}", report.summary());
-        ensure!(report.results().failed.is_empty(), "the output of each failure is above");
+        ensure!(report.results().failed.is_empty(), Failed);
         Ok(())
     }
 
@@ -117,6 +128,9 @@ mod tests {
 
     #[test]
     fn a_failure_fails_the_run() {
-        assert!(Report::collect(|report| report.test("a", Err(anyhow!("broken")))).is_err());
+        assert!(
+            Report::collect(|report| report.test("a", Err(anyhow!("broken"))))
+                .is_err_and(|e| e.is::<Failed>())
+        );
     }
 }

@@ -15,6 +15,7 @@ use anyhow::{Result, ensure};
 use std::{
     process::Command,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
+    thread,
     time::Duration,
 };
 
@@ -54,13 +55,6 @@ const SUITES: &[Suite] = &[
         tests: |_| vec![kafka_client("secured"), kafka_client("librdkafka")],
     },
     Suite {
-        name: "dashboard",
-        needs: &[Tool::Node, Tool::Chromium],
-        uses_services: false,
-        prepare: |report, _| dashboard::check(report),
-        tests: |_| vec![command("dashboard", "npm", "run test:browser")],
-    },
-    Suite {
         name: "typescript",
         needs: &[Tool::Node],
         uses_services: true,
@@ -93,6 +87,13 @@ const SUITES: &[Suite] = &[
         // Compiles with all warnings as errors, and builds the Javadoc.
         prepare: |_, _| job::run(&mut command(JAVA, "mvn", "-B -q verify -DskipTests")).map(drop),
         tests: |_| vec![command(JAVA, "mvn", "-B -q surefire:test -DfailIfNoTests")],
+    },
+    Suite {
+        name: "dashboard",
+        needs: &[Tool::Node, Tool::Chromium],
+        uses_services: false,
+        prepare: |report, _| dashboard::check(report),
+        tests: |_| vec![command("dashboard", "npm", "run test:browser")],
     },
     Suite {
         name: "scenarios",
@@ -136,6 +137,15 @@ pub fn prepare(report: &Report, names: &[String], soak: bool) -> Vec<&'static Su
 }
 
 pub fn test(report: &Report, suites: &[&Suite], soak: bool) {
+    // The Kafka clients spend minutes waiting for timeouts, and need little CPU time.
+    let (kafka, others): (Vec<_>, Vec<_>) = suites.iter().partition(|suite| suite.name == "kafka");
+    thread::scope(|scope| {
+        scope.spawn(|| test_in_order(report, &kafka, soak));
+        test_in_order(report, &others, soak);
+    });
+}
+
+fn test_in_order(report: &Report, suites: &[&Suite], soak: bool) {
     let mut services = None;
     for suite in suites {
         if suite.uses_services && services.is_none() {
