@@ -33,7 +33,7 @@ pub const README_WORKER: &str = "build -p baton-client --example tenants";
 
 const TEST_LIMIT: Duration = Duration::from_secs(240);
 /// A simulation test is a batch of runs, and may share the cores with compilers.
-const BATCH_LIMIT: Duration = Duration::from_secs(900);
+const BATCH_LIMIT: Duration = Duration::from_secs(25 * 60);
 
 /// Tests that run alone. The log stays within its bound only if snapshots get CPU time, and
 /// openraft's suites have timeouts of their own.
