@@ -34,7 +34,7 @@ pub const LIBRARIES: [&str; 5] = ["typescript", "python", "go", "java", "scenari
 const SUITE_LIMIT: Duration = Duration::from_secs(15 * 60);
 const SOAK_LIMIT: Duration = Duration::from_secs(3 * 60 * 60);
 
-/// The last argument of both functions says whether the run is a soak.
+/// The tests of one language or product. The `bool` arguments say whether the run is a soak.
 pub struct Suite {
     name: &'static str,
     needs: &'static [Tool],
