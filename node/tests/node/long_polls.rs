@@ -10,7 +10,8 @@ use tokio::task::JoinSet;
 /// More than two steps of the driver refuse.
 const MEMBERS: usize = 120;
 
-/// Sends heartbeats until there is no news for any member.
+/// Sends heartbeats until every member is at the group's epoch and has no news. Members can agree on
+/// an earlier epoch while the next target is deferred.
 async fn settle(w: &NodeHarness, members: &mut [Member]) {
     eventually_async("the group settles", async || {
         let mut has_news = false;
@@ -23,12 +24,13 @@ async fn settle(w: &NodeHarness, members: &mut [Member]) {
             let sent: Vec<_> = sent.collect();
             for (m, response) in batch.iter_mut().zip(sent) {
                 let before = (m.epoch, m.revision);
-                m.receive(response.await.unwrap());
+                let response = response.await.unwrap();
+                has_news |= matches!(&response, Response::Heartbeat(v) if v.group_epoch != m.epoch);
+                m.receive(response);
                 has_news |= before != (m.epoch, m.revision);
             }
         }
-        let is_one_epoch = members.iter().all(|m| m.epoch == members[0].epoch);
-        !has_news && is_one_epoch
+        !has_news
     })
     .await
 }
