@@ -8,6 +8,7 @@
 //! until the coordinator *removes* it. A removal after `attempt_started` ends the guarantee, even
 //! if the client does not know of it yet.
 
+mod application;
 pub mod classic;
 pub mod consumer;
 pub mod streams;
@@ -74,6 +75,15 @@ pub struct KafkaClient {
     /// Consumer protocol: the next heartbeat contains all fields, because a response was lost or
     /// something changed.
     pub send_all_fields: bool,
+    application: application::Application,
+    /// Behaves as librdkafka instead of the Java client.
+    pub is_librdkafka: bool,
+    /// The last request has failed or timed out.
+    pub is_after_loss: bool,
+    /// It has closed its connection, and the gateway has not noticed yet.
+    pub has_hung_up: bool,
+    /// The time before it reconnects, which doubles with each timeout.
+    pub backoff_ms: Ms,
     /// A static member that leaves temporarily.
     pub away: bool,
     /// A request to leave temporarily was sent. From then on another process may take over the
@@ -143,6 +153,11 @@ impl KafkaClient {
             subscribed,
             regex: None,
             send_all_fields: true,
+            application: Default::default(),
+            is_librdkafka: false,
+            is_after_loss: false,
+            has_hung_up: false,
+            backoff_ms: 0,
             away: false,
             away_sent: false,
             session_ms: 6_000,
@@ -178,6 +193,7 @@ impl KafkaClient {
     pub fn start_over(&mut self, phase: ClientPhase, now: Ms) {
         self.owned.clear();
         self.target.clear();
+        self.application = Default::default();
         self.members_to_assign.clear();
         self.assigned_topics = None;
         (self.epoch, self.assigned_epoch, self.waiting, self.send_all_fields) =
@@ -198,8 +214,19 @@ impl KafkaClient {
         (self.target, self.reconciling) = (target, true);
         self.stop_at = now;
         if !self.nothing_to_revoke() {
-            self.stop_at += if r.pct(self.slow_pct) { r.below(self.slow_ms) } else { 0 };
+            self.stop_at += self.draw_delay(r);
         }
+    }
+    /// How long a callback or a look-up takes.
+    fn draw_delay(&self, r: &mut Rng) -> Ms {
+        if r.pct(self.slow_pct) { r.below(self.slow_ms) } else { 0 }
+    }
+    /// Closes the connection after a timeout, and backs off up to `reconnect.backoff.max.ms`.
+    fn hang_up(&mut self, now: Ms) {
+        let max_ms = if self.is_librdkafka { 10_000 } else { 1_000 };
+        self.has_hung_up = self.backoff_ms == 0;
+        self.backoff_ms = (2 * self.backoff_ms).clamp(100, max_ms);
+        (self.next_send, self.is_after_loss) = (now + self.backoff_ms, true);
     }
     /// Whether the client still has to stop or start partitions. This is called on every tick, so
     /// it compares the maps only after a change.
@@ -223,6 +250,10 @@ impl KafkaClient {
                 return None;
             }
             (self.waiting, self.send_all_fields) = (None, true);
+            if !self.classic() {
+                self.hang_up(now);
+                return None;
+            }
             // After a sync without a response the client looks up its coordinator and joins again.
             if self.phase == ClientPhase::Sync {
                 self.rejoin(now, r);
@@ -231,7 +262,7 @@ impl KafkaClient {
             return None;
         }
         let (command, timeout_ms) = match self.protocol {
-            ClientProtocol::Consumer => (self.consumer_request(r), 1_000),
+            ClientProtocol::Consumer => (self.consumer_request(), 1_000),
             ClientProtocol::Streams => (self.streams_request(), 1_000),
             ClientProtocol::Eager | ClientProtocol::Cooperative => {
                 self.classic_request(now, r, topics)?
@@ -263,7 +294,7 @@ impl KafkaClient {
         if attempt != self.attempt || !self.alive() || !expected {
             return; // It arrived on a closed connection.
         }
-        self.waiting = None;
+        (self.waiting, self.is_after_loss, self.backoff_ms) = (None, result.is_err(), 0);
         match (self.protocol, result) {
             (
                 _,
@@ -287,15 +318,11 @@ impl KafkaClient {
             self.committing = None;
         }
         match self.protocol {
-            ClientProtocol::Consumer => {
-                if self.phase == ClientPhase::Steady && now >= self.stop_at && self.reconciling() {
-                    self.owned = self.target.clone();
-                    (self.send_all_fields, self.next_send) = (true, self.next_send.min(now));
+            ClientProtocol::Consumer | ClientProtocol::Streams => {
+                if self.phase == ClientPhase::Steady {
+                    self.apply_assignment(now, r);
+                    self.follow_standbys(now);
                 }
-                false
-            }
-            ClientProtocol::Streams => {
-                self.streams_tick(now);
                 false
             }
             ClientProtocol::Eager | ClientProtocol::Cooperative => self.classic_tick(now, r),

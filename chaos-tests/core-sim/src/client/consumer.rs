@@ -4,14 +4,14 @@
 use super::*;
 
 impl KafkaClient {
-    fn owned_by_topic_id(&self) -> PartitionsById {
+    fn report(&self) -> PartitionsById {
         let mut out = PartitionsById::new();
-        for (p, id) in &self.owned {
+        for (p, id) in &self.application.finished {
             out.entry(*id).or_default().insert(p.partition);
         }
         out
     }
-    pub(super) fn consumer_request(&mut self, r: &mut Rng) -> Command {
+    pub(super) fn consumer_request(&mut self) -> Command {
         let join = self.phase == ClientPhase::Join;
         let mut h = ConsumerHeartbeat {
             version: 1,
@@ -20,6 +20,7 @@ impl KafkaClient {
             epoch: self.epoch,
             instance_id: self.instance.clone(),
             rebalance_timeout_ms: -1,
+            is_after_loss: self.is_after_loss && !join,
             ..ConsumerHeartbeat::default()
         };
         if self.phase == ClientPhase::Leaving {
@@ -27,7 +28,9 @@ impl KafkaClient {
             self.away_sent |= self.away;
             return Command::ConsumerGroupHeartbeat(Box::new(h));
         }
-        if join || self.send_all_fields {
+        let is_full =
+            join || self.is_after_loss || self.is_librdkafka && self.application.is_initial();
+        if is_full || self.send_all_fields {
             (h.rebalance_timeout_ms, h.subscribed_topics, h.subscribed_regex) = (
                 self.rebalance_ms as i32,
                 Some(self.subscribed.clone()),
@@ -35,7 +38,7 @@ impl KafkaClient {
             );
         }
         // `None` means unchanged.
-        h.owned = (join || self.send_all_fields || r.pct(30)).then(|| self.owned_by_topic_id());
+        h.owned = (self.application.take_acknowledgement() || is_full).then(|| self.report());
         self.send_all_fields = false;
         Command::ConsumerGroupHeartbeat(Box::new(h))
     }
@@ -66,7 +69,7 @@ impl KafkaClient {
                             ps.iter().map(move |p| (Partition::new(t.clone(), *p), *id))
                         })
                         .collect();
-                    self.set_assignment(target, now, r);
+                    self.receive_assignment(target, now, r);
                 }
             }
             // Another process has the instance id.

@@ -58,9 +58,9 @@ impl KafkaClient {
         if self.phase == ClientPhase::Leaving {
             h.epoch = if self.away { -2 } else { -1 };
             self.away_sent |= self.away;
-        } else if joins || self.send_all_fields {
+        } else if self.application.take_acknowledgement() || joins || self.send_all_fields {
             // All three lists or none. A client that joins has no tasks.
-            h.active = Some(self.owned.keys().cloned().collect());
+            h.active = Some(self.application.finished.keys().cloned().collect());
             h.standby = Some(self.streams.standby.clone());
             h.warmup = Some(BTreeSet::new());
         }
@@ -83,7 +83,11 @@ impl KafkaClient {
                 self.next_send = now + self.interval;
                 if let Some(tasks) = v.streams.as_ref().and_then(|s| s.tasks.clone()) {
                     self.streams.standby_target = tasks.standby;
-                    self.set_assignment(tasks.active.into_iter().map(|t| (t, 0)).collect(), now, r);
+                    self.receive_assignment(
+                        tasks.active.into_iter().map(|t| (t, 0)).collect(),
+                        now,
+                        r,
+                    );
                 }
             }
             // Another process has the instance id.
@@ -102,13 +106,11 @@ impl KafkaClient {
         self.streams.standby.clear();
         self.streams.standby_target.clear();
     }
-    /// Applies the assignment once the client has stopped the tasks that are not in it.
-    pub(super) fn streams_tick(&mut self, now: Ms) {
+    /// Starts and stops standby tasks, unless the client is stopping active ones.
+    pub(super) fn follow_standbys(&mut self, now: Ms) {
         let s = &mut self.streams;
-        let is_behind = s.standby != s.standby_target || self.owned != self.target;
-        if self.phase == ClientPhase::Steady && now >= self.stop_at && is_behind {
+        if now >= self.stop_at && s.standby != s.standby_target {
             s.standby = s.standby_target.clone();
-            self.owned = self.target.clone();
             (self.send_all_fields, self.next_send) = (true, self.next_send.min(now));
         }
     }

@@ -50,11 +50,14 @@ impl Simulation {
     }
 
     pub(super) fn set_session(&mut self, group: &GroupId, session_timeout_ms: u64) {
+        let disconnect_ms = self.disconnect_ms(group);
+        let session_timeout_ms =
+            disconnect_ms.map_or(connections::LONG_SESSION_MS, |_| session_timeout_ms);
         let interval = (session_timeout_ms / 6).clamp(300, 1_000);
         let settings = [
             (Setting::SessionTimeout, Some(session_timeout_ms)),
             (Setting::HeartbeatInterval, Some(interval)),
-            (Setting::DisconnectTimeout, Some(connections::DISCONNECT_MS)),
+            (Setting::DisconnectTimeout, disconnect_ms),
         ]
         .into();
         self.change_metadata(MetaCommand::SetGroupConfig { group: group.clone(), settings });

@@ -141,6 +141,7 @@ impl Simulation {
         {
             let c = &mut self.clients[i];
             (c.responses_lost_until, c.requests_lost_until, c.paused, c.slow_pct) = (0, 0, 0, 0);
+            (c.backoff_ms, c.next_send) = (0, c.next_send.min(now + c.interval));
             if let Some(instance) = c.instance.clone()
                 && !places.insert((c.group.clone(), instance))
             {

@@ -42,6 +42,7 @@ impl Simulation {
         );
         c.next_send += self.rng.below(300);
         c.streams.process = format!("p{}", n / 2);
+        c.is_librdkafka = kind == ClientProtocol::Consumer && self.rng.pct(50);
         c.slow_pct = self.plan.slow_pct;
         c.slow_ms = *self.rng.pick(&[200, 1_500, 6_000]).unwrap_or(&200);
         c.rebalance_ms = *self.rng.pick(&[2_000, 3_000, 8_000]).unwrap_or(&3_000);

@@ -151,7 +151,7 @@ impl Simulation {
             }
             "expired" if h.cause.starts_with("the connection of") => {
                 self.event_counts.hit("client without a connection expired");
-                self.check_expiry(n, b, m, Some(connections::DISCONNECT_MS))
+                self.check_expiry(n, b, m, self.disconnect_ms(&b.group))
             }
             "replaced" => match changes.removed.last() {
                 Some((group, holder, _)) if *group == b.group => {
