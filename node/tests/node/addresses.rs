@@ -70,6 +70,17 @@ async fn later_process_of_a_node_replaces_the_earlier_one() {
     })
     .await;
     // Otherwise the earlier process could acknowledge entries that the copy lacks.
+    eventually_async("no leadership is left to move", async || {
+        let shards = w.any(0).cluster().shards;
+        let led = [1, 2, 3].map(|id| shards.iter().filter(|s| s.leader == Some(id)).count());
+        if led.iter().sum::<usize>() == shards.len() && !led.contains(&0) {
+            Ok(())
+        } else {
+            Err(led)
+        }
+    })
+    .await;
+    wait_until_found(&w).await;
     eventually_async("node 3 has applied all entries", async || {
         let positions = |id| {
             let cluster = w.nodes[&id].cluster();
