@@ -72,6 +72,7 @@ pub use withheld::group_to_assign;
 use crate::{
     command::*,
     draft::Draft,
+    reconcile::reports,
     timer::Timer,
     types::{
         ids::*,
@@ -172,6 +173,9 @@ pub fn decide_timer(draft: &mut Draft, group: &GroupId, timer: &Timer) {
         Timer::ExpireSession { member } => removal::expire_session(draft, group, member),
         Timer::Disconnected { member, after_ms, .. } => {
             removal::expire_disconnected(draft, group, member, *after_ms)
+        }
+        Timer::ExpireReport { member, granted_at } => {
+            reports::expire_report(draft, member, *granted_at)
         }
         Timer::Takeover { member, .. } => removal::take_over(draft, group, member),
         Timer::ExpirePreparation { member, asked_at } => {

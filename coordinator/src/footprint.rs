@@ -185,6 +185,8 @@ impl<'a> Part<'a> {
             | Record::TargetChanged(_)
             | Record::Upcoming(_)
             | Record::Prepared(_)
+            | Record::Unseen { .. }
+            | Record::Seen { .. }
             | Record::Config { .. }
             | Record::History(_)
             | Record::Quarantined { .. }

@@ -11,6 +11,7 @@
 //! `UnreleasedPartitions`.
 
 mod consumer;
+pub mod reports;
 mod step;
 
 pub use consumer::{ReportedPartitions, reconcile_consumer};

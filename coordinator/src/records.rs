@@ -155,6 +155,15 @@ pub enum Record {
     Upcoming(Box<UpcomingChanged>),
     /// A member has prepared partitions, or has failed to. From feature level 5 on.
     Prepared(Box<PreparationsEnded>),
+    /// A Kafka member has yet to report what it was granted at this revision or later (`safety.md`
+    /// 46). From feature level 6 on.
+    Unseen { member: MemberId, since: AssignmentRevision },
+    /// From now on, a report without these partitions releases them. From feature level 6 on.
+    Seen {
+        member: MemberId,
+        #[serde(with = "partition_list")]
+        partitions: Vec<Partition>,
+    },
 }
 
 impl Record {

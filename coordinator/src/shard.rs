@@ -231,6 +231,10 @@ impl Shard {
     pub fn leading_term(&self) -> Option<Term> {
         self.leader_state.as_ref().map(|l| l.term)
     }
+    /// Since when this node has led the shard without an interruption.
+    pub fn leading_since(&self) -> Option<Millis> {
+        self.leader_state.as_ref().map(|l| l.rearmed_at)
+    }
     /// The replicated state, as applied here.
     pub fn state(&self) -> &ShardState {
         &self.state

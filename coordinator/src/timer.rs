@@ -48,6 +48,9 @@ pub enum Timer {
     Disconnected { member: MemberId, session: (Millis, u64), after_ms: u64 },
     /// The member did not prepare in time the moves that were planned at this revision.
     ExpirePreparation { member: MemberId, asked_at: AssignmentRevision },
+    /// A move has waited one rebalance timeout for a Kafka member to report its grants up to this
+    /// revision.
+    ExpireReport { member: MemberId, granted_at: AssignmentRevision },
     /// The takeover timeout has passed since this long poll of an HTTP member was aborted.
     Takeover { member: MemberId, poll: PollId },
     /// The load of the last 20 s is added to the history. A job does this without a decision.
@@ -104,6 +107,7 @@ impl Timer {
             | Timer::Sweep
             | Timer::Disconnected { .. }
             | Timer::ExpirePreparation { .. }
+            | Timer::ExpireReport { .. }
             | Timer::Takeover { .. }
             | Timer::CloseSlot
             | Timer::EndLongPoll { .. } => false,

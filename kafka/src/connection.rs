@@ -218,6 +218,9 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             }
             return self.group_request().await;
         }
+        if key == api::METADATA && self.session.broker.is_none() {
+            self.probe_pipelining(length).await;
+        }
         match key {
             api::API_VERSIONS => self.api_versions().await,
             api::FIND_COORDINATOR if gateway.coordinates_groups() => self.find_coordinator().await,

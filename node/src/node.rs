@@ -227,6 +227,13 @@ impl Node {
         self.lease(shard_of(group, self.0.config.shards)).await
     }
 
+    /// How long this node has led the group, rounded up. `None`: it does not lead it.
+    pub fn led_for(&self, group: &GroupId) -> Option<Duration> {
+        let shared = &self.0.shards[usize::from(shard_of(group, self.0.config.shards))];
+        let since = shared.shard().leading_since()?;
+        Some(Duration::from_millis(self.0.now().saturating_sub(since) + 1))
+    }
+
     /// Executes a request only if this node leads the group. Returns the term in which it led the
     /// group when the request was decided, at a moment after this call.
     pub fn request_as_leader(

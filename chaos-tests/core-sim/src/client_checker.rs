@@ -113,6 +113,10 @@ impl ClientChecker {
                     );
                 }
             }
+            // The guarantee ends with the rebalance timeout, as for a member that is removed.
+            Record::History(h) if h.kind == "unreported" => {
+                h.member.iter().for_each(|member| self.removed(now, g, member));
+            }
             Record::Deleted => {
                 self.groups_deleted.insert(g.clone(), now);
                 self.forget_generations(g);

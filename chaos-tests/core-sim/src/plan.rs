@@ -212,6 +212,7 @@ pub const REQUIRED_EVENTS: &[&str] = &[
     "duplicated requests",
     "elections",
     "sessions expired",
+    "grant not reported in time",
     "fetches",
     "group emptied and deleted",
     "heartbeat of a member during its removal",

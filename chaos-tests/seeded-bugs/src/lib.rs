@@ -67,6 +67,18 @@ pub const BUGS: &[SeededBug] = &[
         found_by: Core(&["one-owner", "one-believer"]),
     },
     SeededBug {
+        number: 214,
+        what: "a closed connection removes a consumer although its group has not opted in",
+        rule: 37,
+        found_by: Core(&["timers"]),
+    },
+    SeededBug {
+        number: 215,
+        what: "a report releases a partition that no report has listed",
+        rule: 46,
+        found_by: Core(&["one-believer"]),
+    },
+    SeededBug {
         number: 3,
         what: "an absent owned set counts as \"owns nothing\"",
         rule: 8,

@@ -7,6 +7,7 @@
 //! rule is a condition on the recorded case, never a list of case ids.
 
 pub mod assignors;
+mod first_seen;
 pub mod report;
 pub mod streams;
 pub mod traces;

@@ -7,10 +7,12 @@ mod replay;
 mod rules;
 
 use crate::{
+    first_seen::{self, FIRST_SEEN},
     report::{Comparison, FileReport},
     traces::trace::Trace,
 };
 use anyhow::{Context, Result};
+use baton_coordinator::types::encoding::FeatureLevel;
 use replay::StreamsReplay;
 use rules::Explained;
 use std::path::Path;
@@ -38,23 +40,29 @@ pub fn run(folder: &Path) -> Result<Vec<FileReport>> {
 }
 
 fn replay_trace(trace: &Trace, report: &mut FileReport) {
-    let mut replay = StreamsReplay::new(trace);
     let until = trace.exact_until.unwrap_or(trace.steps.len());
     let mut used = std::collections::BTreeSet::new();
-    for (i, step) in trace.steps.iter().enumerate().take(until) {
-        match replay.step(step) {
-            Ok(None) => {}
-            Ok(Some(Explained::Step(rule))) => {
-                used.insert(rule);
-            }
-            // The groups are different from here on.
-            Ok(Some(Explained::Rest(rule))) => {
-                used.insert(rule);
-                break;
-            }
-            Err(why) => {
-                let step = format!("{}#{i}", trace.trace);
-                return report.add(&step, Comparison::Unexplained(why));
+    for level in [FeatureLevel::V0_2, FeatureLevel::NEWEST] {
+        let mut replay = StreamsReplay::new(trace, level);
+        for (i, step) in trace.steps.iter().enumerate().take(until) {
+            match replay.step(step) {
+                Ok(None) => {}
+                Ok(Some(Explained::Step(rule))) => {
+                    used.insert(rule);
+                }
+                // The groups are different from here on.
+                Ok(Some(Explained::Rest(rule))) => {
+                    used.insert(rule);
+                    break;
+                }
+                Err(_) if first_seen::applies(replay.group()) => {
+                    used.insert(FIRST_SEEN);
+                    break;
+                }
+                Err(why) => {
+                    let step = format!("{}#{i} at level {level}", trace.trace);
+                    return report.add(&step, Comparison::Unexplained(why));
+                }
             }
         }
     }

@@ -17,9 +17,14 @@ mod rules;
 pub(crate) mod trace;
 mod trace_replay;
 
-use crate::report::{Comparison, FileReport};
+use crate::{
+    first_seen::{self, FIRST_SEEN},
+    report::{Comparison, FileReport},
+};
 use anyhow::{Context, Result};
+use baton_coordinator::types::encoding::FeatureLevel;
 use std::{
+    collections::BTreeSet,
     panic::{AssertUnwindSafe, catch_unwind},
     path::Path,
 };
@@ -49,19 +54,29 @@ pub fn run(folder: &Path) -> Result<Vec<FileReport>> {
 }
 
 fn replay_trace(trace: &Trace, report: &mut FileReport) {
-    let mut world = TraceReplay::new(trace);
     // After this step Kafka's result depended on the order of a hash map.
     let until = trace.exact_until.unwrap_or(trace.steps.len());
-    for (i, step) in trace.steps.iter().enumerate().take(until) {
-        if let Err(why) = world.step(i, step) {
-            return report.add(&format!("{}#{i}", trace.trace), Comparison::Unexplained(why));
+    let mut used = BTreeSet::new();
+    for level in [FeatureLevel::OLDEST, FeatureLevel::NEWEST] {
+        let mut world = TraceReplay::new(trace, level);
+        for (i, step) in trace.steps.iter().enumerate().take(until) {
+            match world.step(i, step) {
+                Ok(()) if world.follows_unused_id || world.returns_to_unassigned => break,
+                Ok(()) => {}
+                Err(_) if first_seen::applies(world.group().as_deref()) => {
+                    used.insert(FIRST_SEEN);
+                    break;
+                }
+                Err(why) => {
+                    let step = format!("{}#{i} at level {level}", trace.trace);
+                    return report.add(&step, Comparison::Unexplained(why));
+                }
+            }
         }
-        if world.follows_unused_id || world.returns_to_unassigned {
-            break;
-        }
+        used.extend(world.rules.used());
     }
-    match world.rules.used() {
-        used if used.is_empty() => report.add(&trace.trace, Comparison::Agreed),
-        used => report.explain(used),
+    match used.is_empty() {
+        true => report.add(&trace.trace, Comparison::Agreed),
+        false => report.explain(&used),
     }
 }

@@ -29,7 +29,7 @@ const STREAMS: [(&str, usize); 3] = [
     ("streams/streams-walk.jsonl", 102),
 ];
 /// Maximum number of rules for traces.
-const RULES_MAX: usize = 12;
+const RULES_MAX: usize = 13;
 
 #[test]
 fn every_difference_from_kafka_is_explained_by_a_rule() {

@@ -272,5 +272,21 @@ pub struct ConsumerHeartbeat {
     pub is_after_loss: bool,
 }
 
+impl ConsumerHeartbeat {
+    /// The same heartbeat without its report and its metadata.
+    pub fn without_changes(&self) -> Self {
+        Self {
+            version: self.version,
+            member: self.member.clone(),
+            made_id: self.made_id.clone(),
+            epoch: self.epoch,
+            instance_id: self.instance_id.clone(),
+            rebalance_timeout_ms: -1,
+            client: self.client.clone(),
+            ..Self::default()
+        }
+    }
+}
+
 /// Partitions by topic id.
 pub type PartitionsById = BTreeMap<u128, BTreeSet<i32>>;

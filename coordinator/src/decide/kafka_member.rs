@@ -25,6 +25,9 @@ pub struct Sender<'a> {
     pub session_ms: u64,
     /// Whether the heartbeat reports what it owns, and nothing that is not assigned to this member.
     pub reports_only_assigned: &'a dyn Fn(&Member) -> bool,
+    /// A response with a later epoch may be lost, and the report proves nothing by its epoch
+    /// (`safety.md` 46).
+    pub may_lag: bool,
 }
 
 /// Refuses a negative epoch that is no way to leave.
@@ -187,6 +190,8 @@ fn check_epoch(m: &Member, h: &Sender) -> Result<(), GroupError> {
         _ if !m.is_kafka() => fenced, // its id is an HTTP member's
         0 => Ok(()),                  // KAFKA-19233: whatever the stored epoch
         e if e == m.epoch => Ok(()),
+        // librdkafka repeats a heartbeat that has timed out without adding a report.
+        e if e < m.epoch && h.may_lag => Ok(()),
         e if e < m.epoch && e == m.previous_epoch && (h.reports_only_assigned)(m) => Ok(()),
         _ => fenced,
     }

@@ -1,13 +1,13 @@
 //! Reconciliation of members that use Kafka's consumer protocol.
 //!
 //! Revoke comes before assign, as for HTTP members. A Kafka heartbeat carries no assignment
-//! revision, so the partitions that it reports are taken as they are. They confirm a revocation
-//! only if they contain none of the revoked partitions.
+//! revision. Its report confirms a revocation if it contains none of the revoked partitions, and an
+//! earlier one has listed them ([`reports`]).
 //!
 //! A partition of a topic that was deleted and created again is another partition: the member must
 //! give up the old one before it receives the new one.
 
-use super::step::*;
+use super::{reports, step::*};
 use crate::{
     command::PartitionsById,
     draft::Draft,
@@ -46,11 +46,15 @@ pub fn reconcile_consumer(
         MemberState::UnrevokedPartitions => view.next(m.epoch, true),
         MemberState::UnreleasedPartitions => view.next(m.epoch, false),
     };
+    let awaited = view.awaited_revision();
     let same = step.released.is_empty() && step.revoked.is_empty() && step.granted.is_empty();
     if !(same
         && (step.epoch, step.previous_epoch, step.state) == (m.epoch, m.previous_epoch, m.state))
     {
         record_step(draft, id, step);
+    }
+    if let Some(granted_at) = awaited {
+        reports::limit_wait(draft, id, granted_at);
     }
 }
 
@@ -63,20 +67,46 @@ struct View<'a, 'b> {
 }
 
 impl View<'_, '_> {
-    /// Whether the member still owns one of these partitions. It does if the heartbeat reports
-    /// none.
+    /// Whether the member may use one of these partitions, now or later. It may if the heartbeat
+    /// has no report.
     fn owns<'x>(&self, mut of: impl Iterator<Item = (&'x Partition, &'x Grant)>) -> bool {
         of.any(|(p, x)| {
-            self.owned
-                .is_none_or(|o| o.get(&x.topic_id).is_some_and(|ps| ps.contains(&p.partition)))
+            x.is_unseen
+                || self
+                    .owned
+                    .is_none_or(|o| o.get(&x.topic_id).is_some_and(|ps| ps.contains(&p.partition)))
         })
     }
     /// Whether the grant is for the topic that exists now.
     fn current(&self, p: &Partition, x: &Grant) -> bool {
         self.g.topics.get(&p.topic).is_some_and(|t| t.id == x.topic_id)
     }
-    /// The assigned partitions that the member must give up.
+    /// Whether the partition stays assigned until the member reports it. Clients may never report a
+    /// topic that is deleted, unsubscribed, or unknown to the Kafka cluster.
+    fn is_awaited(&self, p: &Partition, x: &Grant) -> bool {
+        let context = self.draft.context;
+        x.is_unseen
+            && self.current(p, x)
+            && self.g.subscribes(self.m, &p.topic)
+            && (!context.limits.external_offsets
+                || context.metadata.upstream_topics.contains(&p.topic))
+    }
+    /// The newest grant whose missing report keeps the member from its target.
+    fn awaited_revision(&self) -> Option<AssignmentRevision> {
+        self.m.unseen_grants().next()?;
+        let target = ReachableTarget::of(self.g, self.id, self.m);
+        let awaited = self.surplus(&target).filter(|(p, x)| self.is_awaited(p, x));
+        awaited.map(|(_, x)| x.granted_at).max()
+    }
+    /// The assigned partitions that the member must give up now.
     fn unwanted<'x>(
+        &'x self,
+        target: &'x ReachableTarget,
+    ) -> impl Iterator<Item = (&'x Partition, &'x Grant)> {
+        self.surplus(target).filter(|(p, x)| !self.is_awaited(p, x))
+    }
+    /// The assigned partitions that are not in the member's target.
+    fn surplus<'x>(
         &'x self,
         target: &'x ReachableTarget,
     ) -> impl Iterator<Item = (&'x Partition, &'x Grant)> {
@@ -112,6 +142,9 @@ impl View<'_, '_> {
                 ..self.step(epoch, MemberState::UnrevokedPartitions)
             };
         }
+        if self.awaited_revision().is_some() {
+            return self.wait(released.into_iter().chain(revoke.into_keys().cloned()).collect());
+        }
         let is_released =
             |p: &Partition| revoke.contains_key(p) || (confirmed && m.pending.contains_key(p));
         let (mut granted, mut unreleased) = (Vec::new(), false);
@@ -143,6 +176,14 @@ impl View<'_, '_> {
         } else {
             step
         }
+    }
+
+    /// The member keeps its epoch until it has reported what it has to give up next.
+    fn wait(&self, released: Vec<Partition>) -> Reconciled {
+        if released.is_empty() && self.m.state != MemberState::UnrevokedPartitions {
+            return unchanged_step(self.id, self.m);
+        }
+        Reconciled { released, ..self.step(self.m.epoch, MemberState::UnreleasedPartitions) }
     }
 
     /// The next part of a large revocation that the member does not know yet.

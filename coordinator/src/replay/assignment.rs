@@ -47,8 +47,13 @@ pub(super) fn reconciled(
             state: OwnerState::Assigned,
         };
         g.owners.insert(p.clone(), owner);
-        let grant =
-            Grant { token: *token, granted_at: r.revision, topic_id: topic.id, epoch: r.epoch };
+        let grant = Grant {
+            token: *token,
+            granted_at: r.revision,
+            topic_id: topic.id,
+            epoch: r.epoch,
+            is_unseen: false,
+        };
         m.assigned.insert(p.clone(), grant);
         use_preparation(m, p, r.revision);
     }
@@ -137,6 +142,24 @@ pub(super) fn regranted(
                 state: OwnerState::Assigned,
             },
         );
+    }
+    Ok(())
+}
+
+pub(super) fn unseen(m: &mut Member, since: AssignmentRevision) -> Result<(), Violation> {
+    let new = m.assigned.iter().filter(|(_, x)| x.granted_at >= since).map(|(p, _)| p.clone());
+    let new: Vec<Partition> = new.collect();
+    set_unseen(m, &new, true)
+}
+
+pub(super) fn set_unseen(
+    m: &mut Member,
+    partitions: &[Partition],
+    is_unseen: bool,
+) -> Result<(), Violation> {
+    for p in partitions {
+        let grant = m.assigned.get_mut(p).or_else(|| m.pending.get_mut(p).map(|x| &mut x.grant));
+        grant.ok_or_else(|| missing(format!("a grant of {p}")))?.is_unseen = is_unseen;
     }
     Ok(())
 }

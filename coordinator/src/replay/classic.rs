@@ -211,7 +211,13 @@ fn grant_converted(
                 member: x.member.clone(),
             });
         }
-        let grant = Grant { token: *token, granted_at: revision, topic_id: *topic_id, epoch };
+        let grant = Grant {
+            token: *token,
+            granted_at: revision,
+            topic_id: *topic_id,
+            epoch,
+            is_unseen: false,
+        };
         assigned.insert(p.clone(), grant);
     }
     Ok(assigned)

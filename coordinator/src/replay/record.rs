@@ -62,6 +62,10 @@ fn apply_to_group(g: &mut Group, r: &Record, last_token: &mut u64) -> Result<(),
         Record::TargetChanged(change) => return target_changed(g, change),
         Record::Upcoming(change) => return upcoming_changed(g, change, last_token),
         Record::Prepared(ended) => return preparations_ended(g, ended),
+        Record::Unseen { member, since } => unseen(member_mut(g, member)?, *since)?,
+        Record::Seen { member, partitions } => {
+            set_unseen(member_mut(g, member)?, partitions, false)?
+        }
         Record::Keys(change) => return keys_changed(g, change),
         Record::OffsetsExpired { partitions } => return offsets_expired(g, partitions),
         Record::Classic(r) => return apply_classic_record(g, r, last_token),

@@ -120,16 +120,7 @@ impl QueuedCommand {
         match &mut self.source {
             CommandSource::Request(Command::Heartbeat(h)) if is_over => h.wait_ms = 0,
             CommandSource::Request(Command::ConsumerGroupHeartbeat(h)) => {
-                **h = ConsumerHeartbeat {
-                    version: h.version,
-                    member: h.member.clone(),
-                    made_id: h.made_id.clone(),
-                    epoch: h.epoch,
-                    instance_id: h.instance_id.clone(),
-                    rebalance_timeout_ms: -1,
-                    client: h.client.clone(),
-                    ..ConsumerHeartbeat::default()
-                };
+                **h = h.without_changes();
             }
             CommandSource::Request(Command::StreamsHeartbeat(h)) => {
                 **h = StreamsHeartbeat {

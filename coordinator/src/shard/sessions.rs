@@ -34,31 +34,24 @@ pub(super) fn renew_session(
     leader.timers.arm(group, timer, from + m.session_enforced_ms);
 }
 
-/// The session timeout of a dynamic Kafka member, and whether the member has chosen it. None for
-/// members that keep their partitions without a connection.
-fn session_of(g: &Group, member: &MemberId) -> Option<(u64, bool)> {
+/// The session timeout of a dynamic Kafka member. None for members that keep their partitions without
+/// a connection.
+fn session_of(g: &Group, member: &MemberId) -> Option<u64> {
     match g.kind() {
         GroupKind::Classic(c) => {
-            let m = c.members.get(member).filter(|m| m.instance_id.is_none())?;
-            Some((m.session_timeout_ms, true))
+            c.members.get(member).filter(|m| m.instance_id.is_none()).map(|m| m.session_timeout_ms)
         }
         GroupKind::Consumer | GroupKind::Streams(_) => {
-            let m = g.members.get(member).filter(|m| m.instance_id.is_none())?;
-            match m.kind() {
-                MemberKind::Http => None,
-                MemberKind::Classic(_) => Some((m.session_enforced_ms, true)),
-                MemberKind::Consumer | MemberKind::Streams(_) => {
-                    Some((m.session_enforced_ms, false))
-                }
-            }
+            let m = g.members.get(member).filter(|m| m.is_kafka() && m.instance_id.is_none())?;
+            Some(m.session_enforced_ms)
         }
     }
 }
 
 impl Shard {
     /// The connection of a Kafka member has closed, as that of a killed process does long before its
-    /// session expires. The member counts as dead if it is not heard within
-    /// `consumer.disconnect.timeout.ms`. `heard_at`: when it was heard last on this connection. If
+    /// session expires. If the group sets `consumer.disconnect.timeout.ms`, the member has that long
+    /// to return. `heard_at`: when it was heard last on this connection. If
     /// it was heard later, or has a long poll, it has another one.
     pub fn connection_ended(
         &mut self,
@@ -72,11 +65,11 @@ impl Shard {
             return;
         }
         let session = self.state.groups.get(group).and_then(|g| session_of(g, member));
-        let Some((session_ms, is_stated)) = session else { return };
+        let Some(session_ms) = session else { return };
         let Some(session @ (session_ends, _)) = l.timers.session(group, member) else { return };
-        let Some(after_ms) = self.metadata.disconnect_ms(group, is_stated) else { return };
+        let after_ms = self.metadata.effective_config(group).disconnect_timeout.0;
         let at = now.mono_ms + after_ms;
-        if session_ends <= heard_at + session_ms && at < session_ends {
+        if after_ms > 0 && session_ends <= heard_at + session_ms && at < session_ends {
             let member = member.clone();
             l.timers.arm(group, Timer::Disconnected { member, session, after_ms }, at);
         }

@@ -236,6 +236,8 @@ pub(super) fn members_of(records: &[Record]) -> BTreeSet<MemberId> {
             // A member that is asked to prepare may be dead, so its session must not restart.
             Record::Upcoming(_)
             | Record::Prepared(_)
+            | Record::Unseen { .. }
+            | Record::Seen { .. }
             | Record::Created
             | Record::HoldReleased { .. }
             | Record::Epoch { .. }

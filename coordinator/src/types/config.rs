@@ -107,7 +107,7 @@ impl DisconnectTimeout {
     }
 }
 impl Default for DisconnectTimeout {
-    /// No client waits longer before it connects again: librdkafka at most 10 s.
+    /// The value that stored formats omit. It applies only if an operator has set it.
     fn default() -> Self {
         Self(15_000)
     }

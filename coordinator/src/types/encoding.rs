@@ -21,10 +21,12 @@ impl FeatureLevel {
     pub const DATA_ON_MEMBERS: FeatureLevel = FeatureLevel(3);
     /// The level of Baton 0.2.
     pub const V0_2: FeatureLevel = FeatureLevel(4);
-    /// The level of Baton 0.3. Its formats may change until that version is released.
+    /// The level of Baton 0.3.
     pub const V0_3: FeatureLevel = FeatureLevel(5);
+    /// The level of Baton 0.4. Its formats may change until that version is released.
+    pub const V0_4: FeatureLevel = FeatureLevel(6);
     /// The newest level that this version supports.
-    pub const NEWEST: FeatureLevel = Self::V0_3;
+    pub const NEWEST: FeatureLevel = Self::V0_4;
 
     /// Whether this version reads and writes the level.
     pub fn is_supported(self) -> bool {
@@ -158,6 +160,11 @@ fields_since!(
     /// Like [`since_v0_2`], for a field that levels before 5 do not have.
     since_v0_3,
     FeatureLevel::V0_3
+);
+fields_since!(
+    /// Like [`since_v0_2`], for a field that levels before 6 do not have.
+    since_v0_4,
+    FeatureLevel::V0_4
 );
 
 /// For `skip_serializing_if`.

@@ -2,7 +2,7 @@
 
 use super::{
     classic::ClassicMemberMetadata,
-    encoding::{since_level_2, since_v0_2, since_v0_3},
+    encoding::{since_level_2, since_v0_2, since_v0_3, since_v0_4},
     ids::*,
     partition_map::PartitionMap,
     shared::Shared,
@@ -97,6 +97,9 @@ pub struct Grant {
     /// The member epoch of the grant. The member may commit for the partition with this epoch or a
     /// later one (KIP-1251).
     pub epoch: Epoch,
+    /// No report of the Kafka member has listed the partition yet (`safety.md` 46).
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "std::ops::Not::not")]
+    pub is_unseen: bool,
 }
 /// A partition whose revocation the member must confirm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -114,6 +117,12 @@ impl Member {
             .iter()
             .map(|(p, g)| (p, g.token, g.granted_at))
             .chain(self.pending.iter().map(|(p, x)| (p, x.grant.token, x.grant.granted_at)))
+    }
+
+    /// The assigned and pending partitions that the member has not reported yet.
+    pub fn unseen_grants(&self) -> impl Iterator<Item = (&Partition, &Grant)> {
+        let pending = self.pending.iter().map(|(p, x)| (p, &x.grant));
+        self.assigned.iter().chain(pending).filter(|(_, x)| x.is_unseen)
     }
 }
 

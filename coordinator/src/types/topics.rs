@@ -421,11 +421,14 @@ impl Metadata {
         }
     }
 
-    /// The time in which a dynamic Kafka member must return after its connection has closed. A
-    /// classic member has chosen its session, and keeps it unless the group sets the timeout.
-    pub fn disconnect_ms(&self, group: &GroupId, is_classic: bool) -> Option<u64> {
-        let applies = !is_classic || self.sets(group, Setting::DisconnectTimeout);
-        Some(self.config_of(group).disconnect_timeout.0).filter(|ms| applies && *ms > 0)
+    /// The settings as they apply, and as operators see them. The disconnect timeout applies only
+    /// where it is set, whatever default the stored formats have (`safety.md` 37).
+    pub fn effective_config(&self, group: &GroupId) -> GroupConfig {
+        let mut config = self.config_of(group);
+        if !self.sets(group, Setting::DisconnectTimeout) {
+            config.disconnect_timeout.0 = 0;
+        }
+        config
     }
 }
 

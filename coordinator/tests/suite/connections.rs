@@ -5,6 +5,7 @@ use crate::common::*;
 fn harness() -> (ShardHarness, KafkaMember) {
     let mut w = ShardHarness::new(&[("t", 4)]);
     w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
+    w.set_config(Setting::DisconnectTimeout, Some(15_000));
     let mut a = KafkaMember::new("a", &["t"]);
     w.join_kafka(&mut a);
     w.advance(200);
@@ -81,15 +82,17 @@ fn a_new_leader_gives_each_member_its_whole_session() {
 }
 
 #[test]
-fn the_time_can_be_set() {
-    for (timeout_ms, ends_after_ms) in [(500, 500), (0, 45_000), (60_000, 45_000)] {
+fn the_timeout_applies_only_where_it_is_set() {
+    for (timeout_ms, ends_after_ms) in
+        [(None, 45_000), (Some(500), 500), (Some(0), 45_000), (Some(60_000), 45_000)]
+    {
         let (mut w, _) = harness();
-        w.set_config(Setting::DisconnectTimeout, Some(timeout_ms));
+        w.set_config(Setting::DisconnectTimeout, timeout_ms);
         end_connection(&mut w, "a", 0);
         w.advance(ends_after_ms - 1);
-        assert!(has_members(&w), "{timeout_ms}");
+        assert!(has_members(&w), "{timeout_ms:?}");
         w.advance(1);
-        assert!(!has_members(&w), "{timeout_ms}");
+        assert!(!has_members(&w), "{timeout_ms:?}");
     }
 }
 

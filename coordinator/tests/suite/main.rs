@@ -41,6 +41,7 @@ mod plans;
 mod reconcile;
 mod regexes;
 mod replay;
+mod reports;
 mod request_limits;
 mod sessions;
 mod silence;

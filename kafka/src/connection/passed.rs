@@ -13,8 +13,12 @@ use crate::{
 use std::{
     io::{self, ErrorKind},
     sync::atomic::Ordering::Relaxed,
+    time::Duration,
 };
-use tokio::io::{AsyncRead, AsyncWriteExt};
+use tokio::{
+    io::{AsyncRead, AsyncWriteExt},
+    time::timeout,
+};
 
 impl<R: AsyncRead + Unpin> Requests<'_, R> {
     /// A Produce request with `acks=0` has no response.
@@ -31,6 +35,18 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
                 Err(e) if known == length || known > 2 * FIRST_FRAME_MAX => return Err(e.into()),
                 Err(_) => known = length.min(2 * known),
             }
+        }
+    }
+
+    /// Waits briefly for a request behind the next one. librdkafka opens the connection to its
+    /// coordinator with Metadata, and its heartbeat follows unless it allows one request in flight.
+    pub(super) async fn probe_pipelining(&mut self, length: usize) {
+        const WAIT: Duration = Duration::from_millis(30);
+        if length < FIRST_FRAME_MAX
+            && self.session.heartbeats.take_probe()
+            && matches!(timeout(WAIT, self.client.peek(4 + length + 1)).await, Ok(Ok(_)))
+        {
+            self.session.heartbeats.note_overlap();
         }
     }
 

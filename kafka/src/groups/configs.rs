@@ -48,7 +48,7 @@ impl NodeGroups {
             let changed = metadata.group_configs.get(&group);
             let config = GroupConfig {
                 session_timeout_ms: metadata.kafka_session_ms(&group),
-                ..metadata.config_of(&group)
+                ..metadata.effective_config(&group)
             };
             let is_asked = |s: &Setting| match &r.configuration_keys {
                 Some(keys) if !keys.is_empty() => keys.iter().any(|key| key == s.name()),

@@ -13,6 +13,7 @@ use crate::codec::messages::{
 use baton_coordinator::{
     command::{Command, ConsumerHeartbeat, ConsumerView, Response},
     types::{
+        encoding::FeatureLevel,
         ids::{MemberId, TopicName},
         names::check_topic_name,
         state::ClientInfo,
@@ -37,7 +38,8 @@ impl NodeGroups {
         if let Some(code) = caller.denied.topics.values().next() {
             return refuse(*code, "the client may not describe a subscribed topic".into());
         }
-        let heartbeat = Command::ConsumerGroupHeartbeat(Box::new(command(caller, heartbeat)));
+        let heartbeat = command(caller, heartbeat, self.node.metadata().feature_level);
+        let heartbeat = Command::ConsumerGroupHeartbeat(Box::new(heartbeat));
         let result = match self.consumer_heartbeat(caller, &group, heartbeat).await {
             Ok(response) => response,
             Err(e) => return refuse(e.code(), e.to_string()),
@@ -60,15 +62,17 @@ impl NodeGroups {
     }
 }
 
-fn command(caller: &Caller, h: Heartbeat) -> ConsumerHeartbeat {
+fn command(caller: &Caller, h: Heartbeat, level: FeatureLevel) -> ConsumerHeartbeat {
     let member = caller.member(&h.member_id);
     let made_id = match h.member_id.is_empty() {
         true => MemberId::generate(&caller.client_id, caller.new_member_bits()),
         false => member.clone(),
     };
     let reports_none = h.topic_partitions.as_ref().is_some_and(Vec::is_empty);
-    let is_premature =
-        h.member_epoch > 0 && reports_none && caller.heartbeats.may_start_partitions();
+    let is_premature = level < FeatureLevel::V0_4
+        && h.member_epoch > 0
+        && reports_none
+        && caller.heartbeats.may_start_partitions();
     ConsumerHeartbeat {
         version: caller.version,
         member,
@@ -94,7 +98,7 @@ fn command(caller: &Caller, h: Heartbeat) -> ConsumerHeartbeat {
         },
         streams: None,
         // A full request still gets the assignment if its report is ignored.
-        is_after_loss: is_premature || h.member_epoch > 0 && !caller.heartbeats.have_begun(),
+        is_after_loss: is_premature || h.member_epoch > 0 && caller.heartbeats.is_after_loss(),
     }
 }
 

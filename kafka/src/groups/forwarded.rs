@@ -201,6 +201,7 @@ mod tests {
             b"\0\0\x08\0\x02\x02c\x04::1\x02p\x02\x02g\x02\0\x1e\x02\x02t\x02\0\x1d\x02\x07";
         assert_eq!(bytes, pinned);
         let read = read_request(&mut Reader::new(&bytes[1..], 0, true)).expect("valid");
+        let read = GroupRequest { heartbeats: request.heartbeats.clone(), ..read };
         assert_eq!(format!("{read:?}"), format!("{request:?}"));
         let end = write_end(&"g".into(), &"m".into(), Duration::from_millis(5));
         assert_eq!(end, b"\x01\x02g\x02m\0\0\0\0\0\0\0\x05");

@@ -5,7 +5,9 @@ mod first_lock;
 mod locking;
 mod maintenance;
 mod patience;
+mod reads;
 mod settings;
+mod takeover;
 mod upstream_members;
 
 pub use commits::Committed;
@@ -14,7 +16,6 @@ pub use upstream_members::{CONSUMER_COMMIT, Coordinator, is_unknown, stays_upstr
 
 use super::{
     lock::{Lock, LockError, UpstreamGroup},
-    offsets::Completed,
     service::{error_code, request},
 };
 use crate::{
@@ -313,16 +314,6 @@ impl Lane {
             }
             sleep(RETRY_INTERVAL).await;
         }
-    }
-
-    /// Reads offsets. If the caller gives up before its turn, nothing is sent.
-    pub async fn read<R: OffsetRequest>(
-        self: &Arc<Self>,
-        read: R,
-    ) -> Result<Answers<R>, LaneError> {
-        let _waiting = Waiting::enter(&self.waiting)?;
-        let (lane, mut state) = (self.clone(), self.state().await);
-        Completed::new(async move { lane.run(&mut state, &read, Some(RETRY_TIMEOUT)).await }).await
     }
 
     /// Commits offsets in a transaction. Returns when the outcome is certain: the client may end

@@ -8,7 +8,8 @@
 //!    had taken the lock over before.
 //! 3. The upstream carries the request out in the name of the lock.
 //!
-//! Commits that wait for their turn pass these steps together, as one request.
+//! Commits that wait for their turn pass these steps together, as one request. A read needs its
+//! turn only for the first two.
 //!
 //! A later leader takes the lock over before its first request, reads included. From then on the
 //! upstream refuses what this node still sends. If the outcome of a request is unknown, this node
@@ -74,20 +75,26 @@ impl Lanes {
     }
 
     /// Locks the group at the upstream, then executes the join of a member.
-    ///
-    /// A classic member that joins again does not depend on the upstream (`safety.md` 31). If it were
-    /// refused, it would lose its session. kafkajs would go on with its heartbeats instead, and send
-    /// its commits to the former leader for ever.
     pub async fn join(
         &self,
         group: &str,
         command: Command,
     ) -> Result<Result<Response, RequestError>, LaneError> {
+        self.lock_for_join(group, &command).await?;
+        Ok(self.request_as_leader(group, command).await)
+    }
+
+    /// Returns when the member may join.
+    ///
+    /// A classic member that joins again does not depend on the upstream (`safety.md` 31). If it were
+    /// refused, it would lose its session. kafkajs would go on with its heartbeats instead, and send
+    /// its commits to the former leader for ever.
+    pub async fn lock_for_join(&self, group: &str, command: &Command) -> Result<(), LaneError> {
         let lane = self.0.lane(group.into());
         let locking = lane.clone();
         // A task, because the lock must be complete even if the client gives up.
         let locked = tokio::spawn(async move { locking.lock_for_member().await });
-        let is_member = || joins_again(&command) && self.0.node.has_kafka_members(&group.into());
+        let is_member = || joins_again(command) && self.0.node.has_kafka_members(&group.into());
         let locked = match is_member() {
             true => timeout(ANSWER_TIMEOUT, locked).await.ok(),
             false => lane.in_time(locked).await.ok(),
@@ -98,11 +105,19 @@ impl Lanes {
             None => Err(LaneError::Unavailable("the group is being locked".into())),
         };
         match locked {
-            Err(LaneError::Unavailable(_)) if is_member() => {}
-            locked => locked?,
+            Err(LaneError::Unavailable(_)) if is_member() => Ok(()),
+            locked => locked,
         }
+    }
+
+    /// Executes a command only if this node leads the group, and so has its lane.
+    pub async fn request_as_leader(
+        &self,
+        group: &str,
+        command: Command,
+    ) -> Result<Response, RequestError> {
         let joined = self.0.node.request_as_leader(request(group.into(), command), JOIN_TIMEOUT);
-        Ok(joined.await.map(|(_, response)| response))
+        joined.await.map(|(_, response)| response)
     }
 
     /// The instance id of Baton's lock at the upstream.

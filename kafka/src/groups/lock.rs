@@ -9,6 +9,7 @@ mod subscription;
 
 pub use subscription::Subscription;
 
+use super::{migration::Partitions, service::shortened};
 use crate::{
     codec::messages::{
         ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, DescribeGroupsRequest,
@@ -78,7 +79,14 @@ pub struct MemberAtUpstream {
     pub id: String,
     pub instance_id: Option<String>,
     pub is_classic: bool,
-    pub has_partitions: bool,
+    /// Its client id and host, for operators.
+    pub client: String,
+    /// Empty for the members of a classic group.
+    pub assigned: Partitions,
+}
+
+fn client_name(id: &str, host: &str) -> String {
+    format!("{} at {}", shortened(id), host.trim_start_matches('/'))
 }
 
 /// The upstream as the lanes use it.
@@ -206,7 +214,8 @@ impl UpstreamGroup {
                 id: m.member_id,
                 instance_id: m.group_instance_id,
                 is_classic: true,
-                has_partitions: !m.member_assignment.is_empty(),
+                client: client_name(&m.client_id, &m.client_host),
+                assigned: Partitions::new(),
             });
             let members =
                 members.filter(|m| m.instance_id.as_ref() != Some(&self.lock_name)).collect();
@@ -226,7 +235,13 @@ impl UpstreamGroup {
             instance_id: m.instance_id,
             // Version 0 does not tell the type.
             is_classic: m.member_type == CLASSIC_MEMBER,
-            has_partitions: !m.assignment.topic_partitions.is_empty(),
+            client: client_name(&m.client_id, &m.client_host),
+            assigned: m
+                .assignment
+                .topic_partitions
+                .iter()
+                .flat_map(|t| t.partitions.iter().map(|p| (t.topic_id, *p)))
+                .collect(),
         });
         let is_stable = consumer.group_state == "Stable";
         Ok(GroupAtUpstream { is_stable, members: members.collect() })

@@ -8,27 +8,17 @@
 mod classic;
 mod departures;
 mod impatient;
+mod librdkafka;
 mod pipelining;
+mod sending;
 
 pub use departures::Departures;
 pub use impatient::ImpatientMembers;
 
 use pipelining::Pipelining;
 
-use super::{
-    lane::LaneError,
-    service::{Caller, NodeGroups, REQUEST_TIMEOUT, request},
-};
-use baton_coordinator::{
-    command::classic::{ClassicCommand, ClassicHeartbeat},
-    command::{Command, Response, StreamsStatus},
-    types::{
-        ids::{GroupId, MemberId, Millis},
-        setting::Setting,
-        topics::Metadata,
-    },
-};
-use baton_node::{LongPoll, RequestError};
+use baton_coordinator::types::ids::{GroupId, MemberId, Millis};
+use baton_node::LongPoll;
 use std::{
     collections::BTreeMap,
     sync::{
@@ -39,19 +29,10 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// The longest interval between the heartbeats of a member with long polls, as Kafka's default.
-const LONGEST_INTERVAL_MS: Millis = 5_000;
-/// The interval of librdkafka grows by this much with each heartbeat. No long poll covers the
-/// time that is added, so news can wait that much longer.
-const GROWTH_MS: Millis = 250;
-/// It grows only after this time without news and commits, because one change often follows another.
-const CALM_AFTER: Duration = Duration::from_secs(30);
 /// A delay that does not matter to a client.
 const SOON_MS: Millis = 100;
 /// The interval of a client that counts it from the response.
 const AT_ONCE_MS: Millis = 20;
-/// The interval of a Streams member with long polls. After a commit, news waits this long at most.
-const STREAMS_INTERVAL_MS: Millis = 1_000;
 /// A member that commits twice within this time hardly ever has a long poll. It learns of a change
 /// with its next heartbeat, so this is its interval.
 const BUSY_INTERVAL_MS: Millis = 250;
@@ -103,6 +84,14 @@ pub struct Heartbeats {
     /// Another request has arrived, or the connection has ended: long polls end at once.
     interrupted: watch::Sender<bool>,
     has_ended: AtomicBool,
+    opened: Mutex<Opened>,
+    has_succeeded: AtomicBool,
+    was_held: AtomicBool,
+    was_probed: AtomicBool,
+    /// The next heartbeat may come early without a reason.
+    is_hurried: AtomicBool,
+    /// A long poll that continues with the next heartbeat.
+    paused: Mutex<Option<librdkafka::Wait>>,
     /// The next heartbeat may have waited behind a slow request already.
     is_behind: AtomicBool,
     /// The connection commits in transactions. franz-go then sends a heartbeat before it ends each
@@ -123,8 +112,6 @@ struct Last {
     arrived: Instant,
     /// The interval in its response.
     told_ms: Millis,
-    /// When the last one arrived whose long poll did not run to its end.
-    calm_since: Instant,
 }
 
 /// The commits on a connection.
@@ -135,17 +122,13 @@ struct Commits {
     last_busy: Option<Instant>,
 }
 
-/// The longest interval between the heartbeats of a member with long polls. An interval that is set
-/// for the group counts.
-fn longest_interval_ms(group: &GroupId, is_streams: bool, metadata: &Metadata) -> Millis {
-    let config = metadata.config_of(group);
-    match is_streams {
-        true if metadata.sets(group, Setting::StreamsHeartbeatInterval) => {
-            config.streams.heartbeat_interval_ms
-        }
-        true => STREAMS_INTERVAL_MS,
-        false if metadata.sets(group, Setting::HeartbeatInterval) => config.heartbeat_interval_ms,
-        false => LONGEST_INTERVAL_MS.min(config.session_timeout_ms / 3),
+/// When a connection was opened.
+#[derive(Debug)]
+struct Opened(Instant);
+
+impl Default for Opened {
+    fn default() -> Self {
+        Self(Instant::now())
     }
 }
 
@@ -165,6 +148,11 @@ impl Heartbeats {
     pub fn is_anonymous(&self) -> bool {
         !self.has_name.load(Relaxed) && self.habit() == Habit::Stops
     }
+    /// Whether the client may use the interval as its request timeout. librdkafka does, and
+    /// applications can give it any name.
+    pub fn may_time_out(&self) -> bool {
+        matches!(self.habit(), Habit::GivesUp | Habit::Stops) && !self.is_anonymous()
+    }
     fn habit(&self) -> Habit {
         *locked(&self.habit)
     }
@@ -182,27 +170,39 @@ impl Heartbeats {
     pub fn resume(&self) {
         self.interrupted.send_replace(false);
     }
-    /// Whether a member of the consumer protocol has had a response on this connection.
+    /// Whether the client may have missed a response: this is its first heartbeat on the connection,
+    /// or the last one has failed.
     ///
     /// When librdkafka gives up waiting for a heartbeat, it closes the connection and sends the
-    /// same request again. That does not ask for the assignment, and the coordinator repeats none
-    /// that has not changed. So the first response on a connection has it.
-    pub fn have_begun(&self) -> bool {
-        locked(&self.last).is_some()
+    /// same request again. That does not ask for the assignment, so the response has to repeat it.
+    pub fn is_after_loss(&self) -> bool {
+        !self.has_succeeded.load(Relaxed)
+    }
+    pub fn note_outcome(&self, has_succeeded: bool) {
+        self.has_succeeded.store(has_succeeded, Relaxed);
     }
     pub fn note_assignment(&self, has_partitions: bool) {
         self.has_partitions.store(has_partitions, Relaxed);
     }
-    /// Whether the client may be about to consume partitions although it reports none.
+    /// Whether the client may be about to consume partitions although it reports none. From
+    /// feature level 6 on, the coordinator knows that itself (`safety.md` 46).
     ///
     /// librdkafka reports no partitions while it looks up the topics of its first assignment, and
     /// applies that assignment afterwards. Its empty report only counts after an empty assignment.
     pub fn may_start_partitions(&self) -> bool {
         self.habit() == Habit::GivesUp && self.has_partitions.load(Relaxed)
     }
-    /// Whether the client has closed the connection.
-    pub fn have_ended(&self) -> bool {
-        self.has_ended.load(Relaxed)
+    /// Whether the last heartbeat was a long poll.
+    pub fn was_held(&self) -> bool {
+        self.was_held.load(Relaxed)
+    }
+    /// No heartbeat that is yet to be answered on this connection was sent before this time.
+    pub fn opened(&self) -> Instant {
+        locked(&self.opened).0
+    }
+    /// The current heartbeat is refused, so the next one is as new as on a new connection.
+    pub fn reopen(&self) {
+        *locked(&self.opened) = Opened::default();
     }
 
     /// The member has had a response. None: it has left.
@@ -222,6 +222,10 @@ impl Heartbeats {
     /// Whether the client is known to send requests while others are unanswered.
     pub fn is_pipelining(&self) -> bool {
         locked(&self.pipelining).is_proven()
+    }
+    /// Whether it is worth a short delay to find that out. True at most once.
+    pub fn take_probe(&self) -> bool {
+        self.habit() == Habit::GivesUp && !self.was_probed.swap(true, Relaxed)
     }
     /// A request has arrived before the previous one was answered.
     pub fn note_overlap(&self) {
@@ -271,7 +275,8 @@ impl Heartbeats {
         let is_behind = self.is_behind.swap(false, Relaxed);
         let last = (*locked(&self.last))?;
         let since_ms = (now - last.arrived).as_millis() as Millis;
-        if !reports && since_ms < last.told_ms * 4 / 5 {
+        let is_hurried = self.is_hurried.swap(false, Relaxed);
+        if !reports && !is_hurried && since_ms < last.told_ms * 4 / 5 {
             return None;
         }
         let for_ms = match self.habit() {
@@ -294,32 +299,24 @@ impl Heartbeats {
         arrived: Instant,
     ) -> Millis {
         let is_early = has_news || *self.interrupted.borrow();
-        let mut last = locked(&self.last);
-        let told_ms = last.map_or(named_ms, |last| last.told_ms);
         // If it ended early without a reason, the leader could not delay it.
         let was_long_poll = wait_ms.is_some() && is_early || has_waited(wait_ms, arrived);
-        let calm_since =
-            last.filter(|_| was_long_poll && !is_early).map_or(arrived, |l| l.calm_since);
         let next_ms = match (wait_ms, self.habit()) {
+            // A client that is timing out would never hear of a longer interval.
+            _ if self.may_time_out() => longest_ms.max(named_ms),
             // In proportion to an interval that was set for a slow network.
-            (_, Habit::GivesUp | Habit::Waits) if self.is_busy() => {
-                named_ms.min(BUSY_INTERVAL_MS.max(named_ms / 4))
-            }
+            (_, Habit::Waits) if self.is_busy() => named_ms.min(BUSY_INTERVAL_MS.max(named_ms / 4)),
             (None, Habit::Pauses) if self.is_busy() => named_ms.min(SOON_MS),
             (_, Habit::Pauses) if was_long_poll => AT_ONCE_MS,
-            (_, Habit::GivesUp) if arrived - calm_since >= CALM_AFTER && self.is_pipelining() => {
-                (told_ms + GROWTH_MS).min(longest_ms)
-            }
-            // Not less after an early response: the next one may wait a second behind a commit.
             _ => named_ms,
         };
-        *last = Some(Last { arrived, told_ms: next_ms, calm_since });
+        *locked(&self.last) = Some(Last { arrived, told_ms: next_ms });
         next_ms
     }
 }
 
 /// The length of a long poll, so that its response arrives within the interval. 0 if the interval
-/// is short: a member that waits for partitions asks often.
+/// is short.
 fn shortened(interval_ms: Millis) -> Millis {
     interval_ms.saturating_sub((interval_ms / 10).clamp(200, 500))
 }
@@ -327,128 +324,6 @@ fn shortened(interval_ms: Millis) -> Millis {
 /// Whether a long poll lasted for nearly its whole time.
 fn has_waited(wait_ms: Option<Millis>, arrived: Instant) -> bool {
     wait_ms.is_some_and(|ms| arrived.elapsed() >= Duration::from_millis(ms * 4 / 5))
-}
-
-impl NodeGroups {
-    /// Sends the heartbeat of a member of the consumer protocol or of a streams group, as a long
-    /// poll if that is possible.
-    pub(super) async fn consumer_heartbeat(
-        &self,
-        caller: &Caller,
-        group: &str,
-        command: Command,
-    ) -> Result<Result<Response, RequestError>, LaneError> {
-        let (epoch, is_streams, reports) = match &command {
-            Command::ConsumerGroupHeartbeat(h) => (h.epoch, false, h.owned.is_some()),
-            Command::StreamsHeartbeat(h) => (h.epoch, true, h.active.is_some()),
-            _ => return Ok(self.request(group, command).await),
-        };
-        let arrived = Instant::now();
-        let (id, metadata) = (GroupId::from(group), self.node.metadata());
-        let longest_ms = longest_interval_ms(&id, is_streams, &metadata);
-        let may_long_poll = metadata.config_of(&id).heartbeat_hold.is_on();
-        let long_poll = match epoch > 0 && may_long_poll {
-            true => caller.heartbeats.consumer_long_poll(reports, longest_ms, arrived),
-            false => None,
-        };
-        let wait_ms = long_poll.as_ref().map(|long_poll| long_poll.for_ms);
-        let mut result = match epoch {
-            0 => self.lanes.join(group, command).await?,
-            1.. if self.node.is_led_elsewhere(&id) => return Err(LaneError::NotLeader),
-            _ => self.send_heartbeat(caller, group, command, long_poll).await,
-        };
-        let heard = (epoch >= 0).then(Instant::now);
-        if let Ok(Response::ConsumerGroupHeartbeat(view)) = &mut result {
-            caller.heartbeats.note(group, &view.member, heard);
-        }
-        if let Ok(Response::ConsumerGroupHeartbeat(view)) = &mut result
-            && epoch >= 0
-        {
-            // In a large group most members get only a new epoch, when their wait ends.
-            let known_epoch = if has_waited(wait_ms, arrived) { view.epoch } else { epoch };
-            let (has_news, mut named_ms) = (view.has_news(known_epoch), view.heartbeat_interval_ms);
-            // A client that lacks a source topic ends after two intervals, so it keeps the long one.
-            if let Some(streams) = &view.streams
-                && caller.heartbeats.habit() == Habit::Waits
-            {
-                named_ms = match &streams.statuses[..] {
-                    [] => named_ms.min(longest_ms),
-                    // The client logs this status with each response, and long-polls meanwhile.
-                    [only] if only.code == StreamsStatus::ASSIGNMENT_DELAYED && may_long_poll => {
-                        STREAMS_INTERVAL_MS.min(longest_ms)
-                    }
-                    _ => named_ms,
-                };
-            }
-            // librdkafka gives up on a heartbeat after one interval. The next one may wait for
-            // longer behind the first commit of the group.
-            if caller.heartbeats.habit() == Habit::GivesUp
-                && caller.heartbeats.is_pipelining()
-                && self.lanes.find(group).is_some_and(|lane| lane.awaits_first_lock())
-            {
-                named_ms = named_ms.max(longest_ms);
-            }
-            view.heartbeat_interval_ms =
-                caller.heartbeats.next_interval(wait_ms, has_news, named_ms, longest_ms, arrived);
-        }
-        Ok(result)
-    }
-
-    /// Sends the heartbeat of a classic member, as a long poll if that is possible.
-    pub(super) async fn classic_heartbeat(
-        &self,
-        caller: &Caller,
-        group: &str,
-        h: ClassicHeartbeat,
-    ) -> Result<Response, RequestError> {
-        let member = (GroupId::from(group), h.member.clone());
-        let is_on = self.node.metadata().config_of(&member.0).heartbeat_hold.is_on();
-        let session_ms =
-            self.node.read_group(&member.0, |g| classic::session_if_it_leaves(g, &h.member));
-        let session_ms = session_ms.flatten().filter(|_| is_on);
-        let long_poll = session_ms
-            .and_then(|ms| caller.heartbeats.classic_long_poll(&member, ms, Instant::now()));
-        let command = Command::Classic(ClassicCommand::Heartbeat(h));
-        let result = self.send_heartbeat(caller, group, command, long_poll).await;
-        caller.heartbeats.note(group, &member.1, Some(Instant::now()));
-        result
-    }
-
-    /// Sends any heartbeat, as a long poll if the client waits for the response.
-    async fn send_heartbeat(
-        &self,
-        caller: &Caller,
-        group: &str,
-        command: Command,
-        long_poll: Option<LongPoll>,
-    ) -> Result<Response, RequestError> {
-        let member = command.heartbeat_member().cloned().unwrap_or_default();
-        let may_wait = |_: &LongPoll| !self.impatient_members.contains(&member, Instant::now());
-        let Some(long_poll) = long_poll.filter(may_wait) else {
-            return self.request(group, command).await;
-        };
-        let (arrived, wait_ms) = (Instant::now(), Some(long_poll.for_ms));
-        let request = request(group.into(), command);
-        let response =
-            self.node.request_long_poll(request, REQUEST_TIMEOUT, long_poll.clone()).await;
-        if matches!(response, Err(RequestError::Unavailable { .. })) {
-            self.departures.wait_for_turn(group, arrived, long_poll).await;
-        }
-        if caller.heartbeats.have_ended() {
-            self.impatient_members.add(&member, Instant::now());
-        } else if has_waited(wait_ms, arrived) {
-            self.impatient_members.remove(&member);
-            // A client answers an assignment or an error at once in any case.
-            let has_news = match &response {
-                Ok(Response::ConsumerGroupHeartbeat(view)) => view.has_news(view.epoch),
-                other => other.is_err(),
-            };
-            if !has_news {
-                locked(&caller.heartbeats.pipelining).note_full_wait(Instant::now());
-            }
-        }
-        response
-    }
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use super::{
     lane::{Coordinator, LaneError, is_unknown},
+    migration::Migrates,
     service::{Caller, NodeGroups},
 };
 use crate::{
@@ -10,7 +11,7 @@ use crate::{
 };
 
 /// A request that a member sends for itself.
-pub trait MemberRequest: Request<Response: Send> + Send + Sync {
+pub trait MemberRequest: Migrates + Request<Response: Send> + Send + Sync {
     /// The newest version of Kafka 2.8, or of the first Kafka that has the API.
     const UPSTREAM_VERSION: i16;
     /// The code that makes the member join again.
@@ -26,20 +27,15 @@ pub trait MemberRequest: Request<Response: Send> + Send + Sync {
     fn group(&self) -> &str;
     /// Empty if the member has no id yet.
     fn member(&self) -> &str;
-    /// Whether the member joins with this request.
-    fn joins(&self) -> bool {
-        false
+    /// The epoch of a consumer heartbeat that says which partitions the member has.
+    fn report_epoch(&self) -> Option<i32> {
+        None
     }
     fn error(response: &Self::Response) -> i16;
     fn refuse(&self, code: i16) -> Self::Response;
     /// The id that the response gives the member. `None`: the one of the request.
     fn given_member(_: &Self::Response) -> Option<&str> {
         None
-    }
-    /// Changes the response of the upstream so that the member stops using its partitions. Returns
-    /// whether it has stopped.
-    fn stop(&self, _: &mut Self::Response) -> bool {
-        false
     }
     /// Asks Baton for a new member id.
     fn forget_member(&mut self) {}
@@ -57,14 +53,25 @@ impl NodeGroups {
     /// Answers a request, or passes it to the upstream.
     pub(super) async fn answer_member<R: MemberRequest>(
         &self,
-        mut caller: Caller,
+        caller: Caller,
         body: &[u8],
     ) -> Result<Vec<u8>, DecodeError> {
+        let (version, heartbeats) = (caller.version, caller.heartbeats.clone());
+        let response = self.ask_coordinator::<R>(caller, body).await?;
+        heartbeats.note_outcome(R::error(&response) == NONE);
+        Ok(encode(&response, version))
+    }
+
+    async fn ask_coordinator<R: MemberRequest>(
+        &self,
+        mut caller: Caller,
+        body: &[u8],
+    ) -> Result<R::Response, DecodeError> {
         let version = caller.version;
         loop {
             let mut request = R::decode(body, version)?;
             if request.group().is_empty() {
-                return Ok(encode(&request.refuse(R::NO_GROUP_ID), version));
+                return Ok(request.refuse(R::NO_GROUP_ID));
             }
             let lane = self.lanes.find(request.group());
             let passing = lane.filter(|l| l.members.coordinator() != Coordinator::Baton);
@@ -72,22 +79,26 @@ impl NodeGroups {
                 let denied = &caller.denied;
                 let refused = denied.names.get(request.group()).or(denied.topics.values().next());
                 if let Some(code) = refused {
-                    return Ok(encode(&request.refuse(*code), version));
+                    return Ok(request.refuse(*code));
                 }
-                let passed = lane.pass(&request, version, &caller.client_id).await;
-                match passed {
-                    Ok(Some(response)) => return Ok(encode(&response, version)),
+                let check_order = || {
+                    let (group, member) = (request.group(), caller.member(request.member()));
+                    let check = |epoch| self.check_order(&caller, group, &member, epoch);
+                    request.report_epoch().map_or(Ok(()), check)
+                };
+                match lane.pass(&request, version, &caller, check_order).await {
+                    Ok(Some(response)) => return Ok(response),
                     Ok(None) => {
                         request.forget_member();
                         caller.version = version.min(JOINS_WITHOUT_ID);
                         caller.expected_joins = lane.members.expected_joins();
                     }
-                    Err(e) => return Ok(encode(&request.refuse(e.code()), version)),
+                    Err(e) => return Ok(request.refuse(e.code())),
                 }
             }
             let response = request.answer(self, &caller).await;
             if R::error(&response) == NONE {
-                return Ok(encode(&response, version));
+                return Ok(response);
             }
             let request = R::decode(body, version)?;
             match self.is_for_upstream(&request, R::error(&response)).await {
@@ -95,9 +106,9 @@ impl NodeGroups {
                 Ok(false) => {
                     let lane = self.lanes.find(request.group());
                     let has_stopped = lane.is_some_and(|l| l.members.has_stopped(request.member()));
-                    return Ok(encode(&request.let_rejoin(response, has_stopped), version));
+                    return Ok(request.let_rejoin(response, has_stopped));
                 }
-                Err(e) => return Ok(encode(&request.refuse(e.code()), version)),
+                Err(e) => return Ok(request.refuse(e.code())),
             }
         }
     }
@@ -129,9 +140,6 @@ impl MemberRequest for JoinGroupRequest {
     const UPSTREAM_VERSION: i16 = 7;
     async fn answer(self, groups: &NodeGroups, caller: &Caller) -> Self::Response {
         groups.join_group(caller, self).await
-    }
-    fn joins(&self) -> bool {
-        true
     }
     fn group(&self) -> &str {
         &self.group_id
@@ -171,12 +179,6 @@ impl MemberRequest for SyncGroupRequest {
     fn refuse(&self, error_code: i16) -> SyncGroupResponse {
         SyncGroupResponse { error_code, ..Default::default() }
     }
-    fn stop(&self, response: &mut SyncGroupResponse) -> bool {
-        if response.error_code == NONE {
-            *response = self.refuse(Self::JOIN_AGAIN);
-        }
-        false
-    }
 }
 
 impl MemberRequest for HeartbeatRequest {
@@ -195,12 +197,6 @@ impl MemberRequest for HeartbeatRequest {
     }
     fn refuse(&self, error_code: i16) -> HeartbeatResponse {
         HeartbeatResponse { error_code, ..Default::default() }
-    }
-    fn stop(&self, response: &mut HeartbeatResponse) -> bool {
-        if response.error_code == NONE {
-            response.error_code = Self::JOIN_AGAIN;
-        }
-        false
     }
 }
 
@@ -231,14 +227,14 @@ impl MemberRequest for ConsumerGroupHeartbeatRequest {
     async fn answer(self, groups: &NodeGroups, caller: &Caller) -> Self::Response {
         groups.consumer_group_heartbeat(caller, self).await
     }
-    fn joins(&self) -> bool {
-        self.member_epoch == 0
-    }
     fn group(&self) -> &str {
         &self.group_id
     }
     fn member(&self) -> &str {
         &self.member_id
+    }
+    fn report_epoch(&self) -> Option<i32> {
+        Some(self.member_epoch).filter(|epoch| *epoch < 0 || self.topic_partitions.is_some())
     }
     fn error(response: &ConsumerGroupHeartbeatResponse) -> i16 {
         response.error_code
@@ -259,15 +255,5 @@ impl MemberRequest for ConsumerGroupHeartbeatRequest {
             response.error_code = Self::JOIN_AGAIN;
         }
         response
-    }
-    fn stop(&self, response: &mut ConsumerGroupHeartbeatResponse) -> bool {
-        const INTERVAL_MS: i32 = 200;
-        if response.error_code != NONE || self.member_epoch < 0 {
-            return false;
-        }
-        response.heartbeat_interval_ms = INTERVAL_MS;
-        response.assignment = Some(Default::default());
-        let owned = self.topic_partitions.as_ref();
-        owned.is_some_and(|topics| topics.iter().all(|t| t.partitions.is_empty()))
     }
 }

@@ -8,6 +8,7 @@ use super::{
     lock::UpstreamGroup,
     long_polls::{Departures, Heartbeats, ImpatientMembers},
     member_ids::PrincipalTag,
+    report_order::ReportOrder,
     topic_key,
     topic_names::{CachedNames, TopicNames},
 };
@@ -21,7 +22,11 @@ use baton_coordinator::{
     types::{ids::GroupId, names::NAME_MAX},
 };
 use baton_node::{Node, RequestError};
-use std::{ops::RangeInclusive, sync::Arc, time::Duration};
+use std::{
+    ops::RangeInclusive,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 /// The time limit of requests that do not wait for other members.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,6 +40,7 @@ pub struct NodeGroups {
     pub(super) lanes: Lanes,
     pub(super) impatient_members: ImpatientMembers,
     pub(super) departures: Departures,
+    pub(super) report_order: ReportOrder,
     names: CachedNames,
 }
 
@@ -92,6 +98,7 @@ impl NodeGroups {
             lanes,
             impatient_members: ImpatientMembers::default(),
             departures: Departures::default(),
+            report_order: ReportOrder::default(),
             names: CachedNames::default(),
         }
     }
@@ -212,6 +219,9 @@ impl GroupService for NodeGroups {
 
     fn connection_ended(&self, heartbeats: &Heartbeats, broker: Option<i32>) {
         for (group, member, silent_for) in heartbeats.members() {
+            if heartbeats.was_held() {
+                self.impatient_members.add(&member, Instant::now());
+            }
             if broker.is_some() {
                 self.forward_end(&group, &member, silent_for);
             }

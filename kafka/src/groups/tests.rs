@@ -267,6 +267,11 @@ async fn the_upstream_coordinates_a_group_until_all_members_use_baton() {
     };
     assert_eq!(call(&groups, 3, &heartbeat).await.error_code, 0);
 
+    eventually_async("operators see whom the migration waits for", async || {
+        groups.lanes.of("g").maintain().await;
+        crate::upstream::warnings::shown().iter().any(|p| p.text.contains("address: direct ("))
+    })
+    .await;
     upstream.group().consumers.remove("direct");
     eventually_async("a rebalance", async || call(&groups, 3, &heartbeat).await.error_code != 0)
         .await;

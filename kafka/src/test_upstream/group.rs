@@ -29,6 +29,8 @@ pub struct FakeGroup {
     pub delayed: Option<OffsetCommitRequest>,
     /// Does not answer commits while this is set.
     pub delays_commits: bool,
+    /// Does not answer offset fetches while this is set.
+    pub delays_fetches: bool,
     /// How many commits it has received.
     pub commits: u32,
     /// Refuses commits with more partitions, as Kafka refuses an oversized record batch.
@@ -43,6 +45,7 @@ impl FakeGroup {
     pub(super) fn delays(&self, key: i16) -> bool {
         key == api::JOIN_GROUP && self.delays_join
             || key == api::OFFSET_COMMIT && self.delays_commits
+            || key == api::OFFSET_FETCH && self.delays_fetches
     }
 
     pub(super) fn join(&mut self, request: &JoinGroupRequest) -> JoinGroupResponse {

@@ -25,7 +25,7 @@ use thiserror::Error;
 use tokio::{sync::Semaphore, time::timeout};
 
 /// Requests to one broker at the same time.
-const REQUESTS_MAX: usize = 16;
+const REQUESTS_MAX: usize = 64;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Connections that are idle for longer are closed.
 const IDLE_MAX: Duration = Duration::from_secs(60);

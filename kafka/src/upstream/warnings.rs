@@ -20,6 +20,10 @@ const GROUP_SHOWN: Duration = Duration::from_secs(30);
 /// Problems of single groups that are shown. The others have the same cause as a rule.
 const SHOWN_MAX: usize = 100;
 
+/// The kind of a migration's progress. However many there are, they hide no problem and raise no
+/// alert.
+pub const MIGRATION: &str = "migration";
+
 /// When each kind of warning was logged.
 static LOGGED: Mutex<BTreeMap<&str, Instant>> = Mutex::new(BTreeMap::new());
 
@@ -66,6 +70,11 @@ pub fn end(kind: &'static str) {
     locked(&PROBLEMS).0.remove(&(kind, None));
 }
 
+/// A problem of one group has ended.
+pub fn end_for(kind: &'static str, group: &GroupId) {
+    locked(&PROBLEMS).0.remove(&(kind, Some(group.clone())));
+}
+
 /// What keeps groups from working now.
 pub fn shown() -> Vec<ClusterProblem> {
     // All nodes of a simulation are one process.
@@ -87,12 +96,15 @@ impl Problems {
         self.0.retain(|(_, group), (seen, _)| {
             now < *seen + if group.is_some() { GROUP_SHOWN } else { SHOWN }
         });
-        let all = self.0.values().map(|(_, problem)| problem.clone());
+        let (migrations, others): (Vec<_>, Vec<_>) =
+            self.0.iter().partition(|((kind, _), _)| *kind == MIGRATION);
+        let all = others.into_iter().map(|(_, (_, problem))| problem.clone());
         let (of_groups, mut shown): (Vec<_>, Vec<_>) = all.partition(|p| p.group.is_some());
         if let Some(more) = of_groups.len().checked_sub(SHOWN_MAX).filter(|more| *more > 0) {
             let text = format!("{more} more groups have problems with the upstream: see the log");
             shown.push(of_all(text));
         }
+        shown.extend(migrations.into_iter().take(SHOWN_MAX).map(|(_, (_, p))| p.clone()));
         shown.extend(of_groups.into_iter().take(SHOWN_MAX));
         shown
     }

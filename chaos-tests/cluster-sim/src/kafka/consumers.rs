@@ -26,6 +26,9 @@ struct Consumer {
     seen: Instant,
     /// What the member may use: its assignment, and what it has not given up yet.
     owned: BTreeSet<i32>,
+    assigned: Vec<i32>,
+    /// What it has not reported yet. Kafka's own race with stale reports is not under test.
+    unseen: BTreeSet<i32>,
 }
 
 impl Consumers {
@@ -52,20 +55,30 @@ impl Consumers {
 
     /// Returns the assignment.
     fn heartbeat(&mut self, member: &str, owned: Option<BTreeSet<i32>>) -> Vec<i32> {
-        let new = || Consumer { seen: Instant::now(), owned: BTreeSet::new() };
+        let new = || Consumer {
+            seen: Instant::now(),
+            owned: BTreeSet::new(),
+            assigned: Vec::new(),
+            unseen: BTreeSet::new(),
+        };
         let m = self.members.entry(member.into()).or_insert_with(new);
         m.seen = Instant::now();
         if let Some(owned) = owned {
-            m.owned = owned;
+            m.unseen.retain(|p| !owned.contains(p));
+            m.owned = owned.into_iter().chain(m.assigned.iter().copied()).collect();
         }
+        let unseen = m.unseen.clone();
         let ids: Vec<&String> = self.members.keys().collect();
         let is_target = |p: &i32| ids[*p as usize % ids.len()] == member;
         let others = self.members.iter().filter(|(id, _)| *id != member);
         let taken: BTreeSet<i32> = others.flat_map(|(_, m)| &m.owned).copied().collect();
-        let assigned: Vec<i32> =
-            (0..PARTITIONS).filter(|p| is_target(p) && !taken.contains(p)).collect();
+        let assigned: Vec<i32> = (0..PARTITIONS)
+            .filter(|p| unseen.contains(p) || is_target(p) && !taken.contains(p))
+            .collect();
         if let Some(m) = self.members.get_mut(member) {
+            m.unseen.extend(assigned.iter().filter(|p| !m.owned.contains(p)));
             m.owned.extend(&assigned);
+            m.assigned.clone_from(&assigned);
         }
         assigned
     }
@@ -91,14 +104,16 @@ impl Consumers {
         let owned = r.topic_partitions.as_ref();
         let owned =
             owned.map(|topics| topics.iter().flat_map(|t| &t.partitions).copied().collect());
+        let before = self.members.get(&r.member_id).map(|m| m.assigned.clone());
         let partitions = self.heartbeat(&r.member_id, owned);
+        let is_news = r.member_epoch == 0 || before.as_ref() != Some(&partitions);
         let topic =
             ConsumerGroupHeartbeatResponseTopicPartitions { topic_id: TOPIC_ID, partitions };
         ConsumerGroupHeartbeatResponse {
             member_id: Some(r.member_id.clone()),
             member_epoch: EPOCH,
             heartbeat_interval_ms: 1_000,
-            assignment: Some(ConsumerGroupHeartbeatResponseAssignment {
+            assignment: is_news.then(|| ConsumerGroupHeartbeatResponseAssignment {
                 topic_partitions: vec![topic],
             }),
             ..Default::default()
@@ -119,10 +134,11 @@ impl Consumers {
             member_id: id.clone(),
             member_type: 1,
             assignment: ConsumerGroupDescribeResponseAssignment {
-                topic_partitions: match m.owned.is_empty() {
-                    true => Vec::new(),
-                    false => vec![ConsumerGroupDescribeResponseTopicPartitions::default()],
-                },
+                topic_partitions: vec![ConsumerGroupDescribeResponseTopicPartitions {
+                    topic_id: TOPIC_ID,
+                    partitions: m.assigned.clone(),
+                    ..Default::default()
+                }],
             },
             ..Default::default()
         });

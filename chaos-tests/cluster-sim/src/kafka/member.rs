@@ -1,4 +1,7 @@
 //! A Kafka consumer of the consumer protocol (KIP-848) that commits its position all the time.
+//!
+//! Like real clients, it takes time to apply an assignment, reports the last one that it has finished,
+//! and reconnects with a back-off after a timeout.
 
 use super::{GROUP, KafkaCluster, TOPIC, TOPIC_ID, upstream::Owner};
 use baton_kafka::{codec::messages::*, groups::Heartbeats};
@@ -12,6 +15,7 @@ const COORDINATOR_ERRORS: [i16; 3] = [14, 15, 16];
 const STALE_MEMBER_EPOCH: i16 = 113;
 /// A client that has no response after this time goes on with its next request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// A held heartbeat ends after this time, as if the client sent a commit.
 pub const HELD_MAX: Duration = Duration::from_millis(1_800);
 
@@ -21,7 +25,15 @@ pub struct Member {
     epoch: i32,
     /// The next offset of each partition. `None`: not read yet.
     owned: BTreeMap<i32, Option<i64>>,
-    /// The owned partitions have changed since the last heartbeat.
+    /// The newest assignment, which waits until the previous one is reported.
+    next: Option<Vec<i32>>,
+    /// When the running assign callback ends.
+    applying_until: Option<Instant>,
+    finished: Vec<i32>,
+    backoff: Duration,
+    /// The client's name in ApiVersions.
+    client: &'static str,
+    /// The next heartbeat has a report.
     changed: bool,
     next_heartbeat: Instant,
     heartbeats: Arc<Heartbeats>,
@@ -29,17 +41,26 @@ pub struct Member {
 
 impl Member {
     pub fn new(cluster: Arc<KafkaCluster>, number: usize) -> Self {
-        let id = format!("member-{number}");
-        let (owned, next_heartbeat) = (BTreeMap::new(), Instant::now());
-        let heartbeats = Arc::new(Heartbeats::default());
-        if number == 0 {
-            heartbeats.set_client("kgo", "");
+        let client = ["kgo", "librdkafka", ""][number % 3];
+        Self {
+            cluster,
+            id: format!("member-{number}"),
+            epoch: 0,
+            owned: BTreeMap::new(),
+            next: None,
+            applying_until: None,
+            finished: Vec::new(),
+            backoff: Duration::ZERO,
+            client,
+            changed: true,
+            next_heartbeat: Instant::now(),
+            heartbeats: connect(client),
         }
-        Self { cluster, id, epoch: 0, owned, changed: true, next_heartbeat, heartbeats }
     }
 
     pub async fn run(mut self) {
         while !self.cluster.has_ended() {
+            self.apply_assignment();
             if Instant::now() >= self.next_heartbeat {
                 self.heartbeat().await;
             }
@@ -56,10 +77,7 @@ impl Member {
 
     async fn heartbeat(&mut self) {
         let joins = self.epoch == 0;
-        let owned = TopicPartitions {
-            topic_id: TOPIC_ID,
-            partitions: self.owned.keys().copied().collect(),
-        };
+        let owned = TopicPartitions { topic_id: TOPIC_ID, partitions: self.finished.clone() };
         let topic_partitions = if joins { Vec::new() } else { vec![owned] };
         let request = ConsumerGroupHeartbeatRequest {
             group_id: GROUP.into(),
@@ -70,13 +88,21 @@ impl Member {
             topic_partitions: (joins || self.changed).then_some(topic_partitions),
             ..Default::default()
         };
-        let Some(response) = self.call(1, request).await else { return };
+        self.changed = true;
+        let Some(response) = self.call(1, request).await else {
+            self.backoff = (2 * self.backoff).clamp(Duration::from_millis(100), BACKOFF_MAX);
+            (self.heartbeats, self.next_heartbeat) =
+                (connect(self.client), Instant::now() + self.backoff);
+            return;
+        };
+        self.backoff = Duration::ZERO;
         match response.error_code {
             0 => {}
             code if COORDINATOR_ERRORS.contains(&code) => return,
             _ => {
                 // Fenced or removed: all partitions are lost.
-                (self.epoch, self.changed) = (0, true);
+                (self.epoch, self.next, self.applying_until) = (0, None, None);
+                self.finished.clear();
                 self.owned.clear();
                 return;
             }
@@ -86,11 +112,23 @@ impl Member {
         self.next_heartbeat = Instant::now() + interval;
         if let Some(assignment) = response.assignment {
             let assigned = assignment.topic_partitions.into_iter().flat_map(|t| t.partitions);
-            let target: BTreeMap<i32, Option<i64>> =
-                assigned.map(|p| (p, self.owned.get(&p).copied().flatten())).collect();
-            if target != self.owned {
-                (self.owned, self.changed, self.next_heartbeat) = (target, true, Instant::now());
-            }
+            self.next = Some(assigned.collect());
+            self.apply_assignment();
+        }
+    }
+
+    fn apply_assignment(&mut self) {
+        let now = Instant::now();
+        if self.applying_until.take_if(|until| now >= *until).is_some() {
+            self.finished = self.owned.keys().copied().collect();
+            (self.changed, self.next_heartbeat) = (true, now + self.backoff);
+        }
+        let is_idle = self.applying_until.is_none() && !self.changed;
+        if let Some(next) = self.next.take_if(|_| is_idle).filter(|next| *next != self.finished) {
+            self.owned =
+                next.into_iter().map(|p| (p, self.owned.get(&p).copied().flatten())).collect();
+            self.applying_until =
+                Some(now + Duration::from_millis(thread_rng().gen_range(0..3_000)));
         }
     }
 
@@ -188,6 +226,12 @@ impl Member {
         self.heartbeats.interrupt(false);
         timeout(REQUEST_TIMEOUT - HELD_MAX, response).await.ok().flatten()
     }
+}
+
+fn connect(client: &str) -> Arc<Heartbeats> {
+    let heartbeats = Arc::new(Heartbeats::default());
+    heartbeats.set_client(client, "");
+    heartbeats
 }
 
 type TopicPartitions = ConsumerGroupHeartbeatRequestTopicPartitions;

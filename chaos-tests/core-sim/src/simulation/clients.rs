@@ -47,11 +47,9 @@ impl Simulation {
         c.slow_ms = *self.rng.pick(&[200, 1_500, 6_000]).unwrap_or(&200);
         c.rebalance_ms = *self.rng.pick(&[2_000, 3_000, 8_000]).unwrap_or(&3_000);
         c.session_ms = *self.rng.pick(&[6_000, 6_000, 10_000]).unwrap_or(&6_000);
-        c.interval = if kind == ClientProtocol::Consumer {
-            300
-        } else {
-            *self.rng.pick(&[300, 1_000]).unwrap_or(&300)
-        };
+        if kind != ClientProtocol::Consumer {
+            c.interval = *self.rng.pick(&[300, 1_000]).unwrap_or(&300);
+        }
         if kind == ClientProtocol::Consumer && self.rng.pct(self.plan.regex_pct) {
             c.regex = self.rng.pick(&EXPRESSIONS).map(|e| e.to_string());
             if self.rng.pct(50) {

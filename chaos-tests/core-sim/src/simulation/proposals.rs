@@ -12,7 +12,8 @@ use baton_coordinator::{
 const HEALTHY_COMMIT_MS: Ms = 300;
 
 /// The kinds of history records that count as events.
-const COUNTED_KINDS: [(&str, &str); 9] = [
+const COUNTED_KINDS: [(&str, &str); 10] = [
+    ("unreported", "grant not reported in time"),
     ("leaving", "member says that it leaves"),
     ("taken", "rebalance timeout takes partitions"),
     ("takeover", "member removed early"),

@@ -41,7 +41,7 @@ pub struct StreamsReplay {
 }
 
 impl StreamsReplay {
-    pub fn new(trace: &Trace) -> Self {
+    pub fn new(trace: &Trace, level: FeatureLevel) -> Self {
         let mut limits = Limits::default();
         if let Some(max) = trace.setting("group.streams.max.size") {
             limits.members_max = max as usize;
@@ -61,7 +61,7 @@ impl StreamsReplay {
             expected: Value::Null,
             target: json!({}),
         };
-        replay.change(&MetaCommand::RaiseFeatureLevel { level: FeatureLevel::V0_2 });
+        replay.change(&MetaCommand::RaiseFeatureLevel { level });
         replay.configure(&Map::new());
         for t in &trace.topics {
             replay.declare(&t.name, t.parts);

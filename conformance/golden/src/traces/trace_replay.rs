@@ -19,6 +19,7 @@ use baton_coordinator::{
     records::*,
     shard::*,
     types::config::{Limits, Setting},
+    types::encoding::FeatureLevel,
     types::ids::*,
     types::state::{Group, TargetInputs},
     types::topics::*,
@@ -80,7 +81,7 @@ pub struct TraceReplay {
 }
 
 impl TraceReplay {
-    pub fn new(trace: &Trace) -> Self {
+    pub fn new(trace: &Trace, level: FeatureLevel) -> Self {
         let mut limits = Limits::default();
         let of = |name: &str, default: u64| trace.setting(name).unwrap_or(default);
         limits.classic.initial_rebalance_delay_ms = of("group.initial.rebalance.delay.ms", 3_000);
@@ -123,6 +124,7 @@ impl TraceReplay {
             former_instance: None,
             rule_error: Ok(()),
         };
+        w.change(&MetaCommand::RaiseFeatureLevel { level });
         // Kafka's defaults apply to settings that the trace does not contain. The short heartbeat
         // interval is disabled.
         let settings = [

@@ -91,6 +91,8 @@ fn join(draft: &mut Draft, group: &GroupId, j: &JoinGroup) -> Result<Response, G
     let (regexes, subscribed) = (RegexSnapshot::of(draft), previously_subscribed_topics(draft));
     let (before, replaces_consumer) = admit(draft, group, j, &id)?;
     update_classic_metadata(draft, &id, j);
+    // A classic member starts no partitions between its join and its sync, so the join is exact.
+    reconcile::reports::mark_seen(draft, &id, |_, _, _| true);
     let new = stated_metadata(j, &subscription).apply_to(&before);
     let change = update_member_metadata(draft, &id, &before, &new)?;
     if replaces_consumer && conversion::can_downgrade(draft) {

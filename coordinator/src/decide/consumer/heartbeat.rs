@@ -13,8 +13,8 @@ use crate::{
         topics::missing_topics_note,
     },
     draft::Draft,
-    reconcile,
-    types::{ids::*, shared::Shared, state::*},
+    reconcile::{self, reports},
+    types::{encoding::FeatureLevel, ids::*, shared::Shared, state::*},
 };
 
 pub fn heartbeat(
@@ -25,10 +25,12 @@ pub fn heartbeat(
     validate(draft, h)?;
     conversion::close_streams_group(draft, group, h.epoch)?;
     let id = if h.member.as_str().is_empty() { &h.made_id } else { &h.member };
+    let first_revision = AssignmentRevision(draft.next_token(0));
     if draft.context.continues {
         // The next steps of a heartbeat that concerns many partitions. The member has had no
         // response yet, so it still has what it reported.
         reconcile::reconcile_consumer(draft, id, h.owned.as_ref(), false);
+        reports::await_report(draft, id, first_revision);
         return respond(draft, group, id, |_| true);
     }
     if h.epoch != 0 && draft.group().is_some_and(Group::is_blank) {
@@ -46,6 +48,7 @@ pub fn heartbeat(
         instance_id: h.instance_id.as_ref(),
         session_ms: draft.context.metadata.kafka_session_ms(group),
         reports_only_assigned: &|m| reports_only_assigned(h, m),
+        may_lag: h.is_after_loss && draft.context.metadata.feature_level >= FeatureLevel::V0_4,
     };
     if h.epoch < 0 {
         return kafka_member::leave(draft, group, &sender);
@@ -71,12 +74,24 @@ pub fn heartbeat(
     }
     follow_session_setting(draft, id, sender.session_ms);
     update_target(draft);
+    note_report(draft, id, h);
     reconcile::reconcile_consumer(draft, id, h.owned.as_ref(), change.subscription);
+    reports::await_report(draft, id, first_revision);
     schedule_regex_refresh(draft, &regexes, change.unresolved);
     let has_changed = |m: &Shared<Member>| {
         had.as_ref().is_some_and(|had| !had.is_same(m) && by_id(had) != by_id(m))
     };
     respond(draft, group, id, |m| h.epoch == 0 || follows_lost_response(h) || has_changed(m))
+}
+
+/// A member that joins has stopped all partitions. One that has received a revocation no longer
+/// starts its partitions, unless the report only repeats an earlier one after a failure.
+fn note_report(draft: &mut Draft, id: &MemberId, h: &ConsumerHeartbeat) {
+    let Some(owned) = &h.owned else { return };
+    reports::mark_seen(draft, id, |m, p, x| {
+        let is_listed = owned.get(&x.topic_id).is_some_and(|ps| ps.contains(&p.partition));
+        is_listed || h.epoch == 0 || !h.is_after_loss && m.pending.contains_key(p)
+    });
 }
 
 /// A request with all fields follows a lost response too.
@@ -93,12 +108,13 @@ fn respond(
 ) -> Result<Response, GroupError> {
     let g = require_group(draft, group)?;
     let m = g.members.get(id).ok_or_else(|| unknown_member(id))?;
+    let sends_assignment = || needs_assignment(m) || reports::is_report_due(g, m);
     Ok(Response::ConsumerGroupHeartbeat(ConsumerView {
         member: id.clone(),
         epoch: m.epoch,
         heartbeat_interval_ms: next_interval_ms(g, m),
         // The response of an unfinished command is not sent.
-        assignment: (!draft.unfinished && needs_assignment(m)).then(|| by_id(m)),
+        assignment: (!draft.unfinished && sends_assignment()).then(|| by_id(m)),
         streams: None,
     }))
 }

@@ -80,8 +80,9 @@ impl LeaderTimes {
             return remaining(taken.at).unwrap_or(m.session_enforced_ms);
         }
         let confirmation = m.pending.get(p).and_then(|x| remaining(x.revoked_at));
+        let report = if is_unseen(m, p) { m.revocation_ms() } else { 0 };
         // What a member does not confirm is free one session later.
-        let removal = confirmation.unwrap_or(m.revocation_ms()) + m.session_enforced_ms;
+        let removal = report + confirmation.unwrap_or(m.revocation_ms()) + m.session_enforced_ms;
         if self.silent.contains_key(id) { removal.min(self.session_remaining(id)) } else { removal }
     }
 }
@@ -327,6 +328,10 @@ fn free_places<'a>(
     })
 }
 
+fn is_unseen(m: &Member, p: &Partition) -> bool {
+    m.assigned.get(p).is_some_and(|x| x.is_unseen)
+}
+
 /// What must happen before the partition is free.
 fn delay_reason(g: &Group, p: &Partition, o: &Owner) -> String {
     let member = &o.member;
@@ -335,6 +340,10 @@ fn delay_reason(g: &Group, p: &Partition, o: &Owner) -> String {
         (OwnerState::Held, _) => format!(
             "{member} was removed and may still use the partition: it is free when one \
              session has passed, or as soon as {member} leaves or joins again"
+        ),
+        _ if g.members.get(member).is_some_and(|m| is_unseen(m, p)) => format!(
+            "{member} has not finished starting the partition: it is asked to release it after \
+             that, or after its rebalance timeout"
         ),
         (_, Some(m)) if m.taken(p).is_some() => format!(
             "{member} has lost the partition and may use it until its last deadline: it is free \

@@ -17,6 +17,7 @@ use crate::{
         topics::topic_metadata,
     },
     draft::{Draft, Effect},
+    reconcile::reports,
     records::*,
     timer::Timer,
     types::{ids::*, shared::Shared, state::*, streams::*, topics::*},
@@ -35,10 +36,12 @@ pub fn heartbeat(
         instance_id: h.instance_id.as_ref(),
         session_ms: draft.context.metadata.config_of(group).streams.session_timeout_ms,
         reports_only_assigned: &|m| reports_only_assigned(h, m),
+        may_lag: false,
     };
     if h.epoch < 0 {
         return leave(draft, group, &sender, h);
     }
+    let first_revision = AssignmentRevision(draft.next_token(0));
     let is_new = !draft.group().is_some_and(Group::is_streams);
     let was_empty = draft.group().is_none_or(|g| g.members.is_empty());
     open_streams_group(draft, group, id, h.epoch)?;
@@ -73,23 +76,25 @@ pub fn heartbeat(
         false => update_target(draft),
     }
     reconciliation::reconcile(draft, id, h);
+    reports::await_report(draft, id, first_revision);
     let g = require_group(draft, group)?;
     let m = g.members.get(id).ok_or_else(|| unknown_member(id))?;
     let view = view::respond(g, m, h, had.as_deref(), &mut memory);
-    // A client that lacks a source topic exits after two intervals.
-    let lacks_source = view.statuses.iter().any(|s| s.code == StreamsStatus::MISSING_SOURCE_TOPICS);
     let response = ConsumerView {
         member: id.clone(),
         epoch: m.epoch,
-        heartbeat_interval_ms: match lacks_source {
-            true => g.heartbeat_interval_ms(),
-            false => next_interval_ms(g, m),
-        },
+        heartbeat_interval_ms: interval_ms(g, m, &view),
         assignment: None,
         streams: Some(Box::new(view)),
     };
     memory.save(draft);
     Ok(Response::ConsumerGroupHeartbeat(response))
+}
+
+/// A client that lacks a source topic exits after two intervals.
+fn interval_ms(g: &Group, m: &Member, view: &StreamsView) -> u64 {
+    let lacks_source = view.statuses.iter().any(|s| s.code == StreamsStatus::MISSING_SOURCE_TOPICS);
+    if lacks_source { g.heartbeat_interval_ms() } else { next_interval_ms(g, m) }
 }
 
 /// An instance that shuts the application down usually leaves with the same heartbeat.

@@ -11,7 +11,7 @@
 use crate::{
     command::StreamsHeartbeat,
     draft::Draft,
-    reconcile::{record_step, unchanged_step},
+    reconcile::{record_step, reports, unchanged_step},
     records::Reconciled,
     types::{ids::*, state::*, streams::*},
 };
@@ -21,9 +21,14 @@ type TaskSet = BTreeSet<Partition>;
 
 /// Records the next step of a member, if there is one.
 pub fn reconcile(draft: &mut Draft, id: &MemberId, h: &StreamsHeartbeat) {
+    if let Some(active) = &h.active {
+        reports::mark_seen(draft, id, |_, task, _| h.epoch == 0 || active.contains(task));
+    }
     let Some(g) = draft.group() else { return };
     let Some(m) = g.members.get(id) else { return };
     let Some(s) = m.as_streams() else { return };
+    let is_surplus = |task| g.target.get(id).is_none_or(|target| !target.contains(task));
+    let awaited = m.unseen_grants().filter(|(t, _)| is_surplus(t)).map(|(_, x)| x.granted_at).max();
     let step = match m.state {
         MemberState::Stable if m.epoch == g.target_epoch => return,
         MemberState::UnrevokedPartitions
@@ -31,6 +36,7 @@ pub fn reconcile(draft: &mut Draft, id: &MemberId, h: &StreamsHeartbeat) {
         {
             return;
         }
+        _ if awaited.is_some() => confirmation(draft, id, m, s),
         // The member gets a new epoch with each confirmation, so that an earlier list of its tasks
         // cannot confirm the next revocation.
         MemberState::UnrevokedPartitions => next_step(draft, g, id, m, s, h, m.epoch + 1),
@@ -48,6 +54,25 @@ pub fn reconcile(draft: &mut Draft, id: &MemberId, h: &StreamsHeartbeat) {
     if !is_same {
         record_step(draft, id, step);
         draft.unfinished = false; // the step is complete, however large it is
+    }
+    if let Some(granted_at) = awaited {
+        reports::limit_wait(draft, id, granted_at);
+    }
+}
+
+/// The step of a member that has yet to report a task that it must give up (`safety.md` 46). It only
+/// frees what the member has confirmed.
+fn confirmation(draft: &Draft, id: &MemberId, m: &Member, s: &StreamsMember) -> Reconciled {
+    if m.state != MemberState::UnrevokedPartitions {
+        return unchanged_step(id, m);
+    }
+    let standby = StandbyStep { assigned: s.standby.clone(), revoked: TaskSet::new() };
+    Reconciled {
+        state: MemberState::UnreleasedPartitions,
+        revision: AssignmentRevision(draft.next_token(0)),
+        released: m.pending.keys().cloned().collect(),
+        standby: Some(Box::new(standby)),
+        ..unchanged_step(id, m)
     }
 }
 

@@ -8,6 +8,7 @@ use super::{
 use crate::{
     command::*,
     draft::Draft,
+    reconcile::reports::is_report_due,
     types::{ids::*, state::*, streams::*},
 };
 use std::collections::BTreeSet;
@@ -38,7 +39,7 @@ pub fn respond(
     let endpoint_epoch = memory.now.endpoint_epoch;
     let (statuses, missing) = statuses(g, m, &memory.now);
     StreamsView {
-        tasks: (is_changed || is_behind).then_some(tasks),
+        tasks: (is_changed || is_behind || is_report_due(g, m)).then_some(tasks),
         statuses,
         missing,
         offset_interval_ms: config.offset_interval_ms,

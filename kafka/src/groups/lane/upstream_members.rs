@@ -1,32 +1,32 @@
 //! Groups that the upstream still coordinates, because some of their clients use its address.
 //!
 //! Baton passes the requests of its own clients to the upstream, so that all of them are in one
-//! group. When every member uses Baton, it takes the group over with one last rebalance:
-//!
-//! 1. It tells the members to join again. Their commits still go to the upstream in their names.
-//! 2. It delays each join until every member waits in one, or has left. No member gets partitions
-//!    meanwhile. Members of the consumer protocol get an empty assignment instead, until they have
-//!    confirmed it.
-//! 3. It removes the members at the upstream. They join Baton as new members, and the first join
-//!    locks the group.
+//! group, until it can [take the group over](super::takeover).
 
-use super::{Answers, Attempt, Lane, LaneError, LaneState, OffsetRequest, RETRY_INTERVAL};
+use super::{Answers, Attempt, Lane, LaneError, LaneState, OffsetRequest};
 use crate::{
     codec::api,
     error_codes::*,
-    groups::{lock::MemberAtUpstream, member_requests::MemberRequest},
+    groups::{
+        member_requests::MemberRequest,
+        migration::{MigratingMember, Route, Situation},
+        service::Caller,
+    },
 };
 use baton_coordinator::types::names::check_id;
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicUsize, Ordering::Relaxed},
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
-use tokio::{sync::watch, time::sleep};
+use tokio::{sync::watch, time::timeout};
 
+/// How long the report that a member has stopped waits for the takeover to end, if the next heartbeat
+/// is a whole interval away.
+const LAST_REPORT_WAIT: Duration = Duration::from_secs(1);
 /// The upstream answers joins when all members have joined, and limits this time.
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(3_600);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -58,11 +58,14 @@ pub enum Coordinator {
 /// The members at the upstream.
 #[derive(Default)]
 pub struct UpstreamMembers {
-    coordinator: watch::Sender<Coordinator>,
-    /// Those that use Baton, and whether they have stopped using partitions.
-    known: Mutex<BTreeMap<String, bool>>,
+    pub(super) coordinator: watch::Sender<Coordinator>,
+    /// Those that have used Baton in this term.
+    known: Mutex<BTreeMap<String, MigratingMember>>,
+    term: AtomicU64,
+    /// Some used the consumer protocol when the takeover began.
+    pub(super) is_mixed: AtomicBool,
     /// Classic members that were removed at the upstream.
-    removed: AtomicUsize,
+    pub(super) removed: AtomicUsize,
 }
 
 impl UpstreamMembers {
@@ -71,7 +74,7 @@ impl UpstreamMembers {
             if stays_upstream(group) { Coordinator::Upstream } else { Coordinator::Baton };
         Self { coordinator: watch::Sender::new(coordinator), ..Self::default() }
     }
-    fn known(&self) -> MutexGuard<'_, BTreeMap<String, bool>> {
+    pub(super) fn known(&self) -> MutexGuard<'_, BTreeMap<String, MigratingMember>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
     pub fn coordinator(&self) -> Coordinator {
@@ -83,7 +86,7 @@ impl UpstreamMembers {
     }
     /// Whether Baton has taken the group over from this member, which has not joined again yet.
     pub fn has_stopped(&self, member: &str) -> bool {
-        self.known().get(member) == Some(&true)
+        self.known().get(member).is_some_and(MigratingMember::has_stopped)
     }
 }
 
@@ -94,7 +97,9 @@ impl Lane {
         let members = &self.members;
         if members.coordinator() == Coordinator::Baton
             && !self.upstream.describe(self.group.as_str()).await?.members.is_empty()
+            && members.coordinator() == Coordinator::Baton
         {
+            self.show_wait("all members to use its address");
             members.known().clear();
             members.coordinator.send_replace(Coordinator::Upstream);
             let group = self.group.as_str();
@@ -113,48 +118,90 @@ impl Lane {
             && self.find_upstream_members().await.is_ok_and(|found| found)
     }
 
-    /// Passes a request to the upstream. `None`: Baton coordinates the group.
-    pub async fn pass<R: MemberRequest>(
+    /// Fails unless this node leads the group. Forgets the members if another one may have led it.
+    pub(super) async fn follow_term(&self) -> Result<(), LaneError> {
+        let term = self.node.leading_term(&self.group).await.ok_or(LaneError::NotLeader)?;
+        let mut known = self.members.known();
+        if self.members.term.fetch_max(term, Relaxed) < term {
+            known.clear();
+        }
+        Ok(())
+    }
+
+    /// Updates what is known of a member. `None`: Baton coordinates the group.
+    fn with_member<T>(
+        &self,
+        id: &str,
+        caller: &Caller,
+        update: impl FnOnce(&mut MigratingMember, Situation) -> T,
+    ) -> Option<T> {
+        let mut known = self.members.known();
+        let coordinator = self.members.coordinator();
+        let situation = Situation {
+            now: Instant::now(),
+            is_takeover: coordinator == Coordinator::Changing,
+            is_mixed: self.members.is_mixed.load(Relaxed),
+            is_after_loss: caller.heartbeats.is_after_loss(),
+            times_out: caller.heartbeats.may_time_out(),
+        };
+        (coordinator != Coordinator::Baton)
+            .then(|| update(known.entry(id.into()).or_default(), situation))
+    }
+
+    /// Passes a request to the upstream. `None`: Baton coordinates the group. `check_order` fails
+    /// once a later report of the member has overtaken this one.
+    pub(in crate::groups) async fn pass<R: MemberRequest>(
         &self,
         request: &R,
         version: i16,
-        client_id: &str,
+        caller: &Caller,
+        check_order: impl Fn() -> Result<(), LaneError>,
     ) -> Result<Option<R::Response>, LaneError> {
-        // A member that was just removed at the upstream must not join there again.
-        let joins = request.joins();
+        let send = || self.send_to_upstream(request, version, &caller.client_id);
         // The upstream answers such a join only when all members have joined.
         let can_repeat = R::KEY == api::JOIN_GROUP;
         let mut coordinator = self.members.coordinator.subscribe();
-        let mut response = loop {
-            if joins && *coordinator.borrow_and_update() == Coordinator::Changing {
-                if let Some(stopped) = self.members.known().get_mut(request.member()) {
-                    *stopped = true;
-                }
-                let _ = coordinator.wait_for(|c| *c != Coordinator::Changing).await;
+        let sent = loop {
+            self.follow_term().await?;
+            if stays_upstream(self.group.as_str()) {
+                return send().await.map(Some);
             }
-            if self.members.coordinator() == Coordinator::Baton {
-                return Ok(None);
-            }
-            tokio::select! { biased;
-                response = self.send_to_upstream(request, version, client_id) => break response?,
-                Ok(_) = coordinator.wait_for(|c| *c == Coordinator::Changing), if can_repeat => {}
+            check_order()?;
+            match self.with_member(request.member(), caller, |m, s| request.route(m, s)) {
+                None => return Ok(None),
+                Some(Route::Respond(response)) => return Ok(Some(response)),
+                // A member that was just removed at the upstream must not join there again.
+                Some(Route::Hold) => self.end_of_takeover().await,
+                Some(Route::Upstream) => tokio::select! { biased;
+                    sent = send() => break sent,
+                    Ok(_) = coordinator.wait_for(|c| *c == Coordinator::Changing), if can_repeat => {}
+                },
             }
         };
-        if R::error(&response) != NONE {
-            // The next leader may have taken the group over.
-            self.node.leading_term(&self.group).await.ok_or(LaneError::NotLeader)?;
-        }
-        let member = R::given_member(&response).unwrap_or(request.member());
-        let mut known = self.members.known();
-        let stopped = known.entry(member.into()).or_default();
-        match self.members.coordinator() {
-            Coordinator::Upstream => Ok(Some(response)),
-            Coordinator::Changing => {
-                *stopped |= request.stop(&mut response);
-                Ok(Some(response))
+        let mut response = check_order().and(sent).inspect_err(|_| {
+            self.with_member(request.member(), caller, |m, _| m.forget_assignment());
+        })?;
+        // The next leader may have begun to take the group over.
+        self.follow_term().await?;
+        let member = R::given_member(&response).unwrap_or(request.member()).to_owned();
+        let waits = self.with_member(&member, caller, |m, s| {
+            let had_stopped = m.has_stopped();
+            if R::error(&response) == NONE {
+                request.follow(&mut response, m, s);
             }
-            Coordinator::Baton => Ok(None),
+            s.times_out && m.has_stopped() && !had_stopped
+        });
+        if waits == Some(true) && request.report_epoch().is_none_or(|epoch| epoch > 0) {
+            let _ = timeout(LAST_REPORT_WAIT, self.end_of_takeover()).await;
         }
+        Ok(Some(response)
+            .filter(|_| waits.is_some() && self.members.coordinator() != Coordinator::Baton))
+    }
+
+    async fn end_of_takeover(&self) {
+        // The sender lives as long as the lane.
+        let _ =
+            self.members.coordinator.subscribe().wait_for(|c| *c != Coordinator::Changing).await;
     }
 
     async fn send_to_upstream<R: MemberRequest>(
@@ -163,7 +210,6 @@ impl Lane {
         version: i16,
         client_id: &str,
     ) -> Result<R::Response, LaneError> {
-        self.node.leading_term(&self.group).await.ok_or(LaneError::NotLeader)?;
         let limit = match R::KEY {
             api::JOIN_GROUP | api::SYNC_GROUP => REBALANCE_TIMEOUT,
             _ => REQUEST_TIMEOUT,
@@ -196,78 +242,5 @@ impl Lane {
         }
         self.is_stalled.store(false, Relaxed);
         Ok((None, Some(response)))
-    }
-
-    /// Looks whether Baton can take the group over.
-    pub(super) async fn maintain_upstream_members(self: &Arc<Self>) -> Result<(), LaneError> {
-        let members = &self.members;
-        if stays_upstream(self.group.as_str()) {
-            return Ok(());
-        }
-        if self.node.leading_term(&self.group).await.is_none() {
-            members.coordinator.send_replace(Coordinator::Baton);
-            return Err(LaneError::NotLeader);
-        }
-        if members.coordinator() != Coordinator::Upstream {
-            return Ok(());
-        }
-        let described = self.upstream.describe(self.group.as_str()).await?;
-        let mut known = members.known();
-        known.retain(|id, _| described.members.iter().any(|m| m.id == *id));
-        if described.members.is_empty() {
-            members.coordinator.send_replace(Coordinator::Baton);
-        } else if described.is_stable
-            && known.len() == described.members.len()
-            && !self.node.has_kafka_members(&self.group)
-        {
-            for m in described.members {
-                known.insert(m.id, !m.is_classic && !m.has_partitions);
-            }
-            members.coordinator.send_replace(Coordinator::Changing);
-            let group = self.group.as_str();
-            tracing::info!(group, "all members use Baton, which takes the group over");
-            tokio::spawn(self.clone().take_over());
-        }
-        Ok(())
-    }
-
-    async fn take_over(self: Arc<Self>) {
-        let end = loop {
-            match self.remove_upstream_members().await {
-                Ok(true) => break Coordinator::Baton,
-                Ok(false) => {}
-                Err(LaneError::Unavailable(error)) => {
-                    tracing::debug!(group = self.group.as_str(), error, "not taken over, retrying");
-                }
-                Err(error) => {
-                    tracing::info!(group = self.group.as_str(), %error, "not taken over");
-                    break Coordinator::Upstream;
-                }
-            }
-            sleep(RETRY_INTERVAL).await;
-        };
-        self.members.coordinator.send_replace(end);
-    }
-
-    /// Removes the members at the upstream if all of them have stopped.
-    async fn remove_upstream_members(&self) -> Result<bool, LaneError> {
-        // No offset request is under way.
-        let mut state = self.state().await;
-        self.node.leading_term(&self.group).await.ok_or(LaneError::NotLeader)?;
-        let described = self.upstream.describe(self.group.as_str()).await?;
-        let has_stopped = |m: &MemberAtUpstream| self.members.known().get(&m.id).copied();
-        let stopped: Option<Vec<bool>> = described.members.iter().map(has_stopped).collect();
-        let stopped = stopped.ok_or_else(|| LaneError::Rejected {
-            code: UNKNOWN_MEMBER_ID,
-            message: "a client has joined through the upstream's address".into(),
-        })?;
-        let all = stopped.into_iter().all(|s| s);
-        if all {
-            self.upstream.remove(self.group.as_str(), &described.members).await?;
-            state.must_lock = true;
-            let classic = described.members.iter().filter(|m| m.is_classic).count();
-            self.members.removed.store(classic, Relaxed);
-        }
-        Ok(all)
     }
 }

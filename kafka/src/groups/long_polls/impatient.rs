@@ -1,5 +1,6 @@
-//! Members whose clients close the connection during a long poll, because they wait for less time
-//! than others. Their heartbeats are answered at once for a while.
+//! Members whose connection closed during or after a long poll. Their client may have timed out,
+//! because its link is slow or its timeout short, so their heartbeats are answered at once for a
+//! while.
 
 use super::locked;
 use baton_coordinator::types::ids::MemberId;
@@ -9,44 +10,37 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// One closed connection can have other reasons.
-const CLOSED_MAX: u32 = 2;
-/// A closed connection is forgotten after this time.
-const FORGET_AFTER: Duration = Duration::from_secs(3_600);
+/// One closed connection can have other reasons, so the first pause is short.
+const FIRST_PAUSE: Duration = Duration::from_secs(60);
+const LONGEST_PAUSE: Duration = Duration::from_secs(3_600);
 
 #[derive(Debug, Default)]
 pub struct ImpatientMembers(Mutex<Members>);
 
 #[derive(Debug, Default)]
 struct Members {
-    /// How often each has closed its connection, and when it did so last.
-    closed: BTreeMap<MemberId, (u32, Instant)>,
+    /// When each member's last pause began, and its length.
+    pauses: BTreeMap<MemberId, (Instant, Duration)>,
     swept: Option<Instant>,
 }
 
 impl ImpatientMembers {
-    /// The client has closed the connection during a long poll of the member.
+    /// Pauses the member's long polls, for longer if they have just resumed.
     pub fn add(&self, member: &MemberId, now: Instant) {
         let mut members = locked(&self.0);
+        let is_recent = |(began, length): &(Instant, Duration)| now - *began < 2 * *length;
         // Not at each call: a proxy that restarts closes thousands of connections at once.
-        if members.swept.is_none_or(|at| now - at >= FORGET_AFTER) {
+        if members.swept.is_none_or(|at| now - at >= FIRST_PAUSE) {
             members.swept = Some(now);
-            members.closed.retain(|_, (_, last)| now - *last < FORGET_AFTER);
+            members.pauses.retain(|_, pause| is_recent(pause));
         }
-        let (closed, last) = members.closed.entry(member.clone()).or_insert((0, now));
-        (*closed, *last) = (*closed + 1, now);
+        let last = members.pauses.get(member).copied().filter(is_recent);
+        let length = last.map_or(FIRST_PAUSE, |(_, length)| LONGEST_PAUSE.min(8 * length));
+        members.pauses.insert(member.clone(), (now, length));
     }
 
-    /// The client has waited for nearly the whole time.
-    pub fn remove(&self, member: &MemberId) {
-        locked(&self.0).closed.remove(member);
-    }
-
-    /// Long polls resume after [`FORGET_AFTER`]: a proxy may have closed the member's connections.
     pub fn contains(&self, member: &MemberId, now: Instant) -> bool {
-        let members = locked(&self.0);
-        let found = members.closed.get(member);
-        found.is_some_and(|(closed, last)| *closed >= CLOSED_MAX && now - *last < FORGET_AFTER)
+        locked(&self.0).pauses.get(member).is_some_and(|(began, length)| now - *began < *length)
     }
 }
 
@@ -55,14 +49,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_that_gives_up_twice_gets_no_long_polls_for_a_while() {
-        let (members, now, a) = (ImpatientMembers::default(), Instant::now(), "a".into());
-        members.add(&a, now);
-        assert!(!members.contains(&a, now));
-        members.add(&a, now);
-        assert!(members.contains(&a, now) && !members.contains(&"b".into(), now));
-        assert!(!members.contains(&a, now + FORGET_AFTER));
-        members.remove(&a);
-        assert!(!members.contains(&a, now));
+    fn the_pause_grows_while_a_client_keeps_giving_up() {
+        let (members, mut now, a) = (ImpatientMembers::default(), Instant::now(), "a".into());
+        for (calm_s, pause_s) in [(0, 60), (5, 480), (5, 3_600), (5, 3_600), (3_600, 60)] {
+            now += Duration::from_secs(calm_s);
+            members.add(&a, now);
+            assert!(!members.contains(&"b".into(), now));
+            now += Duration::from_secs(pause_s);
+            assert!(members.contains(&a, now - Duration::from_secs(1)), "{pause_s}");
+            assert!(!members.contains(&a, now), "{pause_s}");
+        }
     }
 }

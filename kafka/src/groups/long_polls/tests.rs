@@ -13,55 +13,30 @@ fn a_client_gets_its_response_before_it_gives_up() {
     let heartbeats = Heartbeats::default();
     heartbeats.set_client("librdkafka", "");
     assert_eq!(for_ms(heartbeats.consumer_long_poll(true, 5_000, Instant::now())), None, "unknown");
-    assert_eq!(heartbeats.next_interval(None, true, 1_000, 5_000, ago(0)), 1_000, "a join");
+    assert_eq!(heartbeats.next_interval(None, true, 1_000, 5_000, ago(0)), 5_000, "a join");
+    heartbeats.note_overlap();
     let now = Instant::now();
     assert_eq!(for_ms(heartbeats.consumer_long_poll(false, 5_000, now)), None, "it is early");
-    assert_eq!(for_ms(heartbeats.consumer_long_poll(true, 5_000, now)), Some(800));
-    let due = now + Duration::from_millis(900);
-    assert_eq!(for_ms(heartbeats.consumer_long_poll(false, 5_000, due)), Some(800));
+    assert_eq!(for_ms(heartbeats.consumer_long_poll(true, 5_000, now)), Some(4_500));
+    let due = now + Duration::from_millis(4_900);
+    assert_eq!(for_ms(heartbeats.consumer_long_poll(false, 5_000, due)), Some(4_500));
     heartbeats.note_response(Duration::from_secs(1));
     assert_eq!(for_ms(heartbeats.consumer_long_poll(false, 5_000, due)), None, "it has waited");
     heartbeats.note_response(Duration::from_millis(5));
-    assert_eq!(for_ms(heartbeats.consumer_long_poll(false, 5_000, due)), Some(800));
+    assert_eq!(for_ms(heartbeats.consumer_long_poll(false, 5_000, due)), Some(4_500));
     heartbeats.interrupt(false);
     assert_eq!(for_ms(heartbeats.consumer_long_poll(false, 5_000, due)), None);
 }
 
-/// A client of librdkafka that has had no news for this time.
-fn calm_for(ms: u64) -> Heartbeats {
-    let heartbeats = Heartbeats::default();
-    heartbeats.set_client("librdkafka", "");
-    heartbeats.note_overlap();
-    heartbeats.next_interval(None, true, 1_000, 5_000, ago(ms));
-    heartbeats
-}
-
-/// The interval after a long poll that ran to its end.
-fn after_long_poll(heartbeats: &Heartbeats, told_ms: Millis) -> Millis {
-    let wait_ms = shortened(told_ms);
-    heartbeats.next_interval(Some(wait_ms), false, 1_000, 5_000, ago(wait_ms))
-}
-
 #[test]
-fn the_interval_grows_when_nothing_has_happened_for_a_while() {
-    assert_eq!(after_long_poll(&calm_for(20_000), 1_000), 1_000);
-    let (heartbeats, mut told) = (calm_for(40_000), vec![1_000]);
-    for n in 0..17 {
-        told.push(after_long_poll(&heartbeats, told[n]));
-    }
-    assert_eq!((&told[..3], &told[15..]), (&[1_000, 1_250, 1_500][..], &[4_750, 5_000, 5_000][..]));
-}
-
-#[test]
-fn news_and_other_requests_end_the_calm() {
-    // News, another request, and a leader that cannot delay the response.
-    for (has_news, is_interrupted) in [(true, false), (false, true), (false, false)] {
-        let heartbeats = calm_for(40_000);
-        assert_eq!(after_long_poll(&heartbeats, 1_000), 1_250);
-        heartbeats.interrupted.send_replace(is_interrupted);
-        assert_eq!(heartbeats.next_interval(Some(1_050), has_news, 1_000, 5_000, ago(0)), 1_000);
-        heartbeats.resume();
-        assert_eq!(after_long_poll(&heartbeats, 1_000), 1_000);
+fn a_client_that_may_be_librdkafka_never_gets_a_short_interval() {
+    for (name, interval_ms) in [("librdkafka", 5_000), ("our-billing-app", 5_000), ("", 100)] {
+        let heartbeats = Heartbeats::default();
+        heartbeats.set_client(name, "");
+        for _ in 0..3 {
+            assert_eq!(heartbeats.next_interval(None, true, 100, 5_000, ago(0)), interval_ms);
+            heartbeats.note_commit(ago(0));
+        }
     }
 }
 
@@ -107,18 +82,16 @@ fn members_get_long_polls_only_if_their_client_is_known() {
 
 #[test]
 fn a_member_that_commits_often_gets_a_short_interval() {
-    for client in ["librdkafka", "apache-kafka-java"] {
-        let heartbeats = Heartbeats::default();
-        heartbeats.set_client(client, "");
-        heartbeats.interrupt(false);
-        let next = |named_ms| heartbeats.next_interval(Some(800), false, named_ms, 5_000, ago(0));
-        for at_ms in [20_100, 20_000, 5_100, 100] {
-            heartbeats.note_commit(ago(at_ms));
-        }
-        assert_eq!(next(1_000), 1_000, "it committed often long ago");
-        heartbeats.note_commit(ago(0));
-        assert_eq!([50, 1_000, 8_000].map(next), [50, 250, 2_000]);
+    let heartbeats = Heartbeats::default();
+    heartbeats.set_client("apache-kafka-java", "");
+    heartbeats.interrupt(false);
+    let next = |named_ms| heartbeats.next_interval(Some(800), false, named_ms, 5_000, ago(0));
+    for at_ms in [20_100, 20_000, 5_100, 100] {
+        heartbeats.note_commit(ago(at_ms));
     }
+    assert_eq!(next(1_000), 1_000, "it committed often long ago");
+    heartbeats.note_commit(ago(0));
+    assert_eq!([50, 1_000, 8_000].map(next), [50, 250, 2_000]);
 }
 
 /// The long poll of a classic member whose last response was sent `silent_ms` ago.
@@ -142,8 +115,6 @@ fn librdkafka_gets_short_long_polls_until_it_has_sent_two_requests_at_once() {
     let heartbeats = Heartbeats::default();
     heartbeats.set_client("librdkafka", "");
     assert_eq!(classic_wait_ms(&heartbeats, 45_000, 3_000), Some(800));
-    heartbeats.next_interval(None, true, 1_000, 5_000, ago(40_000));
-    assert_eq!(after_long_poll(&heartbeats, 1_000), 1_000, "its interval does not grow either");
     heartbeats.interrupt(false);
     heartbeats.resume();
     assert_eq!(classic_wait_ms(&heartbeats, 45_000, 3_000), Some(2_900));

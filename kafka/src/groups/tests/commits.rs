@@ -81,3 +81,15 @@ async fn a_read_gets_its_turn_although_commits_always_wait() {
         _ = committers => panic!("commits are refused"),
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_read_delays_no_other_request_of_the_group() {
+    let (groups, upstream) = start().await;
+    let epoch = join(&groups).await;
+    assert_eq!(commit(&groups, "m", epoch, 5).await, 0);
+    upstream.group().delays_fetches = true;
+    tokio::select! { biased;
+        read = super::fetch(&groups, epoch) => panic!("the commit has waited for {read:?}"),
+        code = commit(&groups, "m", epoch, 6) => assert_eq!(code, 0),
+    }
+}

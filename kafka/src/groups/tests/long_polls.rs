@@ -78,18 +78,16 @@ async fn the_response_to_a_heartbeat_waits_for_news_or_another_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_closes_its_connections_returns_and_gets_no_long_polls() {
+async fn a_member_that_closes_its_connection_returns_and_gets_no_long_polls() {
     let (groups, _upstream) = start().await;
     let epoch = join(&groups).await;
-    for _ in 0..2 {
-        let connection = Connection::open(&groups, epoch).await;
-        connection.wait_and_interrupt(true).await;
-        groups.connection_ended(&connection.heartbeats, None);
-    }
-    assert_eq!(count_requests(&groups)[0], 2, "the leader delays neither of them");
+    let connection = Connection::open(&groups, epoch).await;
+    connection.wait_and_interrupt(true).await;
+    groups.connection_ended(&connection.heartbeats, None);
+    assert_eq!(count_requests(&groups)[0], 1);
     let response = Connection::open(&groups, epoch).await.send().await;
     assert_eq!((response.error_code, response.heartbeat_interval_ms), (0, 1_000));
-    assert_eq!(count_requests(&groups)[0], 2);
+    assert_eq!(count_requests(&groups)[0], 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -183,26 +181,90 @@ async fn until_assigned(
     .await
 }
 
+fn report(
+    epoch: i32,
+    owned: Vec<ConsumerGroupHeartbeatRequestTopicPartitions>,
+) -> ConsumerGroupHeartbeatRequest {
+    ConsumerGroupHeartbeatRequest { topic_partitions: Some(owned), ..heartbeat(epoch) }
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn librdkafka_releases_nothing_before_it_has_started_its_first_assignment() {
+async fn neither_an_early_nor_an_overtaken_report_releases_a_partition() {
     let (groups, _upstream) = start().await;
-    let [first, second] = [(); 2].map(|()| Arc::new(Heartbeats::default()));
-    first.set_client("confluent-kafka-python", "");
-    // Until it starts partitions, each request has all fields, as a join does.
-    let full = |member_epoch| ConsumerGroupHeartbeatRequest { member_epoch, ..heartbeat(0) };
-    let (epoch, _) = until_assigned(&groups, &first, full(0), 2).await;
+    let old = Arc::default();
+    let (epoch, both) = until_assigned(&groups, &old, heartbeat(0), 2).await;
     let mut other = ConsumerGroupHeartbeatRequest { member_id: "n".into(), ..heartbeat(0) };
-    other.member_epoch = call_on(&groups, &second, None, 1, &other).await.member_epoch;
+    other.member_epoch = call(&groups, 1, &other).await.member_epoch;
+    assert_eq!(call_on(&groups, &old, None, 1, &report(epoch, Vec::new())).await.error_code, 0);
 
-    let (epoch, kept) = until_assigned(&groups, &first, full(epoch), 1).await;
-    let again = call_on(&groups, &first, None, 1, &full(epoch)).await;
-    assert_eq!((again.error_code, again.assignment.is_some()), (0, true));
-    let waiting = call_on(&groups, &second, None, 1, &other).await;
+    let (epoch, kept) = until_assigned(&groups, &Arc::default(), report(epoch, both), 1).await;
+    assert_eq!(call_on(&groups, &old, None, 1, &report(epoch, Vec::new())).await.error_code, 14);
+    let waiting = call(&groups, 1, &other).await;
     let topics = waiting.assignment.expect("the response to a full request").topic_partitions;
-    assert!(topics.is_empty(), "the first member may still start {topics:?}");
+    assert!(topics.is_empty(), "the first member still reads {topics:?}");
 
-    let report = ConsumerGroupHeartbeatRequest { topic_partitions: Some(kept), ..heartbeat(epoch) };
-    assert_eq!(call_on(&groups, &first, None, 1, &report).await.error_code, 0);
-    other.member_epoch = waiting.member_epoch;
-    until_assigned(&groups, &second, other, 1).await;
+    let retried = call_on(&groups, &old, None, 1, &report(epoch, kept)).await;
+    assert_eq!(retried.error_code, 0, "a client may return to a connection");
+    until_assigned(&groups, &Arc::default(), other, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_that_is_older_than_the_leadership_has_to_repeat_its_report() {
+    let old = Arc::default();
+    let (groups, _upstream) = start().await;
+    let (epoch, both) = until_assigned(&groups, &old, heartbeat(0), 2).await;
+    for code in [14, 0] {
+        let response = call_on(&groups, &old, None, 1, &report(epoch, both.clone())).await;
+        assert_eq!(response.error_code, code);
+    }
+}
+
+fn librdkafka() -> Arc<Heartbeats> {
+    let heartbeats = Arc::new(Heartbeats::default());
+    heartbeats.set_client("librdkafka", "");
+    heartbeats.note_overlap();
+    heartbeats
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_held_join_is_withdrawn_if_its_client_closes() {
+    let (groups, _upstream) = start().await;
+    join(&groups).await;
+    let members = || groups.node.read_group(&"g".into(), |g| g.members_count());
+    let other = ConsumerGroupHeartbeatRequest { member_id: "n".into(), ..heartbeat(0) };
+    let closed = librdkafka();
+    closed.interrupt(true);
+    call_on(&groups, &closed, None, 1, &other).await;
+    assert_eq!(members(), Some(1));
+
+    let began = std::time::Instant::now();
+    let joined = call_on(&groups, &librdkafka(), None, 1, &other).await;
+    assert!(began.elapsed() >= Duration::from_millis(900), "it waits for partitions");
+    assert_eq!((joined.error_code, joined.heartbeat_interval_ms, members()), (0, 5_000, Some(2)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_long_poll_of_librdkafka_outlasts_a_new_epoch_and_two_commits() {
+    let (groups, _upstream) = start().await;
+    let settings =
+        [(Setting::SessionTimeout, Some(300_000)), (Setting::HeartbeatInterval, Some(15_000))];
+    let change = MetaCommand::SetGroupConfig { group: "g".into(), settings: settings.into() };
+    groups.node.change_metadata(change).await.expect("valid settings");
+    let heartbeats = librdkafka();
+    let (epoch, both) = until_assigned(&groups, &heartbeats, heartbeat(0), 2).await;
+    assert_eq!(commit(&groups, "m", epoch, 1).await, 0);
+    let topics = Some(vec!["other".into()]);
+    let other = ConsumerGroupHeartbeatRequest {
+        member_id: "n".into(),
+        subscribed_topic_names: topics,
+        ..heartbeat(0)
+    };
+    eventually_async("a new target", async || call(&groups, 1, &other).await.member_epoch > epoch)
+        .await;
+    let connection = Connection { groups: &groups, heartbeats, report: report(epoch, both) };
+    for _ in 0..2 {
+        assert_eq!(connection.wait_and_interrupt(false).await.error_code, 14);
+    }
+    let last = connection.wait_and_interrupt(false).await;
+    assert_eq!((last.error_code, last.member_epoch), (0, epoch + 1));
 }

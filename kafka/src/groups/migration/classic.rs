@@ -1,0 +1,101 @@
+//! Classic members in a migration.
+
+use super::{Migrates, MigratingMember, Phase, Route, Situation};
+use crate::{codec::messages::*, error_codes::REBALANCE_IN_PROGRESS};
+use baton_coordinator::consumer_protocol::{
+    CONSUMER_PROTOCOL_TYPE, ConsumerProtocolAssignment, ConsumerProtocolSubscription,
+};
+
+const COOPERATIVE_STRATEGY: &str = "cooperative-sticky";
+
+#[derive(Debug, Default)]
+pub struct Generation {
+    /// The member's generation at the upstream, under which it commits while it stops.
+    number: i32,
+    /// The gateway has answered its join, and answers its sync too.
+    is_local: bool,
+}
+
+/// The strategy of a member that keeps partitions while it joins, and accepts an empty assignment.
+/// Other assignors may need their own user data, which no group with both protocols has.
+fn strategy_to_empty(join: &JoinGroupRequest, is_mixed: bool) -> Option<&str> {
+    let first = join.protocols.first().filter(|_| join.protocol_type == CONSUMER_PROTOCOL_TYPE)?;
+    let owned = ConsumerProtocolSubscription::decode(&first.metadata).ok()?.owned;
+    let accepts = is_mixed || first.name == COOPERATIVE_STRATEGY;
+    (accepts && !owned.is_empty() && !join.member_id.is_empty()).then_some(&first.name)
+}
+
+impl Migrates for JoinGroupRequest {
+    fn route(&self, m: &mut MigratingMember, s: Situation) -> Route<JoinGroupResponse> {
+        let strategy = strategy_to_empty(self, s.is_mixed).filter(|_| s.is_takeover);
+        m.note_timeout(self.rebalance_timeout_ms);
+        m.classic.is_local = strategy.is_some();
+        match strategy {
+            Some(strategy) => {
+                m.phase = Phase::Releasing(s.now);
+                Route::Respond(JoinGroupResponse {
+                    generation_id: m.classic.number,
+                    protocol_type: Some(self.protocol_type.clone()),
+                    protocol_name: Some(strategy.into()),
+                    member_id: self.member_id.clone(),
+                    ..Default::default()
+                })
+            }
+            None if s.is_takeover => {
+                m.phase = Phase::Stopped;
+                Route::Hold
+            }
+            None => {
+                m.phase = Phase::Reading;
+                Route::Upstream
+            }
+        }
+    }
+
+    fn follow(&self, response: &mut JoinGroupResponse, m: &mut MigratingMember, _: Situation) {
+        m.note_timeout(self.rebalance_timeout_ms);
+        m.classic.number = response.generation_id;
+    }
+}
+
+impl Migrates for SyncGroupRequest {
+    fn route(&self, m: &mut MigratingMember, _: Situation) -> Route<SyncGroupResponse> {
+        m.classic.number = self.generation_id;
+        if !m.classic.is_local {
+            return Route::Upstream;
+        }
+        Route::Respond(SyncGroupResponse {
+            protocol_type: self.protocol_type.clone(),
+            protocol_name: self.protocol_name.clone(),
+            assignment: ConsumerProtocolAssignment::default().encode(0).unwrap_or_default(),
+            ..Default::default()
+        })
+    }
+
+    fn follow(&self, response: &mut SyncGroupResponse, m: &mut MigratingMember, s: Situation) {
+        if s.is_takeover {
+            m.ask_to_stop(s.now);
+            *response =
+                SyncGroupResponse { error_code: REBALANCE_IN_PROGRESS, ..Default::default() };
+        } else {
+            m.phase = Phase::Reading;
+        }
+    }
+}
+
+impl Migrates for HeartbeatRequest {
+    fn route(&self, m: &mut MigratingMember, _: Situation) -> Route<HeartbeatResponse> {
+        m.classic.number = self.generation_id;
+        Route::Upstream
+    }
+
+    /// After a takeover was called off, a join gets the member its partitions back.
+    fn follow(&self, response: &mut HeartbeatResponse, m: &mut MigratingMember, s: Situation) {
+        if s.is_takeover || m.phase != Phase::Reading {
+            m.ask_to_stop(s.now);
+            response.error_code = REBALANCE_IN_PROGRESS;
+        }
+    }
+}
+
+impl Migrates for LeaveGroupRequest {}
