@@ -54,6 +54,8 @@ pub trait Backend: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Routes, BackendError>> + Send;
     /// The cached lag of all Kafka groups. With a topic: the groups of any kind that use it.
     fn lag_totals(&self, topic: Option<TopicName>) -> impl Future<Output = GroupTotals> + Send;
+    /// Whether the upstream has committed offsets of a group.
+    fn upstream_has_group(&self, group: GroupId) -> impl Future<Output = bool> + Send;
     /// The end offsets of a topic. None: it is no topic of the upstream.
     fn end_offsets(&self, topic: TopicName) -> impl Future<Output = Option<TopicOffsets>> + Send;
     /// What changes from now on, or after the position `since`. With `group`, only what changes in

@@ -61,7 +61,19 @@ pub async fn describe<B: Backend>(
     InPath(group): InPath<String>,
     InQuery(q): InQuery<MetaQuery>,
 ) -> Result<Json<GroupView>, ApiError> {
-    let view = view(&node, group, q).await?;
+    let view = match view(&node, group.clone(), q).await {
+        Err(e)
+            if e.has_code(code::UNKNOWN_GROUP)
+                && node.upstream_has_group(group.as_str().into()).await =>
+        {
+            let detail = format!(
+                "Kafka has group {group}, but Baton does not coordinate it: its consumers call \
+                 assign(), or have not all moved to Baton. `kafka-consumer-groups --describe` shows it"
+            );
+            return Err(ApiError::new(code::UNKNOWN_GROUP, detail));
+        }
+        view => view?,
+    };
     let streams = if view.is_streams { topology(&node, &view).await? } else { None };
     Ok(Json(GroupView { streams, ..convert::group(view) }))
 }
@@ -251,7 +263,7 @@ pub async fn config<B: Backend>(
     State(node): State<B>,
     InPath(group): InPath<String>,
 ) -> Result<Json<GroupConfig>, ApiError> {
-    Ok(Json(convert::config(&node.fresh_metadata().await?.config_of(&GroupId::from(group)))))
+    Ok(Json(convert::config(&node.fresh_metadata().await?.effective_config(&GroupId::from(group)))))
 }
 
 /// Each setting with its default and its range, and whether the group overrides it.
@@ -263,8 +275,8 @@ pub async fn settings<B: Backend>(
     let defaults = Metadata { feature_level: image.feature_level, ..Metadata::default() };
     let view = |setting: Setting| SettingView {
         name: setting.name().into(),
-        value: image.sets(&group, setting).then(|| image.config_of(&group).get(setting)),
-        default: defaults.config_of(&group).get(setting),
+        value: image.sets(&group, setting).then(|| image.effective_config(&group).get(setting)),
+        default: defaults.effective_config(&group).get(setting),
         kafka_default: (setting == Setting::SessionTimeout)
             .then(|| defaults.kafka_session_ms(&group)),
         min: *setting.range().start(),
@@ -286,5 +298,5 @@ pub async fn patch_config<B: Backend>(
         MetaCommand::SetGroupConfig { group: group.clone(), settings: convert::patch(&patch)? },
     )
     .await?;
-    Ok(with_revision(&image, Json(convert::config(&image.config_of(&group)))))
+    Ok(with_revision(&image, Json(convert::config(&image.effective_config(&group)))))
 }

@@ -90,6 +90,9 @@ impl Backend for Node {
     async fn lag_totals(&self, topic: Option<TopicName>) -> GroupTotals {
         Node::lag_totals(self, topic).await
     }
+    async fn upstream_has_group(&self, group: GroupId) -> bool {
+        Node::upstream_has_group(self, group).await
+    }
     async fn end_offsets(&self, topic: TopicName) -> Option<TopicOffsets> {
         Node::end_offsets(self, topic).await
     }

@@ -14,6 +14,11 @@ const TAKEOVER_WARNING: &str = "\
 warning: with quick takeover, a worker that is only cut off may keep working until its lease
 expires, while another one already has its partitions. Use it only if every side effect is fenced
 with the token. Static members are never removed early.";
+const DISCONNECT_TIMEOUT: &str = "consumer.disconnect.timeout.ms";
+const DISCONNECT_WARNING: &str = "\
+warning: with a disconnect timeout, a Kafka consumer that is only cut off or slow may keep reading
+while another one already has its partitions. Use it only if two consumers may process the same
+records at once. Static members are never removed early.";
 
 pub fn run(api: &Api, group: &str, set: &[String], unset: &[String]) -> Result<Exit, Failure> {
     let path = path(group, "/config");
@@ -33,8 +38,12 @@ pub fn run(api: &Api, group: &str, set: &[String], unset: &[String]) -> Result<E
     } else {
         parse(&api.call(Method::PATCH, &path, Some(&patch))?)?
     };
-    if patch.get(TAKEOVER_TIMEOUT).and_then(Value::as_u64).is_some_and(|ms| ms > 0) {
-        print_note(TAKEOVER_WARNING);
+    for (name, warning) in
+        [(TAKEOVER_TIMEOUT, TAKEOVER_WARNING), (DISCONNECT_TIMEOUT, DISCONNECT_WARNING)]
+    {
+        if patch.get(name).and_then(Value::as_u64).is_some_and(|ms| ms > 0) {
+            print_note(warning);
+        }
     }
     if api.json {
         print_json(&settings);

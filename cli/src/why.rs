@@ -33,7 +33,7 @@ pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
     let outside = Outside::of(group, cluster.problems);
     let mut g: GroupView = match api.get(&path(group, "")) {
         Ok(g) => g,
-        // The group does not exist, because every join has failed.
+        // The group does not exist, because it is migrating or every join has failed.
         Err(e) if e.exit == Exit::NotFound && !outside.of_group.is_empty() => {
             return Err(Failure { exit: Exit::Unhealthy, message: outside.of_group.join("\n") });
         }
@@ -263,8 +263,17 @@ fn revocations(g: &GroupView) -> Vec<String> {
     delays(g.stuck_because.iter().filter(waits))
         .iter()
         .map(|(member, d)| {
+            let is_starting = |m: &MemberView| {
+                m.member_id == *member
+                    && m.kind != MemberType::Http
+                    && m.pending_revocation.is_empty()
+            };
+            let since = match g.members.iter().any(is_starting) {
+                true => "It has yet to finish its assign callback or send a heartbeat. Last change",
+                false => "Revocation requested",
+            };
             format!(
-                "Waiting for {member}: it has not released {}{}.\n  Revocation requested {} ago. \
+                "Waiting for {member}: it has not released {}{}.\n  {since} {} ago. \
                  Ends in at most {}, when {member} is removed.\n  To speed this up, stop that \
                  process or run {}.",
                 d.describe(),

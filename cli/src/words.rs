@@ -22,7 +22,7 @@ const FIELDS: &[(&str, &str)] = &[
 /// Advice for users of the API, and for those of the command line.
 const ACTIONS: &[(&str, &str)] = &[
     (code::INVALID_FIELD, "Correct it, or see --help."),
-    (code::UNKNOWN_GROUP, "`baton group list` shows all groups."),
+    (code::UNKNOWN_GROUP, "`baton group list` shows Baton's groups."),
     (
         code::UNKNOWN_TOPIC,
         "`baton topic list` shows all topics, and `baton topic declare` creates one.",

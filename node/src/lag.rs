@@ -124,6 +124,17 @@ impl Node {
         })
     }
 
+    /// Whether the upstream has committed offsets of a group. False if it does not respond in time.
+    pub fn upstream_has_group(&self, group: GroupId) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let Some(source) = self.0.lag.source.get().cloned() else { return false };
+            let wanted = vec![WantedOffsets { group, topics: BTreeSet::new() }];
+            let read = async move { source.read_groups(wanted, cache::REQUEST_TIMEOUT).await };
+            let groups = self.0.lag.read_for_user(read).await.unwrap_or_default();
+            groups.into_iter().flatten().any(|topics| !topics.is_empty())
+        })
+    }
+
     /// The end offsets of a topic of the upstream, read now. None: it is no such topic.
     pub fn end_offsets(&self, topic: TopicName) -> BoxFuture<'_, Option<TopicOffsets>> {
         Box::pin(async move {

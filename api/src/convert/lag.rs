@@ -36,7 +36,7 @@ pub fn summary(g: GroupTotal) -> api::GroupLagSummary {
 }
 
 pub fn group(group: String, lag: Option<GroupLag>) -> api::GroupLagView {
-    let total = lag.as_ref().map(|l| total(LagTotal::of(&l.topics), l.age_ms, l.problem.clone()));
+    let total = lag.as_ref().map(|l| total(l.total(), l.age_ms, l.problem.clone()));
     let lag = lag.unwrap_or_default();
     let is_stale = lag.problem.is_some();
     let members = lag.members().into_iter().map(|(member, total)| api::MemberLag {

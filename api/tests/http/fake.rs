@@ -152,6 +152,9 @@ impl Backend for Fake {
     async fn lag_totals(&self, _: Option<TopicName>) -> GroupTotals {
         GroupTotals::default()
     }
+    async fn upstream_has_group(&self, group: GroupId) -> bool {
+        group.as_str() == "only-in-kafka"
+    }
     async fn end_offsets(&self, _: TopicName) -> Option<TopicOffsets> {
         None
     }

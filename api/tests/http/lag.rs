@@ -1,6 +1,8 @@
 //! The lag of groups, the status of a topic, and the settings of a group.
 
 use crate::fake::*;
+use baton_api::BackendError;
+use baton_coordinator::command::GroupError;
 use baton_node::{GroupLag, PartitionOffsets, TopicOffsets, UnknownOffset};
 use serde_json::{Value, json};
 
@@ -11,7 +13,7 @@ fn caught_up() -> GroupLag {
         topics: vec![TopicOffsets { topic: "t".into(), problem: None, partitions }],
         owners: [("t".into(), [(0, "m".into())].into())].into(),
         age_ms: Some(40),
-        problem: None,
+        ..GroupLag::default()
     }
 }
 
@@ -36,6 +38,26 @@ async fn a_stale_lag_is_in_no_field_of_a_current_one() {
     );
     assert_eq!(view["partitions"][0]["reason"], "stale");
     assert_eq!(get(None).await["total"], Value::Null, "Baton stores the offsets");
+}
+
+#[tokio::test]
+async fn a_former_topic_has_rows_but_is_not_in_the_total() {
+    let mut lag = GroupLag { former_topics: ["u".into()].into(), ..caught_up() };
+    let partitions = vec![PartitionOffsets { partition: 0, committed: Some(5), end: Ok(9) }];
+    lag.topics.push(TopicOffsets { topic: "u".into(), problem: None, partitions });
+    let view = get(Some(lag)).await;
+    assert_eq!((&view["total"]["lag"], &view["partitions"][1]["lag"]), (&json!(0), &json!(4)));
+}
+
+#[tokio::test]
+async fn a_group_that_only_kafka_has_names_the_tool_that_shows_it() {
+    for (group, detail) in [("only-in-kafka", "kafka-consumer-groups"), ("g", "does not exist")] {
+        let unknown = BackendError::Group(GroupError::UnknownGroup { group: group.into() });
+        let address = start(&Fake::default().respond(Err(unknown))).await;
+        let problem = call(address, "GET", &format!("/v1/groups/{group}"), "").await.json();
+        assert_eq!(problem["code"], "UNKNOWN_GROUP");
+        assert!(problem["detail"].as_str().unwrap().contains(detail), "{problem}");
+    }
 }
 
 #[tokio::test]

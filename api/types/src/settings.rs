@@ -31,8 +31,8 @@ pub struct GroupConfig {
     #[serde(rename = "consumer.assignment.moves.max", default)]
     pub moves_max: u64,
     /// A Kafka client whose connection has closed is removed if it does not return within this
-    /// time; 0 disables it. It applies to classic members only if it is set for the group. Static
-    /// members keep their partitions until their session expires.
+    /// time; 0 disables it. A consumer that is only cut off or slow may then go on reading partitions
+    /// that have a new owner. Static members are never removed early.
     #[serde(
         rename = "consumer.disconnect.timeout.ms",
         default,

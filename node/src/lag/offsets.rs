@@ -1,6 +1,9 @@
 //! Offsets as the upstream reports them, and the lag that follows from them.
 
-use baton_coordinator::types::ids::{GroupId, MemberId, Millis, TopicName};
+use baton_coordinator::types::{
+    encoding::since_v0_4,
+    ids::{GroupId, MemberId, Millis, TopicName},
+};
 use baton_raft::BoxFuture;
 use serde::{Deserialize, Serialize};
 use std::{
@@ -111,6 +114,9 @@ pub struct GroupLag {
     pub age_ms: Option<Millis>,
     /// Why the last read failed. `topics` is stale then.
     pub problem: Option<String>,
+    /// Topics that the members no longer read. Their lag only grows, so the total omits them.
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "BTreeSet::is_empty")]
+    pub former_topics: BTreeSet<TopicName>,
 }
 
 /// A partition of a group, with its owner.
@@ -121,6 +127,10 @@ pub struct PartitionLag<'a> {
 }
 
 impl GroupLag {
+    pub fn total(&self) -> LagTotal {
+        LagTotal::of(self.topics.iter().filter(|t| !self.former_topics.contains(&t.topic)))
+    }
+
     pub fn partitions(&self) -> impl Iterator<Item = PartitionLag<'_>> {
         self.topics.iter().flat_map(|t| {
             let owners = self.owners.get(&t.topic);

@@ -1,5 +1,6 @@
 //! Which topics a group reads, and which member reads each partition, for every kind of group.
 
+use super::TopicOffsets;
 use baton_coordinator::{
     command::OwnerState,
     consumer_protocol::{
@@ -34,6 +35,13 @@ pub fn subscribed_topics(g: &Group) -> BTreeSet<TopicName> {
         .filter_map(|m| ConsumerProtocolSubscription::decode(&m.protocols.first()?.1.0).ok())
         .flat_map(|subscription| subscription.topics);
     g.subscribed_topics().into_iter().chain(classic).collect()
+}
+
+/// The topics with offsets that a running group no longer subscribes to.
+pub fn former_topics(g: &Group, topics: &[TopicOffsets]) -> BTreeSet<TopicName> {
+    let subscribed = subscribed_topics(g);
+    let is_former = |topic: &&TopicName| !subscribed.is_empty() && !subscribed.contains(*topic);
+    topics.iter().map(|t| &t.topic).filter(is_former).cloned().collect()
 }
 
 /// Whether the group subscribes to the topic, or Baton stores offsets of it.

@@ -104,3 +104,29 @@ async fn each_lag_is_reported_once_and_only_while_it_can_be_read() {
     }
     assert!(!series(&w).iter().any(|line| line.contains("g0")), "{:?}", series(&w));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_total_of_a_running_group_omits_topics_that_it_no_longer_reads() {
+    let mut w = NodeHarness::stopped(1);
+    w.configure = Box::new(|config| config.limits.external_offsets = true);
+    let w = w.start_stopped(&[Handle::current()]).await;
+    let node = w.any(0);
+    node.follow_lag(Arc::new(Source::default()));
+    for (topic, lag) in [("orders", Some(7)), ("payments", None)] {
+        let join = ConsumerHeartbeat {
+            member: "m".into(),
+            rebalance_timeout_ms: 60_000,
+            subscribed_topics: Some([topic.into()].into()),
+            owned: Some([].into()),
+            ..ConsumerHeartbeat::default()
+        };
+        ask_until_available(node, "g", Command::ConsumerGroupHeartbeat(Box::new(join))).await;
+        eventually_async("both totals follow the subscription", async || {
+            let one = node.group_lag("g".into()).await.ok()??;
+            let listed = node.lag_totals(None).await.groups.first()?.total;
+            (one.topics == [orders()] && [one.total().lag(), listed.lag()] == [lag; 2])
+                .then_some(())
+        })
+        .await;
+    }
+}
