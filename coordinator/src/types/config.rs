@@ -137,6 +137,12 @@ impl Default for GroupConfig {
 pub type Overrides = BTreeMap<Setting, u64>;
 
 impl GroupConfig {
+    /// The heartbeat interval of Kafka clients that cannot use a short one, unless the group sets
+    /// its own. It is Kafka's default if the session allows it (`safety.md` 37).
+    pub fn kafka_interval_ms(&self) -> u64 {
+        (self.session_timeout_ms / 3).min(5_000)
+    }
+
     /// The defaults with these overrides.
     pub fn with(overrides: &Overrides) -> GroupConfig {
         let mut c = GroupConfig::default();

@@ -81,7 +81,9 @@ fn members_of_both_kafka_protocols_can_be_silent() {
     let mut k = KafkaMember::new("k", &["t"]);
     w.join_kafka(&mut k);
     w.settle_kafka(&mut [&mut k]);
-    w.advance(2_001);
+    w.advance(10_000);
+    assert_eq!(silence(&w), None, "librdkafka has an interval of 5 s");
+    w.advance(1);
     assert_eq!(silence(&w).map(|s| s.partitions), Some(3));
 
     let mut w = ShardHarness::new(&[("t", 3)]);

@@ -63,9 +63,8 @@ pub fn silent_members(g: &Group, timing: &dyn Timing) -> BTreeMap<MemberId, u64>
     for (id, m) in &g.members {
         let interval_ms = match m.kind() {
             MemberKind::Classic(_) => m.session_enforced_ms / CLASSIC_HEARTBEATS,
-            MemberKind::Http | MemberKind::Consumer | MemberKind::Streams(_) => {
-                g.heartbeat_interval_ms()
-            }
+            MemberKind::Consumer => g.heartbeat_interval_ms().max(g.config.kafka_interval_ms()),
+            MemberKind::Http | MemberKind::Streams(_) => g.heartbeat_interval_ms(),
         };
         check(id, m.session_enforced_ms, interval_ms);
     }

@@ -18,8 +18,6 @@ use baton_coordinator::{
 use baton_node::{LongPoll, RequestError};
 use std::{sync::atomic::Ordering::Relaxed, time::Instant};
 
-/// Kafka's default heartbeat interval.
-const LONGEST_INTERVAL_MS: Millis = 5_000;
 /// How long the join of librdkafka waits for partitions. Until it is answered, the client cannot leave.
 const JOIN_WAIT_MS: Millis = 1_000;
 /// The interval of a Streams member with long polls. After a commit, news waits this long at most.
@@ -35,7 +33,7 @@ fn longest_interval_ms(group: &GroupId, is_streams: bool, metadata: &Metadata) -
         }
         true => STREAMS_INTERVAL_MS,
         false if metadata.sets(group, Setting::HeartbeatInterval) => config.heartbeat_interval_ms,
-        false => LONGEST_INTERVAL_MS.min(config.session_timeout_ms / 3),
+        false => config.kafka_interval_ms(),
     }
 }
 
