@@ -14,6 +14,7 @@ mod replicas;
 mod responses;
 mod rights;
 mod upstream_requests;
+mod waiting;
 
 pub use old_versions::WITH_OLD_VERSIONS;
 use responses::{Pending, respond};
@@ -33,7 +34,7 @@ use crate::{
     find_coordinator,
     frames::{BUFFERED_FRAME_MAX, ConnectionError, FRAME_MAX, FrameReader, with_length},
     gateway::Gateway,
-    groups::{GroupFuture, GroupRequest, Heartbeats},
+    groups::{GroupRequest, Heartbeats},
     metadata,
     sasl::Authentication,
     splice,
@@ -361,6 +362,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             api::HEARTBEAT | api::CONSUMER_GROUP_HEARTBEAT | api::STREAMS_GROUP_HEARTBEAT => {
                 self.await_heartbeat(response).await?
             }
+            api::JOIN_GROUP => self.await_join(response).await?,
             _ => self.await_other(response).await?,
         };
         let response = self.add_upstream_configs(&header, body, response).await?;
@@ -374,38 +376,6 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             _ => response,
         };
         self.answer_with(&header, first_flexible, &response).await
-    }
-
-    /// Waits for the response to a heartbeat. Its long poll ends when another request arrives,
-    /// because clients get their responses in the order of the requests.
-    async fn await_heartbeat(
-        &mut self,
-        mut response: GroupFuture<'_>,
-    ) -> Result<Vec<u8>, DecodeError> {
-        let next = tokio::select! { biased;
-            next = self.client.peek(1) => next.map(|_| ()),
-            response = &mut response => return response,
-        };
-        self.session.heartbeats.interrupt(next.is_err());
-        let response = response.await;
-        self.session.heartbeats.resume();
-        response
-    }
-
-    /// Waits for the response to another request, and notes what that shows about the client.
-    async fn await_other(&mut self, mut response: GroupFuture<'_>) -> Result<Vec<u8>, DecodeError> {
-        let began = Instant::now();
-        self.session.heartbeats.note_request(began);
-        let is_unknown = !self.session.heartbeats.is_pipelining();
-        let response = tokio::select! { biased;
-            Ok(_) = self.client.peek(1), if is_unknown => {
-                self.session.heartbeats.note_overlap();
-                response.await
-            }
-            response = &mut response => response,
-        };
-        self.session.heartbeats.note_response(began.elapsed());
-        response
     }
 
     async fn api_versions(&mut self) -> Result<(), ConnectionError> {

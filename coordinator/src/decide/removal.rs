@@ -9,6 +9,7 @@ use super::{
 use crate::{
     command::*,
     draft::Draft,
+    reconcile::reports::release_untaken,
     records::Record,
     types::{
         history::{session_expired, taken_over},
@@ -121,7 +122,9 @@ pub fn expire_rebalance(
     let cause =
         format!("{member} did not confirm a revocation within {} ms", m.rebalance_timeout_ms);
     let removal = Removal::unannounced(m);
-    remove_and_rebalance(draft, group, member, removal, "fenced", cause);
+    if !release_untaken(draft, member) {
+        remove_and_rebalance(draft, group, member, removal, "fenced", cause);
+    }
 }
 
 /// The holds of a removed process have lasted one enforced session: its lease has ended. Holds with

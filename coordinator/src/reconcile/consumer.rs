@@ -70,26 +70,34 @@ impl View<'_, '_> {
     /// Whether the member may use one of these partitions, now or later. It may if the heartbeat
     /// has no report.
     fn owns<'x>(&self, mut of: impl Iterator<Item = (&'x Partition, &'x Grant)>) -> bool {
-        of.any(|(p, x)| {
-            x.is_unseen
-                || self
-                    .owned
-                    .is_none_or(|o| o.get(&x.topic_id).is_some_and(|ps| ps.contains(&p.partition)))
+        of.any(|(p, x)| match (x.is_unseen, self.owned) {
+            (true, _) => self.can_start(p, x),
+            (false, Some(o)) => o.get(&x.topic_id).is_some_and(|ps| ps.contains(&p.partition)),
+            (false, None) => true,
         })
     }
     /// Whether the grant is for the topic that exists now.
     fn current(&self, p: &Partition, x: &Grant) -> bool {
         self.g.topics.get(&p.topic).is_some_and(|t| t.id == x.topic_id)
     }
-    /// Whether the partition stays assigned until the member reports it. Clients may never report a
-    /// topic that is deleted, unsubscribed, or unknown to the Kafka cluster.
-    fn is_awaited(&self, p: &Partition, x: &Grant) -> bool {
+    /// Whether the Kafka cluster has the topic. Otherwise librdkafka ignores both the grant and its
+    /// revocation.
+    fn can_start(&self, p: &Partition, x: &Grant) -> bool {
         let context = self.draft.context;
+        let is_own = context.limits.external_offsets
+            && !self.draft.image_is_behind()
+            && !context.metadata.upstream_topics.contains(&p.topic);
+        // The group forgets a topic that no member subscribes to.
+        let topic = self.g.topics.get(&p.topic).or(context.metadata.topics.get(&p.topic));
+        !is_own && (self.draft.image_is_behind() || topic.is_some_and(|t| t.id == x.topic_id))
+    }
+    /// Whether the partition stays assigned until the member reports it. Clients may never report a
+    /// topic that they no longer subscribe to.
+    fn is_awaited(&self, p: &Partition, x: &Grant) -> bool {
         x.is_unseen
+            && self.can_start(p, x)
             && self.current(p, x)
             && self.g.subscribes(self.m, &p.topic)
-            && (!context.limits.external_offsets
-                || context.metadata.upstream_topics.contains(&p.topic))
     }
     /// The newest grant whose missing report keeps the member from its target.
     fn awaited_revision(&self) -> Option<AssignmentRevision> {

@@ -3,9 +3,10 @@
 //! Clients report the last assignment that they have finished applying, so a missing partition can
 //! mean "not yet" as well as "no longer". A grant is *unseen* until a report lists it.
 
+use super::step::{record_step, unchanged_step};
 use crate::{
     draft::{Draft, Effect},
-    records::Record,
+    records::{Reconciled, Record},
     timer::Timer,
     types::{encoding::FeatureLevel, ids::*, state::*},
 };
@@ -50,9 +51,29 @@ pub fn expire_report(draft: &mut Draft, id: &MemberId, granted_at: AssignmentRev
     let count =
         mark_seen(draft, id, |m, p, x| x.granted_at <= granted_at && m.assigned.contains_key(p));
     if count > 0 {
-        let cause = format!("{id} did not report {count} partitions within its rebalance timeout");
-        draft.add_history("unreported", cause, Some(id), Vec::new());
+        record_timeout(draft, id, count);
     }
+}
+
+/// Frees the pending partitions of a member that has reported none of them within its rebalance
+/// timeout, and returns whether it did. A client acknowledges no revocation of what it never took.
+pub fn release_untaken(draft: &mut Draft, id: &MemberId) -> bool {
+    let has_taken_none =
+        |m: &&Member| !m.pending.is_empty() && m.pending.values().all(|x| x.grant.is_unseen);
+    let Some(m) = draft.member(id).filter(has_taken_none) else { return false };
+    let step = Reconciled {
+        state: MemberState::UnreleasedPartitions,
+        released: m.pending.keys().cloned().collect(),
+        ..unchanged_step(id, m)
+    };
+    record_timeout(draft, id, step.released.len());
+    record_step(draft, id, step);
+    true
+}
+
+fn record_timeout(draft: &mut Draft, id: &MemberId, count: usize) {
+    let cause = format!("{id} did not report {count} partitions within its rebalance timeout");
+    draft.add_history("unreported", cause, Some(id), Vec::new());
 }
 
 /// Whether responses repeat the assignment, because a rebalance may be waiting for its report.

@@ -98,18 +98,26 @@ fn a_join_frees_unseen_grants_and_the_rest_are_unseen_again() {
 }
 
 #[test]
-fn deleted_and_unsubscribed_topics_are_revoked_without_a_report() {
-    for deletes in [false, true] {
+fn unseen_partitions_of_a_deleted_topic_are_free_without_a_report() {
+    let (mut w, a, _) = slow_start(FeatureLevel::V0_4);
+    w.delete_topic("t");
+    assert_eq!(after(&mut w, a.heartbeat()), (0, 0));
+}
+
+#[test]
+fn an_unsubscribed_topic_is_revoked_at_once_and_costs_no_membership() {
+    for acknowledges in [true, false] {
         let (mut w, a, _) = slow_start(FeatureLevel::V0_4);
-        let mut first = empty_report(&a);
-        match deletes {
-            true => w.delete_topic("t"),
-            false => first.subscribed_topics = Some(topics(&["u"])),
-        }
-        assert_eq!(after(&mut w, first), (0, 4));
+        let change =
+            ConsumerHeartbeat { subscribed_topics: Some(topics(&["u"])), ..empty_report(&a) };
+        assert_eq!(after(&mut w, change), (0, 4));
         let repeated = ConsumerHeartbeat { is_after_loss: true, ..empty_report(&a) };
         assert_eq!(after(&mut w, repeated), (0, 4), "its assign callback may still run");
-        assert_eq!(after(&mut w, empty_report(&a)).1, 0);
+        w.advance(if acknowledges { 0 } else { REBALANCE_MS });
+        assert_eq!(
+            after(&mut w, if acknowledges { empty_report(&a) } else { a.heartbeat() }),
+            (1, 0)
+        );
     }
 }
 

@@ -166,6 +166,12 @@ impl Heartbeats {
         }
         self.interrupted.send_replace(true);
     }
+    /// Returns when the client has closed the connection, or wants to leave instead of joining.
+    pub async fn abandoned(&self) {
+        // The sender lives as long as `self`.
+        let _ =
+            self.interrupted.subscribe().wait_for(|is| *is && self.has_ended.load(Relaxed)).await;
+    }
     /// The response is sent.
     pub fn resume(&self) {
         self.interrupted.send_replace(false);

@@ -6,7 +6,7 @@ use super::{
     service::{Caller, NodeGroups},
 };
 use crate::{
-    codec::{DecodeError, Request, encode, messages::*},
+    codec::{DecodeError, Request, api, encode, messages::*},
     error_codes::*,
 };
 
@@ -27,8 +27,12 @@ pub trait MemberRequest: Migrates + Request<Response: Send> + Send + Sync {
     fn group(&self) -> &str;
     /// Empty if the member has no id yet.
     fn member(&self) -> &str;
-    /// The epoch of a consumer heartbeat that says which partitions the member has.
+    /// The epoch of a request that says which partitions the member has. A join has epoch 0.
     fn report_epoch(&self) -> Option<i32> {
+        None
+    }
+    /// The instance id of the static member that this request replaces at once.
+    fn replaced_instance(&self) -> Option<&str> {
         None
     }
     fn error(response: &Self::Response) -> i16;
@@ -128,6 +132,9 @@ impl NodeGroups {
         }
         match lane {
             Some(lane) if lane.members.has_stopped(request.member()) => {
+                if R::KEY == api::JOIN_GROUP {
+                    return Ok(false); // it has to drop its member id
+                }
                 let (code, message) = (R::JOIN_AGAIN, "the member must join again".into());
                 Err(LaneError::Rejected { code, message })
             }
@@ -146,6 +153,12 @@ impl MemberRequest for JoinGroupRequest {
     }
     fn member(&self) -> &str {
         &self.member_id
+    }
+    fn report_epoch(&self) -> Option<i32> {
+        Some(0)
+    }
+    fn replaced_instance(&self) -> Option<&str> {
+        self.group_instance_id.as_deref().filter(|_| self.member_id.is_empty())
     }
     fn error(response: &JoinGroupResponse) -> i16 {
         response.error_code

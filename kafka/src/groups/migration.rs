@@ -76,6 +76,11 @@ impl MigratingMember {
         self.phase == Phase::Stopped
     }
 
+    /// A new process has the instance id of this static member, which sends no leave (KIP-345).
+    pub fn note_replacement(&mut self) {
+        self.phase = Phase::Stopped;
+    }
+
     /// Whether it can be asked to stop: no assignment is still on its way into the application.
     pub fn is_ready(&self, now: Instant) -> bool {
         self.phase != Phase::Reading

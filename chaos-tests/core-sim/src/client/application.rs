@@ -26,11 +26,19 @@ pub struct Application {
     /// The next assignment, and when the client has looked up its topics.
     next: Option<(Assignment, Ms)>,
     pub(super) finished: Assignment,
+    /// Partitions that no answered heartbeat has reported.
+    starting: BTreeSet<Partition>,
 }
 
 impl Application {
     pub(super) fn is_initial(&self) -> bool {
         self.stage == Stage::Initial
+    }
+
+    pub(super) fn note_response(&mut self) {
+        if self.stage == Stage::Idle {
+            self.starting.clear();
+        }
     }
 
     /// Whether the heartbeat that is being built acknowledges an assignment.
@@ -52,6 +60,18 @@ impl KafkaClient {
         }
     }
 
+    /// A consumer cannot start a partition whose topic has been deleted.
+    pub fn drop_deleted_topics(&mut self, topics: &ClientTopics) {
+        if self.protocol != ClientProtocol::Consumer {
+            return;
+        }
+        for p in &self.application.starting {
+            if self.owned.get(p) != topics.get(&p.topic).map(|(id, _)| id) {
+                self.owned.remove(p);
+            }
+        }
+    }
+
     /// Takes the next step towards the newest assignment.
     pub(super) fn apply_assignment(&mut self, now: Ms, r: &mut Rng) {
         match self.application.stage {
@@ -62,11 +82,13 @@ impl KafkaClient {
                 }
             }
             Stage::Revoking if now >= self.stop_at => {
+                let new = self.target.iter().filter(|(p, id)| self.owned.get(p) != Some(id));
+                self.application.starting.extend(new.map(|(p, _)| p.clone()));
                 self.owned = self.target.clone();
                 self.application.stage = Stage::Assigning(now + self.draw_delay(r));
             }
             Stage::Assigning(until) if now >= until => {
-                self.application.finished = self.owned.clone();
+                self.application.finished = self.target.clone();
                 self.application.stage = Stage::Acknowledging;
             }
             Stage::Acknowledging if !self.is_after_loss => self.next_send = now,

@@ -54,6 +54,7 @@ impl KafkaClient {
                 (self.epoch, self.phase, self.interval) =
                     (v.epoch, ClientPhase::Steady, v.heartbeat_interval_ms.max(50));
                 self.next_send = self.next_send.min(now + self.interval);
+                self.application.note_response();
                 if let Some(a) = &v.assignment {
                     // A topic that was deleted just now is still known by its name.
                     let name = |id: &u128| {

@@ -50,6 +50,7 @@ impl Lane {
             self.show_wait(&format!("these members to release their partitions: {late}"));
         } else if !self.node.has_kafka_members(&self.group) {
             members.is_mixed.store(described.members.iter().any(|m| !m.is_classic), Relaxed);
+            members.replaced().clear();
             self.set_coordinator(Coordinator::Changing);
             let group = self.group.as_str();
             tracing::info!(group, "all members use Baton, which takes the group over");
@@ -126,6 +127,10 @@ impl Lane {
         if let Some(late) = self.select(&described, |m| m.is_some_and(|m| !m.enforce_timeout(now)))
         {
             return call_off(format!("these members do not release their partitions: {late}"));
+        }
+        let is_replaced = |instance: &String| self.members.replaced().contains(instance);
+        for m in described.members.iter().filter(|m| m.instance_id.iter().any(is_replaced)) {
+            self.members.known().entry(m.id.clone()).and_modify(MigratingMember::note_replacement);
         }
         if let Some(active) = self.select(&described, |m| !m.is_some_and(|m| m.has_stopped())) {
             self.show_wait(&format!("these members to release their partitions: {active}"));

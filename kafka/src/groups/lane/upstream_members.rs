@@ -15,7 +15,7 @@ use crate::{
 };
 use baton_coordinator::types::names::check_id;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
@@ -62,6 +62,8 @@ pub struct UpstreamMembers {
     /// Those that have used Baton in this term.
     known: Mutex<BTreeMap<String, MigratingMember>>,
     term: AtomicU64,
+    /// The instance ids under which a new process has joined during this takeover.
+    replaced: Mutex<BTreeSet<String>>,
     /// Some used the consumer protocol when the takeover began.
     pub(super) is_mixed: AtomicBool,
     /// Classic members that were removed at the upstream.
@@ -76,6 +78,9 @@ impl UpstreamMembers {
     }
     pub(super) fn known(&self) -> MutexGuard<'_, BTreeMap<String, MigratingMember>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+    pub(super) fn replaced(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.replaced.lock().unwrap_or_else(PoisonError::into_inner)
     }
     pub fn coordinator(&self) -> Coordinator {
         *self.coordinator.borrow()
@@ -171,7 +176,7 @@ impl Lane {
                 None => return Ok(None),
                 Some(Route::Respond(response)) => return Ok(Some(response)),
                 // A member that was just removed at the upstream must not join there again.
-                Some(Route::Hold) => self.end_of_takeover().await,
+                Some(Route::Hold) => self.hold(request, caller).await?,
                 Some(Route::Upstream) => tokio::select! { biased;
                     sent = send() => break sent,
                     Ok(_) = coordinator.wait_for(|c| *c == Coordinator::Changing), if can_repeat => {}
@@ -196,6 +201,16 @@ impl Lane {
         }
         Ok(Some(response)
             .filter(|_| waits.is_some() && self.members.coordinator() != Coordinator::Baton))
+    }
+
+    /// Holds a join until the takeover ends. One that its client abandons would become a member that
+    /// reads nothing, or would fence the client's next process.
+    async fn hold(&self, join: &impl MemberRequest, caller: &Caller) -> Result<(), LaneError> {
+        self.members.replaced().extend(join.replaced_instance().map(String::from));
+        tokio::select! { biased;
+            () = caller.heartbeats.abandoned() => Err(LaneError::Unavailable("the client has left".into())),
+            () = self.end_of_takeover() => Ok(()),
+        }
     }
 
     async fn end_of_takeover(&self) {

@@ -1,12 +1,14 @@
 //! What the upstream knows of groups: offsets, settings, and members of share groups.
 
-use super::{call, classic_join, commit, commit_request, heartbeat, join, start};
+use super::{call, call_on, classic_join, commit, commit_request, heartbeat, join, start};
 use crate::{
     codec::{api, messages::*},
-    groups::NodeGroups,
+    groups::{Heartbeats, NodeGroups},
     test_upstream::TOPIC,
 };
 use baton_coordinator::types::config::Setting;
+use baton_testkit::eventually_async;
+use std::sync::Arc;
 
 async fn is_listed(groups: &NodeGroups) -> bool {
     let listed = call(groups, 5, &ListGroupsRequest::default()).await.groups;
@@ -113,4 +115,20 @@ async fn the_upstream_keeps_a_group_whose_id_baton_cannot_store() {
     assert_eq!(call(&groups, 9, &commit).await.topics[0].partitions[0].error_code, 0);
     let describe = DescribeGroupsRequest { groups: vec![group_id], ..Default::default() };
     assert_eq!(call(&groups, 5, &describe).await.groups[0].members.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_join_that_is_abandoned_during_a_takeover_adds_no_member() {
+    let (groups, upstream) = start().await;
+    upstream.group().consumers.insert("direct".into());
+    let member_id = call(&groups, 5, &classic_join()).await.member_id;
+    upstream.group().consumers.remove("direct");
+    groups.lanes.of("g").maintain().await;
+    let closed = Arc::new(Heartbeats::default());
+    closed.interrupt(true);
+    let join = JoinGroupRequest { member_id, ..classic_join() };
+    assert_eq!(call_on(&groups, &closed, None, 5, &join).await.error_code, 14);
+    eventually_async("the takeover ends", async || groups.lanes.of("g").is_idle()).await;
+    assert!(!groups.node.has_kafka_members(&"g".into()));
+    assert_eq!(call(&groups, 5, &join).await.error_code, 25, "a retry has to drop its member id");
 }
