@@ -68,7 +68,7 @@ pub async fn describe<B: Backend>(
         {
             let detail = format!(
                 "Kafka has group {group}, but Baton does not coordinate it: its consumers call \
-                 assign(), or have not all moved to Baton. `kafka-consumer-groups --describe` shows it"
+                 assign(), or it has yet to migrate. `kafka-consumer-groups --describe` shows it"
             );
             return Err(ApiError::new(code::UNKNOWN_GROUP, detail));
         }

@@ -336,7 +336,7 @@ fn waiting_phase(g: &GroupView) -> Option<String> {
         GroupState::Reconciling => {
             let behind = g.members.iter().filter(|m| m.member_epoch != g.target_epoch).count();
             Some(format!(
-                "{} learn of the new assignment at the next heartbeat.",
+                "{} will learn of the new assignment at the next heartbeat.",
                 count(behind.max(1), "member")
             ))
         }
