@@ -50,6 +50,7 @@ const PARTS: &[Part] = &[
     Part { name: "copy", what: "1 GiB of state over 20 Mbit/s to a new node", run: copy },
     Part { name: "state", what: "size of state/ after 30 minutes of commits", run: state },
     Part { name: "clients", what: "Kafka clients, also without connections", run: clients },
+    Part { name: "churn", what: "no overlap or stall in 320 Kafka groups", run: churn },
     Part { name: "timing", what: "no Kafka client is slower through Baton", run: timing },
     Part { name: "answers", what: "edge cases of group requests, as in Kafka", run: answers },
     Part { name: "lag", what: "lag as in kafka-consumer-groups, and its failures", run: lag },
@@ -182,6 +183,10 @@ fn clients() -> Result<()> {
     run_package("baton-kafka-clients", &["clients".into(), "3.6.2".into(), "4.4.0".into()])?;
     run_package("baton-kafka-clients", &["held".into()])?;
     run_package("baton-kafka-clients", &["disconnects".into()])
+}
+
+fn churn() -> Result<()> {
+    with_kafka_clients("churn")
 }
 
 fn timing() -> Result<()> {

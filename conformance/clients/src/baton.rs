@@ -30,13 +30,21 @@ impl Baton {
     /// Starts nodes that tell their clients the addresses of a proxy.
     pub fn start_behind_proxy(kafka: SocketAddr) -> Result<(Self, Arc<Proxy>)> {
         let first = reserve_ports(Host::KAFKA_PORTS).start;
-        let ports = [0, 1, 2].map(|n| first + 101 * n);
-        // The listener of each node, and that for the broker with the id 1.
-        let proxy = Proxy::start(ports.into_iter().flat_map(|port| [port, port + 2]))?;
-        let [a, b, c] = ports.map(|port| format!("{}:{port}", proxy::HOST));
+        let proxy = Proxy::start(Self::kafka_ports(first).into_iter().flatten())?;
+        Ok((Self::start_advertising_proxy(kafka, first), proxy))
+    }
+
+    /// Each node's own port, and its port for the broker with the id 1.
+    pub fn kafka_ports(first: u16) -> [[u16; 2]; 3] {
+        [0, 1, 2].map(|n| first + 101 * n).map(|port| [port, port + 2])
+    }
+
+    /// Starts nodes whose [`Self::kafka_ports`] the caller forwards from [`proxy::HOST`].
+    pub fn start_advertising_proxy(kafka: SocketAddr, first: u16) -> Self {
+        let [a, b, c] = Self::kafka_ports(first).map(|[port, _]| format!("{}:{port}", proxy::HOST));
         let advertise = format!("1={a},2={b},3={c}");
         let baton = Self::start_at(kafka, first, &[("BATON_KAFKA_ADVERTISE", &advertise)]);
-        Ok((Self { addresses: [a, b, c].join(","), ..baton }, proxy))
+        Self { addresses: [a, b, c].join(","), ..baton }
     }
 
     /// Starts the build in another folder.
@@ -78,11 +86,33 @@ impl Baton {
     /// Kills each node in turn, and starts it again after `while_down`.
     pub fn kill_each_node(&mut self, mut while_down: impl FnMut()) {
         for node in 1..=self.cluster.hosts.len() {
-            self.cluster.kill_node(node);
+            self.kill_node(node);
             while_down();
-            self.cluster.start_node(node);
-            self.cluster.wait_ready(node);
+            self.start_node(node);
         }
+    }
+
+    pub fn kill_node(&mut self, node: usize) {
+        self.cluster.kill_node(node);
+    }
+
+    /// Starts a killed node, and waits until it is ready.
+    pub fn start_node(&mut self, node: usize) {
+        self.cluster.start_node(node);
+        self.cluster.wait_ready(node);
+    }
+
+    /// Makes the group remove members whose connection stays closed for this long.
+    pub fn set_disconnect_timeout(&self, group: &str, timeout: Duration) {
+        let config = format!(r#"{{"consumer.disconnect.timeout.ms":{}}}"#, timeout.as_millis());
+        self.cluster.ask("PATCH", &format!("/v1/groups/{group}/config"), &config);
+    }
+
+    pub fn copy_logs(&self, folder: &Path) -> Result<()> {
+        for name in (1..=self.cluster.hosts.len()).map(|n| format!("node-{n}.log")) {
+            fs::copy(self.cluster.dir.join(&name), folder.join(&name))?;
+        }
+        Ok(())
     }
 
     /// What all nodes have logged.

@@ -14,7 +14,7 @@ use crate::{
 use anyhow::{Result, ensure};
 use std::{thread::sleep, time::Duration};
 
-/// Members without a connection are removed after this time, by default.
+/// The consumer protocol groups opt in to removing members without a connection after this time.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Clients connect again within this time.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -91,7 +91,11 @@ fn start_groups(baton: &Baton) -> Result<Vec<Group>> {
             continue;
         }
         for protocol in client.protocols {
-            groups.push(Group::start(&Case::new(client, protocol, &target, &admin)?, &[])?);
+            let case = Case::new(client, protocol, &target, &admin)?;
+            if *protocol == "consumer" {
+                baton.set_disconnect_timeout(&case.group, DISCONNECT_TIMEOUT);
+            }
+            groups.push(Group::start(&case, &[])?);
         }
     }
     Ok(groups)

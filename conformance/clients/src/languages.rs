@@ -127,7 +127,7 @@ impl Client {
             Language::Java => java_class().map(drop),
             Language::JavaStreams => streams_class("Tasks").map(drop),
             Language::Go => go_program().map(drop),
-            Language::JavaScript => node_script().map(drop),
+            Language::JavaScript => node_script(&sources(), "member.mjs").map(drop),
         }
     }
 
@@ -158,16 +158,41 @@ impl Client {
                 return Ok(command);
             }
             Language::Go => Command::new(go_program()?),
-            Language::JavaScript => {
-                let script = node_script()?;
-                let mut command = Command::new(script.with_file_name("node_modules/node/bin/node"));
-                command.arg(script);
-                command
-            }
+            Language::JavaScript => node(&node_script(&sources(), "member.mjs")?),
         };
         command.args([self.name, protocol, addresses, group, topic]);
         Ok(command)
     }
+
+    /// Installs the client, and returns the command that runs many members in one process.
+    pub fn churn_host(&self) -> Result<Command> {
+        let hosts = sources().with_file_name("churn").join("hosts");
+        let mut command = match self.language {
+            Language::Python => {
+                let mut command = Command::new(python()?);
+                command.arg(hosts.join("members.py"));
+                command
+            }
+            Language::Java | Language::JavaStreams => {
+                let jars = kafka::streams_jars()?.join("*");
+                kafka::java(&[&jars, &compile_with_streams(&hosts, "Members")?], "Members")
+            }
+            Language::Go => {
+                Command::new(build_go("go-host", &hosts, &["members.go", "clients.go"])?)
+            }
+            Language::JavaScript => node(&node_script(&hosts, "members.mjs")?),
+        };
+        command.arg(self.name);
+        Ok(command)
+    }
+}
+
+/// The command that runs the groups of a churn run.
+pub fn churn() -> Result<Command> {
+    let mut command = Command::new(python()?);
+    command.args(["-B", "-u"]).arg(sources().with_file_name("churn").join("main.py"));
+    command.env("PYTHONPATH", sources().with_file_name("answers"));
+    Ok(command)
 }
 
 /// The command that executes the steps of `admin.py`.
@@ -233,7 +258,11 @@ fn java_class() -> Result<PathBuf> {
 
 /// The folder with a compiled program for Kafka Streams.
 pub fn streams_class(name: &str) -> Result<PathBuf> {
-    let source = sources().join(name).with_extension("java");
+    compile_with_streams(&sources(), name)
+}
+
+fn compile_with_streams(folder: &Path, name: &str) -> Result<PathBuf> {
+    let source = folder.join(name).with_extension("java");
     installed(name, &fs::read_to_string(&source)?, |dir| {
         let jars = kafka::streams_jars()?.join("*");
         succeed(Command::new("javac").arg("-cp").arg(jars).arg("-d").arg(dir).arg(&source))
@@ -251,11 +280,14 @@ pub fn go_module(client: &str) -> String {
 }
 
 fn go_program() -> Result<PathBuf> {
+    build_go("go", &sources(), &["member.go", "kafka_go.go"])
+}
+
+fn build_go(name: &str, folder: &Path, files: &[&str]) -> Result<PathBuf> {
     let modules = ["franz-go", "sarama", "kafka-go"].map(go_module);
-    let files = ["member.go", "kafka_go.go"];
-    let texts = files.iter().map(|file| fs::read_to_string(sources().join(file)));
+    let texts = files.iter().map(|file| fs::read_to_string(folder.join(file)));
     let texts = texts.collect::<Result<Vec<_>, _>>()?;
-    let dir = installed("go", &format!("{modules:?}{texts:?}"), |dir| {
+    let dir = installed(name, &format!("{modules:?}{texts:?}"), |dir| {
         let go = |args: &[&str]| succeed(Command::new("go").current_dir(dir).args(args));
         files.iter().zip(&texts).try_for_each(|(file, text)| fs::write(dir.join(file), text))?;
         fs::write(dir.join("go.mod"), "module member\n")?;
@@ -266,7 +298,13 @@ fn go_program() -> Result<PathBuf> {
     Ok(dir.join("member"))
 }
 
-fn node_script() -> Result<PathBuf> {
+fn node(script: &Path) -> Command {
+    let mut command = Command::new(script.with_file_name("node_modules/node/bin/node"));
+    command.arg(script);
+    command
+}
+
+fn node_script(folder: &Path, file: &str) -> Result<PathBuf> {
     let packages = [
         format!("kafkajs@{}", version("kafkajs")),
         format!("@platformatic/kafka@{}", version("platformatic-kafka")),
@@ -280,7 +318,7 @@ fn node_script() -> Result<PathBuf> {
     })?;
     let _lock = kafka::lock(&dir)?;
     // Node looks for packages beside the script.
-    let (script, source) = (dir.join("member.mjs"), fs::read(sources().join("member.mjs"))?);
+    let (script, source) = (dir.join(file), fs::read(folder.join(file))?);
     if !fs::read(&script).is_ok_and(|copy| copy == source) {
         fs::write(&script, source)?;
     }

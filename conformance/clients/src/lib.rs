@@ -2,6 +2,7 @@
 
 mod admin;
 mod baton;
+pub mod churn;
 pub mod clients;
 pub mod disconnects;
 pub mod held;

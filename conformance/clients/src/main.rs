@@ -2,11 +2,12 @@
 
 use anyhow::{Context, Result, bail};
 use baton_kafka_clients::{
-    clients, disconnects, held,
+    churn, clients, disconnects, held,
     kafka::{self, Kafka},
     lag, locks, rebalances, streams, suites, timing, versions,
 };
 use baton_testkit::reserve_ports;
+use clap::Parser;
 use std::{env, time::Duration};
 
 /// A run uses 8 ports for Kafka, and the rest for Baton.
@@ -37,6 +38,10 @@ time (default 600). `cargo xtask soak streams` builds Baton before.
 Measures how long a steady group takes after a member joins or leaves, at Kafka and at Baton in
 front of it. --other adds the build of `baton` in another folder. With --commit-ms the members
 commit at this interval (librdkafka and Java). --pause-s is the time before each change (3).
+
+       cargo run -p baton-kafka-clients -- churn [--help]
+
+Looks for overlaps and stalls while members join and leave under faults.
 
        cargo run -p baton-kafka-clients -- disconnects [VERSION]
 
@@ -73,6 +78,7 @@ fn main() -> Result<()> {
     match args.split_first() {
         Some((command, rest)) if command == "kafka" => run_kafka(rest),
         Some((command, rest)) if command == "clients" => clients::run(&client_options(rest)?),
+        Some((command, _)) if command == "churn" => churn::run(&churn::Options::parse_from(&args)),
         Some((command, rest)) if command == "streams" => {
             let seconds = rest.first().map_or(Ok(600), |s| s.parse()).context(USAGE)?;
             streams::run(Duration::from_secs(seconds))

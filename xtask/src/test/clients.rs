@@ -25,6 +25,11 @@ const GO: &str = "clients/go";
 const GO_WORKER: &str = "clients/scenarios/workers/go";
 const JAVA: &str = "clients/java";
 const SCENARIOS: &str = "clients/scenarios";
+const CHURN: &str = "conformance/clients/churn";
+
+/// One case of `cargo xtask soak churn`.
+const SHORT_CHURN: &str = "churn --client librdkafka --protocol consumer --fault slow-offsets \
+                           --groups 6 --seed 1 --no-control";
 
 /// The Rust programs that the suites start.
 pub const PROGRAMS: &str = "build --workspace --bin baton --bin baton-kafka-clients \
@@ -50,9 +55,13 @@ const SUITES: &[Suite] = &[
         name: "kafka",
         needs: &[Tool::Java, Tool::Python],
         uses_services: false,
-        prepare: |_, _| Ok(()),
+        prepare: prepare_kafka,
         // `cargo xtask clients` runs all clients.
-        tests: |_| vec![kafka_client("secured"), kafka_client("librdkafka")],
+        tests: |_| {
+            let churn = command(".", built("baton-kafka-clients"), SHORT_CHURN);
+            let judge = python(CHURN, "pytest --quiet");
+            vec![judge, kafka_client("secured"), kafka_client("librdkafka"), churn]
+        },
     },
     Suite {
         name: "typescript",
@@ -189,6 +198,14 @@ fn lint(report: &Report, mut command: Command) {
     report.test(&directory.unwrap_or_default(), job::run(&mut command));
 }
 
+fn prepare_kafka(report: &Report, soak: bool) -> Result<()> {
+    install_python_packages(soak)?;
+    for linter in ["ruff format --check .", "ruff check .", "mypy"] {
+        lint(report, python(CHURN, linter));
+    }
+    Ok(())
+}
+
 fn kafka_client(name: &str) -> Command {
     command(".", built("baton-kafka-clients"), &format!("clients --client {name}"))
 }
@@ -210,16 +227,21 @@ fn prepare_typescript(report: &Report, _soak: bool) -> Result<()> {
     build_typescript()?;
     lint(report, command(TYPESCRIPT, "npm", "run lint"));
     lint(report, command(TYPESCRIPT, "npm", "run test:types"));
+    let prettier =
+        format!("prettier --config .prettierrc.json --check ../../{CHURN}/hosts/members.mjs");
+    lint(report, command(TYPESCRIPT, "npx", &prettier));
     Ok(())
 }
 
 fn prepare_go(report: &Report, _soak: bool) -> Result<()> {
-    for directory in [GO, GO_WORKER] {
+    for directory in [GO, GO_WORKER, CHURN] {
         let formatted = job::run(&mut command(directory, "gofmt", "-l .")).and_then(|files| {
             ensure!(files.is_empty(), "run gofmt on {files}");
             Ok(files)
         });
         report.test(directory, formatted);
+    }
+    for directory in [GO, GO_WORKER] {
         lint(report, command(directory, "go", "vet ./..."));
     }
     // Fills the build cache.

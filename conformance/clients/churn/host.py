@@ -1,0 +1,58 @@
+"""A process from `hosts/`, which runs many members of one client library.
+
+It prints `ready`, and then reads these commands until its input closes:
+
+    start NAME PROTOCOL BOOTSTRAP GROUP TOPIC ASSIGN_MS REVOKE_MS
+    stop NAME
+
+The last two arguments are the durations of the callbacks. It prints `NANOSECONDS NAME EVENT`, with
+the time of CLOCK_MONOTONIC and one of these events:
+
+    assigned PARTITION…   the assign callback starts
+    revoking PARTITION…   the revoke callback starts
+    revoked PARTITION…    the revoke callback returns
+    lost PARTITION…       the client has dropped the partitions
+    record PARTITION      the member processes a record
+    error TEXT            the client reports an error
+    restarted             the client has crashed in a known way, and starts again
+    closed                the member has stopped
+"""
+
+import asyncio
+from asyncio.subprocess import PIPE, Process
+from collections.abc import Callable
+from pathlib import Path
+
+
+class Host:
+    def __init__(self, process: Process, log: Path) -> None:
+        assert process.stdin and process.stdout
+        self._process, self._input, self._output = process, process.stdin, process.stdout
+        self._log = log
+
+    @classmethod
+    async def start(cls, command: list[str], log: Path) -> "Host":
+        # Hundreds of client threads must not starve the relays, which share one thread.
+        command = ["nice", "-n", "5", *command]
+        with log.open("a") as errors:
+            process = await asyncio.create_subprocess_exec(
+                *command, stdin=PIPE, stdout=PIPE, stderr=errors, cwd=log.parent
+            )
+        host = cls(process, log)
+        if await host._output.readline() != b"ready\n":
+            raise RuntimeError(f"a client did not start: see {log}")
+        return host
+
+    def tell(self, *words: object) -> None:
+        self._input.write(f"{' '.join(map(str, words))}\n".encode())
+
+    async def listen(self, on_event: Callable[[float, str, str, list[str]], None]) -> None:
+        async for line in self._output:
+            nanoseconds, name, kind, *words = line.decode().split()
+            on_event(int(nanoseconds) / 1e9, name, kind, words)
+        raise RuntimeError(f"a client has exited: see {self._log}")
+
+    async def kill(self) -> None:
+        if self._process.returncode is None:
+            self._process.kill()
+        await self._process.communicate()
