@@ -48,6 +48,8 @@ fn kill_nodes(kafka: &Kafka) -> Result<()> {
 fn fail_proxy(kafka: &Kafka) -> Result<()> {
     let (baton, proxy) = Baton::start_behind_proxy(kafka.address)?;
     let mut groups = start_groups(&baton)?;
+    // kafka-go rejoins whenever a heartbeat fails.
+    groups.retain(|group| !group.name.contains("kafka-go"));
     keep_partitions(&mut groups, "the proxy closes all connections three times", || {
         for _ in 0..3 {
             proxy.close_connections();
