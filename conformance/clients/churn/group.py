@@ -107,6 +107,7 @@ class Group:
 
     def leave(self, member: str) -> None:
         self.note(member, "STOP")
+        self.history.add(Event(time.monotonic(), member, "stop"))
         self._host.tell("stop", self.client_id(member))
         self.members.remove(member)
 

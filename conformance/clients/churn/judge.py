@@ -5,7 +5,7 @@ A member owns a partition from the start of its assign callback to the end of it
 
 import math
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import combinations
 from typing import Literal
 
@@ -44,8 +44,15 @@ class History:
         self._ownerships: list[Ownership] = []
         self._current: dict[tuple[str, int], Ownership] = {}
         self._unowned_reads: list[Event] = []
+        self._closing: dict[str, float] = {}
+        """The last event of each member that was told to stop."""
 
     def add(self, event: Event) -> None:
+        if event.kind == "closed":
+            # franz-go skips a pending revoke callback, and returns only after it has left.
+            event = replace(event, at=self._closing.get(event.member, event.at))
+        elif event.kind == "stop" or event.member in self._closing:
+            self._closing[event.member] = max(event.at, self._closing.get(event.member, 0))
         partitions = self.owned(event.member) if event.kind == "closed" else event.partitions
         for partition in partitions:
             key = (event.member, partition)

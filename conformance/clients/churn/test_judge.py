@@ -24,6 +24,8 @@ def parse(events: str) -> History:
         ("1 a assigned 0; 2 a revoking 0; 3 b assigned 0; 5 a revoked 0", [2]),
         ("1 a assigned 0 1; 2 a revoked 1; 3 b assigned 0 1", [7]),
         ("1 a assigned 0; 1 b assigned 0; 2 b closed", [1]),
+        ("1 a assigned 0 1; 2 a stop; 3 a revoked 0; 4 b assigned 0 1; 5 a closed", []),
+        ("1 a assigned 0; 2 a stop; 3 b assigned 0; 4 a record 0; 6 a closed", [1]),
     ],
 )
 def test_overlaps(events: str, seconds: list[float]) -> None:

@@ -218,9 +218,12 @@ These groups keep running while each Baton node is killed in turn, and then Kafk
 const NOTES: &str = "\
 ## Known issues
 
-- **@platformatic/kafka, classic protocol:** after a rebalance, the client still delivers records
-  from a fetch that started earlier, although the partition has a new owner. This also happens
-  without Baton. A short `maxWaitTime` makes it rare.
+- **@platformatic/kafka:** after a rebalance, the client still delivers records from a fetch that
+  started earlier, although the partition has a new owner. This also happens without Baton, but with
+  the consumer protocol Kafka's next owner usually starts later. A short `maxWaitTime` makes it
+  rare. With the classic protocol, the client also keeps fetching until it has rejoined.
+- **kafkajs** fetches its previous partitions if its connection closes while it rejoins. This also
+  happens without Baton.
 - **kafkajs** retries a killed coordinator until it runs out of retries, 40 s by default. Until it
   has rejoined, `commitOffsets` either fails or silently does nothing.
 - **kafka-python:** a member ends up without partitions if a rebalance outlasts the timeout of
