@@ -17,6 +17,8 @@ use writer::Writer;
 
 /// The protocol type of clients that embed this protocol.
 pub const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
+/// The name of the clients' built-in cooperative assignor.
+pub const COOPERATIVE_STRATEGY: &str = "cooperative-sticky";
 /// The newest supported version.
 pub const VERSION_MAX: i16 = 3;
 /// The generation of a member without an earlier assignment.

@@ -9,7 +9,8 @@ use super::{errors::*, retention::drop_offsets_of_deleted_topics};
 use crate::{
     command::*,
     consumer_protocol::{
-        CONSUMER_PROTOCOL_TYPE, ConsumerProtocolAssignment, ConsumerProtocolSubscription,
+        CONSUMER_PROTOCOL_TYPE, COOPERATIVE_STRATEGY, ConsumerProtocolAssignment,
+        ConsumerProtocolSubscription,
     },
     draft::Draft,
     records::*,
@@ -173,6 +174,12 @@ fn topic_of(image: &Metadata, p: &Partition) -> Option<u128> {
 }
 const NO_TOPIC: u128 = 0;
 
+/// With the cooperative assignor, librdkafka only echoes the user data of the subscription.
+fn needs_user_data(c: &ClassicGroup, assigned: &ConsumerProtocolAssignment) -> bool {
+    assigned.user_data.as_ref().is_some_and(|data| !data.is_empty())
+        && c.protocol.as_deref() != Some(COOPERATIVE_STRATEGY)
+}
+
 /// The members in the terms of the consumer protocol, with their subscriptions and last
 /// assignments.
 fn converted(draft: &Draft, c: &ClassicGroup) -> Result<Vec<ConvertedMember>, String> {
@@ -190,7 +197,7 @@ fn converted(draft: &Draft, c: &ClassicGroup) -> Result<Vec<ConvertedMember>, St
             .map_err(|e| format!("the subscription of {id} cannot be decoded: {e}"))?;
         let assigned = ConsumerProtocolAssignment::decode(&m.assignment.0)
             .map_err(|e| format!("the assignment of {id} cannot be decoded: {e}"))?;
-        if assigned.user_data.is_some_and(|d| !d.is_empty()) {
+        if needs_user_data(c, &assigned) {
             return Err(format!(
                 "the assignment of {id} has user data of a custom assignor, which would be lost"
             ));

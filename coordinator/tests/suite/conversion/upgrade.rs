@@ -343,3 +343,17 @@ fn consumer_heartbeat_without_a_join_does_not_convert_the_group() {
     assert_eq!(error_code(&mut w, consumer_request("m", -1, None)), "GROUP_ID_NOT_FOUND");
     assert_eq!(error_code(&mut w, consumer_request("m", 3, None)), "GROUP_ID_NOT_FOUND");
 }
+
+#[test]
+fn user_data_of_the_cooperative_assignor_prevents_no_conversion() {
+    let (mut w, mut a) = (harness(|_| {}), ClassicClient::consumer(1));
+    a.protocols[0].0 = COOPERATIVE_STRATEGY.into();
+    stable_group(&mut w, &mut [&mut a], &[&[0]]);
+    w.request(a.join()).map(drop).expect("the only member is the group leader");
+    a.generation += 1;
+    let echo = ConsumerProtocolAssignment { partitions: Vec::new(), user_data: Some(vec![0; 8]) };
+    let echo = echo.encode(VERSION_MAX).expect("a short assignment").into();
+    w.request(a.sync_with([(a.id.clone(), echo)].into())).unwrap();
+    consumer_heartbeat(&mut w, "m", 0, Some(&[]));
+    assert_eq!(w.group().members.len(), 2);
+}

@@ -3,10 +3,9 @@
 use super::{Migrates, MigratingMember, Phase, Route, Situation};
 use crate::{codec::messages::*, error_codes::REBALANCE_IN_PROGRESS};
 use baton_coordinator::consumer_protocol::{
-    CONSUMER_PROTOCOL_TYPE, ConsumerProtocolAssignment, ConsumerProtocolSubscription,
+    CONSUMER_PROTOCOL_TYPE, COOPERATIVE_STRATEGY, ConsumerProtocolAssignment,
+    ConsumerProtocolSubscription,
 };
-
-const COOPERATIVE_STRATEGY: &str = "cooperative-sticky";
 
 #[derive(Debug, Default)]
 pub struct Generation {
