@@ -87,6 +87,9 @@ mod tests {
 
     #[test]
     fn a_shell_reads_each_word_back() {
+        if std::process::Command::new("bash").arg("--version").output().is_err() {
+            return baton_testkit::skip("quoting is not tested, bash is not installed").unwrap();
+        }
         let mixed = format!("it's \\n {HOSTILE}");
         for text in ["", "a b", "it's", "$(echo x)`echo y`", "*", "~", "#a", "a;b|c&", "é", &mixed]
         {

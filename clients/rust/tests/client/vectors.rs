@@ -16,6 +16,9 @@ fn recorded(name: &str) -> Vec<String> {
 #[test]
 fn recorded_steps_are_up_to_date() {
     use generator::Kind::*;
+    if Command::new("gzip").arg("--version").output().is_err() {
+        return baton_testkit::skip("the steps are not compared, gzip is not installed").unwrap();
+    }
     for (name, kind) in
         [("member", Plain), ("member-partitions", Statements), ("member-upcoming", Upcoming)]
     {

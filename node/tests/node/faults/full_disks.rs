@@ -53,9 +53,15 @@ async fn heartbeats_and_reads_go_on_while_all_disks_are_full() {
     set_full(&w, [1, 2, 3], true);
     // Changes are refused from the second full disk on, so the third node may never notice.
     fill_logs(&w, 2).await;
-    let refused = ask(w.any(0), admin_commit(1, 8, "")).await;
-    println!("{refused:?}");
-    assert_refused(refused);
+    let refused = eventually_async("the group's leader knows of the full disks", async || {
+        let result = ask(w.any(0), admin_commit(1, 8, "")).await;
+        if result.as_ref().is_err_and(|e| e.to_string().contains("full")) {
+            Ok(result)
+        } else {
+            Err(result)
+        }
+    });
+    assert_refused(refused.await);
     heartbeats_succeed(&w, &mut members).await;
     let leader = w.leader_of("g").await;
     for node in w.nodes.values() {
