@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn a_timeout_kills_orphans_and_children_with_another_environment() {
-        let orphan = "(setsid sleep 600 & echo $!)";
+        let orphan = "($(command -v setsid) sleep 600 & echo $!)";
         let mut job = start(&format!("{orphan}; env -i sleep 600 & echo $! $$ started; wait"));
         job.wait_for_output("started", PATIENCE).unwrap();
         let ids: Vec<u32> = job.output().split_whitespace().flat_map(str::parse).collect();
