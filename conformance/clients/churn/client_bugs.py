@@ -5,7 +5,7 @@ from judge import Finding
 
 # A fetch takes up to 0.5 s, plus a slow link and a slow Metadata request before it.
 LATE_FETCH_S = 5
-# While a node is down, the client retries the same fetch 30 times, once a second.
+# After a connection fails, the client retries the same fetch 30 times, once a second.
 RETRIED_FETCH_S = 35
 # A rejoin can wait for the 30 s session of a member that has vanished.
 REJOIN_S = 40
@@ -18,7 +18,7 @@ def match_client_bug(group: Group, finding: Finding) -> str | None:
         return None
     # The client delivers the records of a fetch that started before the revocation. With the
     # consumer protocol, control groups do so too, but their next owner starts too late to collide.
-    limit = RETRIED_FETCH_S if group.case.fault.endswith("restarts") else LATE_FETCH_S
+    limit = RETRIED_FETCH_S if group.case.fault.endswith(("restarts", "cuts")) else LATE_FETCH_S
     if client == "platformatic-kafka" and finding.seconds < limit:
         return "platformatic-late-fetch"
     # With the classic protocol, it also keeps fetching until it has rejoined.

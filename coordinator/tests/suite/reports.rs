@@ -152,5 +152,7 @@ fn a_streams_task_is_revoked_after_its_report_or_the_rebalance_timeout() {
         }
         send(&mut w, "a", all.as_ref().filter(|_| reports));
         assert_eq!((w.member("a").assigned.len(), w.member("a").pending.len()), (2, 2));
+        let repeated = send(&mut w, "a", all.as_ref()).expect("the revocation may be lost");
+        assert_eq!(repeated.active.len(), 2);
     }
 }

@@ -135,7 +135,7 @@ fn revokes_after_refused_join(replay: &StreamsReplay, step: &TraceStep, expected
     replay.refused_instances.contains(step.text("inst")) && expected["active"] == json!({})
 }
 
-/// Baton sends the tasks also to a member that does not seem to know all of them.
+/// Baton sends the tasks also to a member that reports other ones.
 fn sends_tasks_again(
     replay: &StreamsReplay,
     step: &TraceStep,

@@ -24,13 +24,13 @@ pub fn respond(
     let config = &g.config.streams;
     let tasks = tasks_of(m);
     let is_changed = h.epoch == 0 || had.is_none_or(|had| tasks_of(had) != tasks);
-    // A response was lost, or the member does not know all its tasks.
-    let knows_all = |known: &Option<BTreeSet<Partition>>, tasks: &BTreeSet<Partition>| {
-        known.as_ref().is_none_or(|known| tasks.is_subset(known))
+    // The response with a grant or a revocation may be lost.
+    let agrees = |known: &Option<BTreeSet<Partition>>, tasks: &BTreeSet<Partition>| {
+        known.as_ref().is_none_or(|known| known == tasks)
     };
     let is_behind = h.epoch < m.epoch && had.is_some_and(|had| had.epoch != h.epoch)
-        || !knows_all(&h.active, &tasks.active)
-        || !knows_all(&h.standby, &tasks.standby);
+        || !agrees(&h.active, &tasks.active)
+        || !agrees(&h.standby, &tasks.standby);
     let endpoint = |m: &Member| m.as_streams().and_then(|s| s.metadata.endpoint.clone());
     let differs = |had: &Member| tasks_of(had) != tasks || endpoint(had) != endpoint(m);
     if endpoint(m).is_some() && had.is_none_or(differs) && !memory.is_new {

@@ -16,6 +16,7 @@ use crate::{
 };
 use baton_coordinator::types::{history::list_members, ids::MemberId};
 use std::{
+    collections::BTreeSet,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Instant,
 };
@@ -29,11 +30,12 @@ impl Lane {
             return Ok(());
         }
         self.follow_term().await.inspect_err(|_| self.set_coordinator(Coordinator::Baton))?;
-        let known_before: Vec<String> = members.known().keys().cloned().collect();
+        let mut gone: BTreeSet<String> = members.known().keys().cloned().collect();
         let described = self.describe_members().await?;
-        for id in known_before.iter().filter(|id| described.members.iter().all(|m| m.id != **id)) {
-            members.known().remove(id);
+        for m in &described.members {
+            gone.remove(&m.id);
         }
+        members.known().retain(|id, _| !gone.contains(id));
         let now = Instant::now();
         if described.members.is_empty() {
             self.set_coordinator(Coordinator::Baton);
