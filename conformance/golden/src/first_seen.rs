@@ -4,7 +4,7 @@
 //! The groups differ from then on. So each trace is replayed in full at a feature level without the
 //! rule, and again at the newest level until the rule applies.
 
-use baton_coordinator::types::state::Group;
+use baton_coordinator::types::{state::Group, topics::Metadata};
 
 pub const FIRST_SEEN: &str = "first-seen";
 
@@ -14,5 +14,13 @@ pub fn applies(group: Option<&Group>) -> bool {
         let mut behind =
             g.members.values().filter(|m| m.epoch != g.target_epoch || !m.pending.is_empty());
         behind.any(|m| m.unseen_grants().next().is_some())
+    })
+}
+
+/// Whether a step has freed an unseen partition of a deleted topic. Kafka waits for its release.
+pub fn frees_deleted(before: &Group, after: &Group, metadata: &Metadata) -> bool {
+    before.members.values().flat_map(|m| m.unseen_grants()).any(|(p, grant)| {
+        metadata.topics.get(&p.topic).is_none_or(|topic| topic.id != grant.topic_id)
+            && after.owners.get(p).is_none_or(|owner| owner.token != grant.token)
     })
 }

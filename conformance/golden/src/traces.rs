@@ -60,10 +60,15 @@ fn replay_trace(trace: &Trace, report: &mut FileReport) {
     for level in [FeatureLevel::OLDEST, FeatureLevel::NEWEST] {
         let mut world = TraceReplay::new(trace, level);
         for (i, step) in trace.steps.iter().enumerate().take(until) {
-            match world.step(i, step) {
+            let before = world.group().unwrap_or_default();
+            let result = world.step(i, step);
+            let after = world.group().unwrap_or_default();
+            let has_unseen = first_seen::applies(Some(&after))
+                || first_seen::frees_deleted(&before, &after, &world.harness.metadata);
+            match result {
                 Ok(()) if world.follows_unused_id || world.returns_to_unassigned => break,
                 Ok(()) => {}
-                Err(_) if first_seen::applies(world.group().as_deref()) => {
+                Err(_) if has_unseen => {
                     used.insert(FIRST_SEEN);
                     break;
                 }
