@@ -1,4 +1,4 @@
-//! The lane of each group at its leader: one offset request at a time goes to the upstream.
+//! The lane of each group at its leader: one commit at a time goes to the upstream.
 //!
 //! Baton decides who may read and commit offsets, the upstream stores them. A request passes these
 //! steps while no other offset request of the group runs:
@@ -87,8 +87,8 @@ impl Lanes {
     /// Returns when the member may join.
     ///
     /// A classic member that joins again does not depend on the upstream (`safety.md` 31). If it were
-    /// refused, it would lose its session. kafkajs would go on with its heartbeats instead, and send
-    /// its commits to the former leader for ever.
+    /// refused, it would lose its session. kafkajs would keep sending heartbeats instead, and send
+    /// its commits to the former leader forever.
     pub async fn lock_for_join(&self, group: &str, command: &Command) -> Result<(), LaneError> {
         let lane = self.0.lane(group.into());
         let locking = lane.clone();

@@ -33,7 +33,7 @@ use tokio::sync::watch;
 const SOON_MS: Millis = 100;
 /// The interval of a client that counts it from the response.
 const AT_ONCE_MS: Millis = 20;
-/// A member that commits twice within this time hardly ever has a long poll. It learns of a change
+/// A Java member that commits twice within this time rarely has a long poll. It learns of a change
 /// with its next heartbeat, so this is its interval.
 const BUSY_INTERVAL_MS: Millis = 250;
 /// It keeps that interval for a while, because Java's client logs each change.

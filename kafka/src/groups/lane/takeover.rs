@@ -1,6 +1,6 @@
 //! Takes a group over from the upstream, once every member uses Baton (`safety.md` 32).
 //!
-//! 1. The members go on reading until each has applied its assignment.
+//! 1. The members keep reading until each has applied its assignment.
 //! 2. Each is [asked to stop](crate::groups::migration). Its commits still go to the upstream in its
 //!    name.
 //! 3. When all have stopped, Baton removes them at the upstream. They join Baton as new members, and

@@ -1,7 +1,7 @@
 //! Long polls of librdkafka with the consumer protocol.
 //!
 //! Its interval is also its timeout, so it is never short. It acknowledges only a changed assignment,
-//! and hears nothing after any other response until the interval ends. So its long poll goes on
+//! and hears nothing after any other response until the interval ends. So its long poll continues
 //! through new epochs, and through an occasional commit.
 
 use super::locked;
@@ -24,7 +24,7 @@ use std::{
 
 /// How often the client repeats a heartbeat after a retriable error. It keeps the first deadline.
 const RETRIES_MAX: u32 = 2;
-/// A shorter rest of a long poll is not worth the client's back-off.
+/// With less time left, resuming a long poll is not worth the client's back-off.
 const REST_MIN_MS: Millis = 400;
 
 /// A long poll, which may span several requests.
