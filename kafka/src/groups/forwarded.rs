@@ -118,7 +118,7 @@ impl NodeGroups {
     }
 }
 
-/// The group whose leader has to answer a request. `None`: every node can.
+/// The group to whose leader a request is forwarded. `None`: this node answers.
 fn group_of(header: &RequestHeader, body: &[u8]) -> Result<Option<GroupId>, DecodeError> {
     let RequestHeader { key, version, .. } = *header;
     let r = &mut Reader::new(body, version, version >= first_flexible(key));
@@ -128,7 +128,8 @@ fn group_of(header: &RequestHeader, body: &[u8]) -> Result<Option<GroupId>, Deco
         api::TXN_OFFSET_COMMIT => r.skip_string().map(|()| true)?, // transactional id
         api::JOIN_GROUP | api::SYNC_GROUP | api::HEARTBEAT | api::LEAVE_GROUP => true,
         api::OFFSET_COMMIT | api::OFFSET_FETCH | api::OFFSET_DELETE => true,
-        api::CONSUMER_GROUP_HEARTBEAT | api::STREAMS_GROUP_HEARTBEAT => true,
+        // Consumer and Streams heartbeats are not forwarded: the leader orders their reports by
+        // connection (`safety.md` 46), and their clients know the nodes.
         _ => false,
     };
     has_group.then(|| String::read(r).map(Into::into)).transpose()

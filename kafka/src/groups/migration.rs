@@ -45,8 +45,6 @@ pub struct Situation {
     pub now: Instant,
     /// Baton is taking the group over.
     pub is_takeover: bool,
-    /// The group has members of the consumer protocol.
-    pub is_mixed: bool,
     /// The client may have missed the previous response.
     pub is_after_loss: bool,
     /// The client gives a heartbeat only one interval.

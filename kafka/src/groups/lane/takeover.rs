@@ -51,7 +51,6 @@ impl Lane {
         {
             self.show_wait(&format!("these members to release their partitions: {late}"));
         } else if !self.node.has_kafka_members(&self.group) {
-            members.is_mixed.store(described.members.iter().any(|m| !m.is_classic), Relaxed);
             members.replaced().clear();
             self.set_coordinator(Coordinator::Changing);
             let group = self.group.as_str();

@@ -18,7 +18,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::{Duration, Instant},
 };
@@ -64,8 +64,6 @@ pub struct UpstreamMembers {
     term: AtomicU64,
     /// The instance ids under which a new process has joined during this takeover.
     replaced: Mutex<BTreeSet<String>>,
-    /// Some used the consumer protocol when the takeover began.
-    pub(super) is_mixed: AtomicBool,
     /// Classic members that were removed at the upstream.
     pub(super) removed: AtomicUsize,
 }
@@ -145,7 +143,6 @@ impl Lane {
         let situation = Situation {
             now: Instant::now(),
             is_takeover: coordinator == Coordinator::Changing,
-            is_mixed: self.members.is_mixed.load(Relaxed),
             is_after_loss: caller.heartbeats.is_after_loss(),
             times_out: caller.heartbeats.may_time_out(),
         };

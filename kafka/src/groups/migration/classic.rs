@@ -7,28 +7,38 @@ use baton_coordinator::consumer_protocol::{
     ConsumerProtocolSubscription,
 };
 
+/// The assignor of Kafka Streams with the classic protocol.
+const STREAMS_STRATEGY: &str = "stream";
+/// Its user data in version 1, which every release reads: no active tasks and no standby tasks.
+const NO_TASKS: [u8; 12] = [0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
+
 #[derive(Debug, Default)]
 pub struct Generation {
     /// The member's generation at the upstream, under which it commits while it stops.
     number: i32,
-    /// The gateway has answered its join, and answers its sync too.
-    is_local: bool,
+    /// Its last assignment from the upstream included user data.
+    has_user_data: bool,
+    /// The gateway has answered its join, and answers its sync with this.
+    local: Option<ConsumerProtocolAssignment>,
 }
 
 /// The strategy of a member that keeps partitions while it joins, and accepts an empty assignment.
-/// Other assignors may need their own user data, which no group with both protocols has.
-fn strategy_to_empty(join: &JoinGroupRequest, is_mixed: bool) -> Option<&str> {
+/// An unknown assignor may fail without its user data.
+fn strategy_to_empty(join: &JoinGroupRequest, has_user_data: bool) -> Option<&str> {
     let first = join.protocols.first().filter(|_| join.protocol_type == CONSUMER_PROTOCOL_TYPE)?;
     let owned = ConsumerProtocolSubscription::decode(&first.metadata).ok()?.owned;
-    let accepts = is_mixed || first.name == COOPERATIVE_STRATEGY;
+    let accepts = !has_user_data || matches!(&*first.name, COOPERATIVE_STRATEGY | STREAMS_STRATEGY);
     (accepts && !owned.is_empty() && !join.member_id.is_empty()).then_some(&first.name)
 }
 
 impl Migrates for JoinGroupRequest {
     fn route(&self, m: &mut MigratingMember, s: Situation) -> Route<JoinGroupResponse> {
-        let strategy = strategy_to_empty(self, s.is_mixed).filter(|_| s.is_takeover);
+        let strategy = strategy_to_empty(self, m.classic.has_user_data).filter(|_| s.is_takeover);
         m.note_timeout(self.rebalance_timeout_ms);
-        m.classic.is_local = strategy.is_some();
+        m.classic.local = strategy.map(|name| ConsumerProtocolAssignment {
+            partitions: Vec::new(),
+            user_data: (name == STREAMS_STRATEGY).then(|| NO_TASKS.to_vec()),
+        });
         match strategy {
             Some(strategy) => {
                 m.phase = Phase::Releasing(s.now);
@@ -60,18 +70,18 @@ impl Migrates for JoinGroupRequest {
 impl Migrates for SyncGroupRequest {
     fn route(&self, m: &mut MigratingMember, _: Situation) -> Route<SyncGroupResponse> {
         m.classic.number = self.generation_id;
-        if !m.classic.is_local {
-            return Route::Upstream;
-        }
+        let Some(assignment) = &m.classic.local else { return Route::Upstream };
         Route::Respond(SyncGroupResponse {
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol_name.clone(),
-            assignment: ConsumerProtocolAssignment::default().encode(0).unwrap_or_default(),
+            assignment: assignment.encode(0).unwrap_or_default(),
             ..Default::default()
         })
     }
 
     fn follow(&self, response: &mut SyncGroupResponse, m: &mut MigratingMember, s: Situation) {
+        m.classic.has_user_data = ConsumerProtocolAssignment::decode(&response.assignment)
+            .is_ok_and(|assignment| assignment.user_data.is_some_and(|data| !data.is_empty()));
         if s.is_takeover {
             m.ask_to_stop(s.now);
             *response =

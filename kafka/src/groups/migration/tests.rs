@@ -16,13 +16,7 @@ struct Case {
 impl Case {
     fn new() -> Self {
         let now = Instant::now();
-        let s = Situation {
-            now,
-            is_takeover: false,
-            is_mixed: false,
-            is_after_loss: false,
-            times_out: true,
-        };
+        let s = Situation { now, is_takeover: false, is_after_loss: false, times_out: true };
         Self { member: MigratingMember::default(), s }
     }
 
@@ -148,18 +142,31 @@ fn join(strategy: &str, owned: &[i32]) -> JoinGroupRequest {
     }
 }
 
+/// A takeover begins after the upstream has sent an assignment with this user data.
+fn takeover_after(user_data: &[u8]) -> Case {
+    let mut case = Case::new();
+    let assigned =
+        ConsumerProtocolAssignment { partitions: vec![], user_data: Some(user_data.into()) };
+    let synced =
+        SyncGroupResponse { assignment: assigned.encode(0).unwrap(), ..Default::default() };
+    case.send(&SyncGroupRequest::default(), synced).unwrap();
+    case.s.is_takeover = true;
+    case
+}
+
 #[test]
 fn a_cooperative_member_gives_up_its_partitions_under_its_generation() {
-    for (strategy, is_mixed) in [("cooperative-sticky", false), ("custom", true)] {
-        let mut case = Case::new();
-        (case.s.is_takeover, case.s.is_mixed) = (true, is_mixed);
+    for (strategy, user_data) in [("cooperative-sticky", "x"), ("stream", "x"), ("custom", "")] {
+        let mut case = takeover_after(user_data.as_bytes());
         let heartbeat = HeartbeatRequest { generation_id: 4, ..Default::default() };
         let code = |case: &mut Case| case.send(&heartbeat, Default::default()).unwrap().error_code;
         assert_eq!(code(&mut case), REBALANCE_IN_PROGRESS);
         assert_eq!(case.send(&join(strategy, &[0]), Default::default()).unwrap().generation_id, 4);
         let synced = case.send(&SyncGroupRequest::default(), Default::default()).unwrap();
         assert_eq!(synced.error_code, NONE);
-        assert_eq!(ConsumerProtocolAssignment::decode(&synced.assignment).unwrap().partitions, []);
+        let assigned = ConsumerProtocolAssignment::decode(&synced.assignment).unwrap();
+        assert_eq!(assigned.partitions, []);
+        assert_eq!(assigned.user_data.is_some(), strategy == "stream");
         assert!(!case.member.has_stopped());
         assert_eq!(case.send(&join(strategy, &[]), Default::default()), None);
         assert!(case.member.has_stopped());
@@ -173,7 +180,5 @@ fn a_cooperative_member_gives_up_its_partitions_under_its_generation() {
 
 #[test]
 fn an_assignor_with_its_own_user_data_carries_its_partitions_over() {
-    let mut case = Case::new();
-    case.s.is_takeover = true;
-    assert_eq!(case.send(&join("stream", &[0]), Default::default()), None);
+    assert_eq!(takeover_after(b"x").send(&join("custom", &[0]), Default::default()), None);
 }
