@@ -26,7 +26,7 @@ def act(process, action, meanwhile=lambda: None):
     process.wait_for("registered")
     before, inside = len(results(process)), len(process.events("inside"))
     process.create("action", action)
-    if action == "pause":
+    if action.startswith(("pause", "batch-")):
         process.wait_for("inside", inside + 1)
     meanwhile()
     kind, detail = wait_until(lambda: results(process)[before:])[0]
@@ -71,6 +71,28 @@ def test_jdbc_work_cannot_turn_auto_commit_on(fencing, database, driver):
     process = fencing()
     assert [act(process, "auto-commit"), act(process, "write")] == ["NOT_IN_TRANSACTION", "done"]
     assert len(ledger(database)) == 1
+
+
+def test_jdbc_work_does_not_commit_its_callers_transaction(fencing, database, driver):
+    if driver != "pgjdbc":
+        pytest.skip("only JDBC cannot tell who has begun a transaction")
+    assert act(fencing(), "own-fenced") == "INVALID_SETTING"
+    assert ledger(database) == []
+
+
+@pytest.mark.parametrize(("action", "rows"), [("batch-commit", 2), ("batch-rollback", 1)])
+def test_every_batch_is_fenced(fencing, database, driver, action, rows):
+    if driver not in ("pgjdbc", "psycopg2"):
+        pytest.skip("the driver has no call that ends the transaction and lets the block continue")
+    process = fencing(IDLE_TIMEOUT_MS=60_000)
+
+    def take_over():
+        database.execute("update baton_fence set token = token + 1")
+        process.create("finish")
+
+    assert (act(process, action, take_over), len(ledger(database))) == ("LOST", rows)
+    database.execute("update baton_fence set token = token - 1")
+    assert (act(process, action), len(ledger(database))) == ("done", 2 * rows + 2)
 
 
 def test_a_broken_connection_fails_only_its_block(fencing, database):

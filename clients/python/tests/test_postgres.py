@@ -14,12 +14,12 @@ import sqlalchemy
 from django.conf import settings
 from django.db.transaction import atomic
 from psycopg.rows import dict_row
-from psycopg2.extras import RealDictCursor
+from psycopg2.extras import RealDictConnection, RealDictCursor
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 
 import baton_client as baton
-from baton_client import _fence, postgres, postgres_async, testing
+from baton_client import _fence, kafka, postgres, postgres_async, testing
 
 READ, WRITE = "select n from account", "update account set n = %s"
 
@@ -326,3 +326,23 @@ def test_each_key_has_a_fence_of_its_own(connect):
             with pytest.raises(baton.Lost):
                 fenced_write(connection, former, 99)
             assert balance(connection) == number
+
+
+@pytest.mark.parametrize("connect", ["psycopg2"], indirect=True)
+@pytest.mark.parametrize(
+    "options", [{"cursor_factory": RealDictCursor}, {"connection_factory": RealDictConnection}]
+)
+def test_a_block_keeps_the_kind_of_cursor_and_restores_the_factory(connect, postgres_url, options):
+    guard = testing.guard("tenants", 1, token=5)
+    with closing(psycopg2.connect(postgres_url, **options)) as database:
+        factory = database.cursor_factory
+        postgres.register(database, guard)
+        with postgres.fenced(database, guard), database.cursor() as cursor:
+            database.commit()
+            cursor.execute(READ)
+            assert cursor.fetchone() == {"n": 0}
+        assert database.cursor_factory is factory
+
+
+def test_lost_can_be_imported_from_the_modules_that_raise_it():
+    assert postgres.Lost is postgres_async.Lost is kafka.Lost is baton.Lost

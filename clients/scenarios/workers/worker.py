@@ -189,6 +189,19 @@ def execute(db, statement):
         cursor.execute(statement)
 
 
+def write_batches(db, guard, end):
+    with db.cursor() as cursor:
+        db.commit()
+        cursor.execute(insert(guard))
+        end()
+        say("inside", guard.partition)
+        wait_for_finish()
+        for _ in range(2):
+            with suppress(postgres.Lost):
+                cursor.execute(insert(guard))
+        db.commit()
+
+
 def act(db, guard, action):
     if action.startswith("own-"):
         try:
@@ -208,6 +221,8 @@ def act(db, guard, action):
                 execute(db, "select 1/0")
         if action == "rollback":
             execute(db, "rollback")
+        if action.startswith("batch-"):
+            write_batches(db, guard, getattr(db, action.removeprefix("batch-")))
         if action in ("pause", "large-result"):
             say("inside", guard.partition)
             if action == "pause":

@@ -167,7 +167,7 @@ def verify(guard: Guard, idle_timeout: float | None, transaction: int) -> Steps[
             "To continue after an error, wrap the statement in a savepoint"
         ) from None
     if status == ["committed"]:
-        # The block has committed by itself. What followed is in a transaction without the lock.
+        # The block has committed by itself. What followed may not have the lock.
         yield from lock(guard, idle_timeout)
     elif status != ["in progress"]:
         raise NotCommitted(f"nothing was committed for {guard}: the block rolled back")

@@ -16,7 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from . import _calls
-from ._errors import InvalidSetting
+from ._errors import InvalidSetting, Lost
 from ._guard import Guard
 from ._log import default_logging
 from ._member import Member, Options
@@ -118,4 +118,4 @@ def _handle(position: Position[_Lock], offset: int, call: Callable[[], object]) 
                 _calls.check_result(result)
 
 
-__all__ = ["Handler", "Stop", "consume"]
+__all__ = ["Handler", "Lost", "Stop", "consume"]

@@ -16,7 +16,8 @@ from importlib import import_module
 from typing import Any, TypeVar
 
 from . import _fence
-from ._errors import InvalidSetting
+from ._batches import locking_each_batch
+from ._errors import InvalidSetting, Lost
 from ._fence import IDLE_SECONDS, REGISTER_SECONDS, TABLE, Step, Steps
 from ._guard import Guard
 from ._turns import turn
@@ -44,10 +45,17 @@ def fenced(connection: C, guard: Guard, idle_timeout: float | None = IDLE_SECOND
     connection if the block spends more than `idle_timeout` seconds between two statements.
     """
     _fence.refuse_orm(connection)
-    begin = _psycopg_transaction if hasattr(connection, "transaction") else _psycopg2_transaction
+
+    def lock() -> int:
+        return _run(connection, _fence.lock(guard, idle_timeout))
+
+    # psycopg itself refuses a commit or rollback inside the block.
+    is_psycopg = hasattr(connection, "transaction")
+    begin = _psycopg_transaction if is_psycopg else _psycopg2_transaction
     with turn(connection), begin(connection):
-        transaction = _run(connection, _fence.lock(guard, idle_timeout))
-        yield connection
+        transaction = lock()
+        with nullcontext() if is_psycopg else locking_each_batch(connection, lock):
+            yield connection
         _run(connection, _fence.verify(guard, idle_timeout, transaction))
 
 
@@ -128,4 +136,4 @@ def _plain_cursor(database: Any) -> Any:
     return database.cursor()
 
 
-__all__ = ["TABLE", "fence", "fenced", "register"]
+__all__ = ["TABLE", "Lost", "fence", "fenced", "register"]

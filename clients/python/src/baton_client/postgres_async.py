@@ -11,6 +11,7 @@ from contextlib import asynccontextmanager, nullcontext, suppress
 from typing import Any, TypeVar
 
 from . import _fence
+from ._errors import Lost
 from ._fence import IDLE_SECONDS, REGISTER_SECONDS, TABLE, Step, Steps
 from ._guard import Guard
 from ._turns import async_turn
@@ -100,4 +101,4 @@ def _is_asyncpg(connection: Any) -> bool:
     return hasattr(connection, "fetchrow")
 
 
-__all__ = ["TABLE", "fence", "fenced", "register"]
+__all__ = ["TABLE", "Lost", "fence", "fenced", "register"]

@@ -56,7 +56,7 @@ final class Fencing {
   private void attempt(String action) throws SQLException {
     try {
       if (action.startsWith("own-")) {
-        inOwnTransaction(action.equals("own-commit"));
+        inOwnTransaction(action);
       } else {
         fence.fenced(db, guard, connection -> block(action, connection));
       }
@@ -67,13 +67,15 @@ final class Fencing {
     }
   }
 
-  private void inOwnTransaction(boolean commits) throws SQLException {
+  private void inOwnTransaction(String action) throws SQLException {
     db.setAutoCommit(false);
     try {
       fence.fence(db, guard);
       write();
-      if (commits) {
+      if (action.equals("own-commit")) {
         db.commit();
+      } else if (action.equals("own-fenced")) {
+        fence.fenced(db, guard, connection -> block("write", connection));
       }
     } finally {
       db.rollback();
@@ -95,6 +97,8 @@ final class Fencing {
       }
       case "auto-commit" -> connection.setAutoCommit(true);
       case "rollback" -> execute("rollback");
+      case "batch-commit" -> writeBatches(connection, true);
+      case "batch-rollback" -> writeBatches(connection, false);
       case "pause" -> {
         Worker.print("inside", guard.partition());
         Worker.waitWhile("finish", false);
@@ -107,6 +111,29 @@ final class Fencing {
       default -> throw new IllegalArgumentException(action);
     }
     return action;
+  }
+
+  private void writeBatches(Connection connection, boolean commits) throws SQLException {
+    try (var insert = connection.prepareStatement("insert into ledger values (?)")) {
+      insert.setLong(1, guard.token());
+      connection.commit();
+      insert.execute();
+      if (commits) {
+        insert.getConnection().commit();
+      } else {
+        connection.rollback();
+      }
+      Worker.print("inside", guard.partition());
+      Worker.waitWhile("finish", false);
+      for (int i = 0; i < 2; i++) {
+        try {
+          insert.execute();
+        } catch (BatonException e) {
+          // A careless program continues.
+        }
+      }
+      insert.getConnection().commit();
+    }
   }
 
   private void write() throws SQLException {

@@ -1,13 +1,11 @@
 package baton.client;
 
 import java.lang.System.Logger.Level;
-import java.lang.reflect.InvocationHandler;
-import java.lang.reflect.InvocationTargetException;
-import java.lang.reflect.Proxy;
 import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
+import java.sql.Statement;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
@@ -45,6 +43,8 @@ public final class PostgresFence {
       select txid_current(), %s
       from baton_fence where resource = ? and token = ? for share""".formatted(LIMITS);
   private static final String STATUS = "select txid_status(cast(? as bigint))";
+  // A transaction gets its id when it first writes or locks a row.
+  private static final String WRITER = "select txid_current_if_assigned()";
   private static final String OTHERS = """
       pid <> pg_backend_pid()
       and database = (select oid from pg_database where datname = current_database())""";
@@ -134,17 +134,23 @@ public final class PostgresFence {
 
   /**
    * Runs the work in a transaction, and returns only if that is committed under the guard's token.
-   * If the connection breaks during the commit, the outcome is unknown.
+   * If the connection breaks during the commit, the outcome is unknown. The work may commit in
+   * batches on the connection that it receives: each batch is fenced.
    *
    * @throws LostException if another process owns the partition
    * @throws BatonException with NOT_COMMITTED if the work has rolled back, or caught an SQL error,
-   *     and with NOT_IN_TRANSACTION if it turns auto-commit on
+   *     with NOT_IN_TRANSACTION if it turns auto-commit on, and with INVALID_SETTING if the
+   *     connection's open transaction has already written
    */
   public <T> T fenced(Connection connection, Guard guard, Transaction<T> work) throws SQLException {
+    if (!connection.getAutoCommit() && query(connection, WRITER).get(0) != null) {
+      throw new BatonException("INVALID_SETTING", "fenced would commit earlier writes along with "
+          + "the work of " + guard + ". Commit them first, or call fence in your own transaction");
+    }
     return transact(connection, c -> {
-      long transaction = lock(c, guard);
-      T result = work.run(withoutAutoCommit(c, guard));
-      verify(c, guard, transaction);
+      FencedConnection fenced = new FencedConnection(c, guard, same -> lock(same, guard));
+      T result = fenced.run(work);
+      verify(c, guard, fenced.transaction());
       return result;
     });
   }
@@ -164,25 +170,6 @@ public final class PostgresFence {
     lock(connection, guard);
   }
 
-  /** In auto-commit mode, each further statement would be committed without the fence. */
-  private static Connection withoutAutoCommit(Connection connection, Guard guard) {
-    InvocationHandler handler = (proxy, method, arguments) -> {
-      if (method.getName().equals("setAutoCommit") && arguments[0].equals(true)) {
-        throw new BatonException(
-            "NOT_IN_TRANSACTION", "the fenced work of " + guard + " must not turn auto-commit on");
-      }
-      try {
-        return method.getName().equals("equals")
-            ? proxy == arguments[0]
-            : method.invoke(connection, arguments);
-      } catch (InvocationTargetException e) {
-        throw e.getCause();
-      }
-    };
-    ClassLoader loader = PostgresFence.class.getClassLoader();
-    return (Connection) Proxy.newProxyInstance(loader, new Class<?>[] {Connection.class}, handler);
-  }
-
   /** False if the row stays locked. */
   private boolean tryToRegister(Connection connection, Guard guard) throws SQLException {
     String resource = guard.resource();
@@ -190,6 +177,10 @@ public final class PostgresFence {
     List<String> stored;
     try {
       stored = transact(connection, c -> {
+        // In a serializable pool, registrations of different keys would abort each other.
+        try (Statement statement = c.createStatement()) {
+          statement.execute("set transaction isolation level read committed");
+        }
         // Without a lock first, so that neither a former owner nor this one waits for this one.
         List<String> found = query(c, STORED, resource);
         return found.isEmpty() || Long.parseLong(found.get(0)) < token
@@ -241,7 +232,7 @@ public final class PostgresFence {
           + "caught an SQL error. To continue after an error, use a savepoint", e);
     }
     if ("committed".equals(status)) {
-      // The work has committed by itself. What followed is in a transaction without the lock.
+      // The work has committed by itself. What followed may be in a transaction without the lock.
       lock(c, guard);
     } else if (!"in progress".equals(status)) {
       throw new BatonException(
