@@ -179,7 +179,7 @@ def install_java(folder: Path) -> Installation:
     javac = ["javac", "-Xlint:all", "-Werror", "-cp", os.pathsep.join(jars), "-d", "classes"]
     run(*javac, *sources, cwd=folder)
     path = "\n  ".join(["classes/", *jars])
-    for main in ("Worker", "Counters", "Calls", "Hook"):
+    for main in ("Worker", "Counters", "Calls", "Hook", "Grace"):
         with zipfile.ZipFile(folder / f"{main}.jar", "w") as jar:
             jar.writestr("META-INF/MANIFEST.MF", f"Main-Class: {main}\nClass-Path: {path}\n")
     # The JVM decodes its arguments by the locale.

@@ -1,5 +1,6 @@
 """The Java library's README, and the calls that the shared scenarios do not make."""
 
+import signal
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -44,6 +45,36 @@ def test_a_failure_is_logged_from_a_shutdown_hook(
     process.process.terminate()
     process.process.wait()
     assert "the final flush failed" in process.log
+
+
+@pytest.mark.packages("java")
+def test_only_a_handler_that_calls_its_guard_gets_a_grace_period(server, start, name):
+    server.set_keys(name, ["polling", "unaware"])
+    process = start("java", ["Grace.jar"], GROUP=name, GRACE_MS=600_000)
+    process.wait_for("start", 2)
+    process.stop()
+    assert sorted(process.output.splitlines()[2:]) == ["interrupted unaware", "saved polling"]
+
+
+@pytest.mark.packages("java")
+def test_the_end_of_the_grace_period_interrupts_and_is_logged(server, start, name):
+    server.set_keys(name, ["blocked"])
+    process = start("java", ["Grace.jar"], GROUP=name, GRACE_MS=100)
+    process.wait_for("start")
+    process.stop()
+    assert process.events("interrupted") and "grace period of 100 ms" in process.log
+
+
+@pytest.mark.packages("java")
+def test_a_loss_has_no_grace_period(server, start, name):
+    server.set_session(name, 6_000)
+    server.set_keys(name, ["blocked"])
+    process = start("java", ["Grace.jar"], GROUP=name, GRACE_MS=600_000)
+    process.wait_for("start")
+    process.signal(signal.SIGSTOP)
+    wait_until(lambda: not server.call("GET", f"/v1/groups/{name}/keys")["items"][0]["member_id"])
+    process.signal(signal.SIGCONT)
+    process.wait_for("interrupted")
 
 
 @for_soak

@@ -41,6 +41,8 @@ public final class Guard {
   /** Final, even if a late renewal extends the lease: the handler may have quit. */
   volatile boolean hasExpired;
   volatile long progressed = Clock.now();
+  /** The handler asks this guard whether to continue, so it may stop without an interrupt. */
+  volatile boolean isConsulted;
   private final long token;
   private final CountDownLatch stopped = new CountDownLatch(1);
 
@@ -90,6 +92,11 @@ public final class Guard {
 
   /** Returns how long the grant stays valid without a further heartbeat; zero once it is lost. */
   public Duration remaining() {
+    noteCall();
+    return validity();
+  }
+
+  private Duration validity() {
     long left = nanosLeft();
     if (left == 0) {
       hasExpired = true;
@@ -99,7 +106,13 @@ public final class Guard {
 
   /** Returns false as soon as the partition must be released. */
   public boolean isActive() {
-    return stopped.getCount() > 0 && !remaining().isZero();
+    noteCall();
+    return mayContinue();
+  }
+
+  /** {@link #isActive} for the library's own calls. */
+  boolean mayContinue() {
+    return stopped.getCount() > 0 && !validity().isZero();
   }
 
   /**
@@ -109,16 +122,22 @@ public final class Guard {
    * @throws InterruptedException if something else interrupts the thread
    */
   public boolean sleep(Duration duration) throws InterruptedException {
+    noteCall();
+    return pause(duration);
+  }
+
+  /** {@link #sleep} for the library's own calls. */
+  boolean pause(Duration duration) throws InterruptedException {
     try {
-      if (isActive()) {
+      if (mayContinue()) {
         stopped.await(TimeUnit.NANOSECONDS.convert(duration), TimeUnit.NANOSECONDS);
       }
     } catch (InterruptedException e) {
-      if (isActive()) {
+      if (mayContinue()) {
         throw e;
       }
     }
-    if (isActive()) {
+    if (mayContinue()) {
       return true;
     }
     interruption.consume();
@@ -177,7 +196,18 @@ public final class Guard {
     return Math.max(Math.min(deadline, end) - Clock.STEP - Clock.now(), 0);
   }
 
-  /** Asks the handler to return. */
+  private void noteCall() {
+    if (!isConsulted && interruption.thread() == Thread.currentThread()) {
+      isConsulted = true;
+    }
+  }
+
+  /** Asks the handler to return, and postpones the interrupt. */
+  void stopGracefully() {
+    interruption.postpone(stopped::countDown);
+  }
+
+  /** Asks the handler to return, and interrupts it. */
   void stop() {
     interruption.request(stopped::countDown);
   }

@@ -56,10 +56,16 @@ final class Handlers {
 
   /** Asks handlers to return. Each is confirmed when it has. */
   void stop(List<Grant> grants, boolean areLost) {
+    List<Work> finishing = new ArrayList<>();
     for (Work w : of(grants)) {
       w.isStopped = true;
       w.isLost = areLost;
-      w.guard.stop();
+      if (w.guard.isConsulted && w.guard.mayContinue() && !areLost && !w.isGivingUp) {
+        w.guard.stopGracefully();
+        finishing.add(w);
+      } else {
+        w.guard.stop();
+      }
       if (w.reason != null) {
         backoffs.put(w.guard.place.id(), w.backoff);
       }
@@ -68,6 +74,16 @@ final class Handlers {
         confirm(w);
       }
     }
+    if (!finishing.isEmpty()) {
+      Duration grace = lease.options.gracePeriod(lease.program.prepares());
+      lease.after(grace.toNanos(), () -> interrupt(finishing, grace));
+    }
+  }
+
+  private void interrupt(List<Work> finishing, Duration grace) {
+    finishing.removeIf(w -> !w.guard.interruption.enforce());
+    lease.log.about(places(finishing), Level.WARNING, "interrupted after the grace period of "
+        + grace.toMillis() + " ms, which may abort a write. See setGracePeriod");
   }
 
   void lose(List<Grant> grants, String reason) {

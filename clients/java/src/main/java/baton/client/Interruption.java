@@ -23,16 +23,28 @@ final class Interruption {
     thread = null;
   }
 
-  /**
-   * Calls {@code announce} at once. The interruption comes from another thread: it closes the
-   * channel that the target is blocked on, and that can block too.
-   */
+  /** Calls {@code announce}, and then interrupts the thread. */
   void request(Runnable announce) {
+    postpone(announce);
+    enforce();
+  }
+
+  /** Calls {@code announce}, and leaves the interrupt to {@link #enforce}. */
+  void postpone(Runnable announce) {
     isPending = true;
     announce.run();
-    if (thread != null) {
+  }
+
+  /**
+   * Returns false if no interrupt is needed any more. It comes from another thread: it closes the
+   * channel that the target is blocked on, and that can block too.
+   */
+  boolean enforce() {
+    boolean isNeeded = isPending && thread != null;
+    if (isNeeded) {
       INTERRUPTER.execute(this::deliver);
     }
+    return isNeeded;
   }
 
   /** The thread has learned in another way that it has to stop. */

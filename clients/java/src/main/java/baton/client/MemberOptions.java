@@ -27,6 +27,7 @@ public final class MemberOptions {
   final Duration progressTimeout;
   final Duration shutdownTimeout;
   final Duration finishTimeout;
+  private final Duration gracePeriod;
 
   private MemberOptions(Builder b) {
     connection = b.connection != null ? b.connection : ConnectionOptions.getDefaultInstance();
@@ -46,6 +47,14 @@ public final class MemberOptions {
     shutdownTimeout = b.shutdownTimeout;
     Duration usualFinish = Duration.ofMillis(Math.min(10_000, shutdownTimeout.toMillis() / 5 * 2));
     finishTimeout = b.finishTimeout == null ? usualFinish : b.finishTimeout;
+    gracePeriod = b.gracePeriod;
+  }
+
+  /** The default leaves an interrupted handler at least half of its time to clean up. */
+  Duration gracePeriod(boolean isWarm) {
+    Duration atShutdown = isWarm ? finishTimeout : shutdownTimeout;
+    long limit = Math.min(rebalanceTimeout.toMillis(), atShutdown.toMillis());
+    return gracePeriod != null ? gracePeriod : Duration.ofMillis(Math.min(10_000, limit / 2));
   }
 
   /** Returns a builder with the defaults. */
@@ -93,6 +102,7 @@ public final class MemberOptions {
     private Duration progressTimeout;
     private Duration shutdownTimeout = Duration.ofSeconds(25);
     private Duration finishTimeout;
+    private Duration gracePeriod;
 
     private Builder() {}
 
@@ -192,6 +202,16 @@ public final class MemberOptions {
      */
     public Builder setFinishTimeout(Duration value) {
       finishTimeout = Checks.duration("finishTimeout", value);
+      return this;
+    }
+
+    /**
+     * How long a handler that calls its guard may finish its step before a move interrupts it.
+     * Default: 10 s, but at most half of the rebalance timeout and of the shutdown timeout, or with
+     * a {@link WarmHandler}, of the finish timeout.
+     */
+    public Builder setGracePeriod(Duration value) {
+      gracePeriod = Checks.duration("gracePeriod", value);
       return this;
     }
 

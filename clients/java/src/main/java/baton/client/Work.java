@@ -55,7 +55,7 @@ final class Work {
 
   /** Whether requests may reach the partition. */
   boolean isReady() {
-    return hasState && guard.isActive();
+    return hasState && guard.mayContinue();
   }
 
   boolean isBlocked() {
@@ -101,13 +101,14 @@ final class Work {
         guard.progressed = began;
         // The failed call may have left its thread interrupted.
         Thread.interrupted();
-        if (guard.sleep(Duration.ofNanos(began - Clock.now()))) {
+        guard.isConsulted = false;
+        if (guard.pause(Duration.ofNanos(began - Clock.now()))) {
           call();
         }
         return;
       } catch (Throwable error) {
         hasState = !lease.program.prepares();
-        if (!guard.isActive()) {
+        if (!guard.mayContinue()) {
           if (!isCancellation(error)) {
             String message = "the handler failed while stopping: " + error;
             lease.log.failure(guard.place, Level.WARNING, message, error);
@@ -141,7 +142,7 @@ final class Work {
     loading.upcoming.isStandby = false;
     // A revocation interrupts this: it does not wait for prepare, which has no side effects.
     loading.done.await();
-    if (guard.isActive()) {
+    if (guard.mayContinue()) {
       Loading loaded = loading;
       loading = null;
       if (loaded.error != null) {
