@@ -186,6 +186,8 @@ fn patch_copy() -> Result<()> {
             fs::create_dir_all(to.parent().context("a file has a folder")?)?;
             fs::write(&to, new)?;
         }
+        // Cargo's runner is a script.
+        fs::set_permissions(&to, fs::metadata(&from)?.permissions())?;
     }
     remove_others(Path::new(COPY), Path::new(""), &files)?;
     Ok(fs::remove_dir_all(fresh)?)
