@@ -114,8 +114,13 @@ async fn a_secure_cluster_lets_in_only_whom_it_should() {
     heartbeat(&ann, "billing-1", 1).await.expect("ann continues her member");
 
     assert_eq!(cluster.baton(&admin, &["group", "pause", "billing-1", "--for", "10m"]).0, Some(0));
-    let (code, text) = cluster.baton(&reader, &["group", "why", "billing-1"]);
-    assert!(code == Some(0) && text.contains("paused for"), "a pause is no fault: {code:?} {text}");
+    // A member that is silent for two seconds is a fault.
+    eventually_async("a pause is no fault", async || {
+        heartbeat(&ann, "billing-1", 1).await?;
+        let (code, text) = cluster.baton(&reader, &["group", "why", "billing-1"]);
+        if code == Some(0) && text.contains("paused for") { Ok(()) } else { Err(text) }
+    })
+    .await;
     let (_, text) = cluster.baton(&reader, &["group", "history", "billing-1"]);
     assert!(text.contains("administrator admin paused rebalancing"), "{text}");
 
