@@ -98,10 +98,11 @@ fn heartbeats_and_reads_go_on_while_all_disks_are_full() {
         }
     });
     println!("commit {offset} on full disks: {refusal}");
-    // Only a leader whose own disk is full names a directory.
     let detail = refusal["detail"].as_str().unwrap_or_default();
-    if detail.contains("on node") {
-        assert!(detail.contains(&dir.display().to_string()), "the directory is wrong: {refusal}");
+    assert!(detail.contains("full"), "{refusal}");
+    // Only a leader whose own disk is full names a directory.
+    if detail.contains("on node") || detail.contains("nodes 1, 2, 3") {
+        assert!(detail.contains(&dir.display().to_string()), "the directory is missing: {refusal}");
     }
 
     for round in 0..3 {

@@ -55,7 +55,7 @@ public final class FakeGuard {
     }
   }
 
-  /** Asks the handler to return. The guard stays valid. */
+  /** Asks the handler to return, without a grace period. The guard stays valid. */
   public void revoke() {
     guard.stop();
   }
