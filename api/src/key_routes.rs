@@ -5,6 +5,7 @@ use crate::{
     error::ApiError,
     extract::{InPath, InQuery},
     json::Json,
+    limits::WAIT_MS_MAX,
     stopping::Stopping,
 };
 use axum::{Extension, extract::State};
@@ -21,9 +22,6 @@ use baton_coordinator::{
 };
 use baton_node::RoutesQuery;
 use std::future::pending;
-
-/// Longer values of `wait_ms` are reduced to this.
-const WAIT_MS_MAX: u64 = 30_000;
 
 pub async fn get<B: Backend>(
     State(node): State<B>,

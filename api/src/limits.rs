@@ -16,8 +16,8 @@ pub const PAGE_MAX: usize = 1_000;
 pub const TIMEOUT_MS: u64 = 5_000;
 /// Longer values of `timeout_ms` are reduced to this.
 pub const TIMEOUT_MS_MAX: u64 = 30_000;
-/// The longest `wait_ms` that any session permits.
-const WAIT_MS_MAX: u64 = 10_000;
+/// The longest wait of any long poll. Operators set their proxies' timeouts by it.
+pub const WAIT_MS_MAX: u64 = 10_000;
 
 /// Returns the budget of a request in ms, after which no node starts to process it, and the time
 /// limit of the response, which is the budget plus the long poll.

@@ -84,7 +84,7 @@ impl<B: Backend> Operation<B> {
                 optional(
                     "wait_ms",
                     Type::Count,
-                    "With `since`: how long to wait for a change, at most 30,000 ms.",
+                    "With `since`: how long to wait for a change, at most 10,000 ms.",
                 ),
             ],
         },
