@@ -28,6 +28,7 @@ from ._errors import (
     Refused,
 )
 from ._guard import Guard
+from ._hashes import partition_of
 from ._keys import KeyInfo, Keys, KeysChange
 from ._loading import Upcoming
 from ._member import Member, Options, connected
@@ -60,6 +61,7 @@ __all__ = [
     "Router",
     "Upcoming",
     "connected",
+    "partition_of",
     "run",
     "singleton",
 ]

@@ -37,6 +37,7 @@ class Resolver:
         self._error: OSError | None = None
         self._requests: _queue.SimpleQueue[bool] = _queue.SimpleQueue()
         self._is_busy = True
+        self._turn = 0
         try:
             self._addresses: list[Any] = self._look_up(0, socket.AI_NUMERICHOST)
         except OSError:
@@ -51,7 +52,13 @@ class Resolver:
             if not self._is_busy:
                 raise OSError(f"cannot resolve the host name: {self._error}")
             await sleep(0.005)
-        return self._addresses
+        addresses = self._addresses
+        first = self._turn % len(addresses)
+        return addresses[first:] + addresses[:first]
+
+    def rotate(self) -> None:
+        """Starts with the next address: a node that accepts connections may still not serve."""
+        self._turn += 1
 
     def close(self) -> None:
         self._requests.put(False)

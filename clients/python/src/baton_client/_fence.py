@@ -110,6 +110,8 @@ def _try_to_register(guard: Guard, limit: str) -> Steps[bool]:
         # Without a lock first, so that neither a former owner nor this one waits for this one.
         stored = yield Statement(_STORED, (resource,))
         if not stored or stored[0] < token:
+            # In one serializable transaction, the read would conflict with other keys' writes.
+            yield "commit"
             stored = yield Statement(_REGISTER, (resource, token, limit, limit, resource))
     except Exception as error:
         if not _is_error(error, _LOCK_NOT_AVAILABLE):

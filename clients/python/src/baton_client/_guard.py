@@ -18,7 +18,7 @@ from ._tasks import NEVER
 from ._waitable import Waitable
 
 # How long one call of `check` pauses at most to let a starved lease thread run.
-YIELD_SECONDS = 2.0
+YIELD_SECONDS = 5.0
 # In the protocol, the keys of a group are the partitions of this topic.
 KEYS_TOPIC = "@keys"
 
@@ -150,7 +150,7 @@ class Guard(Waitable):
         """The GIL goes to a random thread, so among hundreds that compute it is rarely that one."""
         end = min(_clock.after(YIELD_SECONDS), self._owner.deadline)
         while self._owner.due < _clock.now() < end:
-            time.sleep(0.02)
+            time.sleep(0.05)
 
     def _read(self) -> Read:
         return Read(self.topic, self.partition, self.key)

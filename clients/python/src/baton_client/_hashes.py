@@ -5,6 +5,7 @@ from __future__ import annotations
 import struct
 import zlib
 from collections.abc import Callable
+from typing import Literal
 
 _M = 0x5BD1_E995
 _WORD = 0xFFFF_FFFF
@@ -24,3 +25,8 @@ def murmur2(data: bytes) -> int:
 
 
 HASHES: dict[str, Callable[[bytes], int]] = {"murmur2": murmur2, "crc32": zlib.crc32}
+
+
+def partition_of(key: str, partitions: int, hash: Literal["murmur2", "crc32"] = "murmur2") -> int:
+    """The partition to which a `Router` sends the key, in a topic with this many partitions."""
+    return HASHES[hash](key.encode()) % partitions

@@ -27,6 +27,10 @@ LINE_MAX = 64 << 10
 HEDGE_SECONDS = 0.15
 # How long the first request waits for the servers to name their clusters.
 SURVEY_SECONDS = 0.5
+# How long a server that has failed is not followed as the leader.
+AVOID_SECONDS = 10.0
+# One address can lead to several nodes, so a rejected token gets at least this many attempts.
+TOKEN_ATTEMPTS = 3
 
 
 @dataclass(frozen=True)
@@ -50,6 +54,7 @@ class Client:
         self._resolvers = {s: Resolver(s.host, s.port) for s in set(self._servers)}
         self.identity = Identity(self._servers, access.cluster)
         self._turn = 0
+        self._avoided_until = dict.fromkeys(self._servers, 0)
         self._kept: dict[Server, list[Connection]] = {server: [] for server in self._servers}
         self._sockets: WeakSet[Socket] = WeakSet()
 
@@ -62,6 +67,16 @@ class Client:
         """
         if self.identity.needs_survey:
             await self._survey()
+        for _ in range(max(len(self._servers), TOKEN_ATTEMPTS)):
+            response = await self._attempt(method, path, body, seconds, hedged)
+            if response.status != 401:
+                break
+            self._access.reload_token()
+        return response
+
+    async def _attempt(
+        self, method: str, path: str, body: object, seconds: float, hedged: bool
+    ) -> Response:
         first = self._turn
         servers = [
             self._servers[(first + i) % len(self._servers)]
@@ -69,26 +84,19 @@ class Client:
         ]
         content = b"" if body is None else json.dumps(body).encode()
         attempts = [partial(self._send, server, method, path, content) for server in servers]
-        token = self._access.token
         try:
-            response = await first_success(attempts, HEDGE_SECONDS, _clock.after(seconds))
+            return await first_success(attempts, HEDGE_SECONDS, _clock.after(seconds))
         except OSError as error:
+            self._avoid(servers[0])
             if self._turn == first:
                 self._turn = (first + 1) % len(self._servers)
             cause = error if isinstance(error, NoAnswer) else f"{servers[0].netloc}: {error}"
             raise NoAnswer(str(cause)) from error
-        if response.status == 401:
-            self._access.reload_token()
-            if self._access.token != token:
-                return await self.request(method, path, body, seconds, hedged)
-        return response
 
     def close(self) -> None:
-        for resolver in self._resolvers.values():
+        for server, resolver in self._resolvers.items():
             resolver.close()
-        for connections in self._kept.values():
-            while connections:
-                connections.pop().close()
+            self._disconnect(server)
 
     def close_inherited(self) -> None:
         """Closes a forked child's copies of all connections. The parent's copies stay open."""
@@ -160,7 +168,12 @@ class Client:
             if body is None or (status not in (200, 204) and "code" not in body):
                 raise OSError(f"status {status} from a proxy or another server, not from Baton")
             self.identity.check(server, headers.get(HEADER), status < 300)
-            reusable = "close" not in headers.get("connection", "").lower()
+            if status == 401:
+                self._avoid(server)
+            elif status >= 500:
+                self._disconnect(server)
+            else:
+                reusable = "close" not in headers.get("connection", "").lower()
             self._follow_leader(server, status, headers.get("x-baton-leader"))
             return Response(status, body)
         except (ValueError, IndexError) as error:
@@ -173,11 +186,22 @@ class Client:
 
     def _follow_leader(self, server: Server, status: int, leader: str | None) -> None:
         for i, known in enumerate(self._servers):
-            if leader is not None and known.netloc == leader and known.tls == server.tls:
+            is_leader = known.netloc == leader and known.tls == server.tls
+            if is_leader and status != 401 and _clock.now() >= self._avoided_until[known]:
                 self._turn = i
                 return
-        # After a node without a leader, try the next one.
-        self._turn = (self._servers.index(server) + (status >= 500)) % len(self._servers)
+        has_failed = status == 401 or status >= 500
+        self._turn = (self._servers.index(server) + has_failed) % len(self._servers)
+
+    def _avoid(self, server: Server) -> None:
+        self._avoided_until[server] = _clock.after(AVOID_SECONDS)
+        self._disconnect(server)
+
+    def _disconnect(self, server: Server) -> None:
+        """Behind a load balancer or a shared name, only a new connection reaches another node."""
+        self._resolvers[server].rotate()
+        while self._kept[server]:
+            self._kept[server].pop().close()
 
 
 async def _read_head(connection: Connection) -> tuple[int, dict[str, str]]:

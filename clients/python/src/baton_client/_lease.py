@@ -44,6 +44,9 @@ LEAVE_SECONDS = 5.0
 # The thread wakes at least this often, so guards can tell when it is starved.
 TICK_SECONDS = 0.5
 LATE_SECONDS = 0.2
+# Once starved, it keeps handlers paused for some short turns: a heartbeat needs the GIL many times.
+CATCH_UP_TURNS = 10
+CATCH_UP_SECONDS = 0.01
 # Confirming releases costs time for every owned partition, so a large member does it less often.
 CONFIRM_SECONDS_PER_PARTITION = 50e-6
 # Partitions that one heartbeat gives up. With their reasons, more could exceed the limit of a body.
@@ -92,6 +95,7 @@ class LeaseKeeper:
         self.group = group
         self.deadline = 0
         self.due = NEVER
+        self._late_turns = 0
         self.has_own_load = False
         self.guards: dict[Partition, Guard] = {}
         self.guards_by_key: dict[str, Guard] = {}
@@ -208,8 +212,16 @@ class LeaseKeeper:
         if self._heartbeat is not None and self._heartbeat.is_done:
             self._heartbeat, wait = None, Wait(wait.events, 0)
         seconds = max(wait.until - _clock.now(), 0) / _clock.SECOND
-        self.due = _clock.after(seconds + LATE_SECONDS)
-        ready = self._poller.ready({**wait.events, self._mailbox.fileno(): _native.READ}, seconds)
+        if _clock.now() > self.due and self._late_turns < CATCH_UP_TURNS:
+            self._late_turns += 1
+            seconds = min(seconds, CATCH_UP_SECONDS)
+        else:
+            self.due, self._late_turns = _clock.after(seconds + LATE_SECONDS), 0
+        events = {**wait.events, self._mailbox.fileno(): _native.READ}
+        ready = self._poller.ready(events, seconds)
+        if _clock.now() > self.due:
+            # A response may have arrived while this thread waited for the GIL.
+            ready = self._poller.ready(events, 0)
         if self._mailbox.fileno() in ready:
             for call in self._mailbox.take():
                 call()
@@ -318,6 +330,10 @@ class LeaseKeeper:
                 self._meter.stop()
         elif "singleton" in body and response.body.get("code") == "INVALID_FIELD":
             raise Refused(response.body.get("detail"), code="INVALID_FIELD")
+        elif response.status == 401 and not joins:
+            # Another node may accept the token before the lease expires.
+            self._report_problem(response)
+            self._machine.handle_silence(number, _clock.now())
         else:
             self._report_problem(response)
             self._machine.handle_problem(number, response.body, _clock.now())

@@ -556,7 +556,8 @@ class Machine:
     def _reset_incarnation(self) -> None:
         self.incarnation = self.entropy()
         if self.config.member_id_is_random:
-            self.config.member_id = f"{self.entropy():032x}"
+            process, digits = self.config.member_id.rpartition("-")[0], f"{self.entropy():032x}"
+            self.config.member_id = f"{process}-{digits[:12]}" if process else digits
         # The process that replaced this one is alive.
         self.config.predecessor_dead = False
         self.seen = self._applied = 0

@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import atexit
 import os
+import re
 import secrets
+import socket
 import threading
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import wait
@@ -43,7 +45,7 @@ class Options(ConnectionOptions, total=False):
     """The options of `Member`, `run` and `consume`. Times are in seconds."""
 
     member_id: str | None
-    """The member's name in the group, unique among running processes. Default: random."""
+    """The member's name in the group, unique among running processes. Default: HOST-PID-RANDOM."""
     instance_id: str | None
     """Makes the member static: it keeps its partitions if it restarts within one session."""
     address: str | None
@@ -183,7 +185,7 @@ class Member:
             _check_positive(finish_timeout=finish_timeout)
         config = Config(
             topics=topics,
-            member_id=member_id or secrets.token_hex(16),
+            member_id=member_id or _default_member_id(),
             member_id_is_random=not member_id,
             rebalance_timeout_ms=int(rebalance_timeout * 1_000),
             instance_id=instance_id,
@@ -247,6 +249,11 @@ class Member:
     def connected(self) -> bool:
         """Whether the member is in its group with a valid lease, for a health probe."""
         return self._process == os.getpid() and self._keeper.connected
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the member has left or failed, for a liveness probe. `wait` raises the error."""
+        return self._process != os.getpid() or self._supervisor.ended.done()
 
     def joined(self, timeout: float | None = None) -> bool:
         """Waits until the member has joined the group for the first time."""
@@ -331,6 +338,11 @@ def connected() -> bool:
     """
     members = _members.copy()
     return bool(members) and all(member.connected for member in members)
+
+
+def _default_member_id() -> str:
+    host = re.sub(r"[^A-Za-z0-9_-]", "_", socket.gethostname().partition(".")[0])[:63]
+    return f"{host or 'unknown'}-{os.getpid()}-{secrets.token_hex(6)}"
 
 
 def _preparing(

@@ -21,16 +21,9 @@ from ._access import Access, ConnectionOptions
 from ._blocking import Caller
 from ._errors import InvalidSetting, NoRoute, NotOwner, Refused
 from ._guard import KEYS_TOPIC
-from ._hashes import HASHES
+from ._hashes import HASHES, partition_of
 from ._keys import check_name, group_path
-from ._routes import (
-    ANSWER_SECONDS,
-    NO_OWNER,
-    PAUSE_MAX_SECONDS,
-    PAUSE_MIN_SECONDS,
-    Route,
-    Table,
-)
+from ._routes import NO_OWNER, PAUSE_MAX_SECONDS, PAUSE_MIN_SECONDS, Route, Table
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -39,6 +32,7 @@ T = TypeVar("T")
 
 # Outlasts the session of an owner that has crashed.
 TIMEOUT_SECONDS = 30.0
+LOOKUP_SECONDS = 1.5
 
 # By name, because these HTTP clients are not dependencies and share no base class.
 _CONNECTION_ERRORS = {
@@ -129,7 +123,7 @@ class Router:
             try:
                 return await io.send(send, address)
             except Exception as error:
-                if not isinstance(error, NotOwner) and not _is_connection_error(error):
+                if not _is_misdirected(error) and not _is_connection_error(error):
                     raise
                 await self._wait_for_change(io, key, known, min(time.monotonic() + pause, end))
                 if time.monotonic() >= end:
@@ -165,7 +159,7 @@ class Router:
             return table.routes.get(key)
         if not (partitions := table.partitions):
             return None
-        return table.routes.get(HASHES[self._hash](key.encode()) % partitions, NO_OWNER)
+        return table.routes.get(partition_of(key, partitions, self._hash), NO_OWNER)
 
     def _look_up(self, key: str, end: float) -> Route:
         query = {"key": key}
@@ -174,7 +168,7 @@ class Router:
         seconds = max(end - time.monotonic(), PAUSE_MAX_SECONDS)
         try:
             path = f"{self._path}?{urlencode(query)}"
-            routes = self._caller.call("GET", path, None, seconds, ANSWER_SECONDS)["routes"]
+            routes = self._caller.call("GET", path, None, seconds, LOOKUP_SECONDS)["routes"]
         except Refused as error:
             if error.code != "UNKNOWN_GROUP":
                 raise
@@ -247,7 +241,17 @@ def _finish(coroutine: Coroutine[Any, Any, T]) -> T:
     raise AssertionError("a blocking call has suspended")
 
 
+def _is_misdirected(error: Exception) -> bool:
+    """`NotOwner`, or an HTTP client's own error for status 421."""
+    response = getattr(error, "response", None)
+    status = getattr(error, "status", None) or getattr(response, "status_code", None)
+    return isinstance(error, NotOwner) or status == 421
+
+
 def _is_connection_error(error: Exception) -> bool:
+    # requests reports a slow response body as a connection error.
+    if any(type(cause).__name__ == "ReadTimeoutError" for cause in error.args):
+        return False
     if isinstance(error, URLError):
         return isinstance(error.reason, OSError) and not isinstance(error.reason, ssl.SSLError)
     if isinstance(error, socket.gaierror) or getattr(error, "errno", None) in _UNREACHABLE:

@@ -20,8 +20,11 @@ from ._machine import Json
 from ._native import Mailbox
 from ._tasks import sleep
 
-WAIT_MS = 20_000
-ANSWER_SECONDS = 3.0
+# Polls are short, so that a silent node is noticed within 2 s.
+WAIT_MS = 1_000
+# The time for the response doubles with each failure: a table can have 100,000 routes.
+RESPONSE_MIN_SECONDS = 0.8
+RESPONSE_MAX_SECONDS = 10.0
 PAUSE_MIN_SECONDS = 0.05
 PAUSE_MAX_SECONDS = 1.0
 # A failure is a warning from this many in a row. One failed node is routine.
@@ -71,7 +74,7 @@ class Table:
         failures = 0
         while True:
             try:
-                self._apply(await self._poll())
+                self._apply(await self._poll(failures))
                 failures = 0
                 continue
             except (NoAnswer, Refused) as error:
@@ -84,12 +87,13 @@ class Table:
             pause = min(PAUSE_MIN_SECONDS * 2 ** min(failures - 1, 8), PAUSE_MAX_SECONDS)
             await sleep(random.uniform(pause / 2, pause))
 
-    async def _poll(self) -> Json:
+    async def _poll(self, failures: int) -> Json:
         query: Json = {} if self._topic is None else {"topic": self._topic}
         if self._revision is not None:
             query |= {"since": self._revision, "wait_ms": WAIT_MS}
         self._client.identity.follow_majority()
-        path, seconds = f"{self._path}?{urlencode(query)}", WAIT_MS / 1_000 + ANSWER_SECONDS
+        allowance = min(RESPONSE_MIN_SECONDS * 2 ** min(failures, 8), RESPONSE_MAX_SECONDS)
+        path, seconds = f"{self._path}?{urlencode(query)}", WAIT_MS / 1_000 + allowance
         found = await request_once(self._client, "GET", path, None, seconds)
         if not {"revision", "complete", "routes"} <= found.keys():
             raise NoAnswer("a server that is not Baton: check the addresses")

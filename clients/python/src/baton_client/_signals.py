@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import atexit
 import os
 import signal
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -11,8 +13,12 @@ from contextlib import contextmanager
 from types import FrameType
 from typing import Any, Protocol
 
+from ._log import log, names
+
 # Wrappers such as `timeout` and `uv run` pass on a Ctrl-C that the process has also got itself.
 DUPLICATE_SECONDS = 0.2
+# How long other threads may outlive the main thread after a signal.
+LINGER_SECONDS = 5.0
 
 # The handlers that the program had before.
 _former: dict[signal.Signals, Any] = {}
@@ -32,6 +38,7 @@ class Signals:
 
     def __init__(self) -> None:
         self._asked_at: float | None = None
+        self.number = 0
         # Called in the signal handler.
         self.on_signal: Callable[[], None] = lambda: None
 
@@ -40,7 +47,7 @@ class Signals:
 
     def handle(self, number: int, _frame: FrameType | None) -> None:
         if self._asked_at is None:
-            self._asked_at = time.monotonic()
+            self._asked_at, self.number = time.monotonic(), number
             self.on_signal()
         elif number == signal.SIGINT and time.monotonic() - self._asked_at > DUPLICATE_SECONDS:
             signal.signal(signal.SIGINT, signal.SIG_DFL)
@@ -64,6 +71,26 @@ def stop_signals(wanted: bool) -> Iterator[Signals]:
         _restore(before)
         if is_outermost:
             _former.clear()
+        if signals.is_set() and _lingering_threads():
+            threading.Thread(target=_exit_after_main, args=[signals.number], daemon=True).start()
+
+
+def _lingering_threads() -> list[str]:
+    main = threading.main_thread()
+    return [t.name for t in threading.enumerate() if not t.daemon and t is not main]
+
+
+def _exit_after_main(number: int) -> None:
+    """Without the library's handler, the signal would have ended these threads too."""
+    threading.main_thread().join()
+    time.sleep(LINGER_SECONDS)
+    if threads := _lingering_threads():
+        try:
+            log.warning("exiting after a signal, with threads still running: %s", names(threads))
+            atexit._run_exitfuncs()
+            sys.stdout.flush()
+        finally:
+            os._exit(128 + number)
 
 
 def _restore(handlers: dict[signal.Signals, Any]) -> None:

@@ -14,6 +14,7 @@ from . import _calls, _cpu
 from ._errors import KafkaError
 from ._guard import Guard
 from ._log import default_logging
+from ._machine import Partition as Partition
 from ._member import Member, Options
 from ._positions import ASK_SECONDS, COMMIT_SECONDS, POLL_SECONDS, Position, Positions
 from ._run import join_with, refuse_prepare

@@ -25,6 +25,13 @@ from ._turns import turn
 C = TypeVar("C")
 T = TypeVar("T")
 
+# For programs that run the fence themselves. Each takes the resource and the token.
+REGISTER = """insert into baton_fence (resource, token) values (%s, %s)
+on conflict (resource) do update set token = excluded.token
+where baton_fence.token <= excluded.token"""
+CHECK = """select set_config('idle_in_transaction_session_timeout', '5000', true)
+from baton_fence where resource = %s and token = %s for share"""
+
 
 def register(connection: Any, guard: Guard, timeout: float = REGISTER_SECONDS) -> None:
     """Makes this process the owner in the database, and commits. Call it before the first read.
@@ -136,4 +143,4 @@ def _plain_cursor(database: Any) -> Any:
     return database.cursor()
 
 
-__all__ = ["TABLE", "Lost", "fence", "fenced", "register"]
+__all__ = ["CHECK", "REGISTER", "TABLE", "Lost", "fence", "fenced", "register"]

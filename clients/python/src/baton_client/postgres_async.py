@@ -15,6 +15,7 @@ from ._errors import Lost
 from ._fence import IDLE_SECONDS, REGISTER_SECONDS, TABLE, Step, Steps
 from ._guard import Guard
 from ._turns import async_turn
+from .postgres import CHECK, REGISTER
 
 C = TypeVar("C")
 T = TypeVar("T")
@@ -101,4 +102,4 @@ def _is_asyncpg(connection: Any) -> bool:
     return hasattr(connection, "fetchrow")
 
 
-__all__ = ["TABLE", "Lost", "fence", "fenced", "register"]
+__all__ = ["CHECK", "REGISTER", "TABLE", "Lost", "fence", "fenced", "register"]
