@@ -3,8 +3,8 @@
 /** `murmur2` as in Java and kafkajs, `crc32` as in librdkafka. */
 export type Hash = 'murmur2' | 'crc32';
 
-/** @internal */
-export function partitionOf(key: string, hash: Hash, partitions: number): number {
+/** The partition to which a `Router` sends the key, in a topic with this many partitions. */
+export function partitionOf(key: string, partitions: number, hash: Hash = 'murmur2'): number {
   const bytes = Buffer.from(key);
   return (hash === 'crc32' ? crc32(bytes) : murmur2(bytes) & 0x7fffffff) % partitions;
 }

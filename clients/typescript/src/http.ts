@@ -13,6 +13,10 @@ const BODY_MAX = 64 << 20;
 const HEDGE_MS = 150;
 /** How long the first request waits for the servers to name their clusters. */
 const SURVEY_MS = 500;
+/** How long a server that has failed is not followed as the leader. */
+const AVOID_MS = 10_000;
+/** One address can lead to several nodes, so a rejected token gets at least this many attempts. */
+const TOKEN_ATTEMPTS = 3;
 /** The time limit of one attempt of a request that is retried, and the pause before the next. */
 export const ATTEMPT_MS = 1_500;
 export const RETRY_MS = 200;
@@ -21,6 +25,8 @@ export interface Settings {
   servers: string[];
   /** The certificates of the CA, as PEM. */
   ca?: string | undefined;
+  /** Read again after a failure, because the CA may have been replaced. */
+  caFile?: string | undefined;
   token?: string | undefined;
   /** Read before each request. While it is unreadable, the last token is used. */
   tokenFile?: string | undefined;
@@ -90,6 +96,12 @@ export function readToken(file: string): string {
   return cleanToken(readFileSync(file, 'utf8'));
 }
 
+export function readCertificates(file: string): string {
+  const text = readFileSync(file, 'utf8');
+  if (!text.includes('CERTIFICATE-----')) throw new Error('it has no certificate in PEM format');
+  return text;
+}
+
 export function groupPath(group: string): string {
   return `/v1/groups/${encodeURIComponent(group)}`;
 }
@@ -110,6 +122,8 @@ export class Client {
     http: new http.Agent({ keepAlive: true }),
     https: new https.Agent({ keepAlive: true }),
   };
+  readonly #avoidedUntil = new Map<number, number>();
+  #ca: string | undefined;
   #token: string | undefined;
   #turn = 0;
   /** Why the token file could not be read the last time. */
@@ -122,6 +136,7 @@ export class Client {
   ) {
     this.#servers = settings.servers.map((text) => parseServer(text, settings.ca !== undefined));
     this.identity = new Identity(this.#servers.map(addressOf), settings.cluster);
+    this.#ca = settings.ca;
     this.#token = settings.token;
     for (const { hostname } of this.#servers) void this.#resolver.refresh(hostname);
   }
@@ -135,6 +150,19 @@ export class Client {
     options: { hedged?: boolean; signal?: AbortSignal } = {},
   ): Promise<Answer> {
     if (this.identity.needsSurvey) await this.#survey();
+    for (let left = Math.max(this.#servers.length, TOKEN_ATTEMPTS); ; left -= 1) {
+      const answer = await this.#attempt(method, path, body, timeout, options);
+      if (answer.failure?.code !== 'UNAUTHENTICATED' || left === 1) return answer;
+    }
+  }
+
+  async #attempt(
+    method: string,
+    path: string,
+    body: unknown,
+    timeout: number,
+    options: { hedged?: boolean; signal?: AbortSignal },
+  ): Promise<Answer> {
     if (options.signal?.aborted) return noAnswer('the request was cancelled');
     const first = this.#turn;
     const end = new AbortController();
@@ -160,7 +188,11 @@ export class Client {
     try {
       return await Promise.any(calls);
     } catch (error) {
-      if (!options.signal?.aborted) this.#skip(first);
+      if (!options.signal?.aborted) {
+        this.#avoid(first);
+        this.#readCa();
+        if (this.#turn === first) this.#turn = (first + 1) % this.#servers.length;
+      }
       const reason = describe((error as AggregateError).errors[0]);
       return noAnswer(`no answer from ${this.settings.servers[first] ?? ''}: ${reason}`);
     } finally {
@@ -208,6 +240,14 @@ export class Client {
     this.identity.choose(new Map(answers.flat()));
   }
 
+  #readCa(): void {
+    try {
+      if (this.settings.caFile) this.#ca = readCertificates(this.settings.caFile);
+    } catch {
+      // The file is being replaced.
+    }
+  }
+
   #readToken(): void {
     if (this.settings.tokenFile === undefined) return;
     try {
@@ -230,8 +270,8 @@ export class Client {
     );
     const status = response.statusCode ?? 0;
     const answer = interpret(status, text);
-    // Behind a load balancer, only a new connection can reach another node.
-    if (!answer || status >= 500) disconnect();
+    const hasFailed = status === 401 || status >= 500;
+    if (!answer || hasFailed) disconnect();
     if (!answer) {
       const name = `${status} ${http.STATUS_CODES[status] ?? ''}`.trim();
       throw new Error(`HTTP ${name} from a proxy or another server, not from Baton`);
@@ -242,17 +282,14 @@ export class Client {
       disconnect();
       throw error;
     }
-    if (status === 401 && this.#token) {
-      this.#readToken();
-      if (request.headers.authorization !== `Bearer ${this.#token}`) {
-        throw new Error('the API token was rotated during the request');
-      }
-    }
+    if (status === 401) this.#avoid(index);
+    else if (hasFailed) this.#disconnect(index);
     const leader = this.#servers.findIndex(
       ({ host, tls }) => host === response.headers['x-baton-leader'] && tls === server.tls,
     );
-    if (leader >= 0) this.#turn = leader;
-    else if (status >= 500) this.#skip(index);
+    const isAvoided = performance.now() < (this.#avoidedUntil.get(leader) ?? 0);
+    if (leader >= 0 && !isAvoided && status !== 401) this.#turn = leader;
+    else this.#turn = (index + Number(hasFailed)) % this.#servers.length;
     return answer;
   }
 
@@ -269,7 +306,7 @@ export class Client {
     const options = { hostname, port, method, path: prefix + path, signal, headers, lookup };
     const response = await new Promise<http.IncomingMessage>((resolve, reject) => {
       const request = tls
-        ? https.request({ ...options, agent: this.#agents.https, ca: this.settings.ca })
+        ? https.request({ ...options, agent: this.#agents.https, ca: this.#ca })
         : http.request({ ...options, agent: this.#agents.http });
       if (this.mode.isBackground) request.on('socket', (socket) => socket.unref());
       request.on('response', resolve).on('error', reject).end(content);
@@ -285,8 +322,17 @@ export class Client {
     return { response, text: Buffer.concat(parts).toString(), disconnect: () => socket.destroy() };
   }
 
-  #skip(index: number): void {
-    if (this.#turn === index) this.#turn = (index + 1) % this.#servers.length;
+  #avoid(index: number): void {
+    this.#avoidedUntil.set(index, performance.now() + AVOID_MS);
+    this.#disconnect(index);
+  }
+
+  /** Behind a load balancer or a shared name, only a new connection reaches another node. */
+  #disconnect(index: number): void {
+    this.#resolver.rotate(this.#servers[index]?.hostname ?? '');
+    for (const agent of Object.values(this.#agents)) {
+      for (const socket of Object.values(agent.freeSockets).flat()) socket?.destroy();
+    }
   }
 }
 

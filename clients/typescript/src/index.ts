@@ -1,6 +1,6 @@
 export { BatonError, Lost, NotOwner } from './errors.js';
 export { Guard, sleep } from './guard.js';
-export type { Hash } from './hash.js';
+export { partitionOf, type Hash } from './hash.js';
 export { Keys, type KeyInfo, type KeysChange, type Names } from './keys.js';
 export type { Logger } from './log.js';
 export { Member, type Handler } from './member.js';

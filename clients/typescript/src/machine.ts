@@ -528,7 +528,10 @@ export class Machine {
 
   #resetIncarnation(): void {
     this.incarnation = this.entropy();
-    if (this.config.member_id_is_random) this.config.member_id = hex128(this.entropy());
+    if (this.config.member_id_is_random) {
+      const [prefix, digits] = [/^.*-/.exec(this.config.member_id)?.[0], hex128(this.entropy())];
+      this.config.member_id = prefix ? prefix + digits.slice(0, 12) : digits;
+    }
     // The process that replaced this one is alive.
     this.config.predecessor_dead = false;
     this.seen = this.#applied = 0;

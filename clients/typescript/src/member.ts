@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto';
+import { hostname } from 'node:os';
 // Not the global timers, which a program or its test framework can replace.
 import { clearInterval, setInterval } from 'node:timers';
 import { Worker } from 'node:worker_threads';
@@ -12,7 +13,7 @@ import { list, Log } from './log.js';
 import type { Config } from './machine.js';
 import { checkOptions, httpSettings, type Connection, type Options } from './options.js';
 import { Preparations } from './preparations.js';
-import { KEYS_TOPIC, SharedTimes } from './shared.js';
+import { idOf, idOfKey, KEYS_TOPIC, SharedTimes } from './shared.js';
 import type { FromThread, Question, ThreadData, ToThread } from './shared.js';
 import code from './thread-code.js';
 import { checkHandler, Handlers } from './work.js';
@@ -138,7 +139,12 @@ export class Member<State = void> {
    * `prepare`, only once the handler has its state.
    */
   guard(key: string): Guard | undefined {
-    return typeof key === 'string' ? this.#handlers.guard(key) : undefined;
+    return typeof key === 'string' ? this.#handlers.guard(idOfKey(key)) : undefined;
+  }
+
+  /** As `guard`, for a partition of a topic. */
+  guardOf(topic: string, partition: number): Guard | undefined {
+    return this.#handlers.guard(idOf({ topic, partition }));
   }
 
   /** As `Keys.add`, for the member's group. */
@@ -156,6 +162,11 @@ export class Member<State = void> {
   /** Whether the member has a valid lease now, with or without partitions. For health probes. */
   get connected(): boolean {
     return !this.#hasEnded && now() + STEP < this.#times.deadline;
+  }
+
+  /** Whether the member has left or failed, for a liveness probe. `ended` has the error. */
+  get hasEnded(): boolean {
+    return this.#hasEnded;
   }
 
   /**
@@ -330,10 +341,18 @@ function malformed(offset: number, metadata: unknown): string | undefined {
   return Buffer.byteLength(metadata) > METADATA_BYTES ? 'OFFSET_METADATA_TOO_LARGE' : undefined;
 }
 
+function defaultMemberId(): string {
+  const host = hostname()
+    .replace(/\..*/, '')
+    .replace(/[^\w-]/g, '_')
+    .slice(0, 63);
+  return `${host || 'unknown'}-${process.pid}-${randomBytes(6).toString('hex')}`;
+}
+
 function machineConfig<State>(options: Options<State>): Config {
   return {
     topics: [options.topic ?? [], options.keys ? KEYS_TOPIC : []].flat(),
-    member_id: options.memberId ?? randomBytes(16).toString('hex'),
+    member_id: options.memberId ?? defaultMemberId(),
     member_id_is_random: !options.memberId,
     rebalance_timeout_ms: Math.ceil(options.rebalanceTimeout ?? 60_000),
     instance_id: options.instanceId ?? null,

@@ -1,9 +1,8 @@
 // The options of a member, and their validation.
-import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { inspect, types } from 'node:util';
 import { describe, invalidSetting } from './errors.js';
-import { cleanToken, parseServer, readToken, type Settings } from './http.js';
+import { cleanToken, parseServer, readCertificates, readToken, type Settings } from './http.js';
 import type { Logger } from './log.js';
 import { KEYS_TOPIC } from './shared.js';
 import type { Upcoming } from './upcoming.js';
@@ -35,7 +34,7 @@ export interface Options<State = void> extends Connection {
   topic?: string | string[] | undefined;
   /** Where this process accepts requests, such as `10.0.3.4:8080`. A `Router` returns this text. */
   address?: string | undefined;
-  /** The name of this process in the group. Default: a random one. */
+  /** The name of this process in the group. Default: HOST-PID-RANDOM. */
   memberId?: string | undefined;
   /** Makes the member static: its partitions wait for one session while it restarts. */
   instanceId?: string | undefined;
@@ -192,7 +191,7 @@ export function httpSettings(options: Connection): Settings {
   if (cluster !== undefined && !/^[0-9a-f]{32}$/.test(cluster)) {
     throw invalidSetting('cluster must be the 32 hexadecimal digits that `baton cluster` shows');
   }
-  return { servers, ca, cluster, ...credentials(options) };
+  return { servers, ca, caFile: file && resolve(file), cluster, ...credentials(options) };
 }
 
 /** @internal */
@@ -207,12 +206,6 @@ function credentials(options: Connection): Pick<Settings, 'token' | 'tokenFile'>
   const file = options.tokenFile || variable('BATON_TOKEN_FILE');
   if (!file) return {};
   return { token: load(`the token file ${file}`, () => readToken(file)), tokenFile: resolve(file) };
-}
-
-function readCertificates(file: string): string {
-  const text = readFileSync(file, 'utf8');
-  if (!text.includes('CERTIFICATE-----')) throw new Error('it has no certificate in PEM format');
-  return text;
 }
 
 function load(what: string, read: () => string): string {

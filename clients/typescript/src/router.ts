@@ -7,9 +7,11 @@ import { checkConnection, checkKey, httpSettings, isTopic, type Connection } fro
 
 /** Outlasts the session of an owner that has crashed. */
 const TIMEOUT_MS = 30_000;
-const POLL_MS = 20_000;
-/** The time for a response, which can have 100,000 routes. */
-const TABLE_MS = 5_000;
+/** Polls are short, so that a silent node is noticed within 2 s. */
+const POLL_MS = 1_000;
+/** The time for the response grows with the pause after failures: it can have 100,000 routes. */
+const RESPONSE_MIN = 800;
+const RESPONSE_MAX = 10_000;
 const PAUSE_MIN = 50;
 const PAUSE_MAX = 1_000;
 /** The codes of Node.js, and of its `fetch`, for a connection that fails or breaks. */
@@ -93,7 +95,7 @@ export class Router {
       try {
         return await send(address);
       } catch (cause) {
-        if (!(cause instanceof NotOwner) && !isConnectionError(cause)) throw cause;
+        if (!isMisdirected(cause) && !isConnectionError(cause)) throw cause;
         await this.#wait(pause, end, () => (this.#route(key)?.address ?? address) !== address);
         if (performance.now() < end) continue;
         const text = `no owner of ${key} accepted the request in time: ${address}`;
@@ -136,7 +138,7 @@ export class Router {
   #route(key: string): Route | undefined {
     if (this.#topic === undefined) return this.#table.get(key);
     if (!this.#partitions) return undefined;
-    return this.#table.get(partitionOf(key, this.#hash, this.#partitions));
+    return this.#table.get(partitionOf(key, this.#partitions, this.#hash));
   }
 
   /** Asks for a key that is not in the table, since it may be brand new. Throws for a refusal. */
@@ -197,7 +199,7 @@ export class Router {
       if (since !== undefined) query.set('since', String(since));
       if (since !== undefined) query.set('wait_ms', String(POLL_MS));
       const path = `${this.#path}?${query.toString()}`;
-      const timeout = TABLE_MS + (since === undefined ? 0 : POLL_MS);
+      const timeout = POLL_MS + Math.min((RESPONSE_MIN * pause) / PAUSE_MIN, RESPONSE_MAX);
       const answer = await this.#client.request('GET', path, undefined, timeout, { signal });
       if (Array.isArray(answer.body?.['routes'])) {
         const routes = answer.body as unknown as Routes;
@@ -233,8 +235,18 @@ function deadlineOf(timeout = TIMEOUT_MS): number {
   return performance.now() + timeout;
 }
 
+/** `NotOwner`, or the error of axios or got for status 421. */
+function isMisdirected(error: unknown): boolean {
+  const { response } = Object(error) as { response?: { status?: unknown; statusCode?: unknown } };
+  return error instanceof NotOwner || (response?.status ?? response?.statusCode) === 421;
+}
+
 /** `fetch` and most HTTP clients wrap the socket's error in errors of their own. */
 function isConnectionError(error: unknown): boolean {
+  // got uses ETIMEDOUT for a slow response too.
+  const { name, event } = Object(error) as { name?: unknown; event?: unknown };
+  if (name === 'TimeoutError')
+    return ['lookup', 'connect', 'secureConnect'].includes(String(event));
   for (let depth = 0; depth < 5; depth += 1) {
     if (CONNECTION_ERRORS.has(codeOf(error))) return true;
     error = (Object(error) as { cause?: unknown }).cause;

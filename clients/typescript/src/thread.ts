@@ -114,7 +114,7 @@ async function send(next: Heartbeat): Promise<void> {
     return;
   }
   const { seen } = machine;
-  machine.handleResponse(next.ticket, outcome(answer), now());
+  machine.handleResponse(next.ticket, outcome(answer, joins), now());
   // The machine can ignore a response, and then still grants from the assignment before it.
   if (answer.body && machine.seen !== seen) assignedKeys = keysOf(answer.body);
   step();
@@ -128,7 +128,7 @@ function keysOf(body: Record<string, unknown>): typeof assignedKeys {
 }
 
 /** What an answer means to the machine. Logs what is new about it. */
-function outcome({ body, failure }: Answer): Outcome {
+function outcome({ body, failure }: Answer, joins: boolean): Outcome {
   if (body && isResponse(body)) {
     reportSuccess(body);
     if (body.accepts?.includes('load')) meter.start(now());
@@ -136,6 +136,8 @@ function outcome({ body, failure }: Answer): Outcome {
     return { response: body };
   }
   reportFailure(failure ?? noAnswer('the heartbeat response did not come from Baton').failure);
+  // Another node may accept the token before the lease expires.
+  if (!joins && failure?.code === 'UNAUTHENTICATED') return null;
   return failure?.problem ? { problem: failure.problem as unknown as Problem } : null;
 }
 
