@@ -2,7 +2,6 @@ package baton
 
 import (
 	"cmp"
-	"crypto/x509"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -55,17 +54,16 @@ func (c Connection) client(group string) (*transport.Client, *logger, error) {
 	return transport.New(s), log, nil
 }
 
-func (c Connection) readCA(s *transport.Settings) error {
+func (c Connection) readCA(s *transport.Settings) (err error) {
 	file := cmp.Or(c.CA, variable("BATON_CA"))
 	if file == "" {
 		return nil
 	}
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return ErrInvalidSetting.with("the CA file cannot be used: %w", err)
+	if s.CAFile, err = filepath.Abs(file); err == nil {
+		s.CA, err = transport.ReadCA(file)
 	}
-	if s.CA = x509.NewCertPool(); !s.CA.AppendCertsFromPEM(text) {
-		return ErrInvalidSetting.with("the CA file %s has no certificate in PEM format", file)
+	if err != nil {
+		return ErrInvalidSetting.with("the CA file %s cannot be used: %w", file, err)
 	}
 	return nil
 }

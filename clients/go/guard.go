@@ -85,6 +85,13 @@ func (g *Guard) Check() (token int64, err error) {
 
 // Remaining is how long the grant stays valid if no further heartbeat succeeds, or 0 once it is lost.
 func (g *Guard) Remaining() time.Duration {
+	if l, ok := g.owner.(*lease); ok {
+		l.yield()
+	}
+	return g.validity()
+}
+
+func (g *Guard) validity() time.Duration {
 	left := g.remaining()
 	if left == 0 {
 		g.hasExpired.Store(true)
@@ -102,7 +109,7 @@ func (g *Guard) remaining() time.Duration {
 }
 
 // Active is false as soon as the partition must be released.
-func (g *Guard) Active() bool { return g.ctx.Err() == nil && g.Remaining() > 0 }
+func (g *Guard) Active() bool { return g.Remaining() > 0 && g.ctx.Err() == nil }
 
 // Progress reports that the work continues; see [Options.ProgressTimeout].
 func (g *Guard) Progress() { g.progressed.Store(int64(clock.Now())) }
@@ -176,7 +183,7 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	case <-timer.C:
 	}
 	g, hasGuard := ctx.Value(guardKey{}).(*Guard)
-	return ctx.Err() == nil && (!hasGuard || g.Remaining() > 0)
+	return (!hasGuard || g.Remaining() > 0) && ctx.Err() == nil
 }
 
 func nameOf(p hook.Place) string {

@@ -15,7 +15,8 @@ const (
 	CRC32
 )
 
-func (h Hash) partition(key string, partitions int) int {
+// Partition is where a [Router] sends the key, in a topic with this many partitions.
+func (h Hash) Partition(key string, partitions int) int {
 	sum := murmur2([]byte(key)) & 0x7fffffff
 	if h == CRC32 {
 		sum = crc32.ChecksumIEEE([]byte(key))

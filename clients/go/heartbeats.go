@@ -36,6 +36,8 @@ func (l *lease) memberPath() string {
 // connection looks like a crash.
 func (l *lease) send(h *machine.Heartbeat) {
 	l.heartbeats.awaited = h.Ticket
+	wait := time.Duration(h.Body.WaitMs) * time.Millisecond
+	l.due.CompareAndSwap(int64(machine.Never), int64(clock.Now()+wait+lateAfter))
 	joins := h.Body.Join != nil
 	if joins {
 		// A member joins only without a lease, and after it has stopped all partitions.
@@ -68,11 +70,15 @@ func (l *lease) receive(ticket int, joins bool, r *machine.Response, f *transpor
 	switch {
 	case f == nil:
 		outcome.Response = r
+		l.due.Store(int64(machine.Never))
 		l.logSuccess(r)
 		l.meter.follow(slices.Contains(r.Accepts, "load"), l.handlers.all, clock.Now())
 	case joins && l.program.isSingleton && f.Code == "INVALID_FIELD":
 		l.err = errorOf(f)
 		return
+	case !joins && f.Code == "UNAUTHENTICATED":
+		// Another node may accept the token before the lease expires.
+		l.logFailure(f)
 	case f.Cause == nil:
 		outcome.Problem = &machine.Problem{Code: f.Code, Retriable: f.Retriable, RetryAfterMs: f.RetryAfterMs}
 		fallthrough

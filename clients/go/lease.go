@@ -35,8 +35,10 @@ type lease struct {
 	ctx      context.Context
 	cancel   context.CancelCauseFunc
 	deadline atomic.Int64
-	done     chan struct{}
-	err      error
+	// due is when the first heartbeat since the last accepted one is overdue.
+	due  atomic.Int64
+	done chan struct{}
+	err  error
 
 	mu     sync.Mutex
 	posted []func()

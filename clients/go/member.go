@@ -43,12 +43,17 @@ func Run(ctx context.Context, options Options, handler Handler) error {
 // Singleton is like [Run], but handler runs in exactly one of the processes of the group. It fails
 // with the code INVALID_FIELD if the group has other keys.
 func Singleton(ctx context.Context, options Options, handler Handler) error {
+	return wait(JoinSingleton(ctx, options, handler))
+}
+
+// JoinSingleton is like [Singleton], but returns at once, as [Join] does.
+func JoinSingleton(ctx context.Context, options Options, handler Handler) (*Member, error) {
 	if len(options.Topics) > 0 {
-		return ErrInvalidSetting.with("a singleton cannot have Topics")
+		return nil, ErrInvalidSetting.with("a singleton cannot have Topics")
 	}
 	p := handler.program()
 	options.Keys, p.isSingleton = true, true
-	return wait(start(ctx, options, p))
+	return start(ctx, options, p)
 }
 
 // Join is like [Run], but returns at once. The member leaves when ctx ends; call [Member.Wait]
@@ -93,6 +98,16 @@ func (m *Member) Wait() error {
 	return m.lease.err
 }
 
+// Ended reports whether the member has left or failed. It is meant for liveness probes.
+func (m *Member) Ended() bool {
+	select {
+	case <-m.lease.done:
+		return true
+	default:
+		return false
+	}
+}
+
 // Connected reports whether the member has a valid lease, with or without partitions. It is meant
 // for readiness probes.
 func (m *Member) Connected() bool { return clock.Now() < m.lease.Deadline() }
@@ -101,8 +116,15 @@ func (m *Member) Connected() bool { return clock.Now() < m.lease.Deadline() }
 // to give it back. For a [Warm] member it is also nil until the handler has its state.
 //
 // The member does not wait for work outside handlers when it gives a key back.
-func (m *Member) Guard(key string) *Guard {
-	if w, ok := m.ready.Load(hook.Place{Key: key}); ok && w.(*work).isReady() {
+func (m *Member) Guard(key string) *Guard { return m.guard(hook.Place{Key: key}) }
+
+// GuardOf is like [Member.Guard], for a partition of a topic.
+func (m *Member) GuardOf(topic string, partition int) *Guard {
+	return m.guard(hook.Place{Topic: topic, Partition: partition})
+}
+
+func (m *Member) guard(id hook.Place) *Guard {
+	if w, ok := m.ready.Load(id); ok && w.(*work).isReady() {
 		return w.(*work).guard
 	}
 	return nil

@@ -360,7 +360,7 @@ func TestHashesAreThoseOfKafkaProducers(t *testing.T) {
 			t.Errorf("%s: %d", key, got)
 		}
 	}
-	if got := CRC32.partition("123456789", 1_000); got != 0xcbf43926%1_000 {
+	if got := CRC32.Partition("123456789", 1_000); got != 0xcbf43926%1_000 {
 		t.Error(got)
 	}
 }

@@ -3,7 +3,9 @@ package baton
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"math"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -26,7 +28,7 @@ type Options struct {
 	Topics []string
 	// Address is where this process accepts requests, such as 10.0.3.4:8080. A [Router] returns it.
 	Address string
-	// MemberID is the name of this process in the group. Default: a random one.
+	// MemberID is the name of this process in the group. Default: HOST-PID-RANDOM.
 	MemberID string
 	// InstanceID makes the member static: its partitions wait for one session while it restarts.
 	InstanceID string
@@ -135,9 +137,16 @@ func (o Options) machineConfig(p program) machine.Config {
 			Prepares:           p.prepare != nil,
 			MaxPartitions:      min(o.MaxPartitions, math.MaxInt32),
 		},
-		MemberID:         cmp.Or(o.MemberID, random().String()),
+		MemberID:         cmp.Or(o.MemberID, defaultMemberID()),
 		RandomID:         o.MemberID == "",
 		LongPollMs:       2_000,
 		RequestTimeoutMs: 1_500,
 	}
+}
+
+func defaultMemberID() string {
+	host, _ := os.Hostname()
+	host, _, _ = strings.Cut(host, ".")
+	host = regexp.MustCompile(`[^\w-]`).ReplaceAllString(host, "_")
+	return fmt.Sprintf("%.63s-%d-%.12s", cmp.Or(host, "unknown"), os.Getpid(), random())
 }

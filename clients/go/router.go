@@ -17,11 +17,13 @@ import (
 const (
 	// routeTimeout outlasts the session of an owner that has crashed.
 	routeTimeout = 30 * time.Second
-	routesPoll   = 20 * time.Second
-	// routesTimeout is the time for a response, which can have 100,000 routes.
-	routesTimeout = 5 * time.Second
-	routePauseMin = 50 * time.Millisecond
-	routePauseMax = time.Second
+	// routesPoll is short, so that a silent node is noticed within 2 s.
+	routesPoll = time.Second
+	// The time for the response grows with the pause after failures: it can have 100,000 routes.
+	routesResponseMin = 800 * time.Millisecond
+	routesResponseMax = 10 * time.Second
+	routePauseMin     = 50 * time.Millisecond
+	routePauseMax     = time.Second
 )
 
 // RouterOptions describe a [Router]. The zero value routes named keys.
@@ -164,7 +166,7 @@ func (r *Router) route(key string) route {
 	if r.partitions == 0 {
 		return route{}
 	}
-	return r.table[strconv.Itoa(r.options.Hash.partition(key, r.partitions))]
+	return r.table[strconv.Itoa(r.options.Hash.Partition(key, r.partitions))]
 }
 
 // find asks for a key that is not in the table, since it may be brand new.
@@ -213,14 +215,13 @@ func (r *Router) follow() {
 		if r.client.FollowMajority() {
 			since = ""
 		}
-		query, timeout := url.Values{}, routesTimeout
+		query, timeout := url.Values{}, routesPoll+min(pause/routePauseMin*routesResponseMin, routesResponseMax)
 		if r.options.Topic != "" {
 			query.Set("topic", r.options.Topic)
 		}
 		if since != "" {
 			query.Set("since", since)
 			query.Set("wait_ms", strconv.FormatInt(routesPoll.Milliseconds(), 10))
-			timeout += routesPoll
 		}
 		var response routes
 		request := transport.Request{Method: http.MethodGet, Path: r.path + query.Encode(), Timeout: timeout}

@@ -58,7 +58,9 @@ type backoff struct{ pause, until time.Duration }
 func nextPause(last time.Duration) time.Duration { return min(max(2*last, retryMin), retryMax) }
 
 // isReady reports whether requests may reach the partition.
-func (w *work) isReady() bool { return !w.lacksState.Load() && w.guard.Active() }
+func (w *work) isReady() bool {
+	return !w.lacksState.Load() && w.guard.ctx.Err() == nil && w.guard.validity() > 0
+}
 
 // run waits for the previous work, since two handlers of a partition must not run at once. early is
 // the call of Prepare from before the grant.

@@ -35,7 +35,7 @@ var (
 	// ErrNotCommitted: the function of [Fenced] has returned nil, but its work is not committed
 	// under the fence.
 	ErrNotCommitted = &baton.Error{Code: "NOT_COMMITTED", Message: "the work is not committed"}
-	// ErrNotInTransaction: [FencePgx] was given a pool, or a connection without a transaction.
+	// ErrNotInTransaction: [Fence] or [FencePgx] was given a pool, or a connection without a transaction.
 	ErrNotInTransaction = &baton.Error{Code: "NOT_IN_TRANSACTION", Message: "no transaction is open"}
 	// ErrFenceBlocked: a session that this process cannot terminate holds the fence.
 	ErrFenceBlocked = &baton.Error{Code: "FENCE_BLOCKED", Message: "the fence is locked"}
@@ -64,6 +64,11 @@ func limitsOf(options []Option) (limits, error) {
 		return l, describe(baton.ErrInvalidSetting, "fence timeouts must be 1 ms to 24 days")
 	}
 	return l, nil
+}
+
+// A Querier is *sql.Tx or a wrapper of it, such as GORM's tx.Statement.ConnPool.
+type Querier interface {
+	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }
 
 // A Row is pgx.Row.
@@ -101,7 +106,7 @@ func RegisterPgx[R Row](ctx context.Context, db PgxDB[R], guard *baton.Guard, op
 
 // Fence fences a transaction that the caller has begun and will commit: no newer owner can register
 // until it ends. After an error, such as [baton.ErrLost], the caller must roll back.
-func Fence(ctx context.Context, tx *sql.Tx, guard *baton.Guard, options ...Option) error {
+func Fence(ctx context.Context, tx Querier, guard *baton.Guard, options ...Option) error {
 	return fence(ctx, queryOf(tx.QueryRowContext), guard, options)
 }
 

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -156,7 +157,11 @@ func (m *Machine) refused(t *ticket, p *Problem, now time.Duration) {
 func (m *Machine) resetIncarnation() {
 	m.incarnation = m.entropy()
 	if m.config.RandomID {
-		m.config.MemberID = m.entropy().String()
+		id := m.entropy().String()
+		if end := strings.LastIndex(m.config.MemberID, "-"); end >= 0 {
+			id = m.config.MemberID[:end+1] + id[:12]
+		}
+		m.config.MemberID = id
 	}
 	// The process that replaced this one is alive.
 	m.config.Join.PredecessorDead = false

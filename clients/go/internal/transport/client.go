@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
 	"errors"
@@ -30,13 +29,17 @@ const (
 	hedgeDelay = 150 * time.Millisecond
 	// surveyTimeout is how long the first request waits for the servers to name their clusters.
 	surveyTimeout = 500 * time.Millisecond
+	// tokenAttempts is the least that a rejected token gets: one address can lead to several nodes.
+	tokenAttempts = 3
 )
 
 // Settings say how to reach a cluster.
 type Settings struct {
 	Servers []Server
 	CA      *x509.CertPool
-	Token   string
+	// CAFile is read again when a TLS handshake fails.
+	CAFile string
+	Token  string
 	// TokenFile is read before each request. While it is unreadable, the last token is used.
 	TokenFile string
 	// Cluster is the id of the only cluster to use, in lower case.
@@ -85,9 +88,9 @@ func (f *Failure) Message() string {
 // address: a load balancer may stand in front of nodes that clients cannot reach.
 type Client struct {
 	*Identity
-	settings Settings
-	http     *http.Transport
-	turn     atomic.Int32
+	settings  Settings
+	endpoints map[Server]*endpoint
+	turn      atomic.Int32
 
 	tokenMu      sync.Mutex
 	token        string
@@ -96,19 +99,19 @@ type Client struct {
 
 // New returns a client that has not connected yet.
 func New(s Settings) *Client {
-	// Not http.DefaultTransport, which a program can change, and HTTP/1.1: a node takes a closed
-	// connection for a crash.
-	transport := &http.Transport{
-		TLSClientConfig:     &tls.Config{RootCAs: s.CA, MinVersion: tls.VersionTLS12},
-		TLSHandshakeTimeout: 10 * time.Second,
-		MaxIdleConnsPerHost: 4,
-		IdleConnTimeout:     30 * time.Second,
+	c := &Client{Identity: newIdentity(s), settings: s, endpoints: map[Server]*endpoint{}, token: s.Token}
+	for _, server := range s.Servers {
+		c.endpoints[server] = newEndpoint(s)
 	}
-	return &Client{Identity: newIdentity(s), settings: s, http: transport, token: s.Token}
+	return c
 }
 
 // Close closes the connections that are not in use.
-func (c *Client) Close() { c.http.CloseIdleConnections() }
+func (c *Client) Close() {
+	for _, e := range c.endpoints {
+		e.http.CloseIdleConnections()
+	}
+}
 
 // Persist retries a request that may be carried out twice, until ctx ends.
 func (c *Client) Persist(ctx context.Context, r Request, result any) *Failure {
@@ -142,8 +145,14 @@ func (c *Client) Do(ctx context.Context, r Request, result any) *Failure {
 			return &Failure{Code: "INVALID_FIELD", Detail: err.Error(), Cause: err}
 		}
 	}
-	first := int(c.turn.Load())
-	a := c.firstAnswer(ctx, r, content, first)
+	var first int
+	var a answer
+	for range max(len(c.settings.Servers), tokenAttempts) {
+		first = int(c.turn.Load())
+		if a = c.firstAnswer(ctx, r, content, first); a.failure == nil || a.failure.Code != "UNAUTHENTICATED" {
+			break
+		}
+	}
 	if a.err == nil && a.failure == nil && result != nil {
 		a.err = json.Unmarshal(a.body, result)
 	}
@@ -206,26 +215,35 @@ func (c *Client) ask(ctx context.Context, index int, r Request, content []byte) 
 	if err != nil {
 		return answer{err: err}
 	}
-	if response.StatusCode == http.StatusUnauthorized && c.currentToken() != token {
-		return answer{err: errors.New("the API token was rotated during the request")}
-	}
 	a := interpret(response.StatusCode, body)
 	if a.err == nil {
 		a.err = c.check(server, response.Header.Get(clusterHeader), a.failure == nil)
 	}
-	// Behind a load balancer, only a new connection can reach another node.
-	if a.err != nil || response.StatusCode >= 500 {
-		c.Close()
-	}
-	leader := slices.IndexFunc(c.settings.Servers, func(s Server) bool {
-		return s.host == response.Header.Get("X-Baton-Leader") && s.scheme == server.scheme
-	})
-	if a.err == nil && leader >= 0 {
-		c.turn.Store(int32(leader))
-	} else if a.err == nil && response.StatusCode >= 500 {
-		c.skip(index)
+	if a.err == nil {
+		c.turn.Store(int32(c.chooseNext(index, response)))
 	}
 	return a
+}
+
+// chooseNext returns the server for the next request, given a node's response.
+func (c *Client) chooseNext(index int, response *http.Response) int {
+	servers := c.settings.Servers
+	server, next := servers[index], index
+	if response.StatusCode == http.StatusUnauthorized {
+		c.endpoints[server].avoid()
+		return (index + 1) % len(servers)
+	}
+	if response.StatusCode >= 500 {
+		c.endpoints[server].disconnect()
+		next = (index + 1) % len(servers)
+	}
+	leader := slices.IndexFunc(servers, func(s Server) bool {
+		return s.host == response.Header.Get("X-Baton-Leader") && s.scheme == server.scheme
+	})
+	if leader >= 0 && !c.endpoints[servers[leader]].isAvoided() {
+		return leader
+	}
+	return next
 }
 
 func (c *Client) exchange(
@@ -237,7 +255,7 @@ func (c *Client) exchange(
 		return nil, nil, err
 	}
 	request.Header = header
-	response, err := c.http.RoundTrip(request)
+	response, err := c.endpoints[s].http.RoundTrip(request)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -310,5 +328,6 @@ func (c *Client) currentToken() string {
 }
 
 func (c *Client) skip(index int) {
+	c.endpoints[c.settings.Servers[index]].avoid()
 	c.turn.CompareAndSwap(int32(index), int32((index+1)%len(c.settings.Servers)))
 }
