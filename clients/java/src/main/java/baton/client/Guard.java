@@ -18,6 +18,7 @@ import java.util.concurrent.atomic.DoubleAdder;
  */
 public final class Guard {
   private static final Duration OFFSET_TIMEOUT = Duration.ofSeconds(5);
+  private static final long TIME_SLICE = 10_000_000;
 
   /** What stands behind a guard: a member, or a fake. Times are those of the lease clock. */
   interface Owner {
@@ -43,6 +44,9 @@ public final class Guard {
   volatile long progressed = Clock.now();
   /** The handler asks this guard whether to continue, so it may stop without an interrupt. */
   volatile boolean isConsulted;
+  /** From when on the handler only waits for a processor, as far as the library knows. */
+  volatile long runnableAt = Machine.NEVER;
+  private long turnBegan = System.nanoTime();
   private final long token;
   private final CountDownLatch stopped = new CountDownLatch(1);
 
@@ -128,13 +132,19 @@ public final class Guard {
 
   /** {@link #sleep} for the library's own calls. */
   boolean pause(Duration duration) throws InterruptedException {
+    long nanos = TimeUnit.NANOSECONDS.convert(duration);
     try {
       if (mayContinue()) {
-        stopped.await(TimeUnit.NANOSECONDS.convert(duration), TimeUnit.NANOSECONDS);
+        expectTurn(nanos);
+        stopped.await(nanos, TimeUnit.NANOSECONDS);
       }
     } catch (InterruptedException e) {
       if (mayContinue()) {
         throw e;
+      }
+    } finally {
+      if (nanos > 0) {
+        beginTurn();
       }
     }
     if (mayContinue()) {
@@ -196,9 +206,29 @@ public final class Guard {
     return Math.max(Math.min(deadline, end) - Clock.STEP - Clock.now(), 0);
   }
 
+  /** Also yields, because virtual threads are not time-sliced. */
   private void noteCall() {
-    if (!isConsulted && interruption.thread() == Thread.currentThread()) {
-      isConsulted = true;
+    if (interruption.thread() != Thread.currentThread()) {
+      return;
+    }
+    isConsulted = true;
+    if (System.nanoTime() - turnBegan > TIME_SLICE) {
+      runnableAt = Clock.now();
+      Thread.yield();
+      beginTurn();
+    }
+  }
+
+  private void expectTurn(long delay) {
+    if (delay > 0 && interruption.thread() == Thread.currentThread()) {
+      runnableAt = Clock.now() + Math.min(delay, Machine.NEVER / 2);
+    }
+  }
+
+  private void beginTurn() {
+    if (interruption.thread() == Thread.currentThread()) {
+      runnableAt = Machine.NEVER;
+      turnBegan = System.nanoTime();
     }
   }
 

@@ -12,7 +12,8 @@ public enum Hash {
   /** The hash of librdkafka. */
   CRC32;
 
-  int partition(String key, int partitions) {
+  /** Returns where a {@link Router} sends the key, in a topic with this many partitions. */
+  public int partition(String key, int partitions) {
     byte[] data = key.getBytes(UTF_8);
     if (this == MURMUR2) {
       return (murmur2(data) & 0x7fffffff) % partitions;

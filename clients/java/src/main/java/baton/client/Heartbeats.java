@@ -6,7 +6,6 @@ import baton.client.internal.Clock;
 import baton.client.internal.Failure;
 import baton.client.internal.Json;
 import baton.client.internal.Machine;
-import baton.client.internal.Threads;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.HashSet;
@@ -41,11 +40,11 @@ final class Heartbeats {
     }
     long timeoutMs = h.timeoutMs() + new Json(h.body()).number("wait_ms");
     var request = new Request("POST", path() + "/heartbeat", h.body(), timeoutMs, "lease_ms");
-    Threads.IO.execute(() -> {
+    lease.io.execute(() -> {
       try {
         Json response = lease.client.send(request, h.hedged());
         lease.post(() -> receive(h.ticket(), joins, response, null));
-      } catch (Failure | InterruptedException | RuntimeException | Error e) {
+      } catch (Failure | InterruptedException | RuntimeException e) {
         Failure failure = e instanceof Failure own ? own : new Failure(e.toString());
         lease.post(() -> receive(h.ticket(), joins, null, failure));
       }
@@ -104,7 +103,9 @@ final class Heartbeats {
           failure.isRetriable() ? Level.WARNING : Level.ERROR,
           "heartbeat failed, retrying: " + failure.code() + ": " + failure.getMessage());
     }
-    Json problem = failure == null ? null : failure.problem();
+    // Another node may accept the token before the lease expires.
+    boolean isRefused = failure != null && (joins || !failure.is("UNAUTHENTICATED"));
+    Json problem = isRefused ? failure.problem() : null;
     lease.machine.handleOutcome(ticket, response, problem, Clock.now());
     lease.applyEffects();
     lease.scheduleStep();

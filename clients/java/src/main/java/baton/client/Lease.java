@@ -6,6 +6,7 @@ import baton.client.internal.Client;
 import baton.client.internal.Clock;
 import baton.client.internal.Effect;
 import baton.client.internal.Machine;
+import baton.client.internal.MemberIds;
 import baton.client.internal.Threads;
 import java.lang.System.Logger.Level;
 import java.math.BigInteger;
@@ -17,10 +18,10 @@ import java.util.OptionalLong;
 import java.util.PriorityQueue;
 import java.util.Queue;
 import java.util.concurrent.BlockingQueue;
-import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Executor;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 
 /**
@@ -45,8 +46,11 @@ final class Lease implements Guard.Owner {
   final Machine machine;
   final Handlers handlers = new Handlers(this);
   final Preparations preparations = new Preparations(this);
-  final CountDownLatch done = new CountDownLatch(1);
+  final Executor io = task -> Threads.IO.execute(watched(task));
+  final AtomicInteger runningHandlers = new AtomicInteger();
   volatile BatonException error;
+  /** A handler was still running at the end. */
+  volatile boolean hasTimedOut;
 
   private final Heartbeats heartbeats = new Heartbeats(this);
   private final Offsets offsets;
@@ -54,6 +58,7 @@ final class Lease implements Guard.Owner {
   private final Queue<Timer> timers = new PriorityQueue<>(Comparator.comparingLong(Timer::at));
   private final Executor starter = Threads.serial("baton-starter");
   private volatile long deadline;
+  private volatile Error fault;
   private long stepAt;
   private long watchAt;
   private long reportAt = Machine.NEVER;
@@ -65,20 +70,14 @@ final class Lease implements Guard.Owner {
     this.program = program;
     SecureRandom random = new SecureRandom();
     boolean isRandomId = options.memberId == null;
-    String id = isRandomId ? Machine.hex(new BigInteger(128, random)) : options.memberId;
+    String id = isRandomId ? MemberIds.generate(random) : options.memberId;
     var join = options.join(program.isSingleton(), program.prepares());
     var config = new Machine.Config(join, id, isRandomId, 2_000, Client.ATTEMPT_MS);
     machine = new Machine(config, () -> new BigInteger(128, random));
     log = new Log(options.group);
     client = options.connection.client(log);
-    offsets = new Offsets(client, options.group);
+    offsets = new Offsets(client, io, options.group);
     offsets.identify(machine.memberId(), machine.incarnation());
-  }
-
-  void start() {
-    Thread loop = new Thread(this::run, "baton-lease " + options.group);
-    loop.setDaemon(false);
-    loop.start();
   }
 
   @Override
@@ -111,18 +110,29 @@ final class Lease implements Guard.Owner {
 
   /** Runs the user's code in a new thread. Starting thousands would take the loop too long. */
   void spawn(String name, Runnable task, Consumer<Throwable> ifNoThread) {
-    starter.execute(() -> {
+    starter.execute(watched(() -> {
       try {
-        Thread thread = Threads.HANDLERS.newThread(() -> {
+        Thread thread = options.threadFactory.newThread(watched(() -> {
           CALLER.set(this);
           task.run();
-        });
+        }));
         thread.setName(name);
         thread.start();
-      } catch (OutOfMemoryError e) {
+      } catch (OutOfMemoryError | RuntimeException e) {
         ifNoThread.accept(e);
       }
-    });
+    }));
+  }
+
+  /** An error in the library's own code would leave the loop waiting for the task. */
+  Runnable watched(Runnable task) {
+    return () -> {
+      try {
+        task.run();
+      } catch (Error e) {
+        fault = e;
+      }
+    };
   }
 
   /** Only for the loop, as are the following methods. */
@@ -161,24 +171,41 @@ final class Lease implements Guard.Owner {
     }
   }
 
-  private void run() {
+  /** Is the loop. If it throws, the guards have expired, and only {@link #abort} may follow. */
+  void run() throws InterruptedException {
     try {
-      try {
-        while (!turn() && error == null && Clock.now() < abandonAt) {
-          long next = min(min(stepAt, reportAt), min(watchAt, abandonAt));
-          next = timers.isEmpty() ? next : min(next, timers.peek().at);
-          Runnable task = posted.poll(next - Clock.now(), TimeUnit.NANOSECONDS);
-          if (task != null) {
-            task.run();
-          }
+      while (!turn() && error == null && Clock.now() < abandonAt) {
+        long next = min(min(stepAt, reportAt), min(watchAt, abandonAt));
+        next = timers.isEmpty() ? next : min(next, timers.peek().at);
+        Runnable task = posted.poll(next - Clock.now(), TimeUnit.NANOSECONDS);
+        if (task != null) {
+          task.run();
         }
-      } catch (InterruptedException | RuntimeException | Error e) {
-        error = new BatonException("MEMBER_ENDED", "the lease thread failed: " + e, e);
+        if (fault != null) {
+          throw fault;
+        }
       }
-      end();
     } finally {
-      done.countDown();
+      deadline = 0;
     }
+    end();
+  }
+
+  /** Stops the handlers and leaves. Returns false if one does not return. It can be repeated. */
+  boolean abort() throws InterruptedException {
+    offsets.close();
+    handlers.abandon();
+    preparations.abandon();
+    long end = min(abandonAt, Clock.after(options.shutdownTimeout));
+    while (runningHandlers.get() > 0) {
+      if (Clock.now() > end) {
+        return false;
+      }
+      Thread.sleep(50);
+    }
+    heartbeats.leave(abandonAt);
+    client.disconnect();
+    return true;
   }
 
   /** Does what is due, and returns whether the member is ready to leave. */
@@ -236,10 +263,10 @@ final class Lease implements Guard.Owner {
   }
 
   private void end() {
-    deadline = 0;
     offsets.close();
-    log.about(
-        handlers.abandon(), Level.WARNING, "lost: the member stopped before the handler returned");
+    List<Place> running = handlers.abandon();
+    hasTimedOut = !running.isEmpty();
+    log.about(running, Level.WARNING, "lost: the member stopped before the handler returned");
     preparations.abandon();
     if (error != null) {
       log.write(Level.ERROR, "the member has ended: " + error.getMessage());
@@ -249,6 +276,7 @@ final class Lease implements Guard.Owner {
       log.warn("stopped without leaving, so the session must expire");
     }
     preparations.awaitDiscards(error == null ? abandonAt : Clock.after(options.shutdownTimeout));
+    client.disconnect();
     log.flush();
   }
 }

@@ -63,8 +63,6 @@ final class Log {
       dropped++;
     } else {
       lines.add(line);
-    }
-    if (last == null) {
       writer.execute(this::drain);
     }
   }

@@ -2,14 +2,11 @@ package baton.client;
 
 import baton.client.internal.Clock;
 import baton.client.internal.Machine;
-import baton.client.internal.Signals;
+import baton.client.internal.Partition;
 import baton.client.internal.Threads;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.atomic.AtomicLong;
-import java.util.function.Supplier;
 
 /**
  * This process in a group. It calls a handler for each key or partition that it owns. It retries
@@ -19,27 +16,26 @@ import java.util.function.Supplier;
  * one. Both throw a {@link BatonException} with the code INVALID_SETTING if an option cannot work.
  */
 public final class Member implements AutoCloseable {
-  /** A terminal and a wrapper such as Maven may both pass on one Ctrl-C. */
-  private static final long DUPLICATE_SIGNAL = 500_000_000;
-
-  private final Lease lease;
+  final Supervisor supervisor;
 
   private Member(MemberOptions options, Program<?> program) {
-    lease = new Lease(options, program);
-    lease.start();
+    supervisor = new Supervisor(options, program);
   }
 
   /**
    * Works until SIGTERM, Ctrl-C or an interruption, leaves the group and returns. A second Ctrl-C
-   * ends the process at once.
+   * ends the process at once. After a signal, the process exits at most 5 s after the calling
+   * thread has ended.
+   *
+   * @throws BatonException with SHUTDOWN_TIMEOUT if a handler has not returned in time
    */
   public static void run(MemberOptions options, Handler handler) {
-    untilSignal(() -> start(options, handler));
+    Runs.untilSignal(() -> start(options, handler));
   }
 
   /** Is like {@link #run(MemberOptions, Handler)}, with state that is loaded ahead. */
   public static void run(MemberOptions options, WarmHandler<?> handler) {
-    untilSignal(() -> start(options, handler));
+    Runs.untilSignal(() -> start(options, handler));
   }
 
   /**
@@ -48,7 +44,7 @@ public final class Member implements AutoCloseable {
    * other keys.
    */
   public static void runSingleton(MemberOptions options, Handler handler) {
-    untilSignal(() -> startSingleton(options, handler));
+    Runs.untilSignal(() -> startSingleton(options, handler));
   }
 
   /** Joins in the background. The member keeps the JVM alive until it is closed. */
@@ -68,7 +64,12 @@ public final class Member implements AutoCloseable {
 
   /** Returns whether the member has a valid lease, with or without partitions: for readiness. */
   public boolean isConnected() {
-    return Clock.now() < lease.deadline();
+    return Clock.now() < supervisor.lease.deadline();
+  }
+
+  /** Returns whether the member has left or failed: for liveness. */
+  public boolean hasEnded() {
+    return supervisor.done.getCount() == 0;
   }
 
   /**
@@ -77,15 +78,25 @@ public final class Member implements AutoCloseable {
    * handlers when it gives a key back.
    */
   public Optional<Guard> guard(String key) {
-    return Optional.ofNullable(key)
-        .map(lease.handlers.all::get)
+    return guardOf(key);
+  }
+
+  /** Is like {@link #guard(String)}, for a partition of a topic. */
+  public Optional<Guard> guard(String topic, int partition) {
+    return guardOf(new Partition(topic, partition));
+  }
+
+  private Optional<Guard> guardOf(Object id) {
+    return Optional.ofNullable(id)
+        .map(supervisor.lease.handlers.all::get)
         .filter(Work::isReady)
         .map(w -> w.guard);
   }
 
   /** Returns the keys and partitions that this process works on, in no particular order. */
   public List<Guard> guards() {
-    return lease.handlers.all.values().stream().filter(Work::isReady).map(w -> w.guard).toList();
+    var all = supervisor.lease.handlers.all.values();
+    return all.stream().filter(Work::isReady).map(w -> w.guard).toList();
   }
 
   /**
@@ -94,9 +105,9 @@ public final class Member implements AutoCloseable {
    * @throws BatonException if it has ended by itself
    */
   public void awaitTermination() throws InterruptedException {
-    lease.done.await();
-    if (lease.error != null) {
-      throw lease.error;
+    supervisor.done.await();
+    if (supervisor.error() != null) {
+      throw supervisor.error();
     }
   }
 
@@ -106,33 +117,9 @@ public final class Member implements AutoCloseable {
    */
   @Override
   public void close() {
-    lease.requestStop();
-    if (Lease.CALLER.get() != lease) {
-      Threads.await(lease.done, Machine.NEVER);
-    }
-  }
-
-  private static void untilSignal(Supplier<Member> starter) {
-    CompletableFuture<Member> started = new CompletableFuture<>();
-    AtomicLong firstAt = new AtomicLong();
-    Signals signals = new Signals();
-    boolean isInstalled = signals.install(List.of("TERM", "INT"), name -> {
-      if (firstAt.compareAndSet(0, Clock.now())) {
-        started.thenAccept(member -> member.lease.requestStop());
-      } else if (name.equals("INT") && Clock.now() - firstAt.get() > DUPLICATE_SIGNAL) {
-        Runtime.getRuntime().halt(130);
-      }
-    });
-    try (Member member = starter.get()) {
-      started.complete(member);
-      if (!isInstalled) {
-        Runtime.getRuntime().addShutdownHook(new Thread(member::close, "baton-shutdown"));
-      }
-      member.awaitTermination();
-    } catch (InterruptedException e) {
-      Thread.currentThread().interrupt();
-    } finally {
-      signals.restore();
+    supervisor.requestStop();
+    if (Lease.CALLER.get() != supervisor.lease) {
+      Threads.await(supervisor.done, Machine.NEVER);
     }
   }
 }

@@ -2,12 +2,14 @@ package baton.client;
 
 import baton.client.internal.Json;
 import baton.client.internal.Partition;
+import baton.client.internal.Threads;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.concurrent.ThreadFactory;
 
 /** Describes a {@link Member}. It needs a group, and keys or topics unless it is a singleton. */
 public final class MemberOptions {
@@ -27,6 +29,7 @@ public final class MemberOptions {
   final Duration progressTimeout;
   final Duration shutdownTimeout;
   final Duration finishTimeout;
+  final ThreadFactory threadFactory;
   private final Duration gracePeriod;
 
   private MemberOptions(Builder b) {
@@ -48,6 +51,7 @@ public final class MemberOptions {
     Duration usualFinish = Duration.ofMillis(Math.min(10_000, shutdownTimeout.toMillis() / 5 * 2));
     finishTimeout = b.finishTimeout == null ? usualFinish : b.finishTimeout;
     gracePeriod = b.gracePeriod;
+    threadFactory = b.threadFactory;
   }
 
   /** The default leaves an interrupted handler at least half of its time to clean up. */
@@ -103,6 +107,7 @@ public final class MemberOptions {
     private Duration shutdownTimeout = Duration.ofSeconds(25);
     private Duration finishTimeout;
     private Duration gracePeriod;
+    private ThreadFactory threadFactory = Threads.HANDLERS;
 
     private Builder() {}
 
@@ -136,7 +141,7 @@ public final class MemberOptions {
       return this;
     }
 
-    /** The name of this process in the group. Default: a random one. */
+    /** The name of this process in the group. Default: HOST-PID-RANDOM. */
     public Builder setMemberId(String value) {
       memberId = Checks.optionalName("the member id", value);
       return this;
@@ -212,6 +217,15 @@ public final class MemberOptions {
      */
     public Builder setGracePeriod(Duration value) {
       gracePeriod = Checks.duration("gracePeriod", value);
+      return this;
+    }
+
+    /**
+     * Creates the threads for handlers, prepare and discard. Default: virtual threads if the
+     * runtime has them. These are not time-sliced, so long computations need platform threads.
+     */
+    public Builder setThreadFactory(ThreadFactory value) {
+      threadFactory = Objects.requireNonNull(value);
       return this;
     }
 

@@ -14,6 +14,7 @@ import java.util.Map;
 import java.util.OptionalLong;
 import java.util.Set;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Executor;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Function;
@@ -50,6 +51,7 @@ final class Offsets {
   }
 
   private final Client client;
+  private final Executor io;
   private final String path;
   private final Batcher commits = new Batcher(Offsets::chooseCommits, this::commitRequest);
   private final Batcher reads = new Batcher(Offsets::chooseReads, this::readRequest);
@@ -58,7 +60,8 @@ final class Offsets {
   private volatile Map<String, Object> identity;
   private volatile boolean isClosed;
 
-  Offsets(Client client, String group) {
+  Offsets(Client client, Executor io, String group) {
+    this.io = io;
     this.client = client;
     path = Client.groupPath(group) + "/offsets";
   }
@@ -149,7 +152,7 @@ final class Offsets {
     Json call(Call call, long end) {
       synchronized (this) {
         if (!isRunning) {
-          Threads.IO.execute(this::run);
+          io.execute(this::run);
           isRunning = true;
         }
         waiting.add(call);

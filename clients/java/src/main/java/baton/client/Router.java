@@ -7,11 +7,9 @@ import baton.client.internal.Client.Request;
 import baton.client.internal.Clock;
 import baton.client.internal.Failure;
 import baton.client.internal.Json;
+import baton.client.internal.Retries;
 import baton.client.internal.Threads;
 import java.io.IOException;
-import java.net.SocketTimeoutException;
-import java.net.http.HttpConnectTimeoutException;
-import java.net.http.HttpTimeoutException;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.Map;
@@ -26,9 +24,11 @@ import java.util.function.BooleanSupplier;
  * thread-safe.
  */
 public final class Router implements AutoCloseable {
-  private static final long POLL_MS = 20_000;
-  /** The time for a response, which can have 100,000 routes. */
-  private static final long RESPONSE_MS = 5_000;
+  /** Polls are short, so that a silent node is noticed within 2 s. */
+  private static final long POLL_MS = 1_000;
+  /** The time for the response grows with the pause after failures: it can have 100,000 routes. */
+  private static final long RESPONSE_MIN_MS = 800;
+  private static final long RESPONSE_MAX_MS = 10_000;
   private static final long PAUSE_MIN_MS = 50;
   private static final long PAUSE_MAX_MS = 1_000;
 
@@ -61,6 +61,8 @@ public final class Router implements AutoCloseable {
   /** By name, or with a topic by the number of the partition. */
   private final Map<Object, Route> table = new HashMap<>();
   private int partitions;
+  /** The part of the next poll's query that asks only for changes. */
+  private String since = "";
   private volatile boolean hasPolled, isClosed;
   private volatile Failure lastFailure;
   /** Counted down and replaced after every response. */
@@ -91,10 +93,10 @@ public final class Router implements AutoCloseable {
   }
 
   /**
-   * Calls the sender with the address of the key's owner. After a {@link NotOwnerException} or an
-   * {@link IOException} it is retried, so <b>a request can arrive twice</b>.
+   * Calls the sender with the address of the key's owner. After a {@link NotOwnerException} or a
+   * connection error it is retried, so <b>a request can arrive twice</b>.
    *
-   * @throws IOException if the sender has timed out while it waited for a response
+   * @throws IOException any other one of the sender, such as a response timeout or a parse error
    * @throws BatonException as {@link #address} does
    */
   public <T> T call(String key, Sender<T> sender) throws IOException, InterruptedException {
@@ -103,9 +105,8 @@ public final class Router implements AutoCloseable {
       String address = address(key, end);
       try {
         return sender.send(address);
-      } catch (NotOwnerException | IOException e) {
-        if (e instanceof SocketTimeoutException
-            || (e instanceof HttpTimeoutException && !(e instanceof HttpConnectTimeoutException))) {
+      } catch (IOException | RuntimeException e) {
+        if (!(e instanceof NotOwnerException) && !Retries.isRetriable(e)) {
           throw e;
         }
         await(pause, end, () -> !address.equals(Objects.toString(route(key).address, address)));
@@ -180,27 +181,40 @@ public final class Router implements AutoCloseable {
   }
 
   private void follow() {
-    String since = "";
     try {
       for (long pause = PAUSE_MIN_MS; !isClosed; ) {
-        // The revisions of another cluster mean something else.
-        since = client.followMajority() ? "" : since;
-        String query = (topic == null ? "" : "topic=" + topic + "&") + since;
-        long limitMs = RESPONSE_MS + (since.isEmpty() ? 0 : POLL_MS);
         try {
-          Json routes = get(query, limitMs);
-          apply(routes, null);
-          since = "since=" + routes.number("revision") + "&wait_ms=" + POLL_MS;
-          pause = PAUSE_MIN_MS;
-        } catch (Failure failure) {
-          apply(new Json(null), failure);
-          since = failure.is("UNKNOWN_GROUP") ? "" : since;
-          Thread.sleep(pause);
-          pause = Math.min(2 * pause, PAUSE_MAX_MS);
+          if (poll(POLL_MS + Math.min(pause / PAUSE_MIN_MS * RESPONSE_MIN_MS, RESPONSE_MAX_MS))) {
+            pause = PAUSE_MIN_MS;
+            continue;
+          }
+        } catch (OutOfMemoryError e) {
+          // The table may be half updated.
+          since = "";
         }
+        Thread.sleep(pause);
+        pause = Math.min(2 * pause, PAUSE_MAX_MS);
       }
     } catch (InterruptedException e) {
+      // The router is closed.
+    } finally {
       close();
+      client.disconnect();
+    }
+  }
+
+  private boolean poll(long limitMs) throws InterruptedException {
+    // The revisions of another cluster mean something else.
+    since = client.followMajority() ? "" : since;
+    try {
+      Json routes = get((topic == null ? "" : "topic=" + topic + "&") + since, limitMs);
+      apply(routes, null);
+      since = "since=" + routes.number("revision") + "&wait_ms=" + POLL_MS;
+      return true;
+    } catch (Failure failure) {
+      apply(new Json(null), failure);
+      since = failure.is("UNKNOWN_GROUP") ? "" : since;
+      return false;
     }
   }
 

@@ -2,6 +2,7 @@ package baton.client;
 
 import baton.client.internal.Clock;
 import baton.client.internal.Effect.Grant;
+import baton.client.internal.Machine;
 import java.io.InterruptedIOException;
 import java.lang.System.Logger.Level;
 import java.nio.channels.ClosedByInterruptException;
@@ -27,7 +28,7 @@ final class Work {
   volatile Backoff backoff;
 
   // These belong to the loop.
-  boolean isStopped, isLost, isGivingUp, hasWarned, hasEnded, isConfirmed, isReported;
+  boolean isStopped, isLost, isGivingUp, hasWarned, isStarved, hasEnded, isConfirmed, isReported;
   /** Why another member should get the partition. */
   String reason;
   /** The CPU time of the thread at the last load report. */
@@ -65,20 +66,28 @@ final class Work {
   /** Two handlers of a partition must not run at once. */
   void startAfter(Work earlier) {
     previous = earlier == null ? CompletableFuture.completedFuture(null) : earlier.done;
-    previous.thenRun(() -> lease.spawn("baton " + guard, this::run, error -> {
+    previous.thenRun(lease.watched(this::start));
+  }
+
+  private void start() {
+    guard.runnableAt = Clock.now();
+    lease.spawn("baton " + guard, this::run, error -> {
       phase.set(Phase.OVER);
       lease.post(() -> lease.handlers.giveUp(this, "cannot start a thread: " + error));
       finish();
-    }));
+    });
   }
 
   private void run() {
+    lease.runningHandlers.incrementAndGet();
+    guard.runnableAt = Machine.NEVER;
     try {
       if (phase.compareAndSet(Phase.WAITING, Phase.RUNNING)) {
         guard.interruption.enter();
         retry();
       }
     } finally {
+      lease.runningHandlers.decrementAndGet();
       guard.interruption.exit();
       phase.set(Phase.OVER);
       finish();

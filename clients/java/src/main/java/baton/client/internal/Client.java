@@ -5,14 +5,8 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
 import java.io.IOException;
-import java.net.ConnectException;
+import java.lang.ref.Cleaner;
 import java.net.URLEncoder;
-import java.net.http.HttpClient;
-import java.net.http.HttpRequest;
-import java.net.http.HttpRequest.BodyPublishers;
-import java.net.http.HttpTimeoutException;
-import java.nio.channels.UnresolvedAddressException;
-import java.time.Duration;
 import java.util.ArrayList;
 import java.util.LinkedHashMap;
 import java.util.List;
@@ -24,7 +18,6 @@ import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
-import javax.net.ssl.SSLException;
 
 /**
  * Sends requests to the server that answered last, and to the next one after a failure.
@@ -39,9 +32,12 @@ public final class Client {
 
   private static final long HEDGE_DELAY = MILLISECONDS.toNanos(150);
   private static final long SURVEY_MS = 500;
-  /** The first request of a JVM loads the classes of HTTP and TLS, which can take a second. */
+  /** The first request of a JVM loads the classes of TLS, which can take a second. */
   private static final long SURVEY_FIRST_MS = 2_000;
   private static final String CLUSTER = "X-Baton-Cluster";
+  /** One address can lead to several nodes, so a rejected token gets at least so many attempts. */
+  private static final int TOKEN_ATTEMPTS = 3;
+  private static final Cleaner CLEANER = Cleaner.create();
 
   /** A call of the API. A successful response must have the field {@code expected}, if set. */
   public record Request(String method, String path, Object body, long timeoutMs, String expected) {}
@@ -50,7 +46,7 @@ public final class Client {
   private final Credentials credentials;
   private final Consumer<String> warn;
   private final Identity identity;
-  private final HttpClient http;
+  private final List<Endpoint> endpoints;
   private final AtomicInteger turn = new AtomicInteger();
 
   /** {@code cluster} is empty unless it is pinned. {@code warn} must not block. */
@@ -60,12 +56,14 @@ public final class Client {
     this.credentials = credentials;
     this.warn = warn;
     identity = new Identity(servers.size(), cluster, warn);
-    // HTTP/1.1 without a proxy, because a node takes a closed connection for a crash.
-    HttpClient.Builder builder = HttpClient.newBuilder()
-        .version(HttpClient.Version.HTTP_1_1)
-        .proxy(HttpClient.Builder.NO_PROXY)
-        .executor(Threads.IO);
-    http = (credentials.tls == null ? builder : builder.sslContext(credentials.tls)).build();
+    List<Endpoint> all = servers.stream().map(server -> new Endpoint(server, credentials)).toList();
+    endpoints = all;
+    CLEANER.register(this, () -> all.forEach(Endpoint::disconnect));
+  }
+
+  /** Closes the connections that are not in use. */
+  public void disconnect() {
+    endpoints.forEach(Endpoint::disconnect);
   }
 
   public static String escape(String text) {
@@ -102,14 +100,19 @@ public final class Client {
     if (identity.needsSurvey()) {
       survey();
     }
-    int first = turn.get();
-    try {
-      return firstAnswer(request, first, hedged ? servers.size() : 1);
-    } catch (Failure failure) {
-      if (failure.problem() == null) {
-        skip(first);
+    for (int left = Math.max(servers.size(), TOKEN_ATTEMPTS); ; left--) {
+      int first = turn.get();
+      try {
+        return firstAnswer(request, first, hedged ? servers.size() : 1);
+      } catch (Failure failure) {
+        if (failure.problem() == null) {
+          endpoints.get(first).avoid();
+          turn.compareAndSet(first, (first + 1) % servers.size());
+        }
+        if (!failure.is("UNAUTHENTICATED") || left == 1) {
+          throw failure;
+        }
       }
-      throw failure;
     }
   }
 
@@ -131,6 +134,9 @@ public final class Client {
           try {
             return answer.get();
           } catch (ExecutionException e) {
+            if (e.getCause() instanceof LinkageError permanent) {
+              throw permanent;
+            }
             Failure f = e.getCause() instanceof Failure own ? own : noAnswer(first, e.getCause());
             if (f.problem() != null) {
               throw f;
@@ -140,7 +146,7 @@ public final class Client {
           }
         }
       }
-      throw failure != null ? failure : noAnswer(first, new HttpTimeoutException(""));
+      throw failure != null ? failure : noAnswer(first, "timed out");
     } finally {
       sent.forEach(copy -> copy.cancel(true));
     }
@@ -148,20 +154,20 @@ public final class Client {
 
   private Json ask(int index, Request r) throws Failure, InterruptedException {
     Server server = servers.get(index);
-    HttpRequest.Builder request = HttpRequest.newBuilder(server.uri(r.path))
-        .timeout(Duration.ofMillis(r.timeoutMs))
-        .header("Content-Type", "application/json")
-        .method(r.method, BodyPublishers.ofString(r.body == null ? "" : "" + new Json(r.body)));
+    Map<String, String> headers = new LinkedHashMap<>();
     String token = credentials.token(warn);
     if (!token.isEmpty()) {
-      request.header("Authorization", "Bearer " + token);
+      headers.put("Authorization", "Bearer " + token);
     }
     if (!identity.cluster().isEmpty()) {
-      request.header(CLUSTER, identity.cluster());
+      headers.put(CLUSTER, identity.cluster());
     }
-    Reply reply = exchange(index, request);
-    if (reply.status() == 401 && !credentials.token(warn).equals(token)) {
-      throw new Failure("no answer from " + server + ": the API token was rotated meanwhile");
+    String body = r.body == null ? "" : new Json(r.body).toString();
+    Reply reply;
+    try {
+      reply = endpoints.get(index).send(r.method, r.path, headers, body);
+    } catch (IOException e) {
+      throw noAnswer(index, e.getMessage() == null ? e : e.getMessage());
     }
     Json json = reply.json();
     boolean isSuccess = reply.status() / 100 == 2;
@@ -170,56 +176,41 @@ public final class Client {
           + " from a proxy or another server, not from Baton");
     }
     identity.check(server, reply.header(CLUSTER), isSuccess);
-    String named = reply.header("X-Baton-Leader");
-    servers.stream()
-        .filter(s -> s.host().equals(named) && s.scheme().equals(server.scheme()))
-        .findFirst()
-        .ifPresentOrElse(leader -> turn.set(servers.indexOf(leader)), () -> {
-          if (reply.status() >= 500) {
-            skip(index);
-          }
-        });
+    turn.set(chooseNext(index, reply));
     if (!isSuccess) {
       throw new Failure(json);
     }
     return json;
   }
 
-  private Reply exchange(int index, HttpRequest.Builder request)
-      throws Failure, InterruptedException {
-    Reply reply = new Reply();
-    try {
-      // Not sendAsync, which completes on the common pool.
-      http.send(request.build(), reply::start);
-    } catch (IOException e) {
-      if (!reply.isComplete()) {
-        throw noAnswer(index, e);
+  /** Returns the server for the next request, given a node's response. */
+  private int chooseNext(int index, Reply reply) {
+    int next = (index + 1) % servers.size();
+    if (reply.status() == 401) {
+      endpoints.get(index).avoid();
+      return next;
+    } else if (reply.status() >= 500) {
+      endpoints.get(index).disconnect();
+    }
+    for (int i = 0; i < servers.size(); i++) {
+      if (servers.get(i).host().equals(reply.header("X-Baton-Leader"))
+          && servers.get(i).scheme().equals(servers.get(index).scheme())
+          && !endpoints.get(i).isAvoided()) {
+        return i;
       }
     }
-    return reply;
+    return reply.status() >= 500 ? next : index;
   }
 
-  /** The exceptions of java.net.http often have no message. */
-  private Failure noAnswer(int index, Throwable error) {
-    String why = error instanceof HttpTimeoutException ? "timed out" : error.toString();
-    for (Throwable cause = error; cause != null; cause = cause.getCause()) {
-      if (cause instanceof UnresolvedAddressException) {
-        why = "the host name is unknown";
-      } else if (cause instanceof SSLException) {
-        why = "TLS failed, check the certificate and the CA: " + cause.getMessage();
-      } else if (cause == error && cause instanceof ConnectException) {
-        why = cause.getMessage() == null ? "connection refused or unreachable" : cause.getMessage();
-      }
-    }
+  private Failure noAnswer(int index, Object why) {
     return new Failure("no answer from " + servers.get(index) + ": " + why);
   }
 
   /** Asks all servers for their cluster at the same time. */
   private void survey() throws InterruptedException {
     List<FutureTask<Reply>> replies = new ArrayList<>();
-    for (Server server : servers) {
-      var request = HttpRequest.newBuilder(server.uri("/healthz"));
-      replies.add(new FutureTask<>(() -> exchange(servers.indexOf(server), request)));
+    for (Endpoint endpoint : endpoints) {
+      replies.add(new FutureTask<>(() -> endpoint.send("GET", "/healthz", Map.of(), "")));
     }
     Map<Server, String> answers = new LinkedHashMap<>();
     try {
@@ -243,9 +234,5 @@ public final class Client {
       replies.forEach(reply -> reply.cancel(true));
     }
     identity.choose(answers);
-  }
-
-  private void skip(int index) {
-    turn.compareAndSet(index, (index + 1) % servers.size());
   }
 }

@@ -5,6 +5,7 @@ import static java.nio.charset.StandardCharsets.ISO_8859_1;
 import java.io.FileInputStream;
 import java.io.IOException;
 import java.io.InputStream;
+import java.net.Socket;
 import java.nio.file.Path;
 import java.security.GeneralSecurityException;
 import java.security.KeyStore;
@@ -12,18 +13,24 @@ import java.security.cert.Certificate;
 import java.security.cert.CertificateFactory;
 import java.util.function.Consumer;
 import javax.net.ssl.SSLContext;
+import javax.net.ssl.SSLException;
+import javax.net.ssl.SSLParameters;
+import javax.net.ssl.SSLSocket;
+import javax.net.ssl.SSLSocketFactory;
 import javax.net.ssl.TrustManagerFactory;
 
 /** The API token and the CA. A wrong one is an {@link IllegalArgumentException} at the start. */
 public final class Credentials {
-  final SSLContext tls;
+  private final Path ca;
   private final Path file;
+  private volatile SSLContext tls;
   private String token;
   private boolean hasWarned;
 
   /** The paths can be null, and the token empty. */
   public Credentials(Path ca, String token, Path file) {
     tls = ca == null ? null : trust(ca);
+    this.ca = ca;
     this.file = file;
     try {
       this.token = clean(file == null ? token : read(file));
@@ -46,6 +53,27 @@ public final class Credentials {
       hasWarned = true;
     }
     return token;
+  }
+
+  /** Verifies the certificate and the host name. After a failure, the CA file is read again. */
+  Socket startTls(Socket plain, String host) throws IOException {
+    SSLSocketFactory factory =
+        ca == null ? (SSLSocketFactory) SSLSocketFactory.getDefault() : tls.getSocketFactory();
+    SSLSocket socket = (SSLSocket) factory.createSocket(plain, host, plain.getPort(), true);
+    SSLParameters parameters = socket.getSSLParameters();
+    parameters.setEndpointIdentificationAlgorithm("HTTPS");
+    socket.setSSLParameters(parameters);
+    try {
+      socket.startHandshake();
+      return socket;
+    } catch (SSLException e) {
+      try {
+        tls = ca == null ? null : trust(ca);
+      } catch (IllegalArgumentException unusable) {
+        e.addSuppressed(unusable);
+      }
+      throw new IOException("TLS failed, check the certificate and the CA: " + e.getMessage(), e);
+    }
   }
 
   private static String read(Path file) throws IOException {

@@ -300,7 +300,8 @@ public final class Machine {
   private void resetIncarnation() {
     incarnation = hex(entropy.get());
     if (config.isRandomId) {
-      memberId = hex(entropy.get());
+      String prefix = memberId.substring(0, memberId.lastIndexOf('-') + 1);
+      memberId = prefix + hex(entropy.get()).substring(0, prefix.isEmpty() ? 32 : 12);
     }
     config.join.remove("predecessor_dead");
     seen = applied = 0;

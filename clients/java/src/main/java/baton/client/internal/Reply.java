@@ -3,39 +3,50 @@ package baton.client.internal;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.io.ByteArrayOutputStream;
+import java.io.EOFException;
 import java.io.IOException;
-import java.net.http.HttpResponse;
-import java.nio.ByteBuffer;
-import java.util.List;
+import java.io.InputStream;
+import java.util.HashMap;
+import java.util.Locale;
 import java.util.Map;
-import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CompletionStage;
-import java.util.concurrent.Flow;
 
-/** Receives one HTTP response, of a limited size. */
-final class Reply implements HttpResponse.BodySubscriber<Void> {
+/** One HTTP/1.1 response, of a limited size. */
+final class Reply {
   private static final int BODY_MAX = 64 << 20;
+  private static final int LINE_MAX = 64 << 10;
+  private static final int HEADERS_MAX = 1_000;
+  private static final String CLOSED = "the server closed the connection";
+  private static final String NOT_HTTP = "the response is not HTTP. Does it need https://?";
 
+  private final Map<String, String> headers = new HashMap<>();
   private final ByteArrayOutputStream body = new ByteArrayOutputStream();
-  private final CompletableFuture<Void> end = new CompletableFuture<>();
-  private volatile HttpResponse.ResponseInfo head;
-  private Flow.Subscription subscription;
+  private int status;
+  private boolean isLast;
 
-  Reply start(HttpResponse.ResponseInfo info) {
-    head = info;
-    return this;
-  }
-
-  boolean isComplete() {
-    return end.isDone() && !end.isCompletedExceptionally();
+  Reply(InputStream in) throws IOException {
+    try {
+      while (status < 200) {
+        readHead(in);
+      }
+      if (status != 204 && status != 304) {
+        readBody(in);
+      }
+    } catch (IllegalArgumentException e) {
+      throw new IOException(NOT_HTTP, e);
+    }
   }
 
   int status() {
-    return head.statusCode();
+    return status;
+  }
+
+  /** Whether the connection ends with this response. */
+  boolean isLast() {
+    return isLast;
   }
 
   String header(String name) {
-    return head.headers().firstValue(name).orElse("");
+    return headers.getOrDefault(name.toLowerCase(Locale.ROOT), "");
   }
 
   /** The result or the problem. Null if it is neither, such as the error page of a proxy. */
@@ -49,41 +60,67 @@ final class Reply implements HttpResponse.BodySubscriber<Void> {
     }
   }
 
-  @Override
-  public void onSubscribe(Flow.Subscription given) {
-    subscription = given;
-    given.request(Long.MAX_VALUE);
+  private void readHead(InputStream in) throws IOException {
+    String[] words = readLine(in).split(" ");
+    if (words.length < 2 || !words[0].startsWith("HTTP/1.")) {
+      throw new IOException(NOT_HTTP);
+    }
+    status = Integer.parseInt(words[1]);
+    headers.clear();
+    readHeaders(in);
+    isLast = words[0].equals("HTTP/1.0") || has("Connection", "close");
   }
 
-  @Override
-  public void onNext(List<ByteBuffer> buffers) {
-    for (ByteBuffer buffer : buffers) {
-      byte[] bytes = new byte[buffer.remaining()];
-      buffer.get(bytes);
-      body.writeBytes(bytes);
-    }
-    if (body.size() > BODY_MAX) {
-      onError(new IOException("the response is larger than 64 MiB"));
-      subscription.cancel();
-    } else if (status() >= 500 && header("Content-Length").equals(String.valueOf(body.size()))) {
-      // This closes the connection. Behind a load balancer, only a new one can reach another node.
-      onComplete();
-      subscription.cancel();
+  private void readHeaders(InputStream in) throws IOException {
+    for (String line = readLine(in); !line.isEmpty(); line = readLine(in)) {
+      String[] parts = line.split(":", 2);
+      if (parts.length < 2 || headers.size() == HEADERS_MAX) {
+        throw new IOException(NOT_HTTP);
+      }
+      headers.put(parts[0].toLowerCase(Locale.ROOT), parts[1].strip());
     }
   }
 
-  @Override
-  public void onError(Throwable error) {
-    end.completeExceptionally(error);
+  private boolean has(String name, String word) {
+    return header(name).toLowerCase(Locale.ROOT).contains(word);
   }
 
-  @Override
-  public void onComplete() {
-    end.complete(null);
+  private void readBody(InputStream in) throws IOException {
+    if (has("Transfer-Encoding", "chunked")) {
+      for (long size; (size = Long.parseLong(readLine(in).split(";", 2)[0].strip(), 16)) != 0; ) {
+        append(in, size);
+        readLine(in);
+      }
+      readHeaders(in);
+    } else if (!header("Content-Length").isEmpty()) {
+      append(in, Long.parseLong(header("Content-Length")));
+    } else {
+      isLast = true;
+      body.writeBytes(in.readNBytes(BODY_MAX));
+    }
   }
 
-  @Override
-  public CompletionStage<Void> getBody() {
-    return end;
+  private void append(InputStream in, long size) throws IOException {
+    if (size > BODY_MAX - body.size()) {
+      throw new IOException("the response is larger than 64 MiB");
+    }
+    byte[] bytes = in.readNBytes((int) Math.max(size, -1));
+    if (bytes.length < size) {
+      throw new EOFException(CLOSED);
+    }
+    body.writeBytes(bytes);
+  }
+
+  private static String readLine(InputStream in) throws IOException {
+    StringBuilder line = new StringBuilder();
+    for (int next = in.read(); next != '\n'; next = in.read()) {
+      if (next < 0) {
+        throw new EOFException(CLOSED);
+      } else if (line.length() == LINE_MAX) {
+        throw new IOException(NOT_HTTP);
+      }
+      line.append((char) next);
+    }
+    return line.toString().strip();
   }
 }

@@ -27,7 +27,7 @@ public record Server(String scheme, String host, String prefix) {
         parts.group(4) == null ? "" : parts.group(4));
     if (server.uri("").getHost() == null) {
       throw new IllegalArgumentException(
-          address + " has a host name that java.net.http refuses, such as one with \"_\"");
+          address + " has a host name that java.net.URI refuses, such as one with \"_\"");
     }
     return server;
   }

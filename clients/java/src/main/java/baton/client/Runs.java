@@ -1,0 +1,89 @@
+package baton.client;
+
+import baton.client.internal.Clock;
+import baton.client.internal.Signals;
+import baton.client.internal.Threads;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.function.Supplier;
+
+/** The calls of {@link Member#run} in this process, which share the signal handlers. */
+final class Runs {
+  /** A terminal and a wrapper such as Maven may both pass on one Ctrl-C. */
+  private static final long DUPLICATE_SIGNAL = 500_000_000;
+  /** How long other threads may outlive the callers after a signal. */
+  private static final long LINGER_MS = 5_000;
+
+  private static final Map<Thread, Member> MEMBERS = new HashMap<>();
+  private static final Signals SIGNALS = new Signals();
+  private static boolean isInstalled;
+  private static long signalledAt;
+
+  private Runs() {}
+
+  static void untilSignal(Supplier<Member> starter) {
+    try (Member member = enter(starter)) {
+      member.awaitTermination();
+      if (member.supervisor.lease.hasTimedOut) {
+        throw new BatonException("SHUTDOWN_TIMEOUT", "a handler did not return in time");
+      }
+    } catch (InterruptedException e) {
+      Thread.currentThread().interrupt();
+    } finally {
+      exit();
+    }
+  }
+
+  private static synchronized Member enter(Supplier<Member> starter) {
+    if (MEMBERS.isEmpty()) {
+      signalledAt = 0;
+      isInstalled = SIGNALS.install(List.of("TERM", "INT"), Runs::stop);
+    }
+    Member member = starter.get();
+    MEMBERS.put(Thread.currentThread(), member);
+    if (!isInstalled) {
+      Runtime.getRuntime().addShutdownHook(new Thread(member::close, "baton-shutdown"));
+    } else if (signalledAt != 0) {
+      member.supervisor.requestStop();
+    }
+    return member;
+  }
+
+  private static synchronized void exit() {
+    MEMBERS.remove(Thread.currentThread());
+    if (MEMBERS.isEmpty()) {
+      SIGNALS.restore();
+    }
+  }
+
+  private static synchronized void stop(String signal) {
+    boolean isCtrlC = signal.equals("INT");
+    if (signalledAt == 0) {
+      signalledAt = Clock.now();
+      MEMBERS.values().forEach(member -> member.supervisor.requestStop());
+      List<Thread> callers = List.copyOf(MEMBERS.keySet());
+      int status = isCtrlC ? 130 : 143;
+      Threads.daemons("baton-exit").newThread(() -> exitAfter(callers, status)).start();
+    } else if (isCtrlC && Clock.now() - signalledAt > DUPLICATE_SIGNAL) {
+      Runtime.getRuntime().halt(130);
+    }
+  }
+
+  /** Without the library's handler, the signal would have ended the other threads too. */
+  private static void exitAfter(List<Thread> callers, int status) {
+    try {
+      for (Thread caller : callers) {
+        caller.join();
+      }
+      Thread.sleep(LINGER_MS);
+      // This throws if the JVM is exiting already.
+      Runtime.getRuntime().removeShutdownHook(Thread.currentThread());
+    } catch (InterruptedException | IllegalStateException e) {
+      return;
+    }
+    System.getLogger("baton.client")
+        .log(System.Logger.Level.WARNING, "exiting after a signal, with threads still running");
+    System.exit(status);
+  }
+}
