@@ -123,6 +123,7 @@ const STREAMS_LAYERS: Layers =
 
 const CLIENT_LAYERS: Layers = &[
     &["clock", "credentials", "error", "flush_on_write", "fork", "panics", "partition", "random"],
+    &["member_id"],
     &["cpu", "http", "join_options", "keys", "lease_thread", "log", "machine", "signals"],
     &["admin", "event", "meter", "upcoming"],
     &["offsets"],

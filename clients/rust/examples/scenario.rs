@@ -17,7 +17,13 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(30);
 fn main() -> std::io::Result<ExitCode> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     let runtime = builder.worker_threads(1).max_blocking_threads(1).enable_all().build()?;
-    let Err(error) = runtime.block_on(run()) else { return Ok(ExitCode::SUCCESS) };
+    let lingering = variable::<u8>("LINGER").map(|_| std::thread::spawn(wait_for_finish));
+    let Err(error) = runtime.block_on(run()) else {
+        if lingering.is_some() {
+            println!("returned 0");
+        }
+        return Ok(ExitCode::SUCCESS);
+    };
     println!("fatal {} {error}", error.code().unwrap_or("other"));
     runtime.shutdown_background();
     Ok(ExitCode::FAILURE)
@@ -28,6 +34,15 @@ async fn run() -> Result<(), Error> {
     let builder = configure();
     if name == "warm" {
         return builder.prepare(prepare).work(work_warm).run().await;
+    }
+    if name == "ending" {
+        // `leave` consumes a member. A singleton ends by itself in a group with other keys.
+        let running = builder.work(async |_| Ok(())).spawn().await?;
+        println!("ended {}", running.has_ended());
+        let refused = configure().singleton().work(async |_| Ok(())).spawn().await?;
+        refused.ended().await;
+        println!("ended {}", refused.has_ended());
+        return Ok(());
     }
     let is_probe = name == "probe";
     let builder = builder.work(move |guard| handle(name.clone(), guard));
@@ -118,6 +133,8 @@ async fn handle(name: String, guard: Guard) -> Result<(), ListenerError> {
     match name.as_str() {
         "loop" => repeat(&guard, interval).await,
         "monthly" | "probe" => repeat(&guard, MONTH).await,
+        "compute" => compute(&guard).await,
+        "step" => step(&guard).await,
         "return" => Ok(()),
         "crash" => panic!("no configuration"),
         "burn" | "count" => {
@@ -159,6 +176,32 @@ async fn handle(name: String, guard: Guard) -> Result<(), ListenerError> {
         }
         _ => Err(format!("there is no handler {name:?}").into()),
     }
+}
+
+async fn compute(guard: &Guard) -> Result<(), ListenerError> {
+    let (p, mut turns) = (guard.partition().partition, 0);
+    while guard.sleep(Duration::ZERO).await {
+        let until = Instant::now() + Duration::from_millis(5);
+        while Instant::now() < until {}
+        turns += 1;
+        if turns == 10 {
+            println!("turns {p}");
+        }
+    }
+    println!("end {p}");
+    Ok(())
+}
+
+async fn step(guard: &Guard) -> Result<(), ListenerError> {
+    let p = guard.partition().partition;
+    while guard.sleep(interval()).await {
+        println!("inside {p}");
+        while !Path::new("finish").exists() {
+            tokio::time::sleep(POLL).await;
+        }
+        println!("saved {p}");
+    }
+    Ok(())
 }
 
 async fn repeat(guard: &Guard, interval: Duration) -> Result<(), ListenerError> {

@@ -126,7 +126,7 @@ impl<L> Builder<L> {
         self.settings.join_options.address = Some(address.into());
         self
     }
-    /// Sets a fixed member id. The default is a new random id at each start, which suits most
+    /// Sets a fixed member id. The default, a new `HOST-PID-RANDOM` at each start, suits most
     /// workers.
     pub fn member_id(mut self, id: impl Into<String>) -> Self {
         self.settings.member_id = Some(id.into());

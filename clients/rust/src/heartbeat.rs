@@ -43,6 +43,10 @@ pub(crate) async fn send(
             let problem = reply.problem();
             let file = http.token_problem().map_or(String::new(), |e| format!(" ({e})"));
             context.log.failure(&problem.code, &format!("{problem}{file}"));
+            // Another node may accept the token before the lease expires.
+            if reply.status == 401 && heartbeat.body.member_epoch != 0 {
+                return HeartbeatOutcome::NoAnswer;
+            }
             HeartbeatOutcome::Refused(problem)
         }
         Err(Failure { error, retry_after, silent_host, .. }) => {

@@ -9,6 +9,8 @@ mod exchange;
 mod failure;
 mod identity;
 mod nodes;
+#[cfg(not(madsim))]
+mod resolver;
 mod retry_after;
 #[cfg(madsim)]
 pub mod sim_intercept;
@@ -72,6 +74,8 @@ pub struct HttpClient {
     idle: Arc<Mutex<BTreeMap<Address, Vec<Sender>>>>,
     selector: Arc<Mutex<NodeSelector>>,
     identity: Arc<Mutex<Identity>>,
+    #[cfg(not(madsim))]
+    resolver: resolver::Resolver,
 }
 /// How to treat a request that is dropped before its response.
 #[derive(Clone, Copy, PartialEq)]
@@ -108,6 +112,8 @@ impl HttpClient {
             tls: tls.map(Arc::new),
             token: token.map(Arc::new),
             idle: Arc::default(),
+            #[cfg(not(madsim))]
+            resolver: resolver::Resolver::default(),
             identity: Arc::new(Mutex::new(Identity::new(&nodes))),
             selector: Arc::new(Mutex::new(NodeSelector::new(nodes))),
         })
@@ -153,7 +159,7 @@ impl HttpClient {
         result
     }
     /// Sends a request to one node after another without waiting for slow ones, and returns the
-    /// first response whose status is not 503.
+    /// first response whose status is neither 503 nor 401.
     ///
     /// The next node gets the request after a quarter of `limit`, or immediately after an error or
     /// a 503. A leader that a response names comes first. Only for requests that may arrive more
@@ -192,6 +198,7 @@ impl HttpClient {
             };
             self.record_result(&address, &result);
             match &result {
+                Ok(r) if r.status == 401 => {}
                 Ok(r) if r.status != 503 => return result,
                 Ok(r) => {
                     next = self.selector().named_leader(&address, r);

@@ -33,6 +33,7 @@ mod log;
 #[doc(hidden)]
 pub mod machine;
 pub mod member;
+mod member_id;
 mod meter;
 mod offsets;
 mod panics;

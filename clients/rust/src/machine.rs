@@ -437,7 +437,8 @@ impl MemberStateMachine {
     fn reset_incarnation(&mut self) {
         self.incarnation = (self.entropy)();
         if self.config.member_id_is_random {
-            self.config.member_id = baton_api_types::hex128((self.entropy)());
+            self.config.member_id =
+                crate::member_id::renew(&self.config.member_id, (self.entropy)());
         }
         // The process that replaced this one is alive.
         self.config.predecessor_dead = false;

@@ -20,12 +20,13 @@ use crate::{
     load::Reporter,
     log::Log,
     machine::MemberStateMachine,
+    member_id,
     offsets::{Identity, Offsets},
     panics::catch,
     partition::Partition,
     random::entropy,
 };
-use baton_api_types::{CommitResult, CommittedOffset, KEYS_TOPIC, KeysChangeResponse, hex128};
+use baton_api_types::{CommitResult, CommittedOffset, KEYS_TOPIC, KeysChangeResponse};
 use std::{
     future::Future,
     sync::{
@@ -44,7 +45,7 @@ impl<L: Listener> Builder<L> {
     pub async fn spawn(self) -> Result<Member, Error> {
         let Builder { settings: mut s, listener } = self;
         s.config.member_id_is_random = s.member_id.is_none();
-        s.config.member_id = s.member_id.take().unwrap_or_else(|| hex128(entropy()));
+        s.config.member_id = s.member_id.take().unwrap_or_else(|| member_id::generate(entropy()));
         validate(&s)?;
         let lease_thread = lease_thread::runtime()?;
         let machine = MemberStateMachine::new(s.config.clone(), Box::new(entropy));

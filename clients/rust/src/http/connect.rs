@@ -1,32 +1,37 @@
 //! Opens connections to nodes.
 
 use super::{
-    Sender,
+    HttpClient, Sender,
     failure::{ATTEMPT_TIMEOUT, Failure},
     nodes::Address,
 };
 use crate::error::Error;
-use baton_security::{BoxStream, ClientTls};
+use baton_security::BoxStream;
 use hyper::client::conn::http1::handshake;
 use hyper_util::rt::TokioIo;
 use std::io;
 
-/// Opens a connection, with TLS if `tls` is set. If the host name has several addresses, `turn`
-/// selects the first one to try.
-pub(super) async fn connect(
-    address: &Address,
-    tls: Option<&ClientTls>,
-    turn: usize,
-) -> Result<Sender, Failure> {
+/// Opens a connection. If the certificate is rejected, the CA may have been replaced.
+pub(super) async fn connect(http: &HttpClient, address: &Address) -> Result<Sender, Failure> {
+    match (connect_once(http, address).await, http.tls_of(address)) {
+        (Err(failure), Some(tls)) if failure.is_lasting => {
+            tls.reload();
+            connect_once(http, address).await
+        }
+        (result, _) => result,
+    }
+}
+
+async fn connect_once(http: &HttpClient, address: &Address) -> Result<Sender, Failure> {
     let not_sent = |e: io::Error| Failure::not_sent(address, e);
     let open = async {
-        let stream = connect_host(&address.host, turn).await.map_err(not_sent)?;
+        let stream = connect_host(http, &address.host).await.map_err(not_sent)?;
         let _ = stream.set_nodelay(true);
         #[cfg(all(unix, not(madsim)))]
         crate::fork::note_connection(&stream);
         #[cfg(madsim)]
         let stream = crate::flush_on_write::FlushOnWrite::new(stream);
-        let stream: BoxStream = match tls {
+        let stream: BoxStream = match http.tls_of(address) {
             None => Box::new(stream),
             Some(tls) => {
                 Box::new(tls.connect(stream, &address.host).await.map_err(|e| match e.kind() {
@@ -54,7 +59,7 @@ pub(super) async fn connect(
 }
 
 #[cfg(madsim)]
-async fn connect_host(host: &str, _turn: usize) -> io::Result<tokio::net::TcpStream> {
+async fn connect_host(_: &HttpClient, host: &str) -> io::Result<tokio::net::TcpStream> {
     tokio::net::TcpStream::connect(host).await
 }
 
@@ -66,35 +71,16 @@ use by_address::connect_host;
 mod by_address {
     use futures_util::{StreamExt, stream::FuturesUnordered};
     use std::{io, net::SocketAddr, time::Duration};
-    use tokio::{
-        net::{TcpStream, lookup_host},
-        select,
-        time::sleep,
-    };
+    use tokio::{net::TcpStream, select, time::sleep};
 
     /// Time until the next address is tried as well (RFC 8305).
     const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
-    pub(super) async fn connect_host(host: &str, turn: usize) -> io::Result<TcpStream> {
-        let mut addresses = alternate(lookup_host(host).await?.collect());
-        // Each address can be another node, and the first one may not be able to serve.
-        let turn = turn % addresses.len().max(1);
-        addresses.rotate_left(turn);
-        connect_any(addresses).await
-    }
-
-    /// Orders the addresses so that IPv6 and IPv4 take turns: often one of them as a whole does not
-    /// work.
-    fn alternate(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
-        let is_first_kind =
-            |a: &SocketAddr| addresses.first().is_some_and(|f| f.is_ipv6() == a.is_ipv6());
-        let (first, second): (Vec<_>, Vec<_>) = addresses.iter().copied().partition(is_first_kind);
-        let (mut first, mut second) = (first.into_iter(), second.into_iter());
-        let mut ordered = Vec::with_capacity(addresses.len());
-        while ordered.len() < addresses.len() {
-            ordered.extend(first.next().into_iter().chain(second.next()));
-        }
-        ordered
+    pub(super) async fn connect_host(
+        http: &super::HttpClient,
+        host: &str,
+    ) -> io::Result<TcpStream> {
+        connect_any(http.resolver.resolve(host).await?).await
     }
 
     /// Returns the first connection. The next address is tried after a failure or a short delay.
@@ -121,14 +107,6 @@ mod by_address {
     mod tests {
         use super::*;
         use tokio::net::TcpSocket;
-
-        #[test]
-        fn kinds_of_addresses_take_turns() {
-            let parse = |a: &str| a.parse::<SocketAddr>().expect("an address");
-            let found = ["[::1]:1", "[::2]:1", "[::3]:1", "127.0.0.1:1"].map(parse);
-            let expected = ["[::1]:1", "127.0.0.1:1", "[::2]:1", "[::3]:1"].map(parse);
-            assert_eq!(alternate(found.to_vec()), expected);
-        }
 
         #[tokio::test]
         async fn an_address_that_drops_packets_does_not_keep_others_from_being_tried() {

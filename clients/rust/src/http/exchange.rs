@@ -132,10 +132,7 @@ impl HttpClient {
         loop {
             let (mut sender, was_idle) = match idle.take() {
                 Some(sender) => (sender, true),
-                None => {
-                    let turn = self.selector().turn();
-                    (connect(address, self.tls_of(address), turn).await?, false)
-                }
+                None => (connect(self, address).await?, false),
             };
             is_sent.store(true, Relaxed);
             let mut error = match sender.try_send_request(message).await {

@@ -19,6 +19,8 @@ use std::{collections::BTreeSet, fmt::Display, time::Duration};
 pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The longest pause after a 503. The next attempt may reach another node.
 const UNAVAILABLE_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// One address can lead to several nodes, so a rejected token gets at least this many attempts.
+const TOKEN_ATTEMPTS: usize = 3;
 
 /// Whether a request can be carried out twice without harm. `docs/reference/protocol.md` has the
 /// same table.
@@ -172,6 +174,8 @@ pub(super) struct Attempts {
     is_uncertain: bool,
     /// The user's addresses without those at which every attempt fails.
     useful: BTreeSet<Address>,
+    /// How often a rejected token is still tried at another node.
+    token_retries: usize,
 }
 
 impl Attempts {
@@ -183,6 +187,7 @@ impl Attempts {
             can_repeat: can_repeat(method, path),
             is_deletion: method == Method::DELETE && !path.contains("/offsets"),
             is_uncertain: false,
+            token_retries: given.len().max(TOKEN_ATTEMPTS) - 1,
             useful: given.into_iter().collect(),
         }
     }
@@ -247,6 +252,10 @@ impl Attempts {
             503 => {
                 self.is_uncertain |= problem.code == code::UNAVAILABLE;
                 Ok((error(problem), asked.map(|a| a.min(UNAVAILABLE_PAUSE_MAX))))
+            }
+            401 if self.token_retries > 0 => {
+                self.token_retries -= 1;
+                Ok((error(problem), None))
             }
             408 | 429 if problem.retriable => Ok((error(problem), asked)),
             // Other retriable errors, such as a member id in use, can last long. The caller decides

@@ -114,10 +114,6 @@ impl NodeSelector {
     pub fn target(&self) -> Address {
         self.leader.as_ref().unwrap_or_else(|| self.current()).clone()
     }
-    /// Grows with each failure.
-    pub fn turn(&self) -> usize {
-        self.next
-    }
     /// The user's addresses, the next one first.
     pub fn in_turn(&self) -> Vec<Address> {
         let len = self.given.len();
@@ -230,17 +226,21 @@ impl HttpClient {
     }
 
     pub(super) fn record_result(&self, address: &Address, result: &Result<Reply, Failure>) {
+        // A node that rejects the token may be the only one that lacks it.
+        let reply = result.as_ref().ok().filter(|reply| reply.status != 401);
         let is_stuck = {
             let mut selector = self.selector();
-            match result {
-                Ok(reply) => selector.record_reply(address, reply),
-                Err(_) => selector.record_failure(address),
+            match reply {
+                Some(reply) => selector.record_reply(address, reply),
+                None => selector.record_failure(address),
             }
-            result.is_err() || selector.refusals >= REFUSALS_MAX
+            reply.is_none() || selector.refusals >= REFUSALS_MAX
         };
         // Behind a balancer a connection stays at one node. A new one may reach another.
         if is_stuck {
             self.idle().remove(address);
+            #[cfg(not(madsim))]
+            self.resolver.rotate(&address.host);
             self.selector().refusals = 0;
         }
     }

@@ -11,9 +11,11 @@ use baton_api_types::{KeyHash, Route, RoutesResponse, code};
 use std::{collections::HashMap, time::Duration};
 use tokio::{sync::watch, time::sleep};
 
-const WAIT_MS: u64 = 20_000;
-/// The wait, and the time to transfer a large table.
-const POLL_TIMEOUT: Duration = Duration::from_millis(WAIT_MS + 10_000);
+/// Polls are short, so that a silent node is noticed within 2 s.
+const WAIT_MS: u64 = 1_000;
+/// The time for the response grows with the pause after failures: it can have 100,000 routes.
+const RESPONSE_MIN: Duration = Duration::from_millis(800);
+const RESPONSE_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Routes {
@@ -58,7 +60,9 @@ pub(super) async fn follow(http: HttpClient, path: String, table: watch::Sender<
     let (mut since, mut pause) = (None, PAUSES.0);
     loop {
         let query = since.map(|n| format!("since={n}&wait_ms={WAIT_MS}")).unwrap_or_default();
-        match poll(&http, &format!("{path}{query}")).await {
+        let allowance = RESPONSE_MIN.mul_f64(pause.div_duration_f64(PAUSES.0)).min(RESPONSE_MAX);
+        let limit = Duration::from_millis(WAIT_MS) + allowance;
+        match poll(&http, &format!("{path}{query}"), limit).await {
             Ok(response) => {
                 (since, pause) = (Some(response.revision), PAUSES.0);
                 table.send_modify(|routes| routes.apply(response));
@@ -81,10 +85,10 @@ pub(super) async fn follow(http: HttpClient, path: String, table: watch::Sender<
     }
 }
 
-async fn poll(http: &HttpClient, path: &str) -> Result<RoutesResponse, Error> {
+async fn poll(http: &HttpClient, path: &str, limit: Duration) -> Result<RoutesResponse, Error> {
     http.choose_cluster().await;
     let request = Outgoing::new(Method::GET, path.trim_end_matches(['?', '&']), None);
-    match http.try_once(&request, POLL_TIMEOUT, RequestKind::LongPoll).await {
+    match http.try_once(&request, limit, RequestKind::LongPoll).await {
         Ok(reply) if reply.is_success() => read(&reply),
         Ok(reply) => Err(Error::Refused(Box::new(reply.problem()))),
         Err(failure) => Err(failure.error),
