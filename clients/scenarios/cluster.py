@@ -123,3 +123,25 @@ class Server:
     def offsets(self, group):
         found = self.call("GET", f"/v1/groups/{group}/offsets") or {"offsets": []}
         return {p["partition"]: p["offset"] for p in found["offsets"]}
+
+
+class SecureServer(Server):
+    """A node with TLS and API tokens."""
+
+    def __init__(self, folder):
+        super().__init__(folder, options=["--secure"])
+        self.files = self.folder / "data" / "secure"
+        self.settings = {
+            "BATON_SERVERS": f"https://localhost:{self.port}",
+            "BATON_CA": str(self.files / "ca.pem"),
+        }
+
+    def succeeds(self, token, *arguments):
+        environment = os.environ | self.settings | {"BATON_TOKEN": token}
+        command = [server_binary(), *arguments]
+        return not subprocess.run(command, env=environment, capture_output=True).returncode
+
+    def declare(self, topic, partitions):
+        token = (self.files / "admin.token").read_text()
+        command = ["topic", "declare", topic, "--partitions", str(partitions)]
+        wait_until(lambda: self.succeeds(token, *command))

@@ -4,13 +4,14 @@ import os
 import secrets
 import signal
 import tempfile
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from cluster import Server, new_database, skip
 from install import install_missing, load
-from libraries import IS_SOAK, LIBRARIES, Unavailable, for_soak
+from libraries import COUNTERS, IS_SOAK, LIBRARIES, Unavailable, for_soak
 from processes import Process
 
 # A background job ignores Ctrl-C, and the workers would inherit that.
@@ -92,15 +93,15 @@ def name():
 def start(server, installed, tmp_path):
     """Starts a program with an installed package. It is killed at the end of the test.
 
-    `create` names empty files in its working directory.
+    `create` names empty files in its working directory. `wrapper` is put before its command.
     """
     running = []
 
-    def start(package, files, *arguments, create=(), **environment):
+    def start(package, files, *arguments, create=(), wrapper=(), **environment):
         installation = installed(package)
         paths = [installation.folder / file for file in files]
         environment = {"BATON_SERVERS": server.addresses} | installation.environment | environment
-        command = [*installation.command, *paths, *arguments]
+        command = [*wrapper, *installation.command, *paths, *arguments]
         folder = tmp_path / f"process-{len(running)}"
         running.append(Process(command, folder, environment, create))
         return running[-1]
@@ -124,6 +125,12 @@ def worker(server, start, library, name):
         return start(chosen.package, chosen.worker, handler, **environment)
 
     return worker
+
+
+@pytest.fixture(params=[pytest.param(p, marks=pytest.mark.packages(p)) for p in COUNTERS])
+def counters(request, start, name):
+    """Starts a library's example `counters`."""
+    return partial(start, request.param, COUNTERS[request.param], GROUP=name)
 
 
 @pytest.fixture

@@ -14,7 +14,12 @@ import traceback
 from collections.abc import Iterable
 from pathlib import Path
 
-from libraries import INSTALLERS, IS_SOAK, SOAK_PACKAGES, Installation, Unavailable
+import libraries
+from libraries import IS_SOAK, Installation, Unavailable
+from projects import PROJECTS
+
+INSTALLERS = libraries.INSTALLERS | PROJECTS
+SOAK_PACKAGES = [*libraries.SOAK_PACKAGES, *PROJECTS]
 
 
 def install(base: Path, package: str) -> None:

@@ -6,7 +6,7 @@ import shutil
 import subprocess
 import sys
 import zipfile
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
@@ -49,6 +49,17 @@ LIBRARIES = {
     "go": Library("go", ["worker"], ["pgx", "pgxpool", "pq"]),
     "java": Library("java", ["Worker.jar"], ["pgjdbc"]),
 }
+# The files of the example `counters`, by package.
+COUNTERS = {
+    "python": ["counters.py"],
+    "node": ["counters.mjs"],
+    "rust-counters": [],
+    "go": ["counters"],
+    "java": ["Counters.jar"],
+}
+if IS_SOAK:
+    LIBRARIES["java-virtual"] = Library("java-virtual", ["Worker.jar"], ["pgjdbc"])
+    COUNTERS["java-virtual"] = COUNTERS["java"]
 
 
 @dataclass
@@ -179,11 +190,25 @@ def install_java(folder: Path) -> Installation:
     javac = ["javac", "-Xlint:all", "-Werror", "-cp", os.pathsep.join(jars), "-d", "classes"]
     run(*javac, *sources, cwd=folder)
     path = "\n  ".join(["classes/", *jars])
-    for main in ("Worker", "Counters", "Calls", "Hook", "Grace"):
+    for main in ("Worker", "Counters", "Calls", "Hook", "Grace", "FullHeap", "TwoRuns"):
         with zipfile.ZipFile(folder / f"{main}.jar", "w") as jar:
             jar.writestr("META-INF/MANIFEST.MF", f"Main-Class: {main}\nClass-Path: {path}\n")
     # The JVM decodes its arguments by the locale.
     return Installation(folder, JAVA, {"LC_ALL": "C.UTF-8"})
+
+
+def java_with_virtual_threads() -> list[str]:
+    """The command for a JDK in JAVA_NEW, or beside the default one."""
+    default = Path(shutil.which("java") or "/none/jdk/bin/java").resolve().parents[1]
+    given = os.environ.get("JAVA_NEW")
+    for release in [Path(given, "release")] if given else default.parent.glob("*/release"):
+        if int(re.search(r'JAVA_VERSION="(\d+)', release.read_text())[1]) >= 21:
+            return [str(release.parent / "bin" / "java"), "-XX:ActiveProcessorCount=2", *JAVA[1:]]
+    raise Unavailable("virtual threads are not tested: set JAVA_NEW to a JDK 21 or later")
+
+
+def install_virtual_java(folder: Path) -> Installation:
+    return replace(install_java(folder), command=java_with_virtual_threads())
 
 
 def java_readme_blocks(language: str) -> list[str]:
@@ -211,6 +236,7 @@ INSTALLERS = {
     "rust": partial(install_rust, "scenario"),
     "rust-counters": partial(install_rust, "counters"),
     "java": install_java,
+    "java-virtual": install_virtual_java,
     "java-projects": install_java_projects,
 }
-SOAK_PACKAGES = ["python-0.2.0", "java-projects"]
+SOAK_PACKAGES = ["python-0.2.0", "java-virtual", "java-projects"]

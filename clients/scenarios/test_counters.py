@@ -13,7 +13,6 @@ from testkit import reserve_port, wait_until
 
 KEYS = ["acme", "a/b c", "100%+&=", "..", "__proto__", "🦀"]
 SERVERS = 2
-PACKAGES = ["python", "node", "rust-counters", "go", "java"]
 
 
 def responses(caller):
@@ -92,19 +91,7 @@ def test_the_check_finds_a_token_that_goes_back_between_two_callers():
         check_tokens([output(2), output(1, 1)], rounds)
 
 
-@pytest.mark.parametrize(
-    "package", [pytest.param(p, marks=pytest.mark.packages(p)) for p in PACKAGES]
-)
-def test_no_call_fails_or_reaches_a_former_owner_while_all_servers_restart(
-    server, start, name, package
-):
-    def counters(*arguments):
-        if package == "rust-counters":
-            return start(package, [], *arguments, GROUP=name)
-        files = {"python": "counters.py", "node": "counters.mjs", "java": "Counters.jar"}
-        file = files.get(package, "counters")
-        return start(package, [file], *arguments, GROUP=name)
-
+def test_no_call_fails_or_reaches_a_former_owner_while_all_servers_restart(server, counters, name):
     def serve():
         ports.append(reserve_port())
         return counters("serve", str(ports[-1]))

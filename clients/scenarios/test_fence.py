@@ -4,6 +4,7 @@ import signal
 
 import pytest
 
+from libraries import for_soak
 from testkit import wait_until
 
 
@@ -139,3 +140,17 @@ def test_a_frozen_owner_delays_the_next_one_for_a_bounded_time(
     frozen.stop()
     assert frozen.events("done") == []
     assert token_of(frozen) not in ledger(database) and len(ledger(database)) == 1
+
+
+@for_soak
+def test_many_keys_register_in_a_serializable_database(server, fencing, database, name):
+    database.execute(f"alter database {name} set default_transaction_isolation = serializable")
+    server.declare(name, 20)
+    # The lock makes the first statements of all handlers overlap.
+    with database.transaction():
+        database.execute("lock baton_fence")
+        process = fencing(REGISTER_TIMEOUT_MS=60_000)
+        query = "select count(*) from pg_locks where relation = 'baton_fence'::regclass"
+        wait_until(lambda: database.execute(query).fetchone()[0] > 20)
+    process.wait_for("registered", 20)
+    assert process.events("error") == []

@@ -5,6 +5,7 @@ import re
 import pytest
 
 from cluster import Server
+from libraries import for_soak
 from testkit import wait_until
 
 pytestmark = pytest.mark.packages("go")
@@ -64,3 +65,10 @@ def test_each_replica_reconciles_only_its_own_objects(server, start, tmp_path):
     assert change("db") == [set(), set(namespaces)]
     replicas[1].stop()
     assert [(tmp_path / "status" / space / "db").read_text() for space in namespaces] == ["3"] * 4
+
+
+@for_soak
+@pytest.mark.packages("go-senders")
+def test_gorm_transactions_are_fenced(start, database, name):
+    process = start("go-senders", ["gorm"], GROUP=name, DATABASE_URL=database.url)
+    assert process.wait_for("fenced", 2) == [["true"] * 3] * 2

@@ -3,6 +3,8 @@
 import signal
 from collections import Counter
 
+import pytest
+
 from libraries import for_soak
 from testkit import wait_until
 
@@ -63,6 +65,31 @@ def test_the_release_waits_for_blocking_work(server, worker, name):
     first.create("finish")
     second.wait_for("start")
     assert first.events("end") and first.process.wait(60) == 0
+
+
+@for_soak
+def test_a_move_lets_the_current_step_finish(server, worker, name):
+    server.declare(name, 2)
+    first = worker("step")
+    first.wait_for("inside", 2)
+    second = worker("loop")
+    wait_until(lambda: len(server.describe(name)["members"]) == 2)
+    worker("loop", GROUP=f"{name}-clock").wait_for("use", 10)
+    assert second.events("start") == []
+    first.create("finish")
+    assert [second.wait_for("start")[0][0]] in first.events("saved")
+
+
+@for_soak
+def test_other_threads_do_not_outlive_the_caller_of_run(server, worker, library, name):
+    if library == "node":
+        pytest.skip("a program in Node.js has no calling thread that could end")
+    server.declare(name, 1)
+    process = worker("loop", LINGER=1)
+    process.wait_for("use")
+    process.signal(signal.SIGTERM)
+    assert process.process.wait(60) == (0 if library in ("go", "rust") else 143)
+    assert process.events("returned") and server.owners(name) == {}
 
 
 def test_a_sleep_of_a_month_lasts_until_the_partition_is_released(server, worker, name):

@@ -47,34 +47,69 @@ def test_a_failure_is_logged_from_a_shutdown_hook(
     assert "the final flush failed" in process.log
 
 
-@pytest.mark.packages("java")
-def test_only_a_handler_that_calls_its_guard_gets_a_grace_period(server, start, name):
+on_each_java = pytest.mark.parametrize(
+    "java",
+    [
+        pytest.param("java", marks=pytest.mark.packages("java")),
+        pytest.param("java-virtual", marks=[for_soak, pytest.mark.packages("java-virtual")]),
+    ],
+)
+
+
+@on_each_java
+def test_only_a_handler_that_calls_its_guard_gets_a_grace_period(server, start, name, java):
     server.set_keys(name, ["polling", "unaware"])
-    process = start("java", ["Grace.jar"], GROUP=name, GRACE_MS=600_000)
+    process = start(java, ["Grace.jar"], GROUP=name, GRACE_MS=600_000)
     process.wait_for("start", 2)
     process.stop()
     assert sorted(process.output.splitlines()[2:]) == ["interrupted unaware", "saved polling"]
 
 
-@pytest.mark.packages("java")
-def test_the_end_of_the_grace_period_interrupts_and_is_logged(server, start, name):
+@on_each_java
+def test_the_end_of_the_grace_period_interrupts_and_is_logged(server, start, name, java):
     server.set_keys(name, ["blocked"])
-    process = start("java", ["Grace.jar"], GROUP=name, GRACE_MS=100)
+    process = start(java, ["Grace.jar"], GROUP=name, GRACE_MS=100)
     process.wait_for("start")
     process.stop()
     assert process.events("interrupted") and "grace period of 100 ms" in process.log
 
 
-@pytest.mark.packages("java")
-def test_a_loss_has_no_grace_period(server, start, name):
+@on_each_java
+def test_a_loss_has_no_grace_period(server, start, name, java):
     server.set_session(name, 6_000)
     server.set_keys(name, ["blocked"])
-    process = start("java", ["Grace.jar"], GROUP=name, GRACE_MS=600_000)
+    process = start(java, ["Grace.jar"], GROUP=name, GRACE_MS=600_000)
     process.wait_for("start")
     process.signal(signal.SIGSTOP)
     wait_until(lambda: not server.call("GET", f"/v1/groups/{name}/keys")["items"][0]["member_id"])
     process.signal(signal.SIGCONT)
     process.wait_for("interrupted")
+
+
+@on_each_java
+def test_a_signal_stops_every_run_and_a_timeout_is_an_error(server, start, name, java):
+    process = start(java, ["TwoRuns.jar"], GROUP=name)
+    assert sorted(process.wait_for("start", 2)) == [["hung", "true"], ["quick", "true"]]
+    process.stop()
+    assert sorted(process.events("returned")) == [["hung", "SHUTDOWN_TIMEOUT"], ["quick"]]
+
+
+@for_soak
+@pytest.mark.packages("java-virtual")
+def test_a_handler_that_gets_no_turn_is_logged(server, start, name):
+    server.declare(name, 3)
+    process = start("java-virtual", ["Worker.jar"], "spin", GROUP=name, TOPIC=name)
+    wait_until(lambda: "no turn" in process.log)
+    (starved,) = {0, 1, 2} - process.working()
+    assert f"{name}:{starved}: the handler has had no turn" in process.log
+
+
+@for_soak
+@on_each_java
+def test_a_member_works_again_after_the_heap_was_full(server, start, name, java):
+    process = start(java, ["FullHeap.jar"], GROUP=name, JAVA_TOOL_OPTIONS="-Xmx24m")
+    process.wait_for("recovered", 3, 180)
+    assert "joining again" in process.log
 
 
 @for_soak
@@ -96,6 +131,7 @@ def test_the_readme_works_in_a_new_project(
         try:
             wait_until(lambda: has_worked(process), 120)
             process.stop()
+            assert "too many clients" not in process.log
         finally:
             process.kill()
             print(process.log)
@@ -108,4 +144,6 @@ def test_the_readme_works_in_a_new_project(
     database.execute(blocks("sql")[0])
     server.set_keys(name, ["acme"])
     work("Worker.java", lambda process: "working on acme with token" in process.output)
-    work("Invoices.java", lambda _: database.execute("select 1 from invoice").fetchall())
+    server.set_keys(name, ["acme", *map(str, range(199))])
+    billed = "select count(distinct tenant) from invoice"
+    work("Invoices.java", lambda _: database.execute(billed).fetchone() == (200,))

@@ -3,6 +3,7 @@
 import signal
 
 from ingress import Ingress
+from libraries import for_soak
 from testkit import wait_until
 
 
@@ -19,6 +20,23 @@ def test_the_lease_is_renewed_while_the_runtime_is_occupied(server, worker, name
         process.create("finish")
         assert process.wait_for("use")[0] == process.events("start")[0]
         assert len(process.events("start")) == 1
+
+
+@for_soak
+def test_computing_handlers_starve_neither_each_other_nor_the_lease(server, worker, name):
+    server.declare(name, 200)
+    server.set_session(name, 15_000)
+    with Ingress(server.address) as ingress:
+        process = worker("compute", BATON_SERVERS=ingress.url, GOMAXPROCS=1)
+        process.wait_for("start", 200)
+        process.wait_for("turns", 200, 180)
+        wait_until(lambda: ingress.accepted >= 12, 180)
+        assert not process.events("end") and "no turn" not in process.log
+
+
+def test_a_liveness_probe_sees_the_end_of_a_member(server, worker, name):
+    server.set_keys(name, ["acme"])
+    assert worker("ending", TOPIC="").wait_for("ended", 2) == [["false"], ["true"]]
 
 
 def test_a_sleep_across_a_freeze_returns_false(server, worker, name):

@@ -42,7 +42,7 @@ def test_cpu_time_is_reported_without_code_of_the_user(
     hot, *others = measured(server, name, "cpu")
     # 10 ms in each 110 ms, or less on a busy machine.
     assert 0.005 < hot + sum(others) < 0.5
-    if library in ("node", "go") or (library == "java" and has_virtual_threads()):
+    if library in ("node", "go", "java-virtual") or (library == "java" and has_virtual_threads()):
         assert others == [hot] * (PARTITIONS - 1)
     else:
         assert hot > 3 * max(others)

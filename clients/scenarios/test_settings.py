@@ -1,36 +1,15 @@
 """No cause is swallowed, and no setting is ignored."""
 
-import os
-import subprocess
+import re
+import socket
 
 import pytest
 
-from cluster import Server, server_binary
+from cluster import SecureServer, server_binary
 from ingress import Ingress
-from libraries import run
+from libraries import IS_SOAK, run
+from network import Node
 from testkit import reserve_port, wait_until
-
-
-class SecureServer(Server):
-    """A node with TLS and API tokens."""
-
-    def __init__(self, folder):
-        super().__init__(folder, options=["--secure"])
-        self.files = self.folder / "data" / "secure"
-        self.settings = {
-            "BATON_SERVERS": f"https://localhost:{self.port}",
-            "BATON_CA": str(self.files / "ca.pem"),
-        }
-
-    def succeeds(self, token, *arguments):
-        environment = os.environ | self.settings | {"BATON_TOKEN": token}
-        command = [server_binary(), *arguments]
-        return not subprocess.run(command, env=environment, capture_output=True).returncode
-
-    def declare(self, topic, partitions):
-        token = (self.files / "admin.token").read_text()
-        command = ["topic", "declare", topic, "--partitions", str(partitions)]
-        wait_until(lambda: self.succeeds(token, *command))
 
 
 @pytest.fixture(scope="module")
@@ -45,6 +24,23 @@ def test_grants_and_releases_are_logged(server, worker, name):
     process.wait_for("use")
     process.stop()
     assert sum(f"{name}:0" in line for line in process.log.splitlines()) >= 2
+
+
+def test_a_default_member_id_names_the_process(server, worker, name):
+    server.declare(name, 1)
+    with Node(server.address, "127.0.0.1", 0) as node:
+        process = worker("monthly", BATON_SERVERS=node.address)
+        process.wait_for("start")
+        if IS_SOAK:
+            node.fault = "replaced"
+            process.wait_for("end")
+            node.fault = None
+            wait_until(lambda: len(server.describe(name)["members"]) == 2)
+    host = socket.gethostname().partition(".")[0][:63]
+    members = [member["member_id"] for member in server.describe(name)["members"]]
+    assert members
+    for member in members:
+        assert re.fullmatch(rf"{host}-{process.process.pid}-[0-9a-f]{{12}}", member)
 
 
 def test_an_error_carries_the_code_of_the_server(server, worker, name):

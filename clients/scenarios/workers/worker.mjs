@@ -46,7 +46,7 @@ async function loop(guard, interval = number('INTERVAL_MS') ?? 100, beforeUse = 
 }
 
 async function repeat(guard, step) {
-  while (await sleep(100, guard.signal)) step();
+  while (await sleep(100, guard.signal)) await step();
   print('end', guard.partition);
 }
 
@@ -208,7 +208,27 @@ async function probe(handler) {
   await member.ended;
 }
 
+async function ending() {
+  const member = new Member(() => undefined, options);
+  print('ended', member.hasEnded);
+  await member.leave();
+  print('ended', member.hasEnded);
+}
+
 const handlers = {
+  async compute(guard) {
+    for (let turns = 1; await sleep(0, guard.signal); turns++) {
+      compute(5);
+      if (turns === 10) print('turns', guard.partition);
+    }
+    print('end', guard.partition);
+  },
+  step: (guard) =>
+    repeat(guard, async () => {
+      print('inside', guard.partition);
+      await untilFile('finish');
+      print('saved', guard.partition);
+    }),
   loop,
   monthly: (guard) => loop(guard, MONTH_MS),
   return: () => undefined,
@@ -231,6 +251,7 @@ const handler = (guard, state) => {
 };
 try {
   if (name === 'probe') await probe(handler);
+  else if (name === 'ending') await ending();
   else if (name === 'warm') await run(handler, { ...options, prepare, discard });
   else if (name !== 'kafka') await run(handler, options);
   else await (env.DRIVER === 'kafkajs' ? readWithKafkaJs() : readWithLibrdkafka());

@@ -102,6 +102,33 @@ def repeat(step: Callable[[baton.Guard], None], guard: baton.Guard) -> None:
     say("end", guard.partition)
 
 
+def take_turn(guard, turns):
+    end = time.thread_time() + 0.005
+    while time.thread_time() < end:
+        pass
+    if turns == 10:
+        say("turns", guard.partition)
+
+
+def computing(guard):
+    turns = 0
+    while guard.active:
+        take_turn(guard, turns := turns + 1)
+    say("end", guard.partition)
+
+
+def step(guard):
+    say("inside", guard.partition)
+    wait_for_finish()
+    say("saved", guard.partition)
+
+
+def ending():
+    with baton.Member(lambda guard: None, **OPTIONS) as member:
+        say("ended", str(member.has_ended).lower())
+    say("ended", str(member.has_ended).lower())
+
+
 def blocking(guard):
     wait_for_finish()
     say("end", guard.partition)
@@ -302,6 +329,8 @@ HANDLERS = {
     "return": lambda guard: None,
     "crash": lambda guard: sys.exit("no configuration"),
     "blocking": blocking,
+    "compute": computing,
+    "step": lambda guard: repeat(step, guard),
     "hog": hog,
     "offsets": offsets,
     "probe": monthly,
@@ -318,11 +347,15 @@ def work(guard):
 
 @contextmanager
 def exiting_on_error():
+    if lingers := "LINGER" in os.environ:
+        threading.Thread(target=time.sleep, args=[MONTH]).start()
     try:
         yield
     except Exception as error:
         say("fatal", code_of(error), error)
         sys.exit(1)
+    if lingers:
+        say("returned", 0)
 
 
 if __name__ == "__main__":
@@ -331,6 +364,8 @@ if __name__ == "__main__":
             read_kafka()
         elif sys.argv[1] == "warm":
             baton.run(warm, prepare=prepare, discard=discard, **OPTIONS)
+        elif sys.argv[1] == "ending":
+            ending()
         elif sys.argv[1] == "probe":
             with baton.Member(work, **OPTIONS) as embedded:
                 for _ in probe(embedded):

@@ -35,6 +35,26 @@ async def repeat(step: Callable[[baton.Guard], None], guard: baton.Guard) -> Non
     say("end", guard.partition)
 
 
+async def computing(guard):
+    turns = 0
+    while await guard.wait_async(0):
+        plain.take_turn(guard, turns := turns + 1)
+    say("end", guard.partition)
+
+
+async def step(guard):
+    while await guard.wait_async(0.1):
+        say("inside", guard.partition)
+        await asyncio.to_thread(plain.wait_for_finish)
+        say("saved", guard.partition)
+
+
+async def ending():
+    async with baton.Member(finish, **OPTIONS) as member:
+        say("ended", str(member.has_ended).lower())
+    say("ended", str(member.has_ended).lower())
+
+
 async def finish(_guard):
     pass
 
@@ -164,6 +184,8 @@ HANDLERS = {
     "return": finish,
     "crash": crash,
     "blocking": blocking,
+    "compute": computing,
+    "step": step,
     "hog": hog,
     "offsets": offsets,
     "probe": monthly,
@@ -183,6 +205,8 @@ with plain.exiting_on_error():
         asyncio.run(read_kafka())
     elif sys.argv[1] == "warm":
         baton.run(warm, prepare=prepare, discard=discard, **OPTIONS)
+    elif sys.argv[1] == "ending":
+        asyncio.run(ending())
     elif sys.argv[1] == "probe":
         asyncio.run(probe())
     else:

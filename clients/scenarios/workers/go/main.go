@@ -131,7 +131,44 @@ func count(ctx context.Context, g *baton.Guard) error {
 	})
 }
 
+func compute(_ context.Context, g *baton.Guard) error {
+	for turns := 1; g.Active(); turns++ {
+		for began := time.Now(); time.Since(began) < 5*time.Millisecond; {
+		}
+		if turns == 10 {
+			fmt.Println("turns", g.Partition())
+		}
+	}
+	fmt.Println("end", g.Partition())
+	return nil
+}
+
+func step(ctx context.Context, g *baton.Guard) error {
+	return repeat(ctx, g, interval(), func() error {
+		fmt.Println("inside", g.Partition())
+		waitWhile(isUnfinished)
+		fmt.Println("saved", g.Partition())
+		return nil
+	})
+}
+
+func ending(ctx context.Context, options baton.Options) error {
+	ctx, leave := context.WithCancel(ctx)
+	defer leave()
+	options.Group += "-singleton"
+	member, err := baton.JoinSingleton(ctx, options, monthly)
+	if err != nil {
+		return err
+	}
+	fmt.Println("ended", member.Ended())
+	leave()
+	err = member.Wait()
+	fmt.Println("ended", member.Ended())
+	return err
+}
+
 var handlers = map[string]baton.Handler{
+	"compute": compute, "step": step,
 	"loop": loop, "monthly": monthly, "probe": monthly, "blocking": blocking, "hog": hog,
 	"offsets": offsets, "burn": burn, "count": count, "fence": fencing,
 	"return": func(context.Context, *baton.Guard) error { return nil },
@@ -198,6 +235,9 @@ func run(ctx context.Context, name string) error {
 	if !options.Keys {
 		options.Topics = []string{os.Getenv("TOPIC")}
 	}
+	if name == "ending" {
+		return ending(ctx, options)
+	}
 	if name == "warm" {
 		return warm.Run(ctx, options)
 	}
@@ -223,6 +263,10 @@ func run(ctx context.Context, name string) error {
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop)
+	if number("LINGER") > 0 {
+		go time.Sleep(month)
+		defer fmt.Println("returned", 0)
+	}
 	if err := run(ctx, os.Args[1]); err != nil {
 		fmt.Println("fatal", codeOf(err), err)
 		os.Exit(1)

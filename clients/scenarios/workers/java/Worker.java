@@ -30,12 +30,20 @@ public final class Worker {
       print("start", guard.partition(), guard.token());
       handle(name, guard);
     };
+    variable("LINGER").ifPresent(on -> new Thread(() -> waitWhile("never", false)).start());
     try {
       switch (name) {
+        case "ending" -> {
+          Member member = Member.start(options(), guard -> {});
+          print("ended", member.hasEnded());
+          member.close();
+          print("ended", member.hasEnded());
+        }
         case "warm" -> Member.run(options(), new Warm());
         case "probe" -> probe(handler);
         default -> Member.run(options(), handler);
       }
+      variable("LINGER").ifPresent(on -> print("returned", 0));
     } catch (BatonException e) {
       print("fatal", e.code(), e.getMessage());
       System.exit(1);
@@ -91,6 +99,23 @@ public final class Worker {
         waitWhile("finish", false);
         print("end", guard.partition());
       }
+      case "compute" -> {
+        for (int turns = 1; guard.isActive(); turns++) {
+          spin(Duration.ofMillis(5));
+          if (turns == 10) {
+            print("turns", guard.partition());
+          }
+        }
+        print("end", guard.partition());
+      }
+      case "spin" -> spin(MONTH);
+      case "step" -> repeat(guard, TURN, g -> {
+        print("inside", g.partition());
+        while (!new File("finish").exists()) {
+          Thread.sleep(50);
+        }
+        print("saved", g.partition());
+      });
       case "hog" -> hog(guard);
       case "offsets" -> offsets(guard);
       case "burn" -> repeat(guard, TURN, Worker::burn);
@@ -121,6 +146,12 @@ public final class Worker {
       }
     }
     print("use", guard.partition(), guard.token());
+  }
+
+  private static void spin(Duration time) {
+    for (long start = System.nanoTime(); System.nanoTime() - start < time.toNanos(); ) {
+      Thread.onSpinWait();
+    }
   }
 
   private static void burn(Guard guard) {

@@ -1,0 +1,117 @@
+"""A router leaves a node that fails, and repeats only requests that no owner has answered."""
+
+import json
+import socket
+import struct
+import time
+import urllib.request
+from collections import Counter
+
+import pytest
+
+from libraries import IS_SOAK, for_soak, java_with_virtual_threads
+from network import Listener, Responder, fail_current, two_nodes
+from testkit import reserve_port, wait_until
+
+CLIENTS = {
+    "python": ["urllib", "requests", "httpx", "aiohttp"],
+    "node": ["fetch", "axios", "got"],
+    "go": ["net/http"],
+    "java": ["java.net.http", "HttpURLConnection", "okhttp", "apache", "spring"],
+    "rust": ["reqwest"],
+}
+RETRIED = ["refused", "closed", "reset", "421"]
+ANSWERED = ["500", "garbage", "empty", "slow", "slow-body"]
+
+
+@pytest.mark.packages("python")
+@pytest.mark.parametrize(
+    "topology", ["balancer", *(pytest.param(t, marks=for_soak) for t in ("list", "name"))]
+)
+def test_a_router_leaves_a_faulty_node(server, start, counters, name, tmp_path, topology):
+    def serve():
+        return start("python", ["counters.py"], "serve", str(reserve_port()), GROUP=name)
+
+    def reaches_the_owner():
+        assert caller.process.poll() is None
+        (key,) = wait_until(lambda: server.call("GET", f"/v1/groups/{name}/keys"))["items"]
+        last = json.loads(caller.output.rpartition("\n")[2] or "{}")
+        return key["member_id"] and last.get("token") == key["token"]
+
+    server.set_session(name, 60_000)
+    server.set_keys(name, ["acme"])
+    with two_nodes(server, topology, tmp_path) as (nodes, settings):
+        owner, caller = serve(), counters("call", "acme", **settings)
+        wait_until(reaches_the_owner)
+        for fault in ["silent"] + ["isolated", "no-token"] * IS_SOAK:
+            _, healthy = fail_current(nodes, fault)
+            failed_at, asked = time.monotonic(), len(healthy.asked_at)
+            owner.stop()
+            owner = serve()
+            wait_until(reaches_the_owner)
+            # Two seconds, and some room for scheduling.
+            assert not IS_SOAK or healthy.asked_at[asked] - failed_at < 2.5, fault
+
+
+@for_soak
+def test_the_polls_of_released_routers_fit_into_15_seconds(server, name):
+    server.set_keys(name, ["acme"])
+    path = f"/v1/groups/{name}/routes"
+    since = wait_until(lambda: server.call("GET", path))["revision"]
+    url = f"http://{server.address}{path}?since={since}&wait_ms=20000"
+    with urllib.request.urlopen(url, timeout=15) as response:
+        assert json.load(response)["routes"] == []
+
+
+class Owner(Responder):
+    """Fails in the way that the key names. It does so twice, because some clients retry once."""
+
+    def do_POST(self):
+        key, self.close_connection = self.path[1:], True
+        self.server.requests[key] += 1
+        if "chunked" in self.headers.get("transfer-encoding", ""):
+            self.rfile.read(len(b"0\r\n\r\n"))
+        close = [("connection", "close")]
+        if key == "refused" or self.server.requests[key] > 2:
+            self.respond(200, b"[1]", close)
+        elif key.isdigit():
+            self.respond(int(key), b"[1]", close)
+        elif key in ("garbage", "empty"):
+            self.respond(200, b"connection reset" if key == "garbage" else b" ", close)
+        elif key == "reset":
+            self.request.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            self.request.close()
+        elif key.startswith("slow"):
+            if key == "slow-body":
+                self.wfile.write(
+                    b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 1\r\n\r\n"
+                )
+            # Longer than the senders' timeout, which in java.net.http does not cover the body.
+            time.sleep(6)
+            self.wfile.write(b"?")
+
+
+@for_soak
+@pytest.mark.parametrize(
+    ("language", "sender"),
+    [
+        pytest.param(language, sender, marks=pytest.mark.packages("python", f"{language}-senders"))
+        for language, senders in CLIENTS.items()
+        for sender in senders
+    ],
+)
+def test_only_connection_errors_and_421_are_retried(server, start, name, language, sender):
+    keys, files = RETRIED + ANSWERED, ["send"] if language == "go" else []
+    server.set_keys(name, keys)
+    settings = {"GROUP": name, "CLOSED": f"127.0.0.1:{reserve_port()}"}
+    wrappers = [()]
+    if sender == "java.net.http":
+        wrappers.append(["sh", "-c", 'shift; exec "$0" "$@"', java_with_virtual_threads()[0]])
+    with Listener(Owner) as owner:
+        start("python", ["worker.py"], "monthly", GROUP=name, TOPIC="", ADDRESS=owner.address)
+        for wrapper in wrappers:
+            owner.requests = Counter()
+            caller = start(f"{language}-senders", files, sender, *keys, wrapper=wrapper, **settings)
+            assert caller.process.wait() == 0
+            assert [key for (key,) in caller.events("ok")] == RETRIED
+            assert [owner.requests[key] for key in ANSWERED] == [1] * len(ANSWERED)
