@@ -97,10 +97,10 @@ class NodeHandler(Responder):
 
 
 class Balancer(Listener):
-    """Passes each connection to the next node, without health checks."""
+    """Passes each connection to the next node that `is_ready`."""
 
-    def __init__(self, addresses):
-        self.turns, self.connections = itertools.cycle(addresses), []
+    def __init__(self, addresses, is_ready=bool):
+        self.turns, self.connections = filter(is_ready, itertools.cycle(addresses)), []
         super().__init__(Relay)
 
     def cut(self):
@@ -142,7 +142,8 @@ def two_nodes(server, topology, folder):
         if topology == "name":
             yield nodes, {"BATON_SERVERS": f"{NAME}:{port}", **own_hosts(folder, *hosts)}
         elif topology == "balancer":
-            yield nodes, {"BATON_SERVERS": stack.enter_context(Balancer(addresses)).address}
+            balancer = Balancer(addresses, lambda a: nodes[addresses.index(a)].fault != "silent")
+            yield nodes, {"BATON_SERVERS": stack.enter_context(balancer).address}
         else:
             yield nodes, {"BATON_SERVERS": ",".join(addresses)}
 

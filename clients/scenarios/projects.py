@@ -43,9 +43,10 @@ def go(folder: Path) -> Installation:
     settings = {"GIT_CONFIG_GLOBAL": str(config), "GIT_ALLOW_PROTOCOL": "https:file"}
     for arguments in (
         ["mod", "init", "example"],
-        ["mod", "edit", f"-replace=baton=git.test/baton.git/clients/go@{last_commit()}"],
         ["mod", "edit", "-require=gorm.io/gorm@v1.31.2", "-require=gorm.io/driver/postgres@v1.6.3"],
-        ["build", "-mod=mod", "-buildvcs=false", "-o", folder, "./..."],
+        ["mod", "edit", f"-replace=baton=git.test/baton.git/clients/go@{last_commit()}"],
+        ["mod", "tidy"],
+        ["build", "-buildvcs=false", "-o", folder, "./..."],
     ):
         run("go", *arguments, cwd=project, env=os.environ | settings | {"GOPRIVATE": "git.test"})
     return Installation(folder, [])

@@ -100,8 +100,7 @@ def test_a_handler_that_gets_no_turn_is_logged(server, start, name):
     server.declare(name, 3)
     process = start("java-virtual", ["Worker.jar"], "spin", GROUP=name, TOPIC=name)
     wait_until(lambda: "no turn" in process.log)
-    (starved,) = {0, 1, 2} - process.working()
-    assert f"{name}:{starved}: the handler has had no turn" in process.log
+    assert f"{name}:0-2: " in next(line for line in process.log.splitlines() if "no turn" in line)
 
 
 @for_soak

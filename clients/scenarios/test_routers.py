@@ -43,6 +43,8 @@ def test_a_router_leaves_a_faulty_node(server, start, counters, name, tmp_path, 
     with two_nodes(server, topology, tmp_path) as (nodes, settings):
         owner, caller = serve(), counters("call", "acme", **settings)
         wait_until(reaches_the_owner)
+        # The first lookup may have gone to another node than the polls.
+        wait_until(lambda: sum(node.accepted for node in nodes) >= (5 if topology == "list" else 3))
         for fault in ["silent"] + ["isolated", "no-token"] * IS_SOAK:
             _, healthy = fail_current(nodes, fault)
             failed_at, asked = time.monotonic(), len(healthy.asked_at)

@@ -17,7 +17,7 @@ client, *keys = sys.argv[1:]
 
 async def post_async(url):
     async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(2)) as session:
-        return await (await session.post(url, raise_for_status=True)).json()
+        return json.loads(await (await session.post(url, raise_for_status=True)).read())
 
 
 def post(url):

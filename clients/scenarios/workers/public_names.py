@@ -21,7 +21,7 @@ def own_names(module):
 
 
 def show(name, value):
-    signature = str(inspect.signature(value)).replace("'", "") if inspect.isfunction(value) else ""
+    signature = str(inspect.signature(value)) if inspect.isfunction(value) else ""
     print(name + re.sub(r" at 0x\w+", "", signature))
 
 

@@ -19,6 +19,7 @@ import (
 	"net/url"
 	"os"
 	"os/signal"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -74,7 +75,7 @@ func count(address, key string) error {
 	}
 	body, err := io.ReadAll(response.Body)
 	if err == nil {
-		fmt.Print(string(body))
+		fmt.Println(strings.TrimSpace(string(body)))
 	}
 	return err
 }

@@ -19,6 +19,7 @@ from . import _calls
 from ._errors import InvalidSetting, Lost
 from ._guard import Guard
 from ._log import default_logging
+from ._log import log as log
 from ._machine import Partition as Partition
 from ._member import Member, Options
 from ._positions import COMMIT_SECONDS, Position, Positions
@@ -26,6 +27,7 @@ from ._positions import POLL_SECONDS as POLL_SECONDS
 from ._readers import Confluent as Confluent
 from ._readers import KafkaPython as KafkaPython
 from ._readers import Reader, reader_for
+from ._readers import Record as Record
 from ._run import join_with, refuse_prepare
 from ._signals import Stop, stop_signals
 

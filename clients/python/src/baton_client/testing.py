@@ -6,6 +6,7 @@ from ._errors import Lost
 from ._guard import KEYS_TOPIC, Guard
 from ._loading import Upcoming
 from ._machine import Json
+from ._member import Member as Member
 from ._requests import Commit, Read
 from ._tasks import NEVER
 

@@ -18,7 +18,6 @@ import java.util.concurrent.atomic.DoubleAdder;
  */
 public final class Guard {
   private static final Duration OFFSET_TIMEOUT = Duration.ofSeconds(5);
-  private static final long TIME_SLICE = 10_000_000;
 
   /** What stands behind a guard: a member, or a fake. Times are those of the lease clock. */
   interface Owner {
@@ -44,9 +43,7 @@ public final class Guard {
   volatile long progressed = Clock.now();
   /** The handler asks this guard whether to continue, so it may stop without an interrupt. */
   volatile boolean isConsulted;
-  /** From when on the handler only waits for a processor, as far as the library knows. */
-  volatile long runnableAt = Machine.NEVER;
-  private long turnBegan = System.nanoTime();
+  private final TimeSlices slices = new TimeSlices();
   private final long token;
   private final CountDownLatch stopped = new CountDownLatch(1);
 
@@ -127,24 +124,22 @@ public final class Guard {
    */
   public boolean sleep(Duration duration) throws InterruptedException {
     noteCall();
-    return pause(duration);
+    boolean mayContinue = pause(duration);
+    if (isInHandler()) {
+      slices.noteSleep(duration);
+    }
+    return mayContinue;
   }
 
   /** {@link #sleep} for the library's own calls. */
   boolean pause(Duration duration) throws InterruptedException {
-    long nanos = TimeUnit.NANOSECONDS.convert(duration);
     try {
       if (mayContinue()) {
-        expectTurn(nanos);
-        stopped.await(nanos, TimeUnit.NANOSECONDS);
+        stopped.await(TimeUnit.NANOSECONDS.convert(duration), TimeUnit.NANOSECONDS);
       }
     } catch (InterruptedException e) {
       if (mayContinue()) {
         throw e;
-      }
-    } finally {
-      if (nanos > 0) {
-        beginTurn();
       }
     }
     if (mayContinue()) {
@@ -206,29 +201,14 @@ public final class Guard {
     return Math.max(Math.min(deadline, end) - Clock.STEP - Clock.now(), 0);
   }
 
-  /** Also yields, because virtual threads are not time-sliced. */
+  private boolean isInHandler() {
+    return interruption.thread() == Thread.currentThread();
+  }
+
   private void noteCall() {
-    if (interruption.thread() != Thread.currentThread()) {
-      return;
-    }
-    isConsulted = true;
-    if (System.nanoTime() - turnBegan > TIME_SLICE) {
-      runnableAt = Clock.now();
-      Thread.yield();
-      beginTurn();
-    }
-  }
-
-  private void expectTurn(long delay) {
-    if (delay > 0 && interruption.thread() == Thread.currentThread()) {
-      runnableAt = Clock.now() + Math.min(delay, Machine.NEVER / 2);
-    }
-  }
-
-  private void beginTurn() {
-    if (interruption.thread() == Thread.currentThread()) {
-      runnableAt = Machine.NEVER;
-      turnBegan = System.nanoTime();
+    if (isInHandler()) {
+      isConsulted = true;
+      slices.yieldIfDue(stopped);
     }
   }
 

@@ -21,8 +21,6 @@ final class Handlers {
 
   /** An owned partition that waits longer for its state is named in the log. */
   private static final long LOADING_WARNING = 30_000_000_000L;
-  /** A handler that waits longer for a processor is named in the log. */
-  private static final long STARVATION_WARNING = 5_000_000_000L;
   /** So many partitions are given up at a time. With their reasons they fit into a heartbeat. */
   private static final int GIVE_UP_MAX = 500;
   private static final Map<String, String> LOSS_REASONS = Map.of(
@@ -42,7 +40,6 @@ final class Handlers {
   private final Map<Object, Backoff> backoffs = new HashMap<>();
   private final List<Work> finished = new ArrayList<>();
   private final Queue<Work> givingUp = new ArrayDeque<>();
-  private long watchedAt, watchingSince;
 
   Handlers(Lease lease) {
     this.lease = lease;
@@ -154,15 +151,7 @@ final class Handlers {
       lease.scheduleReport();
     }
     Duration limit = lease.options.progressTimeout;
-    // After a pause of the whole process, every handler is late.
-    watchingSince = now - watchedAt > STARVATION_WARNING / 2 ? now : watchingSince;
-    watchedAt = now;
     for (Work w : all.values()) {
-      if (!w.isStarved && now - Math.max(w.guard.runnableAt, watchingSince) > STARVATION_WARNING) {
-        w.isStarved = true;
-        lease.log.about(places(List.of(w)), Level.WARNING, "the handler has had no turn for 5 s. "
-            + "Handlers that compute must call their guard more often, or use setThreadFactory");
-      }
       if (w.isStopped || w.isGivingUp || w.guard.nanosLeft() == 0) {
         continue;
       }

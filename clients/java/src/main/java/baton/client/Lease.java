@@ -19,7 +19,7 @@ import java.util.PriorityQueue;
 import java.util.Queue;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.Executor;
-import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.LinkedTransferQueue;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
@@ -53,11 +53,13 @@ final class Lease implements Guard.Owner {
   volatile boolean hasTimedOut;
 
   private final Heartbeats heartbeats = new Heartbeats(this);
+  private final Starvation starvation = new Starvation();
   private final Offsets offsets;
-  private final BlockingQueue<Runnable> posted = new LinkedBlockingQueue<>();
+  private final BlockingQueue<Runnable> posted = new LinkedTransferQueue<>();
   private final Queue<Timer> timers = new PriorityQueue<>(Comparator.comparingLong(Timer::at));
   private final Executor starter = Threads.serial("baton-starter");
   private volatile long deadline;
+  private volatile boolean hasVirtualThreads;
   private volatile Error fault;
   private long stepAt;
   private long watchAt;
@@ -116,6 +118,7 @@ final class Lease implements Guard.Owner {
           CALLER.set(this);
           task.run();
         }));
+        hasVirtualThreads = Threads.isVirtual(thread);
         thread.setName(name);
         thread.start();
       } catch (OutOfMemoryError | RuntimeException e) {
@@ -220,6 +223,9 @@ final class Lease implements Guard.Owner {
     if (now >= watchAt) {
       watchAt = now + WATCH_INTERVAL;
       handlers.watch(now);
+      if (hasVirtualThreads) {
+        starvation.watch(handlers.all.values(), log);
+      }
     }
     if (now >= reportAt) {
       reportAt = Machine.NEVER;

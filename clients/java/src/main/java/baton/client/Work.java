@@ -2,7 +2,6 @@ package baton.client;
 
 import baton.client.internal.Clock;
 import baton.client.internal.Effect.Grant;
-import baton.client.internal.Machine;
 import java.io.InterruptedIOException;
 import java.lang.System.Logger.Level;
 import java.nio.channels.ClosedByInterruptException;
@@ -28,7 +27,7 @@ final class Work {
   volatile Backoff backoff;
 
   // These belong to the loop.
-  boolean isStopped, isLost, isGivingUp, hasWarned, isStarved, hasEnded, isConfirmed, isReported;
+  boolean isStopped, isLost, isGivingUp, hasWarned, hasEnded, isConfirmed, isReported;
   /** Why another member should get the partition. */
   String reason;
   /** The CPU time of the thread at the last load report. */
@@ -59,6 +58,14 @@ final class Work {
     return hasState && guard.mayContinue();
   }
 
+  /** Whether the handler has a processor or waits for one. */
+  boolean isRunnable() {
+    Thread thread = guard.interruption.thread();
+    return thread != null
+        ? thread.getState() == Thread.State.RUNNABLE
+        : phase.get() == Phase.WAITING && !isBlocked();
+  }
+
   boolean isBlocked() {
     return !previous.isDone();
   }
@@ -70,7 +77,6 @@ final class Work {
   }
 
   private void start() {
-    guard.runnableAt = Clock.now();
     lease.spawn("baton " + guard, this::run, error -> {
       phase.set(Phase.OVER);
       lease.post(() -> lease.handlers.giveUp(this, "cannot start a thread: " + error));
@@ -80,7 +86,6 @@ final class Work {
 
   private void run() {
     lease.runningHandlers.incrementAndGet();
-    guard.runnableAt = Machine.NEVER;
     try {
       if (phase.compareAndSet(Phase.WAITING, Phase.RUNNING)) {
         guard.interruption.enter();

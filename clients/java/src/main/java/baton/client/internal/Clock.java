@@ -6,6 +6,8 @@ import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.time.Duration;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.atomic.AtomicReference;
 
 /**
  * The lease clock, which counts the time during which the machine is suspended.
@@ -20,13 +22,15 @@ public final class Clock {
 
   private static final long MS = 1_000_000;
   private static final long START = System.nanoTime();
-  // Not a channel, which an interruption would close.
-  private static final RandomAccessFile UPTIME = openUptime();
+  /** An open file that no thread is reading. Not a channel, which an interruption would close. */
+  private static final AtomicReference<RandomAccessFile> SPARE = new AtomicReference<>();
+  private static final boolean HAS_UPTIME = uptime() > 0;
+  private static final long FIRST_LEAD = otherClock() - ticks();
+  private static final AtomicLong LEAD = new AtomicLong();
 
-  private record Reading(long ticks, long wallMs, long lead) {}
+  private record Reading(long ticks, long wallMs) {}
 
-  private static Long firstLead;
-  private static volatile Reading last = new Reading(0, 0, 0);
+  private static volatile Reading last = new Reading(0, 0);
 
   private Clock() {}
 
@@ -36,9 +40,9 @@ public final class Clock {
     long wallMs = System.currentTimeMillis();
     // A suspension moves the wall clock, so one reading in each millisecond is enough.
     if (wallMs != reading.wallMs || ticks() - reading.ticks > MS) {
-      reading = read();
+      read(wallMs);
     }
-    return ticks() + reading.lead;
+    return ticks() + LEAD.get();
   }
 
   /** The time after a duration, which can be of any length. */
@@ -50,37 +54,38 @@ public final class Clock {
     return System.nanoTime() - START + 1;
   }
 
-  private static synchronized Reading read() {
-    long wallMs = System.currentTimeMillis();
-    long other = UPTIME == null ? wallMs * MS : uptime();
-    // This is read second, so a pause between both readings makes the lead smaller.
-    long ticks = ticks();
-    long lead = last.lead;
+  private static void read(long wallMs) {
+    long began = ticks();
+    long other = otherClock();
     if (other > 0) {
-      firstLead = firstLead == null ? other - ticks : firstLead;
-      lead = Math.max(lead, other - ticks - firstLead);
+      // The ticks are read second, so a pause between both readings makes the lead smaller.
+      LEAD.accumulateAndGet(other - ticks() - FIRST_LEAD, Math::max);
+      last = new Reading(began, wallMs);
     }
-    last = new Reading(ticks, wallMs, lead);
-    return last;
   }
 
+  private static long otherClock() {
+    return HAS_UPTIME ? uptime() : System.currentTimeMillis() * MS;
+  }
+
+  /** It takes no lock, for which the lease thread would queue behind handlers that get no turn. */
   private static long uptime() {
     try {
-      byte[] text = new byte[64];
-      UPTIME.seek(0);
-      String line = new String(text, 0, UPTIME.read(text), US_ASCII);
-      double seconds = Double.parseDouble(line.substring(0, line.indexOf(' ')));
-      return seconds > 0 && seconds < 2e9 ? (long) (seconds * 1e9) : 0;
+      RandomAccessFile spare = SPARE.getAndSet(null);
+      RandomAccessFile file = spare != null ? spare : new RandomAccessFile("/proc/uptime", "r");
+      try {
+        byte[] text = new byte[64];
+        file.seek(0);
+        String line = new String(text, 0, file.read(text), US_ASCII);
+        double seconds = Double.parseDouble(line.substring(0, line.indexOf(' ')));
+        return seconds > 0 && seconds < 2e9 ? (long) (seconds * 1e9) : 0;
+      } finally {
+        if (!SPARE.compareAndSet(null, file)) {
+          file.close();
+        }
+      }
     } catch (IOException | RuntimeException e) {
       return 0;
-    }
-  }
-
-  private static RandomAccessFile openUptime() {
-    try {
-      return new RandomAccessFile("/proc/uptime", "r");
-    } catch (IOException | SecurityException e) {
-      return null;
     }
   }
 }

@@ -26,6 +26,11 @@ public final class Threads {
     };
   }
 
+  /** Thread.isVirtual needs Java 21. */
+  public static boolean isVirtual(Thread thread) {
+    return thread.getClass().getName().equals("java.lang.VirtualThread");
+  }
+
   /** Runs tasks in order, on a thread that ends when it is idle. */
   public static Executor serial(String name) {
     return new ThreadPoolExecutor(
