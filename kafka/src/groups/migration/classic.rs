@@ -3,8 +3,7 @@
 use super::{Migrates, MigratingMember, Phase, Route, Situation};
 use crate::{codec::messages::*, error_codes::REBALANCE_IN_PROGRESS};
 use baton_coordinator::consumer_protocol::{
-    CONSUMER_PROTOCOL_TYPE, COOPERATIVE_STRATEGY, ConsumerProtocolAssignment,
-    ConsumerProtocolSubscription,
+    CONSUMER_PROTOCOL_TYPE, ConsumerProtocolAssignment, ConsumerProtocolSubscription,
 };
 
 /// The assignor of Kafka Streams with the classic protocol.
@@ -16,28 +15,29 @@ const NO_TASKS: [u8; 12] = [0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
 pub struct Generation {
     /// The member's generation at the upstream, under which it commits while it stops.
     number: i32,
-    /// Its last assignment from the upstream included user data.
-    has_user_data: bool,
+    /// The user data of its last assignment from the upstream. Its assignor may fail without it.
+    user_data: Option<Vec<u8>>,
     /// The gateway has answered its join, and answers its sync with this.
     local: Option<ConsumerProtocolAssignment>,
 }
 
-/// The strategy of a member that keeps partitions while it joins, and accepts an empty assignment.
-/// An unknown assignor may fail without its user data.
-fn strategy_to_empty(join: &JoinGroupRequest, has_user_data: bool) -> Option<&str> {
+/// The strategy of a member that keeps partitions while it joins.
+fn strategy_to_empty(join: &JoinGroupRequest) -> Option<&str> {
     let first = join.protocols.first().filter(|_| join.protocol_type == CONSUMER_PROTOCOL_TYPE)?;
     let owned = ConsumerProtocolSubscription::decode(&first.metadata).ok()?.owned;
-    let accepts = !has_user_data || matches!(&*first.name, COOPERATIVE_STRATEGY | STREAMS_STRATEGY);
-    (accepts && !owned.is_empty() && !join.member_id.is_empty()).then_some(&first.name)
+    (!owned.is_empty() && !join.member_id.is_empty()).then_some(&first.name)
 }
 
 impl Migrates for JoinGroupRequest {
     fn route(&self, m: &mut MigratingMember, s: Situation) -> Route<JoinGroupResponse> {
-        let strategy = strategy_to_empty(self, m.classic.has_user_data).filter(|_| s.is_takeover);
+        let strategy = strategy_to_empty(self).filter(|_| s.is_takeover);
         m.note_timeout(self.rebalance_timeout_ms);
         m.classic.local = strategy.map(|name| ConsumerProtocolAssignment {
             partitions: Vec::new(),
-            user_data: (name == STREAMS_STRATEGY).then(|| NO_TASKS.to_vec()),
+            user_data: match name {
+                STREAMS_STRATEGY => Some(NO_TASKS.to_vec()),
+                _ => m.classic.user_data.clone(),
+            },
         });
         match strategy {
             Some(strategy) => {
@@ -80,8 +80,9 @@ impl Migrates for SyncGroupRequest {
     }
 
     fn follow(&self, response: &mut SyncGroupResponse, m: &mut MigratingMember, s: Situation) {
-        m.classic.has_user_data = ConsumerProtocolAssignment::decode(&response.assignment)
-            .is_ok_and(|assignment| assignment.user_data.is_some_and(|data| !data.is_empty()));
+        m.classic.user_data = ConsumerProtocolAssignment::decode(&response.assignment)
+            .ok()
+            .and_then(|assignment| assignment.user_data);
         if s.is_takeover {
             m.ask_to_stop(s.now);
             *response =

@@ -156,8 +156,8 @@ fn takeover_after(user_data: &[u8]) -> Case {
 
 #[test]
 fn a_cooperative_member_gives_up_its_partitions_under_its_generation() {
-    for (strategy, user_data) in [("cooperative-sticky", "x"), ("stream", "x"), ("custom", "")] {
-        let mut case = takeover_after(user_data.as_bytes());
+    for strategy in ["cooperative-sticky", "stream", "custom"] {
+        let mut case = takeover_after(b"x");
         let heartbeat = HeartbeatRequest { generation_id: 4, ..Default::default() };
         let code = |case: &mut Case| case.send(&heartbeat, Default::default()).unwrap().error_code;
         assert_eq!(code(&mut case), REBALANCE_IN_PROGRESS);
@@ -166,7 +166,7 @@ fn a_cooperative_member_gives_up_its_partitions_under_its_generation() {
         assert_eq!(synced.error_code, NONE);
         let assigned = ConsumerProtocolAssignment::decode(&synced.assignment).unwrap();
         assert_eq!(assigned.partitions, []);
-        assert_eq!(assigned.user_data.is_some(), strategy == "stream");
+        assert_eq!(assigned.user_data.unwrap() == b"x", strategy != "stream");
         assert!(!case.member.has_stopped());
         assert_eq!(case.send(&join(strategy, &[]), Default::default()), None);
         assert!(case.member.has_stopped());
@@ -176,9 +176,4 @@ fn a_cooperative_member_gives_up_its_partitions_under_its_generation() {
         assert!(case.send(&join(strategy, &[]), Default::default()).is_some());
         assert_eq!(code(&mut case), NONE);
     }
-}
-
-#[test]
-fn an_assignor_with_its_own_user_data_carries_its_partitions_over() {
-    assert_eq!(takeover_after(b"x").send(&join("custom", &[0]), Default::default()), None);
 }
