@@ -14,7 +14,7 @@ TENANTS = ["acme", "bolt", "cato"]
 
 def test_the_programs_of_the_readme(start, database, tmp_path):
     database.execute("create table baton_fence (resource text primary key, token bigint not null)")
-    database.execute("create table account (tenant text primary key, invoices int default 0)")
+    database.execute("create table account (name text primary key, invoices int default 0)")
     database.execute("insert into account select unnest(%s::text[])", [TENANTS])
 
     def invoices():
