@@ -1,5 +1,6 @@
 //! Requests to a shard and its responses. Plain data; no rule lives here.
 
+mod class;
 pub mod classic;
 mod error;
 pub mod kafka_errors;

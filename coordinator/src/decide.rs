@@ -89,14 +89,7 @@ pub fn decide_request(
     command: &Command,
 ) -> Result<Response, GroupError> {
     if let Some(reason) = draft.group().and_then(|g| g.quarantined.clone())
-        && !matches!(
-            command,
-            Command::Describe
-                | Command::FetchOffsets { .. }
-                | Command::History { .. }
-                | Command::Keys(KeysCommand::List { .. } | KeysCommand::FetchOffset { .. })
-                | Command::Repair
-        )
+        && !command.works_in_quarantine()
     {
         return Err(GroupError::Quarantined { reason });
     }

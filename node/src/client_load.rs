@@ -69,7 +69,7 @@ impl ClientLoad {
         }
         self.waiting.fetch_add(1, Relaxed);
         let mut client = WaitingClient { load: Some(self), _turn: None };
-        if is_join(command) {
+        if command.is_joining_heartbeat() {
             let turn = tokio::time::timeout(JOIN_WAIT, self.joins.acquire());
             client._turn = Some(turn.await.ok()?.ok()?);
         }
@@ -78,7 +78,7 @@ impl ClientLoad {
 
     fn retry_after_ms(&self, command: &Command) -> Millis {
         let clients = self.waiting.load(Relaxed) + self.returning.load(Relaxed);
-        if is_join(command) {
+        if command.is_joining_heartbeat() {
             retry_after_ms(clients / JOINS_PER_MS, JOIN_RETRY_AFTER_MS, random())
         } else {
             retry_after_ms(clients, RETRY_AFTER_MS, random())
@@ -100,15 +100,6 @@ impl ClientLoad {
     /// Waits before this node repeats a request that was not executed.
     pub async fn pause(&self, command: &Command) {
         pause(self.retry_after_ms(command)).await
-    }
-}
-
-fn is_join(command: &Command) -> bool {
-    match command {
-        Command::Heartbeat(h) => h.epoch == 0,
-        Command::ConsumerGroupHeartbeat(h) => h.epoch == 0,
-        Command::StreamsHeartbeat(h) => h.epoch == 0,
-        _ => false,
     }
 }
 

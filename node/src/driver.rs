@@ -15,9 +15,7 @@ use crate::{
     state_machine::{SharedMetadata, SharedShard},
 };
 use baton_coordinator::{
-    command::{
-        AbortedPoll, Command, GroupError, KeysCommand, Request, Response, classic::ClassicCommand,
-    },
+    command::{AbortedPoll, Command, GroupError, KeysCommand, Request, Response},
     shard::{Now, Ticket},
     types::{
         ids::{GroupId, MemberId, Millis, Term},
@@ -372,7 +370,7 @@ impl ShardDriver {
     /// groups until there is space, so the rest of the log is kept for heartbeats and timers.
     fn refuse_without_space(&self, command: &Command) -> Option<Outcome> {
         let no_quorum = self.group.no_quorum_has_space();
-        if !(no_quorum || self.group.has_full_disk()) || !needs_space(command) {
+        if !(no_quorum || self.group.has_full_disk()) || !command.needs_space() {
             return None;
         }
         let reason = format!("{}. Nothing was changed", self.group.describe_full_disks());
@@ -414,26 +412,6 @@ fn restores_backup(command: &Command) -> bool {
         // A group without members gets no tokens.
         Command::Keys(KeysCommand::Change(_)) => true,
         _ => false,
-    }
-}
-
-/// Whether the command is a change. Reads and the heartbeats of current members are none, and a
-/// member that leaves makes room for others.
-fn needs_space(command: &Command) -> bool {
-    match command {
-        Command::Heartbeat(h) => h.epoch == 0,
-        Command::ConsumerGroupHeartbeat(h) => h.epoch == 0,
-        Command::StreamsHeartbeat(h) => h.epoch == 0,
-        Command::Classic(c) => matches!(c, ClassicCommand::Join(_) | ClassicCommand::Commit(_)),
-        Command::Leave(_)
-        | Command::KafkaFetch(_)
-        | Command::FetchOffsets { .. }
-        | Command::Describe
-        | Command::DescribeStreams
-        | Command::History { .. }
-        | Command::Load { .. }
-        | Command::Plan(_) => false,
-        _ => true,
     }
 }
 

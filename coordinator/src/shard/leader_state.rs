@@ -34,18 +34,7 @@ pub(super) enum CommandSource {
 impl CommandSource {
     /// Whether the command may create its group.
     pub(super) fn creates_group(&self) -> bool {
-        matches!(
-            self,
-            CommandSource::Request(
-                Command::Heartbeat(_)
-                    | Command::ConsumerGroupHeartbeat(_)
-                    | Command::StreamsHeartbeat(_)
-                    | Command::Commit(_)
-                    | Command::Keys(KeysCommand::Change(_))
-                    | Command::KafkaCommit(_)
-                    | Command::Classic(ClassicCommand::Join(_) | ClassicCommand::Commit(_))
-            )
-        )
+        matches!(self, CommandSource::Request(command) if command.creates_group())
     }
     /// Whether a member joins by one of Kafka's protocols.
     pub(super) fn is_kafka_join(&self) -> bool {

@@ -53,6 +53,19 @@ fn expect_ok((status, body): (u16, Value)) -> Result<Value, String> {
     if status == 200 { Ok(body) } else { Err(format!("{status}: {body}")) }
 }
 
+fn read_everything(node: &str) {
+    let of_group = ["", "/keys", "/offsets?key=acme", "/history", "/routes", "/assignment"];
+    let paths = of_group.map(|path| format!("/v1/groups/billing{path}"));
+    for path in paths.iter().map(String::as_str).chain([OFFSETS, "/v1/groups", "/v1/topics"]) {
+        eventually(path, || expect_ok(ask(node, "GET", path, &Value::Null)));
+    }
+}
+
+fn add_a_key(node: &str) {
+    let keys = json!({"keys": ["acme"]});
+    eventually("a key", || expect_ok(ask(node, "PUT", "/v1/groups/billing/keys", &keys)));
+}
+
 #[test]
 fn heartbeats_and_reads_go_on_while_all_disks_are_full() {
     let dir = TempDir::new("full-disks");
@@ -78,6 +91,7 @@ fn heartbeats_and_reads_go_on_while_all_disks_are_full() {
             if response["assignment"].is_null() { Ok(()) } else { Err(response.to_string()) }
         })
     });
+    add_a_key(&nodes[0]);
 
     disks.iter().for_each(|disk| disk.fill().expect("ballast"));
     let mut offset = 0;
@@ -109,7 +123,7 @@ fn heartbeats_and_reads_go_on_while_all_disks_are_full() {
         for node in &nodes {
             // The wait is longer than the rest of the time limit.
             eventually("a long poll", || expect_ok(heartbeat(node, &joined, 1_000 * (round % 2))));
-            eventually("a read", || expect_ok(ask(node, "GET", OFFSETS, &Value::Null)));
+            read_everything(node);
             eventually("full disks everywhere do not empty a load balancer", || {
                 expect_ok(ask(node, "GET", "/readyz", &Value::Null))
             });

@@ -1,0 +1,68 @@
+//! Classifies commands for all layers. No match has a default arm, so a new command needs a class.
+
+use super::{Command, KeysCommand, classic::ClassicCommand};
+
+enum Class {
+    /// A read of what is stored.
+    Lookup,
+    /// A read that relies on a consistent group.
+    Query,
+    /// A heartbeat with member epochs. Epoch 0 joins.
+    Heartbeat {
+        joins: bool,
+    },
+    ClassicJoin,
+    /// Any other request with which a member stays or leaves.
+    Membership,
+    /// Stores offsets or keys.
+    Store,
+    /// Any other change to an existing group.
+    Change,
+}
+
+impl Command {
+    fn class(&self) -> Class {
+        use {ClassicCommand as C, Command::*, KeysCommand as K};
+        match self {
+            Describe | FetchOffsets { .. } | History { .. } => Class::Lookup,
+            Keys(K::List { .. } | K::FetchOffset { .. }) => Class::Lookup,
+            KafkaFetch(_) | DescribeStreams | Load { .. } | Plan(_) => Class::Query,
+            Heartbeat(h) => Class::Heartbeat { joins: h.epoch == 0 },
+            ConsumerGroupHeartbeat(h) => Class::Heartbeat { joins: h.epoch == 0 },
+            StreamsHeartbeat(h) => Class::Heartbeat { joins: h.epoch == 0 },
+            Classic(C::Join(_)) => Class::ClassicJoin,
+            Leave(_) | Classic(C::Sync(_) | C::Heartbeat(_) | C::Leave(_)) => Class::Membership,
+            Commit(_) | KafkaCommit(_) | Classic(C::Commit(_)) | Keys(K::Change(_)) => Class::Store,
+            Keys(K::Commit { .. }) | DeleteOffsets { .. } | DeleteGroup { .. } => Class::Change,
+            RemoveMember { .. } | Repair | Rebalance => Class::Change,
+            Pause { .. } | Resume | Drain(_) => Class::Change,
+        }
+    }
+
+    /// Whether it is a heartbeat that joins. A classic join differs: it waits for other members.
+    pub fn is_joining_heartbeat(&self) -> bool {
+        matches!(self.class(), Class::Heartbeat { joins: true })
+    }
+
+    /// Whether it can create its group.
+    pub fn creates_group(&self) -> bool {
+        match self.class() {
+            Class::Heartbeat { .. } | Class::ClassicJoin | Class::Store => true,
+            Class::Lookup | Class::Query | Class::Membership | Class::Change => false,
+        }
+    }
+
+    /// Whether full disks refuse it. Members may stay, and one that leaves makes room for others.
+    pub fn needs_space(&self) -> bool {
+        match self.class() {
+            Class::Heartbeat { joins } => joins,
+            Class::ClassicJoin | Class::Store | Class::Change => true,
+            Class::Lookup | Class::Query | Class::Membership => false,
+        }
+    }
+
+    /// Whether a quarantined group accepts it.
+    pub fn works_in_quarantine(&self) -> bool {
+        matches!(self.class(), Class::Lookup) || matches!(self, Command::Repair)
+    }
+}
