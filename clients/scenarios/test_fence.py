@@ -96,6 +96,13 @@ def test_every_batch_is_fenced(fencing, database, driver, action, rows):
     assert (act(process, action), len(ledger(database))) == ("done", 2 * rows + 2)
 
 
+def test_a_commit_that_rolls_back_is_logged(fencing, database, driver):
+    if driver != "psycopg2":
+        pytest.skip("other drivers refuse to commit a failed batch")
+    assert (act(process := fencing(), "failed-batch"), len(ledger(database))) == ("done", 1)
+    assert "rolled back after an SQL error" in process.log
+
+
 def test_a_broken_connection_fails_only_its_block(fencing, database):
     process = fencing(IDLE_TIMEOUT_MS=60_000)
 

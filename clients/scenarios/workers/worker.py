@@ -246,6 +246,11 @@ def act(db, guard, action):
         if action == "caught-error":
             with suppress(db.Error):
                 execute(db, "select 1/0")
+        if action == "failed-batch":
+            db.commit()
+            with suppress(db.Error):
+                execute(db, f"{insert(guard)}; select 1/0")
+            db.commit()
         if action == "rollback":
             execute(db, "rollback")
         if action.startswith("batch-"):

@@ -16,7 +16,7 @@ const SURVEY_MS = 500;
 /** How long a server that has failed is not followed as the leader. */
 const AVOID_MS = 10_000;
 /** One address can lead to several nodes, so a rejected token gets at least this many attempts. */
-const TOKEN_ATTEMPTS = 3;
+const TOKEN_ATTEMPTS = 8;
 /** The time limit of one attempt of a request that is retried, and the pause before the next. */
 export const ATTEMPT_MS = 1_500;
 export const RETRY_MS = 200;

@@ -30,7 +30,7 @@ const (
 	// surveyTimeout is how long the first request waits for the servers to name their clusters.
 	surveyTimeout = 500 * time.Millisecond
 	// tokenAttempts is the least that a rejected token gets: one address can lead to several nodes.
-	tokenAttempts = 3
+	tokenAttempts = 8
 )
 
 // Settings say how to reach a cluster.

@@ -8,18 +8,36 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any
 
+from ._log import log
+
 _STATEMENTS = ("execute", "executemany", "callproc", "copy_from", "copy_to", "copy_expert")
 _TRANSACTION_STATUS_IDLE = 0
+_TRANSACTION_STATUS_INERROR = 3
+
+
+@dataclass
+class _Block:
+    lock: Callable[[], object]
+    is_after_error: bool = False
+    # The program has ended a failed transaction. Even `commit` rolls it back, without an error.
+    has_failed_batch: bool = False
+
+    def is_between_batches(self, connection: Any) -> bool:
+        is_idle: bool = connection.get_transaction_status() == _TRANSACTION_STATUS_IDLE
+        self.has_failed_batch |= is_idle and self.is_after_error
+        return is_idle
+
 
 # By the id of the connection.
-_locks: dict[int, Callable[[], object]] = {}
+_blocks: dict[int, _Block] = {}
 
 
 @contextmanager
-def locking_each_batch(connection: Any, lock: Callable[[], object]) -> Iterator[None]:
+def locking_each_batch(connection: Any, name: str, lock: Callable[[], object]) -> Iterator[None]:
     with connection.cursor() as cursor:
         # A pool may have wrapped the connection.
         connection = cursor.connection
@@ -27,11 +45,14 @@ def locking_each_batch(connection: Any, lock: Callable[[], object]) -> Iterator[
     factory = connection.cursor_factory
     if factory in (None, kind) and _is_native(kind):
         connection.cursor_factory = _locking_cursor(kind)
-    _locks[id(connection)] = lock
+    block = _blocks[id(connection)] = _Block(lock)
     try:
         yield
+        block.is_between_batches(connection)
+        if block.has_failed_batch:
+            log.warning("%s: a fenced batch was rolled back after an SQL error", name)
     finally:
-        del _locks[id(connection)]
+        del _blocks[id(connection)]
         connection.cursor_factory = factory
 
 
@@ -49,15 +70,21 @@ def _locking_cursor(base: type) -> type:
 def _after_lock(method: Callable[..., object]) -> Callable[..., object]:
     def run(cursor: Any, *arguments: object, **keywords: object) -> object:
         connection = cursor.connection
-        lock = _locks.get(id(connection))
-        if lock and connection.get_transaction_status() == _TRANSACTION_STATUS_IDLE:
+        if (block := _blocks.get(id(connection))) is None:
+            return method(cursor, *arguments, **keywords)
+        if block.is_between_batches(connection):
             try:
-                lock()
+                block.lock()
             except BaseException:
                 # Otherwise a retry would find an open transaction, and take it for a fenced one.
                 with suppress(connection.Error):
                     connection.rollback()
                 raise
-        return method(cursor, *arguments, **keywords)
+        try:
+            return method(cursor, *arguments, **keywords)
+        finally:
+            block.is_after_error = (
+                connection.get_transaction_status() == _TRANSACTION_STATUS_INERROR
+            )
 
     return run

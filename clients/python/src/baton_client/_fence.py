@@ -165,14 +165,14 @@ def verify(guard: Guard, idle_timeout: float | None, transaction: int) -> Steps[
         if not _is_error(error, _IN_FAILED_TRANSACTION):
             raise
         raise NotCommitted(
-            f"nothing was committed for {guard}: the block caught an SQL error. "
+            f"a transaction of {guard} was rolled back: the block caught an SQL error. "
             "To continue after an error, wrap the statement in a savepoint"
         ) from None
     if status == ["committed"]:
         # The block has committed by itself. What followed may not have the lock.
         yield from lock(guard, idle_timeout)
     elif status != ["in progress"]:
-        raise NotCommitted(f"nothing was committed for {guard}: the block rolled back")
+        raise NotCommitted(f"the block rolled back a transaction of {guard}")
 
 
 def is_sqlalchemy(database: object) -> bool:

@@ -17,8 +17,6 @@ from ._requests import Commit, Read
 from ._tasks import NEVER
 from ._waitable import Waitable
 
-# How long one call of `check` pauses at most to let a starved lease thread run.
-YIELD_SECONDS = 5.0
 # In the protocol, the keys of a group are the partitions of this topic.
 KEYS_TOPIC = "@keys"
 
@@ -148,7 +146,7 @@ class Guard(Waitable):
 
     def _yield_to_lease_thread(self) -> None:
         """The GIL goes to a random thread, so among hundreds that compute it is rarely that one."""
-        end = min(_clock.after(YIELD_SECONDS), self._owner.deadline)
+        end = self._owner.deadline
         while self._owner.due < _clock.now() < end:
             time.sleep(0.05)
 

@@ -30,7 +30,7 @@ SURVEY_SECONDS = 0.5
 # How long a server that has failed is not followed as the leader.
 AVOID_SECONDS = 10.0
 # One address can lead to several nodes, so a rejected token gets at least this many attempts.
-TOKEN_ATTEMPTS = 3
+TOKEN_ATTEMPTS = 8
 
 
 @dataclass(frozen=True)

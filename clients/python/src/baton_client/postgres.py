@@ -61,7 +61,7 @@ def fenced(connection: C, guard: Guard, idle_timeout: float | None = IDLE_SECOND
     begin = _psycopg_transaction if is_psycopg else _psycopg2_transaction
     with turn(connection), begin(connection):
         transaction = lock()
-        with nullcontext() if is_psycopg else locking_each_batch(connection, lock):
+        with nullcontext() if is_psycopg else locking_each_batch(connection, str(guard), lock):
             yield connection
         _run(connection, _fence.verify(guard, idle_timeout, transaction))
 

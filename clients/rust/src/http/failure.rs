@@ -20,7 +20,7 @@ pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The longest pause after a 503. The next attempt may reach another node.
 const UNAVAILABLE_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// One address can lead to several nodes, so a rejected token gets at least this many attempts.
-const TOKEN_ATTEMPTS: usize = 3;
+const TOKEN_ATTEMPTS: usize = 8;
 
 /// Whether a request can be carried out twice without harm. `docs/reference/protocol.md` has the
 /// same table.

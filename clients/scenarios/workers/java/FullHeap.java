@@ -12,7 +12,7 @@ public final class FullHeap {
   public static void main(String[] arguments) throws InterruptedException {
     AtomicLong commits = new AtomicLong();
     var options = MemberOptions.newBuilder().setGroup(System.getenv("GROUP")).build();
-    Member.startSingleton(options, guard -> {
+    Member member = Member.startSingleton(options, guard -> {
       while (guard.sleep(Duration.ofMillis(100))) {
         guard.commit(commits.get());
         commits.incrementAndGet();
@@ -20,6 +20,10 @@ public final class FullHeap {
     });
     for (int round = 0; ; round++) {
       for (long enough = commits.get() + 20; commits.get() < enough; ) {
+        if (member.hasEnded()) {
+          Worker.print("ended", round);
+          return;
+        }
         Thread.sleep(100);
       }
       Worker.print(round == 0 ? "working" : "recovered", round);

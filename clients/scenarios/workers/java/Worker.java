@@ -108,7 +108,7 @@ public final class Worker {
         }
         print("end", guard.partition());
       }
-      case "spin" -> spin(MONTH);
+      case "spin" -> repeat(guard, Duration.ofSeconds(2), g -> spin(MONTH));
       case "step" -> repeat(guard, TURN, g -> {
         print("inside", g.partition());
         while (!new File("finish").exists()) {

@@ -43,6 +43,8 @@ public final class Guard {
   volatile long progressed = Clock.now();
   /** The handler asks this guard whether to continue, so it may stop without an interrupt. */
   volatile boolean isConsulted;
+  /** When the handler's current sleep ends. */
+  volatile long wakesAt = Machine.NEVER;
   private final TimeSlices slices = new TimeSlices();
   private final long token;
   private final CountDownLatch stopped = new CountDownLatch(1);
@@ -124,11 +126,16 @@ public final class Guard {
    */
   public boolean sleep(Duration duration) throws InterruptedException {
     noteCall();
-    boolean mayContinue = pause(duration);
-    if (isInHandler()) {
+    if (!isInHandler()) {
+      return pause(duration);
+    }
+    wakesAt = Clock.after(duration);
+    try {
+      return pause(duration);
+    } finally {
+      wakesAt = Machine.NEVER;
       slices.noteSleep(duration);
     }
-    return mayContinue;
   }
 
   /** {@link #sleep} for the library's own calls. */

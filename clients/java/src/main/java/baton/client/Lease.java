@@ -202,6 +202,7 @@ final class Lease implements Guard.Owner {
     long end = min(abandonAt, Clock.after(options.shutdownTimeout));
     while (runningHandlers.get() > 0) {
       if (Clock.now() > end) {
+        log.about(handlers.abandon(), Level.ERROR, "lost, and the handler has not returned");
         return false;
       }
       Thread.sleep(50);
@@ -224,7 +225,7 @@ final class Lease implements Guard.Owner {
       watchAt = now + WATCH_INTERVAL;
       handlers.watch(now);
       if (hasVirtualThreads) {
-        starvation.watch(handlers.all.values(), log);
+        starvation.watch(handlers, log, now);
       }
     }
     if (now >= reportAt) {

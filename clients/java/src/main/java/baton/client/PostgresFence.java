@@ -228,15 +228,14 @@ public final class PostgresFence {
       status = query(c, STATUS, transaction).get(0);
     } catch (SQLException e) {
       rethrowUnless(e, IN_FAILED_TRANSACTION);
-      throw new BatonException("NOT_COMMITTED", "nothing was committed for " + guard + ": the work "
-          + "caught an SQL error. To continue after an error, use a savepoint", e);
+      throw new BatonException("NOT_COMMITTED", "a transaction of " + guard + " was rolled back: "
+          + "the work caught an SQL error. To continue after an error, use a savepoint", e);
     }
     if ("committed".equals(status)) {
       // The work has committed by itself. What followed may be in a transaction without the lock.
       lock(c, guard);
     } else if (!"in progress".equals(status)) {
-      throw new BatonException(
-          "NOT_COMMITTED", "nothing was committed for " + guard + ": the work rolled back");
+      throw new BatonException("NOT_COMMITTED", "the work rolled back a transaction of " + guard);
     }
   }
 

@@ -11,11 +11,20 @@ import java.util.Collection;
 final class Starvation {
   /** Five seconds. Counting calls leaves out the time in which the whole process is paused. */
   private static final int WARN_AFTER_CALLS = 10;
+  /** A thread that oversleeps is starved, or the JDK has lost it while the heap was full. */
+  private static final long OVERSLEEP_MAX = 10_000_000_000L;
 
   private Thread probe;
   private int calls;
 
-  void watch(Collection<Work> all, Log log) {
+  void watch(Handlers handlers, Log log, long now) {
+    Collection<Work> all = handlers.all.values();
+    for (Work w : all) {
+      w.oversleptChecks = now - w.guard.wakesAt > OVERSLEEP_MAX ? w.oversleptChecks + 1 : 0;
+      if (w.oversleptChecks == WARN_AFTER_CALLS) {
+        handlers.giveUp(w, "the handler has not woken from its sleep");
+      }
+    }
     if (probe == null || !probe.isAlive()) {
       probe = Threads.HANDLERS.newThread(() -> {});
       probe.start();

@@ -32,6 +32,8 @@ final class Work {
   String reason;
   /** The CPU time of the thread at the last load report. */
   long cpu;
+  /** For how many checks in a row the end of the handler's sleep has been long past. */
+  int oversleptChecks;
 
   private final Lease lease;
   /** Completes when neither this handler nor that of an earlier grant runs. */

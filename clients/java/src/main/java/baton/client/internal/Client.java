@@ -36,7 +36,7 @@ public final class Client {
   private static final long SURVEY_FIRST_MS = 2_000;
   private static final String CLUSTER = "X-Baton-Cluster";
   /** One address can lead to several nodes, so a rejected token gets at least so many attempts. */
-  private static final int TOKEN_ATTEMPTS = 3;
+  private static final int TOKEN_ATTEMPTS = 8;
   private static final Cleaner CLEANER = Cleaner.create();
 
   /** A call of the API. A successful response must have the field {@code expected}, if set. */
