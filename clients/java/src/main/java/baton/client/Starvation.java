@@ -30,7 +30,10 @@ final class Starvation {
       probe.start();
       calls = 0;
     } else if (++calls == WARN_AFTER_CALLS) {
-      var runnable = all.stream().filter(Work::isRunnable).map(w -> w.guard.place).toList();
+      var runnable = all.stream()
+          .filter(w -> w.isRunnable() || w.guard.wakesAt < now)
+          .map(w -> w.guard.place)
+          .toList();
       log.about(runnable, Level.WARNING, "computing or starved: virtual threads have had no turn "
           + "for 5 s. Call the guard more often, or see setThreadFactory");
     }
