@@ -237,6 +237,9 @@ const NOTES: &str = "\
   rebalance from the next heartbeat.
 - **librdkafka:** if the coordinator refuses an offset fetch, a member waits forever and releases no
   partitions. Baton avoids this by adding an error code to each partition, so the member retries.
+- **librdkafka**, consumer protocol: a member that unsubscribes and subscribes again while it still
+  commits a revocation never rejoins. One that closes while it joins may not leave, so its
+  partitions wait for its session. Both also happen without Baton.
 - **librdkafka:** the admin client crashes when it fetches the offsets of a group whose coordinator
   has changed. Users [report this](https://github.com/confluentinc/librdkafka/issues/5040) with
   Kafka too. With Baton it can happen after any node restart, so restart such programs on failure.
