@@ -110,7 +110,8 @@ def cases(messages: dict[str, Message], apis: list[str]) -> Iterator[Case]:
         request = messages[f"{api}Request"]
         for version in wire.versions(request["validVersions"]):
             yield from (Case(api, version, state) for state in STATES)
-            yield from (Case(api, version, state, is_anonymous=True) for state in APIS[api])
+            if api not in ("ConsumerGroupHeartbeat", "StreamsGroupHeartbeat"):
+                yield from (Case(api, version, state, is_anonymous=True) for state in APIS[api])
             for state in APIS[api]:
                 yield from (Case(api, version, state, *edge) for edge in edges(request, version))
 

@@ -50,7 +50,8 @@ class Group:
         self.cluster, self.member, self.epoch = cluster, "", -1
         self.name = f"g{uuid.uuid4().hex}" if name is None else name
         self.producer: Message = {}
-        self.is_anonymous = is_anonymous
+        # Only the leader accepts the heartbeats with which these groups are set up.
+        self.is_anonymous = is_anonymous and state not in ("consumer", "streams")
         self.connection = self._connect()
         if state == "classic":
             joined = self.until_done("JoinGroup", 3)
@@ -65,6 +66,10 @@ class Group:
             self._configure(SETTING)
         if state not in ("unknown", "configured", "share"):
             self.until_done("OffsetCommit", 9)
+        if is_anonymous != self.is_anonymous:
+            self.is_anonymous = True
+            self.connection.close()
+            self.connection = self._connect()
 
     def _connect(self) -> socket.socket:
         version, key = 2 if self.is_anonymous else 3, {"Key": self.name}
@@ -116,10 +121,11 @@ class Group:
         return wire.call(self.connection, self.cluster.messages, api, version, body)
 
     def until_done(self, api: str, version: int) -> Message:
+        end = time.monotonic() + 120
         while True:
             response = self.call(api, version, self.request(api))
             result = response["Topics"][0]["Partitions"][0] if "Topics" in response else response
-            if result["ErrorCode"] not in RETRIABLE:
+            if result["ErrorCode"] not in RETRIABLE or time.monotonic() > end:
                 assert result["ErrorCode"] == 0, f"{api} has failed for {self.name}: {response}"
                 return response
             time.sleep(0.1)
