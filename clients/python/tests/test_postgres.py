@@ -201,7 +201,7 @@ def test_an_owner_that_is_frozen_in_register_is_terminated(connect, tenant):
     steps = _fence.register(testing.guard("tenants", 5, token=6), timeout=600)
     with closing(connect()) as frozen, closing(connect()) as other:
         step = next(steps)
-        for _ in range(3):
+        for _ in range(4):
             step = steps.send(postgres._execute(frozen, step))
         assert step == "commit"
         postgres.register(other, testing.guard("tenants", 5, token=7), timeout=1)

@@ -13,7 +13,7 @@ import { list, Log } from './log.js';
 import type { Config } from './machine.js';
 import { checkOptions, httpSettings, type Connection, type Options } from './options.js';
 import { Preparations } from './preparations.js';
-import { idOf, idOfKey, KEYS_TOPIC, SharedTimes } from './shared.js';
+import { KEYS_TOPIC, SharedTimes } from './shared.js';
 import type { FromThread, Question, ThreadData, ToThread } from './shared.js';
 import code from './thread-code.js';
 import { checkHandler, Handlers } from './work.js';
@@ -139,12 +139,12 @@ export class Member<State = void> {
    * `prepare`, only once the handler has its state.
    */
   guard(key: string): Guard | undefined {
-    return typeof key === 'string' ? this.#handlers.guard(idOfKey(key)) : undefined;
+    return typeof key === 'string' ? this.#handlers.guard(key) : undefined;
   }
 
   /** As `guard`, for a partition of a topic. */
   guardOf(topic: string, partition: number): Guard | undefined {
-    return this.#handlers.guard(idOf({ topic, partition }));
+    return this.#handlers.guard({ topic, partition });
   }
 
   /** As `Keys.add`, for the member's group. */

@@ -8,7 +8,7 @@ import { list, printable, type Log } from './log.js';
 import { REASON_CHARS } from './machine/partition.js';
 import { nextPause, reportDelay, RETRY_MAX } from './pauses.js';
 import type { Load, Preparations } from './preparations.js';
-import { idOf } from './shared.js';
+import { idOf, idOfKey } from './shared.js';
 import type { Change, GiveUp, Grant, SharedTimes, ToThread } from './shared.js';
 
 /**
@@ -77,8 +77,8 @@ export class Handlers {
   }
 
   /** The active guard of a key, if there is one. */
-  guard(id: string): Guard | undefined {
-    const work = this.#work.get(id);
+  guard(of: string | { topic: string; partition: number }): Guard | undefined {
+    const work = this.#work.get(typeof of === 'string' ? idOfKey(of) : idOf(of));
     return work && isReady(work) ? work.guard : undefined;
   }
 
