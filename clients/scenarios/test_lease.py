@@ -61,7 +61,8 @@ def test_a_health_probe_sees_whether_the_worker_is_connected(server, worker, nam
     with Ingress(server.address) as ingress:
         ingress.status = 502
         process = worker("probe", BATON_SERVERS=ingress.url)
-        assert process.wait_for("connected") == [["false"]]
+        assert process.wait_for("connected") == [["false"]] and not process.events("owns")
         for status, connected in ((None, "true"), (502, "false"), (None, "true")):
             ingress.status = status
             wait_until(lambda wanted=connected: process.events("connected")[-1] == [wanted])
+        process.wait_for("owns")

@@ -1,6 +1,6 @@
 //! The Rust worker of `clients/scenarios`, whose README describes what it prints.
 
-use baton_client::{Builder, Error, Guard, ListenerError, Member, Upcoming};
+use baton_client::{Builder, Error, Guard, KeyHash, ListenerError, Member, Upcoming};
 use std::{
     env, fs,
     io::Write,
@@ -55,6 +55,10 @@ async fn run() -> Result<(), Error> {
         let connected = member.connected();
         if last.replace(connected) != Some(connected) {
             println!("connected {connected}");
+        }
+        let topic = env::var("TOPIC").unwrap_or_default();
+        if member.guard(&topic, KeyHash::Murmur2.partition(b"acme", 1)).is_some() {
+            println!("owns 0");
         }
         tokio::time::sleep(POLL).await;
     }

@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { appendFileSync, existsSync, open, openSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
 import { promisify } from 'node:util';
-import { BatonError, Member, run, sleep } from 'baton-client';
+import { BatonError, Member, partitionOf, run, sleep } from 'baton-client';
 import { consume } from 'baton-client/kafka';
 import { fence, fenced, register } from 'baton-client/postgres';
 
@@ -204,6 +204,7 @@ async function probe(handler) {
     const before = connected;
     connected = member.connected;
     if (connected !== before) print('connected', connected);
+    if (member.guardOf(env.TOPIC, partitionOf('acme', 1))) print('owns', 0);
   } while (await sleep(POLL_MS, stop.signal));
   await member.ended;
 }

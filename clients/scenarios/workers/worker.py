@@ -325,6 +325,8 @@ def probe(member):
         if (connected := member.connected) != last:
             say("connected", str(connected).lower())
             last = connected
+        if guard := member.guard_of(os.environ["TOPIC"], baton.partition_of("acme", 1)):
+            say("owns", guard.partition)
         yield
 
 

@@ -250,6 +250,10 @@ func run(ctx context.Context, name string) error {
 	}
 	if name == "probe" {
 		go func() {
+			waitWhile(func() bool { return member.GuardOf(os.Getenv("TOPIC"), baton.Murmur2.Partition("acme", 1)) == nil })
+			fmt.Println("owns", 0)
+		}()
+		go func() {
 			for {
 				connected := member.Connected()
 				fmt.Println("connected", connected)

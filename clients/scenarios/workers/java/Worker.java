@@ -1,6 +1,7 @@
 import baton.client.BatonException;
 import baton.client.Guard;
 import baton.client.Handler;
+import baton.client.Hash;
 import baton.client.Member;
 import baton.client.MemberOptions;
 import baton.client.Upcoming;
@@ -201,6 +202,8 @@ public final class Worker {
         print("connected", connected);
       }
       last = connected;
+      member.guard(System.getenv("TOPIC"), Hash.MURMUR2.partition("acme", 1))
+          .ifPresent(guard -> print("owns", guard.partition()));
     }
   }
 
