@@ -3,7 +3,7 @@ import baton.client.MemberOptions;
 import java.time.Duration;
 import java.util.concurrent.atomic.AtomicLong;
 
-/** Fills the heap for some seconds, again and again, beside an embedded member. */
+/** Repeatedly fills the heap for 4 s while an embedded member runs. */
 public final class FullHeap {
   private static Object[] rows;
 

@@ -17,7 +17,7 @@ import java.util.concurrent.LinkedBlockingDeque;
  * The HTTP/1.1 connections to one server. An interrupt cancels a request.
  *
  * <p>java.net.http does not fit: it resolves the name for every request, tries only its first
- * address, and stops for good when its selector thread runs out of memory.
+ * address, and stops permanently when its selector thread runs out of memory.
  */
 final class Endpoint {
   private static final int IDLE_MAX = 4;
