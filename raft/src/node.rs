@@ -138,7 +138,7 @@ impl RaftNode {
         if logs.values().any(has_vote) && config.guard_ms > 0 {
             tokio::time::sleep(Duration::from_millis(config.guard_ms)).await;
         }
-        let thread = RaftThread::start()?;
+        let thread = RaftThread::start(Duration::from_millis(config.heartbeat_ms))?;
         let address = config.listen.clone();
         let listener = thread
             .executor

@@ -9,6 +9,7 @@
 
 use std::future::Future;
 use std::io;
+use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
@@ -65,11 +66,12 @@ pub struct RaftThread {
 
 impl RaftThread {
     #[cfg(not(madsim))]
-    pub fn start() -> io::Result<RaftThread> {
+    pub fn start(heartbeat: Duration) -> io::Result<RaftThread> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let executor = Executor { runtime: runtime.handle().clone() };
         let (running, ended) = tokio::sync::oneshot::channel();
         std::thread::Builder::new().name("baton-raft".into()).spawn(move || {
+            super::tokio::share_ticks(heartbeat);
             // An error means that the node was dropped.
             let _ = runtime.block_on(ended);
             runtime.shutdown_background();
@@ -78,7 +80,7 @@ impl RaftThread {
     }
 
     #[cfg(madsim)]
-    pub fn start() -> io::Result<RaftThread> {
+    pub fn start(_heartbeat: Duration) -> io::Result<RaftThread> {
         Ok(RaftThread { executor: Executor::current() })
     }
 }

@@ -4,6 +4,7 @@
 //! monotonic clock stops then. Timers are those of tokio and fire late after a suspension, but the
 //! decisions made at that time use this clock.
 
+use std::cell::Cell;
 use std::future::Future;
 use std::io;
 use std::ops::{Add, AddAssign, Sub, SubAssign};
@@ -65,16 +66,37 @@ impl Instant for BootInstant {
     }
 }
 
-/// Timers of all groups fire at multiples of this interval, so that they wake the process together.
-const STEP: Duration = Duration::from_millis(20);
+/// The common tick of the Raft groups on one thread.
+///
+/// openraft wakes each group five times per heartbeat interval, at its own times. With one tick per
+/// heartbeat, the thread wakes once, and the heartbeats of all groups share a write. Failover does
+/// not wait for a tick, because `election` has its own timer.
+#[derive(Clone, Copy)]
+struct Tick {
+    period: Duration,
+    next: BootInstant,
+}
 
-/// Rounds `t` up to the next multiple of [`STEP`], unless it is less than half a step away.
-fn align(t: BootInstant, now: BootInstant) -> BootInstant {
-    if t - now < STEP / 2 {
-        return t;
+thread_local! { static TICK: Cell<Option<Tick>> = const { Cell::new(None) }; }
+
+/// Gives the groups on this thread a common tick. It is a fifth longer than the heartbeat interval,
+/// so that a heartbeat is due at every tick.
+pub(super) fn share_ticks(heartbeat: Duration) {
+    TICK.set(Some(Tick { period: heartbeat * 6 / 5, next: BootInstant::now() }));
+}
+
+impl Tick {
+    /// Postpones `t` to the next tick. openraft's only other deadline, a microsecond for which it
+    /// collects completed writes, stays as it is.
+    fn align(&mut self, t: BootInstant, now: BootInstant) -> BootInstant {
+        if t - now <= Duration::from_micros(1) {
+            return t;
+        }
+        if self.next <= now {
+            self.next = now + self.period;
+        }
+        t.max(self.next)
     }
-    let over = t.0.as_nanos() % STEP.as_nanos();
-    if over == 0 { t } else { t + (STEP - Duration::from_nanos(over as u64)) }
 }
 
 impl AsyncRuntime for BootRuntime {
@@ -101,8 +123,10 @@ impl AsyncRuntime for BootRuntime {
         TokioRuntime::sleep(d)
     }
     fn sleep_until(t: BootInstant) -> Self::Sleep {
-        let now = BootInstant::now();
-        TokioRuntime::sleep(align(t, now) - now)
+        let (now, mut tick) = (BootInstant::now(), TICK.get());
+        let t = tick.as_mut().map_or(t, |tick| tick.align(t, now));
+        TICK.set(tick);
+        TokioRuntime::sleep(t - now)
     }
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
         d: Duration,
@@ -152,10 +176,14 @@ mod tests {
     }
 
     #[test]
-    fn distant_timers_are_aligned_and_near_ones_are_exact() {
+    fn groups_share_a_tick_and_a_late_one_does_not_shorten_the_next() {
         let at = |ms: u64| BootInstant(Duration::from_millis(ms));
-        assert_eq!([61, 70, 80, 81].map(|t| align(at(t), at(41))), [80, 80, 80, 100].map(at));
-        assert_eq!([30, 41, 45, 50].map(|t| align(at(t), at(41))), [30, 41, 45, 50].map(at));
+        let mut tick = Tick { period: Duration::from_millis(120), next: at(0) };
+        let asked = [(5, 0), (20, 1), (165, 150), (152, 151), (900, 151)];
+        let aligned = asked.map(|(t, now)| tick.align(at(t), at(now)));
+        assert_eq!(aligned, [120, 120, 270, 270, 900].map(at));
+        let write = at(160) + Duration::from_micros(1);
+        assert_eq!(tick.align(write, at(160)), write);
     }
 
     #[test]
