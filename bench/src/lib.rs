@@ -15,8 +15,7 @@ mod shutdown;
 mod workers;
 
 use anyhow::Result;
-use clap::{CommandFactory, Parser, Subcommand};
-use std::{ffi::OsString, path::Path};
+use clap::{Parser, Subcommand};
 
 /// Benchmarks of Baton. Without a command, it runs `assignors`.
 ///
@@ -64,7 +63,7 @@ enum Command {
 
 /// Runs the benchmark that the arguments of the process name.
 pub fn main() -> Result<()> {
-    let arguments = parse(std::env::args_os().collect()).unwrap_or_else(|e| e.exit());
+    let arguments = Arguments::parse();
     match arguments.command.unwrap_or(Command::Assignors(arguments.assignors)) {
         Command::Assignors(options) => commands::assignors::run(options),
         Command::Balance(options) => commands::balance::run(options)?,
@@ -81,23 +80,12 @@ pub fn main() -> Result<()> {
     Ok(())
 }
 
-/// A program with the name of a subcommand runs that subcommand. So the aliases in `bin/` keep
-/// `cargo run --bin NAME` working; a new subcommand needs none.
-fn parse(mut words: Vec<OsString>) -> Result<Arguments, clap::Error> {
-    let program = words.first().and_then(|path| Path::new(path).file_stem()).map(OsString::from);
-    if let Some(name) = program.filter(|name| Arguments::command().find_subcommand(name).is_some())
-    {
-        words.splice(..1, ["baton-bench".into(), name]);
-    }
-    Arguments::try_parse_from(words)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn parse_line(line: &str) -> Result<Arguments, clap::Error> {
-        parse(line.split_whitespace().map(OsString::from).collect())
+        Arguments::try_parse_from(line.split_whitespace())
     }
 
     #[test]
@@ -117,26 +105,11 @@ mod tests {
     }
 
     #[test]
-    fn earlier_forms_of_the_commands_are_accepted() {
-        for line in [
-            "commits 3",
-            "compare --baseline PATH --partitions 100000 --rounds 2",
-            "core memory 1000",
-            "held 500",
-            "kafka rest crowd",
-            "many_topics kafka 100",
-            "many_topics 100",
-            "serving",
-            "serving handover 400",
-            "state 1800 PATH",
-        ] {
-            let parsed = parse_line(&format!("target/release/{line}"));
-            assert!(parsed.is_ok_and(|a| a.command.is_some()), "{line}");
-        }
+    fn assignors_are_the_default_and_typos_are_refused() {
         for line in ["baton-bench", "baton-bench 3", "baton_bench-0123 --bench"] {
             assert!(parse_line(line).is_ok_and(|a| a.command.is_none()), "{line}");
         }
-        for line in ["baton-bench 0", "baton-bench servng", "serving typo", "many_topics typo"] {
+        for line in ["baton-bench 0", "baton-bench servng", "baton-bench serving typo"] {
             assert!(parse_line(line).is_err(), "{line}");
         }
     }

@@ -17,7 +17,6 @@ use std::{
 };
 use tokio::{runtime::Builder, sync::oneshot};
 
-const LONG_POLL_MS: u64 = 2_500;
 const SESSION: Duration = Duration::from_secs(15);
 const FORMING_MAX: Duration = Duration::from_secs(70);
 /// Groups with one member each that send heartbeats while a large group forms.
@@ -159,7 +158,7 @@ fn behaviour(options: &Options, route: Route, address: &str, share: usize) -> Be
         address: address.into(),
         topic: "work".into(),
         share,
-        long_poll_ms: LONG_POLL_MS,
+        long_poll_ms: baton_client::LONG_POLL.as_millis() as u64,
         follows_leader: route == Route::Leader,
         always_sends_owned: options.always_owned,
     }

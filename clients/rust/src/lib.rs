@@ -66,5 +66,7 @@ pub use partition::{Granted, Partition};
 #[cfg(not(madsim))]
 pub use router::{NotOwner, Router, RouterBuilder};
 #[cfg(not(madsim))]
+#[doc(hidden)]
+pub use run::LONG_POLL;
 pub use run::{run, run_keys, singleton};
 pub use upcoming::Upcoming;

@@ -16,7 +16,8 @@ use crate::{
 use std::{env, future::Future, time::Duration};
 use tokio::select;
 
-const LONG_POLL: Duration = Duration::from_secs(2);
+#[doc(hidden)]
+pub const LONG_POLL: Duration = Duration::from_secs(2);
 
 /// Runs `work` for each partition of `topic` that this process owns, until SIGTERM or Ctrl-C. Then
 /// it gives the partitions back, and others get them at once.

@@ -56,9 +56,9 @@ fn classic_wait_max_ms(session_ms: u64) -> u64 {
 /// share a lease check, and the messages to the nodes that forwarded them.
 ///
 /// The wait loses a twelfth at most: a client library takes a response that is early by a tenth for
-/// one of a server without long polls. The largest step fits the libraries' default of 2.25 to 2.5 s.
+/// one of a server without long polls. The largest step fits the libraries' default of 1.8 to 2 s.
 fn round_down(arrived: Millis, wait_ms: Millis) -> Millis {
-    let step = [180, 90, 45].into_iter().find(|step| 12 * step <= wait_ms).unwrap_or(1);
+    let step = [150, 75, 25].into_iter().find(|step| 12 * step <= wait_ms).unwrap_or(1);
     (arrived + wait_ms) / step * step
 }
 

@@ -1,3 +1,0 @@
-//! An alias of `baton-bench commits`.
-
-use baton_bench::main;

@@ -1,3 +1,0 @@
-//! An alias of `baton-bench compare`.
-
-use baton_bench::main;

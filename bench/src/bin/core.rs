@@ -1,3 +1,0 @@
-//! An alias of `baton-bench core`.
-
-use baton_bench::main;

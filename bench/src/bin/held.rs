@@ -1,3 +1,0 @@
-//! An alias of `baton-bench held`.
-
-use baton_bench::main;

@@ -1,3 +1,0 @@
-//! An alias of `baton-bench kafka`.
-
-use baton_bench::main;

@@ -1,3 +1,0 @@
-//! An alias of `baton-bench many_topics`.
-
-use baton_bench::main;

@@ -1,3 +1,0 @@
-//! An alias of `baton-bench serving`.
-
-use baton_bench::main;

@@ -1,3 +1,0 @@
-//! An alias of `baton-bench state`.
-
-use baton_bench::main;
