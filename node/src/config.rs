@@ -27,7 +27,7 @@ pub struct NodeConfig {
     /// The number of shards, 1 to 256. It can never change.
     pub shards: u16,
     pub limits: Limits,
-    /// How many bytes of state this node accepts, see [`state_budget`](crate::state_budget).
+    /// How many bytes of state this node accepts, see [`state_budget`].
     pub state_budget: u64,
     /// A node that has made no progress for this time is stalled.
     pub stall_ms: u64,
@@ -58,7 +58,7 @@ impl Default for NodeConfig {
             place_shards: true,
             shards: 8,
             limits: Limits::default(),
-            state_budget: crate::state_budget(8 << 30),
+            state_budget: state_budget(8 << 30),
             stall_ms: 4_000,
             topics_from_upstream: false,
             raft: RaftConfig::default(),
@@ -69,4 +69,18 @@ impl Default for NodeConfig {
             clock: Clock::system(),
         }
     }
+}
+
+/// The state budget of a node that may use `memory` bytes. The rest is for the recent log, the copies
+/// that checkpoints and jobs make, and requests.
+pub fn state_budget(memory: u64) -> u64 {
+    memory / 8
+}
+
+/// What the log and the checkpoints of a node are labelled with.
+pub fn storage_ident(directory: u128, node: u64) -> [u8; 24] {
+    let mut ident = [0; 24];
+    ident[..16].copy_from_slice(&directory.to_be_bytes());
+    ident[16..].copy_from_slice(&node.to_be_bytes());
+    ident
 }

@@ -9,10 +9,10 @@ mod lag;
 mod load;
 
 use crate::{
-    inner::{Inner, META},
-    latency::ShardLatency,
-    replicas::ShardReport,
-    state_machine::lock,
+    locks::lock,
+    messages::status::ShardReport,
+    replica::latency::ShardLatency,
+    state::inner::{Inner, META},
 };
 use baton_coordinator::shard::ShardStats;
 use baton_raft::{Histogram, Observations, RaftNode};

@@ -1,29 +1,30 @@
 //! The public handle of a running node.
 
 use crate::{
-    balance, bootstrap,
-    driver::{Outcome, ShardMessage},
+    cluster::{balance, bootstrap},
     errors::{MetaRequestError, RequestError},
-    events::EventReader,
-    forward::PeerRequest,
-    inner::Inner,
-    leader_requests::LongPoll,
-    membership::{NodeChange, NodeChangeStatus},
+    locks::lock,
+    messages::{
+        peer::{NodeChange, NodeChangeStatus, PeerRequest},
+        queries::{GroupInfo, RoutesQuery},
+        status::{ClusterProblem, ClusterStatus, NodeProfile},
+    },
     metrics::NodeMetrics,
-    outages::Outage,
-    routes::RoutesQuery,
-    state_machine::lock,
-    status::{ClusterProblem, ClusterStatus, GroupInfo},
-    upgrade,
+    reads::events::EventReader,
+    replica::queue::{Outcome, ShardMessage},
+    requests::leader::LongPoll,
+    state::{inner::Node, outages::Outage},
 };
 use baton_coordinator::{
     command::{Command, HistoryRecord, Request, Response},
     reconcile::owned_is_needless,
     routes::Routes,
     shard::{Shard, shard_of},
-    types::ids::{GroupId, MemberId, Millis, Term},
-    types::state::{Group, ShardState},
-    types::topics::{CounterFloors, MetaCommand, Metadata},
+    types::{
+        ids::{GroupId, MemberId, Millis, Term},
+        state::{Group, ShardState},
+        topics::{CounterFloors, Metadata},
+    },
 };
 use baton_raft::{BoxFuture, GroupHandle};
 use prometheus_client::registry::Registry;
@@ -36,10 +37,6 @@ use std::{
 
 /// Fewer partitions in a heartbeat cost less than the lock of the shard.
 const MANY_OWNED: usize = 8;
-
-/// A running node. Cheap to clone.
-#[derive(Clone)]
-pub struct Node(pub(crate) Arc<Inner>);
 
 impl Node {
     /// Executes a request on the node that leads the group.
@@ -103,27 +100,9 @@ impl Node {
         })
     }
 
-    /// Changes the metadata and returns its new revision, which this node has applied.
-    pub fn change_metadata(
-        &self,
-        command: MetaCommand,
-    ) -> BoxFuture<'_, Result<u64, MetaRequestError>> {
-        Box::pin(async move {
-            upgrade::wait_for_first_level(&self.0, &command).await;
-            let revision = self.0.call_meta_leader(PeerRequest::Meta(command)).await?;
-            self.0.metadata_at(revision).await?;
-            Ok(revision)
-        })
-    }
-
     /// Whether the topics follow those of a Kafka cluster.
     pub fn topics_from_upstream(&self) -> bool {
         self.0.config.topics_from_upstream
-    }
-
-    /// The metadata that this node has applied. It can be older than that of the leader.
-    pub fn metadata(&self) -> Arc<Metadata> {
-        self.0.meta.image()
     }
 
     /// The metadata, at least as new as the last change that was committed before this call.
@@ -198,11 +177,6 @@ impl Node {
         self.0.outages(shard_of(group, self.0.config.shards) + 1)
     }
 
-    /// The id of the node that leads the group, as far as this node knows.
-    pub fn leader(&self, group: &GroupId) -> Option<u64> {
-        self.0.leader(shard_of(group, self.0.config.shards) + 1)
-    }
-
     /// Whether another node leads the group. False while there is no leader.
     pub fn is_led_elsewhere(&self, group: &GroupId) -> bool {
         self.leader(group).is_some_and(|node| node != self.0.config.node)
@@ -212,13 +186,6 @@ impl Node {
     /// False if this node does not have the data of the group.
     pub fn has_kafka_members(&self, group: &GroupId) -> bool {
         self.read_group(group, Group::has_kafka_members).unwrap_or(false)
-    }
-
-    /// The result of `read` for a group as applied on this node. `None` if this node does not have
-    /// the group. The shard is locked meanwhile, so `read` must be quick.
-    pub fn read_group<T>(&self, group: &GroupId, read: impl FnOnce(&Group) -> T) -> Option<T> {
-        let shared = &self.0.shards[usize::from(shard_of(group, self.0.config.shards))];
-        shared.shard().group(group).map(read)
     }
 
     /// The term in which this node leads the group, at a moment after this call. `None`: it does
@@ -337,9 +304,12 @@ impl Node {
 
     /// 128 random bits, never 0.
     pub fn random_id() -> u128 {
-        let mut b = [0; 16];
-        getrandom::fill(&mut b).expect("the operating system provides random numbers");
-        u128::from_be_bytes(b).max(1)
+        crate::random::random_id()
+    }
+
+    /// Replaces the profile of this node. All nodes show it with the cluster.
+    pub fn set_profile(&self, profile: NodeProfile) {
+        *lock(&self.0.profile) = profile;
     }
 }
 

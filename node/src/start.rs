@@ -1,19 +1,19 @@
 //! Start of a node: opens its storage, starts its Raft groups and spawns its tasks.
 
 use crate::{
-    addresses, balance, bootstrap,
-    config::NodeConfig,
-    driver::{QUEUE_CAPACITY, ShardDriver},
+    cluster::{
+        addresses, balance, bootstrap, identity::PeerVerifier, membership,
+        moved_shards::remove_moved, stall,
+    },
+    config::{NodeConfig, storage_ident},
     errors::StartError,
-    forward,
-    identity::PeerVerifier,
-    inner::{Inner, META},
-    membership,
-    node::Node,
+    health::{quorum, upgrade},
+    locks::lock,
     panics::{self, catch_panic},
-    pauses, quorum, replicas, stall,
-    state_machine::{MetaStateMachine, ShardStateMachine, SharedShard, lock},
-    upgrade,
+    peer_requests::handle_peer_request,
+    replica::state_machine::{MetaStateMachine, ShardStateMachine},
+    requests::aborted_polls::watch_pauses,
+    state::inner::{Inner, META, Node},
 };
 use baton_raft::{BoxFuture, CheckpointStore, ForwardHandler, RaftConfig, RaftNode, StateMachine};
 use baton_storage::{
@@ -24,7 +24,6 @@ use std::{
     collections::BTreeMap,
     sync::{Arc, atomic::Ordering},
 };
-use tokio::sync::mpsc;
 
 impl Node {
     /// Starts a node that keeps its checkpoints in memory, for tests. A restart loads the snapshots
@@ -101,8 +100,8 @@ fn run(
         inner.spawn(upgrade::raise_feature_level(inner.clone()));
         inner.spawn(addresses::follow(inner.clone()));
         inner.spawn(membership::place_shards(inner.clone()));
-        inner.spawn(replicas::remove_moved(inner.clone()));
-        inner.spawn(pauses::watch(inner.clone()));
+        inner.spawn(remove_moved(inner.clone()));
+        inner.spawn(watch_pauses(inner.clone()));
         lock(&inner.tasks).push(raft.spawn(Box::pin(stall::watch(inner.clone(), raft.clone()))));
         Ok(node)
     })
@@ -129,14 +128,6 @@ struct Storage<D: Disk> {
     checkpoints: CheckpointStore,
     /// The node has never taken part in a cluster with this storage.
     empty: bool,
-}
-
-/// What the log and the checkpoints of a node are labelled with.
-pub fn storage_ident(directory: u128, node: u64) -> [u8; 24] {
-    let mut ident = [0; 24];
-    ident[..16].copy_from_slice(&directory.to_be_bytes());
-    ident[16..].copy_from_slice(&node.to_be_bytes());
-    ident
 }
 
 fn open_storage<D: Disk>(
@@ -169,7 +160,7 @@ fn peer_request_handler(inner: &Arc<Inner>) -> ForwardHandler {
         Box::pin(async move {
             match inner {
                 Some(inner) => {
-                    let request = std::pin::pin!(forward::handle_peer_request(&inner, from, body));
+                    let request = std::pin::pin!(handle_peer_request(&inner, from, body));
                     catch_panic(request).await.unwrap_or_default()
                 }
                 None => Vec::new(),
@@ -209,22 +200,5 @@ impl Inner {
             machines.insert(no, Box::new(ShardStateMachine::new(shard.clone())));
         }
         machines
-    }
-
-    /// Starts the driver of a shard. An earlier one ends, because its queue is closed.
-    pub fn start_driver(&self, shard: &Arc<SharedShard>) {
-        let Some(group) = self.group(shard.id + 1) else { return };
-        let (sender, requests) = mpsc::channel(QUEUE_CAPACITY);
-        let driver = ShardDriver::new(
-            self.config.node,
-            shard.clone(),
-            self.meta.clone(),
-            self.budget.clone(),
-            group,
-            self.config.clock.clone(),
-            requests,
-        );
-        *lock(&shard.requests) = Some(sender);
-        self.spawn(driver.run());
     }
 }

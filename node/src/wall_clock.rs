@@ -5,7 +5,7 @@
 //! far each peer's wall clock is ahead of its own monotonic clock, so a jump of its own wall clock is
 //! corrected at once.
 
-use crate::{inner::Inner, state_machine::lock};
+use crate::locks::lock;
 use baton_coordinator::{shard::Now, types::ids::Millis};
 use baton_raft::NodeId;
 use std::{
@@ -14,22 +14,19 @@ use std::{
         Mutex,
         atomic::{AtomicI64, AtomicU64, Ordering::Relaxed},
     },
-    time::Duration,
 };
 
 /// A clock that differs by less is not corrected. The answer of a peer may take as long.
-const TOLERANCE_US: i64 = 1_000_000;
-/// How long a node waits for the clocks of its peers before it serves a shard by its own.
-const WAIT_MS: Millis = 3_000;
+pub const TOLERANCE_US: i64 = 1_000_000;
 
 /// The wall clocks of the peers, each minus this node's monotonic clock, in µs.
 pub struct PeerClocks {
     /// None: the peer runs a version that does not report its clock.
-    offsets: Mutex<BTreeMap<NodeId, Option<i64>>>,
+    pub offsets: Mutex<BTreeMap<NodeId, Option<i64>>>,
     /// The median is this node's own clock, limited to this range.
     low: AtomicI64,
     high: AtomicI64,
-    wait_until: AtomicU64,
+    pub wait_until: AtomicU64,
 }
 
 impl Default for PeerClocks {
@@ -52,12 +49,12 @@ impl PeerClocks {
     }
 
     /// How far this node's clock is ahead of the median.
-    fn error_us(&self, own: i64) -> i64 {
+    pub fn error_us(&self, own: i64) -> i64 {
         own.saturating_sub(own.max(self.low.load(Relaxed)).min(self.high.load(Relaxed)))
     }
 
     /// Notes the clock of a peer. `others` are all peers. One that is down keeps its last offset.
-    fn note(&self, peer: NodeId, offset: Option<i64>, others: &[NodeId]) {
+    pub fn note(&self, peer: NodeId, offset: Option<i64>, others: &[NodeId]) {
         let mut offsets = lock(&self.offsets);
         offsets.insert(peer, offset);
         offsets.retain(|node, _| others.contains(node));
@@ -76,46 +73,8 @@ impl PeerClocks {
     }
 }
 
-fn offset(now: Now) -> i64 {
+pub fn offset(now: Now) -> i64 {
     i64::try_from(now.wall_us).unwrap_or(i64::MAX) - now.mono_ms as i64 * 1_000
-}
-
-impl Inner {
-    /// Lets this node serve no shard until it has compared its clock.
-    pub fn await_peer_clocks(&self) {
-        if self.other_nodes().count() >= 2 {
-            self.config.clock.peers.wait_until.store(self.now() + WAIT_MS, Relaxed);
-        }
-    }
-
-    /// The corrected time, once two peers have answered or the wait is over.
-    pub async fn agreed_wall_us(&self) -> u64 {
-        let (end, wanted) = (self.now() + WAIT_MS, self.other_nodes().count().min(2));
-        while lock(&self.config.clock.peers.offsets).len() < wanted && self.now() < end {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        self.config.clock.now().wall_us
-    }
-
-    /// Takes the clock in a peer's answer to a request that was sent at `sent`.
-    pub fn compare_clock(&self, peer: NodeId, wall_us: Option<u64>, sent: Millis) {
-        let now = self.now();
-        // This process may have been suspended in between.
-        if now - sent > TOLERANCE_US as Millis / 1_000 {
-            return;
-        }
-        let offset = wall_us.map(|wall_us| offset(Now { mono_ms: sent.midpoint(now), wall_us }));
-        self.config.clock.peers.note(peer, offset, &self.other_nodes().collect::<Vec<_>>());
-    }
-
-    /// How far the wall clock of a node is ahead of the median, in ms.
-    pub fn clock_offset_ms(&self, node: NodeId) -> Option<i64> {
-        let (clocks, own) = (&self.config.clock.peers, offset(self.config.clock.own()));
-        let median = own.saturating_sub(clocks.error_us(own));
-        let other = || lock(&clocks.offsets).get(&node).copied().flatten();
-        let offset = if node == self.config.node { own } else { other()? };
-        Some(offset.saturating_sub(median) / 1_000)
-    }
 }
 
 #[cfg(test)]

@@ -72,6 +72,26 @@ const MODULES: &[(&str, &[&str], Layers)] = &[
     ("coordinator", &["decide", "streams"], STREAMS_LAYERS),
     ("coordinator", &["decide", "admin"], &[&["pause"], &["drain", "group"], &["plan"]]),
     ("coordinator", &["decide", "describe"], &[&["load", "silence"], &["view"], &["overview"]]),
+    ("node", &[], NODE_LAYERS),
+    ("node", &["replica"], REPLICA_LAYERS),
+    (
+        "node",
+        &["messages"],
+        &[&["offsets", "status"], &["queries"], &["peer"], &["stored_formats"]],
+    ),
+    (
+        "node",
+        &["state"],
+        &[&["lag_cache", "outages", "pauses", "served_routes"], &["inner"], &["hosts"]],
+    ),
+    (
+        "node",
+        &["requests"],
+        &[&["forward"], &["leader"], &["aborted_polls", "gateway_calls", "routing"]],
+    ),
+    ("node", &["health"], &[&["clocks", "quorum", "upgrade"], &["status"]]),
+    ("node", &["cluster"], CLUSTER_LAYERS),
+    ("node", &["reads"], &[&["groups"], &["events", "lag", "routes", "stopped"]]),
     ("clients/rust", &[], CLIENT_LAYERS),
     ("cli", &[], CLI_LAYERS),
     ("api", &[], API_LAYERS),
@@ -120,6 +140,36 @@ const CLASSIC_LAYERS: Layers = &[
 
 const STREAMS_LAYERS: Layers =
     &[&["endpoints", "memory", "reconciliation", "topology"], &["view"], &["heartbeat"]];
+
+const NODE_LAYERS: Layers = &[
+    &["errors", "locks", "panics", "placement", "pool", "raft_group", "random"],
+    &["wall_clock"],
+    &["clock"],
+    &["config"],
+    &["replica"],
+    &["messages"],
+    &["state"],
+    &["requests"],
+    &["health"],
+    &["cluster", "reads"],
+    &["metrics", "peer_requests"],
+    &["node"],
+    &["start"],
+];
+
+const REPLICA_LAYERS: Layers = &[
+    &["changes", "client_load", "history", "latency", "queue", "step_time"],
+    &["state_machine"],
+    &["budget"],
+    &["driver"],
+];
+
+const CLUSTER_LAYERS: Layers = &[
+    &["balance", "bootstrap", "identity", "moved_shards"],
+    &["drain", "stall"],
+    &["membership"],
+    &["addresses"],
+];
 
 const CLIENT_LAYERS: Layers = &[
     &["clock", "credentials", "error", "flush_on_write", "fork", "panics", "partition", "random"],

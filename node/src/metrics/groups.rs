@@ -1,7 +1,7 @@
 //! What a node reports of the groups that it leads.
 
 use super::{Result, Samples};
-use crate::{inner::Inner, state_machine::SharedShard};
+use crate::{replica::state_machine::SharedShard, state::inner::Inner};
 use baton_coordinator::{
     command::GroupState,
     decide::group_overview,

@@ -1,7 +1,7 @@
 //! The lag of the Kafka groups that a node leads.
 
 use super::{Result, Samples, groups::largest};
-use crate::inner::Inner;
+use crate::state::inner::Inner;
 
 /// Maximum number of groups whose lag a node reports: each of them is a time series.
 const LAG_SERIES_MAX: usize = 10_000;

@@ -1,7 +1,7 @@
 //! The measured load of the groups that a node leads.
 
 use super::{Result, Samples};
-use crate::inner::Inner;
+use crate::state::inner::Inner;
 use baton_coordinator::load::Slot;
 
 /// Maximum number of groups whose load a node reports: each of them is four time series.

@@ -1,0 +1,68 @@
+//! Removes the data of shards that have moved to other nodes (`safety.md` 33).
+
+use crate::{
+    messages::peer::{PeerRequest, PeerResponse},
+    replica::state_machine::{ShardStateMachine, SharedShard},
+    requests::forward,
+    state::inner::Inner,
+};
+use std::{sync::Arc, time::Duration};
+
+const REMOVAL_INTERVAL: Duration = Duration::from_millis(500);
+
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Removes the data of shards that have moved away, until the node stops.
+pub async fn remove_moved(inner: Arc<Inner>) {
+    loop {
+        tokio::time::sleep(REMOVAL_INTERVAL).await;
+        if !inner.data_is_on_members() {
+            continue;
+        }
+        for shared in &inner.shards {
+            if let Err(e) = remove_if_moved(&inner, shared).await {
+                return inner.fail(format!(
+                    "the data of shard {} cannot be removed from this node: {e}. Check the disk, \
+                     then restart the node",
+                    shared.id
+                ));
+            }
+        }
+    }
+}
+
+async fn remove_if_moved(
+    inner: &Arc<Inner>,
+    shared: &Arc<SharedShard>,
+) -> Result<(), baton_raft::RaftStartError> {
+    let no = shared.id + 1;
+    if inner.hosts(no) || inner.group(no).is_none_or(|group| !group.has_data()) {
+        return Ok(());
+    }
+    let (Some(report), Some(raft)) = (inner.peer_report(no), inner.raft.get()) else {
+        return Ok(());
+    };
+    let Some(leader) = report.leader else { return Ok(()) };
+    if !report.settled || report.members.contains(&inner.config.node) {
+        return Ok(());
+    }
+    let (asker, shard) = (inner.clone(), shared.id);
+    let has_left = async move {
+        let request = PeerRequest::HasLeft { shard };
+        match forward::call(&asker, leader, &request, CONFIRMATION_TIMEOUT).await {
+            Ok(PeerResponse::HasLeft(term)) => term,
+            _ => None,
+        }
+    };
+    let emptied = shared.clone();
+    let start_empty = move || {
+        emptied.clear();
+        Box::new(ShardStateMachine::new(emptied)) as _
+    };
+    if raft.remove_data(no, has_left, start_empty).await? {
+        inner.start_driver(shared);
+        tracing::info!(shard, members = ?report.members,
+            "shard has moved, removing its local data");
+    }
+    Ok(())
+}

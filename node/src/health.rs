@@ -1,0 +1,6 @@
+//! What a node reports: its status, readiness, clock and feature level.
+
+pub mod clocks;
+pub mod quorum;
+pub mod status;
+pub mod upgrade;

@@ -1,0 +1,283 @@
+//! Whether this node is ready, and whether a quorum answers now for each Raft group.
+//!
+//! Metrics and the status of the cluster depend on the quorum: a leader that has lost its followers,
+//! and a follower that has lost its leader, keep their roles in Raft, but nothing can be decided.
+//!
+//! Readiness is about this node alone, because load balancers ask for it. What all nodes have in
+//! common must not remove all of them: a shard without a quorum, or full disks everywhere.
+
+use crate::{
+    locks::lock,
+    messages::{peer::PeerRequest, status::Phase},
+    state::{
+        inner::{Inner, META, PeerStatus},
+        outages::{Outage, SHORTEST_MS},
+    },
+};
+use baton_coordinator::types::ids::Millis;
+use baton_raft::NodeId;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+const REMOVED: &str =
+    "this node was removed from the cluster: stop its process, and never start it again";
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// Time for the first elections after a start. Only then a missing quorum is logged.
+const START_MS: Millis = 5_000;
+/// Checks between two reports of the same state of the disks. A group may have started meanwhile.
+const CHECKS_PER_REPORT: u64 = 10;
+
+impl Inner {
+    /// Whether the node can serve requests. The error states why not.
+    pub fn ready(&self) -> Result<(), String> {
+        if let Some(f) = lock(&self.failure).clone() {
+            return Err(f);
+        }
+        if self.was_removed() {
+            return Err(REMOVED.into());
+        }
+        if let Some(stall) = self.stall()
+            && self.other_nodes().any(|node| self.is_available(node))
+        {
+            return Err(format!("this node is stalled: {stall}"));
+        }
+        if self.draining.load(Ordering::Acquire) {
+            return Err("this node is draining".into());
+        }
+        if self.gives_way()
+            && let Some(group) = self.group(META)
+        {
+            return Err(group.describe_full_disks());
+        }
+        if !self.quorum_answers(META)
+            && let Some(refusals) = self.config.raft.refusals.describe()
+        {
+            return Err(refusals);
+        }
+        if self.meta.image().cluster_id == 0 {
+            return Err("the cluster is forming, or this node is replaying its log".into());
+        }
+        if !self.registered.load(Ordering::Acquire) {
+            return Err("the data directory is not registered yet".into());
+        }
+        if !self.quorum_answers(META)
+            && let Some(reason) = self.missing_quorum()
+        {
+            return Err(reason);
+        }
+        let others: Vec<NodeId> = self.other_nodes().collect();
+        if !others.is_empty() && !others.iter().any(|node| self.answers(*node)) {
+            return Err("no other node is responding: repair the network between them".into());
+        }
+        self.missing_data().map_or(Ok(()), Err)
+    }
+
+    /// What this node has to catch up with since its start. Until then, a restart of another node
+    /// could leave a shard without a quorum.
+    fn missing_data(&self) -> Option<String> {
+        let Some(since) = self.group(META)?.caught_up_for() else {
+            return Some("this node has not received all topics and settings yet".into());
+        };
+        let starts = since < Duration::from_millis(START_MS);
+        (1..=self.config.shards).find_map(|no| {
+            let shard = no - 1;
+            let has_leader = self.has_quorum(no) || self.peers_know_quorum(no);
+            if has_leader && self.hosts(no) && !self.has_caught_up(no) {
+                Some(format!("this node has not received all data of shard {shard} yet"))
+            } else if !has_leader && starts {
+                Some(format!("shard {shard} has no leader yet: wait for its election"))
+            } else {
+                None
+            }
+        })
+    }
+
+    fn peers_know_quorum(&self, no: u16) -> bool {
+        let (now, peers) = (self.now(), lock(&self.peers));
+        let mut reports = peers.values().filter(|peer| peer.is_alive(now));
+        reports.any(|peer| peer.status.hosted_shards.get(&no).is_some_and(|report| report.quorum))
+    }
+
+    /// Whether this node has had everything that the leader of a shard had, at some time since the
+    /// start.
+    fn has_caught_up(&self, no: u16) -> bool {
+        let Some(group) = self.group(no) else { return false };
+        if group.caught_up_for().is_some() {
+            return true;
+        }
+        let status = group.status();
+        let is_level_with = |peer: &PeerStatus| {
+            // Earlier versions do not report how far they are.
+            status.last_applied >= peer.status.hosted_shards.get(&no).map_or(0, |r| r.applied)
+        };
+        let has_all = self.quorum_answers(no)
+            && self.leader(no).is_some_and(|leader| {
+                let peers = lock(&self.peers);
+                if leader == self.config.node {
+                    // A node can be elected before it has applied its log.
+                    status.voters.iter().filter_map(|voter| peers.get(voter)).all(is_level_with)
+                } else {
+                    peers.get(&leader).is_some_and(is_level_with)
+                }
+            });
+        if has_all {
+            group.note_caught_up();
+        }
+        has_all
+    }
+
+    /// Whether this node was removed from the cluster. It learns that from the others: it receives
+    /// no log entries any more, and still counts itself among the voters.
+    pub fn was_removed(&self) -> bool {
+        let (this, now) = (self.config.node, self.now());
+        // Empty while the node joins.
+        let voters = self.group(META).map(|g| g.status().voters).unwrap_or_default();
+        if self.quorum_answers(META) || !voters.contains(&this) {
+            return false;
+        }
+        let peers = lock(&self.peers);
+        let mut members = peers
+            .values()
+            .filter(|p| p.is_alive(now) && p.status.phase == Phase::Member)
+            .peekable();
+        members.peek().is_some() && members.all(|p| !p.status.peers.contains(&this))
+    }
+
+    /// Why requests fail, if the meta group or a shard has no quorum.
+    pub fn missing_quorum(&self) -> Option<String> {
+        if self.was_removed() {
+            return Some(REMOVED.into());
+        }
+        let mut missing = (META..=self.config.shards).filter(|no| !self.has_quorum(*no));
+        let first = missing.next()?;
+        let more = missing.count();
+        let groups = match (first, more) {
+            (META, more) if more == usize::from(self.config.shards) => "any shard".into(),
+            (META, 0) => "the meta group".into(),
+            (META, more) => format!("the meta group and {more} shards"),
+            (no, 0) => format!("shard {}", no - 1),
+            (no, more) => format!("shard {} and {more} others", no - 1),
+        };
+        let silent: Vec<String> =
+            self.other_nodes().filter(|n| !self.answers(*n)).map(|n| n.to_string()).collect();
+        let action = if silent.is_empty() {
+            "wait for a leader to be elected".into()
+        } else {
+            format!(
+                "start the nodes that do not answer ({}), or repair the network between the nodes",
+                silent.join(", ")
+            )
+        };
+        Some(format!("no quorum answers for {groups}: {action}"))
+    }
+
+    /// Notes for each Raft group whether a quorum answers now.
+    pub fn note_outages(&self) {
+        let now = self.config.clock.now().wall_us / 1_000;
+        let states: Vec<(u16, bool)> =
+            (0..=self.config.shards).map(|no| (no, self.has_quorum(no))).collect();
+        let mut outages = lock(&self.outages);
+        for (no, has_quorum) in states {
+            outages.note(no, has_quorum, now.saturating_sub(self.quorum_timeout_ms()), now);
+        }
+    }
+
+    /// The outages of a Raft group, oldest first.
+    pub fn outages(&self, no: u16) -> Vec<Outage> {
+        let now = self.config.clock.now().wall_us / 1_000;
+        let outages = lock(&self.outages);
+        let long = |o: &&Outage| o.until_ms.unwrap_or(now).saturating_sub(o.from_ms) >= SHORTEST_MS;
+        outages.0.get(&no).into_iter().flatten().filter(long).copied().collect()
+    }
+}
+
+/// A time without a quorum for some group.
+struct Loss {
+    since: Millis,
+    reported: bool,
+}
+
+/// Waits until this node has the metadata that the leader of the meta group has.
+async fn catch_up_with_metadata(inner: Arc<Inner>) {
+    loop {
+        if let Ok(revision) = inner.call_meta_leader(PeerRequest::MetaRevision).await
+            && inner.metadata_at(revision).await.is_ok()
+            && let Some(group) = inner.group(META)
+        {
+            return group.note_caught_up();
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Tells the Raft groups which disks are full, and the other nodes that the disk of this one is.
+#[derive(Default)]
+struct DiskReports {
+    peers: BTreeMap<NodeId, bool>,
+    own: bool,
+    checks: u64,
+}
+
+impl DiskReports {
+    fn update(&mut self, inner: &Inner) {
+        let own = inner.is_disk_full();
+        if own != std::mem::replace(&mut self.own, own) {
+            inner.status_wanted.notify_one();
+        }
+        let answering: Vec<NodeId> = inner.other_nodes().filter(|n| inner.answers(*n)).collect();
+        let peers: BTreeMap<NodeId, bool> = {
+            let known = lock(&inner.peers);
+            let disk = |node| Some((node, known.get(&node)?.status.details.disk_full));
+            answering.into_iter().filter_map(disk).collect()
+        };
+        self.checks += 1;
+        if peers == self.peers && !self.checks.is_multiple_of(CHECKS_PER_REPORT) {
+            return;
+        }
+        for group in (META..=inner.config.shards).filter_map(|no| inner.group(no)) {
+            group.report_peer_disks(peers.clone());
+        }
+        self.peers = peers;
+    }
+}
+
+/// Watches the Raft groups until the node stops: logs when a quorum is lost and when it is back, and
+/// notes what this node has caught up with.
+pub async fn log_changes(inner: Arc<Inner>) {
+    inner.spawn(catch_up_with_metadata(inner.clone()));
+    let mut disks = DiskReports::default();
+    let start = inner.now();
+    let mut loss = Some(Loss { since: start, reported: false });
+    let mut report_from = start + START_MS;
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let now = inner.now();
+        disks.update(&inner);
+        inner.note_outages();
+        lock(&inner.served_routes).expire(inner.now());
+        (1..=inner.config.shards).for_each(|no| _ = inner.has_caught_up(no));
+        match (inner.missing_quorum(), &mut loss) {
+            (None, _) => {
+                if let Some(Loss { since, reported: true }) = loss.take() {
+                    let ms = now.saturating_sub(since);
+                    tracing::info!(ms, "quorum restored for every shard");
+                }
+                report_from = now;
+            }
+            (Some(_), None) => {
+                let since = now.saturating_sub(inner.quorum_timeout_ms());
+                loss = Some(Loss { since, reported: false });
+            }
+            // The groups lose their quorum within a heartbeat interval, so this is not the first
+            // check that notices it.
+            (Some(reason), Some(loss)) if !loss.reported && now >= report_from => {
+                loss.reported = true;
+                tracing::warn!(%reason, "quorum lost: requests fail until it is back");
+            }
+            _ => {}
+        }
+    }
+}

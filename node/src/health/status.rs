@@ -1,0 +1,223 @@
+//! The status of this node and of the cluster.
+
+use crate::{
+    health::upgrade,
+    locks::lock,
+    messages::status::{
+        ClusterNode, ClusterProblem, ClusterStatus, NodeDetails, NodeProfile, NodeStatus, Phase,
+        ShardStatus,
+    },
+    state::inner::{Inner, META, PeerStatus},
+};
+use baton_coordinator::{
+    decide::Silence,
+    types::ids::{GroupId, Millis},
+};
+use baton_raft::NodeId;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::Ordering::{self, Relaxed},
+};
+
+/// Maximum number of silent groups in a status.
+const REPORTED_GROUPS_MAX: usize = 1_000;
+/// A peer that has answered within this time answers now.
+const ANSWERS_MS: Millis = 1_000;
+
+impl Inner {
+    pub fn phase(&self) -> Phase {
+        match self.raft.get() {
+            Some(raft) if raft.is_initialized(META) => Phase::Member,
+            _ if self.formed.load(Ordering::Acquire) => Phase::Forming,
+            _ => Phase::Asking,
+        }
+    }
+
+    /// The status that this node sends to its peers.
+    pub fn own_status(&self) -> NodeStatus {
+        let mut status = self.brief_status();
+        if status.details.stall.is_none() {
+            status.details.silent_groups = self.own_silent_groups();
+        }
+        status
+    }
+
+    /// The status without what needs the lock of a shard.
+    pub fn brief_status(&self) -> NodeStatus {
+        NodeStatus {
+            http: self.config.http_advertise.clone(),
+            phase: self.phase(),
+            draining: self.refuses_leaderships(),
+            shards: self.config.shards,
+            peers: self.voters(),
+            newest_level: upgrade::newest_level(),
+            hosted_shards: self.hosted_shards(),
+            details: NodeDetails {
+                peer_address: self.config.peers.get(&self.config.node).cloned().unwrap_or_default(),
+                disk_full: self.is_disk_full(),
+                silent_groups: BTreeMap::new(),
+                newest_level_since_ms: upgrade::newest_level_since_ms(self),
+                version: Some(upgrade::version()),
+                problems: lock(&self.problems).clone(),
+                stall: self.stall(),
+                wall_us: Some(self.config.clock.own().wall_us),
+                free_bytes: Some(self.budget.own_free()),
+                profile: self.profile_of(self.config.node),
+            },
+        }
+    }
+
+    /// The voters of the meta group, or the configured nodes while the cluster forms.
+    fn voters(&self) -> Vec<NodeId> {
+        match self.group(META).map(|g| g.status().voters) {
+            Some(voters) if !voters.is_empty() => voters,
+            _ => self.config.peers.keys().copied().collect(),
+        }
+    }
+
+    pub fn receive_status(&self, from: NodeId, status: NodeStatus) {
+        // The status may have come over a connection that the peer has opened. That does not show
+        // that this node can reach it.
+        let silence = self.raft.get().and_then(|raft| raft.time_since_answer(from));
+        let silence = silence.map(|time| time.as_millis() as Millis);
+        let at = silence.map_or(0, |ms| self.now().saturating_sub(ms).max(1));
+        let peer = PeerStatus { status, at, answers: silence.is_some_and(|ms| ms <= ANSWERS_MS) };
+        self.follow_moves(from, &peer);
+        lock(&self.peers).insert(from, peer);
+        self.follow_peer_budgets();
+        if !self.config.clock.peers.are_compared(self.now()) {
+            self.status_wanted.notify_one();
+        }
+    }
+
+    /// A peer has not answered the status of this node.
+    pub fn note_silence(&self, peer: NodeId) {
+        if let Some(p) = lock(&self.peers).get_mut(&peer) {
+            p.answers = false;
+        }
+    }
+
+    /// The silent groups of the shards that this node leads, at most 1,000.
+    fn own_silent_groups(&self) -> BTreeMap<GroupId, Silence> {
+        let now = self.config.clock.now();
+        let shards = self.shards.iter().flat_map(|s| s.shard().silent_groups(None, now));
+        shards.take(REPORTED_GROUPS_MAX).collect()
+    }
+
+    pub fn cluster(&self) -> ClusterStatus {
+        let image = self.meta.image();
+        let peers = lock(&self.peers).clone();
+        let this = self.config.node;
+        let (mut members, voters) = (self.nodes(), self.voters());
+        let known = members.keys().chain(image.directories.keys());
+        let next_node = known.max().map_or(1, |id| id + 1);
+        if self.was_removed() {
+            members.remove(&this);
+        }
+        let nodes = members.iter().map(|(id, address)| ClusterNode {
+            id: *id,
+            http: self.http(*id),
+            peer: address.clone(),
+            voter: voters.contains(id),
+            alive: *id == this || peers.get(id).is_some_and(|p| p.is_alive(self.now())),
+            draining: if *id == this {
+                self.draining.load(Ordering::Acquire)
+            } else {
+                peers.get(id).is_some_and(|p| p.status.draining)
+            },
+            version: if *id == this {
+                Some(upgrade::version())
+            } else {
+                peers.get(id).and_then(|p| p.status.details.version.clone())
+            },
+            stall: if *id == this {
+                self.stall()
+            } else {
+                let alive = peers.get(id).filter(|p| p.is_alive(self.now()));
+                alive.and_then(|p| p.status.details.stall.clone())
+            },
+            clock_offset_ms: self.clock_offset_ms(*id),
+            profile: self.profile_of(*id),
+        });
+        let shards = (0..).zip(&self.shards).map(|(s, shared)| {
+            let raft = self.raft_status(s + 1);
+            ShardStatus {
+                shard: s,
+                // The lock of a stalled shard may never become free.
+                serving: raft.quorum
+                    && !self.is_stalled()
+                    && shared.shard().leading_term().is_some(),
+                stopped: shared.stopped(),
+                // Raft reports an entry somewhat later than the shard.
+                applied: raft.applied.max(shared.applied()),
+                ..raft
+            }
+        });
+        ClusterStatus {
+            cluster_id: image.cluster_id,
+            name: self.cluster_name(),
+            node: this,
+            next_node,
+            meta_revision: image.revision,
+            new_node_options: self.config.new_node_options.clone(),
+            feature_level: image.feature_level,
+            next_feature_level: upgrade::next_level(self),
+            spare_nodes: self.spare_nodes(),
+            nodes: nodes.collect(),
+            meta: ShardStatus { stopped: self.meta.stopped(), ..self.raft_status(META) },
+            shards: shards.collect(),
+            problems: self.known_problems(&peers),
+        }
+    }
+
+    /// The problems that this node and the live peers have reported, each of them once.
+    fn known_problems(&self, peers: &BTreeMap<NodeId, PeerStatus>) -> Vec<ClusterProblem> {
+        let now = self.now();
+        let peers = peers.values().filter(|p| p.is_alive(now));
+        let theirs = peers.flat_map(|p| p.status.details.problems.clone());
+        let all: BTreeSet<_> = lock(&self.problems).iter().cloned().chain(theirs).collect();
+        all.into_iter().collect()
+    }
+
+    /// The part of the status that a node with the data of Raft group `no` knows.
+    fn raft_status(&self, no: u16) -> ShardStatus {
+        let s = self.report(no);
+        ShardStatus {
+            shard: 0,
+            quorum: s.quorum,
+            leader: s.leader.filter(|_| s.quorum),
+            term: s.term,
+            applied: s.applied,
+            last_log: s.last_log,
+            voters: s.voters.into_iter().collect(),
+            serving: false,
+            stopped: None,
+        }
+    }
+
+    /// Takes over what the live peers have last reported.
+    pub fn follow_peer_budgets(&self) {
+        let now = self.now();
+        let least = {
+            let peers = lock(&self.peers);
+            let alive = peers.values().filter(|peer| peer.is_alive(now));
+            alive.filter_map(|peer| peer.status.details.free_bytes).min()
+        };
+        let shortfall = least.map_or(0, |free| self.budget.own_free().saturating_sub(free));
+        self.budget.peer_shortfall.store(shortfall, Relaxed);
+    }
+
+    /// The last profile that a node has reported, even if it is dead now.
+    pub fn profile_of(&self, node: NodeId) -> NodeProfile {
+        if node == self.config.node {
+            return lock(&self.profile).clone();
+        }
+        lock(&self.peers).get(&node).map(|p| p.status.details.profile.clone()).unwrap_or_default()
+    }
+
+    /// The name in the settings of the first node that has one. So all nodes show the same name, even
+    /// if their settings differ.
+    pub fn cluster_name(&self) -> Option<String> {
+        self.nodes().into_keys().find_map(|node| self.profile_of(node).cluster_name)
+    }
+}

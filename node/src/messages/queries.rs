@@ -1,0 +1,119 @@
+//! Queries about groups, and their results.
+
+use crate::{
+    messages::{
+        offsets::{GroupLag, GroupTotal},
+        status::ClusterStatus,
+    },
+    replica::changes::Position,
+};
+use baton_coordinator::{
+    command::{GroupState, HistoryRecord},
+    routes::Selection,
+    types::{
+        encoding::since_v0_3,
+        ids::{GroupId, Millis, TopicName},
+    },
+};
+use serde::{Deserialize, Serialize};
+
+/// One group in a list.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct GroupInfo {
+    pub group: GroupId,
+    /// The group uses the classic protocol.
+    pub classic: bool,
+    /// `streams` for the group of a Kafka Streams application, or what the members of a classic group
+    /// say, for example `consumer` or `connect`.
+    pub protocol_type: Option<String>,
+    pub state: GroupState,
+    pub members: usize,
+    pub revision: u64,
+    /// From 0.
+    pub shard: u16,
+    /// This node leads the shard and serves requests. Not part of an answer to another node.
+    #[serde(skip)]
+    pub led: bool,
+    /// The group has members that use one of Kafka's protocols.
+    pub has_kafka_members: bool,
+    /// The group includes at least the log entries of its shard up to this index.
+    pub as_of_index: u64,
+    /// Partitions of the subscribed topics. None: the subscriptions have an unknown format.
+    pub partitions: Option<u64>,
+    /// How many of them no member has.
+    pub unowned: Option<u64>,
+    /// Why the group needs attention, and for how many ms, if that is known.
+    pub problem: Option<(String, Option<Millis>)>,
+    /// The problem is that the group's shard has no quorum.
+    #[serde(default, with = "since_v0_3", skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_quorum: bool,
+}
+
+/// An event for operators.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Event {
+    /// A group has a new history record.
+    Recorded {
+        group: GroupId,
+        record: HistoryRecord,
+    },
+    /// A group changed, or needs attention now. Comes before the records of the same change.
+    Group(Box<GroupInfo>),
+    GroupDeleted(GroupId),
+    #[serde(skip)]
+    Cluster(Box<ClusterStatus>),
+    /// The reader has missed changes. It continues with the next one.
+    Reset,
+    /// Nothing has happened for 15 s, or the group cannot be read yet.
+    Idle,
+}
+
+/// A question about one shard.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum ShardQuery {
+    /// Asks for all groups, or for one.
+    Groups { group: Option<GroupId>, only_problems: bool },
+    /// Asks for the events after a position, or only for the present position.
+    Events { after: Option<Position>, group: Option<GroupId> },
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum ShardAnswer {
+    Groups(Vec<GroupInfo>),
+    Events(ShardEvents),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ShardEvents {
+    /// Each with the position of a reader that has received it.
+    pub events: Vec<(Position, Event)>,
+    /// Everything up to this position is reported.
+    pub end: Position,
+    pub has_more: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RoutesQuery {
+    pub group: GroupId,
+    pub selection: Selection,
+    /// The revision that the caller has. If this node has not served it lately, it lists all routes.
+    pub since: Option<u64>,
+    /// How long to wait for a change after `since`.
+    pub wait_ms: Millis,
+}
+
+/// A question to the leader of groups.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum LagQuery {
+    Group(GroupId),
+    /// All Kafka groups that the node leads. With a topic: the groups of any kind that use it, and
+    /// their lag in this topic.
+    Totals(Option<TopicName>),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum LagAnswer {
+    /// None: Baton stores the group's offsets.
+    Group(Option<GroupLag>),
+    Totals(Vec<GroupTotal>),
+}

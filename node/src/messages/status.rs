@@ -1,0 +1,205 @@
+//! The status of nodes, shards and the cluster.
+
+use crate::placement::Nodes;
+use baton_coordinator::{
+    decide::Silence,
+    types::{
+        encoding::{FeatureLevel, since_v0_2},
+        ids::{GroupId, Term, TopicName},
+    },
+};
+use baton_raft::NodeId;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// How far a node is in joining or forming a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Phase {
+    /// The data directory is empty. The node asks its peers whether a cluster exists, and runs no
+    /// Raft group.
+    Asking,
+    /// No peer knows of a cluster. The Raft groups of the node run but have no voters yet.
+    Forming,
+    /// The Raft groups have voters.
+    Member,
+}
+
+/// The status that a node reports to its peers.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct NodeStatus {
+    pub http: String,
+    pub phase: Phase,
+    pub draining: bool,
+    pub shards: u16,
+    /// The ids of the nodes of its cluster. While the cluster forms: of the initial nodes in its
+    /// configuration.
+    pub peers: Vec<NodeId>,
+    /// The newest feature level that the node supports. Not part of the encoded status: it follows
+    /// the message, where nodes of feature level 1 ignore it.
+    #[serde(skip)]
+    pub newest_level: FeatureLevel,
+    /// The shards that the node hosts, by Raft group. Follows the newest level.
+    #[serde(skip)]
+    pub hosted_shards: BTreeMap<u16, ShardReport>,
+    /// Follows the hosted shards.
+    #[serde(skip)]
+    pub details: NodeDetails,
+}
+
+/// What a node reports in addition. Nodes of earlier versions report none of it, and ignore it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeDetails {
+    /// The address at which the other nodes reach this one, as its settings name it.
+    pub peer_address: String,
+    /// The disk of the node is full.
+    pub disk_full: bool,
+    /// Groups of the shards that the node leads, with partitions that stand still because their
+    /// members are silent. Only the leader knows them.
+    pub silent_groups: BTreeMap<GroupId, Silence>,
+    /// Unix time since which the node runs a version with its newest feature level.
+    pub newest_level_since_ms: Option<u64>,
+    /// The version of the node and its commit, for people.
+    pub version: Option<String>,
+    /// See [`Node::set_problems`](crate::Node::set_problems).
+    pub problems: Vec<ClusterProblem>,
+    /// Why the node makes no progress.
+    pub stall: Option<String>,
+    /// The wall clock of the node's machine, in µs.
+    pub wall_us: Option<u64>,
+    /// The bytes of its state budget that the node does not use.
+    pub free_bytes: Option<u64>,
+    pub profile: NodeProfile,
+}
+
+impl NodeDetails {
+    /// Whether the node can store log entries now.
+    pub fn can_store(&self) -> bool {
+        !self.disk_full && self.stall.is_none()
+    }
+}
+
+/// A shard as one of its nodes sees it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ShardReport {
+    pub term: Term,
+    pub leader: Option<NodeId>,
+    /// A quorum of the voters answers the leader.
+    pub quorum: bool,
+    pub applied: u64,
+    pub last_log: u64,
+    /// While they change, the next ones.
+    pub voters: Nodes,
+    /// The voters, and the nodes that catch up to become voters.
+    pub members: Nodes,
+    /// No change of the members is in progress.
+    pub settled: bool,
+    /// The voters that answer the leader and have nearly all its entries. None if the leader does not
+    /// say, because it runs an earlier version.
+    #[serde(default, with = "since_v0_2", skip_serializing_if = "Option::is_none")]
+    pub ready: Option<Nodes>,
+}
+
+/// Each field is None until the node has reported it. Versions before 0.3 report nothing.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeProfile {
+    pub cluster_name: Option<String>,
+    /// Time since the process started.
+    pub uptime_ms: Option<u64>,
+    /// The file system of the data directory.
+    pub disk: Option<Usage>,
+    /// The resident memory of the process, and how much it may use.
+    pub memory: Option<Usage>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Usage {
+    pub used_bytes: u64,
+    pub total_bytes: u64,
+}
+
+/// What keeps groups from working outside Baton, for example at the upstream Kafka cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ClusterProblem {
+    /// None: it concerns several groups.
+    pub group: Option<GroupId>,
+    /// What happened and what to do.
+    pub text: String,
+    /// Subscribed topics that the text explains: they exist, but the group gets nothing of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub topics: Vec<TopicName>,
+}
+
+/// The cluster as one node sees it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ClusterStatus {
+    /// 0 until the cluster has been formed.
+    pub cluster_id: u128,
+    /// The same on every node, see [`NodeProfile::cluster_name`].
+    pub name: Option<String>,
+    /// The node that reports this status.
+    pub node: u64,
+    /// The id for the next new node. Ids of removed nodes are never used again.
+    pub next_node: u64,
+    pub meta_revision: u64,
+    /// See [`NodeConfig`](crate::NodeConfig::new_node_options).
+    pub new_node_options: Vec<String>,
+    pub feature_level: FeatureLevel,
+    /// The next feature level, and the Unix time in ms at which it begins. None unless every node
+    /// supports one.
+    pub next_feature_level: Option<(FeatureLevel, u64)>,
+    /// How many more nodes can fail while every shard keeps a quorum. None: some shard has none.
+    pub spare_nodes: Option<u64>,
+    pub nodes: Vec<ClusterNode>,
+    /// The meta group. Its `shard` has no meaning.
+    pub meta: ShardStatus,
+    /// Ordered by shard.
+    pub shards: Vec<ShardStatus>,
+    /// What the live nodes have reported with [`Node::set_problems`](crate::Node::set_problems).
+    pub problems: Vec<ClusterProblem>,
+}
+
+/// One node of the cluster.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ClusterNode {
+    pub id: u64,
+    /// Its HTTP address. None until the node has reported it.
+    pub http: Option<String>,
+    /// Its address for peers.
+    pub peer: String,
+    /// False while the node joins the cluster.
+    pub voter: bool,
+    /// The node has answered the reporting one within the last 3 s.
+    pub alive: bool,
+    pub draining: bool,
+    /// None until the node has reported it.
+    pub version: Option<String>,
+    /// Why the node makes no progress.
+    pub stall: Option<String>,
+    /// How far its wall clock is ahead of that of the cluster, in ms. None if that is unknown.
+    pub clock_offset_ms: Option<i64>,
+    pub profile: NodeProfile,
+}
+
+/// The Raft group of a shard as one node sees it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ShardStatus {
+    /// From 0.
+    pub shard: u16,
+    /// A quorum of the voters answers the leader now. Without it, nothing can be decided.
+    pub quorum: bool,
+    /// None without a quorum.
+    pub leader: Option<u64>,
+    pub term: u64,
+    /// The last log index that is applied on this node, or on the leader if this node does not have
+    /// the data of the shard.
+    pub applied: u64,
+    /// The last log index on the same node.
+    pub last_log: u64,
+    pub voters: Vec<u64>,
+    /// This node leads the shard and serves requests.
+    pub serving: bool,
+    /// Why this node has stopped applying entries.
+    pub stopped: Option<String>,
+}

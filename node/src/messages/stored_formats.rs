@@ -1,0 +1,94 @@
+//! Pins the bytes of the messages that nodes exchange outside Raft.
+
+use crate::{
+    health::status,
+    messages::{
+        peer::{PeerRequest, PeerResponse, decode, encode},
+        queries::{LagQuery, ShardQuery},
+        status::{NodeDetails, NodeStatus, Phase, ShardReport},
+    },
+};
+use baton_coordinator::{
+    command::{
+        Command, CommitError, GroupError, GroupState, KeysCommand, MemberState, OwnerState,
+        Response,
+        classic::{ClassicCode, ClassicCommand, ClassicResponse},
+    },
+    routes::Selection,
+    types::{
+        classic::ClassicPhase,
+        config::Setting,
+        encoding::FeatureLevel,
+        topics::{MetaCommand, MetaError},
+    },
+};
+use baton_pinned_formats::Formats;
+use std::collections::BTreeMap;
+
+#[test]
+fn messages_between_nodes_have_their_pinned_bytes() {
+    for level in (FeatureLevel::OLDEST.0..=FeatureLevel::NEWEST.0).map(FeatureLevel) {
+        check(level);
+    }
+}
+
+fn check(level: FeatureLevel) {
+    // Types are traced at the level of the last encoded value.
+    encode(level, &());
+    let mut formats = Formats::default();
+    formats
+        .contains::<ClassicCode>()
+        .contains::<ClassicPhase>()
+        .contains::<GroupState>()
+        .contains::<MemberState>();
+    formats
+        .contains::<Result<(), CommitError>>()
+        .contains::<CommitError>()
+        .contains::<OwnerState>()
+        .contains::<Phase>()
+        .contains::<ShardQuery>()
+        .contains::<LagQuery>()
+        .contains::<KeysCommand>()
+        .contains::<Selection>()
+        .contains::<Setting>();
+    macro_rules! add {
+        ($($t:ty),* $(,)?) => {
+            $(formats.add::<$t>(stringify!($t), |v| encode(level, v), |b| decode(b).unwrap().1);)*
+        };
+    }
+    add!(
+        ClassicCommand,
+        ClassicResponse,
+        Command,
+        GroupError,
+        Response,
+        MetaCommand,
+        MetaError,
+        NodeStatus,
+        PeerRequest,
+        ShardReport
+    );
+    let status = || NodeStatus {
+        http: "a:1".into(),
+        phase: Phase::Member,
+        draining: true,
+        shards: 2,
+        peers: vec![1, 3],
+        newest_level: FeatureLevel::OLDEST,
+        hosted_shards: BTreeMap::new(),
+        details: NodeDetails::default(),
+    };
+    let responses = [
+        PeerResponse::Pong(status()),
+        PeerResponse::Done(Ok(Response::Left)),
+        PeerResponse::Done(Err(GroupError::FencedIncarnation)),
+        PeerResponse::Meta(Ok(5)),
+        PeerResponse::Meta(Err(MetaError::ClusterExists)),
+        PeerResponse::Transferred(Ok(())),
+        PeerResponse::Transferred(Err("why".into())),
+        PeerResponse::NotExecuted("why".into()),
+        PeerResponse::OutcomeUnknown("why".into()),
+    ];
+    formats.values("PeerResponse", &responses, |v| encode(level, v), |b| decode(b).unwrap().1);
+    formats.check(format!("{}/tests/formats/level-{level}.txt", env!("CARGO_MANIFEST_DIR")));
+}

@@ -1,0 +1,111 @@
+//! Executes the requests of other nodes.
+
+use crate::{
+    cluster::balance,
+    messages::peer::{PeerRequest, PeerResponse, decode, encode, encode_status, read_rest},
+    replica::queue::Outcome,
+    requests::forward::PeerCallError,
+    state::inner::Inner,
+};
+use baton_coordinator::{
+    command::{Command, Request},
+    types::encoding::FeatureLevel,
+};
+use baton_raft::NodeId;
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+/// How long this node works on a forwarded request that states no limit.
+const DEFAULT_WAIT_MS: u64 = 60_000;
+
+/// The longest time, for joins of Kafka members that wait for the others.
+const MAX_WAIT_MS: u64 = 3_600_000;
+
+/// How long the sender of a forwarded request waits. Its budget does not include a long poll.
+fn waiting_time(request: &Request) -> Duration {
+    let long_poll_ms = match &request.command {
+        Command::Heartbeat(heartbeat) => heartbeat.wait_ms,
+        _ => 0,
+    };
+    let budget_ms = request.budget_ms.unwrap_or(DEFAULT_WAIT_MS);
+    Duration::from_millis(budget_ms.saturating_add(long_poll_ms).min(MAX_WAIT_MS))
+}
+
+/// Executes a request of a peer and returns the encoded response.
+pub async fn handle_peer_request(inner: &Arc<Inner>, from: NodeId, body: Vec<u8>) -> Vec<u8> {
+    let Some((level, request)) = decode(&body) else {
+        let reason = "this version cannot read the request".into();
+        return encode(FeatureLevel::OLDEST, &PeerResponse::NotExecuted(reason));
+    };
+    match request {
+        PeerRequest::Request(request) => encode(level, &execute(inner, request).await),
+        // Boxed to keep the future of a long poll small.
+        request => Box::pin(answer(inner, from, level, request, &body)).await,
+    }
+}
+
+async fn execute(inner: &Inner, request: Box<Request>) -> PeerResponse {
+    let wait = waiting_time(&request);
+    match inner.request_local(request, wait).await {
+        Outcome::Done(result) => PeerResponse::Done(result),
+        Outcome::NotExecuted(reason) => PeerResponse::NotExecuted(reason),
+    }
+}
+
+async fn answer(
+    inner: &Arc<Inner>,
+    from: NodeId,
+    level: FeatureLevel,
+    request: PeerRequest,
+    body: &[u8],
+) -> Vec<u8> {
+    let response = match request {
+        PeerRequest::Ping(mut status) => {
+            let message = PeerRequest::Ping(status.clone());
+            read_rest(&mut status, &message, body);
+            inner.receive_status(from, status);
+            let own = inner.own_status();
+            return encode_status(&PeerResponse::Pong(own.clone()), &own);
+        }
+        PeerRequest::Request(request) => execute(inner, request).await,
+        PeerRequest::Meta(command) => match inner.propose_meta(&command).await {
+            Ok(result) => PeerResponse::Meta(result),
+            Err(PeerCallError::NotExecuted(reason)) => PeerResponse::NotExecuted(reason),
+            Err(PeerCallError::OutcomeUnknown(reason)) => PeerResponse::OutcomeUnknown(reason),
+        },
+        PeerRequest::MetaRevision => match inner.meta_revision().await {
+            Ok(revision) => PeerResponse::Meta(Ok(revision)),
+            Err(reason) => PeerResponse::NotExecuted(reason),
+        },
+        PeerRequest::Transfer { shard, to } => {
+            PeerResponse::Transferred(inner.transfer_local(shard, to).await)
+        }
+        PeerRequest::ChangeNodes(change) => {
+            PeerResponse::NodesChanged(inner.change_nodes(&change).await)
+        }
+        PeerRequest::Drain => {
+            // Before the response, so that a cancellation cannot overtake it.
+            inner.draining.store(true, Ordering::Release);
+            let this = inner.clone();
+            inner.spawn(async move { balance::drain(&this).await });
+            PeerResponse::Transferred(Ok(()))
+        }
+        PeerRequest::CancelDrain => PeerResponse::Transferred(inner.cancel_own_drain()),
+        PeerRequest::ReadShards(queries) => {
+            PeerResponse::ShardsRead(inner.read_hosted_shards(&queries).await)
+        }
+        PeerRequest::HasLeft { shard } => {
+            PeerResponse::HasLeft(inner.term_without(shard, from).await)
+        }
+        PeerRequest::Gateway(message) => inner.answer_gateway_call(message).await,
+        PeerRequest::Lag(query) => PeerResponse::Lag(inner.answer_lag_query(query).await),
+        PeerRequest::Routes(query) => PeerResponse::Routes(inner.hosted_routes(&query).await),
+        PeerRequest::PollAborted(aborted) => {
+            inner.poll_aborted(aborted);
+            PeerResponse::Noted
+        }
+    };
+    encode(level, &response)
+}

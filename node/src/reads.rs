@@ -1,0 +1,7 @@
+//! Reads that need no decision: lists of groups, events, routes, lag and backups.
+
+pub mod events;
+pub mod groups;
+pub mod lag;
+pub mod routes;
+pub mod stopped;

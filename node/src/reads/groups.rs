@@ -1,0 +1,245 @@
+//! Reads of groups and events, on this node or on one that has the data of the shard.
+
+use crate::{
+    errors::RequestError,
+    locks::lock,
+    messages::{
+        peer::{PeerRequest, PeerResponse},
+        queries::{Event, GroupInfo, ShardAnswer, ShardEvents, ShardQuery},
+    },
+    replica::{
+        changes::{ChangeKind, Position},
+        state_machine::SharedShard,
+    },
+    requests::forward,
+    state::inner::Inner,
+};
+use baton_coordinator::{
+    decide::{GroupProblem, OverviewTimes, Silence, group_overview},
+    shard::shard_of,
+    types::{
+        ids::GroupId,
+        state::{Group, GroupKind},
+        streams::STREAMS_PROTOCOL_TYPE,
+    },
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+/// Time for another node to answer. Then the next one is asked.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+/// Changes that are read from a shard at once.
+const BATCH: usize = 256;
+
+impl Inner {
+    /// Answers queries by shard (from 0). The result lacks the shards whose nodes do not answer.
+    pub async fn read_shards(
+        &self,
+        mut queries: BTreeMap<u16, ShardQuery>,
+    ) -> BTreeMap<u16, ShardAnswer> {
+        let mut answers = self.read_hosted_shards(&queries).await;
+        queries.retain(|shard, _| !answers.contains_key(shard));
+        if queries.is_empty() {
+            return answers;
+        }
+        let mut nodes: Vec<_> = self.other_nodes().collect();
+        nodes.sort_by_key(|node| !self.answers(*node));
+        for node in nodes {
+            let reported = self.reported_shards(node);
+            let asked: BTreeMap<u16, ShardQuery> =
+                queries.clone().into_iter().filter(|(s, _)| reported.contains(s)).collect();
+            if asked.is_empty() {
+                continue;
+            }
+            let request = PeerRequest::ReadShards(asked);
+            if let Ok(PeerResponse::ShardsRead(found)) =
+                forward::call(self, node, &request, READ_TIMEOUT).await
+            {
+                queries.retain(|shard, _| !found.contains_key(shard));
+                answers.extend(found);
+            }
+        }
+        answers
+    }
+
+    /// Answers the queries for shards whose data this node has.
+    pub async fn read_hosted_shards(
+        &self,
+        queries: &BTreeMap<u16, ShardQuery>,
+    ) -> BTreeMap<u16, ShardAnswer> {
+        let mut answers = BTreeMap::new();
+        for (shard, query) in queries {
+            if *shard >= self.config.shards || !self.hosts(shard + 1) {
+                continue;
+            }
+            let answer = match query {
+                ShardQuery::Groups { group, only_problems } => {
+                    let mut groups = self.describe_groups(*shard, group.as_ref());
+                    groups.retain(|g| !only_problems || g.problem.is_some());
+                    ShardAnswer::Groups(groups)
+                }
+                ShardQuery::Events { after, group } => {
+                    ShardAnswer::Events(self.read_events(*shard, *after, group.as_ref()).await)
+                }
+            };
+            answers.insert(*shard, answer);
+        }
+        answers
+    }
+
+    /// The events of a shard after a position. The states of the groups come before the records: a
+    /// reader that continues after a record has then seen a state that includes it.
+    async fn read_events(
+        &self,
+        shard: u16,
+        after: Option<Position>,
+        only: Option<&GroupId>,
+    ) -> ShardEvents {
+        let shared = &self.shards[usize::from(shard)];
+        let (newest, found) = {
+            let changes = lock(&shared.changes);
+            let newest = changes.end();
+            let Some(after) = after.filter(|after| *after < newest) else {
+                let end = after.unwrap_or(newest);
+                return ShardEvents { events: Vec::new(), end, has_more: false };
+            };
+            (newest, changes.after(after, BATCH).map(|found| (after, found)))
+        };
+        let missed =
+            || ShardEvents { events: vec![(newest, Event::Reset)], end: newest, has_more: false };
+        let Some((after, (mut changes, end))) = found else { return missed() };
+        changes.retain(|change| only.is_none_or(|group| *group == change.group));
+        let groups: BTreeSet<&GroupId> = changes.iter().map(|change| &change.group).collect();
+        let state = |group: &GroupId| match self.describe_groups(shard, Some(group)).pop() {
+            Some(info) => Event::Group(Box::new(info)),
+            None => Event::GroupDeleted(group.clone()),
+        };
+        let mut events: Vec<_> = groups.into_iter().map(|group| (after, state(group))).collect();
+        for change in changes {
+            let ChangeKind::Record { number, revision } = change.kind else { continue };
+            let (position, group) = (change.position, change.group);
+            let read = lock(&shared.history).begin_read(&group, number, number + 1);
+            let records = if read.needs_disk() {
+                baton_raft::blocking(move || read.read(revision)).await.and_then(|records| records)
+            } else {
+                read.read(revision)
+            };
+            match records.map(|r| r.into_iter().find(|r| r.revision == revision)) {
+                Ok(Some(record)) => events.push((position, Event::Recorded { group, record })),
+                // The history of a deleted group is deleted too.
+                Ok(None) if lock(&shared.changes).is_deleted_since(&group, position.0) => {}
+                // The history is limited, so the oldest records may be gone.
+                Ok(None) => return missed(),
+                Err(error) => {
+                    tracing::warn!(%group, %error, "cannot read the history of a group");
+                    return missed();
+                }
+            }
+        }
+        ShardEvents { events, end, has_more: end < newest }
+    }
+
+    /// All groups, ordered by id. Fails if no node with the data of a shard answers.
+    pub async fn list_groups(&self) -> Result<Vec<GroupInfo>, RequestError> {
+        let query = ShardQuery::Groups { group: None, only_problems: false };
+        let shards = 0..self.config.shards;
+        let found = self.read_shards(shards.clone().map(|s| (s, query.clone())).collect()).await;
+        if let Some(shard) = shards.into_iter().find(|shard| !found.contains_key(shard)) {
+            return Err(self.unreadable(shard));
+        }
+        let groups = |answer| match answer {
+            ShardAnswer::Groups(groups) => groups,
+            ShardAnswer::Events(_) => Vec::new(),
+        };
+        let mut all: Vec<GroupInfo> = found.into_values().flat_map(groups).collect();
+        all.sort_by(|a, b| a.group.cmp(&b.group));
+        Ok(all)
+    }
+
+    /// One group, if it exists. Fails if no node with the data of its shard answers.
+    pub async fn find_group(&self, id: &GroupId) -> Result<Option<GroupInfo>, RequestError> {
+        let shard = shard_of(id, self.config.shards);
+        let query = ShardQuery::Groups { group: Some(id.clone()), only_problems: false };
+        match self.read_shards([(shard, query)].into()).await.remove(&shard) {
+            Some(ShardAnswer::Groups(mut groups)) => Ok(groups.pop()),
+            _ => Err(self.unreadable(shard)),
+        }
+    }
+
+    fn unreadable(&self, shard: u16) -> RequestError {
+        RequestError::Unavailable {
+            reason: format!("no node with the data of shard {shard} answers"),
+            leader_http: None,
+            retry_after_ms: 500,
+        }
+    }
+
+    /// Describes the groups of a shard (from 0) as applied on this node, or only one of them. Under
+    /// the lock of the shard it copies only references.
+    pub fn describe_groups(&self, shard: u16, only: Option<&GroupId>) -> Vec<GroupInfo> {
+        let shared = &self.shards[usize::from(shard)];
+        // Read before the groups, so that they include at least the entries up to this index.
+        let as_of_index = shared.applied();
+        let shard = shared.shard();
+        let all = &shard.state().groups;
+        let groups: Vec<(GroupId, Arc<Group>)> = match only {
+            Some(id) => all.get(id).map(|g| (id.clone(), g.clone())).into_iter().collect(),
+            None => all.iter().map(|(id, g)| (id.clone(), g.clone())).collect(),
+        };
+        let led = shard.leading_term().is_some();
+        let own_silent = shard.silent_groups(only, self.config.clock.now());
+        drop(shard);
+        let silent = if led { own_silent } else { self.reported_silent_groups(shared.id) };
+        let has_quorum = self.has_quorum(shared.id + 1);
+        let (image, times) = (self.meta.image(), self.overview_times(shared));
+        let describe = |(id, g): (GroupId, Arc<Group>)| {
+            let mut overview = group_overview(&g, &image, times).with_silence(silent.get(&id));
+            if !has_quorum {
+                // `baton group why` of Baton 0.2 takes its exit code from "has no quorum".
+                let text = format!("shard {} has no quorum: the group cannot change", shared.id);
+                overview.problem = Some(GroupProblem { text, for_ms: None });
+            }
+            GroupInfo {
+                group: id,
+                classic: g.is_classic(),
+                protocol_type: match g.kind() {
+                    GroupKind::Consumer => None,
+                    GroupKind::Classic(c) => c.protocol_type.clone(),
+                    GroupKind::Streams(_) => Some(STREAMS_PROTOCOL_TYPE.into()),
+                },
+                state: g.state(),
+                members: g.members_count(),
+                revision: g.revision,
+                shard: shared.id,
+                led,
+                has_kafka_members: g.has_kafka_members(),
+                as_of_index,
+                partitions: overview.partitions,
+                unowned: overview.unowned,
+                problem: overview.problem.map(|p| (p.text, p.for_ms)),
+                lacks_quorum: !has_quorum,
+            }
+        };
+        groups.into_iter().map(describe).collect()
+    }
+
+    /// The silent groups of a shard (from 0), as its leader has last reported them.
+    fn reported_silent_groups(&self, shard: u16) -> BTreeMap<GroupId, Silence> {
+        let Some(leader) = self.report(shard + 1).leader else { return BTreeMap::new() };
+        let (now, peers) = (self.now(), lock(&self.peers));
+        let leader = peers.get(&leader).filter(|p| p.is_alive(now));
+        let groups = leader.into_iter().flat_map(|p| &p.status.details.silent_groups);
+        groups
+            .filter(|(id, _)| shard_of(id, self.config.shards) == shard)
+            .map(|(id, silence)| (id.clone(), silence.clone()))
+            .collect()
+    }
+
+    pub fn overview_times(&self, shared: &SharedShard) -> OverviewTimes {
+        let wall_ms = self.config.clock.now().wall_us / 1_000;
+        OverviewTimes { wall_ms, shard_ms: shared.time_at(wall_ms) }
+    }
+}

@@ -1,0 +1,119 @@
+//! Reads of routes, which wait for a change. Every node that hosts the group serves them from its
+//! own replica, and asks the leader only before it says that a key does not exist.
+
+use crate::{
+    errors::RequestError,
+    locks::lock,
+    messages::{
+        peer::{PeerRequest, PeerResponse},
+        queries::RoutesQuery,
+    },
+    requests::forward::{self, PeerCallError},
+    state::inner::Inner,
+};
+use baton_coordinator::{
+    command::GroupError,
+    routes::{Routes, Selection},
+    shard::shard_of,
+    types::{
+        encoding::FeatureLevel,
+        ids::{GroupId, Millis},
+        state::Group,
+    },
+};
+use std::{sync::Arc, time::Duration};
+
+/// A caller that waits is sent to another node this soon after this one has lost its quorum.
+const QUORUM_CHECK_MS: Millis = 2_000;
+/// Time for another node to respond, in addition to the wait.
+const FORWARD_MS: Millis = 5_000;
+
+fn lacks_key(query: &RoutesQuery, result: &Result<Routes, GroupError>) -> bool {
+    matches!(query.selection, Selection::Key(_))
+        && match result {
+            Ok(routes) => routes.is_complete && routes.routes.is_empty(),
+            Err(error) => matches!(error, GroupError::UnknownGroup { .. }),
+        }
+}
+
+impl Inner {
+    pub async fn routes(&self, query: RoutesQuery) -> Result<Routes, RequestError> {
+        let no = shard_of(&query.group, self.config.shards) + 1;
+        let result = match self.leader(no).filter(|leader| *leader != self.config.node) {
+            Some(leader) if !self.hosts(no) => self.forward_routes(leader, query).await,
+            Some(leader) => match self.hosted_routes(&query).await {
+                // The caller may have added the key just now, and this replica may lag.
+                result if lacks_key(&query, &result) => self.forward_routes(leader, query).await,
+                result => result,
+            },
+            None => self.hosted_routes(&query).await,
+        };
+        result.map_err(|error| match error {
+            GroupError::Unavailable { reason } => {
+                RequestError::Unavailable { reason, leader_http: None, retry_after_ms: 200 }
+            }
+            other => RequestError::Group(other),
+        })
+    }
+
+    async fn forward_routes(&self, node: u64, query: RoutesQuery) -> Result<Routes, GroupError> {
+        if self.newest_level_of(node).is_some_and(|level| level < FeatureLevel::V0_3) {
+            let reason = format!("node {node} runs an older version, which has no routes");
+            return Err(GroupError::Unavailable { reason });
+        }
+        let timeout = Duration::from_millis(query.wait_ms + FORWARD_MS);
+        let reason = match forward::call(self, node, &PeerRequest::Routes(query), timeout).await {
+            Ok(PeerResponse::Routes(result)) => return result,
+            Ok(_) => forward::unexpected_response(node),
+            Err(PeerCallError::NotExecuted(why) | PeerCallError::OutcomeUnknown(why)) => why,
+        };
+        Err(GroupError::Unavailable { reason })
+    }
+
+    /// The routes in this node's replica.
+    pub async fn hosted_routes(&self, query: &RoutesQuery) -> Result<Routes, GroupError> {
+        let RoutesQuery { group, selection, since, wait_ms } = query;
+        let end = self.now() + wait_ms;
+        let mut known = since.and_then(|since| lock(&self.served_routes).find(group, since));
+        loop {
+            let (g, mut changed) = self.watch_group(group)?;
+            let routes = match known {
+                Some(old) => Routes::changed(&old, &g, selection),
+                None if *since == Some(g.revision) => Routes::changed(&g, &g, selection),
+                None => Routes::of(&g, selection),
+            };
+            let left = end.saturating_sub(self.now());
+            if routes.is_complete || !routes.is_empty() || left == 0 {
+                lock(&self.served_routes).add(group, g, self.now());
+                return Ok(routes);
+            }
+            known = Some(g);
+            let wait = Duration::from_millis(left.min(QUORUM_CHECK_MS));
+            let _ = tokio::time::timeout(wait, changed.changed()).await;
+        }
+    }
+
+    /// The group as applied here, and a channel that closes at its next change.
+    fn watch_group(
+        &self,
+        group: &GroupId,
+    ) -> Result<(Arc<Group>, tokio::sync::watch::Receiver<()>), GroupError> {
+        let shard = shard_of(group, self.config.shards);
+        let shared = &self.shards[usize::from(shard)];
+        // A replica that is cut off would serve outdated routes for as long as that lasts.
+        if !self.hosts(shard + 1) || !self.quorum_answers(shard + 1) || shared.stopped().is_some() {
+            let reason = format!("this node has no current replica of shard {shard}");
+            return Err(GroupError::Unavailable { reason });
+        }
+        // Replay notes its changes under the same lock.
+        let replica = shared.shard();
+        match replica.state().groups.get(group) {
+            None => Err(GroupError::UnknownGroup { group: group.clone() }),
+            Some(g) if g.is_classic() => {
+                let consequence = "Baton has no routes for it".into();
+                Err(GroupError::ClassicGroup { group: group.clone(), consequence })
+            }
+            Some(g) => Ok((g.clone(), lock(&shared.changes).watch(group))),
+        }
+    }
+}

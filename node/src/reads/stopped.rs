@@ -1,0 +1,92 @@
+//! Reads the metadata and the shards from the storage of stopped nodes, for a backup when no quorum
+//! is left. Writes nothing.
+
+use crate::{
+    config::storage_ident,
+    replica::state_machine::{MetaStateMachine, ShardStateMachine, SharedMetadata, SharedShard},
+    state::inner::META,
+};
+use baton_coordinator::types::{config::Limits, state::ShardState, topics::Metadata};
+use baton_raft::{GroupNo, NodeId, StateMachine, StoredGroup};
+use baton_storage::{
+    Disk,
+    wal::{self, WalOptions},
+};
+use std::{collections::BTreeMap, sync::Arc};
+
+/// The newest copy of each Raft group among some stopped nodes of one cluster.
+#[derive(Default)]
+pub struct StoppedNodes {
+    groups: BTreeMap<GroupNo, NewestCopy>,
+}
+
+struct NewestCopy {
+    node: NodeId,
+    group: StoredGroup,
+    /// One of the nodes has a vote in the group, so this copy is at least as new as a voter's.
+    has_voter: bool,
+}
+
+impl StoppedNodes {
+    /// Reads the storage of one node, and keeps the groups of which it has the newest copy.
+    pub fn add<D: Disk + Clone + Sync>(
+        &mut self,
+        (node, directory): (NodeId, u128),
+        segment_bytes: u64,
+        wal_disk: &D,
+        snapshots: &D,
+    ) -> Result<(), String> {
+        let options = WalOptions::new(segment_bytes, storage_ident(directory, node));
+        for (no, log) in wal::read(wal_disk, &options).map_err(|e| e.to_string())? {
+            let read = StoredGroup::read(node, no, &log, snapshots.clone());
+            let Some(group) = read.map_err(|e| format!("{}: {e}", name(no)))? else { continue };
+            let known = self.groups.remove(&no);
+            let has_voter = group.is_voter() || known.as_ref().is_some_and(|k| k.has_voter);
+            let newest = match known {
+                Some(known) if known.group.position() >= group.position() => {
+                    NewestCopy { has_voter, ..known }
+                }
+                _ => NewestCopy { node, group, has_voter },
+            };
+            self.groups.insert(no, newest);
+        }
+        Ok(())
+    }
+
+    /// The topics and settings. Call it once.
+    pub fn take_metadata(&mut self) -> Result<Arc<Metadata>, String> {
+        let shared = SharedMetadata::new(Vec::new());
+        self.replay(META, &mut MetaStateMachine::new(shared.clone()), || shared.stopped())?;
+        Ok(shared.image())
+    }
+
+    /// The shards below `shards` in which none of the nodes has a vote.
+    pub fn missing_shards(&self, shards: u16) -> Vec<u16> {
+        let is_missing = |shard: &u16| !self.groups.get(&(shard + 1)).is_some_and(|c| c.has_voter);
+        (0..shards).filter(is_missing).collect()
+    }
+
+    /// The state of a shard. Call it once for each.
+    pub fn take_shard(&mut self, shard: u16) -> Result<ShardState, String> {
+        let shared = SharedShard::new(shard, Limits::default());
+        self.replay(shard + 1, &mut ShardStateMachine::new(shared.clone()), || shared.stopped())?;
+        Ok(shared.shard().state().clone())
+    }
+
+    fn replay(
+        &mut self,
+        no: GroupNo,
+        machine: &mut dyn StateMachine,
+        stopped: impl FnOnce() -> Option<String>,
+    ) -> Result<(), String> {
+        let Some(NewestCopy { node, group, .. }) = self.groups.remove(&no) else {
+            return Err(format!("no directory contains {}", name(no)));
+        };
+        let error = group.replay(machine).err().map(|e| e.to_string()).or_else(stopped);
+        error.map_or(Ok(()), |e| Err(format!("cannot read {} of node {node}: {e}", name(no))))
+    }
+}
+
+fn name(no: GroupNo) -> String {
+    if no == META { "the topics and settings".into() } else { format!("shard {}", no - 1) }
+}

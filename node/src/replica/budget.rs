@@ -1,0 +1,73 @@
+//! How much of its state budget a node has left (`safety.md` 39).
+//!
+//! The shards and the metadata of a node share one budget. Followers store what their leaders accept,
+//! so the node with the least free memory limits all of them.
+
+use crate::{
+    locks::lock,
+    replica::state_machine::{SharedMetadata, SharedShard},
+};
+use baton_coordinator::{
+    budget::Budget,
+    command::STATE_LIMIT,
+    footprint,
+    shard::Shard,
+    types::topics::{MetaCommand, MetaError},
+};
+use std::sync::{
+    Arc, Mutex,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+pub struct NodeBudget {
+    limit: u64,
+    meta: Arc<SharedMetadata>,
+    shards: Vec<Arc<SharedShard>>,
+    /// A revision of the metadata and its size.
+    metadata_bytes: Mutex<(u64, u64)>,
+    /// How much less than this node the fullest peer has free.
+    pub peer_shortfall: AtomicU64,
+}
+
+impl NodeBudget {
+    pub fn new(limit: u64, meta: Arc<SharedMetadata>, shards: Vec<Arc<SharedShard>>) -> Arc<Self> {
+        let (metadata_bytes, peer_shortfall) = Default::default();
+        Arc::new(Self { limit, meta, shards, metadata_bytes, peer_shortfall })
+    }
+
+    /// The estimated size of the state on this node.
+    pub fn used(&self) -> u64 {
+        let image = self.meta.image();
+        let mut known = lock(&self.metadata_bytes);
+        if known.0 != image.revision {
+            *known = (image.revision, footprint::of_metadata(&image));
+        }
+        known.1 + self.shards.iter().map(|shard| shard.bytes.load(Relaxed)).sum::<u64>()
+    }
+
+    pub fn own_free(&self) -> u64 {
+        self.limit.saturating_sub(self.used())
+    }
+
+    /// The budget by which this node decides as a leader.
+    pub fn get(&self) -> Budget {
+        let free = self.own_free().saturating_sub(self.peer_shortfall.load(Relaxed));
+        Budget { limit: self.limit, free }
+    }
+
+    /// Refuses a change of the metadata that does not fit. The restore of a backup is not limited.
+    pub fn check_metadata(&self, command: &MetaCommand) -> Result<(), MetaError> {
+        let image = self.meta.image();
+        if image.cluster_id == 0 || footprint::metadata_growth(&image, command) <= self.get().free {
+            return Ok(());
+        }
+        Err(MetaError::LimitReached { limit: STATE_LIMIT.into(), max: self.limit })
+    }
+}
+
+impl SharedShard {
+    /// Shows the size of the locked shard to the other shards.
+    pub fn publish_bytes(&self, shard: &Shard) {
+        self.bytes.store(shard.state_bytes(), Relaxed);
+    }
+}

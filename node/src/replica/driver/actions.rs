@@ -1,0 +1,134 @@
+//! Execution of the actions that a shard returns.
+
+use super::{Caller, DecidedResponse, ShardDriver, lease_lost};
+use crate::replica::latency::between;
+use baton_coordinator::{
+    command::GroupError,
+    decide::offload::{Job, JobResult},
+    records::LogEntry,
+    shard::{Action, Now},
+    types::{encoding::FeatureLevel, ids::Millis},
+};
+use std::sync::atomic::Ordering;
+
+/// After this time the loop of the shard lets other tasks run.
+const MAX_STEP_MS: Millis = 10;
+
+impl ShardDriver {
+    /// Executes the actions of the shard until it has none left. After [`MAX_STEP_MS`] it decides no
+    /// further commands. Returns whether some may be left.
+    pub(super) fn run_actions(&mut self, now: Now) -> bool {
+        let (mut is_idle, mut is_unfinished) = (true, false);
+        while !is_unfinished {
+            let (action, more_ready, term) = {
+                let mut shard = self.shared.shard();
+                // The restore of a backup is not limited: existing data always opens.
+                if self.cluster_exists && shard.leading_term().is_some() {
+                    self.shared.publish_bytes(&shard);
+                    shard.set_budget(self.budget.get());
+                }
+                let action = shard.poll(now);
+                self.shared.publish_bytes(&shard);
+                (action, shard.has_ready_action(), shard.leading_term())
+            };
+            is_idle &= action.is_none();
+            match action {
+                None => break,
+                Some(Action::Propose(entry)) => self.propose(entry),
+                Some(Action::RunJob(job)) => self.run_job(job),
+                Some(Action::Reply { ticket, result }) => match (result, term) {
+                    // Reveals nothing about the group, so it needs no lease (`safety.md` 2).
+                    (result @ Err(GroupError::Unavailable { .. }), _) => {
+                        self.respond(ticket, result, None, now.mono_ms)
+                    }
+                    (result, Some(term)) => {
+                        if let Some(Caller { group, arrived, wait_ms, .. }) =
+                            self.callers.get(&ticket)
+                        {
+                            let response = DecidedResponse { ticket, term, result };
+                            self.decided.push(group, arrived.saturating_add(*wait_ms), response)
+                        }
+                    }
+                    (_, None) => self.respond(ticket, lease_lost(), None, now.mono_ms),
+                },
+            }
+            is_unfinished = !more_ready && self.clock.mono_ms() >= now.mono_ms + MAX_STEP_MS;
+        }
+        // The loop also runs when nothing has happened, and on followers.
+        if !is_idle {
+            self.shared.latency.step.record(between(now.mono_ms, self.clock.mono_ms()));
+        }
+        is_unfinished
+    }
+
+    /// The level of new entries: that of the cluster, but never below that of an earlier entry.
+    fn feature_level(&self) -> FeatureLevel {
+        self.meta.image().feature_level.max(self.shared.feature_level())
+    }
+
+    /// Proposes an entry without waiting for it. The shard learns the outcome from replay; only a
+    /// failure is noted, because the entry may then never be replayed in this term.
+    fn propose(&self, entry: LogEntry) {
+        #[cfg(madsim)]
+        let entry = poison(entry);
+        let (term, payload) = (entry.term, entry.encode(self.feature_level()));
+        self.proposals.pending.fetch_add(1, Ordering::AcqRel);
+        let (group, proposals, shared, clock, began) = (
+            self.group.clone(),
+            self.proposals.clone(),
+            self.shared.clone(),
+            self.clock.clone(),
+            self.clock.mono_ms(),
+        );
+        tokio::spawn(async move {
+            baton_raft::failpoint!("entry about to be proposed", group.number());
+            match group.propose(payload).await {
+                Ok(_) => shared.latency.commit.record(between(began, clock.mono_ms())),
+                Err(error) => {
+                    tracing::debug!(group = group.number(), %error, "proposal failed");
+                    proposals.failed_term.fetch_max(term, Ordering::AcqRel);
+                }
+            }
+            proposals.pending.fetch_sub(1, Ordering::AcqRel);
+            shared.wake.notify_one();
+        });
+    }
+
+    /// Runs a job on a thread that may block, so that no heartbeat waits for it.
+    fn run_job(&self, job: Job) {
+        let (shared, clock) = (self.shared.clone(), self.clock.clone());
+        tokio::spawn(async move {
+            let failed = JobResult {
+                group: job.group.clone(),
+                run: job.run,
+                kind: job.task.kind(),
+                result: Err("the job ended without a result".into()),
+            };
+            // A job copies much of its group, so memory limits how many may run.
+            let _turn = shared.job_turns[failed.kind as usize].lock().await;
+            let run = move || crate::panics::catch(|| job.run()).ok();
+            let result = baton_raft::blocking(run).await.ok().flatten().unwrap_or(failed);
+            shared.shard().complete_job(result, clock.now());
+            shared.wake.notify_one();
+        });
+    }
+}
+
+/// Adds a record that breaks an invariant to the batch of the group that the simulation has chosen,
+/// as a leader with a bug would.
+#[cfg(madsim)]
+fn poison(mut entry: LogEntry) -> LogEntry {
+    use baton_coordinator::{
+        records::Record,
+        types::ids::{FencingToken, Partition},
+    };
+    let Some(group) = baton_raft::faults::poisons() else { return entry };
+    for b in entry.batches.iter_mut().filter(|b| b.group.as_str() == group) {
+        baton_raft::faults::count("poison record proposed");
+        b.records.push(Record::HoldReleased {
+            partition: Partition::new("not-held", 0),
+            token: FencingToken(1),
+        });
+    }
+    entry
+}

@@ -1,0 +1,81 @@
+//! Lease checks: they release responses, fire timers and detect a lapse (`safety.md` 3, 19).
+
+use super::{ShardDriver, lease_lost};
+use crate::{locks::lock, replica::state_machine::LeaseCheck};
+use baton_coordinator::{
+    shard::Now,
+    types::ids::{Millis, Term},
+};
+use std::time::Duration;
+
+/// An idle leader checks its lease at this interval, so that it notices a lapse.
+const CHECK_INTERVAL_MS: Millis = 250;
+/// The interval while the lease has lapsed.
+const LAPSED_CHECK_INTERVAL_MS: Millis = 50;
+const CHECK_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// A longer time without a successful check counts as a lapse. The process may have been suspended.
+const MAX_CHECK_GAP_MS: Millis = 1_500;
+
+impl ShardDriver {
+    /// Starts a lease check if a response or a due timer needs one, or if the interval is over.
+    pub(super) fn start_lease_check(&mut self, now: Now) {
+        let (leading, timers_due) = {
+            let shard = self.shared.shard();
+            (shard.leading_term().is_some(), shard.poll_timeout().is_some_and(|d| d <= now.mono_ms))
+        };
+        let interval = if self.lapsed { LAPSED_CHECK_INTERVAL_MS } else { CHECK_INTERVAL_MS };
+        let needed = !self.decided.is_empty()
+            || (timers_due && !self.lapsed)
+            || now.mono_ms >= self.check_began + interval;
+        if !leading || self.lease_check.is_some() || !needed {
+            return;
+        }
+        self.check_began = now.mono_ms;
+        self.checked_responses = self.decided.take_batch(now.mono_ms);
+        self.check_timers = timers_due;
+        let group = self.group.clone();
+        // A task of its own, or each of its waits would last until the end of a step of the shard.
+        let check = tokio::spawn(async move {
+            match tokio::time::timeout(CHECK_TIMEOUT, group.check_lease()).await {
+                Ok(Ok(term)) => Ok(term),
+                Ok(Err(e)) => Err(e.to_string()),
+                Err(_) => Err("the lease check timed out".into()),
+            }
+        });
+        self.lease_check = Some(Box::pin(async { check.await.map_err(|e| e.to_string())? }));
+    }
+
+    /// Releases or replaces the responses that waited for the lease check. Fires the due timers, or
+    /// arms all timers again after a lapse.
+    pub(super) fn finish_lease_check(&mut self, result: Result<Term, String>, now: Now) {
+        let leading = self.shared.shard().leading_term();
+        let term = result.ok().filter(|t| leading == Some(*t));
+        for r in std::mem::take(&mut self.checked_responses) {
+            match term {
+                Some(t) if t == r.term => {
+                    self.respond(r.ticket, r.result, Some((t, self.check_began)), now.mono_ms)
+                }
+                _ => self.respond(r.ticket, lease_lost(), None, now.mono_ms),
+            }
+        }
+        *lock(&self.shared.lease) = term.map(|term| LeaseCheck {
+            term,
+            began: self.check_began,
+            transfers: self.transfers_before,
+        });
+        let Some(term) = term else {
+            self.lapsed = leading.is_some();
+            return;
+        };
+        let lapsed =
+            self.lapsed || now.mono_ms.saturating_sub(self.check_succeeded) > MAX_CHECK_GAP_MS;
+        (self.lapsed, self.check_succeeded) = (false, now.mono_ms);
+        let mut shard = self.shared.shard();
+        if lapsed {
+            tracing::info!(shard = shard.id(), term, "lease expired, restarting all timers");
+            shard.lead(self.node, term, now);
+        } else if self.check_timers {
+            shard.handle_timeout(now);
+        }
+    }
+}

@@ -1,0 +1,499 @@
+//! The replicated state of this node: the state machines that Raft drives, for the shards and for
+//! the metadata.
+//!
+//! A node that cannot apply an entry stops the shard or the meta group and never skips the entry
+//! (`safety.md` 27). It keeps this entry and all later ones, also in checkpoints, until a version
+//! that can apply them has started.
+
+use crate::{
+    locks::lock,
+    replica::{
+        changes::RecentChanges, client_load::ClientLoad, history::History, latency::ShardLatency,
+        queue::ShardMessage, step_time::LongestStep,
+    },
+};
+use baton_coordinator::{
+    decide::offload::JobKind,
+    panics,
+    records::LogEntry,
+    replay::HistoryChange,
+    shard::Shard,
+    types::{
+        config::Limits,
+        encoding::{self, FeatureLevel},
+        ids::{GroupId, Millis, Term},
+        state::{Group, ShardState},
+        topics::{MetaCommand, MetaError, Metadata},
+    },
+};
+use baton_raft::{CheckpointReader, FrozenChanges, StateMachine};
+use std::{
+    io,
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicU16, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+use tokio::sync::{Notify, mpsc};
+
+/// A shard of this node, shared by its state machine, its driver and readers of its groups.
+pub struct SharedShard {
+    /// Counts from 0.
+    pub id: u16,
+    shard: Mutex<Shard>,
+    pub history: Mutex<History>,
+    pub changes: Mutex<RecentChanges>,
+    applied: AtomicU64,
+    /// The highest feature level of an applied entry.
+    feature_level: AtomicU16,
+    /// The wall clock minus the shard's time, at the last history record.
+    clock_offset_ms: AtomicU64,
+    stopped: Mutex<Option<String>>,
+    /// Wakes the driver.
+    pub wake: Notify,
+    /// The last lease check of the driver. None if it failed or this node has stepped down since.
+    pub lease: Mutex<Option<LeaseCheck>>,
+    pub latency: ShardLatency,
+    pub longest_step: LongestStep,
+    pub client_load: Arc<ClientLoad>,
+    /// The estimated size of the state, for readers without the lock.
+    pub bytes: AtomicU64,
+    /// Held while a job runs, for each kind of job.
+    pub job_turns: [tokio::sync::Mutex<()>; JobKind::COUNT],
+    /// The term in which the leader of the shard reports that this node has no vote in it, or 0.
+    pub moved_in: AtomicU64,
+    /// The queue of the driver. None until the node has started.
+    pub requests: Mutex<Option<mpsc::Sender<ShardMessage>>>,
+}
+
+/// A successful lease check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaseCheck {
+    pub term: Term,
+    pub began: Millis,
+    /// The number of leadership transfers when this node began to serve the term.
+    pub transfers: u64,
+}
+
+impl SharedShard {
+    /// An empty shard. `id` counts from 0.
+    pub fn new(id: u16, limits: Limits) -> Arc<Self> {
+        Arc::new(Self {
+            id,
+            shard: Mutex::new(Shard::new(id, limits)),
+            history: Mutex::default(),
+            changes: Mutex::default(),
+            applied: AtomicU64::new(0),
+            feature_level: AtomicU16::new(FeatureLevel::default().0),
+            clock_offset_ms: AtomicU64::new(0),
+            stopped: Mutex::new(None),
+            wake: Notify::new(),
+            lease: Mutex::default(),
+            latency: ShardLatency::default(),
+            longest_step: LongestStep::default(),
+            client_load: Arc::default(),
+            bytes: AtomicU64::new(0),
+            job_turns: Default::default(),
+            moved_in: AtomicU64::new(0),
+            requests: Mutex::default(),
+        })
+    }
+
+    /// Replaces the whole state, for example by one from a checkpoint.
+    fn replace_state(&self, state: ShardState, level: FeatureLevel) {
+        let sequence = state.sequence;
+        // The last change of some group had a history record, so the highest difference is right.
+        let offset = state
+            .groups
+            .values()
+            .filter_map(|g| Some(g.history.named.values().max()?.saturating_sub(g.changed_at_ms)));
+        self.clock_offset_ms.store(offset.max().unwrap_or(0), Ordering::Release);
+        self.shard().replace_state(state);
+        lock(&self.changes).reset(sequence);
+        self.feature_level.store(level.0, Ordering::Release);
+        lock(&self.history).reset();
+        *lock(&self.stopped) = None;
+    }
+
+    /// Removes the state of a shard that this node has left.
+    pub fn clear(&self) {
+        self.replace_state(ShardState::default(), FeatureLevel::default());
+        self.applied.store(0, Ordering::Release);
+    }
+
+    /// Locks the shard. Never hold the lock across an await.
+    pub fn shard(&self) -> MutexGuard<'_, Shard> {
+        lock(&self.shard)
+    }
+
+    /// The last applied log index.
+    pub fn applied(&self) -> u64 {
+        self.applied.load(Ordering::Acquire)
+    }
+
+    /// The highest feature level of an applied entry. No later entry has a lower one.
+    pub fn feature_level(&self) -> FeatureLevel {
+        FeatureLevel(self.feature_level.load(Ordering::Acquire))
+    }
+
+    /// The shard's time at a wall-clock time in ms, nearly. Only its leader knows it exactly.
+    pub fn time_at(&self, wall_ms: u64) -> u64 {
+        wall_ms.saturating_sub(self.clock_offset_ms.load(Ordering::Acquire))
+    }
+
+    /// Why the shard has stopped applying entries.
+    pub fn stopped(&self) -> Option<String> {
+        lock(&self.stopped).clone()
+    }
+}
+
+/// Keys of a stored shard: one for everything except the groups, and one prefix for the groups. The
+/// history has its own keys.
+const HEAD: &[u8] = b"a";
+const GROUP: &[u8] = b"g";
+
+/// Lets a checkpoint at this feature level store large values so that sled can reuse their space.
+/// Versions from before level 4 cannot read that, and a node can go back to one until the cluster
+/// has raised its level.
+fn choose_layout(stored: &CheckpointReader, level: FeatureLevel) {
+    if level >= FeatureLevel::V0_2 {
+        stored.allow_parts();
+    }
+}
+
+/// Index, term and payload of a committed entry that this version cannot apply.
+type UnappliedEntry = (u64, Term, Vec<u8>);
+
+/// Applies the log of a shard.
+pub struct ShardStateMachine {
+    shared: Arc<SharedShard>,
+    /// The feature level of the last checkpoint.
+    stored_level: FeatureLevel,
+    stored: Option<CheckpointReader>,
+    unapplied: Vec<UnappliedEntry>,
+}
+
+impl ShardStateMachine {
+    pub fn new(shared: Arc<SharedShard>) -> Self {
+        let stored_level = FeatureLevel::default();
+        Self { shared, stored_level, stored: None, unapplied: Vec::new() }
+    }
+
+    fn replay(&mut self, index: u64, term: Term, payload: &[u8]) {
+        if self.unapplied.is_empty() {
+            let Err(reason) = self.replay_entry(term, payload) else { return };
+            let reason = format!("entry {index}: {reason}");
+            let shard = self.shared.shard().id();
+            tracing::error!(shard, %reason, "shard stopped on this node: cannot apply a log entry");
+            *lock(&self.shared.stopped) = Some(reason);
+        }
+        self.unapplied.push((index, term, payload.to_vec()));
+    }
+
+    fn replay_entry(&self, term: Term, payload: &[u8]) -> Result<(), String> {
+        let (level, entry) = LogEntry::decode(payload)?;
+        #[cfg(madsim)]
+        if !baton_raft::faults::knows(level.0) {
+            return Err(format!("this node does not support feature level {level} of the entry"));
+        }
+        self.shared.feature_level.fetch_max(level.0, Ordering::AcqRel);
+        // Decided in an earlier term than appended: the leader of this term may already have
+        // responded without regard to the entry (`safety.md` 1, 4).
+        if entry.term != term {
+            return Ok(());
+        }
+        let mut shard = self.shared.shard();
+        let before = shard.state().sequence;
+        let result = panics::catch(|| shard.replay(&entry))
+            .map_err(|_| "replaying it panicked: report this as a bug".to_string());
+        // Under the lock of the shard, so that no response can refer to a record that is missing.
+        let (history, sequence) = (shard.take_history(), shard.state().sequence);
+        if sequence > before {
+            let exists = |group: &GroupId| shard.group(group).is_some();
+            lock(&self.shared.changes).add(sequence, &entry, &history, exists);
+            let last_at = history.iter().rev().find_map(|change| match change {
+                HistoryChange::Added { record, .. } => Some(record.at_ms),
+                HistoryChange::Dropped { .. } => None,
+            });
+            if let Some(at_ms) = last_at {
+                let offset = at_ms.saturating_sub(entry.time_ms);
+                self.shared.clock_offset_ms.store(offset, Ordering::Release);
+            }
+        }
+        // The leader alone reports a change, so that it is logged and counted once.
+        let reported: Vec<ReportedChange> = match shard.leading_term() {
+            Some(_) => history.iter().filter_map(ReportedChange::of).collect(),
+            None => Vec::new(),
+        };
+        lock(&self.shared.history).apply_changes(history);
+        drop(shard);
+        for change in reported {
+            change.report(&self.shared);
+        }
+        result
+    }
+}
+
+/// A change of a group for the log and the metrics of the leader.
+struct ReportedChange {
+    group: GroupId,
+    kind: String,
+    cause: String,
+    rebalance_ms: Option<Millis>,
+}
+
+impl ReportedChange {
+    /// None for the steps of single members, of which a rebalance can have thousands.
+    fn of(change: &HistoryChange) -> Option<Self> {
+        match change {
+            HistoryChange::Added { group, record, .. }
+                if !matches!(&*record.kind, "moved" | "revoking") =>
+            {
+                let (kind, cause) = (record.kind.clone(), record.cause.clone());
+                Some(Self { group: group.clone(), kind, cause, rebalance_ms: record.took_ms })
+            }
+            _ => None,
+        }
+    }
+
+    fn report(self, shared: &SharedShard) {
+        let Self { group, kind, cause, rebalance_ms } = self;
+        tracing::info!(%group, kind, rebalance_ms, "{cause}");
+        if let Some(ms) = rebalance_ms {
+            shared.latency.rebalance.record(Duration::from_millis(ms));
+        }
+    }
+}
+
+impl StateMachine for ShardStateMachine {
+    fn apply(&mut self, index: u64, term: u64, payload: &[u8]) -> Vec<u8> {
+        let shared = self.shared.clone();
+        shared.longest_step.measure(shared.id, || self.replay(index, term, payload));
+        Vec::new()
+    }
+
+    fn freeze(&mut self) -> FrozenChanges {
+        let level = self.shared.feature_level();
+        let mut shard = self.shared.shard();
+        let raised = level != std::mem::replace(&mut self.stored_level, level);
+        if raised {
+            self.stored.iter().for_each(|stored| choose_layout(stored, level));
+            // The stored head contains the level of all groups, so they must have the same level.
+            shard.mark_all_changed();
+        }
+        let (head, groups) = shard.take_changes();
+        drop(shard);
+        let history = lock(&self.shared.history).freeze(level, raised);
+        let unapplied = self.unapplied.clone();
+        Box::new(move || {
+            let mut changes = history.changes();
+            changes.push((HEAD.to_vec(), Some(encoding::encode(level, &(head, unapplied)))));
+            changes.extend(groups.into_iter().map(|(id, group)| {
+                let key = [GROUP, id.as_str().as_bytes()].concat();
+                (key, group.map(|g| level.encode_body(&*g)))
+            }));
+            changes
+        })
+    }
+
+    fn on_changes_persisted(&mut self) {
+        lock(&self.shared.history).drop_persisted_layer();
+    }
+
+    fn attach_checkpoint(&mut self, stored: CheckpointReader) {
+        self.stored = Some(stored.clone());
+        lock(&self.shared.history).attach(stored);
+    }
+
+    fn load(&mut self, stored: &CheckpointReader) -> Result<(), String> {
+        let head = stored.get(HEAD).map_err(|e| e.to_string())?.ok_or("the shard has no head")?;
+        let (level, (mut state, unapplied)): (_, (ShardState, Vec<UnappliedEntry>)) =
+            encoding::decode(&head).map_err(|e| format!("cannot read the head: {e}"))?;
+        let read = stored.visit(GROUP, GROUP, &mut |key, value| {
+            let name = String::from_utf8_lossy(&key[GROUP.len()..]);
+            let group: Group = level.decode_body(value).map_err(|e| {
+                let error = format!("cannot read group {name}: {e}");
+                io::Error::new(io::ErrorKind::InvalidData, error)
+            })?;
+            state.groups.insert(GroupId::from(&*name), Arc::new(group));
+            Ok(())
+        });
+        read.map_err(|e| e.to_string())?;
+        choose_layout(stored, level);
+        self.shared.replace_state(state, level);
+        self.stored_level = level;
+        self.unapplied.clear();
+        // This version may support entries that the writer of the checkpoint could not apply.
+        for (index, term, payload) in unapplied {
+            self.replay(index, term, &payload);
+        }
+        self.shared.wake.notify_one();
+        Ok(())
+    }
+
+    fn on_applied(&mut self, index: u64, _term: u64) {
+        self.shared.applied.store(index, Ordering::Release);
+        self.shared.wake.notify_one();
+    }
+}
+
+/// The metadata image of this node.
+pub struct SharedMetadata {
+    image: Mutex<Arc<Metadata>>,
+    stopped: Mutex<Option<String>>,
+    shards: Vec<Arc<SharedShard>>,
+    changed: Notify,
+}
+
+impl SharedMetadata {
+    /// An empty image. Every change wakes the drivers of `shards`.
+    pub fn new(shards: Vec<Arc<SharedShard>>) -> Arc<Self> {
+        Arc::new(Self {
+            image: Mutex::default(),
+            stopped: Mutex::new(None),
+            shards,
+            changed: Notify::new(),
+        })
+    }
+
+    /// The metadata that this node has applied.
+    pub fn image(&self) -> Arc<Metadata> {
+        lock(&self.image).clone()
+    }
+
+    /// Why the meta group has stopped applying entries.
+    pub fn stopped(&self) -> Option<String> {
+        lock(&self.stopped).clone()
+    }
+
+    /// Waits until the image satisfies the condition.
+    pub async fn wait(&self, condition: impl Fn(&Metadata) -> bool) -> Arc<Metadata> {
+        loop {
+            let changed = self.changed.notified();
+            tokio::pin!(changed);
+            // Before the image is read, so that no change is missed.
+            changed.as_mut().enable();
+            let image = self.image();
+            if condition(&image) {
+                return image;
+            }
+            changed.await;
+        }
+    }
+
+    fn publish(&self, image: Arc<Metadata>) {
+        *lock(&self.image) = image;
+        self.changed.notify_waiters();
+        for s in &self.shards {
+            s.wake.notify_one();
+        }
+    }
+}
+
+/// Keys of the stored metadata: at feature level 1 the value has no level, later it starts with one.
+const METADATA_LEVEL_1: &[u8] = b"whole";
+const METADATA: &[u8] = b"metadata";
+
+/// Encodes a command at the current feature level. A command that raises the level has the new one,
+/// so that nodes that do not support it stop here.
+pub fn encode_meta(current: FeatureLevel, command: &MetaCommand) -> Vec<u8> {
+    let level = match command {
+        MetaCommand::RaiseFeatureLevel { level } => *level,
+        _ => current,
+    };
+    encoding::encode(level, command)
+}
+
+/// Decodes the result of a command, as returned by [`MetaStateMachine`].
+pub fn decode_meta_reply(reply: &[u8]) -> Result<Result<u64, MetaError>, String> {
+    bincode::deserialize(reply).map_err(|_| "the meta group has stopped on this node".to_string())
+}
+
+/// Applies the log of the meta group.
+pub struct MetaStateMachine {
+    shared: Arc<SharedMetadata>,
+    stored: Option<CheckpointReader>,
+    unapplied: Vec<UnappliedEntry>,
+}
+
+impl MetaStateMachine {
+    pub fn new(shared: Arc<SharedMetadata>) -> Self {
+        Self { shared, stored: None, unapplied: Vec::new() }
+    }
+
+    /// Returns the encoded result, or nothing if the meta group has stopped.
+    fn replay(&mut self, index: u64, term: Term, payload: &[u8]) -> Vec<u8> {
+        if self.unapplied.is_empty() {
+            match encoding::decode::<MetaCommand>(payload) {
+                Ok((_, command)) => return self.apply_command(&command),
+                Err(reason) => {
+                    let reason = format!("entry {index}: {reason}");
+                    tracing::error!(
+                        %reason,
+                        "meta group stopped on this node: cannot apply a log entry"
+                    );
+                    *lock(&self.shared.stopped) = Some(reason);
+                }
+            }
+        }
+        self.unapplied.push((index, term, payload.to_vec()));
+        Vec::new()
+    }
+
+    fn apply_command(&self, command: &MetaCommand) -> Vec<u8> {
+        let mut image = self.shared.image();
+        let result = Arc::make_mut(&mut image).apply(command);
+        if result.is_ok() {
+            self.shared.publish(image);
+        }
+        bincode::serialize(&result).expect("the result can be serialized")
+    }
+}
+
+impl StateMachine for MetaStateMachine {
+    fn apply(&mut self, index: u64, term: u64, payload: &[u8]) -> Vec<u8> {
+        self.replay(index, term, payload)
+    }
+
+    fn freeze(&mut self) -> FrozenChanges {
+        let (image, unapplied) = (self.shared.image(), self.unapplied.clone());
+        self.stored.iter().for_each(|stored| choose_layout(stored, image.feature_level));
+        Box::new(move || {
+            let (level, state) = (image.feature_level, (&*image, &unapplied));
+            if level == FeatureLevel::OLDEST {
+                return vec![(METADATA_LEVEL_1.to_vec(), Some(level.encode_body(&state)))];
+            }
+            let state = encoding::encode(level, &state);
+            vec![(METADATA_LEVEL_1.to_vec(), None), (METADATA.to_vec(), Some(state))]
+        })
+    }
+
+    fn attach_checkpoint(&mut self, stored: CheckpointReader) {
+        self.stored = Some(stored);
+    }
+
+    fn load(&mut self, stored: &CheckpointReader) -> Result<(), String> {
+        let get = |key| stored.get(key).map_err(|e| e.to_string());
+        let (level, state) = match (get(METADATA)?, get(METADATA_LEVEL_1)?) {
+            (Some(state), _) => encoding::decode(&state),
+            (None, Some(state)) => {
+                FeatureLevel::OLDEST.decode_body(&state).map(|s| (FeatureLevel::OLDEST, s))
+            }
+            (None, None) => Err("it is missing".into()),
+        }
+        .map_err(|e| format!("cannot read the metadata: {e}"))?;
+        let (mut image, unapplied): (Metadata, Vec<UnappliedEntry>) = state;
+        image.feature_level = level;
+        *lock(&self.shared.stopped) = None;
+        self.unapplied.clear();
+        self.shared.publish(Arc::new(image));
+        for (index, term, payload) in unapplied {
+            self.replay(index, term, &payload);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests;

@@ -1,0 +1,247 @@
+//! Routing of requests to the node that leads the shard or the meta group.
+//!
+//! A request is sent once. It is repeated only if it was certainly not executed (`safety.md` 5).
+
+use crate::{
+    errors::{MetaRequestError, RequestError},
+    messages::peer::{PeerRequest, PeerResponse},
+    replica::{
+        client_load::{self, meta_retry_after_ms},
+        queue::Outcome,
+    },
+    requests::{
+        forward::{self, PeerCallError},
+        leader::LongPoll,
+    },
+    state::inner::{Inner, META, Node},
+};
+use baton_coordinator::{
+    command::{GroupError, Request, Response},
+    types::{
+        encoding::FeatureLevel,
+        ids::Millis,
+        topics::{MetaCommand, Metadata},
+    },
+};
+use baton_raft::{BoxFuture, GroupHandle, NodeId};
+use std::{sync::Arc, time::Duration};
+
+/// How long a request that was not executed is repeated.
+const RETRY_MS: Millis = 1_500;
+
+impl Inner {
+    /// Sends a request to the leader of its shard, which may be this node.
+    pub async fn route_to_leader(
+        &self,
+        shard: u16,
+        mut request: Box<Request>,
+        deadline: Duration,
+        long_poll: Option<LongPoll>,
+    ) -> Result<Response, RequestError> {
+        let load = self.client_load(shard);
+        let start = self.now();
+        let Some(_waiting) = load.admit(&request.command, long_poll.is_some()).await else {
+            return Err(RequestError::Unavailable {
+                reason: format!(
+                    "too many clients are waiting for shard {shard}: nothing was changed"
+                ),
+                leader_http: None,
+                retry_after_ms: load.ask_to_return(&request.command),
+            });
+        };
+        let end = start + deadline.as_millis() as Millis;
+        let retry_until = end.min(start + RETRY_MS);
+        let budget = request.budget_ms;
+        // Only a request that has to wait needs it.
+        let mut group: Option<GroupHandle> = None;
+        loop {
+            let now = self.now();
+            let left = end.saturating_sub(now);
+            request.budget_ms =
+                Some(budget.map_or(left, |b| b.saturating_sub(now - start).min(left)));
+            let wait = Duration::from_millis(left);
+            let leader = self.leader(shard + 1);
+            let (outcome, answered) = match leader {
+                _ if left == 0 => {
+                    (Outcome::NotExecuted("the request's deadline has passed".into()), true)
+                }
+                Some(n) => {
+                    self.ask_leader(n, shard, request.clone(), wait, long_poll.clone()).await
+                }
+                None => (Outcome::NotExecuted(format!("shard {shard} has no known leader")), true),
+            };
+            let reason = match outcome {
+                Outcome::Done(Ok(response)) => return Ok(response),
+                Outcome::Done(Err(GroupError::Unavailable { reason })) => reason,
+                Outcome::Done(Err(e)) => return Err(RequestError::Group(e)),
+                Outcome::NotExecuted(_) if self.now() < retry_until => {
+                    if !self.hosts(shard + 1) {
+                        self.status_wanted.notify_one();
+                    }
+                    group = group.or_else(|| self.group(shard + 1));
+                    let changed = async {
+                        match &group {
+                            Some(group) => group.changed().await,
+                            None => std::future::pending().await,
+                        }
+                    };
+                    // Ends early when another node takes over.
+                    tokio::select! { biased;
+                        () = load.pause(&request.command) => {}
+                        () = changed => {}
+                    }
+                    continue;
+                }
+                Outcome::NotExecuted(reason) => reason,
+            };
+            return Err(RequestError::Unavailable {
+                reason,
+                leader_http: self.leader_to_retry(shard + 1, leader.filter(|_| !answered)),
+                retry_after_ms: load.ask_to_return(&request.command),
+            });
+        }
+    }
+
+    /// Lets the leader execute a request, which may be this node. Also returns whether it has
+    /// answered. Kafka members have long polls only on this node.
+    async fn ask_leader(
+        &self,
+        leader: NodeId,
+        shard: u16,
+        request: Box<Request>,
+        wait: Duration,
+        long_poll: Option<LongPoll>,
+    ) -> (Outcome, bool) {
+        if leader == self.config.node {
+            return (self.submit(shard, request, wait, long_poll).await, true);
+        }
+        let request = PeerRequest::Request(request);
+        match forward::exchange(self, leader, &request, wait).await {
+            Ok(PeerResponse::Done(result)) => (Outcome::Done(result), true),
+            Ok(PeerResponse::NotExecuted(reason)) => (Outcome::NotExecuted(reason), true),
+            Ok(_) => (Outcome::unknown(forward::unexpected_response(leader)), true),
+            Err(PeerCallError::OutcomeUnknown(reason)) => (Outcome::unknown(reason), false),
+            Err(PeerCallError::NotExecuted(reason)) => (Outcome::NotExecuted(reason), false),
+        }
+    }
+
+    /// Sends `call` to the leader of the meta group, which may be this node. Returns a revision of
+    /// the metadata.
+    pub async fn call_meta_leader(&self, call: PeerRequest) -> Result<u64, MetaRequestError> {
+        let retry_until = self.now() + 2 * RETRY_MS;
+        loop {
+            let leader = self.leader(META);
+            let mut silent = None;
+            let outcome = match (leader, &call) {
+                (Some(n), PeerRequest::Meta(command)) if n == self.config.node => {
+                    self.propose_meta(command).await
+                }
+                (Some(n), _) if n == self.config.node => {
+                    self.meta_revision().await.map(Ok).map_err(PeerCallError::NotExecuted)
+                }
+                (Some(n), call) => {
+                    match forward::exchange(self, n, call, Duration::from_secs(5)).await {
+                        Ok(PeerResponse::Meta(result)) => Ok(result),
+                        Ok(PeerResponse::NotExecuted(why)) => Err(PeerCallError::NotExecuted(why)),
+                        Ok(PeerResponse::OutcomeUnknown(why)) => {
+                            Err(PeerCallError::OutcomeUnknown(why))
+                        }
+                        Ok(_) => {
+                            Err(PeerCallError::OutcomeUnknown(forward::unexpected_response(n)))
+                        }
+                        Err(e) => {
+                            silent = Some(n);
+                            Err(e)
+                        }
+                    }
+                }
+                (None, _) => {
+                    Err(PeerCallError::NotExecuted("the meta group has no known leader".into()))
+                }
+            };
+            match outcome {
+                Ok(result) => return Ok(result?),
+                Err(PeerCallError::NotExecuted(_)) if self.now() < retry_until => {
+                    client_load::meta_pause().await
+                }
+                Err(PeerCallError::NotExecuted(reason) | PeerCallError::OutcomeUnknown(reason)) => {
+                    return Err(MetaRequestError::Unavailable {
+                        reason,
+                        leader_http: self.leader_to_retry(META, silent),
+                        retry_after_ms: meta_retry_after_ms(),
+                    });
+                }
+            }
+        }
+    }
+
+    /// Waits until this node has applied the metadata of `revision`.
+    pub async fn metadata_at(&self, revision: u64) -> Result<Arc<Metadata>, MetaRequestError> {
+        let applied = self.meta.wait(|m| m.revision >= revision);
+        tokio::time::timeout(Duration::from_secs(3), applied).await.map_err(|_| {
+            MetaRequestError::Unavailable {
+                reason: format!(
+                    "metadata revision {revision} is committed, but this node has not applied it \
+                     yet"
+                ),
+                leader_http: self.leader_http(META),
+                retry_after_ms: meta_retry_after_ms(),
+            }
+        })
+    }
+
+    /// Asks the leader of `shard` (from 0) to transfer its leadership to node `to`.
+    pub async fn transfer(&self, shard: u16, to: NodeId) -> Result<(), String> {
+        if shard >= self.config.shards {
+            return Err(format!(
+                "shard {shard} does not exist: the cluster has shards 0 to {}",
+                self.config.shards - 1
+            ));
+        }
+        let leader = self
+            .leader(shard + 1)
+            .ok_or_else(|| format!("shard {shard} has no known leader: retry"))?;
+        if leader == self.config.node {
+            return self.transfer_local(shard, to).await;
+        }
+        let request = PeerRequest::Transfer { shard, to };
+        match forward::call(self, leader, &request, Duration::from_secs(2)).await {
+            Ok(PeerResponse::Transferred(result)) => result,
+            Ok(_) => Err(forward::unexpected_response(leader)),
+            Err(PeerCallError::NotExecuted(r) | PeerCallError::OutcomeUnknown(r)) => Err(r),
+        }
+    }
+
+    /// The HTTP address of the leader for the caller's next attempt. None if that is the node that
+    /// has just not answered.
+    fn leader_to_retry(&self, no: u16, silent: Option<NodeId>) -> Option<String> {
+        let leader = self.leader(no).filter(|l| Some(*l) != silent);
+        leader.and_then(|n| self.http(n))
+    }
+}
+
+impl Node {
+    /// Changes the metadata and returns its new revision, which this node has applied.
+    pub fn change_metadata(
+        &self,
+        command: MetaCommand,
+    ) -> BoxFuture<'_, Result<u64, MetaRequestError>> {
+        Box::pin(async move {
+            wait_for_first_level(&self.0, &command).await;
+            let revision = self.0.call_meta_leader(PeerRequest::Meta(command)).await?;
+            self.0.metadata_at(revision).await?;
+            Ok(revision)
+        })
+    }
+}
+
+const FIRST_LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A new cluster is ready a moment before it leaves the oldest level. A command that needs a later
+/// one waits for that.
+async fn wait_for_first_level(inner: &Inner, command: &MetaCommand) {
+    let raised = inner
+        .meta
+        .wait(|m| m.feature_level > FeatureLevel::OLDEST || m.check_level(command).is_ok());
+    let _ = tokio::time::timeout(FIRST_LEVEL_TIMEOUT, raised).await;
+}

@@ -1,0 +1,8 @@
+//! What the tasks of a node share, and what the node knows without asking another.
+
+pub mod hosts;
+pub mod inner;
+pub mod lag_cache;
+pub mod outages;
+pub mod pauses;
+pub mod served_routes;

@@ -1,0 +1,209 @@
+//! Which shards this node hosts. Only the members of a shard have its log and state.
+//!
+//! Every node reports the shards that it hosts with its status. So a node knows the leader and the
+//! members of all others, and learns that a shard has moved away.
+
+use crate::{
+    locks::lock,
+    messages::status::ShardReport,
+    placement::Nodes,
+    state::inner::{Inner, META, Node, PeerStatus},
+};
+use baton_coordinator::{
+    shard::shard_of,
+    types::{
+        encoding::FeatureLevel,
+        ids::{GroupId, Millis, Term},
+    },
+};
+use baton_raft::NodeId;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::Ordering,
+    time::Duration,
+};
+
+impl Inner {
+    /// Whether only the members of a shard have its data. Before that, all nodes are members.
+    pub fn data_is_on_members(&self) -> bool {
+        self.meta.image().feature_level >= FeatureLevel::DATA_ON_MEMBERS
+    }
+
+    /// Whether this node has the present data of Raft group `no`.
+    pub fn hosts(&self, no: u16) -> bool {
+        no == META || !self.data_is_on_members() || {
+            let moved_in = self.shards[usize::from(no - 1)].moved_in.load(Ordering::Acquire);
+            let term = self.raft.get().and_then(|raft| raft.term_as_voter(no));
+            term.is_some_and(|term| term > moved_in)
+        }
+    }
+
+    /// What this node, or else another one, reports of Raft group `no`.
+    pub fn report(&self, no: u16) -> ShardReport {
+        if self.hosts(no) { self.own_report(no) } else { self.peer_report(no).unwrap_or_default() }
+    }
+
+    fn own_report(&self, no: u16) -> ShardReport {
+        let Some(group) = self.group(no) else { return ShardReport::default() };
+        let status = group.status();
+        ShardReport {
+            term: status.term,
+            leader: status.leader,
+            quorum: self.quorum_answers(no),
+            applied: status.last_applied,
+            last_log: status.last_log,
+            voters: group.voters(),
+            members: group.members().into_keys().collect(),
+            settled: group.settled_voters().is_some(),
+            ready: group.ready_voters(),
+        }
+    }
+
+    /// The report of the leader with the newest term, or of another node that hosts the shard.
+    pub fn peer_report(&self, no: u16) -> Option<ShardReport> {
+        let (now, peers) = (self.now(), lock(&self.peers));
+        let reports = peers.iter().filter(|(_, peer)| peer.is_alive(now));
+        let reports = reports.filter_map(|(node, peer)| {
+            let report = peer.status.hosted_shards.get(&no)?;
+            let leads = peer.answers && report.quorum && report.leader == Some(*node);
+            Some((leads, report.term, report))
+        });
+        reports.max_by_key(|(leads, term, _)| (*leads, *term)).map(|(.., report)| report.clone())
+    }
+
+    /// How many more nodes can fail while every shard keeps a quorum. None: some shard has none.
+    pub fn spare_nodes(&self) -> Option<u64> {
+        let answers = |node: &NodeId| *node == self.config.node || self.answers(*node);
+        let spare = |no| {
+            let report = self.report(no);
+            let is_ready = |node: &&NodeId| {
+                let ready = report.ready.as_ref();
+                ready.map_or_else(|| answers(node), |r| r.contains(node)) && self.can_store(**node)
+            };
+            let ready = report.voters.iter().filter(is_ready).count();
+            report.quorum.then_some(ready.saturating_sub(report.voters.len() / 2 + 1) as u64)
+        };
+        (META..=self.config.shards).map(spare).min()?
+    }
+
+    /// A node that is stalled, or whose disk is full, takes no entries although it answers.
+    fn can_store(&self, node: NodeId) -> bool {
+        if node == self.config.node {
+            return !self.is_disk_full() && !self.is_stalled();
+        }
+        lock(&self.peers).get(&node).is_none_or(|p| p.status.details.can_store())
+    }
+
+    /// What this node reports to its peers, by Raft group.
+    pub fn hosted_shards(&self) -> BTreeMap<u16, ShardReport> {
+        let hosted = (1..=self.config.shards).filter(|no| self.hosts(*no));
+        hosted.map(|no| (no, self.own_report(no))).collect()
+    }
+
+    /// The shards (from 0) that a peer hosts.
+    pub fn reported_shards(&self, node: NodeId) -> BTreeSet<u16> {
+        let (now, peers) = (self.now(), lock(&self.peers));
+        let peer = peers.get(&node).filter(|peer| peer.is_alive(now));
+        peer.map_or_else(BTreeSet::new, |p| {
+            p.status.hosted_shards.keys().map(|no| no - 1).collect()
+        })
+    }
+
+    /// Notes which shards have moved to or away from this node, from the report of their leaders.
+    pub fn follow_moves(&self, from: NodeId, peer: &PeerStatus) {
+        for (no, report) in &peer.status.hosted_shards {
+            if let Some(shard) = self.shards.get(usize::from(*no).wrapping_sub(1))
+                && report.quorum
+                && report.leader == Some(from)
+            {
+                let has_vote = report.voters.contains(&self.config.node);
+                shard.moved_in.store(if has_vote { 0 } else { report.term }, Ordering::Release);
+            }
+        }
+    }
+
+    /// The term of this leader, if `node` has left a shard and this is committed.
+    pub async fn term_without(&self, shard: u16, node: NodeId) -> Option<Term> {
+        self.group(shard.checked_add(1)?)?.term_without(node).await
+    }
+
+    /// The voters of each shard, by the number of its Raft group. While they change, the next ones.
+    pub fn shard_voters(&self) -> BTreeMap<u16, Nodes> {
+        (1..=self.config.shards).map(|no| (no, self.report(no).voters)).collect()
+    }
+
+    /// The leader of Raft group `no`, as far as this node knows.
+    pub fn leader(&self, no: u16) -> Option<NodeId> {
+        // With a stalled disk this node cannot store a vote, so it does not learn of new leaders.
+        if self.is_stalled()
+            && let Some(report) = self.peer_report(no)
+        {
+            return report.leader;
+        }
+        if self.hosts(no) { self.raft.get()?.leader(no) } else { self.report(no).leader }
+    }
+
+    /// The HTTP address of that leader.
+    pub fn leader_http(&self, no: u16) -> Option<String> {
+        self.leader(no).and_then(|n| self.http(n))
+    }
+
+    /// One election timeout and one lease. A failover takes less, so it does not change the
+    /// readiness of the other nodes.
+    pub fn quorum_timeout_ms(&self) -> Millis {
+        self.config.raft.election_max_ms + self.config.raft.lease_age_ms
+    }
+
+    /// Whether a quorum of the voters answers the leader of Raft group `no`, as far as this node
+    /// knows.
+    pub fn has_quorum(&self, no: u16) -> bool {
+        if self.hosts(no) { self.quorum_answers(no) } else { self.report(no).quorum }
+    }
+
+    /// Whether a quorum of the voters has answered the leader of a Raft group of this node recently.
+    pub fn quorum_answers(&self, no: u16) -> bool {
+        let limit = Duration::from_millis(self.quorum_timeout_ms());
+        self.group(no).and_then(|g| g.quorum_age()).is_some_and(|age| age <= limit)
+    }
+
+    /// Whether a peer has answered the last status. Sooner than `is_alive`, but not reliable.
+    pub fn answers(&self, peer: NodeId) -> bool {
+        let now = self.now();
+        lock(&self.peers).get(&peer).is_some_and(|p| p.answers && p.is_alive(now))
+    }
+
+    /// Whether a node is alive and accepts leaderships.
+    pub fn is_available(&self, node: NodeId) -> bool {
+        if node == self.config.node {
+            return !self.draining.load(Ordering::Acquire) && !self.is_stalled();
+        }
+        let now = self.now();
+        lock(&self.peers).get(&node).is_some_and(|p| p.is_alive(now) && !p.status.draining)
+    }
+
+    /// Whether other nodes must not transfer leaderships to this one.
+    pub fn refuses_leaderships(&self) -> bool {
+        self.draining.load(Ordering::Acquire) || self.gives_way() || self.is_stalled()
+    }
+
+    /// Whether the disk of this node is full and others, which have space, should lead its groups.
+    pub fn gives_way(&self) -> bool {
+        (META..=self.config.shards)
+            .any(|no| self.group(no).is_some_and(|group| group.another_should_lead()))
+    }
+
+    pub fn is_disk_full(&self) -> bool {
+        self.group(META).is_some_and(|group| group.has_full_disk())
+    }
+
+    pub fn newest_level_of(&self, peer: NodeId) -> Option<FeatureLevel> {
+        lock(&self.peers).get(&peer).map(|p| p.status.newest_level)
+    }
+}
+
+impl Node {
+    /// The id of the node that leads the group, as far as this node knows.
+    pub fn leader(&self, group: &GroupId) -> Option<u64> {
+        self.0.leader(shard_of(group, self.0.config.shards) + 1)
+    }
+}

@@ -1,0 +1,236 @@
+//! The state that the parts of a node share.
+
+use crate::{
+    config::NodeConfig,
+    locks::lock,
+    messages::status::{ClusterProblem, NodeProfile, NodeStatus},
+    replica::{
+        budget::NodeBudget,
+        client_load::ClientLoad,
+        driver::{QUEUE_CAPACITY, ShardDriver},
+        state_machine::{SharedMetadata, SharedShard},
+    },
+    state::{lag_cache::LagCache, outages::Outages, pauses::Pauses, served_routes::ServedVersions},
+};
+use baton_coordinator::{
+    shard::shard_of,
+    types::{
+        ids::{GroupId, Millis},
+        state::Group,
+        topics::Metadata,
+    },
+};
+use baton_raft::{BoxFuture, GroupHandle, NodeId, RaftNode};
+use std::{
+    collections::BTreeMap,
+    future::Future,
+    sync::{
+        Arc, Mutex, OnceLock,
+        atomic::{AtomicBool, AtomicU64},
+    },
+};
+use tokio::{
+    sync::{Notify, mpsc},
+    task::JoinHandle,
+};
+
+/// The meta group. The Raft group of shard `s` is `s + 1`.
+pub const META: u16 = 0;
+
+/// The last status that a peer sent.
+#[derive(Clone, Debug)]
+pub struct PeerStatus {
+    pub status: NodeStatus,
+    /// When the peer had last answered this node at the arrival, on this node's clock. 0: never.
+    pub at: Millis,
+    /// False if the peer has not answered the last status of this node.
+    pub answers: bool,
+}
+
+/// The state behind a [`Node`], shared with the tasks of the node.
+pub struct Inner {
+    pub config: NodeConfig,
+    /// Time of the start, on this node's clock.
+    pub started: Millis,
+    /// Set once, while the node starts.
+    pub raft: OnceLock<RaftNode>,
+    pub meta: Arc<SharedMetadata>,
+    pub shards: Vec<Arc<SharedShard>>,
+    pub peers: Mutex<BTreeMap<NodeId, PeerStatus>>,
+    /// The Raft groups of this node run.
+    pub formed: AtomicBool,
+    pub draining: AtomicBool,
+    /// The drain cannot be cancelled, because the process exits.
+    pub stopping: AtomicBool,
+    /// Why this node makes no progress.
+    pub stall: Mutex<Option<String>>,
+    pub budget: Arc<NodeBudget>,
+    /// Held while this node transfers its leaderships.
+    pub transferring: tokio::sync::Mutex<()>,
+    /// Requests a status of all peers now.
+    pub status_wanted: Notify,
+    /// The cluster knows the data directory of this node.
+    pub registered: AtomicBool,
+    pub tasks: Mutex<Vec<JoinHandle<()>>>,
+    /// Why the node has failed.
+    pub failure: Mutex<Option<String>>,
+    pub failed: Notify,
+    pub outages: Mutex<Outages>,
+    pub gateway: OnceLock<GatewayHandler>,
+    /// See [`Node::set_problems`](crate::Node::set_problems).
+    pub problems: Mutex<Vec<ClusterProblem>>,
+    pub profile: Mutex<NodeProfile>,
+    pub lag: LagCache,
+    pub served_routes: Mutex<ServedVersions>,
+    /// The number of long polls that were given an id.
+    pub watched_polls: AtomicU64,
+    pub pauses: Mutex<Pauses>,
+}
+
+impl Inner {
+    pub fn new(mut config: NodeConfig) -> Arc<Inner> {
+        // Several nodes of a process may have been given clones of one clock.
+        config.clock.peers = Arc::default();
+        let shards: Vec<_> =
+            (0..config.shards).map(|s| SharedShard::new(s, config.limits.clone())).collect();
+        let meta = SharedMetadata::new(shards.clone());
+        Arc::new(Inner {
+            started: config.clock.mono_ms(),
+            raft: OnceLock::new(),
+            budget: NodeBudget::new(config.state_budget, meta.clone(), shards.clone()),
+            meta,
+            shards,
+            peers: Mutex::default(),
+            formed: AtomicBool::new(false),
+            draining: AtomicBool::new(false),
+            stopping: AtomicBool::new(false),
+            stall: Mutex::default(),
+            transferring: tokio::sync::Mutex::default(),
+            status_wanted: Notify::new(),
+            registered: AtomicBool::new(false),
+            tasks: Mutex::default(),
+            failure: Mutex::default(),
+            failed: Notify::new(),
+            outages: Mutex::default(),
+            gateway: OnceLock::new(),
+            problems: Mutex::default(),
+            profile: Mutex::default(),
+            lag: LagCache::default(),
+            served_routes: Mutex::default(),
+            watched_polls: AtomicU64::new(0),
+            pauses: Mutex::new(Pauses::new(config.clock.mono_ms())),
+            config,
+        })
+    }
+
+    pub fn now(&self) -> Millis {
+        self.config.clock.mono_ms()
+    }
+
+    /// Runs a task until the node is shut down.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        lock(&self.tasks).push(tokio::spawn(task));
+    }
+
+    /// Reports a failure that only an operator can repair.
+    pub fn fail(&self, reason: String) {
+        tracing::error!(%reason, "node failed");
+        *lock(&self.failure) = Some(reason);
+        self.failed.notify_waiters();
+    }
+
+    /// The nodes of the cluster with their peer addresses: the members of the meta group, or the
+    /// configured nodes while this node does not know them.
+    pub fn nodes(&self) -> BTreeMap<NodeId, String> {
+        let members = self.group(META).map(|g| g.members()).unwrap_or_default();
+        if members.is_empty() { self.config.peers.clone() } else { members }
+    }
+
+    /// All nodes of the cluster except this one.
+    pub fn other_nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
+        let this = self.config.node;
+        self.nodes().into_keys().filter(move |node| *node != this)
+    }
+
+    pub fn group(&self, no: u16) -> Option<GroupHandle> {
+        self.raft.get()?.group(no)
+    }
+
+    /// Whether this node leads Raft group `no`.
+    pub fn leads(&self, no: u16) -> bool {
+        self.group(no).is_some_and(|g| g.status().is_leader)
+    }
+
+    pub fn http(&self, node: NodeId) -> Option<String> {
+        if node == self.config.node {
+            Some(self.config.http_advertise.clone())
+        } else {
+            lock(&self.peers).get(&node).map(|p| p.status.http.clone())
+        }
+    }
+
+    pub fn client_load(&self, shard: u16) -> &Arc<ClientLoad> {
+        &self.shards[usize::from(shard)].client_load
+    }
+
+    /// Why this node makes no progress.
+    pub fn stall(&self) -> Option<String> {
+        lock(&self.stall).clone()
+    }
+
+    pub fn is_stalled(&self) -> bool {
+        lock(&self.stall).is_some()
+    }
+
+    /// Also true for a task that runs after a pause before `watch_pauses` does.
+    pub fn has_just_resumed(&self) -> bool {
+        lock(&self.pauses).tick(self.now())
+    }
+
+    /// Starts the driver of a shard. An earlier one ends, because its queue is closed.
+    pub fn start_driver(&self, shard: &Arc<SharedShard>) {
+        let Some(group) = self.group(shard.id + 1) else { return };
+        let (sender, requests) = mpsc::channel(QUEUE_CAPACITY);
+        let driver = ShardDriver::new(
+            self.config.node,
+            shard.clone(),
+            self.meta.clone(),
+            self.budget.clone(),
+            group,
+            self.config.clock.clone(),
+            requests,
+        );
+        *lock(&shard.requests) = Some(sender);
+        self.spawn(driver.run());
+    }
+}
+
+/// A running node. Cheap to clone.
+#[derive(Clone)]
+pub struct Node(pub(crate) Arc<Inner>);
+
+/// Answers the call of another node's gateway. `None`: nothing was executed.
+pub type GatewayHandler = Box<dyn Fn(Vec<u8>) -> BoxFuture<'static, Option<Vec<u8>>> + Send + Sync>;
+
+/// A peer counts as alive for this long after it has last answered this node.
+pub const ALIVE_MS: Millis = 3_000;
+
+impl PeerStatus {
+    pub fn is_alive(&self, now: Millis) -> bool {
+        self.at > 0 && now < self.at + ALIVE_MS
+    }
+}
+
+impl Node {
+    /// The metadata that this node has applied. It can be older than that of the leader.
+    pub fn metadata(&self) -> Arc<Metadata> {
+        self.0.meta.image()
+    }
+
+    /// The result of `read` for a group as applied on this node. `None` if this node does not have
+    /// the group. The shard is locked meanwhile, so `read` must be quick.
+    pub fn read_group<T>(&self, group: &GroupId, read: impl FnOnce(&Group) -> T) -> Option<T> {
+        let shared = &self.0.shards[usize::from(shard_of(group, self.0.config.shards))];
+        shared.shard().group(group).map(read)
+    }
+}
