@@ -29,6 +29,7 @@ mod panics;
 mod peer_requests;
 mod placement;
 mod pool;
+mod raft_group;
 mod random;
 mod reads;
 mod replica;

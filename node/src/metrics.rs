@@ -11,8 +11,9 @@ mod load;
 use crate::{
     locks::lock,
     messages::status::ShardReport,
+    raft_group::{META, RaftGroup},
     replica::latency::ShardLatency,
-    state::inner::{Inner, META},
+    state::inner::Inner,
 };
 use baton_coordinator::shard::ShardStats;
 use baton_raft::{Histogram, Observations, RaftNode};
@@ -158,12 +159,12 @@ fn add_health(samples: &mut Samples, inner: &Inner) -> Result {
 }
 
 fn add_raft_groups(samples: &mut Samples, inner: &Inner) -> Result {
-    let groups: Vec<(u16, ShardReport)> =
-        (0..=inner.config.shards).map(|no| (no, inner.report(no))).collect();
+    let groups: Vec<(RaftGroup, ShardReport)> =
+        inner.raft_groups().map(|no| (no, inner.report(no))).collect();
     let mut gauge = |name, help, only_hosted: bool, value: &dyn Fn(&ShardReport) -> u64| {
         let reported = groups.iter().filter(|(no, _)| !only_hosted || inner.hosts(*no));
         let named = reported.map(|(no, report)| {
-            let name = if *no == 0 { "meta".into() } else { format!("shard-{}", no - 1) };
+            let name = if *no == META { "meta".into() } else { format!("shard-{}", no.shard()) };
             ([("raft_group", name)], value(report))
         });
         samples.labeled_gauge(name, help, named)
@@ -244,7 +245,7 @@ fn add_disk(samples: &mut Samples, inner: &Inner) -> Result {
 fn add_shards(samples: &mut Samples, inner: &Inner) -> Result {
     let (mut active, mut loading, mut stopped) = (0, 0, 0);
     let (mut queued, mut unwritten_history) = (0, 0);
-    for (no, shared) in (1..).zip(&inner.shards) {
+    for (no, shared) in inner.shard_groups().zip(&inner.shards) {
         let is_stopped = shared.stopped().is_some();
         let is_leader = inner.has_quorum(no) && inner.leads(no);
         let shard = shared.shard();

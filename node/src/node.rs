@@ -10,6 +10,7 @@ use crate::{
         status::{ClusterProblem, ClusterStatus, NodeProfile},
     },
     metrics::NodeMetrics,
+    raft_group::RaftGroup,
     reads::events::EventReader,
     replica::queue::{Outcome, ShardMessage},
     requests::leader::LongPoll,
@@ -134,7 +135,7 @@ impl Node {
                 return Ok(applied.state().clone());
             }
             let reason = format!("this node does not lead shard {shard}");
-            unavailable(reason, self.0.leader_http(shard + 1))
+            unavailable(reason, self.0.leader_http(RaftGroup::of(shard)))
         })
     }
 
@@ -174,7 +175,7 @@ impl Node {
 
     /// When no quorum answered for the shard of the group since the start of this node.
     pub fn outages(&self, group: &GroupId) -> Vec<Outage> {
-        self.0.outages(shard_of(group, self.0.config.shards) + 1)
+        self.0.outages(self.0.raft_group_of(group))
     }
 
     /// Whether another node leads the group. False while there is no leader.
@@ -238,7 +239,7 @@ impl Node {
 
     /// The HTTP address of the node that leads the group.
     pub fn leader_http(&self, group: &GroupId) -> Option<String> {
-        self.0.leader_http(shard_of(group, self.0.config.shards) + 1)
+        self.0.leader_http(self.0.raft_group_of(group))
     }
 
     /// Whether the node can serve requests. The error states why not.
@@ -336,24 +337,24 @@ impl Node {
     /// Whether this node has log entries or state of a shard, and is a voter of it.
     pub fn data_and_vote(&self, shard: u16) -> (bool, bool) {
         let has_data = self.raft_group(shard).is_some_and(|group| group.has_data());
-        (has_data, self.0.hosts(shard + 1))
+        (has_data, self.0.hosts(RaftGroup::of(shard)))
     }
 
     /// The Raft group of a shard.
     pub fn raft_group(&self, shard: u16) -> Option<GroupHandle> {
-        self.0.group(shard + 1)
+        self.0.group(RaftGroup::of(shard))
     }
 
     /// The leader and the term of a shard as this node knows them, and why the shard has stopped
     /// here.
     pub fn shard_leadership(&self, shard: u16) -> Option<(Option<u64>, u64, Option<String>)> {
-        let status = self.0.group(shard + 1)?.status();
+        let status = self.0.group(RaftGroup::of(shard))?.status();
         let shared = self.0.shards.get(usize::from(shard))?;
         Some((status.leader, status.term, shared.stopped()))
     }
 
     /// The term in which this node has the leader lease of a shard, at a moment after this call.
     pub fn lease(&self, shard: u16) -> BoxFuture<'_, Option<u64>> {
-        Box::pin(async move { self.0.group(shard + 1)?.check_lease().await.ok() })
+        Box::pin(async move { self.0.group(RaftGroup::of(shard))?.check_lease().await.ok() })
     }
 }

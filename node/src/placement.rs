@@ -4,6 +4,7 @@
 //! membership of the Raft groups. Each leader then changes its own shards (`membership.rs`,
 //! `balance.rs`), so an interrupted change continues with the next leader.
 
+use crate::raft_group::RaftGroup;
 use baton_raft::NodeId;
 use std::{
     cmp::{
@@ -20,10 +21,10 @@ pub type Nodes = BTreeSet<NodeId>;
 
 /// The voters that each shard should have on these nodes, with few changes. The numbers of shards in
 /// which two nodes vote differ by at most one.
-pub fn place(voters: &BTreeMap<u16, Nodes>, nodes: &Nodes) -> BTreeMap<u16, Nodes> {
+pub fn place(voters: &BTreeMap<RaftGroup, Nodes>, nodes: &Nodes) -> BTreeMap<RaftGroup, Nodes> {
     let wanted = nodes.len().min(VOTERS);
     let voted = |node| voters.iter().filter(move |(_, v)| v.contains(node)).map(|(no, _)| *no);
-    let mut shards: BTreeMap<NodeId, BTreeSet<u16>> =
+    let mut shards: BTreeMap<NodeId, BTreeSet<RaftGroup>> =
         nodes.iter().map(|n| (*n, voted(n).collect())).collect();
     for no in voters.keys() {
         loop {
@@ -43,23 +44,28 @@ pub fn place(voters: &BTreeMap<u16, Nodes>, nodes: &Nodes) -> BTreeMap<u16, Node
         shards.entry(most).or_default().remove(&no);
         shards.entry(least).or_default().insert(no);
     }
-    let place = |no: &u16| shards.iter().filter(|(_, s)| s.contains(no)).map(|(n, _)| *n).collect();
+    let place =
+        |no: &RaftGroup| shards.iter().filter(|(_, s)| s.contains(no)).map(|(n, _)| *n).collect();
     voters.keys().map(|no| (*no, place(no))).collect()
 }
 
 /// The nodes with the most and the fewest shards, if they differ by more than one.
-fn uneven(shards: &BTreeMap<NodeId, BTreeSet<u16>>) -> Option<(NodeId, NodeId)> {
+fn uneven(shards: &BTreeMap<NodeId, BTreeSet<RaftGroup>>) -> Option<(NodeId, NodeId)> {
     let (most, many) = shards.iter().max_by_key(|(_, s)| s.len())?;
     let (least, few) = shards.iter().min_by_key(|(_, s)| s.len())?;
     (many.len() > few.len() + 1).then_some((*most, *least))
 }
 
 /// The leader and the voters of each shard.
-pub type Leaders = BTreeMap<u16, (NodeId, Nodes)>;
+pub type Leaders = BTreeMap<RaftGroup, (NodeId, Nodes)>;
 
 /// The leadership that `node` should transfer, and to whom, so that the `available` nodes lead
 /// equally many shards, or one more.
-pub fn next_transfer(leaders: &Leaders, available: &Nodes, node: NodeId) -> Option<(u16, NodeId)> {
+pub fn next_transfer(
+    leaders: &Leaders,
+    available: &Nodes,
+    node: NodeId,
+) -> Option<(RaftGroup, NodeId)> {
     let mut led: BTreeMap<NodeId, usize> = available.iter().map(|n| (*n, 0)).collect();
     leaders.values().for_each(|(leader, _)| *led.entry(*leader).or_default() += 1);
     if led.get(&node)? > &leaders.len().div_ceil(available.len().max(1)) {
@@ -79,8 +85,8 @@ fn transfer_from(
     led: &BTreeMap<NodeId, usize>,
     available: &Nodes,
     node: NodeId,
-) -> Option<(u16, NodeId)> {
-    let mut first_steps: BTreeMap<NodeId, (u16, NodeId)> = BTreeMap::new();
+) -> Option<(RaftGroup, NodeId)> {
+    let mut first_steps: BTreeMap<NodeId, (RaftGroup, NodeId)> = BTreeMap::new();
     let mut reached = VecDeque::from([node]);
     while let Some(from) = reached.pop_front() {
         for (no, (_, voters)) in leaders.iter().filter(|(_, (leader, _))| *leader == from) {
@@ -93,7 +99,7 @@ fn transfer_from(
             }
         }
     }
-    let direct = |to: &NodeId, (_, first): &(u16, NodeId)| first == to;
+    let direct = |to: &NodeId, (_, first): &(RaftGroup, NodeId)| first == to;
     let target = first_steps.iter().min_by_key(|(to, first)| (led[*to], !direct(to, first)));
     target.filter(|(to, _)| led[*to] + 2 <= led[&node]).map(|(_, first)| *first)
 }
@@ -113,7 +119,7 @@ mod tests {
     }
 
     /// Places the shards and returns the number of votes that nodes got.
-    fn settle(voters: &mut BTreeMap<u16, Nodes>, nodes: &Nodes) -> usize {
+    fn settle(voters: &mut BTreeMap<RaftGroup, Nodes>, nodes: &Nodes) -> usize {
         let placed = place(voters, nodes);
         assert_eq!(place(&placed, nodes), placed, "no further change");
         for v in placed.values() {
@@ -131,7 +137,7 @@ mod tests {
     fn balance(leaders: &mut Leaders, available: &Nodes, mut acts: impl FnMut() -> bool) {
         for _ in 0..10_000 {
             let next = |n: &NodeId| next_transfer(leaders, available, *n);
-            let all: Vec<(u16, NodeId)> = available.iter().filter_map(next).collect();
+            let all: Vec<(RaftGroup, NodeId)> = available.iter().filter_map(next).collect();
             if all.is_empty() {
                 return;
             }
@@ -148,7 +154,8 @@ mod tests {
 
     #[test]
     fn few_votes_move_when_nodes_come_and_go() {
-        let mut voters: BTreeMap<u16, Nodes> = (1..=8).map(|no| (no, nodes([1]))).collect();
+        let mut voters: BTreeMap<RaftGroup, Nodes> =
+            (1..=8).map(|no| (RaftGroup(no), nodes([1]))).collect();
         assert_eq!(settle(&mut voters, &nodes(1..=3)), 16);
         // 24 votes: 6 on each of 4 nodes, 4 or 5 on each of 5.
         assert_eq!(settle(&mut voters, &nodes(1..=4)), 6);
@@ -163,8 +170,8 @@ mod tests {
         let mut random = baton_testkit::Rng(7);
         for _ in 0..60 {
             let shards = random.range(1, 30) as u16;
-            let mut voters: BTreeMap<u16, Nodes> =
-                (1..=shards).map(|no| (no, nodes([1]))).collect();
+            let mut voters: BTreeMap<RaftGroup, Nodes> =
+                (1..=shards).map(|no| (RaftGroup(no), nodes([1]))).collect();
             let mut leaders: Leaders = voters.iter().map(|(no, v)| (*no, (1, v.clone()))).collect();
             let mut all = nodes([1]);
             for id in 2..12 {

@@ -11,9 +11,10 @@ use crate::{
     locks::lock,
     panics::{self, catch_panic},
     peer_requests::handle_peer_request,
+    raft_group::META,
     replica::state_machine::{MetaStateMachine, ShardStateMachine},
     requests::aborted_polls::watch_pauses,
-    state::inner::{Inner, META, Node},
+    state::inner::{Inner, Node},
 };
 use baton_raft::{BoxFuture, CheckpointStore, ForwardHandler, RaftConfig, RaftNode, StateMachine};
 use baton_storage::{
@@ -140,7 +141,7 @@ fn open_storage<D: Disk>(
     let (wal, logs) = Wal::open(wal_disk, WalOptions::new(config.segment_bytes, ident))
         .map_err(|e| StartError::Log(e.to_string()))?;
     // The store recovers from a panic of sled on damaged files, so the process must not exit.
-    let checkpoints = panics::catch(|| CheckpointStore::open(state, ident, META..=config.shards))
+    let checkpoints = panics::catch(|| CheckpointStore::open(state, ident, META.0..=config.shards))
         .map_err(|_| StartError::State("opening it panicked".into()))?
         .map_err(|e| StartError::State(e.to_string()))?;
     let empty = logs.values().all(|g| g.last == 0 && g.purged == 0 && g.meta.is_empty());
@@ -195,7 +196,7 @@ async fn start_empty(inner: &Arc<Inner>, raft: &RaftNode) -> Result<(), StartErr
 impl Inner {
     fn state_machines(&self) -> BTreeMap<u16, Box<dyn StateMachine>> {
         let mut machines: BTreeMap<u16, Box<dyn StateMachine>> = BTreeMap::new();
-        machines.insert(META, Box::new(MetaStateMachine::new(self.meta.clone())));
+        machines.insert(META.0, Box::new(MetaStateMachine::new(self.meta.clone())));
         for (no, shard) in (1..).zip(&self.shards) {
             machines.insert(no, Box::new(ShardStateMachine::new(shard.clone())));
         }

@@ -142,8 +142,8 @@ const STREAMS_LAYERS: Layers =
     &[&["endpoints", "memory", "reconciliation", "topology"], &["view"], &["heartbeat"]];
 
 const NODE_LAYERS: Layers = &[
-    &["errors", "locks", "panics", "placement", "pool", "raft_group", "random"],
-    &["wall_clock"],
+    &["errors", "locks", "panics", "pool", "raft_group", "random"],
+    &["placement", "wall_clock"],
     &["clock"],
     &["config"],
     &["replica"],

@@ -6,7 +6,8 @@
 
 use crate::{
     cluster::membership::in_time,
-    state::inner::{Inner, META},
+    raft_group::{META, RaftGroup},
+    state::inner::Inner,
 };
 use baton_coordinator::types::encoding::FeatureLevel;
 use std::{sync::Arc, time::Duration};
@@ -27,16 +28,16 @@ pub async fn follow(inner: Arc<Inner>) {
         {
             tracing::debug!(%error, "this node's start has not been recorded yet");
         }
-        for no in META..=inner.config.shards {
+        for no in inner.raft_groups() {
             store_moved(&inner, no).await;
         }
     }
 }
 
 /// Stores the addresses of moved nodes, if this node leads Raft group `no`.
-async fn store_moved(inner: &Inner, no: u16) {
+async fn store_moved(inner: &Inner, no: RaftGroup) {
     let Some(raft) = inner.raft.get() else { return };
-    let Some(group) = raft.group(no).filter(|group| group.status().is_leader) else { return };
+    let Some(group) = raft.group(no.0).filter(|group| group.status().is_leader) else { return };
     let (mut moved, members) = (raft.addresses_in_use(), group.members());
     moved.retain(|node, address| members.get(node).is_some_and(|stored| stored != address));
     if moved.is_empty() || group.settled_voters().is_none() {
@@ -45,6 +46,6 @@ async fn store_moved(inner: &Inner, no: u16) {
     match in_time(group.set_addresses(moved.clone())).await {
         Ok(()) if no == META => tracing::info!(nodes = ?moved, "stored new node addresses"),
         Ok(()) => {}
-        Err(reason) => tracing::debug!(group = no, %reason, "address not stored yet, retrying"),
+        Err(reason) => tracing::debug!(group = no.0, %reason, "address not stored yet, retrying"),
     }
 }

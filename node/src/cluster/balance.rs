@@ -9,7 +9,7 @@ use crate::{
     },
     placement,
     requests::forward,
-    state::inner::{Inner, META},
+    state::inner::Inner,
 };
 use baton_raft::NodeId;
 use std::{
@@ -100,7 +100,7 @@ async fn transfer_one(inner: &Inner) -> bool {
     let available = inner.nodes().into_keys().filter(|node| inner.is_available(*node)).collect();
     let next = placement::next_transfer(&leaders.collect(), &available, inner.config.node);
     let Some((no, to)) = next else { return false };
-    let shard = no - 1;
+    let shard = no.shard();
     // The node may have stopped since its last status.
     if !accepts_leaderships(inner, to).await {
         return false;
@@ -114,8 +114,8 @@ async fn transfer_one(inner: &Inner) -> bool {
 }
 
 /// The Raft groups that this node leads.
-fn led_groups(inner: &Inner) -> impl Iterator<Item = u16> {
-    (META..=inner.config.shards).filter(|no| inner.leads(*no))
+fn led_groups(inner: &Inner) -> impl Iterator<Item = RaftGroup> {
+    inner.raft_groups().filter(|no| inner.leads(*no))
 }
 
 /// Transfers all leaderships, including that of the meta group. Long polls end when this node steps
@@ -151,7 +151,7 @@ pub async fn drain(inner: &Inner) {
 
 /// Asks these nodes to take over the Raft groups that this node leads.
 pub async fn hand_over(inner: &Inner, targets: &[NodeId]) {
-    let led: Vec<u16> = led_groups(inner).collect();
+    let led: Vec<RaftGroup> = led_groups(inner).collect();
     for (i, no) in led.into_iter().enumerate() {
         let Some(group) = inner.group(no) else { continue };
         let voters = group.voters();
@@ -159,7 +159,7 @@ pub async fn hand_over(inner: &Inner, targets: &[NodeId]) {
         if let Some(to) = next.find(|node| voters.contains(node)).copied()
             && let Err(reason) = group.transfer_leadership_to(to).await
         {
-            tracing::debug!(group = no, to, %reason, "leadership not transferred");
+            tracing::debug!(group = no.0, to, %reason, "leadership not transferred");
         }
     }
 }

@@ -15,9 +15,10 @@ use crate::{
         peer::{PeerRequest, PeerResponse},
         status::Phase,
     },
+    raft_group::META,
     random::random_id,
     requests::forward,
-    state::inner::{Inner, META, Node},
+    state::inner::{Inner, Node},
 };
 use baton_coordinator::types::topics::{CounterFloors, MetaCommand, MetaError};
 use baton_raft::NodeId;
@@ -122,15 +123,15 @@ pub async fn initialize_groups(inner: Arc<Inner>) {
     if lowest != Some(inner.config.node) || inner.config.join {
         return;
     }
-    while !raft.is_initialized(META) && !all_forming(&inner).await {
+    while !raft.is_initialized(META.0) && !all_forming(&inner).await {
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
-    for no in META..=inner.config.shards {
-        while !raft.is_initialized(no) {
-            match raft.initialize(no, inner.config.peers.clone()).await {
+    for no in inner.raft_groups() {
+        while !raft.is_initialized(no.0) {
+            match raft.initialize(no.0, inner.config.peers.clone()).await {
                 Ok(()) => break,
                 Err(reason) => {
-                    tracing::warn!(group = no, %reason, "cannot initialize a Raft group, retrying");
+                    tracing::warn!(group = no.0, %reason, "cannot initialize a Raft group, retrying");
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
             }

@@ -6,7 +6,7 @@ use crate::{
     messages::peer::{PeerRequest, PeerResponse},
     placement::Nodes,
     requests::forward::{self, PeerCallError},
-    state::inner::{Inner, META},
+    state::inner::Inner,
 };
 use baton_raft::NodeId;
 use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
@@ -66,7 +66,7 @@ impl Inner {
         let others: Nodes = self.nodes().into_keys().filter(|other| *other != node).collect();
         let states = self.node_states(&others).await;
         let is_available = |voter: &NodeId| states.get(voter) == Some(&State::Available);
-        let mut groups = (META..=self.config.shards).map(|no| self.report(no).voters);
+        let mut groups = self.raft_groups().map(|no| self.report(no).voters);
         match groups.find(|voters| voters.contains(&node) && !voters.iter().any(is_available)) {
             None => Ok(()),
             Some(voters) if voters.len() == 1 => {

@@ -18,8 +18,9 @@ use crate::{
     locks::lock,
     messages::peer::{NodeChange, NodeChangeStatus, PeerRequest, PeerResponse},
     placement::{self, Nodes, VOTERS},
+    raft_group::{META, RaftGroup},
     requests::forward::{self, PeerCallError},
-    state::inner::{Inner, META},
+    state::inner::Inner,
 };
 use baton_coordinator::types::ids::Millis;
 use baton_raft::{GroupHandle, NodeId};
@@ -63,7 +64,7 @@ impl Inner {
 
     /// The number of Raft groups that a node leads, as far as this node knows.
     fn led_by(&self, node: NodeId) -> usize {
-        (META..=self.config.shards).filter(|no| self.leader(*no) == Some(node)).count()
+        self.raft_groups().filter(|no| self.leader(*no) == Some(node)).count()
     }
 
     /// One step of a change. The error says why the change is refused.
@@ -121,7 +122,7 @@ impl Inner {
             }
         }
         let (shards, placement) = (self.config.shards, self.wanted_voters(&wanted));
-        let is_placed = |(no, voters): &(&u16, &Nodes)| {
+        let is_placed = |(no, voters): &(&RaftGroup, &Nodes)| {
             let shard = self.report(**no);
             let members = if self.data_is_on_members() { *voters } else { &wanted };
             shard.settled && shard.voters == **voters && shard.members == *members
@@ -172,7 +173,7 @@ impl Inner {
 
     /// The voters that each shard should have if the cluster has these nodes. Empty while this node
     /// does not know the voters of all shards.
-    fn wanted_voters(&self, cluster: &Nodes) -> BTreeMap<u16, Nodes> {
+    fn wanted_voters(&self, cluster: &Nodes) -> BTreeMap<RaftGroup, Nodes> {
         let voters = self.shard_voters();
         if voters.values().any(Nodes::is_empty) {
             return BTreeMap::new();
@@ -214,7 +215,7 @@ pub async fn place_shards(inner: Arc<Inner>) {
             let mut nodes = nodes.clone();
             nodes.retain(|node, _| !only_voters || voters.contains(node));
             if let Err(reason) = change_members(&shard, voters, &nodes).await {
-                tracing::debug!(shard = no - 1, %reason, "voters not changed yet, retrying");
+                tracing::debug!(shard = no.shard(), %reason, "voters not changed yet, retrying");
             }
         }
     }

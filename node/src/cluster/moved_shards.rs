@@ -2,6 +2,7 @@
 
 use crate::{
     messages::peer::{PeerRequest, PeerResponse},
+    raft_group::RaftGroup,
     replica::state_machine::{ShardStateMachine, SharedShard},
     requests::forward,
     state::inner::Inner,
@@ -35,7 +36,7 @@ async fn remove_if_moved(
     inner: &Arc<Inner>,
     shared: &Arc<SharedShard>,
 ) -> Result<(), baton_raft::RaftStartError> {
-    let no = shared.id + 1;
+    let no = RaftGroup::of(shared.id);
     if inner.hosts(no) || inner.group(no).is_none_or(|group| !group.has_data()) {
         return Ok(());
     }
@@ -59,7 +60,7 @@ async fn remove_if_moved(
         emptied.clear();
         Box::new(ShardStateMachine::new(emptied)) as _
     };
-    if raft.remove_data(no, has_left, start_empty).await? {
+    if raft.remove_data(no.0, has_left, start_empty).await? {
         inner.start_driver(shared);
         tracing::info!(shard, members = ?report.members,
             "shard has moved, removing its local data");

@@ -7,7 +7,8 @@
 use crate::{
     cluster::balance::{self, PING_TIMEOUT},
     locks::lock,
-    state::inner::{Inner, META},
+    raft_group::META,
+    state::inner::Inner,
 };
 use baton_raft::RaftNode;
 use std::{sync::Arc, time::Duration};
@@ -77,7 +78,7 @@ fn report(inner: &Inner, stall: Option<String>) {
         None => return,
         Some(_) => {}
     }
-    for group in (META..=inner.config.shards).filter_map(|no| inner.group(no)) {
+    for group in inner.raft_groups().filter_map(|no| inner.group(no)) {
         group.set_stalled(stall.is_some());
     }
 }

@@ -9,8 +9,9 @@
 use crate::{
     locks::lock,
     messages::{peer::PeerRequest, status::Phase},
+    raft_group::{META, RaftGroup},
     state::{
-        inner::{Inner, META, PeerStatus},
+        inner::{Inner, PeerStatus},
         outages::{Outage, SHORTEST_MS},
     },
 };
@@ -82,8 +83,8 @@ impl Inner {
             return Some("this node has not received all topics and settings yet".into());
         };
         let starts = since < Duration::from_millis(START_MS);
-        (1..=self.config.shards).find_map(|no| {
-            let shard = no - 1;
+        self.shard_groups().find_map(|no| {
+            let shard = no.shard();
             let has_leader = self.has_quorum(no) || self.peers_know_quorum(no);
             if has_leader && self.hosts(no) && !self.has_caught_up(no) {
                 Some(format!("this node has not received all data of shard {shard} yet"))
@@ -95,7 +96,7 @@ impl Inner {
         })
     }
 
-    fn peers_know_quorum(&self, no: u16) -> bool {
+    fn peers_know_quorum(&self, no: RaftGroup) -> bool {
         let (now, peers) = (self.now(), lock(&self.peers));
         let mut reports = peers.values().filter(|peer| peer.is_alive(now));
         reports.any(|peer| peer.status.hosted_shards.get(&no).is_some_and(|report| report.quorum))
@@ -103,7 +104,7 @@ impl Inner {
 
     /// Whether this node has had everything that the leader of a shard had, at some time since the
     /// start.
-    fn has_caught_up(&self, no: u16) -> bool {
+    fn has_caught_up(&self, no: RaftGroup) -> bool {
         let Some(group) = self.group(no) else { return false };
         if group.caught_up_for().is_some() {
             return true;
@@ -151,15 +152,15 @@ impl Inner {
         if self.was_removed() {
             return Some(REMOVED.into());
         }
-        let mut missing = (META..=self.config.shards).filter(|no| !self.has_quorum(*no));
+        let mut missing = self.raft_groups().filter(|no| !self.has_quorum(*no));
         let first = missing.next()?;
         let more = missing.count();
         let groups = match (first, more) {
             (META, more) if more == usize::from(self.config.shards) => "any shard".into(),
             (META, 0) => "the meta group".into(),
             (META, more) => format!("the meta group and {more} shards"),
-            (no, 0) => format!("shard {}", no - 1),
-            (no, more) => format!("shard {} and {more} others", no - 1),
+            (no, 0) => format!("shard {}", no.shard()),
+            (no, more) => format!("shard {} and {more} others", no.shard()),
         };
         let silent: Vec<String> =
             self.other_nodes().filter(|n| !self.answers(*n)).map(|n| n.to_string()).collect();
@@ -177,8 +178,8 @@ impl Inner {
     /// Notes for each Raft group whether a quorum answers now.
     pub fn note_outages(&self) {
         let now = self.config.clock.now().wall_us / 1_000;
-        let states: Vec<(u16, bool)> =
-            (0..=self.config.shards).map(|no| (no, self.has_quorum(no))).collect();
+        let states: Vec<(RaftGroup, bool)> =
+            self.raft_groups().map(|no| (no, self.has_quorum(no))).collect();
         let mut outages = lock(&self.outages);
         for (no, has_quorum) in states {
             outages.note(no, has_quorum, now.saturating_sub(self.quorum_timeout_ms()), now);
@@ -186,7 +187,7 @@ impl Inner {
     }
 
     /// The outages of a Raft group, oldest first.
-    pub fn outages(&self, no: u16) -> Vec<Outage> {
+    pub fn outages(&self, no: RaftGroup) -> Vec<Outage> {
         let now = self.config.clock.now().wall_us / 1_000;
         let outages = lock(&self.outages);
         let long = |o: &&Outage| o.until_ms.unwrap_or(now).saturating_sub(o.from_ms) >= SHORTEST_MS;
@@ -237,7 +238,7 @@ impl DiskReports {
         if peers == self.peers && !self.checks.is_multiple_of(CHECKS_PER_REPORT) {
             return;
         }
-        for group in (META..=inner.config.shards).filter_map(|no| inner.group(no)) {
+        for group in inner.raft_groups().filter_map(|no| inner.group(no)) {
             group.report_peer_disks(peers.clone());
         }
         self.peers = peers;
@@ -258,7 +259,7 @@ pub async fn log_changes(inner: Arc<Inner>) {
         disks.update(&inner);
         inner.note_outages();
         lock(&inner.served_routes).expire(inner.now());
-        (1..=inner.config.shards).for_each(|no| _ = inner.has_caught_up(no));
+        inner.shard_groups().for_each(|no| _ = inner.has_caught_up(no));
         match (inner.missing_quorum(), &mut loss) {
             (None, _) => {
                 if let Some(Loss { since, reported: true }) = loss.take() {

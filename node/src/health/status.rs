@@ -7,7 +7,8 @@ use crate::{
         ClusterNode, ClusterProblem, ClusterStatus, NodeDetails, NodeProfile, NodeStatus, Phase,
         ShardStatus,
     },
-    state::inner::{Inner, META, PeerStatus},
+    raft_group::{META, RaftGroup},
+    state::inner::{Inner, PeerStatus},
 };
 use baton_coordinator::{
     decide::Silence,
@@ -27,7 +28,7 @@ const ANSWERS_MS: Millis = 1_000;
 impl Inner {
     pub fn phase(&self) -> Phase {
         match self.raft.get() {
-            Some(raft) if raft.is_initialized(META) => Phase::Member,
+            Some(raft) if raft.is_initialized(META.0) => Phase::Member,
             _ if self.formed.load(Ordering::Acquire) => Phase::Forming,
             _ => Phase::Asking,
         }
@@ -140,7 +141,7 @@ impl Inner {
             profile: self.profile_of(*id),
         });
         let shards = (0..).zip(&self.shards).map(|(s, shared)| {
-            let raft = self.raft_status(s + 1);
+            let raft = self.raft_status(RaftGroup::of(s));
             ShardStatus {
                 shard: s,
                 // The lock of a stalled shard may never become free.
@@ -180,7 +181,7 @@ impl Inner {
     }
 
     /// The part of the status that a node with the data of Raft group `no` knows.
-    fn raft_status(&self, no: u16) -> ShardStatus {
+    fn raft_status(&self, no: RaftGroup) -> ShardStatus {
         let s = self.report(no);
         ShardStatus {
             shard: 0,

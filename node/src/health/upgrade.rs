@@ -8,7 +8,8 @@
 
 use crate::{
     locks::lock,
-    state::inner::{Inner, META, Node},
+    raft_group::META,
+    state::inner::{Inner, Node},
 };
 use baton_coordinator::types::{encoding::FeatureLevel, topics::MetaCommand};
 use std::{

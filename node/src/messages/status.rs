@@ -1,6 +1,6 @@
 //! The status of nodes, shards and the cluster.
 
-use crate::placement::Nodes;
+use crate::{placement::Nodes, raft_group::RaftGroup};
 use baton_coordinator::{
     decide::Silence,
     types::{
@@ -40,7 +40,7 @@ pub struct NodeStatus {
     pub newest_level: FeatureLevel,
     /// The shards that the node hosts, by Raft group. Follows the newest level.
     #[serde(skip)]
-    pub hosted_shards: BTreeMap<u16, ShardReport>,
+    pub hosted_shards: BTreeMap<RaftGroup, ShardReport>,
     /// Follows the hosted shards.
     #[serde(skip)]
     pub details: NodeDetails,

@@ -1,7 +1,7 @@
 //! What a node reports of the groups that it leads.
 
 use super::{Result, Samples};
-use crate::{replica::state_machine::SharedShard, state::inner::Inner};
+use crate::{raft_group::RaftGroup, replica::state_machine::SharedShard, state::inner::Inner};
 use baton_coordinator::{
     command::GroupState,
     decide::group_overview,
@@ -43,7 +43,7 @@ pub struct GroupTotals {
 impl GroupTotals {
     pub fn of(inner: &Inner) -> GroupTotals {
         let mut totals = GroupTotals::default();
-        for shared in inner.shards.iter().filter(|s| inner.has_quorum(s.id + 1)) {
+        for shared in inner.shards.iter().filter(|s| inner.has_quorum(RaftGroup::of(s.id))) {
             totals.add_shard(inner, shared);
         }
         totals

@@ -1,14 +1,14 @@
 //! The measured load of the groups that a node leads.
 
 use super::{Result, Samples};
-use crate::state::inner::Inner;
+use crate::{raft_group::RaftGroup, state::inner::Inner};
 use baton_coordinator::load::Slot;
 
 /// Maximum number of groups whose load a node reports: each of them is four time series.
 const GROUPS_MAX: usize = 1_000;
 
 pub fn add_load(samples: &mut Samples, inner: &Inner) -> Result {
-    let led = inner.shards.iter().filter(|s| inner.has_quorum(s.id + 1));
+    let led = inner.shards.iter().filter(|s| inner.has_quorum(RaftGroup::of(s.id)));
     let mut groups: Vec<_> = led.flat_map(|shared| shared.shard().loads()).collect();
     groups.sort_by(|a, b| b.1.peak.total_cmp(&a.1.peak));
     groups.truncate(GROUPS_MAX);

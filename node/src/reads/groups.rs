@@ -7,6 +7,7 @@ use crate::{
         peer::{PeerRequest, PeerResponse},
         queries::{Event, GroupInfo, ShardAnswer, ShardEvents, ShardQuery},
     },
+    raft_group::RaftGroup,
     replica::{
         changes::{ChangeKind, Position},
         state_machine::SharedShard,
@@ -72,7 +73,7 @@ impl Inner {
     ) -> BTreeMap<u16, ShardAnswer> {
         let mut answers = BTreeMap::new();
         for (shard, query) in queries {
-            if *shard >= self.config.shards || !self.hosts(shard + 1) {
+            if *shard >= self.config.shards || !self.hosts(RaftGroup::of(*shard)) {
                 continue;
             }
             let answer = match query {
@@ -193,7 +194,7 @@ impl Inner {
         let own_silent = shard.silent_groups(only, self.config.clock.now());
         drop(shard);
         let silent = if led { own_silent } else { self.reported_silent_groups(shared.id) };
-        let has_quorum = self.has_quorum(shared.id + 1);
+        let has_quorum = self.has_quorum(RaftGroup::of(shared.id));
         let (image, times) = (self.meta.image(), self.overview_times(shared));
         let describe = |(id, g): (GroupId, Arc<Group>)| {
             let mut overview = group_overview(&g, &image, times).with_silence(silent.get(&id));
@@ -228,7 +229,7 @@ impl Inner {
 
     /// The silent groups of a shard (from 0), as its leader has last reported them.
     fn reported_silent_groups(&self, shard: u16) -> BTreeMap<GroupId, Silence> {
-        let Some(leader) = self.report(shard + 1).leader else { return BTreeMap::new() };
+        let Some(leader) = self.report(RaftGroup::of(shard)).leader else { return BTreeMap::new() };
         let (now, peers) = (self.now(), lock(&self.peers));
         let leader = peers.get(&leader).filter(|p| p.is_alive(now));
         let groups = leader.into_iter().flat_map(|p| &p.status.details.silent_groups);

@@ -8,6 +8,7 @@ use crate::{
         peer::{PeerRequest, PeerResponse},
         queries::RoutesQuery,
     },
+    raft_group::RaftGroup,
     requests::forward::{self, PeerCallError},
     state::inner::Inner,
 };
@@ -38,7 +39,7 @@ fn lacks_key(query: &RoutesQuery, result: &Result<Routes, GroupError>) -> bool {
 
 impl Inner {
     pub async fn routes(&self, query: RoutesQuery) -> Result<Routes, RequestError> {
-        let no = shard_of(&query.group, self.config.shards) + 1;
+        let no = self.raft_group_of(&query.group);
         let result = match self.leader(no).filter(|leader| *leader != self.config.node) {
             Some(leader) if !self.hosts(no) => self.forward_routes(leader, query).await,
             Some(leader) => match self.hosted_routes(&query).await {
@@ -101,7 +102,10 @@ impl Inner {
         let shard = shard_of(group, self.config.shards);
         let shared = &self.shards[usize::from(shard)];
         // A replica that is cut off would serve outdated routes for as long as that lasts.
-        if !self.hosts(shard + 1) || !self.quorum_answers(shard + 1) || shared.stopped().is_some() {
+        if !self.hosts(RaftGroup::of(shard))
+            || !self.quorum_answers(RaftGroup::of(shard))
+            || shared.stopped().is_some()
+        {
             let reason = format!("this node has no current replica of shard {shard}");
             return Err(GroupError::Unavailable { reason });
         }

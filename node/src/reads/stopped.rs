@@ -3,11 +3,11 @@
 
 use crate::{
     config::storage_ident,
+    raft_group::{META, RaftGroup},
     replica::state_machine::{MetaStateMachine, ShardStateMachine, SharedMetadata, SharedShard},
-    state::inner::META,
 };
 use baton_coordinator::types::{config::Limits, state::ShardState, topics::Metadata};
-use baton_raft::{GroupNo, NodeId, StateMachine, StoredGroup};
+use baton_raft::{NodeId, StateMachine, StoredGroup};
 use baton_storage::{
     Disk,
     wal::{self, WalOptions},
@@ -17,7 +17,7 @@ use std::{collections::BTreeMap, sync::Arc};
 /// The newest copy of each Raft group among some stopped nodes of one cluster.
 #[derive(Default)]
 pub struct StoppedNodes {
-    groups: BTreeMap<GroupNo, NewestCopy>,
+    groups: BTreeMap<RaftGroup, NewestCopy>,
 }
 
 struct NewestCopy {
@@ -39,6 +39,7 @@ impl StoppedNodes {
         let options = WalOptions::new(segment_bytes, storage_ident(directory, node));
         for (no, log) in wal::read(wal_disk, &options).map_err(|e| e.to_string())? {
             let read = StoredGroup::read(node, no, &log, snapshots.clone());
+            let no = RaftGroup(no);
             let Some(group) = read.map_err(|e| format!("{}: {e}", name(no)))? else { continue };
             let known = self.groups.remove(&no);
             let has_voter = group.is_voter() || known.as_ref().is_some_and(|k| k.has_voter);
@@ -62,20 +63,23 @@ impl StoppedNodes {
 
     /// The shards below `shards` in which none of the nodes has a vote.
     pub fn missing_shards(&self, shards: u16) -> Vec<u16> {
-        let is_missing = |shard: &u16| !self.groups.get(&(shard + 1)).is_some_and(|c| c.has_voter);
+        let is_missing =
+            |shard: &u16| !self.groups.get(&RaftGroup::of(*shard)).is_some_and(|c| c.has_voter);
         (0..shards).filter(is_missing).collect()
     }
 
     /// The state of a shard. Call it once for each.
     pub fn take_shard(&mut self, shard: u16) -> Result<ShardState, String> {
         let shared = SharedShard::new(shard, Limits::default());
-        self.replay(shard + 1, &mut ShardStateMachine::new(shared.clone()), || shared.stopped())?;
+        self.replay(RaftGroup::of(shard), &mut ShardStateMachine::new(shared.clone()), || {
+            shared.stopped()
+        })?;
         Ok(shared.shard().state().clone())
     }
 
     fn replay(
         &mut self,
-        no: GroupNo,
+        no: RaftGroup,
         machine: &mut dyn StateMachine,
         stopped: impl FnOnce() -> Option<String>,
     ) -> Result<(), String> {
@@ -87,6 +91,6 @@ impl StoppedNodes {
     }
 }
 
-fn name(no: GroupNo) -> String {
-    if no == META { "the topics and settings".into() } else { format!("shard {}", no - 1) }
+fn name(no: RaftGroup) -> String {
+    if no == META { "the topics and settings".into() } else { format!("shard {}", no.shard()) }
 }

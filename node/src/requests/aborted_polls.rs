@@ -56,7 +56,7 @@ fn tell_leader(inner: Arc<Inner>, aborted: AbortedPoll) {
     if inner.has_just_resumed() {
         return;
     }
-    match inner.leader(shard_of(&aborted.group, inner.config.shards) + 1) {
+    match inner.leader(inner.raft_group_of(&aborted.group)) {
         Some(leader) if leader == inner.config.node => inner.poll_aborted(aborted),
         Some(leader) => {
             tokio::spawn(async move {

@@ -6,12 +6,13 @@
 use crate::{
     errors::RequestError,
     locks::lock,
+    raft_group::{META, RaftGroup},
     replica::{
         queue::{DecidedOutcome, Outcome, ShardMessage, ShardRequest},
         state_machine::{LeaseCheck, decode_meta_reply, encode_meta},
     },
     requests::forward::PeerCallError,
-    state::inner::{Inner, META},
+    state::inner::Inner,
 };
 use baton_coordinator::{
     command::{Command, GroupError, Request, Response},
@@ -67,7 +68,7 @@ impl Inner {
             (Outcome::Done(Err(e)), _) => return Err(RequestError::Group(e)),
             (Outcome::NotExecuted(reason), _) => reason,
         };
-        let leader_http = self.leader_http(shard + 1);
+        let leader_http = self.leader_http(RaftGroup::of(shard));
         Err(RequestError::Unavailable { reason, leader_http, retry_after_ms: 200 })
     }
 
@@ -115,7 +116,7 @@ impl Inner {
         };
         // After the decision, so that it covers the decision. `respond_under_lease` verifies that
         // the check was still valid.
-        if self.raft.get()?.transfer_count(shard + 1)? != transfers {
+        if self.raft.get()?.transfer_count(RaftGroup::of(shard).0)? != transfers {
             return None;
         }
         shared.latency.request.record(Duration::ZERO);
@@ -165,7 +166,7 @@ impl Inner {
     }
 
     fn describe_timeout(&self, shard: u16) -> String {
-        match self.group(shard + 1).filter(|group| group.no_quorum_has_space()) {
+        match self.group(RaftGroup::of(shard)).filter(|group| group.no_quorum_has_space()) {
             Some(group) => format!("the request timed out: {}", group.describe_full_disks()),
             None => "the request timed out".into(),
         }
@@ -192,18 +193,18 @@ impl Inner {
     /// is replaced if the lease is lost.
     pub async fn respond_under_lease(&self, shard: u16, decided: DecidedOutcome) -> Outcome {
         let DecidedOutcome { outcome, lease_check } = decided;
-        baton_raft::failpoint!("answer about to leave", shard + 1);
+        baton_raft::failpoint!("answer about to leave", RaftGroup::of(shard).0);
         #[cfg(madsim)]
-        let known = baton_raft::faults::term_snapshot(shard + 1);
+        let known = baton_raft::faults::term_snapshot(RaftGroup::of(shard).0);
         let Some((term, began)) = lease_check else { return outcome };
         if !self.lease_check_is_valid(began, self.now())
             && !self.has_later_check(shard, term, began)
-            && !Box::pin(self.has_lease(shard + 1, term)).await
+            && !Box::pin(self.has_lease(RaftGroup::of(shard), term)).await
         {
             return Outcome::unknown("the leader lost its lease before it could respond");
         }
         #[cfg(madsim)]
-        baton_raft::faults::report_response(shard + 1, term, known);
+        baton_raft::faults::report_response(RaftGroup::of(shard).0, term, known);
         outcome
     }
 
@@ -213,14 +214,14 @@ impl Inner {
         last.is_some_and(|check| {
             check.term == term
                 && check.began > began
-                && self.raft.get().and_then(|r| r.transfer_count(shard + 1))
+                && self.raft.get().and_then(|r| r.transfer_count(RaftGroup::of(shard).0))
                     == Some(check.transfers)
                 && self.lease_check_is_valid(check.began, self.now())
         })
     }
 
     /// Whether this node has the lease of `term` at a moment after this call.
-    async fn has_lease(&self, no: u16, term: Term) -> bool {
+    async fn has_lease(&self, no: RaftGroup, term: Term) -> bool {
         let Some(group) = self.group(no) else { return false };
         matches!(
             tokio::time::timeout(Duration::from_secs(1), group.check_lease()).await,
@@ -278,7 +279,9 @@ impl Inner {
 
     /// Transfers the leadership of a shard from this node to `to`.
     pub async fn transfer_local(&self, shard: u16, to: NodeId) -> Result<(), String> {
-        let group = self.group(shard + 1).ok_or_else(|| format!("shard {shard} does not exist"))?;
+        let group = self
+            .group(RaftGroup::of(shard))
+            .ok_or_else(|| format!("shard {shard} does not exist"))?;
         let status = group.status();
         if !status.is_leader {
             let node = self.config.node;

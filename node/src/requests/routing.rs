@@ -5,6 +5,7 @@
 use crate::{
     errors::{MetaRequestError, RequestError},
     messages::peer::{PeerRequest, PeerResponse},
+    raft_group::{META, RaftGroup},
     replica::{
         client_load::{self, meta_retry_after_ms},
         queue::Outcome,
@@ -13,7 +14,7 @@ use crate::{
         forward::{self, PeerCallError},
         leader::LongPoll,
     },
-    state::inner::{Inner, META, Node},
+    state::inner::{Inner, Node},
 };
 use baton_coordinator::{
     command::{GroupError, Request, Response},
@@ -60,7 +61,7 @@ impl Inner {
             request.budget_ms =
                 Some(budget.map_or(left, |b| b.saturating_sub(now - start).min(left)));
             let wait = Duration::from_millis(left);
-            let leader = self.leader(shard + 1);
+            let leader = self.leader(RaftGroup::of(shard));
             let (outcome, answered) = match leader {
                 _ if left == 0 => {
                     (Outcome::NotExecuted("the request's deadline has passed".into()), true)
@@ -75,10 +76,10 @@ impl Inner {
                 Outcome::Done(Err(GroupError::Unavailable { reason })) => reason,
                 Outcome::Done(Err(e)) => return Err(RequestError::Group(e)),
                 Outcome::NotExecuted(_) if self.now() < retry_until => {
-                    if !self.hosts(shard + 1) {
+                    if !self.hosts(RaftGroup::of(shard)) {
                         self.status_wanted.notify_one();
                     }
-                    group = group.or_else(|| self.group(shard + 1));
+                    group = group.or_else(|| self.group(RaftGroup::of(shard)));
                     let changed = async {
                         match &group {
                             Some(group) => group.changed().await,
@@ -96,7 +97,8 @@ impl Inner {
             };
             return Err(RequestError::Unavailable {
                 reason,
-                leader_http: self.leader_to_retry(shard + 1, leader.filter(|_| !answered)),
+                leader_http: self
+                    .leader_to_retry(RaftGroup::of(shard), leader.filter(|_| !answered)),
                 retry_after_ms: load.ask_to_return(&request.command),
             });
         }
@@ -199,7 +201,7 @@ impl Inner {
             ));
         }
         let leader = self
-            .leader(shard + 1)
+            .leader(RaftGroup::of(shard))
             .ok_or_else(|| format!("shard {shard} has no known leader: retry"))?;
         if leader == self.config.node {
             return self.transfer_local(shard, to).await;
@@ -214,7 +216,7 @@ impl Inner {
 
     /// The HTTP address of the leader for the caller's next attempt. None if that is the node that
     /// has just not answered.
-    fn leader_to_retry(&self, no: u16, silent: Option<NodeId>) -> Option<String> {
+    fn leader_to_retry(&self, no: RaftGroup, silent: Option<NodeId>) -> Option<String> {
         let leader = self.leader(no).filter(|l| Some(*l) != silent);
         leader.and_then(|n| self.http(n))
     }

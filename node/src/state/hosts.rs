@@ -7,14 +7,12 @@ use crate::{
     locks::lock,
     messages::status::ShardReport,
     placement::Nodes,
-    state::inner::{Inner, META, Node, PeerStatus},
+    raft_group::{META, RaftGroup},
+    state::inner::{Inner, Node, PeerStatus},
 };
-use baton_coordinator::{
-    shard::shard_of,
-    types::{
-        encoding::FeatureLevel,
-        ids::{GroupId, Millis, Term},
-    },
+use baton_coordinator::types::{
+    encoding::FeatureLevel,
+    ids::{GroupId, Millis, Term},
 };
 use baton_raft::NodeId;
 use std::{
@@ -30,20 +28,20 @@ impl Inner {
     }
 
     /// Whether this node has the present data of Raft group `no`.
-    pub fn hosts(&self, no: u16) -> bool {
+    pub fn hosts(&self, no: RaftGroup) -> bool {
         no == META || !self.data_is_on_members() || {
-            let moved_in = self.shards[usize::from(no - 1)].moved_in.load(Ordering::Acquire);
-            let term = self.raft.get().and_then(|raft| raft.term_as_voter(no));
+            let moved_in = self.shards[usize::from(no.shard())].moved_in.load(Ordering::Acquire);
+            let term = self.raft.get().and_then(|raft| raft.term_as_voter(no.0));
             term.is_some_and(|term| term > moved_in)
         }
     }
 
     /// What this node, or else another one, reports of Raft group `no`.
-    pub fn report(&self, no: u16) -> ShardReport {
+    pub fn report(&self, no: RaftGroup) -> ShardReport {
         if self.hosts(no) { self.own_report(no) } else { self.peer_report(no).unwrap_or_default() }
     }
 
-    fn own_report(&self, no: u16) -> ShardReport {
+    fn own_report(&self, no: RaftGroup) -> ShardReport {
         let Some(group) = self.group(no) else { return ShardReport::default() };
         let status = group.status();
         ShardReport {
@@ -60,7 +58,7 @@ impl Inner {
     }
 
     /// The report of the leader with the newest term, or of another node that hosts the shard.
-    pub fn peer_report(&self, no: u16) -> Option<ShardReport> {
+    pub fn peer_report(&self, no: RaftGroup) -> Option<ShardReport> {
         let (now, peers) = (self.now(), lock(&self.peers));
         let reports = peers.iter().filter(|(_, peer)| peer.is_alive(now));
         let reports = reports.filter_map(|(node, peer)| {
@@ -83,7 +81,7 @@ impl Inner {
             let ready = report.voters.iter().filter(is_ready).count();
             report.quorum.then_some(ready.saturating_sub(report.voters.len() / 2 + 1) as u64)
         };
-        (META..=self.config.shards).map(spare).min()?
+        self.raft_groups().map(spare).min()?
     }
 
     /// A node that is stalled, or whose disk is full, takes no entries although it answers.
@@ -95,8 +93,8 @@ impl Inner {
     }
 
     /// What this node reports to its peers, by Raft group.
-    pub fn hosted_shards(&self) -> BTreeMap<u16, ShardReport> {
-        let hosted = (1..=self.config.shards).filter(|no| self.hosts(*no));
+    pub fn hosted_shards(&self) -> BTreeMap<RaftGroup, ShardReport> {
+        let hosted = self.shard_groups().filter(|no| self.hosts(*no));
         hosted.map(|no| (no, self.own_report(no))).collect()
     }
 
@@ -105,14 +103,14 @@ impl Inner {
         let (now, peers) = (self.now(), lock(&self.peers));
         let peer = peers.get(&node).filter(|peer| peer.is_alive(now));
         peer.map_or_else(BTreeSet::new, |p| {
-            p.status.hosted_shards.keys().map(|no| no - 1).collect()
+            p.status.hosted_shards.keys().map(|no| no.shard()).collect()
         })
     }
 
     /// Notes which shards have moved to or away from this node, from the report of their leaders.
     pub fn follow_moves(&self, from: NodeId, peer: &PeerStatus) {
         for (no, report) in &peer.status.hosted_shards {
-            if let Some(shard) = self.shards.get(usize::from(*no).wrapping_sub(1))
+            if let Some(shard) = self.shards.get(usize::from(no.shard()))
                 && report.quorum
                 && report.leader == Some(from)
             {
@@ -124,27 +122,27 @@ impl Inner {
 
     /// The term of this leader, if `node` has left a shard and this is committed.
     pub async fn term_without(&self, shard: u16, node: NodeId) -> Option<Term> {
-        self.group(shard.checked_add(1)?)?.term_without(node).await
+        self.group(RaftGroup::of(shard))?.term_without(node).await
     }
 
     /// The voters of each shard, by the number of its Raft group. While they change, the next ones.
-    pub fn shard_voters(&self) -> BTreeMap<u16, Nodes> {
-        (1..=self.config.shards).map(|no| (no, self.report(no).voters)).collect()
+    pub fn shard_voters(&self) -> BTreeMap<RaftGroup, Nodes> {
+        self.shard_groups().map(|no| (no, self.report(no).voters)).collect()
     }
 
     /// The leader of Raft group `no`, as far as this node knows.
-    pub fn leader(&self, no: u16) -> Option<NodeId> {
+    pub fn leader(&self, no: RaftGroup) -> Option<NodeId> {
         // With a stalled disk this node cannot store a vote, so it does not learn of new leaders.
         if self.is_stalled()
             && let Some(report) = self.peer_report(no)
         {
             return report.leader;
         }
-        if self.hosts(no) { self.raft.get()?.leader(no) } else { self.report(no).leader }
+        if self.hosts(no) { self.raft.get()?.leader(no.0) } else { self.report(no).leader }
     }
 
     /// The HTTP address of that leader.
-    pub fn leader_http(&self, no: u16) -> Option<String> {
+    pub fn leader_http(&self, no: RaftGroup) -> Option<String> {
         self.leader(no).and_then(|n| self.http(n))
     }
 
@@ -156,12 +154,12 @@ impl Inner {
 
     /// Whether a quorum of the voters answers the leader of Raft group `no`, as far as this node
     /// knows.
-    pub fn has_quorum(&self, no: u16) -> bool {
+    pub fn has_quorum(&self, no: RaftGroup) -> bool {
         if self.hosts(no) { self.quorum_answers(no) } else { self.report(no).quorum }
     }
 
     /// Whether a quorum of the voters has answered the leader of a Raft group of this node recently.
-    pub fn quorum_answers(&self, no: u16) -> bool {
+    pub fn quorum_answers(&self, no: RaftGroup) -> bool {
         let limit = Duration::from_millis(self.quorum_timeout_ms());
         self.group(no).and_then(|g| g.quorum_age()).is_some_and(|age| age <= limit)
     }
@@ -188,8 +186,7 @@ impl Inner {
 
     /// Whether the disk of this node is full and others, which have space, should lead its groups.
     pub fn gives_way(&self) -> bool {
-        (META..=self.config.shards)
-            .any(|no| self.group(no).is_some_and(|group| group.another_should_lead()))
+        self.raft_groups().any(|no| self.group(no).is_some_and(|group| group.another_should_lead()))
     }
 
     pub fn is_disk_full(&self) -> bool {
@@ -204,6 +201,6 @@ impl Inner {
 impl Node {
     /// The id of the node that leads the group, as far as this node knows.
     pub fn leader(&self, group: &GroupId) -> Option<u64> {
-        self.0.leader(shard_of(group, self.0.config.shards) + 1)
+        self.0.leader(self.0.raft_group_of(group))
     }
 }

@@ -4,6 +4,7 @@ use crate::{
     config::NodeConfig,
     locks::lock,
     messages::status::{ClusterProblem, NodeProfile, NodeStatus},
+    raft_group::{META, RaftGroup},
     replica::{
         budget::NodeBudget,
         client_load::ClientLoad,
@@ -33,9 +34,6 @@ use tokio::{
     sync::{Notify, mpsc},
     task::JoinHandle,
 };
-
-/// The meta group. The Raft group of shard `s` is `s + 1`.
-pub const META: u16 = 0;
 
 /// The last status that a peer sent.
 #[derive(Clone, Debug)]
@@ -152,12 +150,25 @@ impl Inner {
         self.nodes().into_keys().filter(move |node| *node != this)
     }
 
-    pub fn group(&self, no: u16) -> Option<GroupHandle> {
-        self.raft.get()?.group(no)
+    pub fn raft_groups(&self) -> impl Iterator<Item = RaftGroup> + use<> {
+        (0..=self.config.shards).map(RaftGroup)
+    }
+
+    /// All Raft groups but the meta group.
+    pub fn shard_groups(&self) -> impl Iterator<Item = RaftGroup> + use<> {
+        (0..self.config.shards).map(RaftGroup::of)
+    }
+
+    pub fn raft_group_of(&self, group: &GroupId) -> RaftGroup {
+        RaftGroup::of(shard_of(group, self.config.shards))
+    }
+
+    pub fn group(&self, no: RaftGroup) -> Option<GroupHandle> {
+        self.raft.get()?.group(no.0)
     }
 
     /// Whether this node leads Raft group `no`.
-    pub fn leads(&self, no: u16) -> bool {
+    pub fn leads(&self, no: RaftGroup) -> bool {
         self.group(no).is_some_and(|g| g.status().is_leader)
     }
 
@@ -189,7 +200,7 @@ impl Inner {
 
     /// Starts the driver of a shard. An earlier one ends, because its queue is closed.
     pub fn start_driver(&self, shard: &Arc<SharedShard>) {
-        let Some(group) = self.group(shard.id + 1) else { return };
+        let Some(group) = self.group(RaftGroup::of(shard.id)) else { return };
         let (sender, requests) = mpsc::channel(QUEUE_CAPACITY);
         let driver = ShardDriver::new(
             self.config.node,

@@ -1,6 +1,7 @@
 //! When no quorum answered for a Raft group, as this node saw it. The groups themselves cannot store
 //! it: without a quorum nothing is committed.
 
+use crate::raft_group::RaftGroup;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The newest ones that are kept for each Raft group.
@@ -19,11 +20,11 @@ pub struct Outage {
 
 /// The outages of all Raft groups since the start of this node, oldest first.
 #[derive(Default)]
-pub struct Outages(pub BTreeMap<u16, VecDeque<Outage>>);
+pub struct Outages(pub BTreeMap<RaftGroup, VecDeque<Outage>>);
 
 impl Outages {
     /// Notes whether a quorum answers for a Raft group. If it has just stopped, that was at `since`.
-    pub fn note(&mut self, no: u16, has_quorum: bool, since: u64, now: u64) {
+    pub fn note(&mut self, no: RaftGroup, has_quorum: bool, since: u64, now: u64) {
         let outages = self.0.entry(no).or_default();
         let current = outages.back_mut().filter(|o| o.until_ms.is_none());
         match (has_quorum, current) {
@@ -50,8 +51,8 @@ mod tests {
     fn outages_are_kept_and_failovers_are_not() {
         let mut outages = Outages::default();
         let mut note = |has_quorum, now| {
-            outages.note(3, has_quorum, now - 1_000, now);
-            outages.0[&3].iter().map(|o| (o.from_ms, o.until_ms)).collect::<Vec<_>>()
+            outages.note(RaftGroup(3), has_quorum, now - 1_000, now);
+            outages.0[&RaftGroup(3)].iter().map(|o| (o.from_ms, o.until_ms)).collect::<Vec<_>>()
         };
         assert_eq!(note(true, 5_000), []);
         assert_eq!(note(false, 6_000), [(5_000, None)]);

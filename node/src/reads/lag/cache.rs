@@ -6,6 +6,7 @@ use crate::{
     messages::offsets::{
         GroupLag, GroupTotal, LagTotal, TopicOffsets, UnknownOffset, WantedOffsets,
     },
+    raft_group::RaftGroup,
     state::{
         inner::Inner,
         lag_cache::{LagCache, Reading},
@@ -85,7 +86,8 @@ pub async fn refresh_regularly(inner: Arc<Inner>) {
 impl Inner {
     /// The shards (from 0) that this node leads with a quorum.
     fn led_shards(&self) -> Vec<u16> {
-        (0..self.config.shards).filter(|s| self.leads(s + 1) && self.has_quorum(s + 1)).collect()
+        let led = self.shard_groups().filter(|no| self.leads(*no) && self.has_quorum(*no));
+        led.map(RaftGroup::shard).collect()
     }
 
     fn pass_load(&self, id: &GroupId) {

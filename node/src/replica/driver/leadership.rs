@@ -112,7 +112,7 @@ impl ShardDriver {
         let mut shard = self.shared.shard();
         shard.lead(self.node, term, now);
         tracing::debug!(shard = shard.id(), term, "leading the shard");
-        baton_raft::failpoint_sync!("shard about to be served", shard.id() + 1);
+        baton_raft::failpoint_sync!("shard about to be served", self.group.number());
     }
 }
 
