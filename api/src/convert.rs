@@ -367,7 +367,7 @@ pub fn history(r: core::HistoryRecord) -> api::HistoryRecord {
         silent_ms: r.silent_ms(),
         revision: r.revision,
         at_ms: r.at_ms,
-        kind: r.kind,
+        kind: r.kind.into(),
         cause: r.cause,
         member_id: r.member.map(String::from),
         moved: r.moved.into_iter().map(moved).collect(),

@@ -6,15 +6,12 @@ use crate::{
     load::Measured,
     panics,
     records::*,
-    replay,
-    replay::Violation,
+    replay::{self, Violation},
     timer::{Timer, Timing},
-    types::config::Limits,
-    types::ids::*,
-    types::load::LoadId,
-    types::state::*,
-    types::streams::StreamsMemory,
-    types::topics::Metadata,
+    types::{
+        config::Limits, history_kind::HistoryKind, ids::*, load::LoadId, state::*,
+        streams::StreamsMemory, topics::Metadata,
+    },
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -173,7 +170,7 @@ impl<'a> Draft<'a> {
         format!("{} requested a rebalance", self.administrator())
     }
     /// Raises the group epoch and records the reason in the history.
-    pub fn bump_epoch(&mut self, kind: &str, cause: String, member: Option<&MemberId>) {
+    pub fn bump_epoch(&mut self, kind: HistoryKind, cause: String, member: Option<&MemberId>) {
         let epoch = self.group().map_or(1, |g| g.epoch) + 1;
         let epoch = epoch.max(self.context.metadata.floors.group_epoch);
         self.add_record(Record::Epoch { epoch, time_ms: self.context.time_ms });
@@ -194,7 +191,7 @@ impl<'a> Draft<'a> {
         let cause = format!("every member has reached the target of epoch {}", g.epoch);
         self.add_record(Record::RebalanceCompleted);
         self.write(HistoryRecord {
-            kind: "stable".into(),
+            kind: HistoryKind::Stable,
             cause,
             took_ms: Some(took_ms),
             ..self.history_record()
@@ -202,13 +199,13 @@ impl<'a> Draft<'a> {
     }
     pub fn add_history(
         &mut self,
-        kind: &str,
+        kind: HistoryKind,
         cause: String,
         member: Option<&MemberId>,
         moved: Vec<Moved>,
     ) {
         self.write(HistoryRecord {
-            kind: kind.into(),
+            kind,
             cause,
             member: member.cloned(),
             moved,

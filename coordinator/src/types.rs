@@ -3,6 +3,7 @@ pub mod config;
 pub mod encoding;
 mod group_encoding;
 pub mod history;
+pub mod history_kind;
 pub mod ids;
 pub mod keys;
 mod kind;

@@ -7,10 +7,7 @@ use crate::{
     requests::forward::PeerCallError,
     state::inner::Inner,
 };
-use baton_coordinator::{
-    command::{Command, Request},
-    types::encoding::FeatureLevel,
-};
+use baton_coordinator::{command::Request, types::encoding::FeatureLevel};
 use baton_raft::NodeId;
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -25,12 +22,8 @@ const MAX_WAIT_MS: u64 = 3_600_000;
 
 /// How long the sender of a forwarded request waits. Its budget does not include a long poll.
 fn waiting_time(request: &Request) -> Duration {
-    let long_poll_ms = match &request.command {
-        Command::Heartbeat(heartbeat) => heartbeat.wait_ms,
-        _ => 0,
-    };
     let budget_ms = request.budget_ms.unwrap_or(DEFAULT_WAIT_MS);
-    Duration::from_millis(budget_ms.saturating_add(long_poll_ms).min(MAX_WAIT_MS))
+    Duration::from_millis(budget_ms.saturating_add(request.command.wait_ms()).min(MAX_WAIT_MS))
 }
 
 /// Executes a request of a peer and returns the encoded response.

@@ -188,7 +188,7 @@ async fn groups_are_listed_and_described_and_their_history_is_filtered() {
     let record = |revision, member: &str, p| HistoryRecord {
         revision,
         at_ms: 1,
-        kind: "expired".into(),
+        kind: baton_coordinator::types::history_kind::HistoryKind::Expired,
         cause: format!("{member} sent no heartbeat for its session of 15000 ms"),
         member: Some(member.into()),
         took_ms: None,

@@ -166,7 +166,7 @@ impl Backend for Fake {
         let record = HistoryRecord {
             revision: 3,
             at_ms: 4,
-            kind: "joined".into(),
+            kind: baton_coordinator::types::history_kind::HistoryKind::Joined,
             cause: "m joined".into(),
             member: Some("m".into()),
             moved: vec![],

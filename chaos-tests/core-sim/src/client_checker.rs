@@ -114,7 +114,7 @@ impl ClientChecker {
                 }
             }
             // The guarantee ends with the rebalance timeout, as for a member that is removed.
-            Record::History(h) if h.kind == "unreported" => {
+            Record::History(h) if h.kind.as_str() == "unreported" => {
                 h.member.iter().for_each(|member| self.removed(now, g, member));
             }
             Record::Deleted => {

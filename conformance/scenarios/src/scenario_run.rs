@@ -384,7 +384,7 @@ impl ScenarioRun {
     fn history(&mut self, r: &HistoryRecord) {
         let line = Line { at: self.now, who: "group".into(), what: self.names.text(&r.cause) };
         // A classic group records a join twice: as a join and as the reason of the rebalance.
-        let twice = r.kind == "rebalance" && self.lines.last() == Some(&line);
+        let twice = r.kind.as_str() == "rebalance" && self.lines.last() == Some(&line);
         if !twice && !matches!(r.kind.as_str(), "revoking" | "moved" | "assigned" | "stable") {
             self.lines.push(line);
         }

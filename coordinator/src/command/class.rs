@@ -14,8 +14,11 @@ enum Class {
     ClassicJoin,
     /// Any other request with which a member stays or leaves.
     Membership,
-    /// Stores offsets or keys.
-    Store,
+    /// Stores offsets or keys. `restores`: it needs no fencing token, as in a backup.
+    Store {
+        creates: bool,
+        restores: bool,
+    },
     /// Any other change to an existing group.
     Change,
 }
@@ -32,8 +35,15 @@ impl Command {
             StreamsHeartbeat(h) => Class::Heartbeat { joins: h.epoch == 0 },
             Classic(C::Join(_)) => Class::ClassicJoin,
             Leave(_) | Classic(C::Sync(_) | C::Heartbeat(_) | C::Leave(_)) => Class::Membership,
-            Commit(_) | KafkaCommit(_) | Classic(C::Commit(_)) | Keys(K::Change(_)) => Class::Store,
-            Keys(K::Commit { .. }) | DeleteOffsets { .. } | DeleteGroup { .. } => Class::Change,
+            Commit(c) => Class::Store { creates: true, restores: c.member.is_none() },
+            Keys(K::Change(_)) => Class::Store { creates: true, restores: true },
+            Keys(K::Commit { commit: c, .. }) => {
+                Class::Store { creates: false, restores: c.member.is_none() }
+            }
+            KafkaCommit(_) | Classic(C::Commit(_)) => {
+                Class::Store { creates: true, restores: false }
+            }
+            DeleteOffsets { .. } | DeleteGroup { .. } => Class::Change,
             RemoveMember { .. } | Repair | Rebalance => Class::Change,
             Pause { .. } | Resume | Drain(_) => Class::Change,
         }
@@ -44,10 +54,22 @@ impl Command {
         matches!(self.class(), Class::Heartbeat { joins: true })
     }
 
+    /// Whether a member joins by one of Kafka's protocols.
+    pub fn is_kafka_join(&self) -> bool {
+        matches!(self.class(), Class::Heartbeat { joins: true } | Class::ClassicJoin)
+            && !matches!(self, Command::Heartbeat(_))
+    }
+
+    /// Whether it is accepted before a restored cluster has its counters (`safety.md` 16).
+    pub fn restores_backup(&self) -> bool {
+        matches!(self.class(), Class::Store { restores: true, .. })
+    }
+
     /// Whether it can create its group.
     pub fn creates_group(&self) -> bool {
         match self.class() {
-            Class::Heartbeat { .. } | Class::ClassicJoin | Class::Store => true,
+            Class::Heartbeat { .. } | Class::ClassicJoin => true,
+            Class::Store { creates, .. } => creates,
             Class::Lookup | Class::Query | Class::Membership | Class::Change => false,
         }
     }
@@ -56,7 +78,7 @@ impl Command {
     pub fn needs_space(&self) -> bool {
         match self.class() {
             Class::Heartbeat { joins } => joins,
-            Class::ClassicJoin | Class::Store | Class::Change => true,
+            Class::ClassicJoin | Class::Store { .. } | Class::Change => true,
             Class::Lookup | Class::Query | Class::Membership => false,
         }
     }

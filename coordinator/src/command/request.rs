@@ -117,10 +117,9 @@ impl Command {
         }
     }
 
-    /// Whether a member joins by one of Kafka's protocols.
-    pub fn is_kafka_join(&self) -> bool {
-        self.kafka_heartbeat_epoch() == Some(0)
-            || matches!(self, Command::Classic(ClassicCommand::Join(_)))
+    /// How long the response may wait as a long poll. Only HTTP heartbeats can say so.
+    pub fn wait_ms(&self) -> Millis {
+        if let Command::Heartbeat(h) = self { h.wait_ms } else { 0 }
     }
 }
 

@@ -14,7 +14,7 @@ use crate::{
     },
     draft::Draft,
     records::*,
-    types::{classic::*, ids::*, state::*, topics::Metadata},
+    types::{classic::*, history_kind::HistoryKind, ids::*, state::*, topics::Metadata},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -115,7 +115,7 @@ pub fn upgrade(draft: &mut Draft, group: &GroupId, epoch: Epoch) -> Result<bool,
     // record the topic ids.
     drop_offsets_of_deleted_topics(draft);
     draft.add_history(
-        "converted",
+        HistoryKind::Converted,
         format!(
             "a consumer member joined: the group with {count} classic members is a consumer group \
              now"
@@ -136,7 +136,7 @@ pub fn bump_if_unassigned(draft: &mut Draft, unresolved: bool) {
     let Some(g) = draft.group().filter(|g| g.epoch == g.target_epoch) else { return };
     if g.epoch == 0 {
         return draft.bump_epoch(
-            "converted",
+            HistoryKind::Converted,
             "the group was converted before its first generation".into(),
             None,
         );
@@ -157,7 +157,7 @@ pub fn bump_if_unassigned(draft: &mut Draft, unresolved: bool) {
         .any(|p| !assigned_partitions.contains(&p))
     {
         draft.bump_epoch(
-            "converted",
+            HistoryKind::Converted,
             "the last classic assignment left partitions without an owner".into(),
             None,
         );
@@ -268,14 +268,14 @@ pub fn downgrade(draft: &mut Draft, because: Option<&str>) -> bool {
         .or((!settled).then_some("not every member has reached the target of the consumer group"));
     draft.add_record(Record::Classic(Box::new(ClassicRecord::Downgraded(Box::new(downgraded)))));
     draft.add_history(
-        "converted",
+        HistoryKind::Converted,
         "the last consumer member left: the group is a classic group now".into(),
         None,
         Vec::new(),
     );
     if let Some(reason) = because {
         draft.add_record(Record::Classic(Box::new(ClassicRecord::Preparing)));
-        draft.add_history("rebalance", reason.into(), None, Vec::new());
+        draft.add_history(HistoryKind::Rebalance, reason.into(), None, Vec::new());
     }
     true
 }

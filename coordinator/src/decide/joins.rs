@@ -4,7 +4,7 @@
 use crate::{
     draft::Draft,
     records::*,
-    types::{ids::*, state::*},
+    types::{history_kind::HistoryKind, ids::*, state::*},
 };
 
 /// Adds a member of one of Kafka's protocols. The records that follow give it its metadata and its
@@ -41,7 +41,12 @@ pub fn regrant_partitions(draft: &mut Draft, id: &MemberId) {
     let Some(m) = draft.member(id).filter(|m| !m.assigned.is_empty()) else { return };
     let (revision, tokens) = new_tokens(draft, m);
     draft.add_record(Record::Regranted { member: id.clone(), revision, tokens });
-    draft.add_history("rejoined", format!("{id} rejoined with epoch 0"), Some(id), Vec::new());
+    draft.add_history(
+        HistoryKind::Rejoined,
+        format!("{id} rejoined with epoch 0"),
+        Some(id),
+        Vec::new(),
+    );
 }
 
 /// A static member returns: the new process receives the partitions of its place under new tokens.
@@ -71,7 +76,7 @@ pub fn replace_static_member(
         session_ms,
     })));
     draft.add_history(
-        "returned",
+        HistoryKind::Returned,
         format!("{new} returned in the place of {old}"),
         Some(new),
         Vec::new(),

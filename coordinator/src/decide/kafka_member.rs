@@ -10,7 +10,7 @@ use crate::{
     draft::{Draft, Effect},
     records::*,
     timer::Timer,
-    types::{ids::*, shared::Shared, state::*},
+    types::{history_kind::HistoryKind, ids::*, shared::Shared, state::*},
 };
 
 /// The epoch of a member that leaves.
@@ -234,7 +234,7 @@ pub fn leave(draft: &mut Draft, group: &GroupId, h: &Sender) -> Result<Response,
             group,
             h.member,
             Removal::stopped(m),
-            "left",
+            HistoryKind::Left,
             format!("{} left", h.member),
         ),
         (false, true) => {}

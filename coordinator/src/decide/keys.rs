@@ -14,7 +14,7 @@ use crate::{
     command::*,
     draft::Draft,
     records::{KeysChanged, Record},
-    types::{encoding::FeatureLevel, ids::*, keys::*, state::*},
+    types::{encoding::FeatureLevel, history_kind::HistoryKind, ids::*, keys::*, state::*},
 };
 
 /// Refuses what needs feature level 5 while a node may run a version that cannot read it.
@@ -106,7 +106,7 @@ fn record_change(
     };
     let texts: Vec<String> = parts.iter().filter(|(_, k)| k.count > 0).map(describe).collect();
     draft.add_record(Record::Keys(Box::new(record)));
-    draft.bump_epoch("keys", format!("{sender} {}", texts.join("; ")), None);
+    draft.bump_epoch(HistoryKind::Keys, format!("{sender} {}", texts.join("; ")), None);
     draft.name_keys(parts.iter().flat_map(|(_, keys)| keys.first.iter().cloned()));
     refresh_metadata(draft, group, Bump::Done);
 }

@@ -9,7 +9,7 @@ use crate::{
     draft::{Draft, Effect},
     load::{History, OpenSlot},
     reconcile::MOVED_MAX,
-    types::{ids::*, load::*, state::*, topics::Metadata},
+    types::{history_kind::HistoryKind, ids::*, load::*, state::*, topics::Metadata},
 };
 use std::sync::Arc;
 
@@ -56,12 +56,12 @@ pub fn record_moves(draft: &mut Draft, moves: &[LoadMove]) {
     draft.effects.push(Effect::NoteMoves(left));
     let (explained, others) = moves.split_at(moves.len().min(EXPLAINED_MAX));
     for x in explained {
-        draft.add_history("load", x.to_string(), x.moved.from.as_ref(), Vec::new());
+        draft.add_history(HistoryKind::Load, x.to_string(), x.moved.from.as_ref(), Vec::new());
         draft.name_planned(vec![x.moved.clone()]);
     }
     if !others.is_empty() {
         let cause = format!("{} more partitions move by load", others.len());
-        draft.add_history("load", cause, None, Vec::new());
+        draft.add_history(HistoryKind::Load, cause, None, Vec::new());
         draft.name_planned(others.iter().take(MOVED_MAX).map(|x| x.moved.clone()).collect());
     }
 }

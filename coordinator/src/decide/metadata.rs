@@ -8,7 +8,7 @@ use super::{
 use crate::{
     draft::Draft,
     records::{Reconciled, Record},
-    types::{ids::*, state::*, topics::Metadata},
+    types::{history_kind::HistoryKind, ids::*, state::*, topics::Metadata},
 };
 use std::collections::BTreeSet;
 
@@ -38,7 +38,7 @@ pub fn metadata_is_current(draft: &Draft, group: &GroupId, topics: &BTreeSet<Top
 pub fn start_rebalance(
     draft: &mut Draft,
     group: &GroupId,
-    kind: &str,
+    kind: HistoryKind,
     cause: String,
     member: Option<&MemberId>,
 ) {
@@ -69,7 +69,7 @@ pub fn refresh_metadata(draft: &mut Draft, group: &GroupId, bump: Bump<'_>) {
         && let Some(cause) =
             topics.or(settings).or_else(|| changed_input(draft.group()?, image, limits))
     {
-        draft.bump_epoch("metadata", cause, None);
+        draft.bump_epoch(HistoryKind::Metadata, cause, None);
     }
 }
 

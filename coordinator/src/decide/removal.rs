@@ -13,6 +13,7 @@ use crate::{
     records::Record,
     types::{
         history::{session_expired, taken_over},
+        history_kind::HistoryKind,
         ids::*,
         state::*,
     },
@@ -51,7 +52,7 @@ pub fn partitions_of(m: &Member) -> Vec<Partition> {
 pub fn record_static_leave(draft: &mut Draft, member: &MemberId) {
     draft.add_record(Record::StaticMemberLeft { member: member.clone() });
     let cause = format!("{member} left temporarily and keeps its place");
-    draft.add_history("away", cause, Some(member), Vec::new());
+    draft.add_history(HistoryKind::Away, cause, Some(member), Vec::new());
 }
 
 /// An administrator removes a member, which may still be running.
@@ -64,7 +65,7 @@ pub fn remove(
     let removal =
         Removal::unannounced(g.members.get(member).ok_or_else(|| unknown_member(member))?);
     let cause = format!("{} removed {member}", draft.administrator());
-    remove_and_rebalance(draft, group, member, removal, "removed", cause);
+    remove_and_rebalance(draft, group, member, removal, HistoryKind::Removed, cause);
     Ok(Response::Removed)
 }
 
@@ -73,7 +74,7 @@ pub fn expire_session(draft: &mut Draft, group: &GroupId, member: &MemberId) {
     let Some(m) = draft.member(member) else { return };
     let cause = session_expired(member, m.session_enforced_ms);
     let removal = Removal::stopped(m);
-    remove_and_rebalance(draft, group, member, removal, "expired", cause);
+    remove_and_rebalance(draft, group, member, removal, HistoryKind::Expired, cause);
 }
 
 /// The text of the history for a Kafka member that has lost its connection.
@@ -86,7 +87,7 @@ pub fn expire_disconnected(draft: &mut Draft, group: &GroupId, member: &MemberId
     let Some(m) = draft.member(member) else { return };
     let removal = Removal::stopped(m);
     let cause = disconnected(member, after_ms);
-    remove_and_rebalance(draft, group, member, removal, "expired", cause);
+    remove_and_rebalance(draft, group, member, removal, HistoryKind::Expired, cause);
 }
 
 /// The member's long poll was aborted, and no heartbeat has followed. Its lease may still be valid,
@@ -98,7 +99,7 @@ pub fn take_over(draft: &mut Draft, group: &GroupId, member: &MemberId) {
     let m = draft.member(member).filter(|m| after_ms > 0 && m.instance_id.is_none());
     let Some(removal) = m.map(Removal::stopped) else { return };
     let cause = taken_over(member, after_ms);
-    remove_and_rebalance(draft, group, member, removal, "takeover", cause);
+    remove_and_rebalance(draft, group, member, removal, HistoryKind::Takeover, cause);
 }
 
 /// The member did not confirm a revocation in time. It still sends heartbeats, so it may be using
@@ -123,7 +124,7 @@ pub fn expire_rebalance(
         format!("{member} did not confirm a revocation within {} ms", m.rebalance_timeout_ms);
     let removal = Removal::unannounced(m);
     if !release_untaken(draft, member) {
-        remove_and_rebalance(draft, group, member, removal, "fenced", cause);
+        remove_and_rebalance(draft, group, member, removal, HistoryKind::Fenced, cause);
     }
 }
 
@@ -155,7 +156,7 @@ pub fn remove_and_rebalance(
     group: &GroupId,
     member: &MemberId,
     removal: Removal,
-    kind: &str,
+    kind: HistoryKind,
     cause: String,
 ) {
     let consumer = remove_member(draft, member, removal);
@@ -178,7 +179,11 @@ pub fn replace_http_member(draft: &mut Draft, holder: &MemberId, new: &MemberId)
     let Some(m) = draft.member(holder) else { return };
     let removal = Removal::stopped(m);
     remove_member(draft, holder, removal);
-    draft.bump_epoch("replaced", format!("{new} replaces {holder}, which has left"), Some(new));
+    draft.bump_epoch(
+        HistoryKind::Replaced,
+        format!("{new} replaces {holder}, which has left"),
+        Some(new),
+    );
 }
 
 /// Starts one rebalance for all members removed by a command. `consumer`: one of them was no classic
@@ -191,7 +196,7 @@ pub fn rebalance_after_removal(
     group: &GroupId,
     first: &MemberId,
     consumer: bool,
-    kind: &str,
+    kind: HistoryKind,
     cause: String,
 ) {
     if consumer && conversion::downgrade(draft, Some(&cause)) {
@@ -209,5 +214,5 @@ pub fn release_holds(draft: &mut Draft, holds: Vec<(Partition, FencingToken)>, w
         draft.add_record(Record::HoldReleased { partition, token });
     }
     let cause = format!("{count} held partitions are released: {why}");
-    draft.add_history("hold-released", cause, None, Vec::new());
+    draft.add_history(HistoryKind::HoldReleased, cause, None, Vec::new());
 }

@@ -4,7 +4,7 @@ use super::topics::classic_subscriptions;
 use crate::{
     draft::Draft,
     records::Record,
-    types::{classic::ClassicPhase, ids::*, state::*, topics::Metadata},
+    types::{classic::ClassicPhase, history_kind::HistoryKind, ids::*, state::*, topics::Metadata},
 };
 
 /// The retention time of the group's offsets, ms.
@@ -33,7 +33,7 @@ pub fn expire_offsets(draft: &mut Draft, group: &GroupId) {
     let partitions: Vec<Partition> = expired(g, before).into_iter().cloned().collect();
     if !partitions.is_empty() {
         draft.add_history(
-            "offsets-expired",
+            HistoryKind::OffsetsExpired,
             format!(
                 "{} offsets expired {} minutes after their commit",
                 partitions.len(),

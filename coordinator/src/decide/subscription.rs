@@ -12,7 +12,10 @@ use crate::{
     command::GroupError,
     draft::Draft,
     records::*,
-    types::{config::Limits, ids::*, state::*, streams::StreamsMetadata, upcoming::Profile},
+    types::{
+        config::Limits, history_kind::HistoryKind, ids::*, state::*, streams::StreamsMetadata,
+        upcoming::Profile,
+    },
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -216,7 +219,7 @@ pub fn apply_resolved_regexes(
         && draft.group().is_some_and(|g| current_topics(g, image) != g.topics);
     if changed {
         let cause = "the regular expressions match other topics".into();
-        start_rebalance(draft, group, "subscription", cause, None);
+        start_rebalance(draft, group, HistoryKind::Subscription, cause, None);
     } else if draft.group().is_some_and(|g| g.members.values().any(|m| m.is_classic())) {
         conversion::bump_if_unassigned(draft, false);
     }

@@ -12,7 +12,10 @@ use crate::{
     },
     draft::Draft,
     records::{Record, TargetChanged},
-    types::{config::Limits, encoding::FeatureLevel, ids::*, state::*, topics::Metadata},
+    types::{
+        config::Limits, encoding::FeatureLevel, history_kind::HistoryKind, ids::*, state::*,
+        topics::Metadata,
+    },
 };
 use std::collections::BTreeMap;
 
@@ -59,7 +62,7 @@ fn bump_if_input_changed(draft: &mut Draft) {
     let (image, limits) = (draft.context.metadata, draft.context.limits);
     let cause = draft.group().and_then(|g| changed_input(g, image, limits));
     if let Some(cause) = cause {
-        draft.bump_epoch("metadata", cause, None);
+        draft.bump_epoch(HistoryKind::Metadata, cause, None);
     }
 }
 
@@ -72,7 +75,7 @@ pub fn update_target(draft: &mut Draft) {
     }
     if draft.context.may_assign && draft.group().is_some_and(Group::can_continue_moves) {
         let cause = "the limit on moves kept the last target from being balanced".into();
-        draft.bump_epoch("balancing", cause, None);
+        draft.bump_epoch(HistoryKind::Balancing, cause, None);
     }
     compute_target(draft);
     // A group that was converted before its first generation starts at epoch 0. No member may be
@@ -86,7 +89,7 @@ pub fn update_target(draft: &mut Draft) {
             inputs: TargetInputs::default(),
         });
         draft.bump_epoch(
-            "converted",
+            HistoryKind::Converted,
             "the group was converted before its first generation; its first target follows".into(),
             None,
         );
@@ -195,7 +198,7 @@ fn fill_places(draft: &mut Draft) {
     }
     for (from, to) in taken {
         let cause = format!("{to} takes the place of {from} during the pause");
-        draft.add_history("place_taken", cause, Some(&to), Vec::new());
+        draft.add_history(HistoryKind::PlaceTaken, cause, Some(&to), Vec::new());
         draft.add_record(Record::PlaceTaken { from, to });
     }
 }
@@ -210,7 +213,7 @@ pub fn apply_moves_by_load(draft: &mut Draft, epoch: Epoch, target: &NextTarget)
             && draft.context.room.fits_partitions(g, partitions)
     };
     if draft.group().filter(is_current).is_some() && !draft.image_is_behind() {
-        draft.bump_epoch("balancing", "the measured load is uneven".into(), None);
+        draft.bump_epoch(HistoryKind::Balancing, "the measured load is uneven".into(), None);
         apply_computed_target(draft, draft.group().map_or(epoch, |g| g.epoch), target);
     }
 }

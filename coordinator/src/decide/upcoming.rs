@@ -9,7 +9,10 @@ use crate::{
     reconcile::MOVED_MAX,
     records::*,
     timer::Timer,
-    types::{history::Moved, ids::*, shared::PartitionSet, state::*, upcoming::*},
+    types::{
+        history::Moved, history_kind::HistoryKind, ids::*, shared::PartitionSet, state::*,
+        upcoming::*,
+    },
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,7 +50,7 @@ pub fn record_planned(draft: &mut Draft, planned: &Planned, outdated: &OutdatedT
         draft.add_record(Record::Upcoming(Box::new(change)));
         if !waiting.is_empty() {
             let cause = format!("{member} prepares {names} while the current owners keep working");
-            draft.add_history("preparing", cause, Some(&member), Vec::new());
+            draft.add_history(HistoryKind::Preparing, cause, Some(&member), Vec::new());
             draft.name_planned(moved);
         }
     }
@@ -129,7 +132,7 @@ pub fn move_prepared(draft: &mut Draft, member: Option<&MemberId>) {
     }
     let inputs = g.target_inputs.clone();
     let cause = format!("the preparation of {} has finished: the move follows", g.labels(&moving));
-    draft.bump_epoch("prepared", cause, member);
+    draft.bump_epoch(HistoryKind::Prepared, cause, member);
     // A partition on its way to a standby is not assigned yet. The next target finds its place, and
     // ends the standby's preparation.
     if has_all_holders {
@@ -162,8 +165,8 @@ pub fn record_failed(draft: &mut Draft, id: &MemberId, failed: Vec<Partition>, r
     let reason = reason.replace(char::is_control, " ");
     let mut history = Vec::new();
     for (kind, partitions, what) in [
-        ("cold", moves, "gets a cold move of"),
-        ("standby_failed", standbys, "cannot stand by for"),
+        (HistoryKind::Cold, moves, "gets a cold move of"),
+        (HistoryKind::StandbyFailed, standbys, "cannot stand by for"),
     ] {
         let named = |p: &Partition| Moved::new(g, p, g.working_member(p), Some(id));
         let named: Vec<Moved> = partitions.iter().take(MOVED_MAX).map(named).collect();

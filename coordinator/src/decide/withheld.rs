@@ -7,7 +7,7 @@ use crate::{
     budget::GROUP_PARTITIONS_MAX,
     draft::Draft,
     footprint,
-    types::{ids::*, state::Group},
+    types::{history_kind::HistoryKind, ids::*, state::Group},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -50,5 +50,5 @@ pub fn explain_withheld(draft: &mut Draft) {
             .into()
     };
     let cause = format!("no member gets {missing} partitions: {cause}");
-    draft.add_history("withheld", cause, None, Vec::new());
+    draft.add_history(HistoryKind::Withheld, cause, None, Vec::new());
 }

@@ -8,7 +8,7 @@ use crate::{
     draft::{Draft, Effect},
     records::{Reconciled, Record},
     timer::Timer,
-    types::{encoding::FeatureLevel, ids::*, state::*},
+    types::{encoding::FeatureLevel, history_kind::HistoryKind, ids::*, state::*},
 };
 
 /// Marks the member's grants from this revision on as unseen.
@@ -73,7 +73,7 @@ pub fn release_untaken(draft: &mut Draft, id: &MemberId) -> bool {
 
 fn record_timeout(draft: &mut Draft, id: &MemberId, count: usize) {
     let cause = format!("{id} did not report {count} partitions within its rebalance timeout");
-    draft.add_history("unreported", cause, Some(id), Vec::new());
+    draft.add_history(HistoryKind::Unreported, cause, Some(id), Vec::new());
 }
 
 /// Whether responses repeat the assignment, because a rebalance may be waiting for its report.

@@ -3,7 +3,7 @@
 use crate::{
     draft::Draft,
     records::{Reconciled, Record},
-    types::{history::Moved, ids::*, state::*},
+    types::{history::Moved, history_kind::HistoryKind, ids::*, state::*},
 };
 
 /// The part of a member's target that it can have now, in order.
@@ -87,13 +87,13 @@ pub fn record_step(draft: &mut Draft, id: &MemberId, step: Reconciled) {
     draft.add_record(Record::Reconciled(Box::new(step)));
     if revoked > 0 {
         let cause = format!("{revoked} partitions are revoked from {id}");
-        draft.add_history("revoking", cause, Some(id), Vec::new());
+        draft.add_history(HistoryKind::Revoking, cause, Some(id), Vec::new());
     }
     if !moved.is_empty() {
         let mut cause = format!("{id} moved towards the target");
         if count > MOVED_MAX {
             cause += &format!(": {count} partitions, of which {MOVED_MAX} are listed");
         }
-        draft.add_history("moved", cause, Some(id), moved);
+        draft.add_history(HistoryKind::Moved, cause, Some(id), moved);
     }
 }

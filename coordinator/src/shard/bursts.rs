@@ -4,6 +4,7 @@
 //! next one would replace it before they have confirmed. Partitions keep their owners meanwhile.
 
 use super::*;
+use crate::types::history_kind::HistoryKind;
 
 /// This many joins since the last target are a burst.
 const BURST_FROM: u64 = 50;
@@ -32,7 +33,7 @@ impl Burst {
         // The history record after an epoch names its cause.
         for pair in records.windows(2) {
             match pair {
-                [Record::Epoch { .. }, Record::History(h)] if h.kind == "joined" => {
+                [Record::Epoch { .. }, Record::History(h)] if h.kind == HistoryKind::Joined => {
                     self.joined_at = None
                 }
                 [Record::Epoch { .. }, _] => self.urgent_epoch = g.epoch,

@@ -4,7 +4,10 @@ use super::{leader_state::*, long_polls::respond_or_wait, timer_updates::*, *};
 use crate::{
     footprint,
     replay::{BatchOutcome, HistoryChange},
-    types::encoding::{self, FeatureLevel},
+    types::{
+        encoding::{self, FeatureLevel},
+        history_kind::HistoryKind,
+    },
 };
 
 impl Shard {
@@ -41,7 +44,7 @@ impl Shard {
                 self.stats.commits += count(|r| matches!(r, Record::Offset { .. }));
                 self.stats.rebalances += count(|r| matches!(r, Record::Epoch { .. }));
                 self.stats.expired +=
-                    count(|r| matches!(r, Record::History(h) if h.kind == "expired"));
+                    count(|r| matches!(r, Record::History(h) if h.kind == HistoryKind::Expired));
             }
             BatchOutcome::Skipped => self.stats.skipped += 1,
             BatchOutcome::Quarantined(_) => self.stats.refused_batches += 1,

@@ -1,6 +1,8 @@
 //! The history of a group: why and when it changed.
 
-use super::{encoding::since_v0_3, ids::*, shared_map::SharedMap, state::Group};
+use super::{
+    encoding::since_v0_3, history_kind::HistoryKind, ids::*, shared_map::SharedMap, state::Group,
+};
 use serde::{Deserialize, Serialize};
 
 /// One change of a group.
@@ -10,9 +12,7 @@ pub struct HistoryRecord {
     pub revision: u64,
     /// The wall clock of the leader that decided the change, ms.
     pub at_ms: u64,
-    /// `joined`, `left`, `expired`, `removed`, `fenced`, `subscription`, `metadata`, `moved` and so
-    /// on.
-    pub kind: String,
+    pub kind: HistoryKind,
     /// The reason as a sentence for operators.
     pub cause: String,
     pub member: Option<MemberId>,
@@ -48,9 +48,9 @@ pub fn taken_over(member: &MemberId, timeout_ms: u64) -> String {
 impl HistoryRecord {
     /// How long the member was silent, if the record says that it was removed for that.
     pub fn silent_ms(&self) -> Option<u64> {
-        let separator = match self.kind.as_str() {
-            "expired" => SILENT_FOR,
-            "takeover" => CLOSED_FOR,
+        let separator = match self.kind {
+            HistoryKind::Expired => SILENT_FOR,
+            HistoryKind::Takeover => CLOSED_FOR,
             _ => return None,
         };
         let (_, length) = self.cause.rsplit_once(separator)?;
@@ -102,7 +102,8 @@ mod tests {
     use super::*;
 
     fn silent_ms(kind: &str, cause: &str) -> Option<u64> {
-        HistoryRecord { kind: kind.into(), cause: cause.into(), ..Default::default() }.silent_ms()
+        HistoryRecord { kind: kind.to_string().into(), cause: cause.into(), ..Default::default() }
+            .silent_ms()
     }
 
     #[test]

@@ -28,7 +28,7 @@ fn join(name: &str, topics: &[&str]) -> Command {
 }
 
 fn withheld(w: &ShardHarness) -> Vec<&str> {
-    w.history.values().filter(|h| h.kind == "withheld").map(|h| h.cause.as_str()).collect()
+    w.history.values().filter(|h| h.kind.as_str() == "withheld").map(|h| h.cause.as_str()).collect()
 }
 
 /// A command that adds state, with its group, for the number of a repetition.

@@ -34,7 +34,7 @@ fn a_member_without_a_connection_dies_before_its_session_ends() {
     w.advance(1);
     assert!(!has_members(&w));
     let cause = "the connection of a closed, and it did not return within 15000 ms";
-    assert!(w.history.values().any(|h| h.kind == "expired" && h.cause == cause));
+    assert!(w.history.values().any(|h| h.kind.as_str() == "expired" && h.cause == cause));
 }
 
 #[test]
@@ -130,7 +130,8 @@ fn a_classic_member_keeps_its_session_unless_the_group_sets_the_timeout() {
         w.advance(1);
         assert!(!has_members(&w), "{setting:?}");
         let cause = format!("did not return within {ends_after_ms} ms");
-        let names_it = w.history.values().any(|h| h.kind == "expired" && h.cause.ends_with(&cause));
+        let names_it =
+            w.history.values().any(|h| h.kind.as_str() == "expired" && h.cause.ends_with(&cause));
         assert_eq!(names_it, setting.is_some());
     }
 }

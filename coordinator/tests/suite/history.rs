@@ -84,7 +84,7 @@ fn history_names_the_old_and_new_owner_of_a_partition() {
         "{moved:?}"
     );
     assert_eq!(
-        w.history.values().filter(|r| r.kind == "revoking").count(),
+        w.history.values().filter(|r| r.kind.as_str() == "revoking").count(),
         1,
         "one record for one revocation"
     );
@@ -100,9 +100,10 @@ fn history_has_the_duration_of_each_rebalance() {
     let (began, epoch) = (w.now.wall_us / 1000, w.group().epoch);
     w.join(&mut b);
     w.advance(1_000);
-    let before = w.history.values().filter(|h| h.kind == "stable").count();
+    let before = w.history.values().filter(|h| h.kind.as_str() == "stable").count();
     w.settle(&mut [&mut a, &mut b]);
-    let all: Vec<&HistoryRecord> = w.history.values().filter(|h| h.kind == "stable").collect();
+    let all: Vec<&HistoryRecord> =
+        w.history.values().filter(|h| h.kind.as_str() == "stable").collect();
     assert_eq!(all.len(), before + 1, "one record for each rebalance");
     let last = all.iter().max_by_key(|h| h.revision).expect("a record");
     assert!(last.cause.contains(&format!("epoch {}", epoch + 1)), "{last:?}");
@@ -111,7 +112,7 @@ fn history_has_the_duration_of_each_rebalance() {
     w.advance(5_000);
     w.renew(&mut a);
     assert_eq!(
-        w.history.values().filter(|h| h.kind == "stable").count(),
+        w.history.values().filter(|h| h.kind.as_str() == "stable").count(),
         before + 1,
         "no new record"
     );

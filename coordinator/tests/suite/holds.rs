@@ -203,7 +203,7 @@ fn holds_of_one_member_end_together() {
     assert_eq!(w.group().holds.len(), held, "held for one session after the second removal");
     w.advance(1_100);
     assert!(w.group().holds.is_empty());
-    let released = w.history.values().filter(|h| h.kind == "hold-released").count();
+    let released = w.history.values().filter(|h| h.kind.as_str() == "hold-released").count();
     assert_eq!((released, w.history.len() - before), (2, 1), "{:?}", w.history.values().last());
 }
 

@@ -65,7 +65,7 @@ impl Team {
         p
     }
     fn moves(&self) -> Vec<&HistoryRecord> {
-        self.w.history.values().filter(|h| h.kind == "load").collect()
+        self.w.history.values().filter(|h| h.kind.as_str() == "load").collect()
     }
 }
 
@@ -327,7 +327,10 @@ fn consume(speed: f64, stuck: Option<i32>) -> (f64, usize) {
         w.shard.note_offsets(&GROUP.into(), reading);
     }
     let lags = (0..).zip(committed).filter(|(p, _)| Some(*p) != stuck).map(|(_, at)| end - at);
-    (lags.fold(0.0, f64::max) / RATE, w.history.values().filter(|h| h.kind == "load").count())
+    (
+        lags.fold(0.0, f64::max) / RATE,
+        w.history.values().filter(|h| h.kind.as_str() == "load").count(),
+    )
 }
 
 #[test]

@@ -15,7 +15,9 @@ fn silent_member_expires_exactly_after_its_session() {
     // KAFKA-20442: the target epoch of an empty group equals its group epoch.
     assert!(w.group().members.is_empty());
     assert_eq!((w.group().state(), w.group().target_epoch), (GroupState::Empty, w.group().epoch));
-    assert!(w.history.values().any(|h| h.kind == "expired" && h.cause.contains("15000 ms")));
+    assert!(
+        w.history.values().any(|h| h.kind.as_str() == "expired" && h.cause.contains("15000 ms"))
+    );
 }
 
 /// The timeout changes from 15 s to 3 s. A lease under the old one may still be valid.
@@ -174,7 +176,7 @@ fn kafka_members_get_the_session_timeout_of_the_group() {
     let mut k = KafkaMember::new("k", &["t"]);
     w.join_kafka(&mut k);
     assert!(
-        w.history.values().any(|h| h.kind == "joined" && h.cause == "k joined"),
+        w.history.values().any(|h| h.kind.as_str() == "joined" && h.cause == "k joined"),
         "{:?}",
         w.history
     );
@@ -194,7 +196,9 @@ fn kafka_members_get_the_session_timeout_of_the_group() {
     })
     .expect("accepted");
     assert!(
-        w.history.values().any(|h| h.kind == "subscription" && h.cause.starts_with("k changed")),
+        w.history
+            .values()
+            .any(|h| h.kind.as_str() == "subscription" && h.cause.starts_with("k changed")),
         "{:?}",
         w.history
     );

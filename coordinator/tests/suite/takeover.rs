@@ -68,7 +68,7 @@ fn others_get_the_partitions_after_the_timeout() {
     p.w.advance(TIMEOUT_MS - 1);
     assert_eq!(p.w.group().members.len(), 4);
     p.w.advance(1);
-    let record = p.w.history.values().find(|h| h.kind == "takeover").unwrap();
+    let record = p.w.history.values().find(|h| h.kind.as_str() == "takeover").unwrap();
     assert_eq!((record.member.clone(), record.silent_ms()), (Some("m0".into()), Some(TIMEOUT_MS)));
     assert_eq!((p.w.group().members.len(), p.w.group().owners.len()), (3, 8));
     let returned = p.w.heartbeat(p.members[0].heartbeat_request());

@@ -76,7 +76,7 @@ pub fn prepare(w: &mut ShardHarness, all: &mut [&mut Worker]) {
 }
 
 fn causes(w: &ShardHarness, kind: &str) -> Vec<String> {
-    w.history.values().filter(|h| h.kind == kind).map(|h| h.cause.clone()).collect()
+    w.history.values().filter(|h| h.kind.as_str() == kind).map(|h| h.cause.clone()).collect()
 }
 
 /// Member a works on four partitions, and b is asked to prepare two of them.

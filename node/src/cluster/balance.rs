@@ -8,6 +8,7 @@ use crate::{
         status::NodeStatus,
     },
     placement,
+    raft_group::RaftGroup,
     requests::forward,
     state::inner::Inner,
 };

@@ -1,12 +1,9 @@
 //! Pins the bytes of the messages that nodes exchange outside Raft.
 
-use crate::{
-    health::status,
-    messages::{
-        peer::{PeerRequest, PeerResponse, decode, encode},
-        queries::{LagQuery, ShardQuery},
-        status::{NodeDetails, NodeStatus, Phase, ShardReport},
-    },
+use crate::messages::{
+    peer::{PeerRequest, PeerResponse, decode, encode},
+    queries::{LagQuery, ShardQuery},
+    status::{NodeDetails, NodeStatus, Phase, ShardReport},
 };
 use baton_coordinator::{
     command::{

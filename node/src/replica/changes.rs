@@ -143,7 +143,7 @@ mod tests {
         let record = HistoryRecord {
             revision: sequence,
             at_ms: 0,
-            kind: "joined".into(),
+            kind: baton_coordinator::types::history_kind::HistoryKind::Joined,
             cause: String::new(),
             member: None,
             moved: vec![],

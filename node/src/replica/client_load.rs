@@ -64,7 +64,7 @@ impl ClientLoad {
     /// Counts the sender of a request. A join waits for its turn, and gets None if that takes too
     /// long. `is_long_poll`: the response to a Kafka member may wait.
     pub async fn admit(&self, command: &Command, is_long_poll: bool) -> Option<WaitingClient<'_>> {
-        if is_long_poll || matches!(command, Command::Heartbeat(h) if h.wait_ms > 0) {
+        if is_long_poll || command.wait_ms() > 0 {
             return Some(WaitingClient { load: None, _turn: None });
         }
         self.waiting.fetch_add(1, Relaxed);

@@ -18,7 +18,7 @@ use crate::{
     },
 };
 use baton_coordinator::{
-    command::{Command, GroupError, KeysCommand, Response},
+    command::{Command, GroupError, Response},
     shard::{Now, Ticket},
     types::{
         ids::{Millis, Term},
@@ -281,7 +281,7 @@ impl ShardDriver {
             Some(Outcome::unknown(
                 "the request's timeout_ms expired while it was queued: nothing was changed",
             ))
-        } else if !self.cluster_exists && !restores_backup(&request.command) {
+        } else if !self.cluster_exists && !request.command.restores_backup() {
             Some(Outcome::NotExecuted("the cluster is forming".into()))
         } else if self.lapsed {
             Some(Outcome::NotExecuted("the shard's leader cannot reach a majority".into()))
@@ -302,10 +302,8 @@ impl ShardDriver {
         self.last_ticket += 1;
         let ticket = Ticket(self.last_ticket);
         self.shared.latency.queue.record(Duration::from_millis(waited));
-        let asked_ms =
-            if let Command::Heartbeat(h) = &request.command { h.wait_ms } else { wait_ms };
         let group = request.group.clone();
-        self.callers.insert(ticket, Caller { reply, group, arrived, wait_ms: asked_ms });
+        self.callers.insert(ticket, Caller { reply, group, arrived, wait_ms });
         self.shared.shard().handle_long_poll(ticket, *request, wait_ms, now);
     }
 
@@ -342,19 +340,6 @@ impl ShardDriver {
         self.metadata_revision = image.revision;
         self.cluster_exists = image.cluster_id != 0;
         self.shared.shard().update_metadata(image, now);
-    }
-}
-
-/// Whether the command can be part of the restore of a backup. Every other one needs the counters
-/// of the new cluster (`safety.md` 16).
-fn restores_backup(command: &Command) -> bool {
-    match command {
-        Command::Commit(c) | Command::Keys(KeysCommand::Commit { commit: c, .. }) => {
-            c.member.is_none()
-        }
-        // A group without members gets no tokens.
-        Command::Keys(KeysCommand::Change(_)) => true,
-        _ => false,
     }
 }
 

@@ -58,7 +58,7 @@ pub struct ShardRequest {
     /// Boxed to keep the futures that pass it along small.
     pub request: Box<Request>,
     pub arrived: Millis,
-    /// How long the response to the heartbeat of a Kafka member may wait.
+    /// How long the response to a heartbeat may wait.
     pub wait_ms: Millis,
     pub reply: oneshot::Sender<DecidedOutcome>,
 }

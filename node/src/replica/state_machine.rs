@@ -21,6 +21,7 @@ use baton_coordinator::{
     types::{
         config::Limits,
         encoding::{self, FeatureLevel},
+        history_kind::HistoryKind,
         ids::{GroupId, Millis, Term},
         state::{Group, ShardState},
         topics::{MetaCommand, MetaError, Metadata},
@@ -248,9 +249,9 @@ impl ReportedChange {
     fn of(change: &HistoryChange) -> Option<Self> {
         match change {
             HistoryChange::Added { group, record, .. }
-                if !matches!(&*record.kind, "moved" | "revoking") =>
+                if !matches!(record.kind, HistoryKind::Moved | HistoryKind::Revoking) =>
             {
-                let (kind, cause) = (record.kind.clone(), record.cause.clone());
+                let (kind, cause) = (record.kind.clone().into(), record.cause.clone());
                 Some(Self { group: group.clone(), kind, cause, rebalance_ms: record.took_ms })
             }
             _ => None,

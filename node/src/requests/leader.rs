@@ -97,7 +97,7 @@ impl Inner {
             _ => return None,
         };
         // These always queue. Waiting for the shard's lock would only block this thread.
-        if matches!(&request.command, Command::Heartbeat(h) if h.epoch == 0 || h.wait_ms > 0) {
+        if request.command.is_joining_heartbeat() || request.command.wait_ms() > 0 {
             return None;
         }
         let (shared, now) = (self.shards.get(usize::from(shard))?, self.config.clock.now());
@@ -141,7 +141,7 @@ impl Inner {
         };
         let member = request.command.heartbeat_member().cloned();
         let release = member.map(|member| (request.group.clone(), member)).zip(long_poll);
-        let wait_ms = release.as_ref().map_or(0, |(_, long_poll)| long_poll.for_ms);
+        let wait_ms = release.as_ref().map_or(request.command.wait_ms(), |(_, poll)| poll.for_ms);
         let (reply, response) = oneshot::channel();
         let queued = ShardRequest { request, arrived: self.now(), wait_ms, reply };
         if let Err(e) = queue.try_send(ShardMessage::Request(queued)) {

@@ -63,7 +63,10 @@ async fn every_node_answers_requests() {
     );
 
     let all = history(w.any(1), 0).await;
-    assert!(all.iter().any(|h| h.kind == "joined" && h.member == Some("m2".into())), "{all:?}");
+    assert!(
+        all.iter().any(|h| h.kind.as_str() == "joined" && h.member == Some("m2".into())),
+        "{all:?}"
+    );
     let since = all[all.len() / 2].revision;
     let newer: Vec<_> = all.into_iter().filter(|h| h.revision >= since).collect();
     assert_eq!(history(w.any(2), since).await, newer);

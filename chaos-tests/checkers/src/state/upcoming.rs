@@ -60,7 +60,7 @@ impl StateChecker {
 
     /// A member that was removed early may believe in its grants until its own deadline.
     fn waive_if_taken_over(&mut self, b: &Batch, member: &MemberId, before: &Group) {
-        let names_it = |r: &Record| matches!(r, Record::History(h) if h.kind == "takeover" && h.member.as_ref() == Some(member));
+        let names_it = |r: &Record| matches!(r, Record::History(h) if h.kind.as_str() == "takeover" && h.member.as_ref() == Some(member));
         if before.config.takeover_timeout_ms > 0 && b.records.iter().any(names_it) {
             // It may still use an earlier token of a partition that was given back to it.
             let own: BTreeSet<&Partition> =

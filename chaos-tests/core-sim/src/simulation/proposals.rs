@@ -136,7 +136,7 @@ impl Simulation {
         changes: &ProposedChanges,
     ) -> CheckResult {
         let Some(m) = &h.member else { return Ok(()) };
-        if let Some((_, event)) = COUNTED_KINDS.iter().find(|(kind, _)| h.kind == *kind) {
+        if let Some((_, event)) = COUNTED_KINDS.iter().find(|(kind, _)| h.kind.as_str() == *kind) {
             self.event_counts.hit(event);
         }
         match h.kind.as_str() {

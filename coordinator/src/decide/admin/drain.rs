@@ -9,7 +9,7 @@ use crate::{
     decide::{errors::*, metadata::start_rebalance, target::update_target},
     draft::Draft,
     records::Record,
-    types::{history::list_members, ids::*, state::Group},
+    types::{history::list_members, history_kind::HistoryKind, ids::*, state::Group},
 };
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ pub fn drain(draft: &mut Draft, group: &GroupId, d: &Drain) -> Result<Response, 
         let action = if d.draining { "drains" } else { "no longer drains" };
         let cause = format!("{} {action} {}", draft.administrator(), list_members(&changed));
         draft.add_record(Record::Draining { members: changed, draining: d.draining });
-        start_rebalance(draft, group, "draining", cause, Some(&first));
+        start_rebalance(draft, group, HistoryKind::Draining, cause, Some(&first));
         update_target(draft);
     }
     Ok(Response::Drained { members })

@@ -13,7 +13,7 @@ use crate::{
     draft::Draft,
     invariants,
     records::Record,
-    types::{ids::*, state::STATIC_LEAVE_EPOCH},
+    types::{history_kind::HistoryKind, ids::*, state::STATIC_LEAVE_EPOCH},
 };
 
 /// Deletes an empty group. Holds prevent the deletion unless `force` is set, which gives up the
@@ -63,7 +63,7 @@ pub fn repair_group(draft: &mut Draft, group: &GroupId) -> Result<Response, Grou
     }
     draft.add_record(Record::Repaired);
     draft.add_history(
-        "repaired",
+        HistoryKind::Repaired,
         format!("{} lifted the quarantine; its reason was: {reason}", draft.administrator()),
         None,
         Vec::new(),
@@ -82,7 +82,7 @@ pub fn rebalance(draft: &mut Draft, group: &GroupId) -> Result<Response, GroupEr
     require_current_metadata(draft)?;
     // An operator asks for it after a repair, so every member gets its share again.
     forget_given_up(draft, u64::MAX);
-    start_rebalance(draft, group, "rebalance", draft.rebalance_request(), None);
+    start_rebalance(draft, group, HistoryKind::Rebalance, draft.rebalance_request(), None);
     update_target(draft);
     Ok(Response::RebalanceStarted { epoch: require_group(draft, group)?.epoch })
 }

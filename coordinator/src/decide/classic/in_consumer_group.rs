@@ -28,8 +28,8 @@ use crate::{
     records::*,
     timer::Timer,
     types::{
-        classic::ClassicMemberMetadata, config::MigrationPolicy, history::list_members, ids::*,
-        state::*,
+        classic::ClassicMemberMetadata, config::MigrationPolicy, history::list_members,
+        history_kind::HistoryKind, ids::*, state::*,
     },
 };
 
@@ -101,7 +101,7 @@ fn join(draft: &mut Draft, group: &GroupId, j: &JoinGroup) -> Result<Response, G
     if change.bump {
         let note = missing_topics_note(draft.context.metadata, &subscription.topics);
         let what = "joined by the classic protocol or changed its subscription";
-        start_rebalance(draft, group, "joined", format!("{id} {what}{note}"), Some(&id));
+        start_rebalance(draft, group, HistoryKind::Joined, format!("{id} {what}{note}"), Some(&id));
     } else {
         refresh_metadata(draft, group, Bump::If(&subscribed));
     }
@@ -418,9 +418,9 @@ fn leave(draft: &mut Draft, group: &GroupId, leavers: &[Leaver]) -> Result<Respo
     if let Some(first) = removed_ids.first() {
         let names = list_members(&removed_ids);
         let (kind, cause) = if any_left {
-            ("left", format!("{names} left"))
+            (HistoryKind::Left, format!("{names} left"))
         } else {
-            ("removed", format!("an administrator removed the static members {names}"))
+            (HistoryKind::Removed, format!("an administrator removed the static members {names}"))
         };
         rebalance_after_removal(draft, group, first, consumers, kind, cause);
     }
@@ -434,5 +434,5 @@ pub fn timed_out(draft: &mut Draft, group: &GroupId, member: &MemberId, action: 
     let cause =
         format!("{member} did not {action} within its rebalance timeout of {timeout_ms} ms");
     let removal = Removal::stopped(m);
-    remove_and_rebalance(draft, group, member, removal, "fenced", cause);
+    remove_and_rebalance(draft, group, member, removal, HistoryKind::Fenced, cause);
 }

@@ -12,7 +12,7 @@ use crate::{
     decide::topics::missing_topics_note,
     records::ClassicRecord,
     timer::Timer,
-    types::{classic::*, ids::*},
+    types::{classic::*, history_kind::HistoryKind, ids::*},
 };
 
 /// From this version on a dynamic member receives its id before it joins (KIP-394).
@@ -77,7 +77,7 @@ fn reset_empty_group(t: &mut Transition) {
         t.draft.open_classic_group(t.group);
         t.add_record(ClassicRecord::Closed);
         t.add_history(
-            "renewed",
+            HistoryKind::Renewed,
             "a classic member rejoined a group without members: its epochs start again".into(),
             None,
         );
@@ -177,7 +177,7 @@ fn add_member(t: &mut Transition, ticket: Ticket, j: &JoinGroup, id: MemberId) {
         state: new_state(j),
     });
     let note = missing_topics(t, j);
-    t.add_history("joined", with_reason(format!("{id} joined{note}"), j), Some(&id));
+    t.add_history(HistoryKind::Joined, with_reason(format!("{id} joined{note}"), j), Some(&id));
     t.volatile.extend |= t.phase() == ClassicPhase::Preparing && t.volatile.initial.is_some();
     t.volatile.pending_joins.remove(&id);
     t.volatile.new_members.insert(id.clone());
@@ -232,7 +232,7 @@ fn replace(t: &mut Transition, ticket: Ticket, j: &JoinGroup, old: MemberId, new
     t.cancel(Timer::ExpireClassicSession { member: old.clone() });
     t.add_record(ClassicRecord::Replaced { old: old.clone(), new: new.clone() });
     t.add_history(
-        "replaced",
+        HistoryKind::Replaced,
         with_reason(format!("{new} replaced {old}, which had the same instance id"), j),
         Some(&new),
     );

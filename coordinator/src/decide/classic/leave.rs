@@ -4,7 +4,7 @@ use super::{generation::validate_member, rebalance, volatile_state::*};
 use crate::{
     command::{Ticket, classic::*},
     timer::Timer,
-    types::{classic::ClassicPhase, history::list_members, ids::*},
+    types::{classic::ClassicPhase, history::list_members, history_kind::HistoryKind, ids::*},
 };
 
 pub fn leave(t: &mut Transition, ticket: Ticket, leavers: &[Leaver]) {
@@ -21,7 +21,7 @@ pub fn leave(t: &mut Transition, ticket: Ticket, leavers: &[Leaver]) {
             list_members(&left),
             why.map(|r| format!(" ({r})")).unwrap_or_default()
         );
-        t.add_history("left", reason.clone(), left.first().filter(|_| left.len() == 1));
+        t.add_history(HistoryKind::Left, reason.clone(), left.first().filter(|_| left.len() == 1));
         match t.phase() {
             ClassicPhase::Stable | ClassicPhase::Completing => {
                 rebalance::prepare_rebalance(t, reason)

@@ -8,6 +8,7 @@ use crate::{
     types::{
         classic::*,
         history::{self, list_members},
+        history_kind::HistoryKind,
         ids::*,
     },
 };
@@ -62,7 +63,7 @@ pub fn prepare_rebalance(t: &mut Transition, reason: String) {
     t.volatile.returned = None;
     t.cancel(Timer::EndSyncPhase);
     t.add_record(ClassicRecord::Preparing);
-    t.add_history("rebalance", reason, None);
+    t.add_history(HistoryKind::Rebalance, reason, None);
     let timeout = t.classic().map_or(0, ClassicGroup::rebalance_timeout_ms);
     t.volatile.initial = None;
     if initial {
@@ -133,7 +134,7 @@ pub fn end_join_phase(t: &mut Transition) {
     };
     let time_ms = t.draft.context.time_ms;
     t.add_record(ClassicRecord::Generation { generation, time_ms, protocol, assigning_member });
-    t.add_history("generation", cause, None);
+    t.add_history(HistoryKind::Generation, cause, None);
     t.volatile.pending_sync.clear();
     (t.volatile.initial, t.volatile.expected) = (None, None);
     begin_sync_phase(t, timeout);
@@ -178,7 +179,7 @@ pub fn sync_phase_timed_out(t: &mut Transition) {
 fn remove_late(t: &mut Transition, late: &[MemberId], action: &str) {
     let Some(first) = late.first() else { return };
     let cause = format!("{} did not {action} within the rebalance timeout", list_members(late));
-    t.add_history("expired", cause, Some(first).filter(|_| late.len() == 1));
+    t.add_history(HistoryKind::Expired, cause, Some(first).filter(|_| late.len() == 1));
     for id in late {
         remove(t, id, ClassicCode::UnknownMemberId);
     }
@@ -199,7 +200,7 @@ pub fn session_timed_out(t: &mut Transition, member: &MemberId, cause: Option<St
         return;
     }
     let cause = cause.unwrap_or_else(|| history::session_expired(member, m.session_timeout_ms));
-    t.add_history("expired", cause.clone(), Some(member));
+    t.add_history(HistoryKind::Expired, cause.clone(), Some(member));
     remove(t, member, ClassicCode::UnknownMemberId);
     match t.phase() {
         ClassicPhase::Completing | ClassicPhase::Stable => prepare_rebalance(t, cause),

@@ -7,7 +7,7 @@ use crate::{
     decide::offsets::commit_without_token,
     records::ClassicRecord,
     timer::Timer,
-    types::{classic::*, ids::*},
+    types::{classic::*, history_kind::HistoryKind, ids::*},
 };
 use std::collections::BTreeSet;
 
@@ -68,7 +68,7 @@ fn assign(t: &mut Transition, s: &SyncGroup) {
         .collect();
     t.add_record(ClassicRecord::Assigned { generation: s.generation, assignments });
     t.add_history(
-        "assigned",
+        HistoryKind::Assigned,
         format!("{} assigned generation {}", s.member, s.generation),
         Some(&s.member),
     );

@@ -11,7 +11,7 @@ use crate::{
     draft::{Draft, Effect},
     records::{ClassicRecord, Record},
     timer::Timer,
-    types::{classic::*, ids::*},
+    types::{classic::*, history_kind::HistoryKind, ids::*},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,7 +85,7 @@ impl<'t, 'd> Transition<'t, 'd> {
     pub fn add_record(&mut self, record: ClassicRecord) {
         self.draft.add_record(Record::Classic(Box::new(record)));
     }
-    pub fn add_history(&mut self, kind: &str, cause: String, member: Option<&MemberId>) {
+    pub fn add_history(&mut self, kind: HistoryKind, cause: String, member: Option<&MemberId>) {
         self.draft.add_history(kind, cause, member, Vec::new());
     }
     pub fn arm(&mut self, timer: Timer, after_ms: u64) {

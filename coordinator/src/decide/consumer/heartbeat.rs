@@ -14,7 +14,7 @@ use crate::{
     },
     draft::Draft,
     reconcile::{self, reports},
-    types::{encoding::FeatureLevel, ids::*, shared::Shared, state::*},
+    types::{encoding::FeatureLevel, history_kind::HistoryKind, ids::*, shared::Shared, state::*},
 };
 
 pub fn heartbeat(
@@ -60,9 +60,9 @@ pub fn heartbeat(
     let change = update_member_metadata(draft, id, &before, &new)?;
     if change.bump || gave_up {
         let (kind, cause) = if h.epoch == 0 {
-            ("joined", format!("{id} joined"))
+            (HistoryKind::Joined, format!("{id} joined"))
         } else {
-            ("subscription", change.cause(id))
+            (HistoryKind::Subscription, change.cause(id))
         };
         let note = missing_topics_note(draft.context.metadata, &new.subscribed);
         start_rebalance(draft, group, kind, format!("{cause}{note}"), Some(id));

@@ -13,7 +13,7 @@ use crate::{
     },
     draft::Draft,
     records::*,
-    types::{ids::*, state::*},
+    types::{history_kind::HistoryKind, ids::*, state::*},
 };
 
 const REBALANCE_TIMEOUT_DEFAULT_MS: u64 = 60_000;
@@ -81,7 +81,7 @@ fn replace_stopped_instance(
     remove_member(draft, &holder, removal);
     let why = if has_left { "has left" } else { "is dead according to its operator" };
     let cause = format!("{} replaces {holder}, which {why}", h.member);
-    draft.add_history("replaced", cause, Some(&h.member), Vec::new());
+    draft.add_history(HistoryKind::Replaced, cause, Some(&h.member), Vec::new());
     Ok(())
 }
 
@@ -176,7 +176,7 @@ fn rejoin_static_member(
     let unresolved = update_metadata(draft, group, h)?;
     if h.profile.prepares {
         let cause = format!("{} has returned and has prepared nothing yet", h.member);
-        start_rebalance(draft, group, "returned", cause, Some(&h.member));
+        start_rebalance(draft, group, HistoryKind::Returned, cause, Some(&h.member));
     }
     Ok(JoinOutcome { released: Vec::new(), unresolved })
 }
@@ -230,7 +230,7 @@ fn record_join(
     let change = update_member_metadata(draft, &h.member, &old, &new)?;
     if unchanged && !change.bump {
         let cause = format!("{} rejoined with epoch 0", h.member);
-        draft.add_history("rejoined", cause, Some(&h.member), Vec::new());
+        draft.add_history(HistoryKind::Rejoined, cause, Some(&h.member), Vec::new());
         return Ok(JoinOutcome { released: Vec::new(), unresolved: change.unresolved });
     }
     let how = if replaces.is_some() {
@@ -239,7 +239,7 @@ fn record_join(
         "joined"
     };
     let note = missing_topics_note(draft.context.metadata, &new.subscribed);
-    draft.bump_epoch("joined", format!("{} {how}{note}", h.member), Some(&h.member));
+    draft.bump_epoch(HistoryKind::Joined, format!("{} {how}{note}", h.member), Some(&h.member));
     // The search through all members is not needed if only the topics of a new member can differ.
     if !(is_first_by_name && metadata_is_current(draft, group, &new.subscribed)) {
         refresh_metadata(draft, group, Bump::Done);

@@ -4,7 +4,7 @@ use crate::{
     command::*,
     decide::{errors::*, removal::*, target::update_target},
     draft::Draft,
-    types::{ids::*, state::*},
+    types::{history_kind::HistoryKind, ids::*, state::*},
 };
 use std::cmp::Ordering;
 
@@ -35,7 +35,7 @@ pub fn leave(draft: &mut Draft, group: &GroupId, l: &Leave) -> Result<Response, 
     };
     let removal = Removal { freed: names(freed), held: names(held), fence: true };
     let cause = format!("{} left", l.member);
-    remove_and_rebalance(draft, group, &l.member, removal, "left", cause);
+    remove_and_rebalance(draft, group, &l.member, removal, HistoryKind::Left, cause);
     Ok(Response::Left)
 }
 

@@ -4,7 +4,7 @@ use crate::{
     command::*,
     decide::{metadata::start_rebalance, subscription::*, topics::missing_topics_note},
     draft::Draft,
-    types::{ids::*, state::*},
+    types::{history_kind::HistoryKind, ids::*, state::*},
 };
 
 /// The fields of a heartbeat that the member keeps. A new one is also named in
@@ -48,7 +48,7 @@ pub fn update_metadata(
     if change.bump {
         let note = missing_topics_note(draft.context.metadata, &new.subscribed);
         let cause = format!("{}{note}", change.cause(&h.member));
-        start_rebalance(draft, group, "subscription", cause, Some(&h.member));
+        start_rebalance(draft, group, HistoryKind::Subscription, cause, Some(&h.member));
     }
     Ok(change.unresolved)
 }

@@ -14,7 +14,7 @@ use crate::{
     draft::Draft,
     reconcile::{MOVED_MAX, unchanged_step},
     records::*,
-    types::{history::Moved, ids::*, state::*, statements::*},
+    types::{history::Moved, history_kind::HistoryKind, ids::*, state::*, statements::*},
 };
 
 /// How long other members go first for a partition that a member has given up, ms.
@@ -42,14 +42,14 @@ pub fn record_statements(draft: &mut Draft, group: &GroupId, h: &Heartbeat) {
     let before = epoch(draft);
     if let Some(ms) = leaving_ms {
         let cause = format!("{} is leaving within {} s", h.member, ms.div_ceil(1_000));
-        draft.bump_epoch("leaving", cause, Some(&h.member));
+        draft.bump_epoch(HistoryKind::Leaving, cause, Some(&h.member));
     }
     if hands_over {
         let cause = format!(
             "{} is shutting down and keeps working until its successors are prepared",
             h.member
         );
-        draft.bump_epoch("handing_over", cause, Some(&h.member));
+        draft.bump_epoch(HistoryKind::HandingOver, cause, Some(&h.member));
     }
     update_statements(draft, &h.member, |s| {
         s.leaving_ms = s.leaving_ms.or(leaving_ms);
@@ -87,10 +87,10 @@ fn give_up(draft: &mut Draft, h: &Heartbeat, partitions: &[Partition]) {
     let (cause, keys) = (describe(g, h, partitions), g.key_names(partitions.iter()).into_values());
     // During a pause no target follows that could find another owner.
     if draft.group().is_some_and(|g| g.pause.is_some()) {
-        draft.add_history("given_up", cause, Some(id), Vec::new());
+        draft.add_history(HistoryKind::GivenUp, cause, Some(id), Vec::new());
         draft.name_keys(keys);
     } else {
-        draft.bump_epoch("given_up", cause, Some(id));
+        draft.bump_epoch(HistoryKind::GivenUp, cause, Some(id));
         draft.name_keys(keys);
         let epoch = draft.group().map_or(0, |g| g.epoch);
         let given_up = GivenUp { epoch, until_ms: draft.context.time_ms + GIVEN_UP_MS };
@@ -192,7 +192,7 @@ pub fn take_unconfirmed(draft: &mut Draft, id: &MemberId, revoked_at: Assignment
         m.revocation_ms()
     );
     take(draft, id, &unconfirmed);
-    draft.add_history("taken", cause, Some(id), Vec::new());
+    draft.add_history(HistoryKind::Taken, cause, Some(id), Vec::new());
 }
 
 /// One enforced session has passed since these partitions were taken: the member's last deadline for
@@ -211,5 +211,5 @@ pub fn release_taken(draft: &mut Draft, id: &MemberId, at: AssignmentRevision) {
     draft.unfinished = count >= max;
     draft.add_record(Record::Reconciled(Box::new(step)));
     let cause = format!("{count} partitions are free: one session ago they were taken from {id}");
-    draft.add_history("moved", cause, Some(id), moved);
+    draft.add_history(HistoryKind::Moved, cause, Some(id), moved);
 }

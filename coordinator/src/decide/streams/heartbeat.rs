@@ -20,7 +20,7 @@ use crate::{
     reconcile::reports,
     records::*,
     timer::Timer,
-    types::{ids::*, shared::Shared, state::*, streams::*, topics::*},
+    types::{history_kind::HistoryKind, ids::*, shared::Shared, state::*, streams::*, topics::*},
 };
 
 pub fn heartbeat(
@@ -59,7 +59,11 @@ pub fn heartbeat(
     cause = cause.or(refresh(draft, group, topology)?);
     check_tasks(require_group(draft, group)?, id, h)?;
     if let Some(cause) = cause {
-        draft.bump_epoch(if h.epoch == 0 { "joined" } else { "changed" }, cause, Some(id));
+        draft.bump_epoch(
+            if h.epoch == 0 { HistoryKind::Joined } else { HistoryKind::Changed },
+            cause,
+            Some(id),
+        );
     }
     follow_session_setting(draft, id, sender.session_ms);
     let mut memory = Memory::load(draft, is_new, was_empty);

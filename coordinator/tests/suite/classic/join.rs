@@ -92,7 +92,7 @@ fn history_contains_the_reason_of_a_join() {
         j.reason = reason.map(String::from);
         w.send(classic(ClassicCommand::Join(j)));
         let causes: Vec<&String> =
-            w.history.values().filter(|h| h.kind == "joined").map(|h| &h.cause).collect();
+            w.history.values().filter(|h| h.kind.as_str() == "joined").map(|h| &h.cause).collect();
         assert!(causes.len() == 1 && causes[0].ends_with(reported), "{reason:?}: {causes:?}");
     }
 }

@@ -187,7 +187,7 @@ impl Walk {
                 .flat_map(|b| &b.records)
                 .filter_map(|r| match r {
                     Record::History(h)
-                        if h.kind == "expired" && h.cause.contains("for its session") =>
+                        if h.kind.as_str() == "expired" && h.cause.contains("for its session") =>
                     {
                         h.member.clone()
                     }

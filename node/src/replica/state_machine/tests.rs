@@ -237,7 +237,7 @@ fn raised_feature_level_writes_the_whole_shard_again() {
         let record = HistoryRecord {
             revision: 0,
             at_ms: 1,
-            kind: "joined".into(),
+            kind: baton_coordinator::types::history_kind::HistoryKind::Joined,
             cause: group.into(),
             member: None,
             moved: vec![],
