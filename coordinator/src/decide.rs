@@ -75,6 +75,7 @@ use crate::{
     reconcile::reports,
     timer::Timer,
     types::{
+        config::Limits,
         ids::*,
         state::{Group, GroupKind},
     },
@@ -154,6 +155,26 @@ fn decide_keys(
             commit(draft, group, &resolved)
         }
         KeysCommand::FetchOffset { key } => keys::fetch_offset(require_group(draft, group)?, key),
+    }
+}
+
+/// How long this response may wait as a long poll. None if the member needs it now. `g` is the group
+/// after the decision.
+pub fn longest_wait_ms(
+    g: &Group,
+    command: &Command,
+    response: &Response,
+    limits: &Limits,
+) -> Option<Millis> {
+    match (command, response) {
+        (Command::Heartbeat(h), Response::Heartbeat(v)) => {
+            http::longest_wait_ms(h, v, limits.is_large(g.members.len()))
+        }
+        (_, Response::ConsumerGroupHeartbeat(v)) => {
+            kafka_member::longest_wait_ms(g, command.kafka_heartbeat_epoch()?, v)
+        }
+        (_, Response::Classic(_)) => classic::longest_wait_ms(g, command.heartbeat_member()?),
+        _ => None,
     }
 }
 

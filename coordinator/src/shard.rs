@@ -8,8 +8,9 @@
 //! (`leader_state`), and remembers more of each group (`leader_group`). It decides all queued commands on drafts (`decide_queue`,
 //! `decide_command`) and proposes their records as one entry (`entry_builder`). At most one entry
 //! is in flight. Commands for a group in that entry wait for it, and so does every command that
-//! writes records.
+//! writes records. The modules have an order, which `cargo xtask layers` checks.
 
+mod actions;
 mod bursts;
 mod classic;
 mod copies;
@@ -18,6 +19,7 @@ mod decide_queue;
 mod effects;
 mod entry_builder;
 mod fast_path;
+mod fields;
 mod group_timers;
 mod leader_group;
 mod leader_state;
@@ -25,6 +27,7 @@ mod leadership;
 mod load;
 mod long_polls;
 mod memory;
+mod queued;
 mod replica;
 mod responses;
 mod sessions;
@@ -33,87 +36,21 @@ mod timer_updates;
 mod timers;
 
 pub use crate::{command::Ticket, timer::Timer};
+pub use actions::{Action, ChangedGroup, Now, ShardStats};
+pub use fields::Shard;
 
 use crate::{
     budget::Budget,
-    command::{classic::ClassicCommand, *},
-    decide::{
-        Silence,
-        classic::VolatileState,
-        group_silence,
-        offload::{Job, JobKind, JobOutput, Task},
-    },
-    records::*,
-    replay::{self, HistoryChange},
+    decide::{Silence, classic::VolatileState, group_silence},
     types::{config::Limits, ids::*, state::*, topics::Metadata},
 };
 use copies::HeartbeatCopies;
-use leader_state::{LeaderState, LeaderView};
+use fields::EntryId;
 use responses::is_heartbeat;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
-
-/// The clocks of the calling node.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Now {
-    /// A monotonic clock that continues while the machine sleeps. All timers use it.
-    pub mono_ms: Millis,
-    /// The wall clock. Only a lower bound for new tokens, and the time of history records.
-    pub wall_us: u64,
-}
-
-/// What the caller of [`Shard::poll`] must do.
-#[derive(Clone, Debug)]
-pub enum Action {
-    /// Propose this entry to the shard's Raft group. Only [`Shard::replay`] tells the outcome; the
-    /// result of the proposal does not.
-    Propose(LogEntry),
-    /// Run this job outside the shard and pass its result to [`Shard::complete_job`].
-    RunJob(Job),
-    /// Send this response after a lease check in the term of [`Shard::leading_term`] that started
-    /// after the request arrived (`safety.md` 3).
-    Reply { ticket: Ticket, result: Result<Response, GroupError> },
-}
-
-/// Counters of one shard since the process started. They count what this node has decided, once:
-/// replay of an entry counts nothing on other nodes, and nothing after a restart.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ShardStats {
-    /// Accepted heartbeats. A long poll counts once.
-    pub heartbeats: u64,
-    /// Committed offsets.
-    pub commits: u64,
-    /// Increases of a group epoch.
-    pub rebalances: u64,
-    pub proposals: u64,
-    /// Members that were removed because their session expired.
-    pub expired: u64,
-    /// Batches that were refused because they break an invariant. Each is a bug of the coordinator.
-    pub refused_batches: u64,
-    /// Failed runs of an assignor. The old target stayed in force.
-    pub failed_assignments: u64,
-    /// Batches that were no-ops because they had been decided on another state.
-    pub skipped: u64,
-}
-
-/// A changed group. None: it was deleted.
-pub type ChangedGroup = (GroupId, Option<Arc<Group>>);
-
-/// Identifies an entry that this node has proposed. Another node cannot propose in the same term.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct EntryId {
-    node: u64,
-    term: Term,
-    base_sequence: u64,
-}
-
-impl EntryId {
-    fn of(entry: &LogEntry) -> Self {
-        Self { node: entry.node, term: entry.term, base_sequence: entry.base_sequence }
-    }
-}
 
 /// The time after which a client may repeat a request that was not executed. It grows with the
 /// number of requests that wait for the shard, by 1 ms for each, up to about `longest`. It is
@@ -121,30 +58,6 @@ impl EntryId {
 pub fn retry_after_ms(waiting: usize, longest: Millis, random: u64) -> Millis {
     let middle = (200 + waiting as u64).min(longest);
     middle / 2 + random % (middle + 1)
-}
-
-/// The groups of one shard. Clones are independent.
-#[derive(Clone)]
-pub struct Shard {
-    id: u16,
-    limits: Limits,
-    state: ShardState,
-    /// The estimated size of `state`.
-    bytes: u64,
-    budget: Budget,
-    metadata: Arc<Metadata>,
-    /// Set while this node leads the shard.
-    leader_state: Option<LeaderState>,
-    out: VecDeque<Action>,
-    copies: HeartbeatCopies,
-    stats: ShardStats,
-    /// The last entry that this node has proposed, until it is replayed here. A leader that has
-    /// stepped down still counts it.
-    proposed: Option<EntryId>,
-    /// Groups that changed since [`Shard::take_changes`].
-    changed: BTreeSet<GroupId>,
-    /// Changes since [`Shard::take_history`].
-    history: Vec<HistoryChange>,
 }
 
 /// The shard of a group: the CRC-32C of its id, modulo the number of shards.
@@ -209,18 +122,6 @@ impl Shard {
             }
             _ => {}
         }
-    }
-
-    fn leader_view(&mut self) -> Option<LeaderView<'_>> {
-        Some(LeaderView {
-            leader: self.leader_state.as_mut()?,
-            state: &self.state,
-            metadata: &self.metadata,
-            limits: &self.limits,
-            out: &mut self.out,
-            copies: &mut self.copies,
-            stats: &mut self.stats,
-        })
     }
 
     /// The number of this shard.

@@ -72,6 +72,7 @@ const MODULES: &[(&str, &[&str], Layers)] = &[
     ("coordinator", &["decide", "streams"], STREAMS_LAYERS),
     ("coordinator", &["decide", "admin"], &[&["pause"], &["drain", "group"], &["plan"]]),
     ("coordinator", &["decide", "describe"], &[&["load", "silence"], &["view"], &["overview"]]),
+    ("coordinator", &["shard"], SHARD_LAYERS),
     ("node", &[], NODE_LAYERS),
     ("node", &["replica"], REPLICA_LAYERS),
     (
@@ -140,6 +141,26 @@ const CLASSIC_LAYERS: Layers = &[
 
 const STREAMS_LAYERS: Layers =
     &[&["endpoints", "memory", "reconciliation", "topology"], &["view"], &["heartbeat"]];
+
+const SHARD_LAYERS: Layers = &[
+    // The data.
+    &["actions", "bursts", "queued", "timers"],
+    &["copies", "leader_group"],
+    &["group_timers"],
+    &["leader_state"],
+    &["fields"],
+    // The leader's bookkeeping.
+    &["load", "long_polls", "sessions", "takeover"],
+    &["responses", "timer_updates"],
+    // From a command to an entry.
+    &["entry_builder"],
+    &["effects", "memory"],
+    &["classic"],
+    &["decide_command"],
+    &["decide_queue"],
+    // What the driver calls.
+    &["fast_path", "leadership", "replica"],
+];
 
 const NODE_LAYERS: Layers = &[
     &["errors", "locks", "panics", "pool", "raft_group", "random"],

@@ -117,6 +117,16 @@ impl Command {
         }
     }
 
+    /// Removes what a Kafka heartbeat reports, before it is decided again (`safety.md` 36). An HTTP
+    /// heartbeat's reports name their revision, so they can be repeated.
+    pub fn drop_reports(&mut self) {
+        match self {
+            Command::ConsumerGroupHeartbeat(h) => **h = h.without_changes(),
+            Command::StreamsHeartbeat(h) => **h = h.without_changes(),
+            _ => {}
+        }
+    }
+
     /// How long the response may wait as a long poll. Only HTTP heartbeats can say so.
     pub fn wait_ms(&self) -> Millis {
         if let Command::Heartbeat(h) = self { h.wait_ms } else { 0 }

@@ -121,3 +121,19 @@ pub struct StreamsMemberView {
     pub tasks: Tasks,
     pub target: Tasks,
 }
+
+impl StreamsHeartbeat {
+    /// The same heartbeat without its report and its metadata.
+    pub fn without_changes(&self) -> Self {
+        Self {
+            version: self.version,
+            member: self.member.clone(),
+            epoch: self.epoch,
+            instance_id: self.instance_id.clone(),
+            rebalance_timeout_ms: -1,
+            client: self.client.clone(),
+            endpoint_epoch: self.endpoint_epoch,
+            ..Self::default()
+        }
+    }
+}

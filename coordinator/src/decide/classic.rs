@@ -28,7 +28,7 @@ mod sync;
 mod volatile_state;
 
 pub use rebalance::requested as decide_rebalance;
-pub use sync::has_to_join_again;
+pub use sync::longest_wait_ms;
 pub use volatile_state::{Transition, VolatileState};
 
 use super::removal::disconnected;

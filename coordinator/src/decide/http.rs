@@ -18,3 +18,4 @@ pub use commit::commit;
 pub use heartbeat::heartbeat;
 pub use leave::leave;
 pub use statements::{GIVEN_UP_MS, release_taken, take_unconfirmed};
+pub use view::longest_wait_ms;

@@ -10,7 +10,7 @@ use crate::{
     draft::{Draft, Effect},
     records::*,
     timer::Timer,
-    types::{history_kind::HistoryKind, ids::*, shared::Shared, state::*},
+    types::{config::lease_ms, history_kind::HistoryKind, ids::*, shared::Shared, state::*},
 };
 
 /// The epoch of a member that leaves.
@@ -247,4 +247,12 @@ pub fn leave(draft: &mut Draft, group: &GroupId, h: &Sender) -> Result<Response,
         assignment: None,
         streams: None,
     }))
+}
+
+/// A third of the lease, so that a lost response costs no member its partitions. A member that has
+/// to revoke partitions does not wait: it reports as soon as it can send a heartbeat.
+pub fn longest_wait_ms(g: &Group, epoch: Epoch, v: &ConsumerView) -> Option<Millis> {
+    let m = g.members.get(&v.member)?;
+    let is_current = epoch > 0 && !v.has_news(epoch) && m.state != MemberState::UnrevokedPartitions;
+    is_current.then(|| lease_ms(m.session_enforced_ms) / 3)
 }

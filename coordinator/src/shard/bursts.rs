@@ -3,8 +3,10 @@
 //! Otherwise each target would revoke partitions from members that have just received them, and the
 //! next one would replace it before they have confirmed. Partitions keep their owners meanwhile.
 
-use super::*;
-use crate::types::history_kind::HistoryKind;
+use crate::{
+    records::*,
+    types::{history_kind::HistoryKind, ids::*, state::*},
+};
 
 /// This many joins since the last target are a burst.
 const BURST_FROM: u64 = 50;

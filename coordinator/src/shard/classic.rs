@@ -5,13 +5,28 @@
 //! a batch is lost, the volatile state is lost with it: waiting requests are refused with a
 //! retriable error, and the leader continues like a new leader.
 
-use super::{effects::apply_effects, entry_builder::*, leader_state::*, responses::*, *};
+use super::{
+    actions::{Action, Now},
+    effects::apply_effects,
+    entry_builder::{EntryBuilder, check_invariants, refuse_broken},
+    leader_state::{LeaderState, LeaderView, plain_context},
+    queued::{CommandSource, QueuedCommand},
+    responses::reply,
+};
 use crate::{
-    command::classic::*,
-    decide::classic::{self, Transition},
+    command::{
+        classic::{ClassicCommand, *},
+        *,
+    },
+    decide::classic::{self, Transition, VolatileState},
     draft::{Context, Draft, Effect, FinishedDraft},
     footprint,
-    types::classic::ClassicGroup,
+    timer::Timer,
+    types::{classic::ClassicGroup, config::Limits, ids::*, state::*},
+};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
 };
 
 /// Whether the command is for a classic group, or for a group that may become one. Commands of

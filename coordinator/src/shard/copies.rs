@@ -5,7 +5,9 @@
 //! retry. So a copy takes the place of the earlier request in the queue, and both get the same
 //! response.
 
-use super::{leader_state::QueuedCommand, *};
+use super::{actions::Now, queued::QueuedCommand};
+use crate::{command::*, types::ids::*};
+use std::{collections::BTreeMap, sync::Arc};
 
 /// The heartbeats that wait for a response, without long polls.
 #[derive(Clone, Default)]

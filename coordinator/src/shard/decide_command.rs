@@ -1,18 +1,31 @@
 //! The decision of one queued command on the draft of its group.
 
 use super::{
-    classic, effects::apply_effects, entry_builder::*, leader_state::*,
-    long_polls::respond_or_wait, responses::*, sessions::renew_session, takeover::is_cleared,
-    timer_updates::arm_assign, *,
+    classic,
+    effects::apply_effects,
+    entry_builder::{EntryBuilder, SavedValues, check_invariants, refuse_broken},
+    leader_state::{LeaderState, LeaderView},
+    long_polls::respond_or_wait,
+    queued::{CommandSource, QueuedCommand},
+    responses::{pending_response, reply},
+    sessions::renew_session,
+    takeover::is_cleared,
+    timer_updates::arm_assign,
 };
 use crate::{
     budget::GROUP_PARTITIONS_MAX,
-    decide,
+    command::*,
+    decide::{
+        self,
+        offload::{JobKind, JobOutput, Task},
+    },
     draft::{Context, Draft, Effect, FinishedDraft},
     footprint::PARTITION_BYTES,
-    records::ClassicRecord,
+    records::{ClassicRecord, *},
     replay::Violation,
+    types::{config::Limits, ids::*, state::*, topics::Metadata},
 };
+use std::sync::Arc;
 
 /// A command, and what its decision starts from.
 struct Attempt<'a> {

@@ -1,9 +1,24 @@
 //! The leader's main step: it decides all queued commands and proposes their records as one entry.
 
 use super::{
-    decide_command::decide_command, entry_builder::*, leader_state::*, responses::reply, *,
+    actions::{Action, Now},
+    decide_command::decide_command,
+    entry_builder::EntryBuilder,
+    leader_state::{LeaderState, LeaderView},
+    queued::{CommandSource, QueuedCommand},
+    responses::reply,
 };
-use crate::invariants;
+use crate::{
+    budget::Budget,
+    command::*,
+    invariants,
+    records::*,
+    types::{ids::*, state::*},
+};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+};
 
 /// A timer's command yields to requests for at most this time, ms. Without the limit no session
 /// would expire while requests arrive faster than they are decided.

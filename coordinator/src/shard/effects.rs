@@ -1,7 +1,18 @@
 //! Carries out the [`Effect`]s of a decision, for every protocol.
 
-use super::{entry_builder::EntryBuilder, leader_state::*, long_polls::*, *};
-use crate::draft::Effect;
+use super::{
+    actions::Now,
+    entry_builder::EntryBuilder,
+    leader_state::{ArmedTimer, LeaderState, LeaderView, PendingResponse},
+    long_polls::{long_poll_until, respond_or_wait},
+    queued::QueuedCommand,
+};
+use crate::{
+    draft::Effect,
+    timer::Timer,
+    types::{ids::*, state::*},
+};
+use std::sync::Arc;
 
 /// Timers start at once. Responses wait for the group's batch in this entry, if there is one,
 /// because they reveal what it writes. `g` is the group after the decision.

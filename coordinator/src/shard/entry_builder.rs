@@ -4,9 +4,25 @@
 //! build on each other: they share a draft and a [`Batch`]. To save work a draft is changed in
 //! place and checked once, before the entry is closed.
 
-use super::{leader_state::*, responses::reply, *};
+use super::{
+    actions::Now,
+    leader_state::{ArmedTimer, InFlight, LeaderState, LeaderView, PendingResponse},
+    queued::{CommandSource, QueuedCommand},
+    responses::reply,
+};
 use crate::{
-    decide, draft::FinishedDraft, invariants, records::ClassicRecord, types::classic::Opaque,
+    budget::Budget,
+    command::*,
+    decide,
+    draft::FinishedDraft,
+    invariants,
+    records::{ClassicRecord, *},
+    replay,
+    types::{classic::Opaque, config::Limits, ids::*, state::*},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
 };
 
 pub(super) struct EntryBuilder {

@@ -1,10 +1,19 @@
-//! The fast path for requests that change nothing: most heartbeats, and commits of Kafka clients
-//! whose offsets another system stores. In a healthy cluster this is most of the traffic.
+//! The fast path for requests that change nothing: heartbeats that are not long polls, and commits
+//! of Kafka clients whose offsets another system stores.
 
-use super::{leader_state::*, sessions::renew_session, takeover::note_heartbeat, *};
+use super::{
+    actions::Now,
+    fields::Shard,
+    leader_state::{LeaderState, plain_context},
+    load,
+    sessions::renew_session,
+    takeover::note_heartbeat,
+};
 use crate::{
+    command::{classic::ClassicCommand, *},
     decide::{self, classic::Transition},
     draft::{Context, Draft, Effect},
+    types::{ids::*, state::*},
 };
 
 impl Shard {

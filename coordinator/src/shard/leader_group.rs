@@ -1,13 +1,17 @@
 //! What a leader remembers about one group. A new leader starts without it, and it is dropped with
 //! the group. The group's timers are in `timers`, which orders those of all groups.
 
-use super::{bursts::Burst, long_polls::LongPoll, takeover::Contacts};
+use super::{bursts::Burst, queued::QueuedCommand};
 use crate::{
+    command::*,
     decide::{classic::VolatileState, offload::JobKind},
     load::LoadMemory,
     types::{ids::*, streams::StreamsMemory},
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 #[derive(Clone)]
 pub(super) struct LeaderGroup {
@@ -91,5 +95,56 @@ const JOB_TIMEOUT_MS: Millis = 30_000;
 impl RunningJob {
     pub(super) fn lost_at(&self) -> Millis {
         self.since + JOB_TIMEOUT_MS
+    }
+}
+
+/// A heartbeat whose response waits.
+#[derive(Clone)]
+pub(super) struct LongPoll {
+    pub(super) ticket: Ticket,
+    pub(super) command: Arc<QueuedCommand>,
+    pub(super) until: Millis,
+    pub(super) response: Response,
+    /// The group has changed since the response was decided, but with the target of this epoch the
+    /// member has nothing to do yet. The heartbeat is decided again when the wait ends.
+    pub(super) passed_over: Option<Epoch>,
+    /// Only another target can change that, or a batch that names the member.
+    pub(super) has_its_target: bool,
+}
+
+/// What a leader knows about the connections of a group's members.
+#[derive(Clone)]
+pub(super) struct Contacts {
+    pub(super) newest: BTreeMap<MemberId, NewestHeartbeat>,
+    /// The members whose newest heartbeat was aborted.
+    pub(super) suspects: BTreeSet<MemberId>,
+    /// No member is removed early until then.
+    pub(super) trusted_from: Millis,
+}
+
+#[derive(Clone)]
+pub(super) struct NewestHeartbeat {
+    pub(super) incarnation: Incarnation,
+    pub(super) poll: Option<PollId>,
+    /// The member uses long polls, even if this heartbeat is none.
+    pub(super) uses_polls: bool,
+    pub(super) arrived: Millis,
+    pub(super) wait_ms: Millis,
+    /// Until then the member has no reason of its own to abort it.
+    pub(super) conclusive_until: Millis,
+}
+
+impl Contacts {
+    pub(super) const NEW: Contacts =
+        Contacts { newest: BTreeMap::new(), suspects: BTreeSet::new(), trusted_from: 0 };
+
+    pub(super) fn forget(&mut self, member: &MemberId) {
+        self.newest.remove(member);
+        self.suspects.remove(member);
+    }
+
+    pub(super) fn forget_all(&mut self) {
+        self.newest.clear();
+        self.suspects.clear();
     }
 }

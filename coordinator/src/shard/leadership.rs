@@ -2,10 +2,29 @@
 //! jobs, and the time. [`Shard::poll`] does the work.
 
 use super::{
-    effects::restart_armed_timers, leader_state::*, long_polls::*, responses::*,
-    takeover::note_heartbeat, timer_updates::*, timers::Timers, *,
+    actions::{Action, Now},
+    classic,
+    effects::restart_armed_timers,
+    fields::Shard,
+    leader_state::{ArmedTimer, LeaderState},
+    load,
+    long_polls::{end_earlier_long_poll, end_long_poll, wake_long_polls},
+    queued::{CommandSource, QueuedCommand},
+    responses::reply,
+    takeover::note_heartbeat,
+    timer_updates::{arm_group, assignor_failed, follow_group, refresh_group, sweep_retention},
+    timers::Timers,
 };
-use crate::decide::{self, offload::JobResult};
+use crate::{
+    command::*,
+    decide::{
+        self,
+        offload::{JobKind, JobOutput, JobResult},
+    },
+    timer::Timer,
+    types::{ids::*, state::*, topics::Metadata},
+};
+use std::{collections::BTreeSet, sync::Arc};
 
 /// A driver that is late by more than this, ms, moves all timers.
 const LATE_MS: u64 = 200;
@@ -120,11 +139,18 @@ impl Shard {
     /// Queues a request. [`poll`](Shard::poll) returns its response as an [`Action::Reply`] with
     /// the same ticket, which must be unique among the waiting requests.
     pub fn handle(&mut self, ticket: Ticket, request: Request, now: Now) {
-        self.accept(ticket, request, 0, now);
+        self.handle_long_poll(ticket, request, 0, now);
     }
 
-    /// `wait_ms` is how long the response to a heartbeat may wait, unless the heartbeat says so.
-    pub(super) fn accept(&mut self, ticket: Ticket, request: Request, wait_ms: Millis, now: Now) {
+    /// Like [`handle`](Shard::handle), but the response to a heartbeat of any protocol waits for up to
+    /// `wait_ms` if nothing has changed for the member.
+    pub fn handle_long_poll(
+        &mut self,
+        ticket: Ticket,
+        request: Request,
+        wait_ms: Millis,
+        now: Now,
+    ) {
         let Some(l) = &mut self.leader_state else {
             let result = Err(GroupError::Unavailable {
                 reason: "this node does not lead the group's shard".into(),
@@ -137,6 +163,7 @@ impl Shard {
         }
         note_heartbeat(l, &self.state, &request, now);
         load::note_report(l, &self.state, &request);
+        let wait_ms = wait_ms.max(request.command.wait_ms());
         if wait_ms == 0 && self.copies.add(ticket, &request, now) {
             return;
         }

@@ -1,12 +1,19 @@
 //! Collects the load of groups with the assignor `load`, and closes their slots.
 
-use super::{leader_state::*, *};
+use super::{
+    actions::Now,
+    fields::Shard,
+    leader_state::{LeaderState, LeaderView},
+};
 use crate::{
     assign::load::Measurements,
-    decide::ClosedSlot,
+    command::*,
+    decide::{ClosedSlot, offload::Task},
     load::{OffsetReading, SLOT_MS, Slot},
-    types::encoding::FeatureLevel,
+    timer::Timer,
+    types::{encoding::FeatureLevel, ids::*, state::*},
 };
+use std::sync::Arc;
 
 /// Keeps the report in a heartbeat that has arrived. It writes no record.
 pub(super) fn note_report(l: &mut LeaderState, state: &ShardState, r: &Request) {

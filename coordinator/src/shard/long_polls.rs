@@ -2,55 +2,26 @@
 //!
 //! HTTP members ask for one with `wait_ms`. Kafka's protocols have no such field, so their gateway
 //! passes the time to [`Shard::handle_long_poll`], and ends it with [`Shard::release`] when the
-//! client needs another response. [`long_poll_until`] knows what counts as a change in each protocol;
-//! everything else is shared.
+//! client needs another response. Each protocol's folder in `decide/` says what counts as a change.
 
-use super::{leader_state::*, *};
-use crate::{
-    command::classic::ClassicResponse,
-    decide::classic::has_to_join_again,
-    draft::Effect,
-    types::{classic::ClassicPhase, config::lease_ms},
+use super::{
+    actions::{Action, Now},
+    fields::Shard,
+    leader_group::LongPoll,
+    leader_state::{LeaderState, PendingResponse},
+    queued::{CommandSource, QueuedCommand},
 };
-
-/// A heartbeat whose response waits.
-#[derive(Clone)]
-pub(super) struct LongPoll {
-    pub(super) ticket: Ticket,
-    command: Arc<QueuedCommand>,
-    pub(super) until: Millis,
-    response: Response,
-    /// The group has changed since the response was decided, but with the target of this epoch the
-    /// member has nothing to do yet. The heartbeat is decided again when the wait ends.
-    passed_over: Option<Epoch>,
-    /// Only another target can change that, or a batch that names the member.
-    has_its_target: bool,
-}
-
-/// To decide a heartbeat and respond costs as much as this many partitions in a step.
-const PARTITIONS_PER_HEARTBEAT: usize = 20;
-
-/// The heartbeats that take as long as a step may.
-fn heartbeats_per_step(limits: &Limits) -> usize {
-    limits.step_partitions / PARTITIONS_PER_HEARTBEAT
-}
-
-/// Whether a response to every member would take longer than a step may.
-fn is_large(g: &Group, limits: &Limits) -> bool {
-    g.members.len() > heartbeats_per_step(limits)
-}
-
-/// The longest wait of a Kafka member, ms: as for HTTP members a part of the session, so that a
-/// lost response costs no member its partitions.
-fn wait_max_ms(session_ms: u64) -> u64 {
-    lease_ms(session_ms) / 3
-}
-
-/// The same for a classic member. It ends just before a whole second, because the client sends its
-/// next heartbeat at a multiple of its own interval, and hears nothing until then.
-fn classic_wait_max_ms(session_ms: u64) -> u64 {
-    (session_ms / 3_000 * 1_000).saturating_sub(100)
-}
+use crate::{
+    command::*,
+    decide,
+    draft::Effect,
+    timer::Timer,
+    types::{config::Limits, ids::*, state::*},
+};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+};
 
 /// The end of an HTTP member's wait, rounded down so that many long polls end together. They then
 /// share a lease check, and the messages to the nodes that forwarded them.
@@ -71,44 +42,12 @@ pub(super) fn long_poll_until(
     result: &Result<Response, GroupError>,
 ) -> Option<Millis> {
     let (CommandSource::Request(command), Ok(response)) = (&w.source, result) else { return None };
-    let for_ms = match (command, response) {
-        (Command::Heartbeat(h), Response::Heartbeat(v)) => {
-            // In a large group a new epoch alone is no news. While members join, every response
-            // would bring one, and be followed by the next heartbeat at once.
-            let is_current = (h.epoch == v.member_epoch || is_large(g?, limits))
-                && h.assignment_revision == v.assignment_revision
-                && v.assignment.is_none();
-            let waits = is_current && v.waited_at_most_ms > 0;
-            return waits.then(|| round_down(w.arrived, v.waited_at_most_ms));
-        }
-        _ if w.wait_ms == 0 => 0,
-        (_, Response::ConsumerGroupHeartbeat(v)) => {
-            let (epoch, m) = (command.kafka_heartbeat_epoch()?, g?.members.get(&v.member)?);
-            // A member that has to revoke partitions reports it as soon as it can send a heartbeat.
-            let is_current =
-                epoch > 0 && !v.has_news(epoch) && m.state != MemberState::UnrevokedPartitions;
-            if is_current { w.wait_ms.min(wait_max_ms(m.session_enforced_ms)) } else { 0 }
-        }
-        (
-            Command::Classic(ClassicCommand::Heartbeat(h)),
-            Response::Classic(ClassicResponse::Heartbeat),
-        ) => {
-            let session_ms = match g?.kind() {
-                // In the other phases the member waits for a response that it needs soon.
-                GroupKind::Classic(c) if c.phase != ClassicPhase::Stable => return None,
-                GroupKind::Classic(c) if has_to_join_again(c, c.members.get(&h.member)?) => {
-                    return None;
-                }
-                GroupKind::Classic(c) => c.members.get(&h.member)?.session_timeout_ms,
-                GroupKind::Consumer | GroupKind::Streams(_) => {
-                    g?.members.get(&h.member)?.session_enforced_ms
-                }
-            };
-            w.wait_ms.min(classic_wait_max_ms(session_ms))
-        }
-        _ => 0,
-    };
-    (for_ms > 0).then(|| w.arrived + for_ms)
+    let g = g.filter(|_| w.wait_ms > 0)?;
+    let wait_ms = w.wait_ms.min(decide::longest_wait_ms(g, command, response, limits)?);
+    (wait_ms > 0).then(|| match command {
+        Command::Heartbeat(_) => round_down(w.arrived, wait_ms),
+        _ => w.arrived + wait_ms,
+    })
 }
 
 impl QueuedCommand {
@@ -117,24 +56,8 @@ impl QueuedCommand {
     /// again.
     fn again(mut self, is_over: bool) -> Self {
         (self.is_repeated, self.budget_ms, self.min_meta_revision) = (true, None, 0);
-        match &mut self.source {
-            CommandSource::Request(Command::Heartbeat(h)) if is_over => h.wait_ms = 0,
-            CommandSource::Request(Command::ConsumerGroupHeartbeat(h)) => {
-                **h = h.without_changes();
-            }
-            CommandSource::Request(Command::StreamsHeartbeat(h)) => {
-                **h = StreamsHeartbeat {
-                    version: h.version,
-                    member: h.member.clone(),
-                    epoch: h.epoch,
-                    instance_id: h.instance_id.clone(),
-                    rebalance_timeout_ms: -1,
-                    client: h.client.clone(),
-                    endpoint_epoch: h.endpoint_epoch,
-                    ..StreamsHeartbeat::default()
-                };
-            }
-            _ => {}
+        if let CommandSource::Request(command) = &mut self.source {
+            command.drop_reports();
         }
         if is_over {
             self.wait_ms = 0;
@@ -246,11 +169,12 @@ pub(super) fn wake_long_polls(
     now: Now,
 ) {
     // With a limit on moves, the next target waits until every member has the epoch of this one.
-    let Some(g) = group.filter(|g| is_large(g, limits) && !g.target_inputs.moves_left) else {
+    let Some(g) = group.filter(|g| limits.is_large(g.members.len()) && !g.target_inputs.moves_left)
+    else {
         return requeue_long_polls(l, id, now);
     };
     let mut woken: Vec<MemberId> = changed.iter().cloned().collect();
-    let mut room = heartbeats_per_step(limits).max(1);
+    let mut room = limits.step_heartbeats.max(1);
     for (member, poll) in &mut l.group_mut(id).long_polls {
         if poll.has_its_target && poll.passed_over == Some(g.target_epoch) {
             continue;
@@ -344,18 +268,6 @@ impl LeaderState {
 }
 
 impl Shard {
-    /// Queues the heartbeat of a Kafka member, like [`handle`](Shard::handle). If its response has
-    /// no news for the member, it waits for up to `wait_ms`.
-    pub fn handle_long_poll(
-        &mut self,
-        ticket: Ticket,
-        request: Request,
-        wait_ms: Millis,
-        now: Now,
-    ) {
-        self.accept(ticket, request, wait_ms, now);
-    }
-
     /// The client of a Kafka member waits for another response too, which Kafka's clients get in
     /// order: the response to the member's heartbeat waits no longer.
     pub fn release(&mut self, group: &GroupId, member: &MemberId, now: Now) {

@@ -1,7 +1,12 @@
 //! The size of a shard's state, and the room that its leader has for a group (`safety.md` 39).
 
-use super::{entry_builder::EntryBuilder, leader_state::LeaderState, *};
-use crate::{budget::Room, footprint};
+use super::{entry_builder::EntryBuilder, fields::Shard, leader_state::LeaderState};
+use crate::{
+    budget::{Budget, Room},
+    footprint,
+    records::*,
+    types::{ids::*, state::*},
+};
 
 impl Shard {
     /// The estimated size of the state in bytes, with what the entry in flight adds.

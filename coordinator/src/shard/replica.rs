@@ -1,14 +1,26 @@
 //! What every replica of a shard does: apply committed entries, write and read snapshots.
 
-use super::{leader_state::*, long_polls::respond_or_wait, timer_updates::*, *};
+use super::{
+    actions::{Action, ChangedGroup},
+    fields::{EntryId, Shard},
+    leader_state::InFlight,
+    long_polls::respond_or_wait,
+    timer_updates::members_of,
+};
 use crate::{
+    command::*,
     footprint,
-    replay::{BatchOutcome, HistoryChange},
+    records::*,
+    replay::{self, BatchOutcome, HistoryChange},
     types::{
+        config::Limits,
         encoding::{self, FeatureLevel},
         history_kind::HistoryKind,
+        ids::*,
+        state::*,
     },
 };
+use std::{collections::BTreeSet, sync::Arc};
 
 impl Shard {
     /// Applies a committed entry. Every node calls this for every entry, in log order. The leader

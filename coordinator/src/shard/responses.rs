@@ -1,6 +1,16 @@
 //! Responses to requests.
 
-use super::{leader_state::*, long_polls::long_poll_until, *};
+use super::{
+    actions::Action,
+    leader_state::PendingResponse,
+    long_polls::long_poll_until,
+    queued::{CommandSource, QueuedCommand},
+};
+use crate::{
+    command::*,
+    types::{config::Limits, state::*},
+};
+use std::{collections::VecDeque, sync::Arc};
 
 pub(super) fn reply(
     out: &mut VecDeque<Action>,

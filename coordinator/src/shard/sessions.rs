@@ -8,7 +8,12 @@
 //!
 //! A batch that names a member restarts its session too (`follow_group` in `timer_updates`).
 
-use super::{leader_state::LeaderState, *};
+use super::{actions::Now, fields::Shard, leader_state::LeaderState};
+use crate::{
+    command::*,
+    timer::Timer,
+    types::{ids::*, state::*},
+};
 
 /// Renews the session of an HTTP, consumer or Streams member whose heartbeat was accepted.
 ///

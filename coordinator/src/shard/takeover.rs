@@ -4,7 +4,18 @@
 //! The kernel closes the connections of a process that crashes. A live member closes them too, so
 //! the rules here look for every reason to let the session decide instead.
 
-use super::{leader_state::*, *};
+use super::{
+    actions::Now,
+    fields::Shard,
+    leader_group::{Contacts, NewestHeartbeat},
+    leader_state::LeaderState,
+    queued::{CommandSource, QueuedCommand},
+};
+use crate::{
+    command::*,
+    timer::Timer,
+    types::{ids::*, state::*},
+};
 
 /// After most members of a group were cut off, sessions decide for this time, ms. The members return
 /// one by one, and their proxy may close further connections.
@@ -12,43 +23,6 @@ const COMMON_CAUSE_MS: Millis = 5_000;
 /// A request that was closed sooner after its arrival may have been delayed on its way, and its
 /// sender may have sent others since, ms.
 const OPEN_MIN_MS: Millis = 5;
-
-/// What a leader knows about the connections of a group's members.
-#[derive(Clone)]
-pub(super) struct Contacts {
-    newest: BTreeMap<MemberId, NewestHeartbeat>,
-    /// The members whose newest heartbeat was aborted.
-    suspects: BTreeSet<MemberId>,
-    /// No member is removed early until then.
-    trusted_from: Millis,
-}
-
-#[derive(Clone)]
-struct NewestHeartbeat {
-    incarnation: Incarnation,
-    poll: Option<PollId>,
-    /// The member uses long polls, even if this heartbeat is none.
-    uses_polls: bool,
-    arrived: Millis,
-    wait_ms: Millis,
-    /// Until then the member has no reason of its own to abort it.
-    conclusive_until: Millis,
-}
-
-impl Contacts {
-    pub(super) const NEW: Contacts =
-        Contacts { newest: BTreeMap::new(), suspects: BTreeSet::new(), trusted_from: 0 };
-
-    pub(super) fn forget(&mut self, member: &MemberId) {
-        self.newest.remove(member);
-        self.suspects.remove(member);
-    }
-
-    pub(super) fn forget_all(&mut self) {
-        self.newest.clear();
-        self.suspects.clear();
-    }
-}
 
 /// Notes a heartbeat that has arrived. It clears its member of any suspicion.
 pub(super) fn note_heartbeat(l: &mut LeaderState, state: &ShardState, r: &Request, now: Now) {

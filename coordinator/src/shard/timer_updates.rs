@@ -1,8 +1,19 @@
 //! Starts, moves and stops the leader's timers after replayed batches and changes of leadership,
 //! and runs the retention sweep.
 
-use super::{leader_state::*, long_polls::requeue_long_polls, *};
-use crate::{decide, records::ClassicRecord};
+use super::{
+    actions::{Now, ShardStats},
+    leader_state::LeaderState,
+    load,
+    long_polls::requeue_long_polls,
+};
+use crate::{
+    decide::{self, offload::JobKind},
+    records::{ClassicRecord, *},
+    timer::Timer,
+    types::{config::Limits, ids::*, state::*, topics::Metadata},
+};
+use std::collections::BTreeSet;
 
 /// A job reports that the assignor failed. The old target stays in force until the next attempt.
 pub(super) fn assignor_failed(

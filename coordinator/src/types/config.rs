@@ -209,6 +209,8 @@ pub struct Limits {
     /// The maximum number of partitions that one step of a member grants, revokes or releases. A
     /// larger change continues in the next entry, so that other groups do not wait for it.
     pub step_partitions: usize,
+    /// The long polls of one group that a step decides again. A group with more members is large.
+    pub step_heartbeats: usize,
     pub classic: ClassicConfig,
 }
 impl Default for Limits {
@@ -223,12 +225,18 @@ impl Default for Limits {
             entry_bytes: 256 << 10,
             external_offsets: false,
             step_partitions: 4_000,
+            step_heartbeats: 200,
             classic: ClassicConfig::default(),
         }
     }
 }
 
 impl Limits {
+    /// Whether a response to every member would take longer than a step may.
+    pub fn is_large(&self, members: usize) -> bool {
+        members > self.step_heartbeats
+    }
+
     /// The assignor for groups whose members request none.
     pub fn default_assignor(&self) -> &str {
         self.assignors.first().map_or(ASSIGNOR_NAMES[0], String::as_str)

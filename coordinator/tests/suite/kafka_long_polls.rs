@@ -87,7 +87,7 @@ fn a_change_reaches_waiting_members_at_once() {
 #[test]
 fn a_change_of_a_large_group_wakes_only_members_whose_partitions_move() {
     let mut w =
-        ShardHarness::with_limits(&[("t", 3)], Limits { step_partitions: 20, ..Limits::default() });
+        ShardHarness::with_limits(&[("t", 3)], Limits { step_heartbeats: 1, ..Limits::default() });
     let (mut a, mut b) = (join(&mut w, "a"), join(&mut w, "b"));
     settle(&mut w, &mut a);
     settle(&mut w, &mut b);

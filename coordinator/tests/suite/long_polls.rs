@@ -126,7 +126,7 @@ fn long_polls_end_together_and_less_than_a_tenth_early() {
 
 /// Members `a` and `b` with two partitions and one, in a group that counts as large.
 fn large_group() -> (ShardHarness, HttpMember, HttpMember) {
-    let limits = Limits { step_partitions: 20, ..Limits::default() };
+    let limits = Limits { step_heartbeats: 1, ..Limits::default() };
     let mut w = ShardHarness::with_limits(&[("t", 3)], limits);
     let (mut a, mut b) = (HttpMember::new("a", &["t"]), HttpMember::new("b", &["t"]));
     w.join(&mut a);
@@ -193,7 +193,7 @@ fn a_new_epoch_alone_is_no_news_in_a_large_group() {
 #[test]
 fn a_heartbeat_does_not_queue_behind_all_long_polls_of_a_large_group() {
     // Two heartbeats in each step.
-    let limits = Limits { step_partitions: 40, ..Limits::default() };
+    let limits = Limits { step_heartbeats: 2, ..Limits::default() };
     let mut w = ShardHarness::with_limits(&[("t", 11)], limits);
     let mut first = HttpMember::new("first", &["t"]);
     w.join(&mut first);

@@ -7,7 +7,7 @@ use crate::{
     decide::offsets::commit_without_token,
     records::ClassicRecord,
     timer::Timer,
-    types::{classic::*, history_kind::HistoryKind, ids::*},
+    types::{classic::*, history_kind::HistoryKind, ids::*, state::Group},
 };
 use std::collections::BTreeSet;
 
@@ -177,4 +177,15 @@ pub fn commit(t: &mut Transition, ticket: Ticket, commit: &GenerationCommit) {
         t.restart_session(&commit.member);
     }
     t.respond(ticket, Ok(Response::Committed(results)));
+}
+
+/// The wait ends just before a whole second, because the client sends its next heartbeat at a
+/// multiple of its own interval. During a rebalance, the member needs the response now.
+pub fn longest_wait_ms(g: &Group, member: &MemberId) -> Option<Millis> {
+    let session_ms = match g.as_classic() {
+        Some(c) if c.phase != ClassicPhase::Stable => return None,
+        Some(c) => c.members.get(member).filter(|m| !has_to_join_again(c, m))?.session_timeout_ms,
+        None => g.members.get(member)?.session_enforced_ms,
+    };
+    Some((session_ms / 3_000 * 1_000).saturating_sub(100))
 }

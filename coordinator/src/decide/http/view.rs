@@ -117,3 +117,12 @@ fn has_metadata(m: &Member, h: &Heartbeat) -> bool {
 fn wait_max_ms(session_advertised_ms: u64) -> u64 {
     (lease_ms(session_advertised_ms) / 3).min(10_000)
 }
+
+/// In a large group, a new epoch alone does not end a long poll. While members join, every response
+/// would bring one, and be followed by the next heartbeat at once.
+pub fn longest_wait_ms(h: &Heartbeat, v: &HeartbeatView, is_large: bool) -> Option<Millis> {
+    let is_current = (h.epoch == v.member_epoch || is_large)
+        && h.assignment_revision == v.assignment_revision
+        && v.assignment.is_none();
+    is_current.then_some(v.waited_at_most_ms)
+}
