@@ -1,7 +1,7 @@
 //! Since when a node runs a version with its newest feature level.
 //!
 //! After an upgrade the cluster keeps the formats of the earlier version for [`ROLLBACK_WINDOW`], so that an
-//! operator can take the upgrade back (`node/src/upgrade.rs`). `upgrade.json` in the data directory
+//! operator can take the upgrade back (`node/src/health/upgrade.rs`). `upgrade.json` in the data directory
 //! makes this time independent of restarts. Earlier versions ignore the file. They change `LOCK`
 //! though, as every version does at its start: if it is not as this version has left it, another one
 //! has run in between, and the time begins again.
