@@ -1,6 +1,6 @@
 //! The sender of a request, as the handlers know it.
 
-use crate::{error::ApiError, lanes::Seat};
+use crate::error::ApiError;
 use axum::{extract::FromRequestParts, http::request::Parts};
 use baton_api_types::{Whoami, code};
 use baton_coordinator::types::ids::Incarnation;
@@ -20,7 +20,6 @@ pub(crate) struct Connection {
     pub certificate_names: Arc<[String]>,
     /// All connections of the server.
     pub pool: Option<Arc<Pool>>,
-    pub seat: Option<Arc<Seat>>,
     pub on_abort: AbortHook,
 }
 

@@ -22,7 +22,6 @@ mod json;
 mod key_routes;
 mod keys;
 mod lag;
-mod lanes;
 mod limits;
 mod line;
 mod load;

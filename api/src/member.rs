@@ -8,11 +8,10 @@ use crate::{
     extract::{InLargeBody, InPath, InQuery},
     group_request::request_group_as,
     json::Json,
-    lanes::Seat,
     limits::time_limits,
 };
 use axum::{Extension, extract::State, http::StatusCode};
-use baton_api_types::{HeartbeatRequest, HeartbeatResponse, LeaveQuery, MetaQuery, Problem, code};
+use baton_api_types::{HeartbeatRequest, HeartbeatResponse, LeaveQuery, MetaQuery};
 use baton_coordinator::{
     command::{Command, Heartbeat, Leave, Request, Response},
     types::ids::{AssignmentRevision, GroupId, InstanceId, MemberId, TopicName},
@@ -20,7 +19,7 @@ use baton_coordinator::{
     types::state::ClientInfo,
     types::upcoming::Profile,
 };
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
 pub async fn heartbeat<B: Backend>(
     State(node): State<B>,
@@ -41,9 +40,6 @@ pub async fn heartbeat<B: Backend>(
     let (budget_ms, deadline) = time_limits(b.timeout_ms, b.wait_ms);
     let (group, member) = (GroupId::from(group), MemberId::from(member));
     let connection = connection.map(|Extension(c)| c);
-    if let Some(seat) = connection.as_ref().and_then(|c| c.seat.as_ref()) {
-        admit(seat, b.member_epoch == 0, deadline - Duration::from_millis(budget_ms))?;
-    }
     let watched = connection.as_ref().filter(|_| b.wait_ms > 0);
     let poll = watched.and_then(|c| {
         let (poll, on_abort) = node.watch_poll(&group, &member)?;
@@ -90,16 +86,6 @@ pub async fn heartbeat<B: Backend>(
         Response::Heartbeat(view) => Ok(Json(convert::heartbeat(view))),
         _ => Err(ApiError::unexpected_response()),
     }
-}
-
-/// Refuses a join if this node is overloaded. `wait` is the length of the long poll.
-fn admit(seat: &Seat, is_join: bool, wait: Duration) -> Result<(), ApiError> {
-    if is_join && let Some(after) = seat.refuse_join() {
-        let why = "too many clients are waiting for this node: nothing was changed";
-        return Err(Problem::new(code::UNAVAILABLE, why).after(after.as_millis() as u64).into());
-    }
-    seat.extend_deadline(wait);
-    Ok(())
 }
 
 /// Only a member that sets `keys` gets any. Another one would not know their names, and would fence

@@ -3,15 +3,10 @@
 //! axum's own server does not run on the simulated network, so this module has its own accept loop.
 //! No connection waits for another one.
 
-mod backlog;
 #[cfg(not(madsim))]
 mod reserved;
 
-use crate::{
-    caller::Connection,
-    lanes::{Lanes, Seat},
-    stopping::Stopping,
-};
+use crate::{caller::Connection, stopping::Stopping};
 use axum::{
     Router,
     http::{HeaderValue, header},
@@ -109,12 +104,10 @@ pub async fn serve_until(
     let slots = &pool.free;
     let stop = Stop::new();
     let mut leaving = pin!(leaving);
-    let lanes = Lanes::new();
     #[cfg(not(madsim))]
     let mut reserved =
         reserved::ReservedConnections::new(router.clone(), tls.clone(), pool.clone());
     let mut shutdown = pin!(shutdown);
-    let mut backlog = backlog::Backlog::default();
     loop {
         let accepted = tokio::select! { biased;
             () = &mut shutdown => break,
@@ -122,11 +115,11 @@ pub async fn serve_until(
                 stop.leaving.close();
                 continue;
             }
-            accepted = backlog.accept(&listener) => accepted,
+            accepted = listener.accept() => accepted,
         };
         match accepted {
             Ok((stream, client)) => match pool.take(Some(client.ip()), 0).await {
-                Some(slot) => spawn_client(stream, &tls, &router, &stop, slot, lanes.seat()),
+                Some(slot) => spawn_client(stream, &tls, &router, &stop, slot),
                 #[cfg(not(madsim))]
                 None => reserved.accept(stream, stop.clone()),
                 #[cfg(madsim)]
@@ -159,14 +152,12 @@ fn spawn_client(
     router: &Router,
     stop: &Stop,
     slot: Arc<Slot>,
-    seat: Arc<Seat>,
 ) {
     let (router, tls, stop) = (router.clone(), tls.clone(), stop.clone());
     tokio::spawn(async move {
         let keep_alive = KeepAlive::new(KEEP_ALIVE, slot.pool.free.clone(), slot.pool.max);
-        let place = Some((&slot, &seat));
-        let served = pin!(serve_client(stream, tls, router, stop, IDLE_LIMITS, keep_alive, place));
-        let served = pin!(seat.run(served));
+        let served =
+            pin!(serve_client(stream, tls, router, stop, IDLE_LIMITS, keep_alive, Some(&slot)));
         tokio::select! { biased;
             // A panic, for example in the body of a response, closes only this connection.
             _ = baton_node::catch_panic(served) => {}
@@ -238,9 +229,8 @@ async fn serve_client(
     stop: Stop,
     limits: IdleLimits,
     keep_alive: Arc<KeepAlive>,
-    place: Option<(&Arc<Slot>, &Arc<Seat>)>,
+    slot: Option<&Arc<Slot>>,
 ) {
-    let (slot, seat) = place.map(|(slot, seat)| (slot, seat.clone())).unzip();
     let _ = stream.set_nodelay(true);
     // A client that reads nothing would otherwise keep its connection, and its stream of events.
     #[cfg(all(target_os = "linux", not(madsim)))]
@@ -251,7 +241,7 @@ async fn serve_client(
         let _ = socket.set_tcp_keepalive(&probes.with_interval(PROBE_INTERVAL));
     }
     let (address, pool) = (stream.peer_addr().ok(), slot.map(|slot| slot.pool.clone()));
-    let mut client = Connection { address, pool, seat, ..Connection::default() };
+    let mut client = Connection { address, pool, ..Connection::default() };
     let Some(tls) = tls else {
         #[cfg(madsim)]
         let stream = crate::flush_on_write::FlushOnWrite::new(stream);
@@ -307,18 +297,12 @@ async fn serve_http(
     let service = service_fn(|mut request: hyper::Request<hyper::body::Incoming>| {
         request.extensions_mut().insert(client.clone());
         request.extensions_mut().insert(Stopping(stop.graceful.clone()));
-        let seat = client.seat.as_ref();
-        if let Some(seat) = seat {
-            let path = request.uri().path().strip_prefix("/v1/groups/");
-            seat.begin_request(path.and_then(|path| path.split('/').next()));
-        }
         keep_alive.has_served.store(true, Ordering::Relaxed);
         let (busy, response, stop) = (slot.map(Slot::busy), router.call(request), &stop);
         let on_abort = &client.on_abort;
         async move {
             let mut response = response.await;
             on_abort.take();
-            seat.inspect(|seat| seat.end_request());
             if let Ok(response) = &mut response
                 && stop.is_leaving()
             {

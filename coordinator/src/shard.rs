@@ -5,15 +5,15 @@
 //! the actions to carry out.
 //!
 //! Every replica applies entries with [`Shard::replay`]. Only the leader has a queue and timers
-//! (`leader_state`), and remembers more of each group (`leader_group`). It decides all queued commands on drafts (`decide_queue`,
-//! `decide_command`) and proposes their records as one entry (`entry_builder`). At most one entry
-//! is in flight. Commands for a group in that entry wait for it, and so does every command that
-//! writes records. The modules have an order, which `cargo xtask layers` checks.
+//! (`leader_state`), and remembers more of each group (`leader_group`). It decides all queued
+//! commands on drafts (`decide_queue`, `decide_command`) and proposes their records as one entry
+//! (`entry_builder`). At most one entry is in flight. Commands for a group in that entry wait for
+//! it, and so does every command that writes records. The modules have an order, which
+//! `cargo xtask layers` checks.
 
 mod actions;
 mod bursts;
 mod classic;
-mod copies;
 mod decide_command;
 mod decide_queue;
 mod effects;
@@ -44,7 +44,6 @@ use crate::{
     decide::{Silence, classic::VolatileState, group_silence},
     types::{config::Limits, ids::*, state::*, topics::Metadata},
 };
-use copies::HeartbeatCopies;
 use fields::EntryId;
 use responses::is_heartbeat;
 use std::{
@@ -77,12 +76,15 @@ impl Shard {
             metadata: Arc::<Metadata>::default(),
             leader_state: None,
             out: VecDeque::new(),
-            copies: HeartbeatCopies::default(),
             stats: ShardStats::default(),
             proposed: None,
             changed: BTreeSet::new(),
             history: Vec::new(),
         }
+    }
+
+    pub fn limits(&self) -> &Limits {
+        &self.limits
     }
 
     /// Returns the next action. Call it after every other method, until it returns None.
@@ -96,11 +98,6 @@ impl Shard {
             }
         }
         let action = self.out.pop_front();
-        if let Some(Action::Reply { ticket, result }) = &action {
-            for ticket in self.copies.finish(*ticket) {
-                self.out.push_front(Action::Reply { ticket, result: result.clone() });
-            }
-        }
         self.count_action(action.as_ref());
         action
     }

@@ -145,7 +145,7 @@ const STREAMS_LAYERS: Layers =
 const SHARD_LAYERS: Layers = &[
     // The data.
     &["actions", "bursts", "queued", "timers"],
-    &["copies", "leader_group"],
+    &["leader_group"],
     &["group_timers"],
     &["leader_state"],
     &["fields"],
@@ -223,7 +223,7 @@ const CLI_LAYERS: Layers = &[
 ];
 
 const API_LAYERS: Layers = &[
-    &["backend", "flush_on_write", "lanes", "limits", "line", "readings", "stopping"],
+    &["backend", "flush_on_write", "limits", "line", "readings", "stopping"],
     &["error", "node"],
     &["caller", "convert", "identity", "json", "metadata", "page"],
     &["extract", "group_request", "origin", "revocation"],

@@ -401,6 +401,7 @@ async fn run_node(id: u64, cluster: Arc<Cluster>) {
         join,
         peers: peers.into_iter().map(|n| (n, cluster.peer(n))).collect(),
         shards: cluster.plan.shards,
+        limits: crate::plan::limits_of(id),
         raft,
         directory: directory.unwrap_or(u128::from(id) << 64 | 0xd1),
         segment_bytes: 1 << 16,

@@ -167,7 +167,7 @@ impl KafkaCluster {
             http_advertise: format!("10.0.0.{id}:7600"),
             peers: NODES.map(|n| (n, peer(n))).collect(),
             shards: 1,
-            limits: Limits { external_offsets: true, ..Limits::default() },
+            limits: Limits { external_offsets: true, ..crate::plan::limits_of(id) },
             raft: RaftConfig { listen: peer(id), secret: "secret".into(), ..RaftConfig::default() },
             directory: u128::from(id),
             segment_bytes: 1 << 16,

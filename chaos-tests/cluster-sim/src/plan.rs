@@ -5,6 +5,7 @@ use super::{
     events::{INSTALL, OFTEN, POINTS},
     step::Step,
 };
+use baton_coordinator::types::config::Limits;
 use baton_testkit::Rng;
 
 /// Simulated time in ms.
@@ -105,6 +106,17 @@ struct Draws {
     pause: Ms,
     /// About the length of a session.
     long: Ms,
+}
+
+/// On every second node, a few members are enough to reach the limits for overload.
+pub fn limits_of(node: u64) -> Limits {
+    let usual = Limits::default();
+    match node % 2 {
+        0 => {
+            Limits { step_heartbeats: 2, step_responses: 1, joins_max: 1, burst_joins: 2, ..usual }
+        }
+        _ => usual,
+    }
 }
 
 impl Plan {

@@ -80,6 +80,9 @@ pub fn limits() -> Limits {
 /// With `slow_work` every target is computed outside the shard.
 fn limits_of(plan: &FaultPlan) -> Limits {
     let mut limits = limits();
+    if plan.small_steps {
+        (limits.step_heartbeats, limits.burst_joins) = (2, 2);
+    }
     if plan.slow_work {
         limits.offload_from = 1;
     } else if plan.small_steps && plan.commit_ms <= 50 {

@@ -5,11 +5,9 @@
 
 use crate::{
     records::*,
-    types::{history_kind::HistoryKind, ids::*, state::*},
+    types::{config::Limits, ids::*, state::*},
 };
 
-/// This many joins since the last target are a burst.
-const BURST_FROM: u64 = 50;
 /// A burst has ended when nobody has joined for this long, or for 1 ms per
 /// [`JOINS_PER_QUIET_MS`] joins: a large burst has longer gaps, because nodes refuse some joins.
 const QUIET_MS: Millis = 40;
@@ -32,13 +30,13 @@ impl Burst {
 
     /// Takes note of a batch that has led to `g`.
     pub(super) fn replay(&mut self, records: &[Record], g: &Group) {
-        // The history record after an epoch names its cause.
-        for pair in records.windows(2) {
-            match pair {
-                [Record::Epoch { .. }, Record::History(h)] if h.kind == HistoryKind::Joined => {
-                    self.joined_at = None
-                }
-                [Record::Epoch { .. }, _] => self.urgent_epoch = g.epoch,
+        let mut is_join = false;
+        for record in records {
+            match record {
+                Record::Joined(_) => is_join = true,
+                Record::Removed { .. } => is_join = false,
+                Record::Epoch { .. } if is_join => (self.joined_at, is_join) = (None, false),
+                Record::Epoch { .. } => self.urgent_epoch = g.epoch,
                 _ => {}
             }
         }
@@ -49,12 +47,18 @@ impl Burst {
         self.joined_at.get_or_insert(now);
     }
 
-    /// When to compute the target that is `due` by the assignment interval.
-    pub(super) fn delay(&self, g: &Group, due: Millis) -> Millis {
+    /// When the next target may be computed, if the last one was computed at `assigned_at`.
+    pub(super) fn next_target(
+        &self,
+        g: &Group,
+        assigned_at: Option<Millis>,
+        limits: &Limits,
+    ) -> Millis {
+        let interval_ms = g.assignment_interval_ms();
+        let due = assigned_at.map_or(0, |at| at + interval_ms);
         let joins = u64::try_from(g.epoch - g.target_epoch).unwrap_or(0);
-        let waits = joins >= BURST_FROM
-            && self.urgent_epoch <= g.target_epoch
-            && g.assignment_interval_ms() > 0;
+        let waits =
+            joins >= limits.burst_joins && self.urgent_epoch <= g.target_epoch && interval_ms > 0;
         let Some(joined_at) = self.joined_at.filter(|_| waits) else { return due };
         (joined_at + QUIET_MS.max(joins / JOINS_PER_QUIET_MS)).clamp(due, due + DELAY_MAX_MS)
     }

@@ -112,8 +112,8 @@ pub(super) fn decide_command(
     let assignment_interval_ms = group.map_or(0, Group::assignment_interval_ms);
     let recorded_revision = group.map_or(0, |g| g.metadata_revision);
     let saved = SavedValues::of(view.leader, &w.group);
-    let due = saved.assigned_at.map_or(0, |at| at + assignment_interval_ms);
-    let next_assignment = group.map_or(due, |g| view.leader.group(&w.group).burst.delay(g, due));
+    let burst = view.leader.group(&w.group).burst;
+    let next_assignment = group.map_or(0, |g| burst.next_target(g, saved.assigned_at, view.limits));
     // Taking the draft out of the builder avoids a copy when it is changed.
     let check_later = builder.may_check_later(&w.group);
     let draft = if check_later { builder.drafts.remove(&w.group) } else { None };

@@ -45,9 +45,7 @@ pub(super) fn decide_queue(view: &mut LeaderView, budget: Budget, now: Now) {
     builder.blocked = blocked;
     let (mut waiting, mut waiting_timers) = (VecDeque::new(), VecDeque::new());
     while let Some(w) = view.leader.queue.pop_front() {
-        let latest = view.copies.latest(&w);
-        if decide_if_possible(view, &mut builder, &latest) {
-            view.copies.close(&w);
+        if decide_if_possible(view, &mut builder, &w) {
             continue;
         }
         // Requests that arrived meanwhile are decided before the timer. A member whose heartbeat is

@@ -2,7 +2,6 @@
 
 use super::{
     actions::{Action, ShardStats},
-    copies::HeartbeatCopies,
     leader_state::{LeaderState, LeaderView},
 };
 use crate::{
@@ -43,7 +42,6 @@ pub struct Shard {
     /// Set while this node leads the shard.
     pub(super) leader_state: Option<LeaderState>,
     pub(super) out: VecDeque<Action>,
-    pub(super) copies: HeartbeatCopies,
     pub(super) stats: ShardStats,
     /// The last entry that this node has proposed, until it is replayed here. A leader that has
     /// stepped down still counts it.
@@ -62,7 +60,6 @@ impl Shard {
             metadata: &self.metadata,
             limits: &self.limits,
             out: &mut self.out,
-            copies: &mut self.copies,
             stats: &mut self.stats,
         })
     }

@@ -3,7 +3,6 @@
 
 use super::{
     actions::{Action, Now, ShardStats},
-    copies::HeartbeatCopies,
     group_timers::GroupTimers,
     leader_group::{LeaderGroup, RunningJob},
     queued::{CommandSource, QueuedCommand},
@@ -248,7 +247,6 @@ pub(super) struct LeaderView<'a> {
     pub(super) metadata: &'a Arc<Metadata>,
     pub(super) limits: &'a Limits,
     pub(super) out: &'a mut VecDeque<Action>,
-    pub(super) copies: &'a mut HeartbeatCopies,
     pub(super) stats: &'a mut ShardStats,
 }
 

@@ -164,9 +164,6 @@ impl Shard {
         note_heartbeat(l, &self.state, &request, now);
         load::note_report(l, &self.state, &request);
         let wait_ms = wait_ms.max(request.command.wait_ms());
-        if wait_ms == 0 && self.copies.add(ticket, &request, now) {
-            return;
-        }
         end_earlier_long_poll(l, &mut self.out, &request.group, &request.command, now);
         let Request { group, command, budget_ms, min_meta_revision, principal } = request;
         l.enqueue(QueuedCommand {

@@ -211,6 +211,13 @@ pub struct Limits {
     pub step_partitions: usize,
     /// The long polls of one group that a step decides again. A group with more members is large.
     pub step_heartbeats: usize,
+    /// The responses of one group that a lease check releases, unless more are overdue.
+    pub step_responses: usize,
+    /// The joins that a node passes to a shard at a time. More would only lengthen the shard's
+    /// queue, in which the heartbeats of current members wait too.
+    pub joins_max: usize,
+    /// This many joins since the last target are a burst, which delays the next one.
+    pub burst_joins: u64,
     pub classic: ClassicConfig,
 }
 impl Default for Limits {
@@ -226,6 +233,9 @@ impl Default for Limits {
             external_offsets: false,
             step_partitions: 4_000,
             step_heartbeats: 200,
+            step_responses: 256,
+            joins_max: 512,
+            burst_joins: 50,
             classic: ClassicConfig::default(),
         }
     }

@@ -149,15 +149,11 @@ impl Group {
             GroupKind::Consumer | GroupKind::Classic(_) => self.config.heartbeat_interval_ms,
         }
     }
-    /// The minimum time between two targets. A target costs time in proportion to the members, so
-    /// the interval of a large group grows with them, unless it is set to 0.
+    /// The minimum time between two targets.
     pub fn assignment_interval_ms(&self) -> u64 {
-        const MEMBERS_PER_MS: u64 = 10;
-        let configured = match self.kind() {
+        match self.kind() {
             GroupKind::Streams(_) => self.config.streams.assignment_interval_ms,
             GroupKind::Consumer | GroupKind::Classic(_) => self.config.assignment_interval_ms,
-        };
-        let by_size = self.members.len() as u64 / MEMBERS_PER_MS;
-        if configured == 0 { 0 } else { configured.max(by_size) }
+        }
     }
 }

@@ -26,61 +26,18 @@ fn busy_shard() -> ShardHarness {
 }
 
 #[test]
-fn copies_of_a_waiting_join_are_not_decided_again() {
+fn copies_of_a_waiting_join_add_one_member() {
     let mut w = busy_shard();
-    let http = Command::Heartbeat(HttpMember::new("a", &["t"]).join_request());
-    for ticket in 1..=4 {
-        send(&mut w, ticket, http.clone(), Some(5_000));
-        assert_eq!(w.shard.queue_length(), 1);
-    }
-    w.commit();
-    w.run();
-    assert_eq!((w.shard.queue_length(), w.response(Ticket(1))), (0, None), "it is in flight");
-    // A copy of a decided request waits for the entry and writes nothing.
-    send(&mut w, 5, http.clone(), Some(5_000));
+    let join = Command::Heartbeat(HttpMember::new("a", &["t"]).join_request());
+    (1..=4).for_each(|ticket| send(&mut w, ticket, join.clone(), Some(5_000)));
     w.commit_all();
-    let first = w.response(Ticket(1)).expect("a response").expect("accepted");
-    for ticket in 2..=4 {
-        assert_eq!(w.response(Ticket(ticket)), Some(Ok(first.clone())));
-    }
-    assert!(matches!(w.response(Ticket(5)), Some(Ok(Response::Heartbeat(_)))));
-    let entries = w.log.len();
-    send(&mut w, 6, http, Some(5_000));
-    assert!(matches!(w.response(Ticket(6)), Some(Ok(Response::Heartbeat(_)))));
-    assert_eq!(w.log.len(), entries, "a retry after the response writes nothing");
+    assert!((1..=4).all(|ticket| matches!(w.response(Ticket(ticket)), Some(Ok(_)))));
+    let records = w.log.iter().flat_map(|e| &e.batches).flat_map(|b| &b.records);
+    assert_eq!(records.filter(|r| matches!(r, Record::Joined(_))).count(), 2, "with the other one");
 }
 
 #[test]
-fn copies_in_the_consumer_protocol_may_have_other_generated_ids() {
-    let mut w = busy_shard();
-    for ticket in 1..=3 {
-        let made_id = format!("generated-{ticket}").as_str().into();
-        let request = ConsumerHeartbeat { made_id, ..KafkaMember::new("k", &["t"]).join() };
-        send(&mut w, ticket, Command::ConsumerGroupHeartbeat(Box::new(request)), None);
-        assert_eq!(w.shard.queue_length(), 1);
-    }
-    w.commit_all();
-    for ticket in 1..=3 {
-        let response = w.response(Ticket(ticket));
-        assert!(matches!(response, Some(Ok(Response::ConsumerGroupHeartbeat(_)))), "{response:?}");
-    }
-}
-
-#[test]
-fn join_with_another_subscription_is_no_copy() {
-    let mut w = busy_shard();
-    for (ticket, topic) in [(1, "t"), (2, "u")] {
-        let request = HttpMember::new("a", &[topic]).join_request();
-        send(&mut w, ticket, Command::Heartbeat(request), None);
-    }
-    assert_eq!(w.shard.queue_length(), 2);
-    w.commit_all();
-    assert!(w.response(Ticket(1)).is_some() && w.response(Ticket(2)).is_some());
-}
-
-/// Otherwise a member whose client retries faster than the shard decides would never join.
-#[test]
-fn copy_extends_the_time_limit_of_a_join() {
+fn copy_has_its_own_time_limit() {
     let mut w = busy_shard();
     let request = Command::Heartbeat(HttpMember::new("a", &["t"]).join_request());
     send(&mut w, 1, request.clone(), Some(1_000));

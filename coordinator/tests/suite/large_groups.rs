@@ -197,17 +197,3 @@ fn holds_end_in_several_entries() {
     let released: Vec<usize> = w.log[before..].iter().map(released).collect();
     assert!(released.iter().all(|n| *n <= STEP) && released.iter().sum::<usize>() == 95);
 }
-
-#[test]
-fn the_assignment_interval_grows_with_the_members_unless_it_is_0() {
-    let mut w = harness(1);
-    w.join(&mut HttpMember::new("a", &["t"]));
-    let mut g = w.group().clone();
-    let member = g.members[&"a".into()].clone();
-    for (members, expected_ms) in [(1, 100), (1_000, 100), (10_000, 1_000)] {
-        g.members.extend((1..members).map(|n| (format!("m{n}").into(), member.clone())));
-        assert_eq!(g.assignment_interval_ms(), expected_ms);
-    }
-    g.config.assignment_interval_ms = 0;
-    assert_eq!(g.assignment_interval_ms(), 0);
-}

@@ -6,13 +6,11 @@
 //! delayed: [`Heartbeats`] knows what the client of a connection does, and what it was told.
 
 mod classic;
-mod departures;
 mod impatient;
 mod librdkafka;
 mod pipelining;
 mod sending;
 
-pub use departures::Departures;
 pub use impatient::ImpatientMembers;
 
 use pipelining::Pipelining;

@@ -6,7 +6,7 @@ use super::{
     lane::{LaneError, stays_upstream},
     lanes::Lanes,
     lock::UpstreamGroup,
-    long_polls::{Departures, Heartbeats, ImpatientMembers},
+    long_polls::{Heartbeats, ImpatientMembers},
     member_ids::PrincipalTag,
     report_order::ReportOrder,
     topic_key,
@@ -39,7 +39,6 @@ pub struct NodeGroups {
     pub(super) node: Node,
     pub(super) lanes: Lanes,
     pub(super) impatient_members: ImpatientMembers,
-    pub(super) departures: Departures,
     pub(super) report_order: ReportOrder,
     names: CachedNames,
 }
@@ -97,7 +96,6 @@ impl NodeGroups {
             node,
             lanes,
             impatient_members: ImpatientMembers::default(),
-            departures: Departures::default(),
             report_order: ReportOrder::default(),
             names: CachedNames::default(),
         }

@@ -16,10 +16,7 @@ use std::{
 };
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Joins that this node passes to a shard at a time. More would only lengthen the shard's queue, in
-/// which the heartbeats of current members wait too.
-const JOINS_MAX: usize = 512;
-/// A further join waits this long for its turn before it is refused.
+/// A join above the limit waits this long for its turn before it is refused.
 const JOIN_WAIT: Duration = Duration::from_millis(300);
 /// Refused joins return at about this rate. A slower one leaves the shard idle while they wait.
 const JOINS_PER_MS: usize = 2;
@@ -40,12 +37,6 @@ pub struct ClientLoad {
     returning: AtomicUsize,
 }
 
-impl Default for ClientLoad {
-    fn default() -> Self {
-        ClientLoad { joins: Semaphore::new(JOINS_MAX), waiting: 0.into(), returning: 0.into() }
-    }
-}
-
 /// Counts a client while it waits for a response.
 pub struct WaitingClient<'a> {
     load: Option<&'a ClientLoad>,
@@ -61,6 +52,10 @@ impl Drop for WaitingClient<'_> {
 }
 
 impl ClientLoad {
+    pub fn new(joins_max: usize) -> Self {
+        ClientLoad { joins: Semaphore::new(joins_max), waiting: 0.into(), returning: 0.into() }
+    }
+
     /// Counts the sender of a request. A join waits for its turn, and gets None if that takes too
     /// long. `is_long_poll`: the response to a Kafka member may wait.
     pub async fn admit(&self, command: &Command, is_long_poll: bool) -> Option<WaitingClient<'_>> {
@@ -128,7 +123,8 @@ mod tests {
 
     #[tokio::test]
     async fn joins_are_refused_while_many_clients_wait() {
-        let load = Arc::new(ClientLoad::default());
+        const JOINS_MAX: usize = 512;
+        let load = Arc::new(ClientLoad::new(JOINS_MAX));
         let join = Command::Heartbeat(Heartbeat::default());
         let heartbeat = Command::Heartbeat(Heartbeat { epoch: 1, ..Heartbeat::default() });
         let long_poll = Command::Heartbeat(Heartbeat { wait_ms: 9, ..Heartbeat::default() });

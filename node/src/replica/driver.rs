@@ -29,7 +29,7 @@ use baton_raft::GroupHandle;
 use callers::Caller;
 use decided::Decided;
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::BTreeMap,
     future::Future,
     pin::{Pin, pin},
     sync::{Arc, atomic::AtomicU64},
@@ -100,7 +100,8 @@ pub struct ShardDriver {
     early_requests: Vec<ShardMessage>,
     callers: BTreeMap<Ticket, Caller>,
     /// Long polls of a term that has ended, which have no response yet.
-    ended_polls: VecDeque<Caller>,
+    ended_polls: Decided<Caller>,
+    next_refusals: Millis,
     last_ticket: u64,
     callers_swept: Millis,
 
@@ -148,6 +149,7 @@ impl ShardDriver {
         requests: mpsc::Receiver<ShardMessage>,
     ) -> ShardDriver {
         let now = clock.now().mono_ms;
+        let batch = shared.shard().limits().step_responses;
         ShardDriver {
             node,
             shared,
@@ -160,11 +162,12 @@ impl ShardDriver {
             requests,
             early_requests: Vec::new(),
             callers: BTreeMap::new(),
-            ended_polls: VecDeque::new(),
+            ended_polls: Decided::new(batch),
+            next_refusals: now,
             last_ticket: 0,
             callers_swept: now,
             proposals: Arc::default(),
-            decided: Decided::new(),
+            decided: Decided::new(batch),
             lease_check: None,
             checked_responses: Vec::new(),
             check_timers: false,
@@ -248,7 +251,10 @@ impl ShardDriver {
     /// How long the loop may sleep.
     fn sleep_duration(&self, now: Millis) -> Millis {
         // Without a timer the loops of all shards wake together, which costs less when idle.
-        let tick = MAX_SLEEP_MS - now % MAX_SLEEP_MS;
+        let tick = match self.ended_polls.is_empty() {
+            true => MAX_SLEEP_MS - now % MAX_SLEEP_MS,
+            false => self.next_refusals.saturating_sub(now),
+        };
         let timer = self.shared.shard().poll_timeout();
         let until_timer = timer.map_or(tick, |due| due.saturating_sub(now).min(tick));
         // A due timer may have to wait for a lease check. The loop must not spin during that time.
@@ -333,7 +339,7 @@ impl ShardDriver {
         }
         self.start_lease_check(now);
         self.refuse_ended_polls(now.mono_ms);
-        is_unfinished || !self.ended_polls.is_empty()
+        is_unfinished
     }
 
     fn update_metadata(&mut self, image: Arc<Metadata>, now: Now) {

@@ -82,6 +82,7 @@ impl SharedShard {
     pub fn new(id: u16, limits: Limits) -> Arc<Self> {
         Arc::new(Self {
             id,
+            client_load: Arc::new(ClientLoad::new(limits.joins_max)),
             shard: Mutex::new(Shard::new(id, limits)),
             history: Mutex::default(),
             changes: Mutex::default(),
@@ -93,7 +94,6 @@ impl SharedShard {
             lease: Mutex::default(),
             latency: ShardLatency::default(),
             longest_step: LongestStep::default(),
-            client_load: Arc::default(),
             bytes: AtomicU64::new(0),
             job_turns: Default::default(),
             moved_in: AtomicU64::new(0),

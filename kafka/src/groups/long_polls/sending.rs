@@ -147,11 +147,7 @@ impl NodeGroups {
         };
         let (arrived, wait_ms) = (Instant::now(), Some(long_poll.for_ms));
         let request = request(group.into(), command);
-        let response =
-            self.node.request_long_poll(request, REQUEST_TIMEOUT, long_poll.clone()).await;
-        if matches!(response, Err(RequestError::Unavailable { .. })) {
-            self.departures.wait_for_turn(group, arrived, long_poll).await;
-        }
+        let response = self.node.request_long_poll(request, REQUEST_TIMEOUT, long_poll).await;
         if has_waited(wait_ms, arrived) {
             // A client answers an assignment or an error at once in any case.
             let has_news = match &response {

@@ -1,6 +1,6 @@
 //! The senders of requests that wait for their responses.
 
-use super::{ShardDriver, lease_lost};
+use super::{ShardDriver, decided::OVERDUE_MS, lease_lost};
 use crate::replica::{
     latency::{ShardLatency, between},
     queue::{DecidedOutcome, Outcome},
@@ -13,9 +13,8 @@ use baton_coordinator::{
 use std::collections::BTreeSet;
 use tokio::sync::oneshot;
 
-/// Long polls that one step of the loop refuses. Each wakes a task, and the requests of other groups
-/// wait behind these tasks.
-const REFUSALS_PER_STEP: usize = 50;
+/// The time between two batches of refused long polls. Their members all connect to the next leader.
+const REFUSAL_INTERVAL_MS: Millis = 50;
 
 /// The sender of a request that the shard has not answered yet.
 pub(super) struct Caller {
@@ -51,15 +50,20 @@ impl ShardDriver {
         }
     }
 
-    /// The leadership has ended. The next steps of the loop refuse all long polls.
+    /// The leadership has ended. Each long poll is refused in its turn, at the latest when it ends.
     pub(super) fn end_long_polls(&mut self) {
-        let polls = self.callers.extract_if(.., |_, caller| caller.wait_ms > 0);
-        self.ended_polls.extend(polls.map(|(_, caller)| caller));
+        for (_, caller) in self.callers.extract_if(.., |_, caller| caller.wait_ms > 0) {
+            let end = caller.arrived.saturating_add(caller.wait_ms);
+            self.ended_polls.push(&caller.group.clone(), end.saturating_sub(OVERDUE_MS), caller);
+        }
     }
 
     pub(super) fn refuse_ended_polls(&mut self, now: Millis) {
-        let count = self.ended_polls.len().min(REFUSALS_PER_STEP);
-        for caller in self.ended_polls.drain(..count) {
+        if self.ended_polls.is_empty() || now < self.next_refusals {
+            return;
+        }
+        self.next_refusals = now + REFUSAL_INTERVAL_MS;
+        for caller in self.ended_polls.take_batch(now) {
             caller.respond(Outcome::Done(lease_lost()).into(), &self.shared.latency, now);
         }
     }

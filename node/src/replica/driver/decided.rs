@@ -1,8 +1,8 @@
-//! Responses that wait for the next lease check.
+//! Responses that wait for their turn.
 //!
 //! Each response wakes a task, and its client soon sends the next request. If thousands left at
 //! once, the requests of all other groups would queue behind those tasks. So a group with many
-//! responses sends them over several lease checks, the most urgent first.
+//! responses sends them in batches, the most urgent first.
 //!
 //! Overdue responses bypass this pacing. A client that times out retries on a new connection, which
 //! costs more than the response, so the backlog would grow until members lose their leases.
@@ -10,12 +10,11 @@
 use baton_coordinator::types::ids::{GroupId, Millis};
 use std::collections::BTreeMap;
 
-/// The responses that one lease check takes from a group's backlog, unless more are overdue.
-const BATCH: usize = 256;
 /// A response is overdue this long after its client began to expect it. Libraries wait for 1.5 s.
-const OVERDUE_MS: Millis = 800;
+pub(super) const OVERDUE_MS: Millis = 800;
 
 pub(super) struct Decided<T> {
+    batch: usize,
     first: Vec<T>,
     /// What did not fit into `first`, by the time that it is expected, and then in the order of the
     /// decisions. No backlog is empty.
@@ -24,13 +23,13 @@ pub(super) struct Decided<T> {
 }
 
 impl<T> Decided<T> {
-    pub fn new() -> Self {
-        Decided { first: Vec::new(), backlogs: BTreeMap::new(), pushed: 0 }
+    pub fn new(batch: usize) -> Self {
+        Decided { batch, first: Vec::new(), backlogs: BTreeMap::new(), pushed: 0 }
     }
 
     /// The client expects the response at `expected`: at once, or at the end of its long poll.
     pub fn push(&mut self, group: &GroupId, expected: Millis, response: T) {
-        if self.first.len() < BATCH && !self.backlogs.contains_key(group) {
+        if self.first.len() < self.batch && !self.backlogs.contains_key(group) {
             return self.first.push(response);
         }
         self.pushed += 1;
@@ -49,7 +48,7 @@ impl<T> Decided<T> {
     pub fn take_batch(&mut self, now: Millis) -> Vec<T> {
         let mut batch = std::mem::take(&mut self.first);
         self.backlogs.retain(|_, backlog| {
-            let full = batch.len() + BATCH;
+            let full = batch.len() + self.batch;
             while let Some(next) = backlog.first_entry()
                 && (batch.len() < full || next.key().0.saturating_add(OVERDUE_MS) <= now)
             {
@@ -70,9 +69,11 @@ impl<T> Decided<T> {
 mod tests {
     use super::*;
 
+    const BATCH: usize = 256;
+
     #[test]
     fn a_small_group_overtakes_a_large_one_and_each_keeps_its_order() {
-        let (mut decided, large, small) = (Decided::new(), "large".into(), "small".into());
+        let (mut decided, large, small) = (Decided::new(BATCH), "large".into(), "small".into());
         (0..1_000).for_each(|n| decided.push(&large, 0, n));
         decided.push(&small, 0, -1);
         let mut sent = decided.take_batch(0);
@@ -88,7 +89,7 @@ mod tests {
 
     #[test]
     fn heartbeats_overtake_long_polls_and_overdue_responses_all_leave() {
-        let (mut decided, group) = (Decided::new(), "large".into());
+        let (mut decided, group) = (Decided::new(BATCH), "large".into());
         (0..1_000).for_each(|_| decided.push(&group, 2_500, "long poll"));
         decided.take_batch(0);
         (0..1_000).for_each(|_| decided.push(&group, 100, "heartbeat"));
