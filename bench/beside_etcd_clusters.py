@@ -1,0 +1,206 @@
+"""Clusters of Baton and of etcd behind one interface, for beside_etcd.py."""
+
+import asyncio
+import random
+import secrets
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, Generic, TypeVar
+
+from testkit import reserve_ports
+
+from beside_etcd_wire import FAILURES, C, Grpc, Http, RetriableError, decode_message, encode_message
+from processes import Process
+
+T = TypeVar("T")
+NODES = 3
+SESSIONS = 1_000
+# Baton's default session timeout. etcd's library renews a lease three times in this period.
+SESSION_SECONDS = 15
+KEEP_ALIVE_SECONDS = SESSION_SECONDS / 3
+
+
+class Cluster(ABC, Generic[C]):
+    """Nodes with default settings, each in its own process."""
+
+    protocol: type[C]
+
+    def __init__(self, binary: Path) -> None:
+        self.binary = binary
+        self.ports, self.peer_ports = reserve_ports(NODES), reserve_ports(NODES)
+        self.nodes: dict[int, Process] = {}
+        # The sessions that own exactly one partition or key.
+        self.owners: set[int] = set()
+        self.renewals = self._writes = self._starts = 0
+
+    @abstractmethod
+    def build_arguments(self, node: int, data: Path) -> list[str]:
+        """The command line of a node, without the binary."""
+
+    @abstractmethod
+    async def write(self, connection: C) -> None:
+        """Makes one replicated write."""
+
+    @abstractmethod
+    async def find_leader(self) -> int:
+        """The node that leads the Raft group behind `write`."""
+
+    @abstractmethod
+    async def hold_session(self, number: int) -> None:
+        """Opens a session and renews it until cancelled. Raises an error if it is lost."""
+
+    @contextmanager
+    def run_nodes(self) -> Iterator[None]:
+        with TemporaryDirectory(prefix="beside-etcd-") as folder:
+            self._folder = Path(folder)
+            try:
+                for node in range(NODES):
+                    self.start_node(node)
+                yield
+            finally:
+                for node in list(self.nodes):
+                    self.kill_node(node)
+
+    def start_node(self, node: int) -> None:
+        self._starts += 1
+        command = [self.binary, *self.build_arguments(node, self._folder / f"data-{node}")]
+        self.nodes[node] = Process(command, self._folder / f"process-{self._starts}", {})
+
+    def kill_node(self, node: int) -> None:
+        self.nodes.pop(node).kill()
+
+    def check_nodes(self) -> None:
+        for node in self.nodes.values():
+            if node.process.poll() is not None:
+                raise RuntimeError(f"a node has exited:\n{node.log}")
+
+    async def retry_request(self, port: int, request: Callable[[C], Awaitable[T]]) -> T:
+        while True:
+            try:
+                with closing(await self.protocol.open(port)) as connection:
+                    return await asyncio.wait_for(request(connection), 2)
+            except FAILURES:
+                self.check_nodes()
+                await asyncio.sleep(0.1)
+
+    async def wait_until_ready(self) -> None:
+        for port in self.ports:
+            await self.retry_request(port, self.write)
+
+    def cpu_seconds(self) -> float:
+        return float(sum(node.cpu_seconds() for node in self.nodes.values()))
+
+    def memory_mib(self, field: str) -> float:
+        """A field of smaps_rollup, summed over the nodes."""
+        kib = 0
+        for node in self.nodes.values():
+            words = Path(f"/proc/{node.process.pid}/smaps_rollup").read_text().split()
+            kib += int(words[words.index(f"{field}:") + 1])
+        return kib / 1024
+
+
+class Baton(Cluster[Http]):
+    protocol = Http
+
+    def build_arguments(self, node: int, data: Path) -> list[str]:
+        peers = ",".join(f"{n}=127.0.0.1:{port}" for n, port in enumerate(self.peer_ports, 1))
+        return [
+            *("serve", "--node-id", str(node + 1), "--data", str(data)),
+            *("--http", f"127.0.0.1:{self.ports[node]}", "--peers", peers),
+        ]
+
+    async def wait_until_ready(self) -> None:
+        topic = {"partitions": SESSIONS}
+        await self.retry_request(self.ports[0], lambda c: c.call("PUT", "/v1/topics/slots", topic))
+        await super().wait_until_ready()
+
+    async def write(self, connection: Http) -> None:
+        self._writes += 1
+        offset = {"topic": "slots", "partition": 0, "offset": self._writes}
+        response = await connection.call("PUT", "/v1/groups/writes/offsets", {"offsets": [offset]})
+        if response["results"][0]["code"]:
+            raise RetriableError(f"the offset was rejected: {response}")
+
+    async def find_leader(self) -> int:
+        async def ask_node(connection: Http) -> int:
+            await self.write(connection)
+            return self.ports.index(connection.leader_port)
+
+        return await self.retry_request(self.ports[0], ask_node)
+
+    async def hold_session(self, number: int) -> None:
+        port, path = self.ports[number % NODES], f"/v1/groups/idle/members/m{number}/heartbeat"
+        state = {"incarnation": secrets.token_hex(16), "member_epoch": 0, "assignment_revision": 0}
+        extra: dict[str, Any] = {"subscribed_topics": ["slots"], "owned": []}
+        connection = await Http.open(port)
+        try:
+            while True:
+                try:
+                    response = await connection.call("POST", path, state | extra)
+                except RetriableError:
+                    await asyncio.sleep(0.3)
+                    continue
+                self.renewals += 1
+                state["member_epoch"] = response["member_epoch"]
+                # The libraries shorten each poll by up to a tenth.
+                extra = {"wait_ms": random.randint(1_800, 2_000)}
+                if (topics := response["assignment"]) is not None:
+                    owned = [p["partition"] for topic in topics for p in topic["partitions"]]
+                    state["assignment_revision"] = response["assignment_revision"]
+                    extra = {"owned": [{"topic": "slots", "partitions": owned}]}
+                    if len(owned) == 1:
+                        self.owners.add(number)
+                    else:
+                        self.owners.discard(number)
+                if connection.leader_port != port:
+                    port = connection.leader_port
+                    connection.close()
+                    connection = await Http.open(port)
+        finally:
+            connection.close()
+
+
+class Etcd(Cluster[Grpc]):
+    """The field numbers are those of etcd's rpc.proto."""
+
+    protocol = Grpc
+
+    def build_arguments(self, node: int, data: Path) -> list[str]:
+        client = f"http://127.0.0.1:{self.ports[node]}"
+        peers = [f"http://127.0.0.1:{port}" for port in self.peer_ports]
+        return [
+            *("--name", f"n{node}", "--data-dir", str(data)),
+            *("--initial-cluster", ",".join(f"n{n}={peer}" for n, peer in enumerate(peers))),
+            *("--listen-client-urls", client, "--advertise-client-urls", client),
+            *("--listen-peer-urls", peers[node], "--initial-advertise-peer-urls", peers[node]),
+        ]
+
+    async def write(self, connection: Grpc) -> None:
+        self._writes += 1
+        await connection.call("KV/Put", {1: b"writes", 2: b"%d" % self._writes})
+
+    async def find_leader(self) -> int:
+        while True:
+            for node, port in enumerate(self.ports):
+                status = await self.retry_request(port, lambda c: c.call("Maintenance/Status", {}))
+                leader_id, member_id = status.get(4), decode_message(status[1])[2]
+                if leader_id == member_id:
+                    return node
+            await asyncio.sleep(0.1)
+
+    async def hold_session(self, number: int) -> None:
+        key = b"idle/%d" % number
+        with closing(await Grpc.open(self.ports[number % NODES])) as connection:
+            lease = (await connection.call("Lease/LeaseGrant", {1: SESSION_SECONDS}))[2]
+            await connection.call("KV/Put", {1: key, 2: b"m%d" % number, 3: lease})
+            await connection.call("Watch/Watch", {1: encode_message({1: key})}, last=False)
+            response = await connection.call("Lease/LeaseKeepAlive", {1: lease}, last=False)
+            self.owners.add(number)
+            while response.get(3):  # The lease's time to live.
+                self.renewals += 1
+                await asyncio.sleep(KEEP_ALIVE_SECONDS)
+                response = await connection.send({1: lease})
+        raise RuntimeError("a lease has expired; try again when the machine is less busy")
