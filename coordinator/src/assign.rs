@@ -10,6 +10,7 @@
 //! partitions that members own now (KIP-848).
 
 pub mod client;
+mod doubts;
 mod given_up;
 mod id_mapping;
 pub mod load;
@@ -26,7 +27,8 @@ pub mod uniform;
 pub mod weighted;
 
 pub use crate::types::config::ASSIGNOR_NAMES;
-pub use staging::Planned;
+pub use doubts::working_owner;
+pub use staging::{Planned, is_postponed};
 
 use crate::{
     types::ids::*,
@@ -127,7 +129,7 @@ impl AssignmentInput {
         let keys = || g.keys.iter().flat_map(|table| table.all()).filter(|(_, k)| !k.is_removed);
         let key_weights = keys().filter(|(_, key)| key.weight != 1);
         let mut input = Self {
-            key_numbers: keys().map(|(number, _)| *number).collect(),
+            key_numbers: g.keys.iter().flat_map(|table| table.assignable_numbers()).collect(),
             zones: layouts()
                 .flat_map(|(t, l, n)| {
                     l.zones
@@ -227,7 +229,7 @@ pub fn compute_target(name: &str, input: &AssignmentInput) -> (Assignment, Targe
     (assignment, inputs)
 }
 
-/// The same with the group's load, if the assignor uses it and any is known.
+/// The same with the group's health, and with its load if the assignor uses it and any is known.
 fn balance(
     name: &str,
     input: &AssignmentInput,
@@ -243,6 +245,7 @@ fn balance(
         return (Assignment::new(), inputs, Explanation::default());
     }
     let spec = id_mapping::spec(input);
+    let health = load.and_then(|(g, measurements)| Some((g, measurements.checkup.as_ref()?)));
     let load = load.filter(|_| name == LOAD_ASSIGNOR);
     let weighed = load.and_then(|(g, measurements)| Weighed::of(g, input, measurements));
     let (owners, explanation) = match &weighed {
@@ -259,7 +262,15 @@ fn balance(
     let has_moved = given_up::correct(input, &mut target, exchanges);
     let unplaced = maximum::correct(input, &mut target);
     inputs.unplaced = unplaced.unwrap_or(0);
-    if has_moved || unplaced.is_some() {
+    if let Some((g, checkup)) = health {
+        if inputs.unplaced > 0 {
+            inputs.unplaced =
+                inputs.unplaced.saturating_sub(doubts::keep_drained(g, input, &mut target));
+        }
+        let together = assignor.keeps_numbers_together();
+        inputs.passed_over = doubts::correct(g, input, checkup, together, &mut target);
+    }
+    if has_moved || unplaced.is_some() || !inputs.passed_over.is_empty() {
         // The assignor would move them back again and again.
         inputs.moves_left = false;
     }
@@ -301,7 +312,7 @@ pub fn next_target(
 /// The same for an input that the caller has.
 pub fn target_of(name: &str, g: &Group, input: AssignmentInput, load: &Measurements) -> NextTarget {
     let (mut assignment, inputs, explanation) = balance(name, &input, Some((g, load)));
-    let planned = staging::stage(g, &input, &mut assignment);
+    let planned = staging::stage(g, &input, load.checkup.as_ref(), &mut assignment);
     let (assignment, instances) = (shared(assignment), input.instances);
     NextTarget { assignment, inputs, planned, explanation, instances }
 }

@@ -3,6 +3,7 @@
 mod class;
 pub mod classic;
 mod error;
+mod health;
 pub mod kafka_errors;
 mod keys;
 mod load;
@@ -18,6 +19,7 @@ pub use crate::types::{
     state::{GroupState, MemberState, OwnerState},
 };
 pub use error::{Blockers, GroupError, NAMED_MAX, STATE_LIMIT, describe_missing, list_names};
+pub use health::*;
 pub use keys::*;
 pub use load::*;
 pub use offsets::*;

@@ -16,6 +16,8 @@
 //! | `given_up`, `withheld` | partitions that a member gave up, or that the budget has no room for |
 //! | `load` | the end of a slot of measured load |
 //! | `upcoming` | what members prepare, and the moves that follow |
+//! | `health`, `suspension` | when stalls and recoveries start a rebalance; suspended keys |
+//! | `crashes` | which keys are blamed for a crash |
 //! | `request_limits` | which requests are too large, or have invalid names |
 //! | `offsets`, `retention` | how offsets are stored, read and deleted, and when they expire |
 //! | `target` | new target assignments |
@@ -36,9 +38,11 @@ mod admin;
 pub mod classic;
 mod consumer;
 mod conversion;
+mod crashes;
 mod describe;
 mod errors;
 mod given_up;
+mod health;
 mod http;
 mod joins;
 mod kafka_member;
@@ -55,13 +59,15 @@ mod retention;
 mod sessions;
 mod streams;
 mod subscription;
+mod suspension;
 mod target;
 mod topics;
 mod upcoming;
 mod withheld;
 
+pub use crate::types::statements::GIVEN_UP_MS;
 pub use describe::*;
-pub use http::GIVEN_UP_MS;
+pub use health::REVIEW_MS;
 pub use load::ClosedSlot;
 pub use offsets::check_kafka_join;
 pub use request_limits::check_request;
@@ -124,7 +130,7 @@ pub fn decide_request(
         }
         Command::Describe => {
             let (g, c) = (require_group(draft, group)?, draft.context);
-            let times = LeaderTimes::of(g, c.wall_us, c.timing);
+            let times = LeaderTimes::of(g, c.wall_us, c.time_ms, c.timing, draft.checkup());
             let view = group_view(group, g, c.limits.default_assignor(), &times, c.metadata);
             Ok(Response::Group(Box::new(view)))
         }
@@ -148,12 +154,13 @@ fn decide_keys(
     match command {
         KeysCommand::Change(change) => keys::change(draft, group, change),
         KeysCommand::List { prefix, first, limit } => {
-            Ok(keys::list(require_group(draft, group)?, prefix, first, *limit))
+            Ok(keys::list(require_group(draft, group)?, draft.context, prefix, first, *limit))
         }
         KeysCommand::Commit { keys: names, commit: c } => {
             let resolved = keys::resolve_commit(require_group(draft, group)?, names, c)?;
             commit(draft, group, &resolved)
         }
+        KeysCommand::DeleteOffset { key } => keys::delete_offset(draft, group, key),
         KeysCommand::FetchOffset { key } => keys::fetch_offset(require_group(draft, group)?, key),
     }
 }
@@ -217,6 +224,17 @@ pub fn decide_timer(draft: &mut Draft, group: &GroupId, timer: &Timer) {
         }
         Timer::EndInitialDelay => streams::compute_target(draft),
         Timer::EndPause { until_ms } => admin::expire_pause(draft, *until_ms),
+        Timer::RetryPreparation { member } => upcoming::retry_preparations(draft, member),
+        Timer::ReviewHealth => {
+            health::review(draft);
+            target::update_target(draft)
+        }
+        Timer::EndSuspensions { until_ms } => {
+            suspension::end_automatic(draft, "the suspension has expired", |s| {
+                s.until_ms <= Some(*until_ms)
+            });
+            target::update_target(draft)
+        }
         Timer::Refresh => refresh_group(draft, group),
         Timer::Sweep => retention::expire_offsets(draft, group),
         // The shard passes these to `classic::decide_timer`.

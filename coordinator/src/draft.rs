@@ -3,14 +3,15 @@
 use crate::{
     budget::{Growth, Room},
     command::*,
+    health::{Checkup, Health, HealthChange},
     load::Measured,
     panics,
     records::*,
     replay::{self, Violation},
     timer::{Timer, Timing},
     types::{
-        config::Limits, history_kind::HistoryKind, ids::*, load::LoadId, state::*,
-        streams::StreamsMemory, topics::Metadata,
+        config::Limits, encoding::FeatureLevel, history_kind::HistoryKind, ids::*, load::LoadId,
+        state::*, streams::StreamsMemory, topics::Metadata,
     },
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -44,6 +45,7 @@ pub struct Context<'a> {
     pub streams: Option<&'a StreamsMemory>,
     /// What the leader has measured of the group's load.
     pub load: Option<&'a Measured>,
+    pub health: Option<&'a Health>,
     /// How much the group may grow.
     pub room: Room<'a>,
 }
@@ -122,6 +124,20 @@ impl<'a> Draft<'a> {
             _ => None,
         });
         changed.or(self.context.streams)
+    }
+    /// The health of the group after this draft. None below feature level 6.
+    pub fn checkup(&self) -> Option<Checkup> {
+        let Context { metadata, health, now_ms: now, time_ms, .. } = *self.context;
+        if metadata.feature_level < FeatureLevel::V0_4 {
+            return None;
+        }
+        let mut health = health.cloned().unwrap_or_default();
+        for effect in &self.effects {
+            if let Effect::NoteHealth(change) = effect {
+                health.change(change.clone(), now);
+            }
+        }
+        Some(Checkup { health, now, time_ms })
     }
     /// Adds a record and applies it to the drafted group.
     pub fn add_record(&mut self, record: Record) {
@@ -274,4 +290,5 @@ pub enum Effect {
     RememberStreams(Box<StreamsMemory>),
     /// These partitions move away from these members by load.
     NoteMoves(Vec<(LoadId, MemberId)>),
+    NoteHealth(HealthChange),
 }

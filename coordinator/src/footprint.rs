@@ -36,7 +36,8 @@ pub fn of_group(g: &Group) -> u64 {
     let regexes: u64 = g.regexes.keys().map(|r| Part::Regex(r).bytes(g)).sum();
     let keys = g.keys.iter().flat_map(|table| table.all().values());
     let keys: u64 = keys.map(|key| KEY_BYTES + key.name.as_str().len() as u64).sum();
-    counted(g) + of_members(g) + offsets + regexes + keys + Part::Topics.bytes(g)
+    let suspended: u64 = g.suspensions().map(|(_, s)| ENTRY_BYTES + of_text(&s.reason)).sum();
+    counted(g) + of_members(g) + offsets + regexes + keys + suspended + Part::Topics.bytes(g)
 }
 
 /// The part of [`of_group`] that the members take.
@@ -149,6 +150,7 @@ impl<'a> Part<'a> {
             Record::Created
             | Record::Deleted
             | Record::Keys(_)
+            | Record::Suspended { .. }
             | Record::OffsetsRemoved { .. }
             | Record::OffsetsExpired { .. } => one(Part::All),
             Record::Joined(j) => one(Part::Member(&j.member)),
@@ -193,6 +195,7 @@ impl<'a> Part<'a> {
             | Record::Repaired
             | Record::Paused(_)
             | Record::Resumed
+            | Record::Abandoned { .. }
             | Record::PlaceTaken { .. }
             | Record::Draining { .. } => [None, None],
         };

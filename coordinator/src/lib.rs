@@ -84,6 +84,7 @@ pub mod consumer_protocol;
 pub mod decide;
 pub mod draft;
 pub mod footprint;
+pub mod health;
 pub mod invariants;
 pub mod load;
 pub mod panics;

@@ -16,9 +16,10 @@ use crate::types::{
     encoding::{self, FeatureLevel, since_level_2, since_v0_2},
     history::HistoryRecord,
     ids::*,
+    keys::Suspension,
     partition_list,
     pause::Pause,
-    shared::PartitionSet,
+    shared::{PartitionSet, Shared},
     state::*,
     streams::{StandbyStep, StreamsGroup},
     topics::TopicMetadata,
@@ -164,6 +165,10 @@ pub enum Record {
         #[serde(with = "partition_list")]
         partitions: Vec<Partition>,
     },
+    /// These keys are suspended, or with None resumed. From feature level 6 on.
+    Suspended { numbers: Vec<i32>, suspension: Option<Shared<Suspension>> },
+    /// The last member has crashed, at this wall-clock time. From feature level 6 on.
+    Abandoned { at_ms: u64 },
 }
 
 impl Record {

@@ -21,6 +21,7 @@ mod entry_builder;
 mod fast_path;
 mod fields;
 mod group_timers;
+mod health;
 mod leader_group;
 mod leader_state;
 mod leadership;

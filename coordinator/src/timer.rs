@@ -53,6 +53,12 @@ pub enum Timer {
     ExpireReport { member: MemberId, granted_at: AssignmentRevision },
     /// The takeover timeout has passed since this long poll of an HTTP member was aborted.
     Takeover { member: MemberId, poll: PollId },
+    /// The member is asked again for the preparations that have failed.
+    RetryPreparation { member: MemberId },
+    /// What the leader knows of the members' health may call for another target.
+    ReviewHealth,
+    /// The automatic suspensions that end by this wall-clock time have lasted long enough.
+    EndSuspensions { until_ms: u64 },
     /// The load of the last 20 s is added to the history. A job does this without a decision.
     CloseSlot,
     /// The member's long poll gets its response. The shard does this without a decision.
@@ -109,6 +115,9 @@ impl Timer {
             | Timer::ExpirePreparation { .. }
             | Timer::ExpireReport { .. }
             | Timer::Takeover { .. }
+            | Timer::RetryPreparation { .. }
+            | Timer::ReviewHealth
+            | Timer::EndSuspensions { .. }
             | Timer::CloseSlot
             | Timer::EndLongPoll { .. } => false,
         }

@@ -71,7 +71,7 @@ const MODULES: &[(&str, &[&str], Layers)] = &[
     ("coordinator", &["decide", "classic"], CLASSIC_LAYERS),
     ("coordinator", &["decide", "streams"], STREAMS_LAYERS),
     ("coordinator", &["decide", "admin"], &[&["pause"], &["drain", "group"], &["plan"]]),
-    ("coordinator", &["decide", "describe"], &[&["load", "silence"], &["view"], &["overview"]]),
+    ("coordinator", &["decide", "describe"], &[&["health", "load", "silence"], &["overview"], &["view"]]),
     ("coordinator", &["shard"], SHARD_LAYERS),
     ("node", &[], NODE_LAYERS),
     ("node", &["replica"], REPLICA_LAYERS),
@@ -101,7 +101,7 @@ const MODULES: &[(&str, &[&str], Layers)] = &[
 const COORDINATOR_LAYERS: Layers = &[
     &["panics", "types"],
     &["command", "consumer_protocol", "invariants", "load", "routes", "timer"],
-    &["records"],
+    &["health", "records"],
     &["footprint", "replay"],
     &["budget"],
     &["draft"],
@@ -112,10 +112,10 @@ const COORDINATOR_LAYERS: Layers = &[
 
 const DECIDE_LAYERS: Layers = &[
     &[
-        "errors", "given_up", "joins", "load", "regexes", "sessions", "topics", "upcoming",
+        "errors", "given_up", "health", "suspension", "joins", "load", "regexes", "sessions", "topics", "upcoming",
         "withheld",
     ],
-    &["offsets", "request_limits", "retention", "target"],
+    &["crashes", "offsets", "request_limits", "retention", "target"],
     &["conversion", "metadata"],
     &["keys", "subscription"],
     &["removal"],
@@ -150,7 +150,7 @@ const SHARD_LAYERS: Layers = &[
     &["leader_state"],
     &["fields"],
     // The leader's bookkeeping.
-    &["load", "long_polls", "sessions", "takeover"],
+    &["health", "load", "long_polls", "sessions", "takeover"],
     &["responses", "timer_updates"],
     // From a command to an entry.
     &["entry_builder"],
@@ -216,6 +216,7 @@ const CLI_LAYERS: Layers = &[
     &["api", "rebalances", "warm"],
     &["lag"],
     &["group_list", "question", "report"],
+    &["key_details", "stalls"],
     &["focus", "given_up", "group_config", "group_delete"],
     &["load"],
     &["backup", "cluster", "drain", "keys", "offsets", "plan", "topic", "upgrade", "why"],

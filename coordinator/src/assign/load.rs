@@ -13,6 +13,7 @@ use super::{
 };
 use crate::{
     command::{LoadMove, Moved},
+    health::Checkup,
     load::{Measured, Row, Shares},
     types::{ids::*, load::*, state::Group},
 };
@@ -55,6 +56,7 @@ impl Assignor for Load {
 pub struct Measurements {
     pub measured: Measured,
     pub wall_ms: u64,
+    pub checkup: Option<Checkup>,
 }
 
 /// A group with its loads, in the numbers of its [`GroupSpec`].
@@ -223,9 +225,11 @@ impl<'a> Weighed<'a> {
         };
         let newcomers = self.members.iter().filter(|m| age(m) < WAIT_MS).count();
         let may_wait = 4 * newcomers <= self.members.len();
+        let doubts =
+            self.measurements.checkup.as_ref().map(|c| c.doubts(self.g)).unwrap_or_default();
         let receiver = |(m, capacity): (&&MemberId, &f32)| Receiver {
             capacity: *capacity,
-            takes: *capacity > 0.0 && !(may_wait && age(m) < WAIT_MS),
+            takes: *capacity > 0.0 && !(may_wait && age(m) < WAIT_MS) && !doubts.contains_key(*m),
             rate: if age(m) < FILL_MS { CHEAP } else { 1.0 },
             max: self.input.maximums.get(*m).copied().unwrap_or(usize::MAX),
         };

@@ -3,8 +3,19 @@
 //! A partition stays with a member that works on it until its next owner is prepared. If nobody
 //! works on it, it goes to a member that is prepared, and moves on from there.
 
-use super::{Assignment, AssignmentInput, standbys};
-use crate::types::{ids::*, state::Group, upcoming::Readiness};
+use super::{
+    Assignment, AssignmentInput,
+    doubts::{staying_owner, working_owner},
+    standbys,
+};
+use crate::{
+    health::Checkup,
+    types::{
+        ids::*,
+        state::{Group, Member},
+        upcoming::Readiness,
+    },
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What the members prepare under a target.
@@ -48,7 +59,12 @@ pub(super) fn anticipate(g: &Group, input: &mut AssignmentInput) {
 }
 
 /// Changes `target` from what the assignor wants to what members get now. Returns the rest.
-pub(super) fn stage(g: &Group, input: &AssignmentInput, target: &mut Assignment) -> Planned {
+pub(super) fn stage(
+    g: &Group,
+    input: &AssignmentInput,
+    checkup: Option<&Checkup>,
+    target: &mut Assignment,
+) -> Planned {
     let mut planned = Planned::default();
     if !g.members.values().any(|m| m.profile.prepares) {
         return planned;
@@ -68,8 +84,9 @@ pub(super) fn stage(g: &Group, input: &AssignmentInput, target: &mut Assignment)
             let is_ready = g
                 .preparation(m, p)
                 .is_some_and(|x| x.state == Readiness::Prepared || (is_move && x.has_ended()));
-            let meanwhile = g.working_member(p).or_else(|| prepared.get(p).copied());
-            let Some(holder) = meanwhile.filter(|_| !is_ready) else { continue };
+            let meanwhile = working_owner(g, checkup, p).or_else(|| prepared.get(p).copied());
+            let waits = !is_ready || is_postponed(g, checkup, m, p);
+            let Some(holder) = meanwhile.filter(|_| waits) else { continue };
             let count = counts.entry(holder).or_default();
             if input.has_room(holder, *count) {
                 *count += 1;
@@ -83,6 +100,14 @@ pub(super) fn stage(g: &Group, input: &AssignmentInput, target: &mut Assignment)
         planned.moves.entry(next.clone()).or_default().insert(p);
     }
     planned
+}
+
+/// Whether `m` has failed to prepare a move that can wait for another attempt.
+pub fn is_postponed(g: &Group, checkup: Option<&Checkup>, m: &Member, p: &Partition) -> bool {
+    m.upcoming.moves.get(p).is_some_and(|x| x.state == Readiness::Failed)
+        && checkup.is_some()
+        && g.config.cold_moves == 0
+        && staying_owner(g, checkup, p).is_some()
 }
 
 /// For each partition a member that could start to work on it at once.

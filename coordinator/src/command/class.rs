@@ -44,7 +44,9 @@ impl Command {
                 Class::Store { creates: true, restores: false }
             }
             DeleteOffsets { .. } | DeleteGroup { .. } => Class::Change,
-            RemoveMember { .. } | Repair | Rebalance => Class::Change,
+            Keys(K::DeleteOffset { .. }) | RemoveMember { .. } | Repair | Rebalance => {
+                Class::Change
+            }
             Pause { .. } | Resume | Drain(_) => Class::Change,
         }
     }

@@ -1,7 +1,7 @@
 //! Requests about the named keys of a group, and their responses.
 
-use super::offsets::Commit;
-use crate::types::{ids::*, state::OwnerState};
+use super::{health::StallView, offsets::Commit};
+use crate::types::{encoding::since_v0_4, ids::*, keys::Suspension, state::OwnerState};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +22,10 @@ pub enum KeysCommand {
     FetchOffset {
         key: KeyName,
     },
+    /// The group must be empty, or the key suspended and free. From feature level 6 on.
+    DeleteOffset {
+        key: KeyName,
+    },
 }
 
 /// A change of the keys. It applies as a whole or not at all, and creates the group if necessary.
@@ -37,6 +41,17 @@ pub struct KeysChange {
     pub force: bool,
     /// Only reports what would change.
     pub dry_run: bool,
+    /// Keys that exist after the change. At most 1,000.
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "BTreeSet::is_empty")]
+    pub suspend: BTreeSet<KeyName>,
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "BTreeSet::is_empty")]
+    pub resume: BTreeSet<KeyName>,
+    /// Why the keys are suspended.
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "String::is_empty")]
+    pub reason: String,
+    /// When they were suspended, if a backup is restored.
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "Option::is_none")]
+    pub suspended_at_ms: Option<u64>,
 }
 
 /// What a [`KeysChange`] did.
@@ -46,6 +61,10 @@ pub struct KeysChangeView {
     pub removed: NamedKeys,
     /// Existing keys that got another weight.
     pub reweighted: NamedKeys,
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "NamedKeys::is_empty")]
+    pub suspended: NamedKeys,
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "NamedKeys::is_empty")]
+    pub resumed: NamedKeys,
     /// The number of keys afterwards.
     pub count: u64,
 }
@@ -61,6 +80,10 @@ pub struct NamedKeys {
 }
 
 impl NamedKeys {
+    pub fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
     pub fn push(&mut self, name: &KeyName) {
         self.count += 1;
         if self.first.len() < NAMED_KEYS_MAX {
@@ -80,4 +103,8 @@ pub struct KeyView {
     pub address: Option<String>,
     pub token: Option<FencingToken>,
     pub offset: Option<i64>,
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "Option::is_none")]
+    pub stall: Option<StallView>,
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "Option::is_none")]
+    pub suspended: Option<Suspension>,
 }

@@ -1,11 +1,11 @@
 //! Requests to a shard.
 
 use super::{
-    classic::ClassicCommand, keys::KeysCommand, offsets::*, plan::PlanChanges,
+    classic::ClassicCommand, health::StallReport, keys::KeysCommand, offsets::*, plan::PlanChanges,
     streams::StreamsHeartbeat, wire::StreamsPart,
 };
 use crate::types::{
-    encoding::{since_level_2, since_v0_2, since_v0_3},
+    encoding::{since_level_2, since_v0_2, since_v0_3, since_v0_4},
     ids::*,
     load::LoadReport,
     shared::Shared,
@@ -203,6 +203,9 @@ pub struct Heartbeat {
     /// The leader keeps it in memory. It changes nothing of the member.
     #[serde(default, with = "since_v0_3", skip_serializing_if = "Option::is_none")]
     pub load: Option<Shared<LoadReport>>,
+    /// All partitions that the member is not working on. The leader keeps them in memory.
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "Vec::is_empty")]
+    pub stalled: Vec<StallReport>,
 }
 
 /// How the preparation of a partition has ended.

@@ -3,6 +3,7 @@
 use super::{
     classic::ClassicResponse,
     error::describe_missing,
+    health::HealthView,
     keys::{KeyView, KeysChangeView},
     load::LoadView,
     offsets::*,
@@ -12,7 +13,7 @@ use super::{
 };
 use crate::types::{
     classic::ClassicGroup,
-    encoding::{is_zero, since_level_2, since_v0_2, since_v0_3},
+    encoding::{is_zero, since_level_2, since_v0_2, since_v0_3, since_v0_4},
     history::HistoryRecord,
     ids::*,
     shared::Shared,
@@ -110,6 +111,8 @@ pub struct HeartbeatView {
     /// The group is balanced by load, so the member should report it.
     #[serde(default, with = "since_v0_3", skip_serializing_if = "std::ops::Not::not")]
     pub accepts_load: bool,
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_stalled: bool,
 }
 
 /// A partition that a member is asked to prepare.
@@ -127,7 +130,7 @@ pub struct PreparationView {
     pub partition: Partition,
     pub is_standby: bool,
     pub state: Readiness,
-    /// The time until a move that waits happens cold.
+    /// The time until the preparation of a move times out.
     pub remaining_ms: Option<u64>,
 }
 
@@ -221,6 +224,8 @@ pub struct GroupView {
     /// The number of partitions that no member has room for.
     #[serde(default, with = "since_v0_3", skip_serializing_if = "is_zero")]
     pub unplaced: u64,
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "HealthView::is_empty")]
+    pub health: HealthView,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]

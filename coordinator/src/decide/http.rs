@@ -17,5 +17,5 @@ mod view;
 pub use commit::commit;
 pub use heartbeat::heartbeat;
 pub use leave::leave;
-pub use statements::{GIVEN_UP_MS, release_taken, take_unconfirmed};
+pub use statements::{release_taken, take_unconfirmed};
 pub use view::longest_wait_ms;

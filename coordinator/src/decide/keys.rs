@@ -7,15 +7,17 @@ use super::{
     conversion,
     errors::*,
     metadata::{Bump, refresh_metadata},
-    offsets,
+    offsets, suspension,
     target::update_target,
 };
 use crate::{
     command::*,
-    draft::Draft,
+    draft::{Context, Draft, Effect},
+    health::HealthChange,
     records::{KeysChanged, Record},
     types::{encoding::FeatureLevel, history_kind::HistoryKind, ids::*, keys::*, state::*},
 };
+use std::collections::BTreeSet;
 
 /// Refuses what needs feature level 5 while a node may run a version that cannot read it.
 pub fn require_level(draft: &Draft) -> Result<(), GroupError> {
@@ -30,21 +32,72 @@ pub fn change(draft: &mut Draft, group: &GroupId, c: &KeysChange) -> Result<Resp
     require_current_metadata(draft)?;
     let none = KeyTable::default();
     let table = draft.group().and_then(|g| g.keys.as_deref()).unwrap_or(&none);
-    let (record, view) = difference(table, c);
+    let (record, mut view) = difference(table, c);
+    let (suspend, resume) = suspensions(draft, table, c, &mut view)?;
     check_change(table, c, &view)?;
     if view.added.count > 0 && draft.group().is_some_and(Group::has_kafka_members) {
         return invalid("group", "it has Kafka members, which cannot have keys: use another group");
     }
-    if !c.dry_run && (!record.put.is_empty() || !record.removed.is_empty()) {
+    if c.dry_run {
+        return Ok(Response::KeysChanged(view));
+    }
+    let sender = draft.context.principal.unwrap_or("a client");
+    let mut forgotten: BTreeSet<i32> = record.removed.iter().copied().collect();
+    if !record.put.is_empty() || !record.removed.is_empty() {
         if draft.group().is_none() {
             draft.create_group(group);
         }
         conversion::upgrade(draft, group, 0)?;
-        let sender = draft.context.principal.unwrap_or("a client");
         record_change(draft, group, record, &view, sender);
+    }
+    let number = |name| draft.group()?.number_of(name);
+    forgotten.extend(c.resume.iter().filter_map(number));
+    let [suspend, resume] =
+        [suspend, resume].map(|names| names.into_iter().filter_map(number).collect());
+    let suspension = Suspension {
+        by: draft.context.principal.map(String::from),
+        reason: error_line(&c.reason),
+        at_ms: c.suspended_at_ms.unwrap_or(draft.context.wall_us / 1_000),
+        ..Suspension::default()
+    };
+    suspension::suspend(draft, suspend, suspension);
+    suspension::resume(draft, resume, sender);
+    if !forgotten.is_empty() {
+        draft.effects.push(Effect::NoteHealth(HealthChange::Forget(forgotten)));
+    }
+    if draft.is_changed() {
         update_target(draft);
     }
     Ok(Response::KeysChanged(view))
+}
+
+/// The keys to suspend and to resume, without those that are in that state already.
+fn suspensions<'a>(
+    draft: &Draft,
+    table: &KeyTable,
+    c: &'a KeysChange,
+    view: &mut KeysChangeView,
+) -> Result<(Vec<&'a KeyName>, Vec<&'a KeyName>), GroupError> {
+    for key in c.suspend.iter().chain(&c.resume) {
+        if draft.context.metadata.feature_level < FeatureLevel::V0_4 {
+            return Err(GroupError::UpgradeIncomplete);
+        }
+        let exists = table.find(key).is_some_and(|(_, key)| !key.is_removed);
+        let stays = exists && !c.replaces && !c.remove.contains(key);
+        if !stays && !c.add.contains_key(key) {
+            return Err(GroupError::UnknownKey { key: key.clone() });
+        }
+    }
+    let current = |key: &KeyName| table.suspended.get(&table.find(key)?.0);
+    let is_replaced = |s: &Suspension| {
+        s.until_ms.is_some() || !c.reason.is_empty() && s.reason != error_line(&c.reason)
+    };
+    let suspend = c.suspend.iter().filter(|key| current(key).is_none_or(|s| is_replaced(s)));
+    let resume = c.resume.iter().filter(|key| current(key).is_some());
+    Ok((
+        suspend.inspect(|key| view.suspended.push(key)).collect(),
+        resume.inspect(|key| view.resumed.push(key)).collect(),
+    ))
 }
 
 fn difference(table: &KeyTable, c: &KeysChange) -> (KeysChanged, KeysChangeView) {
@@ -134,7 +187,7 @@ pub fn add_singleton(
     Ok(())
 }
 
-pub fn list(g: &Group, prefix: &str, first: &KeyName, limit: u32) -> Response {
+pub fn list(g: &Group, context: &Context, prefix: &str, first: &KeyName, limit: u32) -> Response {
     let first = first.clone().max(prefix.into());
     let keys = g.keys.iter().flat_map(|table| table.live_from(&first));
     let keys = keys.take_while(|(_, key)| key.name.as_str().starts_with(prefix));
@@ -150,6 +203,8 @@ pub fn list(g: &Group, prefix: &str, first: &KeyName, limit: u32) -> Response {
             address: g.serving_member(&p).and_then(|(_, m)| m.client.address.clone()),
             token: owner.map(|o| o.token),
             offset: g.offsets.get(&p).map(|o| o.offset),
+            stall: context.health.and_then(|h| h.stall(g, &p)).map(|x| x.view(&p, context.now_ms)),
+            suspended: g.suspension(&p).cloned(),
         }
     };
     Response::Keys(keys.take(limit as usize).map(view).collect())
@@ -172,4 +227,22 @@ pub fn fetch_offset(g: &Group, key: &KeyName) -> Result<Response, GroupError> {
     let p = key_partition(number);
     let view = g.offsets.get(&p).map(|o| offsets::offset_view(g, &p, o));
     Ok(Response::Offsets(view.into_iter().collect()))
+}
+
+pub fn delete_offset(
+    draft: &mut Draft,
+    group: &GroupId,
+    key: &KeyName,
+) -> Result<Response, GroupError> {
+    let g = require_group(draft, group)?;
+    let p =
+        key_partition(g.number_of(key).ok_or_else(|| GroupError::UnknownKey { key: key.clone() })?);
+    if !offsets::is_parked(draft, &p) {
+        offsets::require_empty(draft)?;
+    }
+    let count = u64::from(g.offsets.contains_key(&p));
+    if count > 0 {
+        draft.add_record(Record::OffsetsExpired { partitions: vec![p] });
+    }
+    Ok(Response::OffsetsDeleted { count })
 }

@@ -2,6 +2,7 @@
 
 use super::{
     retention::drop_offsets_of_deleted_topics,
+    suspension,
     target::{changed_input, used_assignor},
     topics::{current_topics, missing_topics_note},
 };
@@ -82,6 +83,9 @@ fn refresh_settings(draft: &mut Draft, group: &GroupId) -> Option<String> {
     let standbys = config.standby_replicas;
     let changes_standbys = g.config.standby_replicas != standbys;
     draft.record_settings(group);
+    if config.suspend_after == 0 {
+        suspension::end_automatic(draft, "automatic suspension was turned off", |_| true);
+    }
     bump.then(|| format!("the limit on moves changed from {before} to {after}")).or_else(|| {
         changes_standbys.then(|| format!("the number of standbys changed to {standbys}"))
     })

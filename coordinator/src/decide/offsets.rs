@@ -1,5 +1,6 @@
 //! Committed offsets: how they are stored, read and deleted, and commits by administrators, which
-//! need an empty group (`safety.md` 17). Each protocol checks the commits of its own members.
+//! need an empty group or a suspended key (`safety.md` 17). Each protocol checks the commits
+//! of its own members.
 
 use super::{errors::*, topics::*};
 use crate::{
@@ -61,12 +62,23 @@ pub fn commit_to_empty_group(
 ) -> Result<Response, GroupError> {
     // Older metadata cannot tell whether the topic exists.
     require_current_metadata(draft)?;
-    match draft.group() {
-        Some(g) if g.members_count() > 0 => return Err(non_empty(draft, g)),
-        Some(g) if !g.holds.is_empty() => return Err(draining(draft, g)),
-        Some(_) | None => {}
+    if offsets.is_empty() || !offsets.iter().all(|o| is_parked(draft, &o.partition)) {
+        require_empty(draft)?;
     }
     Ok(Response::Committed(put_without_token(draft, offsets, create)))
+}
+
+/// Whether the key is suspended, and its last owner has stopped.
+pub fn is_parked(draft: &Draft, p: &Partition) -> bool {
+    draft.group().is_some_and(|g| g.suspension(p).is_some() && !g.owners.contains_key(p))
+}
+
+pub fn require_empty(draft: &Draft) -> Result<(), GroupError> {
+    match draft.group() {
+        Some(g) if g.members_count() > 0 => Err(non_empty(draft, g)),
+        Some(g) if !g.holds.is_empty() => Err(draining(draft, g)),
+        Some(_) | None => Ok(()),
+    }
 }
 
 /// The result for each offset of a commit, in the order of the request.

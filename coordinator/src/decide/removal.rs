@@ -4,7 +4,12 @@
 //! has ended. Otherwise the partition is held for one enforced session (`safety.md` 12).
 
 use super::{
-    conversion, errors::*, metadata::start_rebalance, subscription, target::update_target,
+    conversion,
+    crashes::{Crash, record_crash},
+    errors::*,
+    metadata::start_rebalance,
+    subscription,
+    target::update_target,
 };
 use crate::{
     command::*,
@@ -159,8 +164,10 @@ pub fn remove_and_rebalance(
     kind: HistoryKind,
     cause: String,
 ) {
+    let is_silent = matches!(kind, HistoryKind::Expired | HistoryKind::Takeover);
+    let crash = is_silent.then(|| Crash::of(draft, member)).flatten();
     let consumer = remove_member(draft, member, removal);
-    rebalance_after_removal(draft, group, member, consumer, kind, cause);
+    rebalance_after_removal(draft, group, member, consumer, kind, cause, crash);
 }
 
 /// Removes one member. Returns whether it was no classic member.
@@ -198,11 +205,13 @@ pub fn rebalance_after_removal(
     consumer: bool,
     kind: HistoryKind,
     cause: String,
+    crash: Option<Crash>,
 ) {
     if consumer && conversion::downgrade(draft, Some(&cause)) {
         return;
     }
     start_rebalance(draft, group, kind, cause, Some(first));
+    record_crash(draft, crash);
     if draft.group().is_some_and(|g| g.has_http_members() || g.pause.is_some()) {
         update_target(draft);
     }

@@ -112,7 +112,9 @@ fn keys(command: &KeysCommand) -> Check {
             commit(c)?;
             keys.iter().try_for_each(|key| id("key", key.as_str()))
         }
-        KeysCommand::FetchOffset { key } => id("key", key.as_str()),
+        KeysCommand::FetchOffset { key } | KeysCommand::DeleteOffset { key } => {
+            id("key", key.as_str())
+        }
     }
 }
 
@@ -121,6 +123,14 @@ fn keys_change(c: &KeysChange) -> Check {
     count(field, c.add.len(), KEYS_MAX)?;
     count("remove", c.remove.len(), KEYS_MAX)?;
     c.remove.iter().try_for_each(|key| id("remove", key.as_str()))?;
+    count("suspend", c.suspend.len(), NAMED_KEYS_MAX)?;
+    count("resume", c.resume.len(), KEYS_MAX)?;
+    c.suspend.iter().try_for_each(|key| id("suspend", key.as_str()))?;
+    c.resume.iter().try_for_each(|key| id("resume", key.as_str()))?;
+    text("reason", &c.reason, NAME_MAX)?;
+    if let Some(key) = c.suspend.intersection(&c.resume).next() {
+        return Err(invalid("suspend", format!("\"{key}\" is also to be resumed")));
+    }
     c.add.iter().try_for_each(|(key, weight)| {
         id(field, key.as_str())?;
         let detail = match weight.filter(|w| !(1..=WEIGHT_MAX).contains(w)) {
@@ -166,6 +176,7 @@ fn heartbeat(h: &Heartbeat, limits: &Limits) -> Check {
         topic("prepared", &p.topic)?;
         text("prepared", report.error.as_deref().unwrap_or_default(), REASON_MAX)?;
     }
+    h.stalled.iter().try_for_each(|report| topic("stalled", &report.topic))?;
     let Some(owned) = &h.owned else { return Ok(()) };
     count("owned", owned.len(), OWNED_MAX)?;
     // Looks at one partition of each topic.

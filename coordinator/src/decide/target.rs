@@ -10,8 +10,9 @@ use crate::{
     assign::{
         Assignor, NextTarget, assignor_named, load::Measurements, next_target, tasks::next_tasks,
     },
-    draft::Draft,
+    draft::{Draft, Effect},
     records::{Record, TargetChanged},
+    timer::Timer,
     types::{
         config::Limits, encoding::FeatureLevel, history_kind::HistoryKind, ids::*, state::*,
         topics::Metadata,
@@ -142,7 +143,7 @@ fn compute_partition_target(draft: &mut Draft) {
 /// What the leader has measured of the drafted group.
 pub fn measurements(draft: &Draft) -> Measurements {
     let measured = draft.context.load.cloned().unwrap_or_default();
-    Measurements { measured, wall_ms: draft.context.wall_us / 1_000 }
+    Measurements { measured, wall_ms: draft.context.wall_us / 1_000, checkup: draft.checkup() }
 }
 
 fn record_target(draft: &mut Draft, record: Record, target: &NextTarget) {
@@ -257,5 +258,8 @@ pub fn apply_computed_target(draft: &mut Draft, epoch: Epoch, target: &NextTarge
     record_target(draft, record, target);
     // Members may have finished preparing while the job ran.
     move_prepared(draft, None);
+    if !target.planned.moves.is_empty() {
+        draft.effects.push(Effect::ArmIfAbsent(Timer::ReviewHealth, 0));
+    }
     bump_if_input_changed(draft);
 }

@@ -4,8 +4,10 @@
 //! A move changes only the target. Revocation and grant follow as after any other target.
 
 use crate::{
-    assign::Planned,
+    assign::{Planned, is_postponed},
+    command::error_line,
     draft::{Draft, Effect},
+    health::HealthChange,
     reconcile::MOVED_MAX,
     records::*,
     timer::Timer,
@@ -68,7 +70,7 @@ fn difference(
     let moves = planned.moves.get(id).unwrap_or(&none);
     let standbys = planned.standbys.get(id).unwrap_or(&none);
     // A job may have planned for partitions that are gone, or for a process that has changed since.
-    let is_wanted = |p: &Partition| m.stays() && g.has_partition(p) && g.subscribes(m, &p.topic);
+    let is_wanted = |p: &Partition| m.stays() && g.is_assignable(p) && g.subscribes(m, &p.topic);
     let is_move = |p: &Partition| moves.contains(p) && is_wanted(p);
     let is_standby = |p: &Partition| standbys.contains(p) && is_wanted(p);
     // The member keeps what it has prepared until it gets the partition.
@@ -113,11 +115,12 @@ pub fn move_prepared(draft: &mut Draft, member: Option<&MemberId>) {
         Some(id) => g.members.get(id).map(|m| (id, m)).into_iter().collect(),
         None => g.members.iter().collect(),
     };
+    let checkup = draft.checkup();
     let mut toggled: BTreeMap<MemberId, Vec<Partition>> = BTreeMap::new();
     let (mut moving, mut has_all_holders) = (Vec::new(), true);
     for (id, m) in members {
         let ended = m.upcoming.moves.iter().filter(|(p, x)| x.has_ended() && !g.targets(id, p));
-        for (p, _) in ended {
+        for (p, _) in ended.filter(|(p, _)| !is_postponed(g, checkup.as_ref(), m, p)) {
             let owner = g.owners.get(p).filter(|o| o.state == OwnerState::Assigned);
             let holder = owner.map(|o| &o.member).filter(|h| g.targets(h, p));
             has_all_holders &= holder.is_some();
@@ -143,7 +146,7 @@ pub fn move_prepared(draft: &mut Draft, member: Option<&MemberId>) {
     }
 }
 
-/// The member has not prepared the moves of this revision in time. They wait no longer.
+/// The member has not prepared the moves of this revision in time.
 pub fn expire_preparations(draft: &mut Draft, id: &MemberId, asked_at: AssignmentRevision) {
     let (Some(g), Some(m)) = (draft.group(), draft.member(id)) else { return };
     let is_late = |(_, x): &(&Partition, &Preparation)| {
@@ -158,28 +161,64 @@ pub fn expire_preparations(draft: &mut Draft, id: &MemberId, asked_at: Assignmen
 
 /// Records that a member has not prepared these partitions, and why.
 pub fn record_failed(draft: &mut Draft, id: &MemberId, failed: Vec<Partition>, reason: &str) {
-    let (Some(g), Some(m)) = (draft.group(), draft.member(id)) else { return };
+    if failed.is_empty() {
+        return;
+    }
+    let ended =
+        PreparationsEnded { member: id.clone(), prepared: Vec::new(), failed: failed.clone() };
+    draft.add_record(Record::Prepared(Box::new(ended)));
+    let (Some(g), checkup) = (draft.share(), draft.checkup()) else { return };
+    let Some(m) = g.members.get(id) else { return };
     let (moves, standbys): (Vec<_>, Vec<_>) =
-        failed.iter().cloned().partition(|p| m.upcoming.moves.contains_key(p));
+        failed.into_iter().partition(|p| m.upcoming.moves.contains_key(p));
+    let (mut postponed, cold): (Vec<_>, Vec<_>) =
+        moves.into_iter().partition(|p| is_postponed(&g, checkup.as_ref(), m, p));
     // The reason is often the text of an exception.
     let reason = reason.replace(char::is_control, " ");
-    let mut history = Vec::new();
+    // Retries would displace the rest of the history.
+    if !postponed.is_empty() && schedule_retry(draft, id, &reason) > 1 {
+        postponed.clear();
+    }
     for (kind, partitions, what) in [
-        (HistoryKind::Cold, moves, "gets a cold move of"),
+        (HistoryKind::Cold, cold, "gets a cold move of"),
+        (HistoryKind::Postponed, postponed, "has to wait for"),
         (HistoryKind::StandbyFailed, standbys, "cannot stand by for"),
     ] {
-        let named = |p: &Partition| Moved::new(g, p, g.working_member(p), Some(id));
-        let named: Vec<Moved> = partitions.iter().take(MOVED_MAX).map(named).collect();
-        if !named.is_empty() {
-            history.push((kind, format!("{id} {what} {}: {reason}", g.labels(&partitions)), named));
+        if !partitions.is_empty() {
+            let named = |p: &Partition| Moved::new(&g, p, g.working_member(p), Some(id));
+            let cause = format!("{id} {what} {}: {reason}", g.labels(&partitions));
+            draft.add_history(kind, cause, Some(id), Vec::new());
+            draft.name_planned(partitions.iter().take(MOVED_MAX).map(named).collect());
         }
     }
-    if !failed.is_empty() {
-        let ended = PreparationsEnded { member: id.clone(), prepared: Vec::new(), failed };
-        draft.add_record(Record::Prepared(Box::new(ended)));
+}
+
+/// Returns the number of the attempt that has failed. The delay doubles from 2 s up to a minute.
+fn schedule_retry(draft: &mut Draft, id: &MemberId, reason: &str) -> u32 {
+    let timer = Timer::RetryPreparation { member: id.clone() };
+    let earlier = draft.context.health.and_then(|h| h.postponed.get(id)).map_or(0, |(_, n)| *n);
+    let attempts = earlier + u32::from(draft.context.timing.remaining(&timer).is_none());
+    let change = HealthChange::Postponed(id.clone(), error_line(reason), attempts);
+    draft.effects.push(Effect::NoteHealth(change));
+    draft.effects.push(Effect::ArmIfAbsent(timer, (1_000 << attempts.min(6)).min(60_000)));
+    attempts
+}
+
+/// Asks for the postponed preparations under a new id, which every library takes for new requests.
+pub fn retry_preparations(draft: &mut Draft, id: &MemberId) {
+    move_prepared(draft, Some(id));
+    let (Some(g), Some(m), checkup) = (draft.group(), draft.member(id), draft.checkup()) else {
+        return;
+    };
+    let postponed = m.upcoming.moves.keys().filter(|p| is_postponed(g, checkup.as_ref(), m, p));
+    let moves: Vec<Partition> = postponed.cloned().collect();
+    if moves.is_empty() {
+        return;
     }
-    for (kind, cause, named) in history {
-        draft.add_history(kind, cause, Some(id), Vec::new());
-        draft.name_planned(named);
-    }
+    let (member, revision) = (id.clone(), AssignmentRevision(draft.next_token(0)));
+    let timer = Timer::ExpirePreparation { member: id.clone(), asked_at: revision };
+    draft.effects.push(Effect::Arm(timer, g.config.prepare_timeout.0));
+    let change =
+        UpcomingChanged { member, revision, dropped: moves.clone(), moves, standbys: Vec::new() };
+    draft.add_record(Record::Upcoming(Box::new(change)));
 }

@@ -21,7 +21,7 @@ impl<'a> ReachableTarget<'a> {
                 _ => *topic.insert((&p.topic, usable_partitions(g, m, &p.topic))),
             };
             let exists = match g.keys.is_some() && p.topic.is_keys() {
-                true => partitions > 0 && g.has_partition(p),
+                true => partitions > 0 && g.is_assignable(p),
                 false => p.partition < partitions,
             };
             exists && !g.awaits_other_owner(m, p)

@@ -3,7 +3,7 @@
 use super::{upcoming::void_preparations, violation::*};
 use crate::{
     records::KeysChanged,
-    types::{ids::*, keys::*, state::Group, topics::TopicMetadata},
+    types::{ids::*, keys::*, shared::Shared, state::Group, topics::TopicMetadata},
 };
 use std::collections::BTreeSet;
 
@@ -13,6 +13,7 @@ pub(super) fn keys_changed(g: &mut Group, r: &KeysChanged) -> Result<(), Violati
     for number in &r.removed {
         let key = table.live(*number).ok_or_else(|| missing(format!("key number {number}")))?;
         table.put(*number, Key { is_removed: true, ..key.clone() });
+        table.suspended.remove(number);
         // The name stays with its number for as long as an owner may use it (`safety.md` 42).
         if !g.owners.contains_key(&key_partition(*number)) {
             table.free(*number);
@@ -32,6 +33,29 @@ pub(super) fn keys_changed(g: &mut Group, r: &KeysChanged) -> Result<(), Violati
     Ok(())
 }
 
+/// A suspended key leaves the target at once, so it is revoked even during a pause.
+pub(super) fn suspended(
+    g: &mut Group,
+    numbers: &[i32],
+    suspension: Option<&Shared<Suspension>>,
+) -> Result<(), Violation> {
+    let table = g.keys.as_mut().ok_or_else(|| missing("the keys"))?;
+    for number in numbers {
+        table.live(*number).ok_or_else(|| missing(format!("key number {number}")))?;
+        match suspension {
+            Some(suspension) => table.suspended.insert(*number, suspension.clone()),
+            None => table.suspended.remove(number),
+        };
+    }
+    let is_suspended =
+        |p: &Partition| p.topic.is_keys() && table.suspended.contains_key(&p.partition);
+    for (_, target) in g.target.iter_mut().filter(|(_, target)| target.iter().any(is_suspended)) {
+        *target = target.iter().filter(|p| !is_suspended(p)).cloned().collect();
+    }
+    restart_numbers(g, numbers);
+    Ok(())
+}
+
 /// These partitions have left the owner map. Frees the numbers of those that are removed keys.
 pub(super) fn free_removed_keys<'a>(g: &mut Group, released: impl Iterator<Item = &'a Partition>) {
     let Some(table) = &mut g.keys else { return };
@@ -42,19 +66,24 @@ pub(super) fn free_removed_keys<'a>(g: &mut Group, released: impl Iterator<Item 
     }
 }
 
-/// Deletes what the group knows of these numbers, so that their next names inherit nothing. Also
-/// brings the topic of the keys up to date.
+/// Deletes what the group knows of these numbers, so that their next names inherit nothing.
 fn forget_numbers(g: &mut Group, numbers: &[i32]) {
-    let partitions: Vec<Partition> = numbers.iter().copied().map(key_partition).collect();
-    for p in &partitions {
-        g.offsets.remove(p);
+    for number in numbers {
+        g.offsets.remove(&key_partition(*number));
     }
+    restart_numbers(g, numbers);
+}
+
+/// Deletes what members have stated about these numbers, and updates the topic of the keys.
+fn restart_numbers(g: &mut Group, numbers: &[i32]) {
+    let partitions: Vec<Partition> = numbers.iter().copied().map(key_partition).collect();
     void_preparations(g, &partitions);
     forget_given_up(g, numbers);
     g.keys.take_if(|table| table.all().is_empty());
     match &g.keys {
         Some(table) => {
-            let topic = TopicMetadata { id: KEYS_TOPIC_ID, partitions: table.count() as i32 };
+            let partitions = (table.count() - table.suspended.len()) as i32;
+            let topic = TopicMetadata { id: KEYS_TOPIC_ID, partitions };
             g.topics.insert(keys_topic().clone(), topic)
         }
         None => g.topics.remove(keys_topic()),

@@ -69,9 +69,9 @@ fn apply_to_group(g: &mut Group, r: &Record, last_token: &mut u64) -> Result<(),
         Record::Keys(change) => return keys_changed(g, change),
         Record::OffsetsExpired { partitions } => return offsets_expired(g, partitions),
         Record::Classic(r) => return apply_classic_record(g, r, last_token),
-        Record::Repaired => {
-            return g.quarantined.take().map(|_| ()).ok_or_else(|| missing("a quarantine"));
-        }
+        Record::Repaired => drop(g.quarantined.take().ok_or_else(|| missing("a quarantine"))?),
+        Record::Suspended { numbers, suspension } => suspended(g, numbers, suspension.as_ref())?,
+        Record::Abandoned { at_ms } => g.abandoned_at_ms = Some(*at_ms),
         Record::Resumed => return resumed(g),
         Record::Draining { members, draining } => {
             for m in members {
@@ -151,6 +151,8 @@ fn epoch_raised(g: &mut Group, epoch: Epoch, time_ms: u64) -> Result<(), Violati
         }
         g.target_inputs = TargetInputs::default();
         g.rebalancing_since = None;
+    } else {
+        g.abandoned_at_ms = None;
     }
     Ok(())
 }

@@ -193,13 +193,13 @@ fn respond_in_job(
             changes: changes.clone(),
             image: view.metadata.clone(),
             partitions_max: GROUP_PARTITIONS_MAX.min(builder.budget.limit / PARTITION_BYTES),
-            measurements: view.leader.measurements(&w.group, builder.now),
+            measurements: view.measurements(&w.group, builder.now),
         },
         Command::Load { per_member } => Task::Load {
             group: g.clone(),
             default_assignor: view.limits.default_assignor().into(),
             image: view.metadata.clone(),
-            measurements: view.leader.measurements(&w.group, builder.now),
+            measurements: view.measurements(&w.group, builder.now),
             per_member: *per_member,
         },
         _ => view.description(&w.group, g, builder.now),
@@ -239,6 +239,7 @@ fn decide_on_draft(
         timing: &l.timing(id, now_ms),
         streams: known.streams.as_deref(),
         load: known.load.as_ref().map(|memory| &memory.measured),
+        health: known.health.as_deref(),
         room,
     };
     let mut draft = Draft::of(slot, builder.last_token, &context);
@@ -248,6 +249,7 @@ fn decide_on_draft(
     {
         return Outcome::MetadataIsOld;
     }
+    let jobs = requested_jobs(&mut draft, image);
     let mut effects = std::mem::take(&mut draft.effects);
     a.command.without_renewal(&mut effects);
     let has_records = draft.is_changed();
@@ -258,7 +260,6 @@ fn decide_on_draft(
     if has_records && l.in_flight.is_some() {
         return Outcome::MustWait;
     }
-    let jobs = requested_jobs(&mut draft, image);
     let (assignor_failed, unfinished) = (draft.assignor_failed, draft.unfinished);
     let mut behind = known.behind.clone();
     if has_records && draft.group().is_some_and(|g| all_reached_target(&mut behind, g)) {

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     draft::Effect,
+    health::HealthChange,
     timer::Timer,
     types::{ids::*, state::*},
 };
@@ -53,6 +54,14 @@ pub(super) fn apply_effects(
                 }
             }
             Effect::RememberStreams(memory) => view.leader.group_mut(id).streams = Some(memory),
+            Effect::NoteHealth(HealthChange::Joined(m)) if !g.is_some_and(|g| g.has_member(&m)) => {
+            }
+            Effect::NoteHealth(change) => view
+                .leader
+                .group_mut(id)
+                .health
+                .get_or_insert_default()
+                .change(change, builder.now.mono_ms),
             Effect::NoteMoves(moves) => {
                 let memory = view.leader.group_mut(id).load.get_or_insert_default();
                 memory.moves += moves.len() as u64;

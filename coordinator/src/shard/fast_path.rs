@@ -4,6 +4,7 @@
 use super::{
     actions::Now,
     fields::Shard,
+    health,
     leader_state::{LeaderState, plain_context},
     load,
     sessions::renew_session,
@@ -13,7 +14,7 @@ use crate::{
     command::{classic::ClassicCommand, *},
     decide::{self, classic::Transition},
     draft::{Context, Draft, Effect},
-    types::{ids::*, state::*},
+    types::{encoding::FeatureLevel, ids::*, state::*},
 };
 
 impl Shard {
@@ -62,6 +63,9 @@ impl Shard {
         }
         self.stats.heartbeats += 1;
         note_heartbeat(l, &self.state, request, now);
+        if self.metadata.feature_level >= FeatureLevel::V0_4 {
+            health::note_report(l, &self.state, request, now);
+        }
         load::note_report(l, &self.state, request);
         renew_session(l, group, now.mono_ms, Some(g), Some(&response));
         Some(response)

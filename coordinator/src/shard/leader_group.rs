@@ -5,6 +5,7 @@ use super::{bursts::Burst, queued::QueuedCommand};
 use crate::{
     command::*,
     decide::{classic::VolatileState, offload::JobKind},
+    health::Health,
     load::LoadMemory,
     types::{ids::*, streams::StreamsMemory},
 };
@@ -46,6 +47,7 @@ pub(super) struct LeaderGroup {
     pub(super) streams: Option<Box<StreamsMemory>>,
     /// Set while the group is balanced by load.
     pub(super) load: Option<Box<LoadMemory>>,
+    pub(super) health: Option<Box<Health>>,
 }
 
 impl LeaderGroup {
@@ -67,6 +69,7 @@ impl LeaderGroup {
         classic: None,
         streams: None,
         load: None,
+        health: None,
     };
 
     pub(super) fn forget_member(&mut self, member: &MemberId) {

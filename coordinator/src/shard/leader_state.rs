@@ -17,8 +17,9 @@ use crate::{
         offload::{Job, Task},
     },
     draft::Context,
+    health::Checkup,
     timer::{NoTimers, Timer},
-    types::{config::Limits, ids::*, state::*, topics::Metadata},
+    types::{config::Limits, encoding::FeatureLevel, ids::*, state::*, topics::Metadata},
 };
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -236,6 +237,7 @@ pub(super) fn plain_context<'a>(
         timing: &NoTimers,
         streams: None,
         load: None,
+        health: None,
         room: Room::UNLIMITED,
     }
 }
@@ -260,10 +262,23 @@ impl LeaderView<'_> {
         l.job_requests.insert(l.runs, ticket);
         self.out.push_back(Action::RunJob(Job { group: group.clone(), run: l.runs, task }));
     }
+    pub(super) fn checkup(&self, id: &GroupId, now: Now) -> Option<Checkup> {
+        (self.metadata.feature_level >= FeatureLevel::V0_4).then(|| Checkup {
+            health: self.leader.group(id).health.as_deref().cloned().unwrap_or_default(),
+            now: now.mono_ms,
+            time_ms: self.leader.shard_time(now),
+        })
+    }
     /// The description of a large group, as a job.
     pub(super) fn description(&self, id: &GroupId, g: &Arc<Group>, now: Now) -> Task {
         let l = &*self.leader;
-        let times = LeaderTimes::of(g, now.wall_us, &l.timing(id, now.mono_ms));
+        let times = LeaderTimes::of(
+            g,
+            now.wall_us,
+            l.shard_time(now),
+            &l.timing(id, now.mono_ms),
+            self.checkup(id, now),
+        );
         Task::Describe {
             group: g.clone(),
             default_assignor: self.limits.default_assignor().into(),

@@ -6,6 +6,7 @@ use super::{
     classic,
     effects::restart_armed_timers,
     fields::Shard,
+    health,
     leader_state::{ArmedTimer, LeaderState},
     load,
     long_polls::{end_earlier_long_poll, end_long_poll, wake_long_polls},
@@ -22,7 +23,7 @@ use crate::{
         offload::{JobKind, JobOutput, JobResult},
     },
     timer::Timer,
-    types::{ids::*, state::*, topics::Metadata},
+    types::{encoding::FeatureLevel, ids::*, state::*, topics::Metadata},
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -162,6 +163,9 @@ impl Shard {
             return reply(&mut self.out, Some(ticket), Err(error));
         }
         note_heartbeat(l, &self.state, &request, now);
+        if self.metadata.feature_level >= FeatureLevel::V0_4 {
+            health::note_report(l, &self.state, &request, now);
+        }
         load::note_report(l, &self.state, &request);
         let wait_ms = wait_ms.max(request.command.wait_ms());
         if wait_ms == 0 && self.copies.add(ticket, &request, now) {

@@ -47,7 +47,7 @@ pub(super) fn close_slot(view: &mut LeaderView, id: &GroupId, now: Now) {
     let open = std::mem::take(&mut memory.open_slot);
     // Until then the assignor is `weighted` under another name.
     if view.metadata.feature_level >= FeatureLevel::V0_3 {
-        let measurements = view.leader.measurements(id, now);
+        let measurements = view.measurements(id, now);
         let task =
             Task::CloseSlot { group: g.clone(), image: view.metadata.clone(), open, measurements };
         view.start_job(id, task, now.mono_ms);
@@ -61,10 +61,14 @@ pub(super) fn take_slot(l: &mut LeaderState, id: &GroupId, closed: &ClosedSlot) 
     closed.target.is_some()
 }
 
-impl LeaderState {
+impl LeaderView<'_> {
     pub(super) fn measurements(&self, id: &GroupId, now: Now) -> Measurements {
-        let measured = self.group(id).load.as_ref().map(|memory| memory.measured.clone());
-        Measurements { measured: measured.unwrap_or_default(), wall_ms: now.wall_us / 1_000 }
+        let measured = self.leader.group(id).load.as_ref().map(|memory| memory.measured.clone());
+        Measurements {
+            measured: measured.unwrap_or_default(),
+            wall_ms: now.wall_us / 1_000,
+            checkup: self.checkup(id, now),
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 
 use super::{
     actions::{Now, ShardStats},
+    health,
     leader_state::LeaderState,
     load,
     long_polls::requeue_long_polls,
@@ -100,6 +101,7 @@ pub(super) fn arm_group(l: &mut LeaderState, id: &GroupId, g: &Group, now: Now) 
     }
     arm_pause(l, id, g, now);
     load::arm_slot(l, id, g, now);
+    health::arm_timers(l, id, g, now);
     arm_assign(l, id, Some(g), now.mono_ms);
 }
 
@@ -216,6 +218,7 @@ pub(super) fn follow_group(
     }
     arm_pause(l, id, g, now);
     load::arm_slot(l, id, g, now);
+    health::follow_batch(l, id, g, members, now);
     for (timer, hold_ms) in hold_timers(g) {
         l.timers.arm_if_absent(id, timer, now.mono_ms + hold_ms);
     }
@@ -255,6 +258,8 @@ pub(super) fn members_of(records: &[Record]) -> BTreeSet<MemberId> {
             | Record::Target { .. }
             | Record::TargetChanged(_)
             | Record::Keys(_)
+            | Record::Suspended { .. }
+            | Record::Abandoned { .. }
             | Record::Topics { .. }
             | Record::Config { .. }
             | Record::Offset(_)

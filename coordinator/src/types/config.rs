@@ -1,9 +1,10 @@
 //! Group settings and limits. Values are checked where they enter the system.
 
-use super::encoding::{is_zero, since_v0_2, since_v0_3};
-pub use super::{setting::Setting, streams::StreamsConfig};
+use super::encoding::{is_zero, since_v0_2, since_v0_3, since_v0_4};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+pub use super::{setting::Setting, streams::StreamsConfig};
 
 /// The settings of a group that can be changed at run time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -44,6 +45,12 @@ pub struct GroupConfig {
     pub assignor: u64,
     #[serde(default, with = "since_v0_3", skip_serializing_if = "MovePrice::is_default")]
     pub move_price: MovePrice,
+    /// `consumer.prepare.cold.moves`: 1 if a partition moves although its preparation has failed.
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "is_zero")]
+    pub cold_moves: u64,
+    /// `consumer.suspend.after.crashes`: the strikes from which a key is suspended. 0 disables it.
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "is_zero")]
+    pub suspend_after: u64,
 }
 
 /// `consumer.load.move.price`: what a move by load has to gain, in percent of the usual price.
@@ -64,8 +71,7 @@ impl Default for MovePrice {
 /// The shortest `consumer.takeover.timeout.ms`. A live member needs this long to retry.
 const TAKEOVER_MIN_MS: u64 = 100;
 
-/// `consumer.prepare.timeout.ms`: a partition moves cold if its next owner has not prepared it
-/// within this time.
+/// `consumer.prepare.timeout.ms`: a preparation that takes longer has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PrepareTimeout(pub u64);
 
@@ -129,6 +135,8 @@ impl Default for GroupConfig {
             takeover_timeout_ms: 0,
             assignor: 0,
             move_price: MovePrice::default(),
+            cold_moves: 0,
+            suspend_after: 0,
         }
     }
 }
@@ -177,6 +185,10 @@ impl GroupConfig {
                 self.session_timeout_ms, self.heartbeat_interval_ms
             );
             return Err((Setting::SessionTimeout.name().into(), detail));
+        }
+        if (1..3).contains(&self.suspend_after) {
+            let detail = format!("{} is neither 0 nor in 3 to 100", self.suspend_after);
+            return Err((Setting::SuspendAfter.name().into(), detail));
         }
         let (takeover, session) = (self.takeover_timeout_ms, self.session_timeout_ms);
         if takeover > 0 && !(TAKEOVER_MIN_MS..=session).contains(&takeover) {

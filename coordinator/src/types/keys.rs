@@ -6,7 +6,9 @@
 //! it returns before. Therefore a name never has two owners (`safety.md` 42).
 
 use super::{
+    encoding::since_v0_4,
     ids::*,
+    shared::Shared,
     shared_map::SharedMap,
     state::Group,
     topics::{Metadata, TopicMetadata},
@@ -46,6 +48,20 @@ pub struct Key {
     pub is_removed: bool,
 }
 
+/// Why a key is given to no member (`safety.md` 47).
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Suspension {
+    /// The principal that asked for it, if the cluster authenticates.
+    pub by: Option<String>,
+    pub reason: String,
+    /// Wall-clock time.
+    pub at_ms: u64,
+    /// Set if Baton has suspended the key after crashes.
+    pub until_ms: Option<u64>,
+    /// The key is one of several suspects, and the next crash resumes it.
+    pub is_trial: bool,
+}
+
 /// The keys of a group. Never empty in a group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(from = "StoredKeys", into = "StoredKeys")]
@@ -57,6 +73,8 @@ pub struct KeyTable {
     next: i32,
     /// The only key is that of a singleton job. Each further one would run the job once more.
     pub is_singleton: bool,
+    /// By number. A removed key is not suspended.
+    pub suspended: SharedMap<i32, Shared<Suspension>>,
 }
 
 impl KeyTable {
@@ -75,6 +93,10 @@ impl KeyTable {
     /// The numbers of the keys that are not removed, in order.
     pub fn live_numbers(&self) -> impl Iterator<Item = i32> + '_ {
         self.by_number.iter().filter(|(_, key)| !key.is_removed).map(|(number, _)| *number)
+    }
+    /// The numbers of the keys that are neither removed nor suspended, in order.
+    pub fn assignable_numbers(&self) -> impl Iterator<Item = i32> + '_ {
+        self.live_numbers().filter(|number| !self.suspended.contains_key(number))
     }
     /// The key with this name, which may be removed.
     pub fn find(&self, name: &KeyName) -> Option<(i32, &Key)> {
@@ -120,13 +142,20 @@ struct StoredKeys {
     keys: Vec<(i32, KeyName, u32, bool)>,
     next: i32,
     is_singleton: bool,
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "SharedMap::is_empty")]
+    suspended: SharedMap<i32, Shared<Suspension>>,
 }
 
 impl From<KeyTable> for StoredKeys {
     fn from(table: KeyTable) -> Self {
         let keys =
             table.by_number.iter().map(|(n, k)| (*n, k.name.clone(), k.weight, k.is_removed));
-        Self { keys: keys.collect(), next: table.next, is_singleton: table.is_singleton }
+        Self {
+            keys: keys.collect(),
+            next: table.next,
+            is_singleton: table.is_singleton,
+            suspended: table.suspended,
+        }
     }
 }
 
@@ -136,7 +165,12 @@ impl From<StoredKeys> for KeyTable {
         for (number, name, weight, is_removed) in stored.keys {
             table.put(number, Key { name, weight, is_removed });
         }
-        KeyTable { next: stored.next, is_singleton: stored.is_singleton, ..table }
+        KeyTable {
+            next: stored.next,
+            is_singleton: stored.is_singleton,
+            suspended: stored.suspended,
+            ..table
+        }
     }
 }
 
@@ -185,7 +219,19 @@ impl Group {
             _ => self.topics.get(&p.topic).is_some_and(|t| p.partition < t.partitions),
         }
     }
-    /// The partitions of these topics in order. The numbers of keys have gaps.
+    /// Whether the partition exists and is not suspended.
+    pub fn is_assignable(&self, p: &Partition) -> bool {
+        self.has_partition(p) && self.suspension(p).is_none()
+    }
+    pub fn suspension(&self, p: &Partition) -> Option<&Suspension> {
+        let table = self.keys.as_ref().filter(|_| p.topic.is_keys())?;
+        table.suspended.get(&p.partition).map(|s| &**s)
+    }
+    /// The suspended keys by number.
+    pub fn suspensions(&self) -> impl Iterator<Item = (i32, &Suspension)> {
+        self.keys.iter().flat_map(|table| &table.suspended).map(|(number, s)| (*number, &**s))
+    }
+    /// The assignable partitions of these topics in order. The numbers of keys have gaps.
     pub fn partitions_in<'a>(
         &'a self,
         topics: &'a BTreeMap<TopicName, TopicMetadata>,
@@ -193,7 +239,8 @@ impl Group {
         topics.iter().flat_map(|(name, topic)| {
             let table = self.keys.as_ref().filter(|_| name.is_keys());
             let dense = 0..if table.is_some() { 0 } else { topic.partitions };
-            let numbers = table.into_iter().flat_map(|table| table.live_numbers()).chain(dense);
+            let numbers =
+                table.into_iter().flat_map(|table| table.assignable_numbers()).chain(dense);
             numbers.map(|number| Partition::new(name.clone(), number))
         })
     }

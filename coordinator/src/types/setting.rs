@@ -34,6 +34,8 @@ pub enum Setting {
     TakeoverTimeout,
     Assignor,
     MovePrice,
+    ColdMoves,
+    SuspendAfter,
 }
 
 /// The names of the variants, in their order.
@@ -58,6 +60,8 @@ const VARIANTS: &[&str] = &[
     "TakeoverTimeout",
     "Assignor",
     "MovePrice",
+    "ColdMoves",
+    "SuspendAfter",
 ];
 
 impl Setting {
@@ -89,14 +93,19 @@ impl Setting {
         Setting::Assignor,
         Setting::MovePrice,
     ];
+    const SINCE_V0_4: [Setting; 2] = [Setting::ColdMoves, Setting::SuspendAfter];
     /// All settings, in the order of the variants.
     pub fn all() -> impl Iterator<Item = Setting> {
         let earlier = Setting::CONSUMER.into_iter().chain(Setting::STREAMS);
-        earlier.chain([Setting::DisconnectTimeout]).chain(Setting::SINCE_V0_3)
+        earlier
+            .chain([Setting::DisconnectTimeout])
+            .chain(Setting::SINCE_V0_3)
+            .chain(Setting::SINCE_V0_4)
     }
     /// Whether every node of a cluster with this feature level can read the setting.
     pub fn is_known_at(self, level: FeatureLevel) -> bool {
         match Setting::SINCE_V0_3.contains(&self) {
+            _ if Setting::SINCE_V0_4.contains(&self) => level >= FeatureLevel::V0_4,
             true => level >= FeatureLevel::V0_3,
             false => level >= FeatureLevel::V0_2 || Setting::CONSUMER.contains(&self),
         }
@@ -124,6 +133,8 @@ impl Setting {
             Setting::TakeoverTimeout => "consumer.takeover.timeout.ms",
             Setting::Assignor => "consumer.assignor",
             Setting::MovePrice => "consumer.load.move.price",
+            Setting::ColdMoves => "consumer.prepare.cold.moves",
+            Setting::SuspendAfter => "consumer.suspend.after.crashes",
         }
     }
     /// The setting with this name.
@@ -165,7 +176,8 @@ impl Setting {
             Setting::StreamsStandbys => 0..=2,
             Setting::StreamsOffsetInterval => 15_000..=INT_MAX,
             Setting::DisconnectTimeout | Setting::TakeoverTimeout => 0..=1_800_000,
-            Setting::HeartbeatHold | Setting::StandbyReplicas => 0..=1,
+            Setting::HeartbeatHold | Setting::StandbyReplicas | Setting::ColdMoves => 0..=1,
+            Setting::SuspendAfter => 0..=100,
             Setting::PrepareTimeout => 1_000..=86_400_000,
             Setting::Assignor => 0..=ASSIGNOR_NAMES.len() as u64,
             Setting::MovePrice => 25..=1_000,
@@ -193,6 +205,8 @@ impl Setting {
             Setting::TakeoverTimeout => &mut c.takeover_timeout_ms,
             Setting::Assignor => &mut c.assignor,
             Setting::MovePrice => &mut c.move_price.0,
+            Setting::ColdMoves => &mut c.cold_moves,
+            Setting::SuspendAfter => &mut c.suspend_after,
         }
     }
 }

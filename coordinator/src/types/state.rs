@@ -4,7 +4,7 @@
 use super::{
     classic::{ClassicGroup, ClassicPhase},
     config::GroupConfig,
-    encoding::{since_level_2, since_v0_2, since_v0_3},
+    encoding::{since_level_2, since_v0_2, since_v0_3, since_v0_4},
     group_encoding,
     history::HistoryMark,
     ids::*,
@@ -16,15 +16,16 @@ use super::{
     token_map,
     topics::TopicMetadata,
 };
-pub use super::{
-    kind::{GroupKind, MemberKind},
-    member::*,
-    target_inputs::TargetInputs,
-};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
+};
+
+pub use super::{
+    kind::{GroupKind, MemberKind},
+    member::*,
+    target_inputs::TargetInputs,
 };
 
 /// The replicated state of one shard.
@@ -118,9 +119,13 @@ pub struct Group {
     /// subtopologies, with the numbers of their tasks.
     #[serde(default, with = "since_v0_2", skip_serializing_if = "Option::is_none")]
     pub streams: Option<Box<StreamsGroup>>,
-    /// Set while the group has named keys. `topics` then contains their topic, with their count.
+    /// Set while the group has named keys. `topics` then contains their topic, with the number of
+    /// assignable keys.
     #[serde(default, with = "since_v0_3", skip_serializing_if = "Option::is_none")]
     pub keys: Option<Box<KeyTable>>,
+    /// When the last member crashed, in wall-clock ms. None if it left, or if there are members.
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "Option::is_none")]
+    pub abandoned_at_ms: Option<u64>,
 }
 
 /// The owner of a partition.
@@ -202,6 +207,7 @@ impl Group {
             pause: None,
             streams: None,
             keys: None,
+            abandoned_at_ms: None,
         }
     }
     /// The state of the group in the terms of its protocol.

@@ -8,6 +8,9 @@ use super::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// How long other members go first for a partition that a member has given up, ms.
+pub const GIVEN_UP_MS: u64 = 600_000;
+
 /// The statements of one process of a member. With the first one it also states that it stops a
 /// taken partition at its last deadline (`safety.md` 14).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

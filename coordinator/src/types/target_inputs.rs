@@ -1,12 +1,14 @@
 //! What a target assignment was computed from, as far as no other record contains it.
 
 use super::{
-    encoding::{is_zero, since_v0_2, since_v0_3},
+    encoding::{is_zero, since_v0_2, since_v0_3, since_v0_4},
+    ids::MemberId,
     load::RecordedLoad,
     shared::Shared,
     streams::StandbyTarget,
 };
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// Inputs of a target besides members, topics and settings. A record that changes one of those
 /// raises the group epoch itself.
@@ -27,4 +29,7 @@ pub struct TargetInputs {
     /// The measured loads, if the assignor has used any.
     #[serde(default, with = "since_v0_3", skip_serializing_if = "Option::is_none")]
     pub load: Option<Shared<RecordedLoad>>,
+    /// The members that get less than their share because they are failing or on probation.
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "BTreeSet::is_empty")]
+    pub passed_over: BTreeSet<MemberId>,
 }

@@ -47,7 +47,7 @@ pub struct Preparation {
 pub enum Readiness {
     Preparing,
     Prepared,
-    /// The member has reported an error, or has not reported in time. A move does not wait for it.
+    /// The member has reported an error, or has not reported in time.
     Failed,
     /// The number of the key was freed, so it may have another name. The next target removes it.
     Void,
@@ -57,7 +57,7 @@ impl Preparation {
     pub fn new(revision: AssignmentRevision) -> Self {
         Self { id: revision, asked_at: revision, state: Readiness::Preparing }
     }
-    /// Whether a move waits no longer.
+    /// Whether the member has succeeded or failed.
     pub fn has_ended(&self) -> bool {
         matches!(self.state, Readiness::Prepared | Readiness::Failed)
     }

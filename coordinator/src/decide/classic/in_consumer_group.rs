@@ -422,7 +422,7 @@ fn leave(draft: &mut Draft, group: &GroupId, leavers: &[Leaver]) -> Result<Respo
         } else {
             (HistoryKind::Removed, format!("an administrator removed the static members {names}"))
         };
-        rebalance_after_removal(draft, group, first, consumers, kind, cause);
+        rebalance_after_removal(draft, group, first, consumers, kind, cause, None);
     }
     Ok(Response::Classic(ClassicResponse::Left(results)))
 }

@@ -41,7 +41,10 @@ pub fn load_view(
     let stalled = w.members.iter().zip(w.stalled(&owners, &w.shares.recent));
     let stalled: Vec<MemberId> = stalled.filter(|(_, is)| *is).map(|(m, _)| (*m).clone()).collect();
     // The load of a stalled member is missing, which is no reason to scale in.
-    let least = if stalled.is_empty() { 1 } else { w.members.len() };
+    let failing = failing(g, of);
+    let is_missing = !stalled.is_empty() || failing.is_some();
+    view.problems.extend(failing);
+    let least = if !is_missing { 1 } else { w.members.len() };
     let least = least.max(members_with_room(g, w.partitions.len())) as u64;
     view.problems.extend((!stalled.is_empty()).then(|| LoadProblem {
         kind: LoadProblemKind::NoReports,
@@ -67,6 +70,17 @@ pub fn load_view(
         ),
     }));
     view
+}
+
+/// The load is a mean of the last minute, so it is too low for that long after a failure.
+fn failing(g: &Group, of: &Measurements) -> Option<LoadProblem> {
+    let checkup = of.checkup.as_ref()?;
+    let is_recent = |at| checkup.now < at + (RECENT_SLOTS as u64 + 1) * SLOT_MS;
+    let is_failing = checkup.health.stalls(g).any(|(_, stall)| stall.error.is_some());
+    (is_failing || checkup.health.recovered_at.is_some_and(is_recent)).then(|| LoadProblem {
+        kind: LoadProblemKind::NoReports,
+        detail: "handlers are failing or have just recovered, so some load is missing".into(),
+    })
 }
 
 /// The members that the partitions need under the highest `max_partitions`.

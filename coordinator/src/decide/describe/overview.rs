@@ -1,9 +1,9 @@
 //! What a list shows of one group. Computed from the replicated state alone, so that every node can
 //! answer, and cheap enough for a list of 1,000 groups.
 
-use super::{silence::Silence, view::blocked_partitions};
+use super::silence::Silence;
 use crate::{
-    command::describe_missing,
+    command::{Stalls, describe_missing},
     consumer_protocol::ConsumerProtocolAssignment,
     decide::{
         streams,
@@ -11,12 +11,14 @@ use crate::{
     },
     types::{classic::ClassicGroup, ids::*, keys::keys_topic, state::*, topics::Metadata},
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A rebalance needs attention after this time.
 const REBALANCE_MS: u64 = 10_000;
 /// A group that has offsets but no members needs attention after this time.
 const EMPTY_MS: u64 = 600_000;
+/// A group whose last member has crashed needs attention for this time.
+const ABANDONED_MS: u64 = 86_400_000;
 
 /// What a list shows of one group, besides its state.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -52,8 +54,20 @@ impl GroupOverview {
         let verb = if s.partitions == 1 { "is" } else { "are" };
         let partitions = count(s.partitions as usize, noun(self.is_streams));
         let text = format!("{who} stopped sending heartbeats: {partitions} {verb} stalled");
+        self.with_problem(text, s.for_ms)
+    }
+
+    /// Adds what the leader knows of loading and failing partitions.
+    pub fn with_stalls(self, stalls: Option<&Stalls>) -> GroupOverview {
+        match stalls.and_then(|s| s.problem.clone()) {
+            Some((text, for_ms)) => self.with_problem(text, for_ms),
+            None => self,
+        }
+    }
+
+    fn with_problem(mut self, text: String, for_ms: u64) -> GroupOverview {
         let other = self.problem.take();
-        let for_ms = other.as_ref().and_then(|p| p.for_ms).max(Some(s.for_ms));
+        let for_ms = other.as_ref().and_then(|p| p.for_ms).max(Some(for_ms));
         let text = other.map_or(text.clone(), |p| format!("{text}; {}", p.text));
         self.problem = Some(GroupProblem { text, for_ms });
         self
@@ -76,6 +90,8 @@ pub fn group_overview(g: &Group, image: &Metadata, times: OverviewTimes) -> Grou
     let (partitions, owned) = counts.unzip();
     let unowned = partitions.zip(owned).map(|(all, owned)| all.saturating_sub(owned));
     let problem = find_problem(g, image, unowned.unwrap_or(0), times);
+    let partitions =
+        partitions.map(|n| n + g.keys.as_ref().map_or(0, |t| t.suspended.len() as u64));
     GroupOverview { partitions, unowned, problem, is_streams: g.is_streams() }
 }
 
@@ -83,7 +99,7 @@ pub fn group_overview(g: &Group, image: &Metadata, times: OverviewTimes) -> Grou
 fn consumer_partitions(g: &Group) -> (u64, u64) {
     let all = g.topics.values().map(|t| t.partitions as u64).sum();
     let is_owned =
-        |(p, o): &(&Partition, &Owner)| o.state != OwnerState::Held && g.has_partition(p);
+        |(p, o): &(&Partition, &Owner)| o.state != OwnerState::Held && g.is_assignable(p);
     // In a stable group the owner map contains nothing else.
     let owned = if g.state() == GroupState::Stable && g.holds.is_empty() {
         g.owners.len()
@@ -109,9 +125,14 @@ fn find_problem(
     times: OverviewTimes,
 ) -> Option<GroupProblem> {
     let last_change = g.history.named.values().max().map(|at| times.wall_ms.saturating_sub(*at));
+    let abandoned = g.abandoned_at_ms.map(|at| times.wall_ms.saturating_sub(at));
     let (text, for_ms, tolerated_ms) = match g.state() {
         _ if g.quarantined.is_some() => {
             ("quarantined after a fault: run `baton group repair`".into(), None, 0)
+        }
+        GroupState::Empty if g.keys_count() > 0 && unowned == 0 => return None, // all are suspended
+        GroupState::Empty if abandoned.is_some_and(|ms| ms < ABANDONED_MS) => {
+            ("no members: the last one stopped without leaving".into(), abandoned, 0)
         }
         GroupState::Empty if g.keys_count() > 0 => {
             (format!("no members, but {}", count(g.keys_count(), "key")), last_change, EMPTY_MS)
@@ -207,4 +228,18 @@ fn noun(is_streams: bool) -> &'static str {
 
 fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// The partitions that keep members from reaching their targets, with their current owners.
+pub fn blocked_partitions(g: &Group) -> impl Iterator<Item = (&Partition, &Owner)> {
+    let mut missing: BTreeSet<&Partition> = g
+        .members
+        .iter()
+        .filter_map(|(id, m)| g.target.get(id).map(|t| (m, t)))
+        .flat_map(|(m, t)| t.iter().filter(|p| !m.assigned.contains_key(p)))
+        .collect();
+    // No member waits for a removed or suspended key, but its owner delays the rebalance.
+    let pending = g.members.values().filter(|_| g.keys.is_some()).flat_map(|m| m.pending.keys());
+    missing.extend(pending.filter(|p| p.topic.is_keys() && !g.is_assignable(p)));
+    missing.into_iter().filter_map(|p| g.owners.get(p).map(|o| (p, o)))
 }

@@ -1,15 +1,21 @@
 //! The full description of one group.
 
-use super::silence::{partitions_in_use, silent_members};
+use super::{
+    health::{group_stalls, health_view},
+    overview::{OverviewTimes, blocked_partitions, group_overview},
+    silence::{Silence, group_silence, partitions_in_use, silent_members},
+};
 use crate::{
     assign::tasks::ASSIGNOR,
     command::*,
     consumer_protocol::ConsumerProtocolAssignment,
     decide::topics::{classic_subscriptions, topic_metadata},
+    health::Checkup,
     timer::{Timer, Timing},
     types::{
         classic::ClassicGroup,
         ids::*,
+        keys::key_partition,
         state::*,
         topics::{Metadata, TopicMetadata},
         upcoming::Preparation,
@@ -31,10 +37,21 @@ pub struct LeaderTimes {
     holds: BTreeMap<(MemberId, Incarnation), u64>,
     /// The remaining time for the moves that were planned at each revision.
     preparations: BTreeMap<AssignmentRevision, Option<u64>>,
+    /// The time until each member retries its postponed preparations.
+    retries: BTreeMap<MemberId, u64>,
+    shard_ms: u64,
+    silence: Option<Silence>,
+    checkup: Option<Checkup>,
 }
 
 impl LeaderTimes {
-    pub fn of(g: &Group, wall_us: u64, timing: &dyn Timing) -> Self {
+    pub fn of(
+        g: &Group,
+        wall_us: u64,
+        shard_ms: u64,
+        timing: &dyn Timing,
+        checkup: Option<Checkup>,
+    ) -> Self {
         let mut holds = BTreeMap::new();
         for h in g.holds.values() {
             let process = (h.member.clone(), h.incarnation);
@@ -54,6 +71,11 @@ impl LeaderTimes {
                 });
             }
         }
+        let retry = |id: &MemberId| {
+            Some((id.clone(), timing.remaining(&Timer::RetryPreparation { member: id.clone() })?))
+        };
+        let retries =
+            checkup.iter().flat_map(|c| c.health.postponed.keys()).filter_map(retry).collect();
         let sessions = timing.sessions(g.kind());
         Self {
             now_ms: wall_us / 1000,
@@ -62,6 +84,10 @@ impl LeaderTimes {
             revocations,
             preparations,
             holds,
+            retries,
+            shard_ms,
+            silence: group_silence(g, timing),
+            checkup,
         }
     }
     fn session_remaining(&self, id: &MemberId) -> u64 {
@@ -164,15 +190,9 @@ pub fn group_view(
         GroupKind::Streams(_) => (free_partitions(g, &g.topics), ASSIGNOR),
     };
     for (p, o) in &g.owners {
-        partitions.insert(
-            p.clone(),
-            OwnerView {
-                partition: p.clone(),
-                owner: Some(o.member.clone()),
-                token: Some(o.token),
-                state: o.state,
-            },
-        );
+        let (owner, token) = (Some(o.member.clone()), Some(o.token));
+        partitions
+            .insert(p.clone(), OwnerView { partition: p.clone(), owner, token, state: o.state });
     }
     let keys = g.keys.iter().flat_map(|table| table.all());
     GroupView {
@@ -198,12 +218,25 @@ pub fn group_view(
         is_streams: g.is_streams(),
         keys: keys.map(|(number, key)| (*number, key.name.clone())).collect(),
         unplaced: g.target_inputs.unplaced,
+        health: health(g, times, image),
+    }
+}
+
+fn health(g: &Group, times: &LeaderTimes, image: &Metadata) -> HealthView {
+    let Some(checkup) = &times.checkup else { return HealthView::default() };
+    let overview =
+        group_overview(g, image, OverviewTimes { wall_ms: times.now_ms, shard_ms: times.shard_ms })
+            .with_silence(times.silence.as_ref())
+            .with_stalls(group_stalls(g, &checkup.health, checkup.now).as_ref());
+    HealthView {
+        problem: overview.problem.map(|p| p.text),
+        ..health_view(g, checkup, &times.retries)
     }
 }
 
 /// Without keys that were removed since the target was computed.
 fn target_of<'a>(g: &'a Group, id: &MemberId) -> impl Iterator<Item = &'a Partition> + use<'a> {
-    g.target.get(id).into_iter().flatten().filter(|p| !p.topic.is_keys() || g.has_partition(p))
+    g.target.get(id).into_iter().flatten().filter(|p| !p.topic.is_keys() || g.is_assignable(p))
 }
 
 /// A static member that has left for a while has nothing to give back (KAFKA-20641).
@@ -218,7 +251,8 @@ fn free_partitions(
     let free = |p: Partition| {
         (p.clone(), OwnerView { partition: p, owner: None, token: None, state: OwnerState::Free })
     };
-    g.partitions_in(topics).map(free).collect()
+    let suspended = g.suspensions().map(|(number, _)| key_partition(number));
+    g.partitions_in(topics).chain(suspended).map(free).collect()
 }
 
 /// The partitions of the topics that classic consumers subscribe to. One of the members assigns
@@ -258,20 +292,6 @@ fn group_subscription(g: &Group) -> BTreeSet<TopicName> {
     }
 }
 
-/// The partitions that keep members from reaching their targets, with their current owners.
-pub fn blocked_partitions(g: &Group) -> impl Iterator<Item = (&Partition, &Owner)> {
-    let mut missing: BTreeSet<&Partition> = g
-        .members
-        .iter()
-        .filter_map(|(id, m)| g.target.get(id).map(|t| (m, t)))
-        .flat_map(|(m, t)| t.iter().filter(|p| !m.assigned.contains_key(p)))
-        .collect();
-    // No member waits for a removed key, but its owner delays the rebalance all the same.
-    let pending = g.members.values().filter(|_| g.keys.is_some()).flat_map(|m| m.pending.keys());
-    missing.extend(pending.filter(|p| p.topic.is_keys() && !g.has_partition(p)));
-    missing.into_iter().filter_map(|p| g.owners.get(p).map(|o| (p, o)))
-}
-
 /// The partitions that stand still or keep members from reaching their targets, with the members that
 /// still own or hold them. During a pause also the free partitions of members that left.
 fn list_blockers(g: &Group, times: &LeaderTimes) -> Vec<StuckView> {
@@ -291,6 +311,7 @@ fn list_blockers(g: &Group, times: &LeaderTimes) -> Vec<StuckView> {
         };
         all.insert(p.clone(), stuck);
     }
+    let during_pause = if g.pause.is_some() { " after the pause" } else { "" };
     for (member, silent_ms) in &times.silent {
         for p in partitions_in_use(g, member) {
             let stuck = StuckView {
@@ -300,7 +321,7 @@ fn list_blockers(g: &Group, times: &LeaderTimes) -> Vec<StuckView> {
                 at_most_ms: times.session_remaining(member),
                 reason: format!(
                     "{member} has stopped sending heartbeats. If it stays silent, it is removed \
-                     when its session expires, and other members get the partition"
+                     when its session expires, and other members get the partition{during_pause}"
                 ),
             };
             all.insert(p, stuck);

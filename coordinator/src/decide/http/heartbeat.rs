@@ -23,7 +23,7 @@ use crate::{
     },
     draft::Draft,
     reconcile,
-    types::{ids::*, keys::keys_topic, state::*},
+    types::{encoding::FeatureLevel, ids::*, keys::keys_topic, state::*},
 };
 
 const REBALANCE_TIMEOUT_MS: std::ops::RangeInclusive<u64> = 1_000..=3_600_000;
@@ -64,6 +64,7 @@ pub fn heartbeat(
     let accepts_statements = accepts_statements(draft);
     let mut view = HeartbeatView { accepts_statements, ..response(g, m, h) };
     view.accepts_load &= keys::require_level(draft).is_ok();
+    view.accepts_stalled = draft.context.metadata.feature_level >= FeatureLevel::V0_4;
     Ok(Response::Heartbeat(view))
 }
 

@@ -4,6 +4,7 @@ use super::metadata::{stated_metadata, update_metadata};
 use crate::{
     command::*,
     decide::{
+        crashes::{Crash, record_crash},
         errors::*,
         joins::replace_static_member,
         metadata::{Bump, metadata_is_current, refresh_metadata, start_rebalance},
@@ -11,7 +12,8 @@ use crate::{
         subscription::update_member_metadata,
         topics::missing_topics_note,
     },
-    draft::Draft,
+    draft::{Draft, Effect},
+    health::HealthChange,
     records::*,
     types::{history_kind::HistoryKind, ids::*, state::*},
 };
@@ -46,7 +48,9 @@ pub fn join(draft: &mut Draft, group: &GroupId, h: &Heartbeat) -> Result<JoinOut
             return rejoin_static_member(draft, group, h, &holder);
         }
         if holder != h.member {
+            let crash = Crash::of(draft, &holder);
             replace_stopped_instance(draft, group, h, instance, holder)?;
+            return join_new_member(draft, group, h).inspect(|_| record_crash(draft, crash));
         }
     }
     match require_group(draft, group)?.members.get(&h.member) {
@@ -147,7 +151,9 @@ fn rejoin(draft: &mut Draft, group: &GroupId, h: &Heartbeat) -> Result<JoinOutco
             });
         }
         let (old, freed) = (m.incarnation, partitions_of(m));
-        return record_join(draft, group, h, Some(old), freed);
+        let crash = Crash::of(draft, &h.member);
+        return record_join(draft, group, h, Some(old), freed)
+            .inspect(|_| record_crash(draft, crash));
     }
     if h.assignment_revision > m.assignment_revision {
         return Err(revision_ahead(m.assignment_revision));
@@ -226,6 +232,9 @@ fn record_join(
         joined_at: AssignmentRevision(draft.next_token(0)),
         freed,
     };
+    if before.is_none() || replaces.is_some() {
+        draft.effects.push(Effect::NoteHealth(HealthChange::Joined(h.member.clone())));
+    }
     draft.add_record(Record::Joined(Box::new(joined)));
     let change = update_member_metadata(draft, &h.member, &old, &new)?;
     if unchanged && !change.bump {

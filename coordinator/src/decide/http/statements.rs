@@ -17,8 +17,6 @@ use crate::{
     types::{history::Moved, history_kind::HistoryKind, ids::*, state::*, statements::*},
 };
 
-/// How long other members go first for a partition that a member has given up, ms.
-pub const GIVEN_UP_MS: u64 = 600_000;
 /// Members that give partitions up within this time fail together, ms. A member that stays broken
 /// after an outage keeps its partitions this much longer.
 const TOGETHER_MS: u64 = 60_000;

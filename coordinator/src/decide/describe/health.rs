@@ -1,0 +1,68 @@
+//! Stalled partitions, doubtful members and suspended keys, as operators see them.
+
+use crate::{
+    command::*,
+    health::{Checkup, Doubt, FAILING_MS, Health, Stall},
+    types::{ids::*, keys::key_partition, state::Group},
+};
+use std::collections::BTreeMap;
+
+/// The one place that decides whether stalls need attention. None if nothing is stalled.
+pub fn group_stalls(g: &Group, health: &Health, now: Millis) -> Option<Stalls> {
+    let (failing, loading): (Vec<_>, Vec<_>) =
+        health.stalls(g).partition(|(_, x)| x.error.is_some());
+    let describe = |stalls: &[(&Partition, &Stall)], tolerated_ms| {
+        let (p, oldest) = stalls.iter().min_by_key(|(_, x)| x.since)?;
+        let who = match stalls.len() - 1 {
+            0 => format!("{} is", g.label(p)),
+            more => format!("{} and {more} more are", g.label(p)),
+        };
+        let text = match &oldest.error {
+            Some(error) => format!("{who} failing: {error}"),
+            None => format!("{who} still loading"),
+        };
+        (now >= oldest.since + tolerated_ms).then(|| (text, now - oldest.since))
+    };
+    let problem =
+        describe(&failing, FAILING_MS).or_else(|| describe(&loading, g.config.prepare_timeout.0));
+    let (failing, loading) = (failing.len() as u64, loading.len() as u64);
+    (failing + loading > 0).then_some(Stalls { failing, loading, problem })
+}
+
+/// Everything but the problem. `retries` is the time until each member prepares again.
+pub fn health_view(g: &Group, checkup: &Checkup, retries: &BTreeMap<MemberId, u64>) -> HealthView {
+    let Checkup { health, now, .. } = checkup;
+    let mut stalls: Vec<_> = health.stalls(g).collect();
+    stalls.sort_by_key(|(_, x)| (x.error.is_none(), x.since));
+    let failing = stalls.partition_point(|(_, x)| x.error.is_some());
+    let doubts = checkup.doubts(g);
+    let members = |on_probation| {
+        let chosen =
+            doubts.iter().filter(|(_, doubt)| (**doubt == Doubt::Probation) == on_probation);
+        chosen.take(NAMED_KEYS_MAX).map(|(id, _)| id.clone()).collect()
+    };
+    let postponed = health.postponed.iter().filter_map(|(id, (reason, _))| {
+        let waiting = g.members.get(id)?.upcoming.moves.keys().filter(|p| !g.targets(id, p));
+        Some(PostponedView {
+            member: id.clone(),
+            partitions: Some(waiting.count() as u64).filter(|count| *count > 0)?,
+            reason: reason.clone(),
+            retry_in_ms: retries.get(id).copied().unwrap_or(0),
+        })
+    });
+    let suspended = g
+        .suspensions()
+        .filter_map(|(n, s)| Some((g.key_of(&key_partition(n))?.clone(), s.clone())));
+    HealthView {
+        problem: None,
+        failing: failing as u64,
+        loading: (stalls.len() - failing) as u64,
+        stalls: stalls.iter().take(NAMED_KEYS_MAX).map(|(p, x)| x.view(p, *now)).collect(),
+        suspended_count: g.suspensions().count() as u64,
+        suspended: suspended.take(NAMED_KEYS_MAX).collect(),
+        postponed: postponed.take(NAMED_KEYS_MAX).collect(),
+        failing_members: members(false),
+        on_probation: members(true),
+        suspects: health.crashes.suspects(g, *now),
+    }
+}
