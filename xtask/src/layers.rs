@@ -42,7 +42,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("baton-shard-harness", &["baton-coordinator"]),
     (
         "baton-core-sim",
-        &["baton-coordinator", "baton-checkers", "baton-seeded-bugs", "baton-testkit"],
+        &["baton-coordinator", "baton-checkers", "baton-seeded-bugs", "baton-shard-harness", "baton-testkit"],
     ),
     ("baton-golden", &["baton-coordinator", "baton-shard-harness"]),
     ("baton-kafka-clients", &["baton-process-tests", "baton-testkit"]),

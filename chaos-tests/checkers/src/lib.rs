@@ -17,6 +17,7 @@ pub mod sink;
 pub mod state;
 pub mod takeovers;
 pub mod timers;
+pub mod work;
 pub mod worker_log;
 
 use baton_coordinator::types::ids::{GroupId, Partition};

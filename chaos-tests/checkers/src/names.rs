@@ -9,6 +9,8 @@ use TestLayer::*;
 pub enum TestLayer {
     /// The core simulation.
     Core,
+    /// The runs of the core simulation in which workers and keys fail.
+    Work,
     /// The simulated cluster.
     Cluster,
     /// Real processes: the process tests and the nemesis.
@@ -34,7 +36,7 @@ const fn i(
 }
 
 /// All invariants, sorted by number.
-pub const ALL: [Invariant; 22] = [
+pub const ALL: [Invariant; 24] = [
     i(
         "I1",
         "one-owner",
@@ -185,6 +187,20 @@ pub const ALL: [Invariant; 22] = [
          members were not cut off with it. Only then does `one-believer` not hold, until the \
          member's own deadline.",
     ),
+    i(
+        "I23",
+        "worked-on",
+        &[Work],
+        "While members or other keys fail, a healthy key is idle only for a limited time, and \
+         the group evens out afterwards. Nobody works on a suspended key.",
+    ),
+    i(
+        "I24",
+        "reported",
+        &[Work],
+        "A group needs attention if one of its keys has been failing for 20 s under one leader, \
+         and no longer once all keys have recovered.",
+    ),
 ];
 
 /// The invariant with this name.
@@ -201,6 +217,7 @@ impl TestLayer {
     pub fn label(self) -> &'static str {
         match self {
             Core => "core",
+            Work => "work",
             Cluster => "cluster",
             Processes => "processes",
         }

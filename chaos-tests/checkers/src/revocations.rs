@@ -82,7 +82,7 @@ fn always_in_target(
     });
     let same_topic = |id: Option<u128>| id == Some(pending.grant.topic_id);
     has(before)
-        && after.has_partition(p)
+        && after.is_assignable(p)
         && in_all_targets
         && has(&after.target)
         && same_topic(after.topics.get(&p.topic).map(|t| t.id))

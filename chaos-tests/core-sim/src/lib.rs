@@ -4,7 +4,8 @@
 //! It uses no async code, threads or clocks. A seed determines everything that happens, and a run
 //! takes milliseconds of CPU time. `plan` draws the faults, `simulation` runs them, `member` and
 //! `client` are the HTTP and Kafka members. The rules of a node (lease check before a response,
-//! start of a leader, restart of timers) are modelled as `node/` implements them.
+//! start of a leader, restart of timers) are modelled as `node/` implements them. In the runs of
+//! `work`, it is the workers and their keys that fail.
 
 pub mod batch;
 pub mod client;
@@ -14,5 +15,6 @@ pub mod plan;
 pub mod replicas;
 pub mod simulation;
 pub mod timeline;
+pub mod work;
 
 pub use simulation::{RunResult, run};

@@ -1,6 +1,6 @@
 //! Runs break no invariant, trigger all faults and are deterministic.
 
-use baton_core_sim::{batch, run};
+use baton_core_sim::{batch, run, work};
 
 /// A run allocates many small objects.
 #[global_allocator]
@@ -23,5 +23,14 @@ fn runs_of_one_seed_are_equal() {
         let (a, b) = (run(seed, 0, false), run(seed, 0, true));
         assert_eq!(a.digest, b.digest, "seed {seed}");
         assert!(!b.log.is_empty());
+    }
+}
+
+#[test]
+fn healthy_keys_are_worked_on_while_others_fail() {
+    for seed in batch::seeds_of_test(RUNS.min(140)) {
+        if let Err(why) = work::run(seed, false) {
+            panic!("{why}\nreplay: cargo xtask sim work --seeds {seed}..{}", seed + 1);
+        }
     }
 }

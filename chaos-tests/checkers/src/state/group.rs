@@ -149,7 +149,7 @@ pub(super) fn check_stable_members(id: &GroupId, g: &Group) -> CheckResult {
     }
     let there = |p: &Partition| {
         g.topics.get(&p.topic).is_some_and(|t| {
-            g.has_partition(p) && g.target_topics.get(&p.topic).is_some_and(|then| then.id == t.id)
+            g.is_assignable(p) && g.target_topics.get(&p.topic).is_some_and(|then| then.id == t.id)
         })
     };
     for (m, x) in g.members.iter().filter(|(_, x)| {
@@ -207,6 +207,7 @@ pub fn check_complete(id: &GroupId, g: &Group, topics: &BTreeMap<TopicName, i32>
         .filter_map(|t| topics.get(t).map(|n| (t, n)))
         .flat_map(|(t, n)| (0..*n).map(|p| Partition::new(t.clone(), p)))
         .chain(keys().filter(|_| wants_keys).map(|(number, _)| key_partition(*number)))
+        .filter(|p| !g.suspensions().any(|(number, _)| key_partition(number) == *p))
         .collect();
     let owned: BTreeSet<Partition> =
         g.members.values().flat_map(|m| m.assigned.keys().cloned()).collect();

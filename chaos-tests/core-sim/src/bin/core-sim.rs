@@ -5,8 +5,10 @@ use baton_core_sim::{
     batch::{replay_command, run_batch},
     run,
     timeline::About,
+    work,
 };
 use baton_seeded_bugs::{BUGS, FoundBy};
+use std::ops::Range;
 
 /// A run allocates many small objects.
 #[global_allocator]
@@ -17,6 +19,8 @@ usage: core-sim COMMAND
 
   run [--seeds A..B] [--jobs N] [--bug N]   run seeds and print a summary
   replay SEED [--bug N] [--html FILE]       run one seed and print its events
+  work [--seeds A..B]                       let workers and keys fail; one seed prints its events
+  crashes                                   measure the automatic suspension of keys
   bugs [--seeds N]                          check that the simulation finds the seeded bugs";
 
 fn main() -> Result<()> {
@@ -26,12 +30,17 @@ fn main() -> Result<()> {
     let value =
         |name: &str| args.iter().position(|a| a == name).and_then(|i| args.get(i + 1)).cloned();
     let bug = value("--bug").map_or(Ok(0), |b| b.parse()).context("--bug needs a number")?;
+    let seeds = || -> Result<Range<u64>> {
+        let seeds = value("--seeds").unwrap_or("0..300".into());
+        let (a, b) = seeds.split_once("..").context("--seeds needs a range A..B")?;
+        Ok(a.parse()?..b.parse()?)
+    };
     match args.first().map(String::as_str) {
+        Some("work") => run_work(seeds()?),
+        Some("crashes") => work::crashes::measure().or_else(|why| bail!("{why}")),
         Some("run") => {
-            let seeds = value("--seeds").unwrap_or("0..300".into());
-            let (a, b) = seeds.split_once("..").context("--seeds needs a range A..B")?;
             let jobs = value("--jobs").map_or(Ok(1), |j| j.parse());
-            run_batch(a.parse()?..b.parse()?, bug, jobs.context("--jobs needs a number")?).map(drop)
+            run_batch(seeds()?, bug, jobs.context("--jobs needs a number")?).map(drop)
         }
         Some("replay") => {
             let seed = args.get(1).and_then(|s| s.parse().ok()).context(USAGE)?;
@@ -40,6 +49,20 @@ fn main() -> Result<()> {
         Some("bugs") => bugs(value("--seeds").map_or(Ok(2_000), |b| b.parse())?),
         _ => bail!(USAGE),
     }
+}
+
+fn run_work(seeds: Range<u64>) -> Result<()> {
+    drop(std::panic::take_hook());
+    let (count, mut failed) = (seeds.clone().count(), 0);
+    for seed in seeds {
+        if let Err(why) = work::run(seed, count == 1) {
+            println!("seed {seed}: {why}");
+            failed += 1;
+        }
+    }
+    println!("{} passed, {failed} failed", count - failed);
+    anyhow::ensure!(failed == 0, "run a seed by itself to see its events");
+    Ok(())
 }
 
 fn replay(seed: u64, bug: u8, html: Option<String>) -> Result<()> {

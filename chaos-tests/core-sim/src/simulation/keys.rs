@@ -41,6 +41,12 @@ impl Simulation {
         }
         let group = self.groups[0].clone();
         let table = self.replicas.newest().shard.group(&group).and_then(|g| g.keys.as_ref());
+        if self.rng.pct(30) {
+            change = KeysChange::default();
+            let names = if self.rng.pct(50) { &mut change.suspend } else { &mut change.resume };
+            names.extend(self.rng.pick(&NAMES).map(|name| KeyName::from(*name)));
+            self.event_counts.hit("key suspended or resumed");
+        }
         let waits = |name| table.and_then(|t| t.find(name)).is_some_and(|(_, k)| k.is_removed);
         if change.add.keys().any(waits) {
             self.event_counts.hit("removed key added while it has an owner");

@@ -1,0 +1,180 @@
+//! A worker process as the libraries run it: it loads, prepares, retries, reports and gives up.
+
+use super::plan::{LOAD_MS, Library, Plan, Trouble};
+use baton_coordinator::{
+    command::*,
+    types::{
+        ids::*,
+        keys::{KEYS_TOPIC, key_partition, keys_topic},
+        upcoming::Profile,
+    },
+};
+use baton_shard_harness::{GROUP, HttpMember, ShardHarness};
+use std::collections::BTreeMap;
+
+const POLL_MS: u64 = 2_000;
+const GIVE_UP_AFTER_MS: u64 = 5_000;
+
+pub struct Process {
+    pub member: HttpMember,
+    pub started_at: u64,
+    pub keys: BTreeMap<i32, Key>,
+    pub hands_over: bool,
+    machine: usize,
+    upcoming: BTreeMap<i32, Preparation>,
+    /// The open request, and when it was sent.
+    open: Option<(Ticket, u64)>,
+    has_news: bool,
+}
+
+pub struct Key {
+    token: FencingToken,
+    loaded_at: u64,
+    is_loaded: bool,
+    pub state: State,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum State {
+    Loading,
+    Working,
+    FailingSince(u64),
+    GivenUp,
+}
+
+struct Preparation {
+    id: AssignmentRevision,
+    ends_at: u64,
+    has_succeeded: Option<bool>,
+    is_reported: bool,
+}
+
+impl Process {
+    pub fn start(machine: usize, now: u64) -> Process {
+        Process {
+            member: HttpMember::new(&format!("w{machine}-{now}"), &[KEYS_TOPIC]),
+            started_at: now,
+            keys: BTreeMap::new(),
+            hands_over: false,
+            machine,
+            upcoming: BTreeMap::new(),
+            open: None,
+            has_news: false,
+        }
+    }
+
+    /// Runs the handlers. Returns false if a key kills the process.
+    pub fn work(&mut self, plan: &Plan, now: u64) -> bool {
+        let trouble = plan.during.contains(&now).then_some(plan.trouble);
+        let can_load = trouble != Some(Trouble::StoreDown);
+        let is_bad = |n: i32| trouble.is_some() && plan.is_bad(n as usize);
+        let mut has_bad_key = false;
+        for (n, x) in self.upcoming.iter_mut().filter(|(_, x)| x.ends_at == now) {
+            (x.has_succeeded, self.has_news) = (Some(can_load), true);
+            has_bad_key |= is_bad(*n);
+        }
+        for (n, key) in self.keys.iter_mut().filter(|(_, key)| now >= key.loaded_at) {
+            key.is_loaded |= can_load;
+            has_bad_key |= is_bad(*n);
+            let fails = !key.is_loaded
+                || is_bad(*n)
+                || trouble == Some(Trouble::FailingWorker(self.machine));
+            let gives_up = plan.library != Library::RetriesForever;
+            let next = match key.state {
+                State::GivenUp => State::GivenUp,
+                _ if !fails => State::Working,
+                State::FailingSince(at) if gives_up && now >= at + GIVE_UP_AFTER_MS => {
+                    State::GivenUp
+                }
+                State::FailingSince(at) => State::FailingSince(at),
+                _ => State::FailingSince(now),
+            };
+            self.has_news |= std::mem::replace(&mut key.state, next) != next;
+        }
+        !(has_bad_key && matches!(trouble, Some(Trouble::Poison(_))))
+    }
+
+    /// Takes the response to the open request, if it has arrived.
+    pub fn receive(&mut self, w: &mut ShardHarness) {
+        let Some(response) = self.open.and_then(|(ticket, _)| w.response(ticket)) else { return };
+        self.open = None;
+        let Ok(Response::Heartbeat(v)) = response else { return };
+        self.member.apply(&v);
+        let (Some(assignment), now) = (&v.assignment, w.now.mono_ms) else { return };
+        self.keys.retain(|n, key| assignment.get(&key_partition(*n)) == Some(&key.token));
+        for (p, &token) in assignment {
+            let (loaded_at, is_loaded) = match self.upcoming.get(&p.partition) {
+                Some(x) if x.has_succeeded != Some(false) => (x.ends_at, x.has_succeeded.is_some()),
+                _ => (now + LOAD_MS, false),
+            };
+            let key = Key { token, loaded_at, is_loaded, state: State::Loading };
+            self.keys.entry(p.partition).or_insert(key);
+        }
+        self.upcoming
+            .retain(|n, x| v.upcoming.get(&key_partition(*n)).is_some_and(|u| u.id == x.id));
+        for (p, &UpcomingView { id, .. }) in &v.upcoming {
+            let new =
+                Preparation { id, ends_at: now + LOAD_MS, has_succeeded: None, is_reported: false };
+            self.upcoming.entry(p.partition).or_insert(new);
+        }
+    }
+
+    /// Keeps a long poll open, and replaces it when there is something to report.
+    pub fn send(&mut self, w: &mut ShardHarness, plan: &Plan) {
+        if !std::mem::take(&mut self.has_news) && self.open.is_some() {
+            return;
+        }
+        let ticket = Ticket(w.now.mono_ms * 100 + self.machine as u64);
+        let heartbeat = match self.member.epoch {
+            0 => Heartbeat {
+                instance_id: plan.is_static.then(|| format!("i{}", self.machine).into()),
+                predecessor_dead: plan.is_static,
+                profile: Profile { prepares: plan.prepares, max_partitions: plan.maximum },
+                obeys_taken: true,
+                ..self.member.join_request()
+            },
+            _ => Heartbeat { poll: Some(poll_id(ticket)), ..self.heartbeat(plan) },
+        };
+        let request = Request::new(GROUP.into(), Command::Heartbeat(heartbeat));
+        w.shard.handle(ticket, Request { budget_ms: Some(1_500), ..request }, w.now);
+        self.open = Some((ticket, w.now.mono_ms));
+    }
+
+    fn heartbeat(&mut self, plan: &Plan) -> Heartbeat {
+        let mut h = self.member.heartbeat_request();
+        (h.wait_ms, h.obeys_taken, h.hands_over) = (POLL_MS, true, self.hands_over);
+        for (&n, key) in self.keys.iter().filter(|(_, key)| key.state != State::Working) {
+            let error = (key.state != State::Loading).then(|| "it has failed".to_string());
+            if key.state == State::GivenUp {
+                h.owned.get_or_insert_default().remove(&key_partition(n));
+                h.give_up.insert(key_partition(n), error.unwrap_or_default());
+            } else if plan.library != Library::Old && (plan.prepares || error.is_some()) {
+                h.stalled.push(StallReport {
+                    topic: keys_topic().clone(),
+                    partitions: vec![n],
+                    error,
+                });
+            }
+        }
+        for (n, x) in self.upcoming.iter_mut().filter(|(_, x)| !x.is_reported) {
+            let Some(has_succeeded) = x.has_succeeded else { continue };
+            let error = (!has_succeeded).then(|| "the store is down".into());
+            h.prepared.insert(key_partition(*n), PreparationReport { id: x.id, error });
+            x.is_reported = true;
+        }
+        h
+    }
+
+    /// The kernel closes the connection of a process that dies.
+    pub fn crash(self, w: &mut ShardHarness) {
+        let Some((ticket, sent_at)) = self.open else { return };
+        let (member, open_ms) = (self.member.id, w.now.mono_ms - sent_at);
+        let aborted = AbortedPoll { group: GROUP.into(), member, poll: poll_id(ticket), open_ms };
+        w.shard.poll_aborted(&aborted, w.now);
+        w.shard.cancel_requests(&[ticket].into());
+    }
+}
+
+fn poll_id(ticket: Ticket) -> PollId {
+    PollId { node: 1, number: ticket.0 }
+}
