@@ -259,7 +259,7 @@ fn balance(
         counts && input.moves_max.is_some() && assignor.has_moves_left(&spec, &owners);
     let mut target = id_mapping::named(input, &owners);
     let exchanges = counts && input.moves_max.is_none() && !assignor.keeps_numbers_together();
-    let has_moved = given_up::correct(input, &mut target, exchanges);
+    let short = given_up::correct(input, &mut target, exchanges);
     let unplaced = maximum::correct(input, &mut target);
     inputs.unplaced = unplaced.unwrap_or(0);
     if let Some((g, checkup)) = health {
@@ -269,8 +269,11 @@ fn balance(
         }
         let together = assignor.keeps_numbers_together();
         inputs.passed_over = doubts::correct(g, input, checkup, together, &mut target);
+        let stated = short.iter().flatten().filter_map(|id| g.members.get(id)?.statements());
+        inputs.uneven_until_ms =
+            stated.filter_map(|s| s.given_up.values().map(|x| x.until_ms).max()).min();
     }
-    if has_moved || unplaced.is_some() || !inputs.passed_over.is_empty() {
+    if short.is_some() || unplaced.is_some() || !inputs.passed_over.is_empty() {
         // The assignor would move them back again and again.
         inputs.moves_left = false;
     }
@@ -310,8 +313,15 @@ pub fn next_target(
 }
 
 /// The same for an input that the caller has.
-pub fn target_of(name: &str, g: &Group, input: AssignmentInput, load: &Measurements) -> NextTarget {
-    let (mut assignment, inputs, explanation) = balance(name, &input, Some((g, load)));
+pub fn target_of(
+    name: &str,
+    g: &Group,
+    mut input: AssignmentInput,
+    load: &Measurements,
+) -> NextTarget {
+    let unproven = load.checkup.as_ref().map(|c| doubts::leave_out_unproven(g, &mut input, c));
+    let (mut assignment, mut inputs, explanation) = balance(name, &input, Some((g, load)));
+    inputs.passed_over.extend(unproven.into_iter().flatten());
     let planned = staging::stage(g, &input, load.checkup.as_ref(), &mut assignment);
     let (assignment, instances) = (shared(assignment), input.instances);
     NextTarget { assignment, inputs, planned, explanation, instances }

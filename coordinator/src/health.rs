@@ -119,7 +119,9 @@ impl Health {
                 self.recovered_at = Some(now);
             }
         }
-        let known = self.stalls.len();
+        let is_new =
+            |(p, (_, token)): (_, &(_, _))| self.stalls.get(p).is_none_or(|x| x.token != *token);
+        let has_stalled = named.iter().any(is_new);
         for (p, (error, token)) in named {
             let since = match self.stalls.get_mut(&p) {
                 // A failing partition has not recovered while its next owner loads it.
@@ -133,7 +135,7 @@ impl Health {
             self.stalls
                 .insert(p, Stall { member: h.member.clone(), error, since, token, seen_at: now });
         }
-        self.stalls.len() > known
+        has_stalled
     }
 
     /// Forgets what the group has outlived. `changed` are the members that a batch has named.

@@ -42,7 +42,13 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("baton-shard-harness", &["baton-coordinator"]),
     (
         "baton-core-sim",
-        &["baton-coordinator", "baton-checkers", "baton-seeded-bugs", "baton-shard-harness", "baton-testkit"],
+        &[
+            "baton-coordinator",
+            "baton-checkers",
+            "baton-seeded-bugs",
+            "baton-shard-harness",
+            "baton-testkit",
+        ],
     ),
     ("baton-golden", &["baton-coordinator", "baton-shard-harness"]),
     ("baton-kafka-clients", &["baton-process-tests", "baton-testkit"]),
@@ -71,7 +77,11 @@ const MODULES: &[(&str, &[&str], Layers)] = &[
     ("coordinator", &["decide", "classic"], CLASSIC_LAYERS),
     ("coordinator", &["decide", "streams"], STREAMS_LAYERS),
     ("coordinator", &["decide", "admin"], &[&["pause"], &["drain", "group"], &["plan"]]),
-    ("coordinator", &["decide", "describe"], &[&["health", "load", "silence"], &["overview"], &["view"]]),
+    (
+        "coordinator",
+        &["decide", "describe"],
+        &[&["health", "load", "silence"], &["overview"], &["view"]],
+    ),
     ("coordinator", &["shard"], SHARD_LAYERS),
     ("node", &[], NODE_LAYERS),
     ("node", &["replica"], REPLICA_LAYERS),
@@ -112,7 +122,16 @@ const COORDINATOR_LAYERS: Layers = &[
 
 const DECIDE_LAYERS: Layers = &[
     &[
-        "errors", "given_up", "health", "suspension", "joins", "load", "regexes", "sessions", "topics", "upcoming",
+        "errors",
+        "given_up",
+        "health",
+        "suspension",
+        "joins",
+        "load",
+        "regexes",
+        "sessions",
+        "topics",
+        "upcoming",
         "withheld",
     ],
     &["crashes", "offsets", "request_limits", "retention", "target"],

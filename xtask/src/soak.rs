@@ -35,6 +35,7 @@ const SEED_MINUTES: u32 = 10;
 const PARTS: &[Part] = &[
     Part { name: "clusters", what: "400 simulated clusters, node commands", run: clusters },
     Part { name: "core", what: "20,000 runs of the core simulation", run: core },
+    Part { name: "work", what: "2,000 runs with failing workers and keys", run: work },
     Part {
         name: "seeds",
         what: "both simulations on seeds that no run has used",
@@ -123,6 +124,11 @@ fn clusters() -> Result<()> {
 fn core() -> Result<()> {
     let command = "run --quiet -p baton-core-sim -- run --seeds 0..20000 --jobs 2";
     run_command(&mut simulated_command(command))
+}
+
+fn work() -> Result<()> {
+    run_command(simulated_command(bugs::CORE_SIM).args(["work", "--seeds", "0..2000"]))?;
+    run_command(simulated_command(bugs::CORE_SIM).arg("crashes"))
 }
 
 /// The first seed is the time in microseconds. A seed takes far longer than that to run, so every

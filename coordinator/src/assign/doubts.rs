@@ -8,6 +8,41 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Hides members on probation from the assignor if proven members can have everything, and returns
+/// them. Otherwise each restart in a crash loop would move partitions between the other members.
+pub(super) fn leave_out_unproven(
+    g: &Group,
+    input: &mut AssignmentInput,
+    checkup: &Checkup,
+) -> Vec<MemberId> {
+    if !checkup.health.crashes.are_recent(checkup.now) {
+        return Vec::new();
+    }
+    let doubts = checkup.doubts(g);
+    let (mut topics, mut room) = (BTreeSet::new(), 0_usize);
+    for (id, subscribed) in &input.subscriptions {
+        if is_trusted(input, &doubts, id) {
+            topics.extend(subscribed.iter().cloned());
+            room = room.saturating_add(input.maximums.get(id).copied().unwrap_or(usize::MAX));
+        }
+    }
+    let has_room = room >= input.topics.values().map(|n| *n as usize).sum();
+    let is_spare = |id: &MemberId, subscribed: &mut BTreeSet<TopicName>| {
+        let mut own =
+            input.previous.get(id).into_iter().flatten().chain(g.members[id].assigned.keys());
+        has_room
+            && doubts.get(id) == Some(&Doubt::Probation)
+            && subscribed.is_subset(&topics)
+            && !own.any(|p| is_promised(g, id, p))
+    };
+    input.subscriptions.extract_if(.., is_spare).map(|(id, _)| id).collect()
+}
+
+fn is_trusted(input: &AssignmentInput, doubts: &BTreeMap<MemberId, Doubt>, id: &MemberId) -> bool {
+    doubts.get(id).is_none_or(|doubt| *doubt == Doubt::Failed)
+        && input.capacities.get(id) != Some(&0)
+}
+
 /// Takes from doubtful members what they would gain, as far as other members can have it. Returns
 /// the members that were passed over.
 pub(super) fn correct(
@@ -112,8 +147,7 @@ impl<'a, 'b> Members<'a, 'b> {
     ) -> Self {
         let mut members = Self { input, target, trusted: BTreeSet::new() };
         for id in input.subscriptions.keys() {
-            let is_trusted = doubts.get(id).is_none_or(|doubt| *doubt == Doubt::Failed);
-            if is_trusted && members.has_room(id) && input.capacities.get(id) != Some(&0) {
+            if is_trusted(input, doubts, id) && members.has_room(id) {
                 members.trusted.insert((members.count(id), id));
             }
         }

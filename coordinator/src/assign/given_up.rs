@@ -8,17 +8,23 @@ use std::collections::{BTreeMap, BTreeSet};
 type Shares = BTreeMap<MemberId, usize>;
 
 /// Moves partitions away from members that have given them up. With `exchanges`, these members get
-/// others in return. Returns whether any partition was moved.
-pub(super) fn correct(input: &AssignmentInput, target: &mut Assignment, exchanges: bool) -> bool {
+/// others in return. If any was moved, returns the members that are left below their shares.
+pub(super) fn correct(
+    input: &AssignmentInput,
+    target: &mut Assignment,
+    exchanges: bool,
+) -> Option<Vec<MemberId>> {
     if input.given_up.is_empty() {
-        return false;
+        return None;
     }
-    let shares = target.iter().map(|(m, partitions)| (m.clone(), partitions.len())).collect();
+    let shares: Shares =
+        target.iter().map(|(m, partitions)| (m.clone(), partitions.len())).collect();
     let moved = move_away(input, target);
     if moved && exchanges {
         restore_shares(input, target, &shares);
     }
-    moved
+    let short = shares.into_iter().filter(|(m, share)| count(target, m) < *share);
+    moved.then(|| short.map(|(m, _)| m).collect())
 }
 
 /// Moves each partition to its previous owner, or else to the member with the fewest.

@@ -5,12 +5,16 @@ use crate::{
     draft::{Draft, Effect},
     health::{Blame, HealthChange},
     records::Record,
+    timer::Timer,
     types::{ids::*, keys::*, state::*},
 };
 use std::sync::Arc;
 
 /// The most keys of a group that are suspended automatically at a time, apart from a trial.
 const SUSPENDED_MAX: usize = 3;
+
+/// The longest time between two heartbeats of a library.
+const POLL_MS: Millis = 2_500;
 
 /// What a member had when it crashed.
 pub struct Crash {
@@ -31,8 +35,21 @@ impl Crash {
         let mut numbers: Vec<i32> = keys.map(|p| p.partition).collect();
         numbers.sort();
         numbers.dedup();
+        if precedes_suspension(draft, g, id, m) {
+            numbers.clear();
+        }
         Some(Crash { joined_at: m.joined_at, numbers })
     }
+}
+
+/// Whether the member died before a key was suspended, and so possibly of that key: as its standby,
+/// for example. The other half of a trial can kill a member before its next heartbeat.
+fn precedes_suspension(draft: &Draft, g: &Group, id: &MemberId, m: &Member) -> bool {
+    let remaining = draft.context.timing.remaining(&Timer::ExpireSession { member: id.clone() });
+    let silent_ms = m.session_enforced_ms.saturating_sub(remaining.unwrap_or(0));
+    let heard_at_ms = (draft.context.wall_us / 1_000).saturating_sub(silent_ms);
+    let mut automatic = g.suspensions().filter(|(_, s)| s.until_ms.is_some());
+    automatic.any(|(_, s)| heard_at_ms + POLL_MS * u64::from(s.is_trial) < s.at_ms)
 }
 
 /// Follows the removal, and precedes the target that would give the keys to the next member.

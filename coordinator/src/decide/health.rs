@@ -16,7 +16,7 @@ pub fn review(draft: &mut Draft) {
     let can_assign = g.pause.is_none() && g.epoch == g.target_epoch;
     match needless_wait(g, &checkup).or_else(|| ended_doubt(g, &checkup)) {
         Some(cause) if can_assign => draft.bump_epoch(HistoryKind::Balancing, cause, None),
-        None if g.target_inputs.passed_over.is_empty() => {}
+        None if !g.target_inputs.is_provisional() => {}
         _ => draft.effects.push(Effect::Arm(Timer::ReviewHealth, REVIEW_MS)),
     }
 }
@@ -34,6 +34,9 @@ fn ended_doubt(g: &Group, checkup: &Checkup) -> Option<String> {
     // A new target could restart preparations that a stopping process waits for.
     if g.members.values().any(|m| m.hands_over() && !m.assigned.is_empty()) {
         return None;
+    }
+    if g.target_inputs.uneven_until_ms.is_some_and(|until_ms| until_ms <= checkup.time_ms) {
+        return Some("members can try again what they have given up".into());
     }
     let is_trusted =
         |id: &&MemberId| g.members.get(id).is_none_or(|m| checkup.doubt(g, id, m).is_none());

@@ -34,14 +34,14 @@ pub(super) fn follow_batch(
     if let Some(health) = &mut l.group_mut(id).health {
         health.follow(g, members);
     }
-    if !g.target_inputs.passed_over.is_empty() {
+    if g.target_inputs.is_provisional() {
         l.timers.arm_if_absent(id, Timer::ReviewHealth, now.mono_ms + REVIEW_MS);
     }
 }
 
 /// Starts the timers of a new leader. It hears from every member before it trusts any more of them.
 pub(super) fn arm_timers(l: &mut LeaderState, id: &GroupId, g: &Group, now: Now) {
-    if !g.target_inputs.passed_over.is_empty() {
+    if g.target_inputs.is_provisional() {
         l.timers.arm(id, Timer::ReviewHealth, now.mono_ms + g.config.session_timeout_ms);
     }
     for (member, m) in &g.members {

@@ -32,4 +32,15 @@ pub struct TargetInputs {
     /// The members that get less than their share because they are failing or on probation.
     #[serde(default, with = "since_v0_4", skip_serializing_if = "BTreeSet::is_empty")]
     pub passed_over: BTreeSet<MemberId>,
+    /// Set if a member gets less than its share because of what it has given up: when that is
+    /// forgotten, in the shard's time.
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "Option::is_none")]
+    pub uneven_until_ms: Option<u64>,
+}
+
+impl TargetInputs {
+    /// Whether another target follows when members have recovered.
+    pub fn is_provisional(&self) -> bool {
+        !self.passed_over.is_empty() || self.uneven_until_ms.is_some()
+    }
 }

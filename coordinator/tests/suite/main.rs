@@ -20,6 +20,7 @@ mod history;
 mod holds;
 mod http_heartbeat;
 
+mod health;
 mod kafka_bugs;
 mod kafka_heartbeat;
 mod kafka_long_polls;

@@ -30,7 +30,7 @@ impl Worker {
         worker.send(w, join);
         worker
     }
-    fn send(&mut self, w: &mut ShardHarness, h: Heartbeat) -> HeartbeatView {
+    pub fn send(&mut self, w: &mut ShardHarness, h: Heartbeat) -> HeartbeatView {
         let v = w.heartbeat(h).expect("accepted");
         self.member.apply(&v);
         if v.assignment.is_some() {
@@ -48,7 +48,7 @@ impl Worker {
     fn renew(&mut self, w: &mut ShardHarness) -> HeartbeatView {
         self.send(w, self.request())
     }
-    fn reports(&self, error: Option<&str>) -> Heartbeat {
+    pub fn reports(&self, error: Option<&str>) -> Heartbeat {
         let report =
             |x: &UpcomingView| PreparationReport { id: x.id, error: error.map(Into::into) };
         let prepared = self.upcoming.iter().map(|(p, x)| (p.clone(), report(x))).collect();
@@ -80,7 +80,7 @@ fn causes(w: &ShardHarness, kind: &str) -> Vec<String> {
 }
 
 /// Member a works on four partitions, and b is asked to prepare two of them.
-fn planned(mut w: ShardHarness) -> (ShardHarness, Worker, Worker) {
+pub fn planned(mut w: ShardHarness) -> (ShardHarness, Worker, Worker) {
     let mut a = Worker::join_with(&mut w, "a", |h| h.client.address = Some("a:80".into()));
     renew(&mut w, &mut [&mut a]);
     let mut b = Worker::join(&mut w, "b");

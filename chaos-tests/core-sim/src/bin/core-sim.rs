@@ -1,6 +1,7 @@
 //! Command line of the core simulation.
 
 use anyhow::{Context, Result, bail};
+use baton_checkers::names::TestLayer;
 use baton_core_sim::{
     batch::{replay_command, run_batch},
     run,
@@ -100,8 +101,15 @@ fn bugs(seeds_max: u64) -> Result<()> {
     let mut missed = Vec::new();
     for bug in BUGS {
         let FoundBy::Core(invariants) = bug.found_by else { continue };
+        let broken = |seed| {
+            if TestLayer::Work.checks().contains(&invariants[0]) {
+                baton_seeded_bugs::set(bug.number);
+                return work::run(seed, false).err();
+            }
+            run(seed, bug.number, false).broken.map(|(_, why)| why)
+        };
         let found = (0..seeds_max)
-            .filter_map(|seed| run(seed, bug.number, false).broken.map(|(_, why)| (seed, why)))
+            .filter_map(|seed| Some((seed, broken(seed)?)))
             .find(|(_, why)| invariants.contains(&why.invariant));
         let by = found.as_ref().map_or("nothing", |(_, why)| why.invariant);
         let seeds = found.as_ref().map_or(seeds_max, |(seed, _)| seed + 1);

@@ -139,11 +139,11 @@ impl Plan {
     /// The cold moves and expired sessions that ten minutes of this trouble may cost a healthy key.
     fn unavoidable_idle_ms(&self) -> u64 {
         let (moves, sessions) = match self.trouble {
-            Trouble::StoreDown => (1, 0),
+            Trouble::StoreDown => (2, 0),
             Trouble::FailingKeys(_) => (10, 0),
             Trouble::FailingWorker(_) => (20, 0),
             Trouble::CrashLoop(_) => (10, 5),
-            _ => (20, 12),
+            _ => (20, 20),
         };
         moves * LOAD_MS + sessions * SESSION_MS
     }

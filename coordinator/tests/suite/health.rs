@@ -1,0 +1,115 @@
+//! Failing partitions, postponed moves and suspended keys (rule 47).
+
+use crate::{
+    common::*,
+    upcoming::{planned, prepare, renew},
+};
+use baton_coordinator::types::keys::*;
+
+fn harness() -> ShardHarness {
+    let mut w = ShardHarness::new(&[("t", 4)]);
+    w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::V0_4 });
+    w
+}
+
+fn change_keys(w: &mut ShardHarness, change: KeysChange) -> Result<Response, GroupError> {
+    w.request(Command::Keys(KeysCommand::Change(change)))
+}
+
+fn suspend(name: &str) -> KeysChange {
+    KeysChange { suspend: [name.into()].into(), ..KeysChange::default() }
+}
+
+fn add_keys() -> KeysChange {
+    KeysChange {
+        add: [("acme".into(), None), ("bolt".into(), None)].into(),
+        ..KeysChange::default()
+    }
+}
+
+fn owner_of_keys(w: &mut ShardHarness, id: &str) -> HttpMember {
+    change_keys(w, add_keys()).unwrap();
+    let mut m = HttpMember::new(id, &[KEYS_TOPIC]);
+    w.join(&mut m);
+    w.settle(&mut [&mut m]);
+    m
+}
+
+#[test]
+fn failure_needs_attention_after_10_s_stays_out_of_the_log_and_clears() {
+    let mut w = harness();
+    let mut a = owner_of_keys(&mut w, "a");
+    let (entries, error) = (w.log.len(), Some("no table".into()));
+    let stalled = vec![StallReport { topic: KEYS_TOPIC.into(), partitions: vec![0, 99], error }];
+    for expected in [None, None, Some(("acme is failing: no table".into(), 10_000))] {
+        w.heartbeat(Heartbeat { stalled: stalled.clone(), ..a.heartbeat_request() }).unwrap();
+        assert_eq!(w.shard.stalled_groups(None, w.now)[&"g".into()].problem, expected);
+        w.advance(5_000);
+    }
+    w.renew(&mut a);
+    assert_eq!((w.shard.stalled_groups(None, w.now).len(), w.log.len()), (0, entries));
+}
+
+#[test]
+fn failed_preparation_postpones_a_move_unless_the_owner_stops_or_the_group_opts_out() {
+    for (cold_moves, hands_over, moved) in [(0, false, 0), (1, false, 2), (0, true, 4)] {
+        let mut w = harness();
+        w.set_config(Setting::ColdMoves, Some(cold_moves));
+        let (mut w, mut a, mut b) = planned(w);
+        a.hands_over = hands_over;
+        renew(&mut w, &mut [&mut a, &mut b]);
+        b.send(&mut w, b.reports(Some("the store is down")));
+        renew(&mut w, &mut [&mut a, &mut b]);
+        assert_eq!(b.member.owned.len(), moved);
+        w.advance(2_000);
+        prepare(&mut w, &mut [&mut a, &mut b]);
+        assert_eq!(b.member.owned.len(), moved.max(2), "the next attempt succeeds");
+    }
+}
+
+#[test]
+fn suspended_key_can_be_rewound_only_once_its_owner_has_released_it() {
+    let mut w = harness();
+    let mut a = owner_of_keys(&mut w, "a");
+    let rewinds = |w: &mut ShardHarness, name: &str| {
+        let commit = Commit { member: None, offsets: vec![commit_offset(KEYS_TOPIC, 0, 7)] };
+        let command = KeysCommand::Commit { keys: vec![name.into()], commit };
+        let _ = w.request(Command::Keys(command));
+        !w.group().offsets.is_empty()
+    };
+    assert!(change_keys(&mut w, suspend("typo")).is_err());
+    change_keys(&mut w, suspend("acme")).unwrap();
+    assert!(!rewinds(&mut w, "acme"));
+    change_keys(&mut w, add_keys()).unwrap();
+    w.settle(&mut [&mut a]);
+    assert_eq!(a.owned, [key_partition(1)].into());
+    assert!(!rewinds(&mut w, "bolt") && rewinds(&mut w, "acme"));
+    change_keys(&mut w, KeysChange { resume: ["acme".into()].into(), ..KeysChange::default() })
+        .unwrap();
+    w.settle(&mut [&mut a]);
+    assert_eq!(a.owned.len(), 2);
+}
+
+#[test]
+fn suspending_works_during_a_pause_and_needs_level_6() {
+    for (mut w, left) in [(harness(), 1), (crate::upcoming::harness(1), 2)] {
+        let mut a = owner_of_keys(&mut w, "a");
+        w.request(Command::Pause { for_ms: 60_000 }).unwrap();
+        assert_eq!(change_keys(&mut w, suspend("acme")).is_ok(), left == 1);
+        w.renew(&mut a);
+        assert_eq!(a.owned.len(), left);
+    }
+}
+
+#[test]
+fn group_is_abandoned_only_if_its_last_member_expires() {
+    for leaves in [true, false] {
+        let (mut w, mut a) = (harness(), HttpMember::new("a", &["t"]));
+        w.join(&mut a);
+        if leaves {
+            w.request(a.leave_request()).unwrap();
+        }
+        w.advance(20_000);
+        assert_eq!(w.records(0).any(|r| matches!(r, Record::Abandoned { .. })), !leaves);
+    }
+}
