@@ -167,7 +167,7 @@ pub const ALL: [Invariant; 24] = [
         "I20",
         "warm",
         &[Core, Cluster],
-        "A partition that its owner can keep moves to a member that prepares only after that \
+        "A partition that its owner works on moves to a member that prepares only after that \
          member has finished, has failed or has exceeded the timeout. At rest no move is \
          planned, and with standbys each partition has a prepared one, in another rack if there \
          is one.",

@@ -78,6 +78,7 @@ fn always_in_target(
             let returns = change.put.iter().any(|(number, ..)| *number == p.partition);
             !returns && !change.removed.contains(&p.partition)
         }
+        Record::Suspended { numbers, .. } if p.topic.is_keys() => !numbers.contains(&p.partition),
         _ => true,
     });
     let same_topic = |id: Option<u128>| id == Some(pending.grant.topic_id);

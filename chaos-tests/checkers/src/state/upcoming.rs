@@ -21,6 +21,8 @@ pub(super) struct UpcomingChecker {
     in_use: BTreeMap<GroupId, BTreeSet<FencingToken>>,
     /// The preparations that members have really finished.
     finished: BTreeSet<(Partition, AssignmentRevision)>,
+    /// What each member has failed at. If it gets that back, it may still be failing.
+    failed: BTreeSet<(MemberId, Partition)>,
 }
 
 /// The owner of a partition, if it has no reason to stop.
@@ -35,6 +37,11 @@ impl StateChecker {
     /// Records that a member has finished a preparation.
     pub fn note_prepared(&mut self, p: &Partition, id: AssignmentRevision) {
         self.upcoming.finished.insert((p.clone(), id));
+    }
+
+    /// Records that a member gives a partition up.
+    pub fn note_failed(&mut self, member: &MemberId, p: &Partition) {
+        self.upcoming.failed.insert((member.clone(), p.clone()));
     }
 
     pub(super) fn check_upcoming(&mut self, b: &Batch) -> CheckResult {
@@ -107,7 +114,7 @@ impl UpcomingChecker {
             for p in target.iter().filter(|p| m.profile.prepares && !before.targets(member, p)) {
                 let Some((o, owner)) = worker(before, p) else { continue };
                 let has_to_wait = self.in_use.get(id).is_some_and(|all| all.contains(&o.token))
-                    && owner.profile.max_partitions.is_none()
+                    && owner.profile.max_partitions.is_none() && !self.failed.contains(&(o.member.clone(), p.clone()))
                     && !m.upcoming.get(p).is_some_and(|x| x.has_ended());
                 if has_to_wait {
                     let text = format!("{id}: {p} moves from {}, which works on it", o.member);
