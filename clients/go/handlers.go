@@ -84,7 +84,9 @@ func (h *handlers) startOne(g machine.Grant, end time.Duration) *work {
 	id := idOf(w.guard.place)
 	w.backoff = h.backoffs[id]
 	delete(h.backoffs, id)
-	go w.run(h.all[id], w.backoff, h.preparations.take(g.Partition))
+	early := h.preparations.take(g.Partition)
+	w.hasStalled.Store(h.stalls.noteGrant(g, h.program.prepare != nil && !early.hasState()))
+	go w.run(h.all[id], w.backoff, early)
 	h.all[id] = w
 	h.published.Store(id, w)
 	return w
@@ -161,6 +163,13 @@ func (h *handlers) giveUp(w *work, reason string) {
 	}
 }
 
+// giveUpIdle gives up a partition that is held without work, which counts as a failure.
+func (h *handlers) giveUpIdle(w *work, reason string) {
+	w.hasStalled.Store(true)
+	h.stalls.noteFailure(w.grant, reason, w.runningTime())
+	h.giveUp(w, reason)
+}
+
 // report tells the machine which handlers have returned, and which partitions to give up.
 func (h *handlers) report(now time.Duration) {
 	var lost, revoked []machine.Grant
@@ -222,11 +231,11 @@ func (h *handlers) watch(now time.Duration) {
 		switch phase := w.phase.Load(); {
 		case w.guard.hasExpired.Load():
 			w.cancel(ErrLost)
-			h.giveUp(w, "the lease was renewed too late")
+			h.giveUpIdle(w, "the lease was renewed too late")
 		case phase == waiting && idle > lostHandlerTimeout:
-			h.giveUp(w, "the handler from a previous grant has not returned")
+			h.giveUpIdle(w, "the handler from a previous grant has not returned")
 		case phase == running && !w.lacksState.Load() && limit > 0 && idle > limit:
-			h.giveUp(w, fmt.Sprintf("no progress for %s", limit))
+			h.giveUpIdle(w, fmt.Sprintf("no progress for %s", limit))
 		case phase == running && w.lacksState.Load() && idle > loadingWarning:
 			// So the warning is repeated only after the same time.
 			w.guard.Progress()

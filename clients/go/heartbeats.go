@@ -45,6 +45,9 @@ func (l *lease) send(h *machine.Heartbeat) {
 	} else if report := l.meter.report(l.handlers.all, clock.Now()); report != nil {
 		h.Body.Load = report
 	}
+	if entries := l.stalls.report(l.machine.HasGrant, clock.Now()); entries != nil && h.Body.ObeysTaken {
+		h.Body.Stalled = entries
+	}
 	request := transport.Request{
 		Method:  http.MethodPost,
 		Path:    l.memberPath() + "/heartbeat",
@@ -72,6 +75,7 @@ func (l *lease) receive(ticket int, joins bool, r *machine.Response, f *transpor
 		outcome.Response = r
 		l.due.Store(int64(machine.Never))
 		l.logSuccess(r)
+		l.stalls.isAccepted = slices.Contains(r.Accepts, "stalled")
 		l.meter.follow(slices.Contains(r.Accepts, "load"), l.handlers.all, clock.Now())
 	case joins && l.program.isSingleton && f.Code == "INVALID_FIELD":
 		l.err = errorOf(f)

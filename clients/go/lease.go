@@ -48,6 +48,7 @@ type lease struct {
 	handlers     *handlers
 	preparations *preparations
 	meter        meter
+	stalls       *stalls
 	heartbeats   heartbeats
 	// When the loop has to step the machine, report what has stopped, and look for hung work.
 	stepAt, reportAt, watchAt time.Duration
@@ -64,6 +65,7 @@ func newLease(ctx context.Context, o Options, p program, client *transport.Clien
 		done:      make(chan struct{}),
 		wake:      make(chan struct{}, 1),
 		machine:   machine.New(o.machineConfig(p), random),
+		stalls:    newStalls(),
 		reportAt:  machine.Never,
 		abandonAt: machine.Never,
 	}
@@ -124,7 +126,7 @@ func (l *lease) run(stop context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for hasStopped := false; !hasStopped && l.err == nil && clock.Now() < l.abandonAt; {
-		timer.Reset(min(l.stepAt, l.reportAt, l.watchAt, l.abandonAt) - clock.Now())
+		timer.Reset(min(l.stepAt, l.reportAt, l.watchAt, l.abandonAt, l.stalls.due) - clock.Now())
 		select {
 		case <-timer.C:
 		case <-l.wake:
@@ -155,6 +157,10 @@ func (l *lease) turn() bool {
 		l.applyEffects()
 		l.handlers.report(now)
 		l.preparations.report(now)
+	}
+	if l.stalls.takeDue(now) {
+		l.machine.HurryHeartbeat(now)
+		l.stepAt = now
 	}
 	if now < l.stepAt {
 		return false

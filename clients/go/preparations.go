@@ -20,6 +20,19 @@ type loading struct {
 	err      error
 }
 
+// hasState reports whether there is a call, and it has succeeded.
+func (l *loading) hasState() bool {
+	if l == nil {
+		return false
+	}
+	select {
+	case <-l.done:
+		return l.err == nil
+	default:
+		return false
+	}
+}
+
 type preparation struct {
 	machine.Preparation
 	// load is the call that runs or has succeeded.

@@ -38,6 +38,10 @@ type work struct {
 	phase  atomic.Int32
 	// lacksState is true while a warm member has no state for the handler.
 	lacksState atomic.Bool
+	// hasStalled is true once it has been loading or failing. Only then does the loop follow its calls.
+	hasStalled atomic.Bool
+	// calledAt is when the running handler was called, or 0.
+	calledAt atomic.Int64
 	// done is closed when neither this handler nor that of an earlier grant runs.
 	done chan struct{}
 
@@ -88,7 +92,12 @@ func (w *work) retry(b backoff, early **loading) {
 		began, load := clock.Now(), *early
 		*early = nil
 		err := w.call(load)
+		ran := w.runningTime()
+		w.calledAt.Store(0)
 		if err == nil {
+			if w.hasStalled.Load() && g.Active() {
+				l.post(func() { l.stalls.noteSuccess(w.grant) })
+			}
 			return
 		}
 		w.lacksState.Store(l.program.prepare != nil)
@@ -105,10 +114,12 @@ func (w *work) retry(b backoff, early **loading) {
 		b.pause = nextPause(b.pause)
 		b.until = clock.Now() + b.pause
 		l.log.about(placesOf(w), slog.LevelError, "the handler failed", append(errorAttributes(err), "retry_in", b.pause)...)
-		last, count := b, failures
+		last, count, text := b, failures, fmt.Sprint(err)
+		w.hasStalled.Store(true)
 		l.post(func() {
+			l.stalls.noteFailure(w.grant, text, ran)
 			if w.backoff = last; count >= l.options.MaxFailures {
-				l.handlers.giveUp(w, fmt.Sprintf("failed %d times: %v", count, err))
+				l.handlers.giveUp(w, fmt.Sprintf("failed %d times: %s", count, text))
 			}
 		})
 	}
@@ -118,7 +129,7 @@ func (w *work) retry(b backoff, early **loading) {
 func (w *work) call(load *loading) error {
 	p, g := w.lease.program, w.guard
 	if p.prepare == nil {
-		return protect(func() error { return p.work(g.ctx, g, nil) })
+		return w.callWith(nil)
 	}
 	if load == nil {
 		load = w.lease.preparations.call(newUpcoming(g.place, false, ""), nil)
@@ -139,7 +150,24 @@ func (w *work) call(load *loading) error {
 	}
 	g.Progress()
 	w.lacksState.Store(false)
-	return protect(func() error { return p.work(g.ctx, g, load.state) })
+	return w.callWith(load.state)
+}
+
+func (w *work) callWith(state any) error {
+	l, now := w.lease, clock.Now()
+	w.calledAt.Store(int64(now))
+	if w.hasStalled.Load() {
+		l.post(func() { l.stalls.noteStart(w.grant, now) })
+	}
+	return protect(func() error { return l.program.work(w.guard.ctx, w.guard, state) })
+}
+
+// runningTime is how long the handler has run in its current call.
+func (w *work) runningTime() time.Duration {
+	if at := w.calledAt.Load(); at != 0 {
+		return clock.Now() - time.Duration(at)
+	}
+	return 0
 }
 
 type panicError struct {

@@ -107,6 +107,11 @@ class Server:
     def describe(self, group):
         return wait_until(lambda: self.call("GET", f"/v1/groups/{group}"))
 
+    def health(self, group):
+        """How many partitions are failing, and how many are loading."""
+        health = self.describe(group).get("health", {})
+        return health.get("failing", 0), health.get("loading", 0)
+
     def history(self, group, kind):
         records = wait_until(lambda: self.call("GET", f"/v1/groups/{group}/history"))["records"]
         return [record for record in records if record["kind"] == kind]

@@ -38,11 +38,19 @@ class Group:
         topic = "" if self.has_keys else self.name
         return self.worker(handler, TOPIC=topic, JOURNAL=self.journal, **options)
 
+    def wait_until_loaded(self, owner: Process, count: int) -> None:
+        """A partition moves cold until the server knows that its owner has loaded it."""
+        owner.wait_for("start", count)
+        wait_until(lambda: self.server.health(self.name) == (0, 0))
+
     def members(self) -> list[dict]:
         return self.server.describe(self.name)["members"]
 
     def preparations(self) -> list[dict]:
         return [item for member in self.members() for item in member.get("upcoming", [])]
+
+    def health(self) -> dict:
+        return self.server.describe(self.name).get("health", {})
 
     def cold_moves(self) -> list[dict]:
         return self.server.history(self.name, "cold")
@@ -71,7 +79,7 @@ def assert_each_state_ends_once(process: Process) -> None:
 def test_the_owner_works_while_its_successor_prepares_also_after_sigterm(group: Group) -> None:
     group.create(2)
     first = group.start(ADDRESS="first:80", **PATIENT)
-    first.wait_for("start", 2)
+    group.wait_until_loaded(first, 2)
     second = group.start(create=["hold"], **PATIENT)
     [[moving, kind, source, key]] = second.wait_for("prepare")
     assert (kind, source) == ("move", "first:80")
@@ -123,7 +131,7 @@ def test_a_standby_in_another_rack_takes_over_without_loading_again(group: Group
 def test_sigterm_leaves_the_handlers_their_time_to_finish(group: Group) -> None:
     group.create(2)
     first = group.start(SHUTDOWN_TIMEOUT_MS=602_000, FINISH_TIMEOUT_MS=600_000)
-    first.wait_for("start", 2)
+    group.wait_until_loaded(first, 2)
     second = group.start(create=["hold"])
     second.wait_for("prepare")
     began = time.monotonic()
@@ -142,7 +150,7 @@ def test_sigterm_does_not_wait_for_a_successor_that_has_died(group: Group) -> No
     group.create(2)
     group.server.set_session(group.name, 6_000)
     first = group.start(**PATIENT)
-    first.wait_for("start", 2)
+    group.wait_until_loaded(first, 2)
     second = group.start(create=["hold"])
     second.wait_for("prepare")
     second.kill()
@@ -150,10 +158,29 @@ def test_sigterm_does_not_wait_for_a_successor_that_has_died(group: Group) -> No
 
 
 @for_soak
-def test_a_partition_moves_cold_if_prepare_fails(group: Group) -> None:
+def test_a_move_is_postponed_while_prepare_fails(group: Group) -> None:
     group.create(2)
     first = group.start()
-    first.wait_for("start", 2)
+    group.wait_until_loaded(first, 2)
+    second = group.start(create=["broken"])
+    wait_until(lambda: "the snapshot is missing" in str(group.health().get("postponed")))
+    # By the fourth call, the server has asked again under a new id.
+    keeps_working(first, second.wait_for("prepare", 4)[0][0])
+    assert first.events("end") == [] and group.server.health(group.name) == (0, 0)
+    second.remove("broken")
+    assert [second.wait_for("state")[0][:1]] == first.events("end")
+    wait_until(lambda: not group.health())
+    assert group.cold_moves() == []
+    second.stop()
+    assert_each_state_ends_once(second)
+
+
+@for_soak
+def test_a_group_can_choose_to_move_cold_if_prepare_fails(group: Group) -> None:
+    group.create(2)
+    group.server.configure(group.name, {"consumer.prepare.cold.moves": 1})
+    first = group.start()
+    group.wait_until_loaded(first, 2)
     second = group.start(create=["broken"])
     [[moved]] = first.wait_for("end")
     second.remove("broken")
@@ -164,11 +191,12 @@ def test_a_partition_moves_cold_if_prepare_fails(group: Group) -> None:
 
 
 @for_soak
-def test_a_partition_moves_cold_if_prepare_hangs(group: Group) -> None:
+def test_a_group_can_choose_to_move_cold_if_prepare_hangs(group: Group) -> None:
     group.create(2)
-    group.server.configure(group.name, {"consumer.prepare.timeout.ms": 2_000})
+    settings = {"consumer.prepare.timeout.ms": 2_000, "consumer.prepare.cold.moves": 1}
+    group.server.configure(group.name, settings)
     first = group.start()
-    first.wait_for("start", 2)
+    group.wait_until_loaded(first, 2)
     second = group.start(create=["hold"])
     [[moved]] = first.wait_for("end")
     assert [move["partition"] for move in group.cold_moves()[0]["planned"]] == [int(moved)]
@@ -189,7 +217,7 @@ def test_an_owned_partition_that_waits_for_prepare_is_logged(group: Group) -> No
 def test_a_short_shutdown_timeout_leaves_time_for_the_successor(group: Group) -> None:
     group.create(2)
     first = group.start(SHUTDOWN_TIMEOUT_MS=9_000)
-    first.wait_for("start", 2)
+    group.wait_until_loaded(first, 2)
     group.start(create=["hold"]).wait_for("prepare")
     began = time.monotonic()
     first.stop()
@@ -201,7 +229,7 @@ def test_state_that_no_handler_gets_is_discarded_once(group: Group) -> None:
     group.create(4)
     group.server.configure(group.name, {"consumer.standby.replicas": 1})
     first = group.start()
-    first.wait_for("start", 4)
+    group.wait_until_loaded(first, 4)
     second = group.start()
 
     def has_standbys() -> bool:
@@ -232,7 +260,7 @@ def test_state_that_no_handler_gets_is_discarded_once(group: Group) -> None:
 def test_only_a_few_partitions_are_prepared_at_once(group: Group) -> None:
     group.create(10)
     first = group.start()
-    first.wait_for("start", 10)
+    group.wait_until_loaded(first, 10)
     second = group.start(create=["hold"], PREPARE_CONCURRENCY=2)
     keeps_working(first, second.wait_for("prepare", 2)[0][0])
     assert len(second.events("prepare")) == 2

@@ -230,6 +230,7 @@ impl<L: Listener> Callbacks<L> {
         let result = self.watch("on_assigned", catch(call)).await;
         let Err(error) = result.and_then(|r| r.map_err(|e| with_sources(&*e))) else {
             self.context.table.open(guards);
+            guards.iter().for_each(Guard::note_success);
             return Ok(());
         };
         self.context.table.suspend(guards);
@@ -261,6 +262,7 @@ impl<L: Listener> Callbacks<L> {
     }
 
     fn record_failure(&mut self, guard: &Guard, tries: u32, error: &str) {
+        guard.note_failure(error);
         let pause = pause_after(tries, self.retry_pause);
         let retry_at = after(pause);
         let partition = guard.partition().clone();

@@ -5,6 +5,8 @@
 //! callback runs. It runs on the lease thread. The second task calls the listener (`callbacks.rs`)
 //! on the program's runtime. Aborting the tasks is equivalent to a crash of the member.
 
+mod stalls;
+
 use crate::{
     callbacks::{ListenerCall, Report},
     clock::{self, MS, Nanos},
@@ -22,7 +24,7 @@ use crate::{
     offsets::Identity,
     random::entropy,
 };
-use baton_api_types::{Notice, NoticeCode, code, hex128};
+use baton_api_types::{Notice, NoticeCode, RequestField, code, hex128};
 use hyper::Method;
 use std::{
     collections::VecDeque,
@@ -81,6 +83,7 @@ pub(crate) struct MemberDriver {
     pub progress_timeout: Option<Duration>,
     pub pace: Pace,
     pub reporter: Reporter,
+    pub stalls: stalls::StallReporter,
 }
 
 /// What decides when the driver acts, besides the state machine.
@@ -170,11 +173,13 @@ impl MemberDriver {
             }
             self.check_progress();
             self.give_up_waiting();
+            self.stalls.hurry_if_due(&mut self.machine, &self.context.table);
             if !self.is_stalled()
                 && let Some(mut heartbeat) = self.machine.next_heartbeat(clock::now())
             {
                 self.join_options.add_to(&mut heartbeat.body);
                 self.reporter.add_to(&mut heartbeat.body, &self.context.table, clock::now());
+                self.stalls.add_to(&mut heartbeat.body, &self.machine, &self.context.table);
                 let ticket = heartbeat.ticket;
                 let sent = Box::pin(send(self.context.clone(), heartbeat));
                 replaced = in_flight.replace((ticket, sent)).or(replaced);
@@ -211,6 +216,9 @@ impl MemberDriver {
                     replaced.take_if(|_| matches!(outcome, HeartbeatOutcome::Accepted(_)));
                     self.handle_response(ticket, outcome);
                 }
+                () = self.context.table.loaded(), if self.stalls.due.is_none() => {
+                    self.stalls.note_loaded();
+                }
                 _ = sleep(pause) => {}
             }
         }
@@ -221,6 +229,7 @@ impl MemberDriver {
         let names = match &outcome {
             HeartbeatOutcome::Accepted(response) => {
                 self.reporter.follow(&response.accepts, &self.context.table, clock::now());
+                self.stalls.is_accepted = response.accepts.contains(&RequestField::Stalled);
                 KeyNames::of(response)
             }
             _ => KeyNames::default(),
@@ -239,6 +248,7 @@ impl MemberDriver {
         let others = [
             Some(next_batch).filter(|at| *at > now),
             self.progress_timeout.map(|_| next_progress_check),
+            self.stalls.due,
         ];
         let next = others.into_iter().flatten().fold(machine, Nanos::min);
         Duration::from_nanos(next.saturating_sub(now).min(60_000 * MS))
@@ -264,7 +274,8 @@ impl MemberDriver {
                 Report::Finished(Callback::Revoke, granted) => revoked.extend(granted),
                 Report::Finished(Callback::Lost, granted) => lost.extend(granted),
                 Report::Prepared(id, error) => {
-                    self.machine.prepared(&id, error.as_deref(), clock::now())
+                    self.machine.prepared(&id, error.as_deref(), clock::now());
+                    self.stalls.note_prepared(id, error.is_none());
                 }
                 Report::StepAside(pause) => aside = aside.or(Some(pause)),
                 Report::Failed(panic) => return Err(EndReason::Failed(panic)),
@@ -323,8 +334,10 @@ impl MemberDriver {
         let nanos = clock::nanos(limit);
         self.pace.next_progress_check = now.saturating_add((nanos / 4).clamp(10 * MS, 1_000 * MS));
         let reason = format!("no progress for {limit:?}");
-        for granted in self.context.table.take_stalled(now.saturating_sub(nanos), now) {
-            let (reason, (reply, _)) = (reason.clone(), oneshot::channel());
+        for guard in self.context.table.take_stalled(now.saturating_sub(nanos), now) {
+            guard.note_failure(&reason);
+            let (granted, reason, (reply, _)) =
+                (guard.granted(), reason.clone(), oneshot::channel());
             self.pace.give_ups.push_back(GiveUp { granted, reason, ended: false, reply });
         }
     }
@@ -365,6 +378,7 @@ impl MemberDriver {
         let mut released = Vec::new();
         while let Some(effect) = self.machine.next_effect() {
             let s = &self.context;
+            self.stalls.follow_preparations(&effect);
             match effect {
                 Effect::Lease { deadline } => {
                     s.emit(Event::Lease { at: clock::now(), deadline });
@@ -378,6 +392,7 @@ impl MemberDriver {
                         s.emit(Event::Granted { partition: partition.clone(), token: *token, at });
                     }
                     let guards = s.table.grant(&granted, &self.key_names);
+                    self.stalls.note_grants(&guards, self.join_options.prepares);
                     s.log.info(&format!("granted {}", list(&s.table.names(&granted))));
                     let _ = self.calls.send(ListenerCall::Assigned(guards));
                 }

@@ -1,6 +1,7 @@
 //! Guards: a worker checks its guard before each use of a partition. All guards of a member share
 //! one table, which the driver updates.
 
+mod stalls;
 mod table;
 
 pub use crate::offsets::Offset;
@@ -11,14 +12,15 @@ use crate::{
     error::Error,
     meter::{Meter, Metering},
     offsets::Offsets,
-    partition::Partition,
+    partition::{Granted, Partition},
 };
 use baton_api_types::CommittedOffset;
+use stalls::Stalls;
 use std::{
     fmt,
     panic::AssertUnwindSafe,
     sync::{
-        Arc,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst},
     },
     time::Duration,
@@ -63,6 +65,8 @@ struct Cell {
     lapsed: AtomicBool,
     /// The last progress of the handler. `Nanos::MAX` while none is expected.
     progressed: AtomicU64,
+    /// When the running handler was called, or `Nanos::MAX`.
+    called_at: AtomicU64,
     /// The number of calls of `run_blocking` whose work is not over.
     blocking: AtomicUsize,
     idle_notify: Notify,
@@ -83,6 +87,7 @@ impl Cell {
             ending_notify: Notify::new(),
             lapsed: AtomicBool::new(false),
             progressed: AtomicU64::new(Nanos::MAX),
+            called_at: AtomicU64::new(Nanos::MAX),
             blocking: AtomicUsize::new(0),
             idle_notify: Notify::new(),
             meter,
@@ -127,8 +132,17 @@ struct Lease {
     /// A cell has lapsed since the driver last looked.
     has_lapsed: AtomicBool,
     metering: Metering,
+    stalls: Mutex<Stalls>,
+    /// Tells the driver that a partition has finished loading.
+    loaded_notify: Notify,
     /// The wrapper lets programs use a guard inside `catch_unwind`.
     offsets: AssertUnwindSafe<Arc<Offsets>>,
+}
+
+impl Lease {
+    fn stalls(&self) -> MutexGuard<'_, Stalls> {
+        self.stalls.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Guard {
@@ -249,9 +263,33 @@ impl Guard {
             self.cell.open.store(false, SeqCst);
         }
     }
-    /// Starts or stops the progress timeout.
-    pub(crate) fn expect_progress(&self, on: bool) {
-        self.cell.progressed.store(if on { clock::now() } else { Nanos::MAX }, SeqCst);
+    pub(crate) fn granted(&self) -> Granted {
+        (self.partition.clone(), self.cell.token)
+    }
+    pub(crate) fn note_grant(&self, is_cold: bool) {
+        self.lease.stalls().note_grant(self.resource(), self.granted(), is_cold);
+    }
+    /// The handler is called now, which starts the progress timeout.
+    pub(crate) fn note_start(&self) {
+        let now = clock::now();
+        self.cell.progressed.store(now, SeqCst);
+        self.cell.called_at.store(now, SeqCst);
+        if self.lease.stalls().note_start(&self.resource(), self.token(), now) {
+            self.lease.loaded_notify.notify_one();
+        }
+    }
+    pub(crate) fn stop_progress_timeout(&self) {
+        self.cell.progressed.store(Nanos::MAX, SeqCst);
+    }
+    /// A handler that returns because it was told to stop has not recovered.
+    pub(crate) fn note_success(&self) {
+        if !self.cell.ending.load(SeqCst) {
+            self.lease.stalls().note_success(&self.resource(), self.token());
+        }
+    }
+    pub(crate) fn note_failure(&self, error: &str) {
+        let ran = clock::now().saturating_sub(self.cell.called_at.swap(Nanos::MAX, SeqCst));
+        self.lease.stalls().note_failure(self.resource(), self.granted(), error, ran);
     }
     /// Commits an offset under the token of this grant, and retries until `limit`. If the server
     /// rejects it, [`Error::code`] says why.

@@ -89,6 +89,7 @@ impl<L: Listener> Builder<L> {
             stall_timeout,
             progress_timeout: s.progress_timeout,
             pace: Pace::default(),
+            stalls: Default::default(),
             reporter: Reporter::default(),
         };
         let (end, ended) = watch::channel(None);
@@ -314,8 +315,11 @@ impl Member {
     /// Returns false if the member keeps the partition, because the cluster does not support this
     /// yet, or because the guard is not valid any more.
     pub async fn give_up(&self, guard: &Guard, reason: impl Into<String>) -> bool {
-        let granted = (guard.partition().clone(), guard.token());
-        self.context.give_up(granted, reason.into(), false).await
+        let reason = reason.into();
+        if guard.is_active() {
+            guard.note_failure(&reason);
+        }
+        self.context.give_up(guard.granted(), reason, false).await
     }
 }
 

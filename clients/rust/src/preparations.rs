@@ -81,7 +81,7 @@ impl Attempt {
             }
         };
         guard.set_open(true);
-        guard.expect_progress(true);
+        guard.note_start();
         loaded(guard.clone()).await
     }
 

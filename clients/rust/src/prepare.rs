@@ -17,8 +17,9 @@ impl<L: Listener> Builder<L> {
     ///
     /// The state is stale by then: `work` first registers its token at the fence, then catches up.
     /// A state is used once, and dropped if the partition does not come. If the function fails, it
-    /// is called again later, and the partition moves without waiting. For a partition that comes
-    /// unprepared, and after a failure of `work`, it runs as the first part of the work.
+    /// is called again later, and the move is postponed unless the owner is shutting down. For a
+    /// partition that comes unprepared, and after a failure of `work`, it runs as the first part of
+    /// the work.
     ///
     /// When the member leaves, it keeps working until its successors are prepared; see
     /// [`finish_timeout`](Self::finish_timeout).

@@ -88,7 +88,7 @@ impl Handler {
     ) -> Result<(), ListenerError> {
         match self {
             Handler::Plain(function) => {
-                guard.expect_progress(true);
+                guard.note_start();
                 function(guard.clone()).await
             }
             Handler::Prepared(load) => {
@@ -226,12 +226,10 @@ impl Functions {
         };
         attempt.into_iter().for_each(Attempt::discard);
         *waiting = Some(guard.clone());
+        let reason = "the function of an earlier grant has not ended";
+        guard.note_failure(reason);
         let context = self.context.clone();
-        tokio::spawn(async move {
-            let granted = (guard.partition().clone(), guard.token());
-            let reason = "the function of an earlier grant has not ended".into();
-            context.give_up(granted, reason, true).await;
-        });
+        tokio::spawn(async move { context.give_up(guard.granted(), reason.into(), true).await });
     }
 
     fn start(&mut self, guard: Guard, attempt: Option<Attempt>) {
@@ -341,10 +339,11 @@ async fn repeat(
             guard.set_open(false);
         }
         guard.idle().await;
-        guard.expect_progress(false);
+        guard.stop_progress_timeout();
         let (error, is_loss) = match result {
             Ok(Ok(())) => {
                 ending.failures = 0;
+                guard.note_success();
                 return guard.ended().await;
             }
             Ok(Err(error)) => (with_sources(&*error), error.is::<Lost>()),
@@ -356,6 +355,7 @@ async fn repeat(
             }
             return;
         }
+        guard.note_failure(&error);
         let worked = clock::now().saturating_sub(began) > WORKED_MIN.as_nanos() as u64;
         ending.failures = if worked { 1 } else { ending.failures + 1 };
         let failures = ending.failures;

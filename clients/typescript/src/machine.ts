@@ -331,6 +331,17 @@ export class Machine {
     if (this.#upcoming.report(id, error)) this.#reportNews(now);
   }
 
+  /** Whether the grant is in the newest assignment, or is still being stopped. */
+  hasGrant([topic, partition, token]: Granted): boolean {
+    const name = key(topic, partition);
+    return this.#assignment.get(name)?.[2] === token || this.#owned.get(name)?.token === token;
+  }
+
+  /** Makes a heartbeat due now, unless the member is backing off. */
+  hurryHeartbeat(now: number): void {
+    if (this.#phase === 'joined' && this.#failures === 0) this.#reportNews(now);
+  }
+
   /**
    * Gives a partition up, so that another member gets it. `ended`: its work has ended. Otherwise it
    * is revoked like others.

@@ -111,15 +111,19 @@ export interface Prepared {
   id: PreparationId;
   error: string | undefined;
 }
+/** A step in a handler's call. `ran` is how long the handler ran, in milliseconds. */
+export type CallEvent =
+  | { kind: 'start' | 'success'; granted: Grant }
+  | { kind: 'failure'; granted: Grant; error: string; ran: number };
 export type ToThread =
   | { kind: 'ask'; id: number; question: Question; timeout: number }
   /** The handlers that have stopped, and the partitions that another member should get. */
-  | { kind: 'report'; finished: Grant[]; giveUp: GiveUp[] }
+  | { kind: 'report'; finished: Grant[]; giveUp: GiveUp[]; calls: CallEvent[] }
   | { kind: 'prepared'; reports: Prepared[] }
   | { kind: 'leave'; limit: number };
 /** What happens to partitions. */
 export type Change =
-  | { kind: 'grant'; grants: { granted: Grant; slot: number }[] }
+  | { kind: 'grant'; grants: { granted: Grant; slot: number; isStalled: boolean }[] }
   | { kind: 'revoke'; granted: Grant[] }
   | { kind: 'lose'; granted: Grant[]; reason: string }
   | { kind: 'prepare'; preparations: Preparation[] }

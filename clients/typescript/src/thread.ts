@@ -7,8 +7,9 @@ import { Meter, SharedLoads } from './load.js';
 import { hex128, Machine } from './machine.js';
 import type { Effect, Granted, Heartbeat, Outcome, Problem, Response } from './machine.js';
 import { Offsets } from './offsets.js';
-import { KEYS_TOPIC, SharedTimes } from './shared.js';
+import { KEYS_TOPIC, SharedTimes, type CallEvent } from './shared.js';
 import type { FromThread, GiveUp, Grant, Question, ThreadData, ToThread } from './shared.js';
+import { Stalls } from './stalls.js';
 
 const LEAVE_MS = 5_000;
 /** How soon the thread notices that a blocked event loop runs again. */
@@ -32,6 +33,7 @@ useClock(clock);
 const port = parentPort;
 const times = new SharedTimes(buffer);
 const meter = new Meter(new SharedLoads(loads));
+const stalls = new Stalls(join.prepares === true);
 const client = new Client(http);
 const machine = new Machine(config, () => BigInt(`0x${randomBytes(16).toString('hex')}`));
 const offsets = new Offsets(client, machine, groupPath(group));
@@ -76,16 +78,19 @@ function step(): void {
     const text = `the event loop was blocked for more than stallTimeout (${stallTimeout} ms)`;
     reportCause('stalled', 'warn', `${text}, so the lease is not renewed`);
   }
+  if (stalls.takeDue(time)) machine.hurryHeartbeat(time);
   const next = isStalled ? null : machine.nextHeartbeat(time);
-  if (next) void send(next);
+  // The heartbeat that acknowledges a grant must list it if it is stalled.
   applyEffects();
+  if (next) void send(next);
   if (phase === 'stopping' && machine.canLeave()) {
     phase = 'leaving';
     awaited = undefined;
     void leave();
     return;
   }
-  const wait = Math.max(machine.nextWakeup() - now(), isStalled ? STALLED_MS : 1);
+  const wakeup = Math.min(machine.nextWakeup(), stalls.due);
+  const wait = Math.max(wakeup - now(), isStalled ? STALLED_MS : 1);
   timer = setTimeout(step, Math.min(wait, 1_000));
 }
 
@@ -100,10 +105,12 @@ async function send(next: Heartbeat): Promise<void> {
   // A member joins only without a lease, and after it has stopped all partitions.
   const joins = next.body['member_epoch'] === 0;
   if (joins) client.identity.followMajority();
+  const report = stalls.report((granted) => machine.hasGrant(withoutKey(granted)), now());
+  const stalled = next.body['obeys_taken'] ? report : undefined;
   const answer = await client.request(
     'POST',
     `${memberPath()}/heartbeat`,
-    joins ? { ...next.body, ...join } : { ...next.body, load: meter.report(now()) },
+    joins ? { ...next.body, ...join } : { ...next.body, load: meter.report(now()), stalled },
     limit,
     options,
   );
@@ -133,6 +140,7 @@ function outcome({ body, failure }: Answer, joins: boolean): Outcome {
     reportSuccess(body);
     if (body.accepts?.includes('load')) meter.start(now());
     else meter.stop();
+    stalls.isAccepted = body.accepts?.includes('stalled') ?? false;
     return { response: body };
   }
   reportFailure(failure ?? noAnswer('the heartbeat response did not come from Baton').failure);
@@ -222,6 +230,7 @@ function apply(effect: Effect): void {
       break;
     case 'use':
     case 'discard':
+      stalls.endPreparations(effect[1], effect[0] === 'use');
       post({ kind: effect[0], ids: effect[1] });
       break;
     case 'joined':
@@ -230,13 +239,14 @@ function apply(effect: Effect): void {
   }
 }
 
-function take(granted: Granted): { granted: Grant; slot: number } {
+function take(granted: Granted): { granted: Grant; slot: number; isStalled: boolean } {
   const slot = free.pop() ?? slotsUsed++;
   times.grant(slot, granted[2]);
   meter.grant(slot, granted);
   const key = granted[0] === KEYS_TOPIC ? assignedKeys.get(granted[1]) : undefined;
   slots.set(name(granted), { slot, key });
-  return { granted: withKey(granted), slot };
+  const grant = withKey(granted);
+  return { granted: grant, slot, isStalled: stalls.noteGrant(grant) };
 }
 
 function withKey(granted: Granted): Grant {
@@ -274,6 +284,11 @@ function finish(all: Granted[]): void {
   for (const kind of ['lost', 'revoke'] as const) {
     if (stopped[kind].length > 0) machine.callbackFinished(kind, stopped[kind], time);
   }
+}
+
+function noteCalls(events: CallEvent[]): void {
+  const time = now();
+  for (const event of events) stalls.noteCall(event, time);
 }
 
 function giveUp(time: number): void {
@@ -335,11 +350,15 @@ port.on('message', (message: ToThread) => {
       });
       return;
     case 'report':
+      noteCalls(message.calls);
       finish(message.finished.map(withoutKey));
       toGiveUp = toGiveUp.concat(message.giveUp);
       break;
     case 'prepared':
-      for (const { id, error } of message.reports) machine.prepared(id, error, now());
+      for (const { id, error } of message.reports) {
+        machine.prepared(id, error, now());
+        if (error === undefined) stalls.notePrepared(id);
+      }
       break;
     case 'leave':
       if (phase !== 'running') return;

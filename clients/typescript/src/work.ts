@@ -9,7 +9,8 @@ import { REASON_CHARS } from './machine/partition.js';
 import { nextPause, reportDelay, RETRY_MAX } from './pauses.js';
 import type { Load, Preparations } from './preparations.js';
 import { idOf, idOfKey } from './shared.js';
-import type { Change, GiveUp, Grant, SharedTimes, ToThread } from './shared.js';
+import type { CallEvent, Change, GiveUp, Grant, SharedTimes, ToThread } from './shared.js';
+import { shortenError } from './stalls.js';
 
 /**
  * After a loss, the member joins again although a handler has not returned yet. `check` fails there,
@@ -44,6 +45,10 @@ interface Work {
   early: Load | undefined;
   /** True while a member with `prepare` has no state for the handler. */
   lacksState: boolean;
+  /** Whether it has been loading or failing. Only then does the lease thread follow its calls. */
+  hasStalled: boolean;
+  /** When the running handler was called, as `performance.now`. */
+  calledAt?: number | undefined;
   /** Resolves when the handler runs no longer. */
   ended: Promise<void>;
 }
@@ -68,6 +73,7 @@ export class Handlers {
   readonly #backoffs = new Map<string, Work['backoff']>();
   #finished: Grant[] = [];
   #giveUps: GiveUp[] = [];
+  #calls: CallEvent[] = [];
   #report: NodeJS.Timeout | undefined;
 
   constructor(private readonly context: Context) {}
@@ -111,7 +117,9 @@ export class Handlers {
         break;
       case 'grant':
         log.write('info', `${list(change.grants.map(({ granted }) => granted))}: granted`);
-        for (const { granted, slot } of change.grants) this.#start(granted, slot);
+        for (const { granted, slot, isStalled } of change.grants) {
+          this.#start(granted, slot, isStalled);
+        }
         break;
       case 'revoke':
         this.#stop(change.granted, 'revoked');
@@ -143,11 +151,11 @@ export class Handlers {
       const ms = performance.now() - work.guard.progressed;
       if (work.guard.hasExpired) {
         work.guard.stop(new Lost('the lease was renewed too late'));
-        this.#giveUp(work, 'the lease was renewed too late');
+        this.#giveUpIdle(work, 'the lease was renewed too late');
       } else if (work.state === 'waiting' && ms > LOST_HANDLER_MS) {
-        this.#giveUp(work, 'the handler from a previous grant has not returned');
+        this.#giveUpIdle(work, 'the handler from a previous grant has not returned');
       } else if (work.state === 'running' && !work.lacksState && ms > progressTimeout) {
-        this.#giveUp(work, `no progress for ${progressTimeout / 1_000} s`);
+        this.#giveUpIdle(work, `no progress for ${progressTimeout / 1_000} s`);
       } else if (work.state === 'running' && work.lacksState && ms > LOADING_WARNING_MS) {
         // So the warning is repeated only after the same time.
         work.guard.progress();
@@ -167,7 +175,7 @@ export class Handlers {
     return all.filter(({ state }) => state === 'running').map(({ guard }) => grantOf(guard));
   }
 
-  #start([topic, partition, token, key]: Grant, slot: number): void {
+  #start([topic, partition, token, key]: Grant, slot: number, hasStalled: boolean): void {
     const guard = new Guard(this.context.owner, topic, partition, token, key);
     const name = idOf(guard);
     // The handler of an earlier grant may still run. Two of them must not work at once.
@@ -184,6 +192,7 @@ export class Handlers {
       backoff,
       early,
       lacksState,
+      hasStalled,
       state: 'waiting',
       ended: previous,
     };
@@ -206,7 +215,11 @@ export class Handlers {
       if (!guard.active) return;
       const began = performance.now();
       const failure = await attempt(() => this.#call(work));
-      if (!failure) return;
+      if (!failure) {
+        if (work.hasStalled && !hasToStop(guard))
+          this.#note({ kind: 'success', granted: grantOf(guard) });
+        return;
+      }
       work.lacksState = this.context.preparations !== undefined;
       const { error } = failure;
       if (hasToStop(guard)) {
@@ -214,6 +227,8 @@ export class Handlers {
           this.#log('warn', work, 'the handler failed while stopping', error);
         return;
       }
+      this.#noteFailure(work, describe(error));
+      work.calledAt = undefined;
       // It has worked since the last failure.
       if (performance.now() - began > RETRY_MAX) [failures, backoff.pause] = [1, 0];
       backoff.pause = nextPause(backoff.pause);
@@ -227,19 +242,41 @@ export class Handlers {
 
   /** Calls the handler once. A state is used once, so each further call has a new one. */
   #call(work: Work): unknown {
-    const { handler, loads, preparations } = this.context;
+    const { handler, preparations } = this.context;
     const { guard, early } = work;
     if (!preparations) {
-      loads.begin(work.slot, now());
+      this.#noteStart(work);
       return handler(guard);
     }
     work.early = undefined;
     return preparations.withState(guard, early, (state) => {
       work.lacksState = false;
       guard.progress();
-      loads.begin(work.slot, now());
+      this.#noteStart(work);
       return handler(guard, state);
     });
+  }
+
+  #noteStart(work: Work): void {
+    this.context.loads.begin(work.slot, now());
+    work.calledAt = performance.now();
+    if (work.hasStalled) this.#note({ kind: 'start', granted: grantOf(work.guard) });
+  }
+
+  #noteFailure(work: Work, text: string): void {
+    const ran = work.calledAt === undefined ? 0 : performance.now() - work.calledAt;
+    work.hasStalled = true;
+    this.#note({ kind: 'failure', granted: grantOf(work.guard), error: shortenError(text), ran });
+  }
+
+  #note(event: CallEvent): void {
+    this.#calls.push(event);
+    this.#scheduleReport();
+  }
+
+  #giveUpIdle(work: Work, text: string): void {
+    if (work.giveUp !== 'asked') this.#noteFailure(work, text);
+    this.#giveUp(work, text);
   }
 
   #giveUp(work: Work, text: string): void {
@@ -259,7 +296,7 @@ export class Handlers {
     if (done || work?.guard.token !== granted[2] || work.stop) return;
     work.giveUp = 'impossible';
     // The grant is valid and stays here, so the work continues with a new guard.
-    if (work.guard.hasExpired) this.#start(granted, work.slot);
+    if (work.guard.hasExpired) this.#start(granted, work.slot, true);
     else if (!work.hasWarned) {
       work.hasWarned = true;
       this.context.log.collect(
@@ -320,11 +357,11 @@ export class Handlers {
 
   #scheduleReport(): void {
     this.#report ??= setTimeout(() => {
-      const [finished, giveUp] = [this.#finished, this.#giveUps];
+      const [finished, giveUp, calls] = [this.#finished, this.#giveUps, this.#calls.splice(0)];
       [this.#finished, this.#giveUps, this.#report] = [[], [], undefined];
       this.context.log.flush();
-      if (finished.length + giveUp.length > 0)
-        this.context.post({ kind: 'report', finished, giveUp });
+      if (finished.length + giveUp.length + calls.length > 0)
+        this.context.post({ kind: 'report', finished, giveUp, calls });
     }, reportDelay(this.#work.size));
   }
 }

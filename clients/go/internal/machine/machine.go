@@ -129,6 +129,19 @@ func (m *Machine) Seen() int64 { return m.seen }
 // GivenUp is the number of partitions that each heartbeat names as given up.
 func (m *Machine) GivenUp() int { return len(m.givenUp) }
 
+// HasGrant reports whether the grant is in the newest assignment, or is still being stopped.
+func (m *Machine) HasGrant(g Grant) bool {
+	o := m.owned[g.Partition]
+	return m.assignment[g.Partition].Token == g.Token || (o != nil && o.Token == g.Token)
+}
+
+// HurryHeartbeat makes a heartbeat due now, unless the member is backing off.
+func (m *Machine) HurryHeartbeat(now time.Duration) {
+	if m.phase == joined && m.failures == 0 {
+		m.reportNews(now)
+	}
+}
+
 // TakeEffects returns what the driver has to carry out, in order.
 func (m *Machine) TakeEffects() []Effect {
 	effects := m.effects

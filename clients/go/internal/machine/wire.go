@@ -17,7 +17,8 @@ type Partition struct {
 	Number int    `json:"partition"`
 }
 
-func (p Partition) compare(other Partition) int {
+// Compare orders partitions by topic, then by number.
+func (p Partition) Compare(other Partition) int {
 	return cmp.Or(cmp.Compare(p.Topic, other.Topic), cmp.Compare(p.Number, other.Number))
 }
 
@@ -29,7 +30,7 @@ func sorted[V any](all map[Partition]V, keep func(V) bool) []Partition {
 			found = append(found, p)
 		}
 	}
-	slices.SortFunc(found, Partition.compare)
+	slices.SortFunc(found, Partition.Compare)
 	return found
 }
 
@@ -71,6 +72,7 @@ type Request struct {
 	GiveUp      []giveUp `json:"give_up,omitempty"`
 	Prepared    []report `json:"prepared,omitempty"`
 	Load        any      `json:"load,omitempty"`
+	Stalled     any      `json:"stalled,omitempty"`
 }
 
 // Join is what a member states when it joins.

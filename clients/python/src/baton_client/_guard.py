@@ -7,18 +7,21 @@ import os
 import sys
 import time
 from concurrent.futures import Future, wait
-from typing import Protocol
+from typing import Protocol, TypeAlias
 
 from . import _clock
 from ._cpu import CpuTime
 from ._errors import BatonError, InvalidSetting, Lost, NoAnswer
-from ._machine import Json
+from ._machine import Granted, Json, Partition
 from ._requests import Commit, Read
 from ._tasks import NEVER
 from ._waitable import Waitable
 
 # In the protocol, the keys of a group are the partitions of this topic.
 KEYS_TOPIC = "@keys"
+
+# A partition, or the name of a key: the number of a key can pass to another key.
+Subject: TypeAlias = Partition | str
 
 
 class Owner(Protocol):
@@ -56,6 +59,8 @@ class Guard(Waitable):
         self._is_stopped = False
         # In a member with `prepare`: whether the handler has got its state.
         self._is_loaded = False
+        # Whether it has been loading or failing. Only then does the lease thread follow its calls.
+        self._has_stalled = False
         # On the clock of `time.monotonic`.
         self._progressed = time.monotonic()
         # When the handler was first called, on `_clock`, and what the work has used.
@@ -125,6 +130,14 @@ class Guard(Waitable):
 
     def __repr__(self) -> str:
         return f"<Guard {self} token={self.token}>"
+
+    @property
+    def _granted(self) -> Granted:
+        return (self.topic, self.partition), self.token
+
+    @property
+    def _subject(self) -> Subject:
+        return (self.topic, self.partition) if self.key is None else self.key
 
     def _take_load(self) -> float:
         load, self._load = self._load, 0.0

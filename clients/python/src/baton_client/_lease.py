@@ -37,8 +37,9 @@ from ._machine import (
 )
 from ._meter import Meter
 from ._requests import RETRY_SECONDS, Commit, Read, Requests
+from ._stalls import Stalls
 from ._tasks import NEVER, Task, Wait, sleep, wait_for_any
-from ._upcoming import PreparationId, UpcomingEffect
+from ._upcoming import PreparationId, Prepare, UpcomingEffect, Use
 
 LEAVE_SECONDS = 5.0
 # The thread wakes at least this often, so guards can tell when it is starved.
@@ -108,6 +109,7 @@ class LeaseKeeper:
         self._mailbox, self._poller = _native.Mailbox(), _native.Poller()
         self._machine = Machine(config, lambda: secrets.randbits(128))
         self._meter = Meter()
+        self._stalls = Stalls("prepares" in join_fields)
         self._http = Client(access)
         self._tasks: list[Task[None]] = []
         self._heartbeat: Task[None] | None = None
@@ -151,11 +153,23 @@ class LeaseKeeper:
 
     def finish(self, guard: Guard) -> None:
         """Nothing uses the partition any more."""
-        self._mailbox.post(lambda: self._finished.append(_granted(guard)))
+        self._mailbox.post(lambda: self._finished.append(guard._granted))
 
     def give_up(self, guard: Guard, reason: str) -> None:
         """Lets another member have the partition."""
         self._mailbox.post(partial(self._given_up.setdefault, guard, reason))
+
+    def note_start(self, guard: Guard) -> None:
+        if guard._has_stalled:
+            self._mailbox.post(partial(self._stalls.note_start, guard, _clock.now()))
+
+    def note_success(self, guard: Guard) -> None:
+        if guard._has_stalled:
+            self._mailbox.post(partial(self._stalls.note_success, guard))
+
+    def note_failure(self, guard: Guard, error: str, ran: int) -> None:
+        guard._has_stalled = True
+        self._mailbox.post(partial(self._stalls.note_failure, guard, error, ran))
 
     def report_expiry(self, guard: Guard) -> None:
         self._mailbox.post(partial(self._drop_expired, guard))
@@ -196,10 +210,12 @@ class LeaseKeeper:
         if self._is_stalled(now):
             machine.tick(now)
         else:
+            if self._stalls.take_due(now):
+                machine.hurry_heartbeat(now)
             if heartbeat := machine.next_heartbeat(now):
                 self._awaited = heartbeat
                 self._heartbeat = self._spawn(self._send(heartbeat))
-            until = machine.next_wakeup() or NEVER
+            until = min(machine.next_wakeup() or NEVER, self._stalls.due)
         self._apply_effects()
         self._wait(min(until, self._confirm_at) if self._has_news() else until)
         self._confirm()
@@ -274,7 +290,7 @@ class LeaseKeeper:
             if self._machine.given_up_count >= GIVE_UP_MAX:
                 break
             reason = self._given_up.pop(guard)
-            if self._machine.give_up(_granted(guard), reason, False, now):
+            if self._machine.give_up(guard._granted, reason, False, now):
                 self._say(logging.ERROR, f"giving up {guard}: {printable(reason)}")
             elif not guard._is_ending:
                 self._say(
@@ -282,6 +298,8 @@ class LeaseKeeper:
                 )
         for preparation, error in self._prepared:
             self._machine.prepared(preparation, error, now)
+            if error is None:
+                self._stalls.note_prepared(preparation)
         self._prepared = []
         finished, self._finished = self._finished, []
         if finished:
@@ -293,7 +311,7 @@ class LeaseKeeper:
         """A guard saw the lease expire. A renewal that has arrived just then does not count."""
         self._machine.tick(_clock.now())
         self._apply_effects()
-        if self.guards.get(_granted(guard)[0]) is guard:
+        if self.guards.get(guard._granted[0]) is guard:
             self._machine.expire(_clock.now())
 
     async def _send(self, heartbeat: Heartbeat) -> None:
@@ -304,6 +322,9 @@ class LeaseKeeper:
         if joins := heartbeat.body["member_epoch"] == 0:
             self._http.identity.follow_majority()
         body = heartbeat.body | (self._join_fields if joins else self._load_field())
+        stalled = self._stalls.report(self._machine.has_grant, _clock.now())
+        if stalled and heartbeat.ticket.states:
+            body["stalled"] = stalled
         try:
             response = await self._http.request("POST", path, body, seconds, heartbeat.hedged)
             if "code" not in response.body and not all(
@@ -324,7 +345,9 @@ class LeaseKeeper:
             self._report_success(response)
             self._machine.handle_response(number, response.body, _clock.now())
             self._note_key_names(response.body)
-            if "load" in (response.body.get("accepts") or ()):
+            accepts = response.body.get("accepts") or ()
+            self._stalls.is_accepted = "stalled" in accepts
+            if "load" in accepts:
                 self._meter.start(self.guards.values(), _clock.now())
             else:
                 self._meter.stop()
@@ -393,6 +416,7 @@ class LeaseKeeper:
                 for p, token in effect.granted
             }
             self.guards.update(new)
+            self._stalls.note_grants(new.values())
             self.guards_by_key.update((g.key, g) for g in new.values() if g.key is not None)
             listener.post(partial(listener.on_granted, list(new.values())))
         elif isinstance(effect, Revoke):
@@ -410,6 +434,8 @@ class LeaseKeeper:
         elif isinstance(effect, Joined):
             listener.post(listener.on_joined)
         elif isinstance(effect, UpcomingEffect):
+            if not isinstance(effect, Prepare):
+                self._stalls.end_preparations(effect.ids, isinstance(effect, Use))
             listener.post(partial(listener.on_upcoming, effect))
 
     def _stop(self, granted: list[Granted]) -> list[Guard]:
@@ -465,7 +491,3 @@ class LeaseKeeper:
 
 def _milliseconds(seconds: float) -> int:
     return int(min(seconds, 86_400) * 1_000)
-
-
-def _granted(guard: Guard) -> Granted:
-    return (guard.topic, guard.partition), guard.token

@@ -238,6 +238,17 @@ class Machine:
             and not self._must_say_that_it_leaves()
         )
 
+    def has_grant(self, granted: Granted) -> bool:
+        """Whether the grant is in the newest assignment, or is still being stopped."""
+        partition, token = granted
+        owned = self._owned.get(partition)
+        return token in (self._assignment.get(partition), owned and owned.token)
+
+    def hurry_heartbeat(self, now: int) -> None:
+        """Makes a heartbeat due now, unless the member is backing off."""
+        if self._phase == "joined" and self._failures == 0:
+            self._report_news(now)
+
     def take_effects(self) -> list[Effect]:
         """What the driver has to carry out, in order."""
         effects, self._effects = self._effects, []

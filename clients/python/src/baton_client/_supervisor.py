@@ -18,15 +18,13 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from functools import partial
-from typing import TypeAlias
 
 from . import _calls, _clock
 from ._calls import Observer, TaskCall
 from ._errors import Refused
-from ._guard import Guard
+from ._guard import Guard, Subject
 from ._lease import LeaseKeeper
 from ._log import log, names, printable
-from ._machine import Partition
 from ._native import Mailbox
 from ._preparer import Preparer, Preparing
 from ._upcoming import Prepare, UpcomingEffect, Use
@@ -41,9 +39,6 @@ DISCARD_SECONDS = 5.0
 # How many threads are started together, and how many are woken together. See `_paced`.
 GATED_THREADS_MAX = 250
 THREADS_AT_ONCE = 20
-
-# A partition, or the name of a key: the number of a key can pass to another key.
-_Subject: TypeAlias = Partition | str
 
 
 class Supervisor:
@@ -84,10 +79,10 @@ class Supervisor:
         self._gate, self._gated = threading.Event(), 0
         self._work: dict[Guard, Work] = {}
         # Work that still runs although its grant is lost, and the work that waits for it.
-        self._stuck: dict[_Subject, Work] = {}
-        self._waiting: dict[_Subject, Work] = {}
+        self._stuck: dict[Subject, Work] = {}
+        self._waiting: dict[Subject, Work] = {}
         # The last work on partitions that were given up, whose pauses continue if they return.
-        self._failed: dict[_Subject, Work] = {}
+        self._failed: dict[Subject, Work] = {}
         self._ran = self._loop_ran = _clock.now()
         self._is_pinging = False
 
@@ -150,7 +145,7 @@ class Supervisor:
             for guard, work in self._work.items():
                 if work.is_in_handler and guard._progressed < limit and not guard._is_ending:
                     guard.progress()
-                    self.give_up(work, f"no progress for {self._progress_timeout:g} s")
+                    self._give_up_hung(work, f"no progress for {self._progress_timeout:g} s")
 
     def _watch_loop(self, loop: asyncio.AbstractEventLoop) -> None:
         if loop.is_closed() or (self.is_exiting and not loop.is_running()):
@@ -196,18 +191,22 @@ class Supervisor:
         return loop
 
     def give_up(self, work: Work, reason: str) -> None:
-        self._failed[_subject(work.guard)] = work
+        self._failed[work.guard._subject] = work
         self.later(2 * RETRY_MAX_SECONDS, partial(self._forget_failure, work))
         self.keeper.give_up(work.guard, reason)
 
+    def _give_up_hung(self, work: Work, reason: str) -> None:
+        work.report_failure(reason)
+        self.give_up(work, reason)
+
     def _forget_failure(self, work: Work) -> None:
-        subject = _subject(work.guard)
+        subject = work.guard._subject
         is_old = time.monotonic() - work.failed_at >= 2 * RETRY_MAX_SECONDS
         if is_old and self._failed.get(subject) is work:
             del self._failed[subject]
 
     def on_work_ended(self, work: Work) -> None:
-        subject = _subject(work.guard)
+        subject = work.guard._subject
         del self._work[work.guard]
         self.keeper.finish(work.guard)
         if self._stuck.get(subject) is not work:
@@ -238,7 +237,7 @@ class Supervisor:
         self.say(logging.INFO, f"granted {names(guards)}")
         now = time.monotonic()
         for guard in guards:
-            subject = _subject(guard)
+            subject = guard._subject
             pause = delay = 0.0
             failed = self._failed.pop(subject, None)
             if failed is not None and now - failed.failed_at < 2 * RETRY_MAX_SECONDS:
@@ -253,8 +252,8 @@ class Supervisor:
                 work.begin()
 
     def _give_up_if_waiting(self, work: Work) -> None:
-        if self._waiting.get(_subject(work.guard)) is work:
-            self.give_up(work, "the handler from a previous grant is still running")
+        if self._waiting.get(work.guard._subject) is work:
+            self._give_up_hung(work, "the handler from a previous grant is still running")
 
     def on_revoked(self, guards: list[Guard]) -> None:
         for guard in self._paced(guards):
@@ -266,7 +265,7 @@ class Supervisor:
         seconds = max(LOST_HANDLER_SECONDS, (held_until - _clock.now()) / _clock.SECOND)
         for guard in self._paced(guards):
             if (work := self._work.get(guard)) is not None:
-                self._stuck.setdefault(_subject(guard), work)
+                self._stuck.setdefault(guard._subject, work)
                 work.stop(0)
                 self.later(seconds, partial(self._move_on, guard))
 
@@ -303,7 +302,3 @@ class Supervisor:
         if self.preparer is not None:
             self.preparer.discard_all()
             self.later(DISCARD_SECONDS, self._announce_end)
-
-
-def _subject(guard: Guard) -> _Subject:
-    return (guard.topic, guard.partition) if guard.key is None else guard.key

@@ -49,6 +49,8 @@ class Work:
         self._jobs = 0
         self._failures = 0
         self._began = 0.0
+        # When the running handler was called, on `_clock`.
+        self._called_at: int | None = None
         self._is_stopping = False
         self._has_ended = False
 
@@ -93,6 +95,10 @@ class Work:
             self._cancel()
         self._end_if_idle()
 
+    def report_failure(self, error: str) -> None:
+        ran = 0 if self._called_at is None else _clock.now() - self._called_at
+        self._supervisor.keeper.note_failure(self.guard, error, ran)
+
     def abandon_task(self) -> None:
         """The event loop is closed, so a task will not run again."""
         if self._task is not None:
@@ -120,7 +126,9 @@ class Work:
 
     def _call_handler(self) -> None:
         supervisor, guard, loading = self._supervisor, self.guard, self._loading
-        guard._began = guard._began or _clock.now()
+        self._called_at = _clock.now()
+        guard._began = guard._began or self._called_at
+        supervisor.keeper.note_start(guard)
 
         def start() -> object:
             if not guard.active:
@@ -159,10 +167,14 @@ class Work:
             self._retry_after(error)
         elif error is not None and not isinstance(error, Lost | asyncio.CancelledError):
             log.warning("%s: the handler failed while stopping", self.guard, exc_info=error)
+        elif not self.guard._is_ending:
+            self._supervisor.keeper.note_success(self.guard)
+        self._called_at = None
         self._end_if_idle()
 
     def _retry_after(self, error: BaseException) -> None:
         self.guard._is_loaded = False
+        self.report_failure(describe(error))
         self.failed_at = time.monotonic()
         if self.failed_at - self._began > RETRY_MAX_SECONDS:
             self._failures, self.pause = 0, 0.0  # It has worked since the last failure.

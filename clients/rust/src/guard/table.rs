@@ -1,6 +1,6 @@
 //! The table behind the guards of a member.
 
-use super::{Cell, Guard, Lease};
+use super::{Cell, Guard, Lease, Stalls};
 use crate::{
     clock::Nanos,
     keys::KeyNames,
@@ -16,6 +16,7 @@ use std::{
         atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     },
 };
+use tokio::sync::Notify;
 
 /// The grants of a member.
 pub(crate) struct Table {
@@ -35,6 +36,8 @@ impl Table {
             fences,
             has_lapsed: AtomicBool::new(false),
             metering: Metering::default(),
+            stalls: Mutex::default(),
+            loaded_notify: Notify::new(),
             offsets: AssertUnwindSafe(offsets),
         };
         Table {
@@ -78,6 +81,13 @@ impl Table {
     }
     pub fn metering(&self) -> &Metering {
         &self.lease.metering
+    }
+    pub fn stalls(&self) -> MutexGuard<'_, Stalls> {
+        self.lease.stalls()
+    }
+    /// Returns once a partition has finished loading since the last call returned.
+    pub async fn loaded(&self) {
+        self.lease.loaded_notify.notified().await;
     }
     /// The load since the last call, for each partition that is worked on.
     pub fn take_loads(&self, now: Nanos) -> Vec<(Partition, Rates)> {
@@ -145,14 +155,14 @@ impl Table {
     }
     /// The active grants whose handlers have made no progress since this time. Their progress timeouts
     /// start again.
-    pub fn take_stalled(&self, since: Nanos, now: Nanos) -> Vec<Granted> {
+    pub fn take_stalled(&self, since: Nanos, now: Nanos) -> Vec<Guard> {
         let restart = |last| (last < since).then_some(now);
         let is_stalled = |cell: &Cell| {
             !cell.ending.load(SeqCst)
                 && cell.progressed.fetch_update(SeqCst, SeqCst, restart).is_ok()
         };
         let cells = self.cells();
-        cells.iter().filter(|(_, c)| is_stalled(c)).map(|(p, c)| (p.clone(), c.token)).collect()
+        cells.iter().filter(|(_, c)| is_stalled(c)).map(|(p, c)| self.guard_of(p, c)).collect()
     }
     pub fn cap(&self, granted: &Granted, at: Nanos) {
         if let Some(cell) = self.cells().get(&granted.0).filter(|c| c.token == granted.1) {

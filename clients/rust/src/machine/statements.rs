@@ -88,6 +88,19 @@ impl MemberStateMachine {
         true
     }
 
+    /// Whether the grant is in the newest assignment, or is still being stopped.
+    pub(crate) fn has_grant(&self, (p, token): &Granted) -> bool {
+        self.assignment.get(p) == Some(token)
+            || self.owned.get(p).is_some_and(|o| o.token == *token)
+    }
+
+    /// Makes a heartbeat due now, unless the member is backing off.
+    pub(crate) fn hurry_heartbeat(&mut self, now: Nanos) {
+        if self.phase == Phase::Joined && self.failures == 0 {
+            self.report_news(now);
+        }
+    }
+
     /// How many partitions the next heartbeat gives up.
     pub fn given_up_count(&self) -> usize {
         self.statements.given_up.len()

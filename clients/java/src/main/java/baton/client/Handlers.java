@@ -117,6 +117,13 @@ final class Handlers {
     }
   }
 
+  /** Gives up a partition that is held without work, which counts as a failure. */
+  void giveUpIdle(Work w, String reason) {
+    w.hasStalled = true;
+    lease.stalls.noteFailure(w.grant, reason, w.runningTime());
+    giveUp(w, reason);
+  }
+
   /** Tells the machine which handlers have returned, and which partitions to give up. */
   void report(long now) {
     List<Work> lost = new ArrayList<>();
@@ -159,11 +166,11 @@ final class Handlers {
       Phase phase = w.phase.get();
       if (w.guard.hasExpired) {
         w.guard.stop();
-        giveUp(w, "the lease was renewed too late");
+        giveUpIdle(w, "the lease was renewed too late");
       } else if (w.isBlocked() && idle > LOST_HANDLER_TIMEOUT) {
-        giveUp(w, "the handler from a previous grant has not returned");
+        giveUpIdle(w, "the handler from a previous grant has not returned");
       } else if (phase == Phase.RUNNING && w.hasState && limit != null && idle > limit.toNanos()) {
-        giveUp(w, "no progress for " + limit.toMillis() + " ms");
+        giveUpIdle(w, "no progress for " + limit.toMillis() + " ms");
       } else if (phase == Phase.RUNNING && !w.hasState && idle > LOADING_WARNING) {
         // So the warning is repeated only after the same time.
         w.guard.progressed = now;
@@ -186,6 +193,8 @@ final class Handlers {
     guard.end = end;
     Loading early = lease.preparations.take(grant.partition());
     Work w = new Work(lease, grant, guard, backoffs.remove(place.id()), early);
+    boolean isCold = lease.program.prepares() && (early == null || early.state == null);
+    w.hasStalled = lease.stalls.noteGrant(grant, isCold);
     w.startAfter(all.put(place.id(), w));
   }
 

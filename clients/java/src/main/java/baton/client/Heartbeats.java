@@ -38,6 +38,10 @@ final class Heartbeats {
     } else {
       meter.report(lease.handlers.all.values()).ifPresent(load -> h.body().put("load", load));
     }
+    var stalled = lease.stalls.report(lease.machine::hasGrant, Clock.now());
+    if (!stalled.isEmpty() && new Json(h.body()).is("obeys_taken")) {
+      h.body().put("stalled", stalled);
+    }
     long timeoutMs = h.timeoutMs() + new Json(h.body()).number("wait_ms");
     var request = new Request("POST", path() + "/heartbeat", h.body(), timeoutMs, "lease_ms");
     lease.io.execute(() -> {
@@ -94,6 +98,7 @@ final class Heartbeats {
     }
     if (failure == null) {
       logSuccess(response);
+      lease.stalls.isAccepted = response.texts("accepts").contains("stalled");
       meter.follow(response.texts("accepts").contains("load"), lease.handlers.all.values());
     } else if (joins && lease.program.isSingleton() && failure.is("INVALID_FIELD")) {
       lease.error = new BatonException(failure);

@@ -35,7 +35,7 @@ final class Lease implements Guard.Owner {
   /** Also bounds how late the loop notices a suspension, which timers do not count. */
   private static final long WATCH_INTERVAL = 500_000_000;
   /** A report causes a heartbeat that lists all partitions, so it waits in proportion to them. */
-  private static final long REPORT_DELAY_PER_PARTITION = 25_000;
+  static final long REPORT_DELAY_PER_PARTITION = 25_000;
 
   private record Timer(long at, Runnable task) {}
 
@@ -46,6 +46,7 @@ final class Lease implements Guard.Owner {
   final Machine machine;
   final Handlers handlers = new Handlers(this);
   final Preparations preparations = new Preparations(this);
+  final Stalls stalls = new Stalls();
   final Executor io = task -> Threads.IO.execute(watched(task));
   final AtomicInteger runningHandlers = new AtomicInteger();
   volatile BatonException error;
@@ -178,7 +179,7 @@ final class Lease implements Guard.Owner {
   void run() throws InterruptedException {
     try {
       while (!turn() && error == null && Clock.now() < abandonAt) {
-        long next = min(min(stepAt, reportAt), min(watchAt, abandonAt));
+        long next = min(min(min(stepAt, stalls.due), reportAt), min(watchAt, abandonAt));
         next = timers.isEmpty() ? next : min(next, timers.peek().at);
         Runnable task = posted.poll(next - Clock.now(), TimeUnit.NANOSECONDS);
         if (task != null) {
@@ -236,6 +237,10 @@ final class Lease implements Guard.Owner {
       applyEffects();
       handlers.report(now);
       preparations.report(now);
+    }
+    if (stalls.takeDue(now)) {
+      machine.hurryHeartbeat(now);
+      scheduleStep();
     }
     if (now < stepAt || error != null) {
       return false;

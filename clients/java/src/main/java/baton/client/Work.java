@@ -25,6 +25,8 @@ final class Work {
   final AtomicReference<Phase> phase = new AtomicReference<>(Phase.WAITING);
   volatile boolean hasState;
   volatile Backoff backoff;
+  /** Whether it has been loading or failing. Only then does the loop follow its calls. */
+  volatile boolean hasStalled;
 
   // These belong to the loop.
   boolean isStopped, isLost, isGivingUp, hasWarned, hasEnded, isConfirmed, isReported;
@@ -41,6 +43,8 @@ final class Work {
   private CompletableFuture<Void> previous;
   /** The call of prepare whose state the handler has not received. */
   private Loading loading;
+  /** When the running handler was called, or 0. */
+  private volatile long calledAt;
 
   Work(Lease lease, Grant grant, Guard guard, Backoff backoff, Loading early) {
     this.lease = lease;
@@ -68,6 +72,12 @@ final class Work {
         : phase.get() == Phase.WAITING && !isBlocked();
   }
 
+  /** How long the handler has run in its current call. */
+  long runningTime() {
+    long at = calledAt;
+    return at == 0 ? 0 : Clock.now() - at;
+  }
+
   boolean isBlocked() {
     return !previous.isDone();
   }
@@ -81,7 +91,7 @@ final class Work {
   private void start() {
     lease.spawn("baton " + guard, this::run, error -> {
       phase.set(Phase.OVER);
-      lease.post(() -> lease.handlers.giveUp(this, "cannot start a thread: " + error));
+      lease.post(() -> lease.handlers.giveUpIdle(this, "cannot start a thread: " + error));
       finish();
     });
   }
@@ -121,6 +131,9 @@ final class Work {
         if (guard.pause(Duration.ofNanos(began - Clock.now()))) {
           call();
         }
+        if (hasStalled && guard.mayContinue()) {
+          lease.post(() -> lease.stalls.noteSuccess(grant));
+        }
         return;
       } catch (Throwable error) {
         hasState = !lease.program.prepares();
@@ -131,6 +144,7 @@ final class Work {
           }
           return;
         }
+        noteFailure(error);
         boolean hasWorked = Clock.now() - began > RETRY_MAX;
         failures = hasWorked ? 1 : failures;
         long pause = nextPause(hasWorked ? 0 : backoff.pause);
@@ -148,6 +162,7 @@ final class Work {
   /** Calls the handler once. A state is used once, so each further call has a new one. */
   private void call() throws Throwable {
     if (!lease.program.prepares()) {
+      noteStart();
       lease.program.handler().handle(guard, null);
       return;
     }
@@ -166,8 +181,24 @@ final class Work {
       }
       guard.progress();
       hasState = true;
+      noteStart();
       loaded.state.handle(guard);
     }
+  }
+
+  private void noteStart() {
+    calledAt = Clock.now();
+    if (hasStalled) {
+      lease.post(() -> lease.stalls.noteStart(grant, Clock.now()));
+    }
+  }
+
+  private void noteFailure(Throwable error) {
+    String text = String.valueOf(error.toString());
+    long ran = runningTime();
+    calledAt = 0;
+    hasStalled = true;
+    lease.post(() -> lease.stalls.noteFailure(grant, text, ran));
   }
 
   /** Whether an error only says that the partition is no longer to be used. */

@@ -50,6 +50,11 @@ final class Holdings {
     return owns(partition) || assignment.containsKey(partition);
   }
 
+  boolean hasGrant(Grant grant) {
+    Owned o = owned.get(grant.partition());
+    return grant.equals(assignment.get(grant.partition())) || (o != null && grant.equals(o.grant));
+  }
+
   boolean hasActive() {
     return owned.values().stream().anyMatch(o -> o.use == Use.ACTIVE);
   }

@@ -335,6 +335,18 @@ public final class Machine {
     }
   }
 
+  /** Whether the grant is in the newest assignment, or is still being stopped. */
+  public boolean hasGrant(Grant grant) {
+    return holdings.hasGrant(grant);
+  }
+
+  /** Makes a heartbeat due now, unless the member is backing off. */
+  public void hurryHeartbeat(long now) {
+    if (phase == Phase.JOINED && failures == 0) {
+      reportNews(now);
+    }
+  }
+
   /** Starts to leave. The lease is renewed until the program has stopped all partitions. */
   public void leave() {
     phase = Phase.LEAVING;
