@@ -68,5 +68,6 @@ pub use router::{NotOwner, Router, RouterBuilder};
 #[cfg(not(madsim))]
 #[doc(hidden)]
 pub use run::LONG_POLL;
+#[cfg(not(madsim))]
 pub use run::{run, run_keys, singleton};
 pub use upcoming::Upcoming;
