@@ -18,6 +18,9 @@ tests:
       - {series: 'baton_clock_offset_seconds{instance="a"}', values: -1x60}
       - {series: 'baton_state_bytes{instance="a"}', values: 7x60}
       - {series: 'baton_state_budget_bytes{instance="a"}', values: 10x60}
+      - {series: 'baton_group_loading_partitions{instance="c", group="billing"}', values: 9x60}
+      - {series: 'baton_group_suspended_keys{instance="c", group="billing", cause="manual"}', values: 1x60}
+      - {series: 'baton_group_failing_partitions{instance="c", group="billing"}', values: 1x4 stale}
       # 40 days after the start of the test.
       - {series: 'baton_certificate_expiration_timestamp_seconds{instance="a", file="a.pem"}', values: 3456000x60}
     promql_expr_test:
@@ -43,6 +46,12 @@ tests:
       # Leadership moves from one node to the other.
       - {series: 'baton_group_unowned_partitions{instance="b", group="billing"}', values: 3x4 stale}
       - {series: 'baton_group_unowned_partitions{instance="c", group="billing"}', values: _x5 3x60}
+      - {series: 'baton_group_failing_partitions{instance="c", group="fails"}', values: 1x60}
+      - {series: 'baton_group_loading_partitions{instance="c", group="hangs"}', values: 1x60}
+      - {series: 'baton_group_stalled_seconds{instance="c", group="hangs"}', values: 600+15x60}
+      - {series: 'baton_group_suspended_keys{instance="c", group="crashes", cause="crashes"}', values: _x8 1x4 stale}
+      - {series: 'baton_group_abandoned{instance="c", group="gone"}', values: 1x60}
+      - {series: 'baton_group_abandoned{instance="c", group="billing"}', values: _x5 1x60}
       - {series: 'baton_file_refused{instance="b", file="ca.pem"}', values: 1x60}
       - {series: 'baton_log_dropped_lines_total{instance="b"}', values: 0+1x60}
       - {series: 'baton_problem_groups{instance="b"}', values: 1x60}
@@ -64,11 +73,21 @@ tests:
           - {labels: '{alertname="BatonShardStopped"}', value: 1}
           - {labels: '{alertname="BatonGroupQuarantined"}', value: 1}
           - {labels: '{alertname="BatonPartitionsUnowned"}', value: 1}
+          - {labels: '{alertname="BatonPartitionsFailing"}', value: 2}
+          - {labels: '{alertname="BatonKeySuspended"}', value: 1}
+          - {labels: '{alertname="BatonGroupAbandoned"}', value: 1}
           - {labels: '{alertname="BatonGroupNeedsAttention"}', value: 1}
           - {labels: '{alertname="BatonFileRefused"}', value: 1}
           - {labels: '{alertname="BatonLogLinesDropped"}', value: 1}
           - {labels: '{alertname="BatonUpstreamProblem"}', value: 1}
           - {labels: '{alertname="BatonCertificateEnds"}', value: 1}
+      - expr: count by (alertname, group) (ALERTS{alertstate="firing", group!~"|billing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="BatonPartitionsFailing", group="fails"}', value: 1}
+          - {labels: '{alertname="BatonPartitionsFailing", group="hangs"}', value: 1}
+          - {labels: '{alertname="BatonKeySuspended", group="crashes"}', value: 1}
+          - {labels: '{alertname="BatonGroupAbandoned", group="gone"}', value: 1}
     alert_rule_test:
       - eval_time: 2m15s
         alertname: BatonPartitionsUnowned

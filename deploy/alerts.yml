@@ -89,6 +89,33 @@ groups:
           summary: "{{ $value }} partitions in group {{ $labels.group }} have no working owner"
           action: "Run `baton group why {{ $labels.group }}` for the reason."
           runbook_url: "docs/operations/runbook.md#batonpartitionsunowned"
+      - alert: BatonPartitionsFailing
+        expr: >-
+          max by (group) (baton_group_failing_partitions
+          or (baton_group_loading_partitions and baton_group_stalled_seconds)) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions in group {{ $labels.group }} are failing or do not finish loading"
+          action: "Run `baton group why` for this group to see the errors."
+          runbook_url: "docs/operations/runbook.md#batonpartitionsfailing"
+      - alert: BatonKeySuspended
+        # The first suspension lasts only a minute.
+        expr: max by (group) (max_over_time(baton_group_suspended_keys{cause="crashes"}[5m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Baton has suspended {{ $value }} keys in group {{ $labels.group }} after worker crashes"
+          action: "Run `baton group why` for this group to see the keys."
+          runbook_url: "docs/operations/runbook.md#batonkeysuspended"
+      - alert: BatonGroupAbandoned
+        # A group with keys raises BatonPartitionsUnowned instead.
+        expr: max by (group) (baton_group_abandoned unless baton_group_unowned_partitions) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The last worker of group {{ $labels.group }} has stopped without leaving"
+          action: "Start the group's workers, and check their logs."
+          runbook_url: "docs/operations/runbook.md#batongroupabandoned"
       - alert: BatonGroupNeedsAttention
         expr: sum(baton_problem_groups) > 0
         for: 5m

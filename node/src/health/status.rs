@@ -11,6 +11,7 @@ use crate::{
     state::inner::{Inner, PeerStatus},
 };
 use baton_coordinator::{
+    command::Stalls,
     decide::Silence,
     types::ids::{GroupId, Millis},
 };
@@ -20,7 +21,7 @@ use std::{
     sync::atomic::Ordering::{self, Relaxed},
 };
 
-/// Maximum number of silent groups in a status.
+/// Maximum number of silent groups in a status, and of stalled groups.
 const REPORTED_GROUPS_MAX: usize = 1_000;
 /// A peer that has answered within this time answers now.
 const ANSWERS_MS: Millis = 1_000;
@@ -39,6 +40,7 @@ impl Inner {
         let mut status = self.brief_status();
         if status.details.stall.is_none() {
             status.details.silent_groups = self.own_silent_groups();
+            status.details.stalled_groups = self.own_stalled_groups();
         }
         status
     }
@@ -57,6 +59,7 @@ impl Inner {
                 peer_address: self.config.peers.get(&self.config.node).cloned().unwrap_or_default(),
                 disk_full: self.is_disk_full(),
                 silent_groups: BTreeMap::new(),
+                stalled_groups: BTreeMap::new(),
                 newest_level_since_ms: upgrade::newest_level_since_ms(self),
                 version: Some(upgrade::version()),
                 problems: lock(&self.problems).clone(),
@@ -103,6 +106,13 @@ impl Inner {
         let now = self.config.clock.now();
         let shards = self.shards.iter().flat_map(|s| s.shard().silent_groups(None, now));
         shards.take(REPORTED_GROUPS_MAX).collect()
+    }
+
+    /// The groups of the shards that this node leads whose stalls need attention, at most 1,000.
+    fn own_stalled_groups(&self) -> BTreeMap<GroupId, Stalls> {
+        let now = self.config.clock.now();
+        let all = self.shards.iter().flat_map(|s| s.shard().stalled_groups(None, now));
+        all.filter(|(_, stalls)| stalls.problem.is_some()).take(REPORTED_GROUPS_MAX).collect()
     }
 
     pub fn cluster(&self) -> ClusterStatus {

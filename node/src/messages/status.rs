@@ -2,6 +2,7 @@
 
 use crate::{placement::Nodes, raft_group::RaftGroup};
 use baton_coordinator::{
+    command::Stalls,
     decide::Silence,
     types::{
         encoding::{FeatureLevel, since_v0_2},
@@ -70,6 +71,10 @@ pub struct NodeDetails {
     /// The bytes of its state budget that the node does not use.
     pub free_bytes: Option<u64>,
     pub profile: NodeProfile,
+    /// Groups of the shards that the node leads, with failing or loading partitions that need
+    /// attention. Only the leader knows them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub stalled_groups: BTreeMap<GroupId, Stalls>,
 }
 
 impl NodeDetails {

@@ -3,7 +3,7 @@
 use super::{Result, Samples};
 use crate::{raft_group::RaftGroup, replica::state_machine::SharedShard, state::inner::Inner};
 use baton_coordinator::{
-    command::GroupState,
+    command::{GroupState, Stalls},
     decide::group_overview,
     types::{ids::GroupId, state::Group},
 };
@@ -11,6 +11,8 @@ use std::{cmp::Reverse, sync::Arc};
 
 /// Maximum number of groups that one metric of a node names: each of them is a time series.
 const NAMED_GROUPS_MAX: usize = 100;
+/// How long a group is named after its last member has crashed.
+const ABANDONED_MS: u64 = 86_400_000;
 
 /// Each state that a group can have, with its protocol.
 const STATES: [(&str, &str, GroupState); 8] = [
@@ -38,6 +40,7 @@ pub struct GroupTotals {
     unowned_by_group: Vec<(GroupId, u64)>,
     /// Groups whose rebalance takes too long, with its duration in s.
     stuck: Vec<(GroupId, u64)>,
+    idle: IdleWork,
 }
 
 impl GroupTotals {
@@ -58,6 +61,7 @@ impl GroupTotals {
         let groups: Vec<(GroupId, Arc<Group>)> =
             shard.state().groups.iter().map(|(id, g)| (id.clone(), g.clone())).collect();
         let silent = shard.silent_groups(None, inner.config.clock.now());
+        let stalled = shard.stalled_groups(None, inner.config.clock.now());
         drop(shard);
         let (image, times) = (inner.meta.image(), inner.overview_times(shared));
         for (id, g) in groups {
@@ -74,8 +78,13 @@ impl GroupTotals {
                 self.unowned += unowned;
                 self.unowned_by_group.push((id.clone(), unowned));
             }
+            let stalls = stalled.get(&id);
+            self.idle.add_group(&id, &g, stalls);
+            self.problems += u64::from(overview.clone().with_stalls(stalls).problem.is_some());
             let Some(problem) = overview.problem else { continue };
-            self.problems += 1;
+            if g.abandoned_at_ms.is_some_and(|at| times.wall_ms < at + ABANDONED_MS) {
+                self.idle.abandoned.push((id.clone(), 1));
+            }
             if let Some(ms) = problem.for_ms.filter(|_| state != GroupState::Empty) {
                 self.stuck.push((id, ms / 1_000));
             }
@@ -125,6 +134,72 @@ impl GroupTotals {
             "How long a rebalance has made no progress, if more than 10 s. A node reports at most \
              100 of the groups it leads, those that have waited longest.",
             largest(self.stuck, NAMED_GROUPS_MAX),
+        )?;
+        self.idle.add_to(samples)
+    }
+}
+
+/// The groups with work that is not being done, although it does not count as unowned.
+#[derive(Default)]
+struct IdleWork {
+    failing: Vec<(GroupId, u64)>,
+    loading: Vec<(GroupId, u64)>,
+    stalled_seconds: Vec<(GroupId, u64)>,
+    suspended_manually: Vec<(GroupId, u64)>,
+    suspended_after_crashes: Vec<(GroupId, u64)>,
+    abandoned: Vec<(GroupId, u64)>,
+}
+
+impl IdleWork {
+    fn add_group(&mut self, id: &GroupId, g: &Group, stalls: Option<&Stalls>) {
+        let sample = |value: u64| (value > 0).then(|| (id.clone(), value));
+        if let Some(stalls) = stalls {
+            self.failing.extend(sample(stalls.failing));
+            self.loading.extend(sample(stalls.loading));
+            self.stalled_seconds
+                .extend(stalls.problem.as_ref().and_then(|(_, ms)| sample(ms / 1_000)));
+        }
+        let manual = g.suspensions().filter(|(_, s)| s.until_ms.is_none()).count() as u64;
+        self.suspended_manually.extend(sample(manual));
+        self.suspended_after_crashes.extend(sample(g.suspensions().count() as u64 - manual));
+    }
+
+    fn add_to(self, samples: &mut Samples) -> Result {
+        samples.labeled_gauge(
+            "baton_group_failing_partitions",
+            "Partitions whose handler or prepare function is failing. A node reports at most 100 \
+             of the groups it leads.",
+            largest(self.failing, NAMED_GROUPS_MAX),
+        )?;
+        samples.labeled_gauge(
+            "baton_group_loading_partitions",
+            "Partitions that their owners are still loading. A node reports at most 100 of the \
+             groups it leads.",
+            largest(self.loading, NAMED_GROUPS_MAX),
+        )?;
+        samples.labeled_gauge(
+            "baton_group_stalled_seconds",
+            "How long a partition has been failing, if more than 10 s, or loading, if more than \
+             consumer.prepare.timeout.ms. A node reports at most 100 of the groups it leads.",
+            largest(self.stalled_seconds, NAMED_GROUPS_MAX),
+        )?;
+        let causes =
+            [("manual", self.suspended_manually), ("crashes", self.suspended_after_crashes)];
+        let suspended = causes.into_iter().flat_map(|(cause, groups)| {
+            largest(groups, NAMED_GROUPS_MAX)
+                .map(move |([group], keys)| ([group, ("cause", cause.to_string())], keys))
+        });
+        samples.labeled_gauge(
+            "baton_group_suspended_keys",
+            "Suspended keys by cause: manual or crashes. For each cause, a node reports at most \
+             100 of the groups it leads.",
+            suspended,
+        )?;
+        samples.labeled_gauge(
+            "baton_group_abandoned",
+            "1 if the group is empty because its last worker stopped without leaving, for up to a \
+             day. A node reports at most 100 of the groups it leads.",
+            largest(self.abandoned, NAMED_GROUPS_MAX),
         )
     }
 }

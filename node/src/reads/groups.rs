@@ -6,6 +6,7 @@ use crate::{
     messages::{
         peer::{PeerRequest, PeerResponse},
         queries::{Event, GroupInfo, ShardAnswer, ShardEvents, ShardQuery},
+        status::NodeDetails,
     },
     raft_group::RaftGroup,
     replica::{
@@ -16,7 +17,7 @@ use crate::{
     state::inner::Inner,
 };
 use baton_coordinator::{
-    decide::{GroupProblem, OverviewTimes, Silence, group_overview},
+    decide::{GroupProblem, OverviewTimes, group_overview},
     shard::shard_of,
     types::{
         ids::GroupId,
@@ -191,13 +192,20 @@ impl Inner {
             None => all.iter().map(|(id, g)| (id.clone(), g.clone())).collect(),
         };
         let led = shard.leading_term().is_some();
-        let own_silent = shard.silent_groups(only, self.config.clock.now());
+        let now = self.config.clock.now();
+        let (mut silent, mut stalled) =
+            (shard.silent_groups(only, now), shard.stalled_groups(only, now));
         drop(shard);
-        let silent = if led { own_silent } else { self.reported_silent_groups(shared.id) };
+        if !led {
+            silent = self.reported_groups(shared.id, |details| &details.silent_groups);
+            stalled = self.reported_groups(shared.id, |details| &details.stalled_groups);
+        }
         let has_quorum = self.has_quorum(RaftGroup::of(shared.id));
         let (image, times) = (self.meta.image(), self.overview_times(shared));
         let describe = |(id, g): (GroupId, Arc<Group>)| {
-            let mut overview = group_overview(&g, &image, times).with_silence(silent.get(&id));
+            let mut overview = group_overview(&g, &image, times)
+                .with_silence(silent.get(&id))
+                .with_stalls(stalled.get(&id));
             if !has_quorum {
                 // `baton group why` of Baton 0.2 takes its exit code from "has no quorum".
                 let text = format!("shard {} has no quorum: the group cannot change", shared.id);
@@ -227,15 +235,19 @@ impl Inner {
         groups.into_iter().map(describe).collect()
     }
 
-    /// The silent groups of a shard (from 0), as its leader has last reported them.
-    fn reported_silent_groups(&self, shard: u16) -> BTreeMap<GroupId, Silence> {
+    /// The silent or stalled groups of a shard (from 0), as its leader has last reported them.
+    fn reported_groups<T: Clone>(
+        &self,
+        shard: u16,
+        field: fn(&NodeDetails) -> &BTreeMap<GroupId, T>,
+    ) -> BTreeMap<GroupId, T> {
         let Some(leader) = self.report(RaftGroup::of(shard)).leader else { return BTreeMap::new() };
         let (now, peers) = (self.now(), lock(&self.peers));
         let leader = peers.get(&leader).filter(|p| p.is_alive(now));
-        let groups = leader.into_iter().flat_map(|p| &p.status.details.silent_groups);
+        let groups = leader.into_iter().flat_map(|p| field(&p.status.details));
         groups
             .filter(|(id, _)| shard_of(id, self.config.shards) == shard)
-            .map(|(id, silence)| (id.clone(), silence.clone()))
+            .map(|(id, report)| (id.clone(), report.clone()))
             .collect()
     }
 

@@ -20,6 +20,7 @@ group metrics. `process_*` metrics are available on Linux only.
 ";
 
 const LABELS: &[(&str, &str)] = &[
+    ("cause", "Why keys are suspended: `manual` or `crashes`"),
     ("client", "The client's IP address"),
     ("code", "The HTTP status code"),
     ("commit", "The commit that the server was built from; empty if unknown"),
@@ -34,8 +35,12 @@ const LABELS: &[(&str, &str)] = &[
 ];
 
 /// The labels of metrics that have no samples on a new node, by the prefix of their names.
-const WITHOUT_SAMPLES: &[(&str, &str)] =
-    &[("baton_group_", "group"), ("baton_certificate_", "file"), ("baton_file_", "file")];
+const WITHOUT_SAMPLES: &[(&str, &[&str])] = &[
+    ("baton_group_suspended_keys", &["group", "cause"]),
+    ("baton_group_", &["group"]),
+    ("baton_certificate_", &["file"]),
+    ("baton_file_", &["file"]),
+];
 
 pub fn page() -> Result<String> {
     let node = Node::start();
@@ -76,7 +81,7 @@ fn labels(text: &str, metric: &str) -> Result<String> {
             let before_values = sample.split('"').filter_map(|part| part.strip_suffix('='));
             before_values.filter_map(|part| part.rsplit(['{', ',']).next()).collect()
         }
-        (None, Some((_, label))) => vec![label],
+        (None, Some((_, labels))) => labels.to_vec(),
         (None, None) => bail!("{metric} has no samples: add its labels to WITHOUT_SAMPLES"),
     };
     for name in &names {
