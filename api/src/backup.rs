@@ -11,7 +11,8 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use baton_api_types::{
-    BackupCount, BackupKey, BackupOffset, BackupQuery, BackupRecord, TopicLayout, hex128,
+    BackupCount, BackupKey, BackupOffset, BackupQuery, BackupRecord, BackupSuspension, TopicLayout,
+    hex128,
 };
 use baton_coordinator::types::{
     ids::{GroupId, Partition},
@@ -108,7 +109,7 @@ fn longest_session(g: &Group) -> u64 {
     members.chain(holds).chain([g.config.session_timeout_ms]).max().unwrap_or(0)
 }
 
-/// The keys that are not removed, with their offsets.
+/// The keys that are not removed, with their offsets and manual suspensions.
 fn key_records(group: GroupId, g: Arc<Group>) -> impl Iterator<Item = BackupRecord> + Send {
     let numbers: Vec<i32> = g.keys.iter().flat_map(|table| table.live_numbers()).collect();
     let mut numbers = numbers.into_iter();
@@ -116,7 +117,10 @@ fn key_records(group: GroupId, g: Arc<Group>) -> impl Iterator<Item = BackupReco
         let key = |number| {
             let (key, p) = (g.keys.as_ref()?.live(number)?, key_partition(number));
             let offset = g.offsets.get(&p).map(|o| backup_offset(&p, o));
-            Some(BackupKey { key: key.name.to_string(), weight: key.weight, offset })
+            let manual = g.suspension(&p).filter(|s| s.until_ms.is_none()).cloned();
+            let suspended =
+                manual.map(|s| BackupSuspension { at_ms: s.at_ms, by: s.by, reason: s.reason });
+            Some(BackupKey { key: key.name.to_string(), weight: key.weight, offset, suspended })
         };
         let keys: Vec<_> = numbers.by_ref().take(OFFSETS_PER_RECORD).filter_map(key).collect();
         (!keys.is_empty()).then(|| BackupRecord::Keys { group: group.to_string(), keys })

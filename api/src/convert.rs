@@ -14,6 +14,7 @@ use baton_coordinator::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
+pub mod health;
 pub mod lag;
 pub mod load;
 pub mod streams;
@@ -149,6 +150,7 @@ pub fn heartbeat(v: core::HeartbeatView) -> api::HeartbeatResponse {
         upcoming: upcoming::topics(v.upcoming, &v.topic_ids, &v.keys),
         accepts: (STATEMENTS.into_iter().filter(|_| v.accepts_statements))
             .chain(v.accepts_load.then_some(api::RequestField::Load))
+            .chain(v.accepts_stalled.then_some(api::RequestField::Stalled))
             .collect(),
     }
 }
@@ -272,6 +274,7 @@ pub fn group(v: core::GroupView) -> api::GroupView {
         quarantined: v.quarantined,
         paused_for_ms: v.paused_for_ms,
         streams: None,
+        health: health::group(v.health, &v.keys),
     }
 }
 
@@ -417,6 +420,8 @@ pub fn config(c: &GroupConfig) -> api::GroupConfig {
         takeover_timeout_ms: Some(c.takeover_timeout_ms),
         assignor: c.chosen_assignor().map(String::from),
         move_price: Some(c.move_price.0),
+        cold_moves: Some(c.cold_moves),
+        suspend_after_crashes: Some(c.suspend_after),
         streams_session_timeout_ms: Some(c.streams.session_timeout_ms),
         streams_heartbeat_interval_ms: Some(c.streams.heartbeat_interval_ms),
         streams_initial_delay_ms: Some(c.streams.initial_delay_ms),
@@ -448,6 +453,8 @@ pub fn patch(p: &api::GroupConfigPatch) -> Result<BTreeMap<Setting, Option<u64>>
         (Setting::TakeoverTimeout, p.takeover_timeout_ms),
         (Setting::Assignor, assignor),
         (Setting::MovePrice, p.move_price),
+        (Setting::ColdMoves, p.cold_moves),
+        (Setting::SuspendAfter, p.suspend_after_crashes),
         (Setting::StreamsSessionTimeout, p.streams_session_timeout_ms),
         (Setting::StreamsHeartbeatInterval, p.streams_heartbeat_interval_ms),
         (Setting::StreamsInitialDelay, p.streams_initial_delay_ms),

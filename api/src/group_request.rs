@@ -1,16 +1,24 @@
 //! Requests to the leader of a group.
 
 use crate::{
-    backend::Backend,
+    backend::{Backend, BackendError},
     caller::Caller,
     error::ApiError,
     limits::{TIMEOUT_MS_MAX, time_limits},
 };
 use baton_api_types::MetaQuery;
 use baton_coordinator::{
-    command::{Command, Request, Response},
-    types::ids::GroupId,
+    command::{Command, GroupError, Request, Response},
+    types::{encoding::FeatureLevel, ids::GroupId},
 };
+
+/// Refuses a command while the leader may run a version that cannot read all of it.
+pub(crate) fn require_level<B: Backend>(node: &B, level: FeatureLevel) -> Result<(), ApiError> {
+    if node.metadata().feature_level < level {
+        return Err(BackendError::Group(GroupError::UpgradeIncomplete).into());
+    }
+    Ok(())
+}
 
 /// Sends a command to a group and waits for the response.
 pub(crate) async fn request_group<B: Backend>(

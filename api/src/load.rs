@@ -1,17 +1,17 @@
 //! The handler for the measured load of a group.
 
 use crate::{
-    backend::{Backend, BackendError},
+    backend::Backend,
     convert,
     error::ApiError,
     extract::{InPath, InQuery},
-    group_request::request_group,
+    group_request::{request_group, require_level},
     json::Json,
 };
 use axum::extract::State;
 use baton_api_types::{GroupLoad, LoadQuery, Problem, code};
 use baton_coordinator::{
-    command::{Command, GroupError, Response},
+    command::{Command, Response},
     load::SLOT_MS,
     types::encoding::FeatureLevel,
 };
@@ -21,10 +21,7 @@ pub async fn of_group<B: Backend>(
     InPath(group): InPath<String>,
     InQuery(LoadQuery { per_member }): InQuery<LoadQuery>,
 ) -> Result<Json<GroupLoad>, ApiError> {
-    // The leader may run a version that cannot read the command.
-    if node.metadata().feature_level < FeatureLevel::V0_3 {
-        return Err(BackendError::Group(GroupError::UpgradeIncomplete).into());
-    }
+    require_level(&node, FeatureLevel::V0_3)?;
     let command = Command::Load { per_member };
     let Response::Load(view) = request_group(&node, group, command, None).await? else {
         return Err(ApiError::unexpected_response());

@@ -6,13 +6,14 @@ use crate::{
     convert,
     error::ApiError,
     extract::{InBody, InPath, InQuery},
-    group_request::request_group,
+    group_request::{request_group, require_level},
     json::Json,
 };
 use axum::extract::State;
 use baton_api_types::*;
 use baton_coordinator::{
     command::{self as core, Command, CommitMember, KeysCommand, Response},
+    types::encoding::FeatureLevel,
     types::ids::{FencingToken, KeyName, MemberId, Partition, TopicName},
     types::keys::key_partition,
 };
@@ -149,14 +150,15 @@ pub async fn delete<B: Backend>(
     InPath(group): InPath<String>,
     InQuery(q): InQuery<DeleteOffsetsQuery>,
 ) -> Result<Json<DeleteOffsetsResponse>, ApiError> {
-    match request_group(
-        &node,
-        group,
-        Command::DeleteOffsets { topic: TopicName::from(q.topic) },
-        None,
-    )
-    .await?
-    {
+    let command = match (q.topic, q.key) {
+        (Some(topic), None) => Command::DeleteOffsets { topic: topic.into() },
+        (None, Some(key)) => {
+            require_level(&node, FeatureLevel::V0_4)?;
+            Command::Keys(KeysCommand::DeleteOffset { key: key.into() })
+        }
+        _ => return Err(ApiError::invalid_field("topic", "set either topic or key")),
+    };
+    match request_group(&node, group, command, None).await? {
         Response::OffsetsDeleted { count } => Ok(Json(DeleteOffsetsResponse { count })),
         _ => Err(ApiError::unexpected_response()),
     }

@@ -8,7 +8,8 @@ use crate::{
     warm,
 };
 use baton_api_types::{
-    AssignmentResponse, GroupView, HistoryRecord, Moved, OwnerState, PreparationView,
+    AssignmentResponse, GroupView, HistoryRecord, KeyDetails, Moved, OwnerState, PreparationView,
+    SuspendedKey,
 };
 use baton_client::http::escape;
 use std::collections::BTreeSet;
@@ -108,6 +109,33 @@ impl Focus {
                 g.unplaced = None;
             }
         }
+    }
+
+    /// Follows [`Focus::narrow`]. `key` is the key in focus, which the bounded lists can lack.
+    pub fn narrow_health(&self, g: &mut GroupView, key: Option<&KeyDetails>) {
+        let Some(h) = &mut g.health else { return };
+        h.suspended.clear();
+        if let Some(k) = key.cloned() {
+            h.stalls = k.stall.into_iter().collect();
+            h.suspended
+                .extend(k.suspended.map(|suspension| SuspendedKey { key: k.view.key, suspension }));
+        }
+        h.stalls.retain(|s| {
+            self.has_member(&s.member_id)
+                && self.has_partition(&s.topic, s.partition, s.key.as_deref())
+        });
+        h.failing = h.stalls.iter().filter(|s| s.error.is_some()).count() as u64;
+        h.loading = h.stalls.len() as u64 - h.failing;
+        h.suspended_count = h.suspended.len() as u64;
+        h.postponed.retain_mut(|p| {
+            let member = g.members.iter().filter(|m| m.member_id == p.member_id);
+            p.partitions =
+                p.partitions.min(member.flat_map(|m| warm::upcoming(m, false)).count() as u64);
+            p.partitions > 0
+        });
+        h.failing_members.retain(|id| self.member.as_ref() == Some(id));
+        h.on_probation.retain(|id| self.member.as_ref() == Some(id));
+        h.suspects.take_if(|s| self.key.as_ref().is_none_or(|key| !s.keys.contains(key)));
     }
 
     /// The records that concern the focus. A takeover concerns the partitions that left its member.

@@ -16,6 +16,7 @@ use crate::{
     },
     plan, rebalances,
     report::done,
+    stalls,
     text::{printable, suggest},
     warm, why,
 };
@@ -211,6 +212,7 @@ fn describe(api: &Api, group: &str) -> Result<Exit, Failure> {
     let HistoryResponse { records, .. } = api.get(&path(group, "/history"))?;
     let notes = [
         why::explain(&g),
+        stalls::explain(&g),
         warm::moves(&g),
         load.and_then(|load| load::explain(group, &load, &Focus::default())),
         warm::describe_incidents(group, &warm::incidents(&records, now_ms()), now_ms()),
@@ -391,7 +393,7 @@ fn past(api: &Api, group: &str, period_ms: u64) -> Result<Exit, Failure> {
     }
     // What the group waits for now is not in its history yet.
     let g: GroupView = api.get(&path(group, ""))?;
-    for reason in [why::explain(&g), warm::moves(&g)].iter().flatten() {
+    for reason in [why::explain(&g), stalls::explain(&g), warm::moves(&g)].iter().flatten() {
         print(&format!("Now: {reason}\n"));
     }
     if all.is_empty() {

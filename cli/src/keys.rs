@@ -3,15 +3,17 @@
 use crate::{
     api::{Api, Exit, Failure, parse, print_json},
     group_list::path,
-    key_list,
+    key_details, key_list,
     output::{count, key_names, print, print_error, table},
-    report::done,
-    text::printable,
+    report::{done, note},
+    stalls,
+    text::{printable, suggest},
 };
 use baton_api_types::{
-    GroupView, KeyView, KeysChangeResponse, KeysPatch, KeysRequest, NewKey, OwnerState,
+    GroupView, KeyDetails, KeysChangeDetails, KeysChangeResponse, KeysPatch, KeysRequest, NewKey,
+    OwnerState,
 };
-use baton_client::http::{Method, escape};
+use baton_client::http::Method;
 use serde::Serialize;
 use serde_json::json;
 use std::{
@@ -19,10 +21,12 @@ use std::{
     fs::File,
     io::Read,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 /// Twice the size of the longest list in UTF-16.
 const INPUT_MAX: u64 = 128 << 20;
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(clap::Subcommand, Debug)]
 pub enum Command {
@@ -45,13 +49,38 @@ pub enum Command {
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
-    /// List keys with their owners
+    /// Stop the work on keys until they are resumed; they keep their offsets and weights
+    Suspend {
+        /// The group id
+        group: String,
+        /// The key names, at most 1,000
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+        /// Why the keys are suspended, for other operators
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+        /// Wait until their owners have stopped
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Assign suspended keys again
+    Resume {
+        /// The group id
+        group: String,
+        /// The key names
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+    /// List keys with their owners, and whether they are loading, failing or suspended
     List {
         /// The group id
         group: String,
         /// Only keys with this prefix
         #[arg(long)]
         prefix: Option<String>,
+        /// Only suspended keys
+        #[arg(long)]
+        suspended: bool,
     },
     /// Replace all keys with the names in a file, one per line
     ///
@@ -75,7 +104,13 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
     match command {
         Command::Add { group, names, weight } => add(api, &group, names, weight),
         Command::Remove { group, names } => remove(api, &group, names),
-        Command::List { group, prefix } => list(api, &group, prefix.as_deref()),
+        Command::Suspend { group, names, reason, wait } => {
+            suspend(api, &group, names, reason, wait)
+        }
+        Command::Resume { group, names } => resume(api, &group, names),
+        Command::List { group, prefix, suspended } => {
+            list(api, &group, prefix.as_deref(), suspended)
+        }
         Command::Set { group, file, force, dry_run } => set(api, &group, &file, force, dry_run),
     }
 }
@@ -127,6 +162,52 @@ fn remove(api: &Api, group: &str, names: Vec<String>) -> Result<Exit, Failure> {
     let mut json = json!(changed);
     (json["unknown"], json["unknown_count"]) = (json!(unknown), json!(unknown_count));
     done(api, &json, &text)
+}
+
+fn suspend(
+    api: &Api,
+    group: &str,
+    names: Vec<String>,
+    reason: Option<String>,
+    wait: bool,
+) -> Result<Exit, Failure> {
+    let patch = KeysPatch { suspend: names, reason, ..KeysPatch::default() };
+    let changed: KeysChangeDetails =
+        parse(&api.call_slowly(Method::PATCH, &path(group, "/keys"), &patch)?)?;
+    if wait {
+        patch.suspend.iter().try_for_each(|name| wait_until_free(api, group, name))?;
+    }
+    let text = match &changed.suspended[..] {
+        [] => format!("no change, already suspended: {}", stalls::list_names(&patch.suspend)),
+        names => format!("suspended {}: {}", count(names.len(), "key"), stalls::list_names(names)),
+    };
+    done(api, &changed, &text)
+}
+
+/// Waits until a suspended key has neither an owner nor a hold.
+fn wait_until_free(api: &Api, group: &str, name: &str) -> Result<(), Failure> {
+    let (shown, mut is_noted) = (printable(name), false);
+    while let Some(k) = key_details::find(api, group, name)?.filter(|k| k.suspended.is_some()) {
+        let Some(owner) = k.view.member_id else { return Ok(()) };
+        if !std::mem::replace(&mut is_noted, true) {
+            note(api, &format!("waiting for {owner} to release {shown}"));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    let history = suggest("group history", &[group]);
+    Err(Failure::new(format!("{shown} was resumed or removed meanwhile; {history} shows by whom")))
+}
+
+fn resume(api: &Api, group: &str, names: Vec<String>) -> Result<Exit, Failure> {
+    let patch = KeysPatch { resume: names, ..KeysPatch::default() };
+    let changed: KeysChangeDetails =
+        parse(&api.call_slowly(Method::PATCH, &path(group, "/keys"), &patch)?)?;
+    let names = changed.resumed.iter().map(String::as_str);
+    let text = match changed.resumed_count.unwrap_or(0) as usize {
+        0 => format!("no change, not suspended: {}", stalls::list_names(&patch.resume)),
+        total => format!("resumed {}: {}", count(total, "key"), key_names(names, total)),
+    };
+    done(api, &changed, &text)
 }
 
 fn set(api: &Api, group: &str, file: &Path, force: bool, dry_run: bool) -> Result<Exit, Failure> {
@@ -185,14 +266,15 @@ fn describe(group: &str, c: &KeysChangeResponse, dry_run: bool) -> String {
     lines.join("\n")
 }
 
-fn list(api: &Api, group: &str, prefix: Option<&str>) -> Result<Exit, Failure> {
-    let query = prefix.map(|p| format!("prefix={}&", escape(p))).unwrap_or_default();
-    let keys: Vec<KeyView> = api.get_all(&path(group, "/keys"), &query)?;
+fn list(api: &Api, group: &str, prefix: Option<&str>, suspended: bool) -> Result<Exit, Failure> {
+    let mut keys = key_details::read_all(api, group, prefix)?;
+    keys.retain(|k| !suspended || k.suspended.is_some());
     if api.json {
         print_json(&keys);
     } else if keys.is_empty() {
         let such = if prefix.is_some() { " with this prefix" } else { "" };
-        print(&format!("{} has no keys{such}", printable(group)));
+        let kind = if suspended { "suspended " } else { "" };
+        print(&format!("{} has no {kind}keys{such}", printable(group)));
     } else {
         let rows: Vec<Vec<String>> = keys.into_iter().map(row).collect();
         print(&table(&["KEY", "OWNER", "ADDRESS", "WEIGHT", "OFFSET", "STATE"], &rows));
@@ -200,14 +282,23 @@ fn list(api: &Api, group: &str, prefix: Option<&str>) -> Result<Exit, Failure> {
     Ok(Exit::Success)
 }
 
-fn row(k: KeyView) -> Vec<String> {
+fn row(KeyDetails { view: k, stall, suspended }: KeyDetails) -> Vec<String> {
     let is_usual = matches!(k.state, OwnerState::Assigned | OwnerState::Free);
+    let stall = stall.map(|s| {
+        let state = if s.error.is_some() { "failing" } else { "loading" };
+        format!("{state} {}", stalls::describe_stall(&s))
+    });
+    let states = [
+        (!is_usual).then(|| format!("{:?}", k.state).to_lowercase()),
+        stall,
+        suspended.map(|s| format!("suspended {}", stalls::describe_suspension(&s))),
+    ];
     vec![
         k.key,
         k.member_id.unwrap_or_else(|| "-".into()),
         k.address.unwrap_or_else(|| "-".into()),
         k.weight.to_string(),
         k.offset.map_or("-".into(), |offset| offset.to_string()),
-        if is_usual { String::new() } else { format!("{:?}", k.state).to_lowercase() },
+        states.into_iter().flatten().collect::<Vec<_>>().join(", "),
     ]
 }

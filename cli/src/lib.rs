@@ -14,6 +14,7 @@ mod group_config;
 mod group_delete;
 mod group_list;
 mod health;
+mod key_details;
 mod key_list;
 mod keys;
 mod lag;
@@ -27,6 +28,7 @@ mod question;
 mod rebalances;
 mod report;
 pub mod servers;
+mod stalls;
 pub mod text;
 mod topic;
 mod upgrade;
@@ -84,7 +86,7 @@ pub enum Command {
         #[command(subcommand)]
         command: topic::Command,
     },
-    /// Add, remove and list a group's named keys, such as tenants
+    /// Add, remove, suspend and list a group's named keys, such as tenants
     #[command(after_help = Exit::HELP)]
     Keys {
         #[command(flatten)]

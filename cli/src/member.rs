@@ -20,7 +20,7 @@ pub enum Command {
         group: String,
         /// The member id
         member: String,
-        /// Wait until it owns no partitions
+        /// Wait until it owns no partitions; fail if other members cannot take them
         #[arg(long, conflicts_with = "cancel")]
         wait: bool,
         /// Cancel the drain, so that the member can own partitions again

@@ -2,11 +2,11 @@
 
 use crate::{
     api::{Api, Exit, Failure, parse},
-    group_list, lag,
+    group_list, key_details, lag,
     output::{count, print, table, time},
     question::confirm,
     report::{declined, done, note},
-    text::printable,
+    text::{printable, suggest},
 };
 use baton_api_types::{
     CommitOffset, CommitRequest, CommitResponse, CommittedOffset, DeleteOffsetsResponse,
@@ -27,7 +27,9 @@ pub enum Command {
         #[arg(long, value_name = "NAME", conflicts_with = "topic")]
         key: Option<String>,
     },
-    /// Set the offsets of a topic or a key; the group must have no members
+    /// Set the offsets of a topic or a key
+    ///
+    /// The group must have no members, unless the key is suspended and its owner has stopped.
     Reset {
         /// The group id
         group: String,
@@ -47,13 +49,19 @@ pub enum Command {
         #[arg(long)]
         yes: bool,
     },
-    /// Delete the offsets of a topic; no member may subscribe to it
+    /// Delete the offsets of a topic or a key
+    ///
+    /// No member may subscribe to the topic. For a key, the group must have no members, unless the
+    /// key is suspended and its owner has stopped.
     Delete {
         /// The group id
         group: String,
         /// The topic name
-        #[arg(long)]
-        topic: String,
+        #[arg(long, required_unless_present = "key")]
+        topic: Option<String>,
+        /// Delete the offset of this key instead
+        #[arg(long, value_name = "NAME", conflicts_with = "topic")]
+        key: Option<String>,
         /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
@@ -73,13 +81,21 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
         Command::Reset { group, topic, to, partitions, yes, .. } => {
             reset(api, &group, &topic.unwrap_or_default(), to, &partitions, yes)
         }
-        Command::Delete { group, topic, yes } => delete(api, &group, &topic, yes),
+        Command::Delete { group, topic, key, yes } => {
+            delete(api, &group, topic.as_deref(), key.as_deref(), yes)
+        }
     }
 }
 
 /// Shows what would be lost, asks, and deletes it.
-fn delete(api: &Api, group: &str, topic: &str, yes: bool) -> Result<Exit, Failure> {
-    let path = path(group, Some(topic));
+fn delete(
+    api: &Api,
+    group: &str,
+    topic: Option<&str>,
+    key: Option<&str>,
+    yes: bool,
+) -> Result<Exit, Failure> {
+    let path = key.map_or_else(|| path(group, topic), |key| key_path(group, key));
     if !yes {
         let found = api.get::<OffsetsResponse>(&path)?.offsets;
         let question = format!("Delete {} of {group}?", count(found.len(), "offset"));
@@ -88,7 +104,9 @@ fn delete(api: &Api, group: &str, topic: &str, yes: bool) -> Result<Exit, Failur
             return declined(api);
         }
     }
-    let deleted: DeleteOffsetsResponse = parse(&api.call(Method::DELETE, &path, None::<&()>)?)?;
+    let reply = api.call(Method::DELETE, &path, None::<&()>);
+    let deleted: DeleteOffsetsResponse =
+        parse(&reply.map_err(|e| suggest_suspension(api, group, key, e))?)?;
     let lag = || lag::read::<GroupLagView>(api, &group_list::path(group, "/lag"));
     if deleted.count == 0 && lag()?.is_some_and(|view| view.total.is_some()) {
         return Err(Failure::new(format!(
@@ -96,7 +114,20 @@ fn delete(api: &Api, group: &str, topic: &str, yes: bool) -> Result<Exit, Failur
              --delete-offsets"
         )));
     }
-    done(api, &deleted, &format!("deleted {} of {topic}", count(deleted.count as usize, "offset")))
+    let name = printable(key.or(topic).unwrap_or_default());
+    done(api, &deleted, &format!("deleted {} of {name}", count(deleted.count as usize, "offset")))
+}
+
+/// Adds to a refusal how to change the offset of a key that is still in use.
+fn suggest_suspension(api: &Api, group: &str, key: Option<&str>, mut failure: Failure) -> Failure {
+    if let Some(key) = key.filter(|_| failure.exit == Exit::Failed)
+        && let Ok(Some(k)) = key_details::find(api, group, key)
+        && (k.suspended.is_none() || k.view.member_id.is_some())
+    {
+        let suspend = suggest("keys suspend --wait", &[group, key]);
+        failure.message += &format!("\nTo keep the other keys running, run {suspend} first.");
+    }
+    failure
 }
 
 fn path(group: &str, topic: Option<&str>) -> String {
@@ -193,7 +224,8 @@ fn reset_key(api: &Api, group: &str, key: String, to: i64, yes: bool) -> Result<
     if !yes && !confirm(&format!("Set 1 offset of {group}?"))? {
         return declined(api);
     }
-    commit(api, group, vec![CommitOffset { key: Some(key), offset: to, ..CommitOffset::default() }])
+    let offset = CommitOffset { key: Some(key.clone()), offset: to, ..CommitOffset::default() };
+    commit(api, group, vec![offset]).map_err(|e| suggest_suspension(api, group, Some(&key), e))
 }
 
 fn commit(api: &Api, group: &str, offsets: Vec<CommitOffset>) -> Result<Exit, Failure> {

@@ -18,6 +18,7 @@ const COURSE: &[&str] = &[
     "preparing",
     "prepared",
     "standby_failed",
+    "postponed",
     "load",
 ];
 
@@ -27,6 +28,9 @@ const SEQUELS: &[&str] = &["prepared", "cold"];
 
 /// Kinds of history records after which a member has no partitions.
 const REMOVALS: &[&str] = &["left", "expired", "removed", "fenced", "takeover"];
+
+/// The most keys that a record names.
+const NAMED_KEYS_MAX: usize = 1_000;
 
 const NO_QUORUM: &str = "the cluster had no quorum, so nothing could move";
 
@@ -143,6 +147,9 @@ pub fn of(records: &[HistoryRecord]) -> Vec<Rebalance> {
         if let Some(member) = r.member_id.as_deref().filter(|_| REMOVALS.contains(&&*r.kind)) {
             owners.remove(member, last_sign_of_life(r));
         }
+        if r.kind == "keys_resumed" {
+            owners.resume(r);
+        }
         for m in &r.moved {
             let partition = (m.topic.as_str(), m.partition);
             let stopped_at = owners.change(partition, m.to.as_deref(), r.at_ms);
@@ -151,7 +158,8 @@ pub fn of(records: &[HistoryRecord]) -> Vec<Rebalance> {
             {
                 c.moved += 1;
                 c.noun = Some(partition_noun([m.topic.as_str()]));
-                let stopped_at = stopped_at.unwrap_or(r.at_ms);
+                let stopped_at =
+                    stopped_at.unwrap_or(r.at_ms).max(owners.resumed_at(m.key.as_deref()));
                 c.since_ms = c.since_ms.min(stopped_at);
                 let pause_ms = r.at_ms.saturating_sub(stopped_at);
                 c.longest_pause_ms = c.longest_pause_ms.max(pause_ms);
@@ -189,9 +197,24 @@ struct Owners<'a> {
     stopped: BTreeMap<(&'a str, i32), u64>,
     /// When the partitions of a member stopped that got them before the first record.
     unknown_since: Option<u64>,
+    /// When each key was last resumed. It was not stalled while it was suspended.
+    resumed: BTreeMap<&'a str, u64>,
+    /// When more keys were resumed than their record names.
+    unnamed_resumed_at: u64,
 }
 
 impl<'a> Owners<'a> {
+    fn resume(&mut self, r: &'a HistoryRecord) {
+        self.resumed.extend(r.keys.iter().map(|key| (key.as_str(), r.at_ms)));
+        if r.keys.len() >= NAMED_KEYS_MAX {
+            self.unnamed_resumed_at = r.at_ms;
+        }
+    }
+
+    fn resumed_at(&self, key: Option<&str>) -> u64 {
+        key.map_or(0, |key| self.unnamed_resumed_at.max(*self.resumed.get(key).unwrap_or(&0)))
+    }
+
     fn remove(&mut self, member: &str, at_ms: u64) {
         let before = self.owned.len();
         let stopped = &mut self.stopped;
@@ -312,6 +335,22 @@ mod tests {
         let found = of(&[first, load.clone(), load, moved.clone(), moved, last]);
         let [r] = &found[..] else { panic!("{found:?}") };
         assert!(r.to_string().ends_with("moved in 40 ms, 2 by load   cause of balancing"), "{r}");
+    }
+
+    #[test]
+    fn a_suspension_is_no_stall_and_a_postponed_move_is_no_rebalance() {
+        let mut records = [
+            record(1_000, "keys_suspended", &[]),
+            record(1_010, "moved", &[(Some("a"), None)]),
+            record(1_010, "stable", &[]),
+            HistoryRecord { keys: vec!["acme".into()], ..record(9_000, "keys_resumed", &[]) },
+            record(9_020, "moved", &[(None, Some("a"))]),
+            record(9_020, "stable", &[]),
+            record(9_500, "postponed", &[]),
+        ];
+        records.iter_mut().flat_map(|r| &mut r.moved).for_each(|m| m.key = Some("acme".into()));
+        let last = of(&records).pop().expect("a rebalance");
+        assert_eq!((last.since_ms, last.longest_pause_ms), (9_000, 20));
     }
 
     #[test]

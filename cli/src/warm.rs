@@ -66,7 +66,7 @@ pub fn moves(g: &GroupView) -> Option<String> {
             many => format!(", while {} members keep working", many.len()),
         };
         let limit = all.iter().filter_map(|x| x.remaining_ms).max();
-        let limit = limit.map(|ms| format!(", or cold in at most {}", duration(ms)));
+        let limit = limit.map(|ms| format!(". Preparing times out in {}", duration(ms)));
         (!all.is_empty()).then(|| {
             format!(
                 "{} is preparing {}{meanwhile}.\n  Each moves when it is prepared{}.",

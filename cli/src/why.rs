@@ -6,14 +6,15 @@ use crate::{
     focus::Focus,
     given_up,
     group_list::{self, Filter, path},
-    load,
-    output::{add_partition, count, duration, partition_names, partition_noun, print},
+    key_details, load,
+    output::{add_partition, count, duration, key_names, partition_names, partition_noun, print},
+    stalls,
     text::{printable, suggest},
     warm,
 };
 use baton_api_types::{
     ClusterProblem, ClusterView, GroupProblemCode, GroupState, GroupView, HistoryResponse,
-    MemberType, MemberView, StuckView, TopicPartitions,
+    KEYS_TOPIC, KeyDetails, MemberType, MemberView, StuckView, TopicPartitions,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,16 +41,19 @@ pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
         Err(e) => return Err(e),
     };
     outside.remove_explained(&mut g);
-    // The list knows defects of a stable group that its description does not show.
-    let is_settled = g.state == GroupState::Stable && explain(&g).is_none();
-    let defect = problem.filter(|_| is_settled && outside.of_group.is_empty());
     let subject = focus.introduce(api, &g)?;
+    let keys = read_keys(api, &g, focus)?;
+    let whole = g.clone();
     if subject.is_some() {
         focus.narrow(&mut g);
+        focus.narrow_health(&mut g, keys.first());
     }
-    let is_stuck = is_stuck(&g) || defect.is_some() || !outside.of_group.is_empty();
+    let verdict = Verdict::of(&whole, subject.as_ref().map(|_| &g), problem, &keys);
+    let is_stuck = verdict.needs_attention || !outside.of_group.is_empty();
     let exit = if is_stuck { Exit::Unhealthy } else { Exit::Success };
-    let reason = outside.add_to(&g, explain(&g).or(defect));
+    let defect = verdict.problem.filter(|_| outside.of_group.is_empty());
+    let reasons = explain(&g).or(defect).into_iter().chain(verdict.unowned);
+    let reason = outside.add_to(&g, reasons.reduce(|a, b| format!("{a}\n{b}")));
     let history: HistoryResponse = api.get(&path(group, "/history"))?;
     let records = focus.select(&history.records);
     let (given_up, incidents) =
@@ -63,6 +67,7 @@ pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
             "stuck_because": g.stuck_because,
             "paused_for_ms": g.paused_for_ms,
             "holds": g.holds,
+            "health": g.health,
             "given_up": given_up,
             "unplaced": g.unplaced,
             "upcoming": g.members.iter().filter(|m| !m.upcoming.is_empty()).map(|m| (&m.member_id, &m.upcoming)).collect::<BTreeMap<_, _>>(),
@@ -72,7 +77,7 @@ pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
         }));
     } else {
         let mut texts: Vec<String> =
-            [subject, reason, warm::moves(&g)].into_iter().flatten().collect();
+            [subject, reason, stalls::explain(&g), warm::moves(&g)].into_iter().flatten().collect();
         if texts.is_empty() {
             texts.push(settled(&g));
         }
@@ -84,6 +89,76 @@ pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
         print(&texts.join("\n"));
     }
     Ok(exit)
+}
+
+/// The key in focus. Without a focus, all keys if some may be without an owner for long.
+fn read_keys(api: &Api, g: &GroupView, focus: &Focus) -> Result<Vec<KeyDetails>, Failure> {
+    if let Some(name) = &focus.key {
+        return Ok(key_details::find(api, &g.group, name)?.into_iter().collect());
+    }
+    let is_whole = focus.member.is_none() && focus.partition.is_none();
+    match is_whole && g.keys.is_some() && leaves_keys_unowned(g) {
+        true => key_details::read_all(api, &g.group, None),
+        false => Ok(Vec::new()),
+    }
+}
+
+/// Whether a free key stays free, rather than being on its way to a member.
+fn leaves_keys_unowned(g: &GroupView) -> bool {
+    let has_workers = g.members.iter().any(|m| m.subscribed_topics.iter().any(|t| t == KEYS_TOPIC));
+    !has_workers || g.paused_for_ms.is_some() || g.unplaced.is_some()
+}
+
+/// Whether a group, or the part of it that is in focus, needs attention.
+struct Verdict {
+    needs_attention: bool,
+    /// The group's problem, unless it is about something else.
+    problem: Option<String>,
+    /// Names the keys that have no owner and are not suspended.
+    unowned: Option<String>,
+}
+
+impl Verdict {
+    /// `listed` is the problem in the list of groups, the only source before feature level 6.
+    fn of(
+        whole: &GroupView,
+        part: Option<&GroupView>,
+        listed: Option<String>,
+        keys: &[KeyDetails],
+    ) -> Verdict {
+        let g = part.unwrap_or(whole);
+        let is_settled = whole.state == GroupState::Stable && explain(whole).is_none();
+        let problem = match &whole.health {
+            Some(health) => health.problem.as_deref().map(printable),
+            None => listed.filter(|_| is_settled),
+        };
+        let counts = |g: &GroupView| g.health.as_ref().map_or((0, 0), |h| (h.failing, h.loading));
+        let ((failing, loading), all) = (counts(g), counts(whole));
+        let is_stalled = problem.is_some() && (failing > 0 || loading > 0 && all.0 == 0);
+        let problem = problem.filter(|_| match part {
+            Some(_) => is_settled && all == (0, 0),
+            // A pause delays the rebalance on purpose.
+            None => g.paused_for_ms.is_none() || g.members.is_empty(),
+        });
+        let unowned = describe_unowned(g, keys).filter(|_| leaves_keys_unowned(whole));
+        let needs_attention = is_stuck(g) || is_stalled || problem.is_some() || unowned.is_some();
+        Verdict { needs_attention, problem, unowned }
+    }
+}
+
+/// Leaves out the keys of members that left during a pause, which [`pause`] names.
+fn describe_unowned(g: &GroupView, keys: &[KeyDetails]) -> Option<String> {
+    let named: BTreeSet<&str> = g.stuck_because.iter().filter_map(|s| s.key.as_deref()).collect();
+    let free = keys.iter().filter(|k| k.view.member_id.is_none() && k.suspended.is_none());
+    let names: Vec<&str> = free.map(|k| &*k.view.key).filter(|key| !named.contains(key)).collect();
+    let total = names.len();
+    let advice = match g.members.is_empty() {
+        true => format!("\n  {} has no members: start its workers.", g.group),
+        false => String::new(),
+    };
+    (total > 0).then(|| {
+        format!("Without an owner: {} ({}).{advice}", count(total, "key"), key_names(names, total))
+    })
 }
 
 /// What keeps groups from working outside Baton.
@@ -227,13 +302,14 @@ pub fn silent_members(g: &GroupView) -> BTreeSet<&str> {
 /// Partitions that stand still because their members send no heartbeats.
 fn silences(g: &GroupView) -> Vec<String> {
     let silent = silent_members(g);
+    let when = if g.paused_for_ms.is_some() { " after the pause" } else { "" };
     let delays = delays(g.stuck_because.iter().filter(|s| silent.contains(s.member_id.as_str())));
     delays
         .iter()
         .map(|(member, d)| {
             format!(
                 "{member} has stopped sending heartbeats: {}.\n  The last one arrived {} ago. If \
-                 it stays silent, it is removed in {}, and other members get its {}s.",
+                 it stays silent, it is removed in {}, and other members get its {}s{when}.",
                 d.describe_stalled(),
                 duration(d.since_ms),
                 duration(d.at_most_ms),

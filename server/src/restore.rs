@@ -10,12 +10,13 @@ use crate::{
 };
 use anyhow::{Context, Result, anyhow, bail};
 use baton_api_types::{
-    BackupKey, BackupOffset, BackupRecord, KEYS_TOPIC, TopicLayout, parse_hex128,
+    BackupKey, BackupOffset, BackupRecord, BackupSuspension, KEYS_TOPIC, TopicLayout, parse_hex128,
 };
 use baton_cli::backup_file::{self, Reader, Summary};
 use baton_coordinator::{
     command::{
-        Command, Commit, CommitOffset, GroupError, KeysChange, KeysCommand, Request, Response,
+        Command, Commit, CommitOffset, GroupError, KeysChange, KeysCommand, NAMED_KEYS_MAX,
+        Request, Response,
     },
     types::{
         config::{GroupConfig, Setting},
@@ -189,7 +190,7 @@ async fn restore(node: &Node, path: &Path, started: Instant) -> Result<()> {
     if fresh_metadata(node).await.cluster_id == 0 {
         tracing::info!(path = %path.display(), "restoring a backup");
         let summary = Summary::read(path)?;
-        raise_level(node, summary.keys > 0).await;
+        raise_level(node, &summary).await;
         let last_token = summary.last_token.max(token_floor(path)?);
         restore_metadata(node, path).await?;
         check_topics(&summary, &node.metadata())?;
@@ -217,10 +218,15 @@ async fn restore(node: &Node, path: &Path, started: Instant) -> Result<()> {
 }
 
 /// Earlier versions cannot read the command that creates a restored cluster. The new cluster has no
-/// earlier version to return to, so it need not wait. Keys need level 5.
-async fn raise_level(node: &Node, has_keys: bool) {
-    let is_too_low =
-        |level| level == FeatureLevel::OLDEST || has_keys && level < FeatureLevel::V0_3;
+/// earlier version to return to, so it need not wait.
+async fn raise_level(node: &Node, summary: &Summary) {
+    let settings = || summary.settings.iter().filter_map(|name| Setting::named(name));
+    let is_too_low = |level| {
+        level == FeatureLevel::OLDEST
+            || summary.keys > 0 && level < FeatureLevel::V0_3
+            || summary.has_suspensions && level < FeatureLevel::V0_4
+            || settings().any(|setting| !setting.is_known_at(level))
+    };
     while is_too_low(node.metadata().feature_level) {
         if let Some((level, _)) = node.cluster().next_feature_level {
             let _ = node.change_metadata(MetaCommand::RaiseFeatureLevel { level }).await;
@@ -356,7 +362,7 @@ async fn restore_groups(node: &Node, path: &Path, summary: &Summary) -> Result<(
                 if summary.has_topic(&topic, &topic_id) =>
             {
                 let offsets = offsets.into_iter().map(|o| commit_offset(&topic, o)).collect();
-                (group, vec![Command::Commit(Commit { member: None, offsets })])
+                (group, vec![(Command::Commit(Commit { member: None, offsets }), None)])
             }
             _ => continue,
         };
@@ -365,12 +371,19 @@ async fn restore_groups(node: &Node, path: &Path, summary: &Summary) -> Result<(
     steps.finish().await
 }
 
-/// Adds the keys, and commits their offsets by name.
-fn key_commands(keys: Vec<BackupKey>) -> Vec<Command> {
+/// A command, and the principal in whose name it is sent.
+type SentCommand = (Command, Option<String>);
+
+/// Adds the keys, commits their offsets by name, and restores their suspensions.
+fn key_commands(keys: Vec<BackupKey>) -> Vec<SentCommand> {
     let (mut add, mut committed) = (BTreeMap::new(), Vec::new());
-    for BackupKey { key, weight, offset } in keys {
+    let mut suspensions: BTreeMap<BackupSuspension, Vec<KeyName>> = BTreeMap::new();
+    for BackupKey { key, weight, offset, suspended } in keys {
         let key = KeyName::from(key);
         committed.extend(offset.map(|o| (key.clone(), commit_offset(KEYS_TOPIC, o))));
+        if let Some(suspension) = suspended {
+            suspensions.entry(suspension).or_default().push(key.clone());
+        }
         add.insert(key, Some(weight));
     }
     let commits = committed.chunks(OFFSETS_PER_COMMIT).map(|chunk| {
@@ -378,7 +391,20 @@ fn key_commands(keys: Vec<BackupKey>) -> Vec<Command> {
         KeysCommand::Commit { keys, commit: Commit { member: None, offsets } }
     });
     let change = KeysCommand::Change(KeysChange { add, ..KeysChange::default() });
-    [change].into_iter().chain(commits).map(Command::Keys).collect()
+    let mut commands: Vec<_> =
+        [change].into_iter().chain(commits).map(|c| (Command::Keys(c), None)).collect();
+    for (s, keys) in suspensions {
+        for chunk in keys.chunks(NAMED_KEYS_MAX) {
+            let change = KeysChange {
+                suspend: chunk.iter().cloned().collect(),
+                reason: s.reason.clone(),
+                suspended_at_ms: Some(s.at_ms),
+                ..KeysChange::default()
+            };
+            commands.push((Command::Keys(KeysCommand::Change(change)), s.by.clone()));
+        }
+    }
+    commands
 }
 
 fn commit_offset(topic: &str, o: BackupOffset) -> CommitOffset {
@@ -391,12 +417,11 @@ fn commit_offset(topic: &str, o: BackupOffset) -> CommitOffset {
     }
 }
 
-async fn send_all(node: Node, group: String, commands: Vec<Command>) -> Result<()> {
+async fn send_all(node: Node, group: String, commands: Vec<SentCommand>) -> Result<()> {
     let min_meta_revision = node.metadata().revision;
-    for command in commands {
+    for (command, principal) in commands {
         let group = group.as_str().into();
-        let request =
-            Request { group, command, budget_ms: None, min_meta_revision, principal: None };
+        let request = Request { group, command, budget_ms: None, min_meta_revision, principal };
         send(&node, request).await?;
     }
     Ok(())

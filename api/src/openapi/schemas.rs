@@ -55,7 +55,7 @@ fn responses(mut generator: SchemaGenerator) -> Schemas {
     generator.subschema_for::<GroupView>();
     generator.subschema_for::<HeartbeatResponse>();
     generator.subschema_for::<HistoryResponse>();
-    generator.subschema_for::<KeysChangeResponse>();
+    generator.subschema_for::<KeysChangeDetails>();
     generator.subschema_for::<LagList>();
     generator.subschema_for::<NodeChangeResponse>();
     generator.subschema_for::<OffsetsResponse>();
@@ -70,7 +70,7 @@ fn responses(mut generator: SchemaGenerator) -> Schemas {
     let codes: Vec<&str> = code::TABLE.iter().map(|row| row.code).collect();
     let named = [
         ("GroupPage", Page::<GroupSummary>::json_schema(&mut generator).to_value()),
-        ("KeyPage", Page::<KeyView>::json_schema(&mut generator).to_value()),
+        ("KeyPage", Page::<KeyDetails>::json_schema(&mut generator).to_value()),
         ("TopicPage", Page::<TopicView>::json_schema(&mut generator).to_value()),
         ("ErrorCode", one_of(&codes, "Why a request failed.")),
         ("CommitErrorCode", one_of(code::COMMIT, "Why an offset in a commit was rejected.")),

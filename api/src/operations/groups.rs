@@ -2,7 +2,7 @@
 
 use super::{
     Content::{Empty, Json},
-    MIN_META_REVISION, Operation, PAGE, PREFIX, Parameter, Type, optional,
+    MIN_META_REVISION, Operation, PAGE, PREFIX, Type, optional,
 };
 use crate::{backend::Backend, groups, lag, load, member, offsets};
 use axum::routing::on;
@@ -76,7 +76,8 @@ impl<B: Backend> Operation<B> {
             // The handler asks for `admin` if the request is not a member's.
             role: Some(Member),
             handler: |method, _| on(method, offsets::commit::<B>),
-            summary: "Commit offsets as a member, or for an empty group as an administrator",
+            summary: "Commit offsets as a member, or as an administrator for an empty group or a \
+                      suspended key",
             body: Some("CommitRequest"),
             response: Json("CommitResponse"),
             query: &[],
@@ -86,15 +87,18 @@ impl<B: Backend> Operation<B> {
             path: "/v1/groups/{group}/offsets",
             role: Some(Admin),
             handler: |method, _| on(method, offsets::delete::<B>),
-            summary: "Delete a group's committed offsets for a topic",
+            summary: "Delete a group's committed offsets for a topic or a key",
             body: None,
             response: Json("DeleteOffsetsResponse"),
-            query: &[Parameter {
-                name: "topic",
-                schema: Type::Text,
-                required: true,
-                description: "The topic whose offsets are deleted.",
-            }],
+            query: &[
+                optional("topic", Type::Text, "The topic whose offsets are deleted."),
+                optional(
+                    "key",
+                    Type::Text,
+                    "Delete this key's offset instead. If the group has members, the key must be \
+                     suspended and free.",
+                ),
+            ],
         },
         Operation {
             method: "get",

@@ -37,7 +37,7 @@ impl<B: Backend> Operation<B> {
             path: "/v1/groups/{group}/keys",
             role: Some(Member),
             handler: |method, _| on(method, keys::patch::<B>),
-            summary: "Add and remove keys, and change their weights. Creates the group if needed",
+            summary: "Add, remove, reweight, suspend and resume keys. Creates the group if needed",
             body: Some("KeysPatch"),
             response: Json("KeysChangeResponse"),
             query: &[],

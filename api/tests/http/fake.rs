@@ -340,5 +340,6 @@ pub fn heartbeat_view() -> HeartbeatView {
         keys: Default::default(),
         upcoming: Default::default(),
         accepts_load: Default::default(),
+        accepts_stalled: false,
     }
 }

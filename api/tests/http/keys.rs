@@ -1,8 +1,13 @@
 //! Keys and routes.
 
-use crate::fake::*;
+use crate::{admin::group_view, fake::*};
+use baton_api::Backend;
 use baton_api_types::{KEYS_MAX, KeyHash};
-use baton_coordinator::{command::*, routes::*, types::ids::*};
+use baton_coordinator::{
+    command::*,
+    routes::*,
+    types::{encoding::FeatureLevel, ids::*, topics::MetaCommand},
+};
 use serde_json::json;
 
 fn last_command(fake: &Fake) -> KeysCommand {
@@ -52,6 +57,8 @@ async fn pages_continue_after_their_last_key_and_a_name_may_look_like_a_path() {
         address: None,
         token: None,
         offset: None,
+        stall: None,
+        suspended: None,
     };
     let keys = |names: &[&str]| Ok(Response::Keys(names.iter().map(|name| view(name)).collect()));
     let fake = Fake::default().respond(keys(&["a", "b", "c"])).respond(keys(&["a/../b"]));
@@ -92,6 +99,52 @@ async fn a_key_selects_the_partition_of_a_topic_by_its_hash() {
     assert_eq!(selection, Selection::Partition(Partition::new("t", 166)));
     call(at, "GET", "/v1/groups/g/routes?topic=u", "").await.problem("UNKNOWN_TOPIC");
     call(at, "GET", "/v1/groups/g/routes?key=k&hash=crc32", "").await.problem("INVALID_FIELD");
+}
+
+#[tokio::test]
+async fn suspensions_are_refused_until_every_node_can_read_them() {
+    let fake = Fake::default();
+    let at = start(&fake).await;
+    let requests = [
+        ("PATCH", "/v1/groups/g/keys", r#"{"resume":["a"]}"#),
+        ("DELETE", "/v1/groups/g/offsets?key=a", ""),
+        ("PATCH", "/v1/groups/g/keys", r#"{"suspend":["a"],"reason":"r"}"#),
+    ];
+    for (level, code, sent) in
+        [(FeatureLevel::V0_3, "UPGRADE_INCOMPLETE", 0), (FeatureLevel::V0_4, "UNAVAILABLE", 3)]
+    {
+        fake.change_metadata(MetaCommand::RaiseFeatureLevel { level }).await.unwrap();
+        for (method, path, body) in requests {
+            call(at, method, path, body).await.problem(code);
+        }
+        assert_eq!(fake.0.lock().unwrap().requests.len(), sent);
+    }
+    let KeysCommand::Change(c) = last_command(&fake) else { panic!("a change") };
+    assert_eq!((c.suspend, &*c.reason), (["a".into()].into(), "r"));
+    call(at, "PATCH", "/v1/groups/g/keys", r#"{"reason":"r"}"#).await.problem("INVALID_FIELD");
+    call(at, "DELETE", "/v1/groups/g/offsets?key=a&topic=t", "").await.problem("INVALID_FIELD");
+    // Older nodes reject unknown fields.
+    assert_eq!(json!(baton_api_types::KeysPatch::default()), json!({"add": [], "remove": []}));
+}
+
+#[tokio::test]
+async fn health_names_keys_and_is_absent_from_a_healthy_group() {
+    let stall = StallView {
+        partition: Partition::new("@keys", 4),
+        member: "m".into(),
+        error: Some("e".into()),
+        for_ms: 7,
+    };
+    let health = HealthView { failing: 1, stalls: vec![stall], ..HealthView::default() };
+    let failing = GroupView { health, keys: [(4, "acme".into())].into(), ..group_view() };
+    let [failing, healthy] = [failing, group_view()].map(|g| Ok(Response::Group(Box::new(g))));
+    let at = start(&Fake::default().respond(failing).respond(healthy)).await;
+    let expected = json!([{
+        "topic": "@keys", "partition": 4, "key": "acme", "member_id": "m", "error": "e",
+        "for_ms": 7,
+    }]);
+    assert_eq!(call(at, "GET", "/v1/groups/g", "").await.json()["health"]["stalls"], expected);
+    assert_eq!(call(at, "GET", "/v1/groups/g", "").await.json().get("health"), None);
 }
 
 /// The values are those of kafka-python's `murmur2` and of zlib's `crc32`.

@@ -5,7 +5,10 @@ pub use crate::{
     settings::{GroupConfig, GroupConfigPatch, SettingList, SettingView},
 };
 
-use crate::{PreparationView, StreamsView, TopicPartitions, member::MemberState, null_as_default};
+use crate::{
+    GroupHealth, PreparationView, StreamsView, TopicPartitions, member::MemberState,
+    null_as_default,
+};
 use serde::{Deserialize, Serialize};
 
 /// Body of `PUT /v1/topics/{topic}`, which creates a topic or adds partitions to it.
@@ -205,6 +208,9 @@ pub struct GroupView {
     /// The topology of a Kafka Streams application; null in other groups.
     #[serde(default)]
     pub streams: Option<StreamsView>,
+    /// Stalls, suspensions, postponed moves and crashes; absent if there is nothing to report.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<GroupHealth>,
 }
 
 /// A member of a described group.

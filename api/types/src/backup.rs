@@ -70,6 +70,17 @@ pub struct BackupKey {
     pub weight: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset: Option<BackupOffset>,
+    /// Version 0.3 ignores it, and restores the key as active.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suspended: Option<BackupSuspension>,
+}
+
+/// A manual suspension.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct BackupSuspension {
+    pub at_ms: u64,
+    pub by: Option<String>,
+    pub reason: String,
 }
 
 /// Query of `GET /v1/backup`.

@@ -15,7 +15,7 @@ pub struct HistoryQuery {
     /// Only changes that move this partition, in the form `topic:number`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<String>,
-    /// Only changes that add, remove, move or give up this key.
+    /// Only changes that add, remove, suspend, resume, move or give up this key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
 }
@@ -66,11 +66,11 @@ pub struct HistoryRecord {
     /// or from when its connection closed, until `at_ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_ms: Option<u64>,
-    /// Keys that were added, removed, reweighted or given up, at most 1,000.
+    /// Keys that were added, removed, reweighted, suspended, resumed or given up, at most 1,000.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<String>,
     /// Moves that were decided by load (`load`), that the member begins to prepare (`preparing`) or
-    /// has not prepared (`cold`, `standby_failed`), at most 1,000.
+    /// has not prepared (`cold`, `postponed`, `standby_failed`), at most 1,000.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub planned: Vec<Moved>,
 }

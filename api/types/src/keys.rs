@@ -1,6 +1,6 @@
 //! Requests and responses for the named keys of a group, and for routes.
 
-use crate::OwnerState;
+use crate::{OwnerState, StallView, Suspension};
 use serde::{
     Deserialize, Deserializer, Serialize,
     de::{self, SeqAccess, Visitor},
@@ -23,6 +23,16 @@ pub struct KeysPatch {
     /// Keys to remove, with their offsets. Unknown keys are ignored.
     #[serde(default, deserialize_with = "limited_or_null")]
     pub remove: Vec<String>,
+    /// Keys to take from their owners until they are resumed, at most 1,000. They keep their
+    /// offsets and weights. An unknown key fails the request with UNKNOWN_KEY.
+    #[serde(default, deserialize_with = "limited_or_null", skip_serializing_if = "Vec::is_empty")]
+    pub suspend: Vec<String>,
+    /// Keys to assign again. An unknown key fails the request with UNKNOWN_KEY.
+    #[serde(default, deserialize_with = "limited_or_null", skip_serializing_if = "Vec::is_empty")]
+    pub resume: Vec<String>,
+    /// Why the keys in `suspend` are suspended, in at most 249 bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 /// A key to add.
@@ -79,6 +89,25 @@ pub struct KeysChangeResponse {
     pub reweighted_count: u64,
 }
 
+/// The result of changing keys. Each list has at most 1,000 names.
+// `baton-client` exports `KeysChangeResponse`, so a new field there would break struct literals.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "KeysChangeResponse"))]
+pub struct KeysChangeDetails {
+    #[serde(flatten)]
+    pub change: KeysChangeResponse,
+    /// The keys that this request has suspended; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub suspended: Vec<String>,
+    /// The resumed keys, up to the list limit; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub resumed: Vec<String>,
+    /// Number of resumed keys; absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resumed_count: Option<u64>,
+}
+
 /// Query of `GET /v1/groups/{group}/keys`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -113,6 +142,22 @@ pub struct KeyView {
     pub token: Option<u64>,
     /// The committed offset; null if there is none.
     pub offset: Option<i64>,
+}
+
+/// A key with its owner.
+// `baton-client` exports `KeyView`, so a new field there would break struct literals.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "KeyView"))]
+pub struct KeyDetails {
+    #[serde(flatten)]
+    pub view: KeyView,
+    /// Set while the key is loading or failing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stall: Option<StallView>,
+    /// Set while the key is suspended. Its last owner has stopped once `state` is `free`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suspended: Option<Suspension>,
 }
 
 /// Query of `GET /v1/groups/{group}/routes`.

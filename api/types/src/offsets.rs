@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// Body of `PUT /v1/groups/{group}/offsets`.
 ///
 /// A member sets `member_id`, `incarnation` and `commit_seq`. An administrator sets none of them;
-/// the group must be empty then.
+/// the group must be empty then, unless all offsets belong to keys that are suspended and free.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -125,7 +125,10 @@ pub struct CommittedOffset {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DeleteOffsetsQuery {
-    pub topic: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
 }
 
 /// Number of deleted offsets.

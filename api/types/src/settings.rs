@@ -43,7 +43,8 @@ pub struct GroupConfig {
     /// speeds up rebalances. 0: it is sent at once.
     #[serde(rename = "consumer.heartbeat.hold", default, skip_serializing_if = "Option::is_none")]
     pub heartbeat_hold: Option<u64>,
-    /// A partition moves cold if its next owner has not prepared it within this time.
+    /// A preparation that takes longer has failed. A group also needs attention if an owner loads a
+    /// partition for longer.
     #[serde(
         rename = "consumer.prepare.timeout.ms",
         default,
@@ -75,6 +76,22 @@ pub struct GroupConfig {
     /// higher value means fewer moves and a less even group.
     #[serde(rename = "consumer.load.move.price", default, skip_serializing_if = "Option::is_none")]
     pub move_price: Option<u64>,
+    /// 1: a partition moves even if its next owner has failed to prepare it. 0: the move is
+    /// postponed, unless the current owner is shutting down.
+    #[serde(
+        rename = "consumer.prepare.cold.moves",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub cold_moves: Option<u64>,
+    /// Baton suspends a key for 1 to 16 minutes after this many members have crashed while they had
+    /// it; 0 disables it, otherwise at least 3. It can suspend innocent keys too.
+    #[serde(
+        rename = "consumer.suspend.after.crashes",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub suspend_after_crashes: Option<u64>,
     /// A Kafka Streams member that sends no heartbeat for this long is removed.
     #[serde(
         rename = "streams.session.timeout.ms",
@@ -224,6 +241,20 @@ pub struct GroupConfigPatch {
         skip_serializing_if = "Option::is_none"
     )]
     pub move_price: Option<Option<u64>>,
+    #[serde(
+        rename = "consumer.prepare.cold.moves",
+        default,
+        deserialize_with = "null_is_a_value",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub cold_moves: Option<Option<u64>>,
+    #[serde(
+        rename = "consumer.suspend.after.crashes",
+        default,
+        deserialize_with = "null_is_a_value",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub suspend_after_crashes: Option<Option<u64>>,
     #[serde(
         rename = "streams.session.timeout.ms",
         default,

@@ -45,8 +45,8 @@ pub struct Prepared {
     pub partition: i32,
     /// The `id` in `upcoming`.
     pub id: u64,
-    /// Why the preparation failed; absent if the member is prepared. The partition then moves cold,
-    /// and the text is recorded in the group's history.
+    /// Why the preparation failed; absent if the member is prepared. The move is then postponed or
+    /// happens cold, and the text is recorded in the group's history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
@@ -66,7 +66,7 @@ pub struct PreparationView {
     pub standby: bool,
     /// The progress of the preparation.
     pub state: PreparationState,
-    /// Time until a move that waits for the member happens cold; absent for others.
+    /// Time until the preparation of a move times out; absent for others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remaining_ms: Option<u64>,
 }

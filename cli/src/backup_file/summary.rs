@@ -2,7 +2,10 @@
 
 use super::{Error, Reader};
 use baton_api_types::BackupRecord;
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 
@@ -15,6 +18,9 @@ pub struct Summary {
     pub groups: usize,
     /// The number of keys of all groups.
     pub keys: usize,
+    pub has_suspensions: bool,
+    /// The names of the settings that any group has changed.
+    pub settings: BTreeSet<String>,
     pub last_token: u64,
     pub group_epoch: i32,
     /// The longest session timeout of any group.
@@ -49,6 +55,7 @@ impl Summary {
                 }
                 BackupRecord::Keys { group, keys } => {
                     s.keys += keys.len();
+                    s.has_suspensions |= keys.iter().any(|key| key.suspended.is_some());
                     if keys.iter().any(|key| key.offset.is_some()) {
                         s.groups += usize::from(group != last_group);
                         last_group = group;
@@ -66,6 +73,7 @@ impl Summary {
                 BackupRecord::Settings { settings, .. } => {
                     let changed = settings.get(SESSION_TIMEOUT).copied();
                     s.session_timeout_ms = s.session_timeout_ms.max(changed.unwrap_or(0));
+                    s.settings.extend(settings.into_keys());
                     // Settings follow the last topic.
                     s.has_all_topics = true;
                 }

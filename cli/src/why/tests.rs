@@ -1,4 +1,5 @@
 use super::*;
+use baton_api_types::{GroupHealth, StallView, Suspects};
 use serde_json::json;
 
 fn group(change: serde_json::Value) -> GroupView {
@@ -184,7 +185,7 @@ fn preparations_are_explained_but_only_unplaced_partitions_need_attention() {
         warm::moves(&g).unwrap(),
         "eve is shutting down and keeps working until its successors are prepared.\nben is \
          preparing 1 partition (orders 0), while eve keeps working.\n  Each moves when it is \
-         prepared, or cold in at most 9.0 s."
+         prepared. Preparing times out in 9.0 s."
     );
     assert!(is_stuck(&g) && explain(&g).unwrap().contains("No member has room for 2 partitions"));
     Focus { partition: Some("orders:1".into()), ..Focus::default() }.narrow(&mut g);
@@ -220,4 +221,80 @@ fn a_cold_move_and_a_takeover_are_shown_for_their_partitions_as_plain_text() {
     assert_eq!(shown("t:0", 3_000), r"  2.0 s ago: failed:\n\u{1b}[2J");
     assert_eq!(shown("t:1", 3_000), "  2.0 s ago: eve was taken over");
     assert_eq!([shown("t:2", 3_000), shown("t:0", 700_000)], ["", ""]);
+}
+
+fn key(name: &str, owner: Option<&str>) -> KeyDetails {
+    let state = if owner.is_some() { "assigned" } else { "free" };
+    let key = json!({"key": name, "partition": 0, "weight": 1, "state": state, "member_id": owner});
+    serde_json::from_value(key).unwrap()
+}
+
+#[test]
+fn a_failing_key_needs_attention_even_in_a_pause_but_its_neighbour_does_not() {
+    let stall = StallView {
+        topic: KEYS_TOPIC.into(),
+        partition: 0,
+        key: Some("a $(b)".into()),
+        member_id: "eve".into(),
+        error: Some("no\n\x1b[2J".into()),
+        for_ms: 12_000,
+    };
+    let idle = GroupHealth { problem: Some("any words".into()), ..GroupHealth::default() };
+    let health = GroupHealth { failing: 1, stalls: vec![stall.clone()], ..idle.clone() };
+    let g = group(json!({ "health": health }));
+    assert_eq!(
+        stalls::explain(&g).unwrap(),
+        "Failing: 1 key\n  a $(b) on eve for 12.0 s: no\\n\\u{1b}[2J\n  To stop the retries, run \
+         `baton keys suspend billing 'a $(b)'`."
+    );
+    let needs_attention = |g: &GroupView| Verdict::of(g, None, None, &[]).needs_attention;
+    assert!(needs_attention(&g));
+    assert!(needs_attention(&group(json!({ "health": health, "paused_for_ms": 9 }))));
+    assert!(!needs_attention(&group(json!({ "health": idle, "paused_for_ms": 9 }))));
+    assert!(!needs_attention(&group(json!({ "health": GroupHealth { problem: None, ..health } }))));
+    for (name, stall) in [("a $(b)", Some(stall)), ("bolt", None)] {
+        let (is_failing, mut part) = (stall.is_some(), g.clone());
+        let key = KeyDetails { stall, ..key(name, Some("eve")) };
+        Focus { key: Some(name.into()), ..Focus::default() }.narrow_health(&mut part, Some(&key));
+        assert_eq!(Verdict::of(&g, Some(&part), None, &[key]).needs_attention, is_failing);
+        assert_eq!(stalls::explain(&part).is_some(), is_failing);
+    }
+}
+
+#[test]
+fn keys_without_an_owner_are_named_unless_they_are_suspended() {
+    let suspension = json!({"cause": "manual", "reason": "", "at_ms": 1, "trial": false});
+    let suspended = serde_json::from_value(suspension).unwrap();
+    let keys = [KeyDetails { suspended, ..key("acme", None) }, key("bolt", None)];
+    for change in [json!({ "paused_for_ms": 9 }), json!({ "state": "empty", "members": [] })] {
+        let g = group(change);
+        let verdict = Verdict::of(&g, None, None, &keys);
+        assert!(verdict.needs_attention && verdict.unowned.unwrap().contains("1 key (bolt)"));
+        assert!(!Verdict::of(&g, None, None, &keys[..1]).needs_attention);
+    }
+}
+
+#[test]
+fn suspects_come_with_both_counts_and_a_tie_accuses_no_key() {
+    let explain = |keys: &[&str]| {
+        let suspects = Some(Suspects {
+            crashes: 4,
+            within_ms: 600_000,
+            keys: keys.iter().map(ToString::to_string).collect(),
+            keys_count: keys.len() as u64,
+            strikes: 4,
+            other_strikes: 2,
+        });
+        let health = GroupHealth { suspects, ..GroupHealth::default() };
+        stalls::explain(&group(json!({ "health": health }))).unwrap()
+    };
+    assert_eq!(
+        explain(&["acme"]),
+        "4 members have crashed in the last 10 minutes. All 4 had the key acme; no other key was \
+         on more than 2.\n  If acme is the cause, run: `baton keys suspend billing acme`"
+    );
+    let tie = explain(&["acme", "bolt"]);
+    assert!(
+        tie.contains("2 keys are tied, each on 4 of them: acme, bolt;") && !tie.contains("run:")
+    );
 }

@@ -103,3 +103,21 @@ fn offsets_are_not_skipped_silently() {
     with_id(parse_hex128(&summary.topics["orders"].0).unwrap()).unwrap();
     assert!(with_id(1).unwrap_err().to_string().contains("its offsets would be lost"));
 }
+
+#[test]
+fn suspensions_are_restored_in_requests_of_the_allowed_size_under_their_principal() {
+    let suspension = BackupSuspension { at_ms: 5, by: Some("ann".into()), reason: "r".into() };
+    let key = |n: usize| BackupKey {
+        key: n.to_string(),
+        weight: 1,
+        offset: None,
+        suspended: (n > 0).then(|| suspension.clone()),
+    };
+    assert_eq!(serde_json::to_string(&key(0)).unwrap(), r#"{"key":"0","weight":1}"#);
+    let commands = key_commands((0..1_002).map(key).collect());
+    let sent = commands.iter().map(|(command, by)| match command {
+        Command::Keys(KeysCommand::Change(c)) => (c.suspend.len(), by.as_deref()),
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(Vec::from_iter(sent), [(0, None), (1_000, Some("ann")), (1, Some("ann"))]);
+}

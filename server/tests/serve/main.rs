@@ -3,6 +3,7 @@
 mod commands;
 mod dev;
 mod files;
+mod suspend;
 mod text;
 
 use baton_client::{
