@@ -123,3 +123,11 @@ const STATES: Record<string, string> = {
   dead: 'deleted',
 };
 export const stateText = (state: string) => STATES[state] ?? state;
+
+/** A command to suggest. A shell reads each name as one word, and `baton` not as an option. */
+export function suggest(subcommand: string, ...names: string[]): string {
+  const word = (name: string) =>
+    /^[\w.,:/@+-]+$/.test(name) ? name : `'${name.replaceAll("'", "'\\''")}'`;
+  const endOfOptions = names.some((name) => name.startsWith('-')) ? ' --' : '';
+  return `baton ${subcommand}${endOfOptions} ${names.map(word).join(' ')}`;
+}

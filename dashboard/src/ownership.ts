@@ -13,9 +13,10 @@ import type {
 /**
  * `owned`: a member works on the partition. `revoking`: it was asked to stop and may still work.
  * `silent`: the owner sends no heartbeats. `unowned`: the partition has no owner. `unrecorded`: it
- * had an owner whose name is not in the history (classic groups).
+ * had an owner whose name is not in the history (classic groups). `suspended`: the key has no owner
+ * on purpose.
  */
-export type SegmentKind = 'owned' | 'revoking' | 'silent' | 'unowned' | 'unrecorded';
+export type SegmentKind = 'owned' | 'revoking' | 'silent' | 'unowned' | 'unrecorded' | 'suspended';
 
 export interface Segment {
   from: number;
@@ -81,6 +82,7 @@ class Builder {
   readonly lanes = new Map<string, Lane>();
   /** Keys that may be new, and so need not have had an owner before. */
   readonly added = new Set<string | undefined>();
+  readonly suspended = new Set<string | undefined>();
 
   lane(p: Pick<OwnerView, 'topic' | 'partition' | 'key'>): Lane {
     let lane = this.lanes.get(idOf(p));
@@ -101,8 +103,17 @@ class Builder {
     this.change(lane, at, 'unowned', null);
   }
 
+  /** Suspends or resumes a key. An owner keeps it until its release. */
+  setSuspended(key: string, isSuspended: boolean, at: number) {
+    if (isSuspended) this.suspended.add(key);
+    else this.suspended.delete(key);
+    const lane = this.lanes.get(idOf({ topic: KEYS_TOPIC, partition: null, key }));
+    if (lane?.segments.at(-1)?.member === null) this.change(lane, at, 'unowned', null);
+  }
+
   /** Ends the last segment of a lane at `at` and starts another one. */
   change(lane: Lane, at: number, kind: SegmentKind, member: string | null) {
+    if (kind === 'unowned' && this.suspended.has(lane.keys?.[0])) kind = 'suspended';
     const last = lane.segments.at(-1);
     if (last && last.kind === kind && last.member === member) return;
     if (last) last.to = Math.max(last.from, at);
@@ -153,6 +164,8 @@ export function buildLanes(
       removed = [];
     } else if (r.kind === 'keys') {
       for (const key of r.keys ?? []) b.addKey(key, r.at_ms);
+    } else if (r.kind === 'keys_suspended' || r.kind === 'keys_resumed') {
+      for (const key of r.keys ?? []) b.setSuspended(key, r.kind === 'keys_suspended', r.at_ms);
     } else if (member && REMOVALS.has(r.kind)) {
       for (const lane of b.ownedBy(member)) b.remove(lane, r, revokingSince.get(member), sessionMs);
       if (!joined.has(member)) removed.push(r);
@@ -163,6 +176,8 @@ export function buildLanes(
     }
     for (const m of r.moved) {
       const lane = b.lane(m);
+      // Removing a key also ends its suspension.
+      if (m.to) b.suspended.delete(m.key);
       if (lane.segments.length === 0 && m.from) b.change(lane, 0, 'owned', m.from);
       if (lane.segments.length === 0 && removed.length === 1 && !b.added.has(m.key)) {
         // No record names the former owner, but it can only be this member.
@@ -196,11 +211,14 @@ function addCurrentState(
       .filter((m) => silent.has(m.member_id))
       .map((m) => [m.member_id, now - lastHeartbeatAge(m, sessionMs)]),
   );
+  const suspended = view.health?.suspended ?? [];
+  if (suspended.length === (view.health?.suspended_count ?? 0)) b.suspended.clear();
+  for (const s of suspended) b.suspended.add(s.key);
   for (const o of owners) {
     const lane = b.lane(o);
     const last = lane.segments.at(-1);
     if (!o.owner || o.state === 'held' || o.state === 'free') {
-      if (last?.kind !== 'unowned') b.change(lane, last ? now : 0, 'unowned', null);
+      b.change(lane, last ? now : 0, 'unowned', null);
       continue;
     }
     if (last?.kind === 'unrecorded') last.member = o.owner;

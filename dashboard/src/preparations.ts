@@ -14,7 +14,7 @@ export interface Preparation {
 /** Kinds of records that cannot cancel a planned move. */
 const KEEPS_PLANS = new Set([
   ...['moved', 'revoking', 'stable'],
-  ...['preparing', 'prepared', 'cold', 'standby_failed'],
+  ...['preparing', 'prepared', 'cold', 'postponed', 'standby_failed'],
 ]);
 
 export const movesOf = (m: MemberView) => (m.upcoming ?? []).filter((p) => !p.standby);

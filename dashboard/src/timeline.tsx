@@ -43,6 +43,7 @@ const KINDS: Record<Segment['kind'], string> = {
   revoking: 'being revoked from',
   silent: 'stalled: no heartbeat from',
   unowned: 'stalled: no owner',
+  suspended: 'suspended',
   unrecorded: 'owned; the owner is not recorded',
 };
 
@@ -178,7 +179,7 @@ class Painter {
       still ? 'alert-soft' : index === undefined ? 'line' : `member-${index % 7}`,
     );
     ctx.fillRect(...box);
-    if (s.kind !== 'owned' && s.kind !== 'unrecorded') {
+    if (still || s.kind === 'revoking') {
       ctx.fillStyle =
         s.kind === 'unowned'
           ? this.colour('alert')
@@ -187,10 +188,10 @@ class Painter {
             : this.dimHatch;
       ctx.fillRect(...box);
     }
-    if (s.kind !== 'owned' || width < 40) return;
+    if ((s.kind !== 'owned' && s.kind !== 'suspended') || width < 40) return;
     ctx.fillStyle = this.colour('ink');
     ctx.font = '12px system-ui, sans-serif';
-    ctx.fillText(this.shorten(s.member ?? '', width - 8), left + 5, y + 16);
+    ctx.fillText(this.shorten(s.member ?? s.kind, width - 8), left + 5, y + 16);
   }
 
   /** The beginning of a text that fits into a width. */

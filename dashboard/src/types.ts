@@ -61,7 +61,7 @@ export interface PreparationView {
   key?: string;
   standby: boolean;
   state: 'preparing' | 'prepared' | 'failed';
-  /** Until a move that waits for the member happens cold. */
+  /** Until the preparation of a move times out. */
   remaining_ms?: number;
 }
 
@@ -124,6 +124,41 @@ export interface GroupView {
   unplaced?: number;
   /** Null or absent in groups of other applications. */
   streams?: StreamsView | null;
+  /** Absent if there is nothing to report. */
+  health?: GroupHealth;
+}
+
+/** Each list has at most 1,000 entries. */
+export interface GroupHealth {
+  problem: string | null;
+  failing: number;
+  loading: number;
+  stalls: {
+    topic: string;
+    partition: number;
+    key?: string;
+    member_id: string;
+    /** Null while the partition is loading. */
+    error: string | null;
+    for_ms: number;
+  }[];
+  suspended_count: number;
+  suspended: {
+    key: string;
+    by: string | null;
+    reason: string;
+    at_ms: number;
+    until_ms: number | null;
+  }[];
+  postponed: { member_id: string; partitions: number; reason: string; retry_in_ms: number }[];
+  suspects?: {
+    crashes: number;
+    within_ms: number;
+    keys: string[];
+    keys_count: number;
+    strikes: number;
+    other_strikes: number;
+  };
 }
 
 export interface OwnerView {

@@ -1,7 +1,19 @@
 // Why a group is not stable, and until when at most. The sentences say the same as `baton group why`.
-import { KEYS_TOPIC, byTopic, count, duration, listPartitions, nounOf, plain } from './format.ts';
+import {
+  KEYS_LISTED,
+  KEYS_TOPIC,
+  byTopic,
+  count,
+  duration,
+  listPartitions,
+  nounOf,
+  plain,
+  suggest,
+  time,
+} from './format.ts';
 import { lastHeartbeatAge, silentMembers } from './ownership.ts';
 import type { GroupDetail } from './store.ts';
+import type { GroupHealth } from './types.ts';
 
 export interface Reason {
   text: string;
@@ -27,7 +39,7 @@ export function explain(detail: GroupDetail, now: number): Reason[] {
     reasons.push({
       text: `The group is quarantined, so nothing moves: ${plain(g.quarantined)}.`,
       then: 'Report this fault, then repair the group:',
-      command: `baton group repair ${g.group}`,
+      command: suggest('group repair', g.group),
     });
   }
   const left = (ms: number) => duration(Math.max(0, ms - age));
@@ -48,7 +60,7 @@ export function explain(detail: GroupDetail, now: number): Reason[] {
     const partitions = listPartitions(m.assigned);
     reasons.push({
       text: `${host(m.member_id)} has sent no heartbeat for ${duration(silence)}${partitions && `; it owns ${partitions}`}.`,
-      then: `If it stays silent, it is removed in ${left(m.session_remaining_ms)} and other members get its ${nounOf(m.assigned)}s.`,
+      then: `If it stays silent, it is removed in ${left(m.session_remaining_ms)} and other members get its ${nounOf(m.assigned)}s${g.paused_for_ms == null ? '' : ' after the pause'}.`,
     });
   }
   const isHeld = new Set(g.holds.map((h) => `${h.topic}:${h.partition}`));
@@ -80,9 +92,10 @@ export function explain(detail: GroupDetail, now: number): Reason[] {
       then: 'It is removed if it does not respond.',
     });
   }
-  if (g.keys && !g.members.some((m) => m.subscribed_topics.includes(KEYS_TOPIC))) {
+  const activeKeys = (g.keys ?? 0) - (g.health?.suspended_count ?? 0);
+  if (activeKeys > 0 && !g.members.some((m) => m.subscribed_topics.includes(KEYS_TOPIC))) {
     reasons.push({
-      text: `No member is working on the group’s ${count(g.keys, 'key')}.`,
+      text: `No member is working on the group’s ${count(activeKeys, 'key')}.`,
       then: 'Start workers with the “keys” option.',
     });
   }
@@ -101,6 +114,84 @@ export function explain(detail: GroupDetail, now: number): Reason[] {
     reasons.push({
       text: `${count(g.missing_topics.length, 'subscribed topic')} do not exist: ${g.missing_topics.join(', ')}.`,
       then: 'Create them, or correct the subscription.',
+    });
+  }
+  if (!g.health) return reasons;
+  reasons.push(...explainStalls(g.health, age));
+  if (reasons.length === 0 && g.health.problem && g.paused_for_ms == null) {
+    reasons.push({ text: 'The group needs attention:', then: `${plain(g.health.problem)}.` });
+  }
+  return [
+    ...reasons,
+    ...explainSuspects(g.group, g.health),
+    ...explainSuspensions(g.group, g.health),
+  ];
+}
+
+/** The number of errors, members or suspensions that are explained one by one. */
+const SHOWN_MAX = 5;
+
+function explainStalls(h: GroupHealth, age: number): Reason[] {
+  const lasting = h.stalls.filter((s) => s.error !== null || s.for_ms >= HAND_OVER_MS);
+  const byError = [...Map.groupBy(lasting, (s) => s.error)];
+  const stalls = byError.slice(0, SHOWN_MAX).map(([error, all]) => ({
+    text: `${error === null ? 'Loading' : 'Failing'} for ${duration(all[0]!.for_ms + age)}: ${listPartitions(byTopic(all))}.`,
+    then:
+      error === null
+        ? 'Work starts when “prepare” returns.'
+        : `Last error on ${all[0]!.member_id}: ${error}`,
+  }));
+  if (byError.length > SHOWN_MAX || h.failing + h.loading > h.stalls.length) {
+    stalls.push({ text: `In total, ${h.failing} are failing and ${h.loading} loading.`, then: '' });
+  }
+  const postponed = h.postponed.slice(0, SHOWN_MAX).map((p) => ({
+    text: `Postponed: ${count(p.partitions, 'move')} to ${p.member_id}, whose “prepare” failed.`,
+    then: `The current owners keep working. The next attempt ${p.retry_in_ms > age ? `starts in ${duration(p.retry_in_ms - age)}` : 'is running'}.`,
+    detail: p.reason,
+  }));
+  return [...stalls, ...postponed];
+}
+
+function explainSuspects(group: string, { suspects: s, suspended }: GroupHealth): Reason[] {
+  if (!s) return [];
+  const text = `${s.crashes} members have crashed in the last ${Math.ceil(s.within_ms / 60_000)} minutes.`;
+  const others = `no other key was on more than ${s.other_strikes}.`;
+  if (s.keys_count > 1) {
+    const names =
+      s.keys.slice(0, KEYS_LISTED).join(', ') + (s.keys_count > KEYS_LISTED ? ', …' : '');
+    return [
+      {
+        text,
+        then: `${s.keys_count} keys are tied, each on ${s.strikes} of them: ${names}; ${others}`,
+      },
+    ];
+  }
+  const key = s.keys[0]!;
+  const then = `${s.strikes} of them had the key ${key}; ${others}`;
+  if (suspended.some((k) => k.key === key && k.until_ms === null)) return [{ text, then }];
+  return [
+    {
+      text,
+      then: `${then} If it is the cause, suspend it:`,
+      command: suggest('keys suspend', group, key),
+    },
+  ];
+}
+
+function explainSuspensions(group: string, h: GroupHealth): Reason[] {
+  const reasons: Reason[] = h.suspended.slice(0, SHOWN_MAX).map((s) => {
+    const by = s.until_ms === null ? s.by : `Baton until ${time(s.until_ms)}`;
+    return {
+      text: `${s.key} was suspended at ${time(s.at_ms)}${by ? ` by ${by}` : ''}.`,
+      then: s.reason && `Reason: ${s.reason}`,
+      ...(h.suspended_count === 1 && { command: suggest('keys resume', group, s.key) }),
+    };
+  });
+  if (h.suspended_count > SHOWN_MAX) {
+    reasons.push({
+      text: `${count(h.suspended_count, 'key')} are suspended in total.`,
+      then: '',
+      command: suggest('keys list --suspended', group),
     });
   }
   return reasons;

@@ -1,6 +1,7 @@
 // Unit tests of the replay of a group's history. `npm test` compiles the sources to `build/` first.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { suggest } from '../build/format.js';
 import { buildEpisodes, buildLanes, foldLanes, pauses } from '../build/ownership.js';
 
 const SESSION = 15_000;
@@ -239,4 +240,26 @@ test('a preparation ends with its move, cold or cancelled, or lasts until now', 
     [0, 1],
     [4, 0],
   ]);
+});
+
+test('a suspended key is not stalled', () => {
+  const key = { topic: '@keys', partition: 0, key: 'acme' };
+  const records = [
+    { ...record(1_000, 'keys_suspended', null), keys: ['acme'] },
+    { ...record(1_100, 'moved', 'ann'), moved: [{ ...key, from: 'ann', to: null }] },
+    { ...record(8_000, 'keys_resumed', null), keys: ['acme'] },
+  ];
+  const free = [{ ...key, owner: null, state: 'free' }];
+  const stalls = (view, records) => [
+    ...pauses(buildLanes(view, free, records, SESSION, 9_000)[0], 9_000),
+  ];
+  assert.deepEqual(stalls(group(), records), [{ from: 8_000, to: 9_000 }]);
+  assert.deepEqual(
+    stalls({ ...group(), health: { suspended: [key], suspended_count: 1 } }, []),
+    [],
+  );
+});
+
+test('a suggested command quotes names', () => {
+  assert.equal(suggest('keys resume', '-g', "$(a)'s"), "baton keys resume -- -g '$(a)'\\''s'");
 });

@@ -151,7 +151,7 @@ function Ownership({ detail: d, lanes }: { detail: GroupDetail; lanes: Lane[] })
   }, [lanes, search]);
   const unowned = lanes.filter((l) => standsStill(l.segments.at(-1))).length;
   const noun = nounOf(lanes);
-  const label = `Owners of ${count(lanes.length, noun)} over time. Now ${unowned ? `${unowned} stalled` : 'all have an owner'}. Choose “Table” for the details.`;
+  const label = `Owners of ${count(lanes.length, noun)} over time. Now ${unowned ? `${unowned} stalled` : d.view.health?.suspended_count ? 'all that are not suspended have an owner' : 'all have an owner'}. Choose “Table” for the details.`;
   if (lanes.length === 0) return null;
   return (
     <section aria-labelledby="owners">
@@ -256,9 +256,13 @@ function Summary({ detail: d, lanes, total }: SummaryProps) {
     `${g.type === 'classic' ? (g.protocol ?? 'classic protocol') : g.assignor}`,
     `${g.type === 'classic' ? `generation ${g.generation}` : `epoch ${g.group_epoch}`}`,
   ];
+  const { failing = 0, loading = 0, suspended_count: suspended = 0 } = g.health ?? {};
+  const idle = Object.entries({ stalled: still, failing, loading, suspended })
+    .filter(([, n]) => n > 0)
+    .map(([state, n], i) => `${n}${i === 0 ? ` of ${count(lanes.length, noun)}` : ''} ${state}`);
   const headline =
-    still > 0
-      ? `${still} of ${count(lanes.length, noun)} stalled.`
+    idle.length > 0
+      ? `${idle.join(', ')}.`
       : lanes.length > 0
         ? `All ${count(lanes.length, noun)} have an owner.`
         : '';
@@ -273,7 +277,7 @@ function Summary({ detail: d, lanes, total }: SummaryProps) {
         {mayAdminister() && <Actions detail={d} />}
       </div>
       <p>
-        <strong class={still ? 'alert' : ''}>{headline}</strong>{' '}
+        <strong class={still || failing ? 'alert' : ''}>{headline}</strong>{' '}
         <strong class={total?.problem ? 'alert' : 'nowrap'}>{lagText(total)}</strong>{' '}
         <span class="dim">{facts.filter(Boolean).join(' · ')}</span>
       </p>
