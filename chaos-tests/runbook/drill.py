@@ -20,6 +20,7 @@ import credentials
 import process
 import recovery
 import resources
+import tenants
 from cluster import (
     BATON,
     PROGRAMS,
@@ -36,6 +37,7 @@ from page import SECTIONS, Operator
 
 Drill = Callable[[Operator], None]
 DRILLS: dict[str, tuple[str, Drill]] = credentials.DRILLS | process.DRILLS | resources.DRILLS
+DRILLS |= tenants.DRILLS
 DRILLS |= {section: ("new", function) for section, function in recovery.DRILLS.items()}
 # No correct version causes the first two. `cargo xtask soak upgrade` covers rollbacks.
 LEFT_OUT = {"BatonShardStopped", "BatonGroupQuarantined", "Roll back an upgrade"}
