@@ -77,6 +77,7 @@ pub async fn heartbeat<B: Backend>(
         hands_over: b.handing_over,
         prepared: convert::upcoming::reports(b.prepared),
         poll,
+        stalled: convert::health::reports(b.stalled),
         load: b.load.map(|report| convert::load::report(report).into()),
     };
     let request = Request {

@@ -124,6 +124,24 @@ pub struct HeartbeatRequest {
     /// The member's load. Send it every 10 s while `accepts` names `load`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load: Option<LoadReport>,
+    /// The member's partitions that it is not working on. While `accepts` names `stalled`, every
+    /// heartbeat lists them all. The server reads 100 entries and 10,000 partitions.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
+    pub stalled: Vec<StallReport>,
+}
+
+/// Partitions of one topic that are loading, or that are failing with the same error.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct StallReport {
+    /// Topic name.
+    pub topic: String,
+    /// Partition numbers.
+    pub partitions: Vec<i32>,
+    /// The last error, of which 256 bytes are kept. Absent while the partitions are loading.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
 }
 
 /// A partition that a member gives up.
@@ -210,6 +228,7 @@ pub enum RequestField {
     LeavingMs,
     GiveUp,
     Load,
+    Stalled,
     /// A field that this version does not know.
     #[serde(other)]
     Other,
