@@ -235,6 +235,24 @@ pub const BUGS: &[SeededBug] = &[
         found_by: Core(&["takeover"]),
     },
     SeededBug {
+        number: 216,
+        what: "a leader ignores reports of failing partitions",
+        rule: 47,
+        found_by: Core(&["reported"]),
+    },
+    SeededBug {
+        number: 217,
+        what: "a failed preparation moves a working partition",
+        rule: 47,
+        found_by: Core(&["worked-on"]),
+    },
+    SeededBug {
+        number: 218,
+        what: "the key that crashes its workers is never suspended",
+        rule: 47,
+        found_by: Core(&["worked-on"]),
+    },
+    SeededBug {
         number: 7,
         what: "a leader responds after its lease has ended",
         rule: 3,

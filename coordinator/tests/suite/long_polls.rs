@@ -109,7 +109,7 @@ fn canceled_long_poll_gets_no_response() {
 #[test]
 fn long_polls_end_together_and_less_than_a_tenth_early() {
     let (mut w, a, mut b) = two_stable_members(2);
-    for (wait_ms, step) in [(1, 1), (539, 1), (540, 45), (1_800, 90), (2_250, 180), (4_250, 180)] {
+    for (wait_ms, step) in [(1, 1), (299, 1), (300, 25), (900, 75), (1_800, 150), (4_250, 150)] {
         for _ in 0..20 {
             w.advance(37);
             w.renew(&mut b);

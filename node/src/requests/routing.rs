@@ -40,7 +40,7 @@ impl Inner {
         long_poll: Option<LongPoll>,
     ) -> Result<Response, RequestError> {
         let load = self.client_load(shard);
-        let start = self.now();
+        let (no, start) = (RaftGroup::of(shard), self.now());
         let Some(_waiting) = load.admit(&request.command, long_poll.is_some()).await else {
             return Err(RequestError::Unavailable {
                 reason: format!(
@@ -61,7 +61,7 @@ impl Inner {
             request.budget_ms =
                 Some(budget.map_or(left, |b| b.saturating_sub(now - start).min(left)));
             let wait = Duration::from_millis(left);
-            let leader = self.leader(RaftGroup::of(shard));
+            let leader = self.leader(no);
             let (outcome, answered) = match leader {
                 _ if left == 0 => {
                     (Outcome::NotExecuted("the request's deadline has passed".into()), true)
@@ -76,10 +76,10 @@ impl Inner {
                 Outcome::Done(Err(GroupError::Unavailable { reason })) => reason,
                 Outcome::Done(Err(e)) => return Err(RequestError::Group(e)),
                 Outcome::NotExecuted(_) if self.now() < retry_until => {
-                    if !self.hosts(RaftGroup::of(shard)) {
+                    if !self.hosts(no) {
                         self.status_wanted.notify_one();
                     }
-                    group = group.or_else(|| self.group(RaftGroup::of(shard)));
+                    group = group.or_else(|| self.group(no));
                     let changed = async {
                         match &group {
                             Some(group) => group.changed().await,
@@ -97,8 +97,7 @@ impl Inner {
             };
             return Err(RequestError::Unavailable {
                 reason,
-                leader_http: self
-                    .leader_to_retry(RaftGroup::of(shard), leader.filter(|_| !answered)),
+                leader_http: self.leader_to_retry(no, leader.filter(|_| !answered)),
                 retry_after_ms: load.ask_to_return(&request.command),
             });
         }

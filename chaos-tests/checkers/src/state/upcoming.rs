@@ -114,7 +114,8 @@ impl UpcomingChecker {
             for p in target.iter().filter(|p| m.profile.prepares && !before.targets(member, p)) {
                 let Some((o, owner)) = worker(before, p) else { continue };
                 let has_to_wait = self.in_use.get(id).is_some_and(|all| all.contains(&o.token))
-                    && owner.profile.max_partitions.is_none() && !self.failed.contains(&(o.member.clone(), p.clone()))
+                    && owner.profile.max_partitions.is_none()
+                    && !self.failed.contains(&(o.member.clone(), p.clone()))
                     && !m.upcoming.get(p).is_some_and(|x| x.has_ended());
                 if has_to_wait {
                     let text = format!("{id}: {p} moves from {}, which works on it", o.member);
