@@ -19,17 +19,7 @@ use baton_api_types::{
 use std::collections::{BTreeMap, BTreeSet};
 
 pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
-    // Without a quorum nobody can describe the group, but every node knows why.
-    let summary = group_list::read(api, &Filter::by_prefix(group))
-        .ok()
-        .and_then(|all| all.into_iter().find(|g| g.group == group));
-    let lacks_quorum =
-        summary.as_ref().is_some_and(|g| g.problem_code == Some(GroupProblemCode::NoQuorum));
-    let problem = summary.and_then(|g| g.problem).map(|problem| printable(&problem));
-    if let Some(problem) = problem.as_ref().filter(|_| lacks_quorum) {
-        let message = format!("{problem}. `baton cluster` says which nodes to start");
-        return Err(Failure { exit: Exit::NoQuorum, message });
-    }
+    let problem = listed_problem(api, group)?;
     let cluster: ClusterView = api.get("/v1/cluster")?;
     let outside = Outside::of(group, cluster.problems);
     let mut g: GroupView = match api.get(&path(group, "")) {
@@ -89,6 +79,22 @@ pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
         print(&texts.join("\n"));
     }
     Ok(exit)
+}
+
+/// Why the list of groups says that this one needs attention.
+fn listed_problem(api: &Api, group: &str) -> Result<Option<String>, Failure> {
+    // Without a quorum nobody can describe the group, but every node knows why.
+    let summary = group_list::read(api, &Filter::by_prefix(group))
+        .ok()
+        .and_then(|all| all.into_iter().find(|g| g.group == group));
+    let lacks_quorum =
+        summary.as_ref().is_some_and(|g| g.problem_code == Some(GroupProblemCode::NoQuorum));
+    let problem = summary.and_then(|g| g.problem).map(|problem| printable(&problem));
+    if let Some(problem) = problem.as_ref().filter(|_| lacks_quorum) {
+        let message = format!("{problem}. `baton cluster` says which nodes to start");
+        return Err(Failure { exit: Exit::NoQuorum, message });
+    }
+    Ok(problem)
 }
 
 /// The key in focus. Without a focus, all keys if some may be without an owner for long.

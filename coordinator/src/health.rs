@@ -10,13 +10,15 @@ pub use crashes::{Blame, Crashes};
 
 use crate::{
     command::{Heartbeat, StallView, error_line},
-    types::{ids::*, shared_map::SharedMap, state::*, statements::GIVEN_UP_MS},
+    types::{ids::*, shared_map::SharedMap, state::*, statements::GIVEN_UP_MS, upcoming::Upcoming},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
+/// A group whose last member has crashed needs attention for this time.
+pub const ABANDONED_MS: u64 = 86_400_000;
 /// A failure needs attention after this time. A single error is forgotten sooner.
 pub const FAILING_MS: Millis = 10_000;
 /// A failing partition that gets a new grant has recovered if its owner reports nothing for this long.
@@ -39,6 +41,9 @@ pub struct Health {
     /// When a failure that needed attention last ended.
     pub recovered_at: Option<Millis>,
     pub crashes: Arc<Crashes>,
+    /// After a crash: what each member was preparing when it was last heard from. A later target
+    /// may withdraw the request that has killed it.
+    pub preparing: SharedMap<MemberId, Upcoming>,
 }
 
 /// A partition that is loading or failing. A failure outlasts a change of the owner.
@@ -79,8 +84,11 @@ impl Health {
     }
 
     /// Whether a heartbeat that reports nothing changes nothing.
-    pub fn is_quiet(&self) -> bool {
-        self.stalls.is_empty() && self.newcomers.is_empty()
+    pub fn is_quiet(&self, now: Millis) -> bool {
+        self.stalls.is_empty()
+            && self.newcomers.is_empty()
+            && self.preparing.is_empty()
+            && !self.crashes.has_recent(1, now)
     }
 
     /// Notes a heartbeat of the current process of `m`. Returns whether a partition has just stalled.
@@ -88,6 +96,10 @@ impl Health {
         if self.newcomers.get(&h.member).is_some_and(|joined| now >= joined + PROBATION_MS) {
             self.newcomers.remove(&h.member);
         }
+        match self.crashes.has_recent(1, now) && !m.upcoming.is_empty() {
+            true => self.preparing.insert(h.member.clone(), Upcoming::clone(&m.upcoming)),
+            false => self.preparing.remove(&h.member),
+        };
         // A heartbeat says nothing about a grant that its sender did not know.
         let token = |p: &Partition| {
             m.assigned.get(p).filter(|x| x.granted_at <= h.assignment_revision).map(|x| x.token)
@@ -142,6 +154,7 @@ impl Health {
     pub fn follow(&mut self, g: &Group, changed: &BTreeSet<MemberId>) {
         for id in changed.iter().filter(|id| !g.members.contains_key(id)) {
             self.newcomers.remove(id);
+            self.preparing.remove(id);
         }
         self.stalls.retain(|p, _| g.topics.contains_key(&p.topic) && !g.members.is_empty());
         self.postponed

@@ -30,7 +30,9 @@ impl Crash {
         if m.is_kafka() || !m.stays() || m.epoch == STATIC_LEAVE_EPOCH {
             return None;
         }
-        let had = m.grants().map(|(p, ..)| p).chain(m.upcoming.iter().map(|(p, ..)| p));
+        let earlier = draft.context.health.and_then(|health| health.preparing.get(id));
+        let asked = m.upcoming.iter().chain(earlier.into_iter().flat_map(|x| x.iter()));
+        let had = m.grants().map(|(p, ..)| p).chain(asked.map(|(p, ..)| p));
         let keys = had.filter(|p| p.topic.is_keys() && g.is_assignable(p));
         let mut numbers: Vec<i32> = keys.map(|p| p.partition).collect();
         numbers.sort();

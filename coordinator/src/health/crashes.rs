@@ -47,7 +47,11 @@ pub struct Blame {
 impl Crashes {
     /// Whether new members are on probation. A single crash is no sign of a crash loop.
     pub fn are_recent(&self, now: Millis) -> bool {
-        self.times.iter().nth_back(1).is_some_and(|(at, _)| now < at + MEMORY_MS)
+        self.has_recent(2, now)
+    }
+
+    pub fn has_recent(&self, count: usize, now: Millis) -> bool {
+        self.times.iter().nth_back(count - 1).is_some_and(|(at, _)| now < at + MEMORY_MS)
     }
 
     /// Counts the crash of a member with these keys, once even if its removal is decided again.

@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Notes what a heartbeat reports when it arrives, and not again if it waits as a long poll.
 pub(super) fn note_report(l: &mut LeaderState, state: &ShardState, r: &Request, now: Now) {
     let Command::Heartbeat(h) = &r.command else { return };
-    let is_quiet = l.group(&r.group).health.as_ref().is_none_or(|health| health.is_quiet());
+    let is_quiet =
+        l.group(&r.group).health.as_ref().is_none_or(|health| health.is_quiet(now.mono_ms));
     if is_quiet && h.stalled.is_empty() && h.give_up.is_empty() {
         return;
     }

@@ -5,14 +5,13 @@ use crate::{raft_group::RaftGroup, replica::state_machine::SharedShard, state::i
 use baton_coordinator::{
     command::{GroupState, Stalls},
     decide::group_overview,
+    health::ABANDONED_MS,
     types::{ids::GroupId, state::Group},
 };
 use std::{cmp::Reverse, sync::Arc};
 
 /// Maximum number of groups that one metric of a node names: each of them is a time series.
 const NAMED_GROUPS_MAX: usize = 100;
-/// How long a group is named after its last member has crashed.
-const ABANDONED_MS: u64 = 86_400_000;
 
 /// Each state that a group can have, with its protocol.
 const STATES: [(&str, &str, GroupState); 8] = [

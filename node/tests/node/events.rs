@@ -145,6 +145,6 @@ async fn slow_readers_learn_that_they_missed_changes() {
         Event::Reset => panic!("the reader missed changes again"),
         _ => None,
     });
-    assert_eq!(record.await.kind, "removed");
+    assert_eq!(record.await.kind.as_str(), "removed");
     w.stop_all().await;
 }

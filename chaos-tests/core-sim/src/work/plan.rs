@@ -119,17 +119,21 @@ impl Plan {
                 events.push((during.start + 1_000 * r.range(1, 200), event));
             }
         }
+        // `range` shifts keys through all members, and one at its maximum has to make room by a cold
+        // move (`safety.md` 43).
+        let assignor = 1 + seed % 5;
+        let allows_maximum = trouble != Trouble::StoreDown || assignor != 2;
         let plan = Plan {
             during,
             events,
             keys,
-            assignor: 1 + seed % 5,
+            assignor,
             library: libraries[r.below(4) as usize],
             prepares,
             has_standbys: prepares && r.pct(40),
             is_static: r.pct(25),
             has_takeover: r.pct(40),
-            maximum: r.pct(30).then_some(keys.div_ceil(workers - 2) as u32),
+            maximum: (r.pct(30) && allows_maximum).then_some(keys.div_ceil(workers - 2) as u32),
             backs_off: false,
             ..Plan::plain(trouble, workers)
         };
@@ -142,7 +146,8 @@ impl Plan {
             Trouble::StoreDown => (2, 0),
             Trouble::FailingKeys(_) => (10, 0),
             Trouble::FailingWorker(_) => (20, 0),
-            Trouble::CrashLoop(_) => (10, 5),
+            // This includes a minute of suspension for a key that is wrongly blamed.
+            Trouble::CrashLoop(_) => (10, 9),
             _ => (20, 20),
         };
         moves * LOAD_MS + sessions * SESSION_MS

@@ -9,6 +9,7 @@ use crate::{
         streams,
         topics::{classic_subscriptions, missing_topics},
     },
+    health::ABANDONED_MS,
     types::{classic::ClassicGroup, ids::*, keys::keys_topic, state::*, topics::Metadata},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,8 +18,6 @@ use std::collections::{BTreeMap, BTreeSet};
 const REBALANCE_MS: u64 = 10_000;
 /// A group that has offsets but no members needs attention after this time.
 const EMPTY_MS: u64 = 600_000;
-/// A group whose last member has crashed needs attention for this time.
-const ABANDONED_MS: u64 = 86_400_000;
 
 /// What a list shows of one group, besides its state.
 #[derive(Clone, Debug, Default, PartialEq)]

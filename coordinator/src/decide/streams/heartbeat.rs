@@ -59,11 +59,8 @@ pub fn heartbeat(
     cause = cause.or(refresh(draft, group, topology)?);
     check_tasks(require_group(draft, group)?, id, h)?;
     if let Some(cause) = cause {
-        draft.bump_epoch(
-            if h.epoch == 0 { HistoryKind::Joined } else { HistoryKind::Changed },
-            cause,
-            Some(id),
-        );
+        let kind = if h.epoch == 0 { HistoryKind::Joined } else { HistoryKind::Changed };
+        draft.bump_epoch(kind, cause, Some(id));
     }
     follow_session_setting(draft, id, sender.session_ms);
     let mut memory = Memory::load(draft, is_new, was_empty);
