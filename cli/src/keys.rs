@@ -10,8 +10,8 @@ use crate::{
     text::{printable, suggest},
 };
 use baton_api_types::{
-    GroupView, KeyDetails, KeysChangeDetails, KeysChangeResponse, KeysPatch, KeysRequest, NewKey,
-    OwnerState,
+    GroupView, HistoryResponse, KeyDetails, KeysChangeDetails, KeysChangeResponse, KeysPatch,
+    KeysRequest, NewKey, OwnerState,
 };
 use baton_client::http::Method;
 use serde::Serialize;
@@ -176,6 +176,7 @@ fn suspend(
         parse(&api.call_slowly(Method::PATCH, &path(group, "/keys"), &patch)?)?;
     if wait {
         patch.suspend.iter().try_for_each(|name| wait_until_free(api, group, name))?;
+        warn_if_unconfirmed(api, group)?;
     }
     let text = match &changed.suspended[..] {
         [] => format!("no change, already suspended: {}", stalls::list_names(&patch.suspend)),
@@ -196,6 +197,18 @@ fn wait_until_free(api: &Api, group: &str, name: &str) -> Result<(), Failure> {
     }
     let history = suggest("group history", &[group]);
     Err(Failure::new(format!("{shown} was resumed or removed meanwhile; {history} shows by whom")))
+}
+
+/// A key also becomes free when the lease of a hung or frozen owner expires.
+fn warn_if_unconfirmed(api: &Api, group: &str) -> Result<(), Failure> {
+    let history: HistoryResponse = api.get(&path(group, "/history"))?;
+    let mut since = history.records.iter().rev().take_while(|r| r.kind != "keys_suspended");
+    let kinds = ["taken", "fenced", "expired", "takeover", "removed"];
+    if let Some(record) = since.find(|r| kinds.contains(&r.kind.as_str())) {
+        let cause = printable(&record.cause);
+        print_error(&format!("warning: a handler may still be running, without a lease: {cause}"));
+    }
+    Ok(())
 }
 
 fn resume(api: &Api, group: &str, names: Vec<String>) -> Result<Exit, Failure> {

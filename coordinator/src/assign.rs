@@ -28,7 +28,7 @@ pub mod weighted;
 
 pub use crate::types::config::ASSIGNOR_NAMES;
 pub use doubts::working_owner;
-pub use staging::{Planned, is_postponed};
+pub use staging::{Planned, can_wait, is_postponed};
 
 use crate::{
     types::ids::*,

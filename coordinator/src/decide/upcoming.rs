@@ -4,7 +4,7 @@
 //! A move changes only the target. Revocation and grant follow as after any other target.
 
 use crate::{
-    assign::{Planned, is_postponed},
+    assign::{Planned, can_wait, is_postponed},
     command::error_line,
     draft::{Draft, Effect},
     health::HealthChange,
@@ -152,9 +152,17 @@ pub fn expire_preparations(draft: &mut Draft, id: &MemberId, asked_at: Assignmen
     let is_late = |(_, x): &(&Partition, &Preparation)| {
         x.asked_at == asked_at && x.state == Readiness::Preparing
     };
-    let late: Vec<Partition> =
-        m.upcoming.moves.iter().filter(is_late).map(|(p, _)| p.clone()).collect();
-    let reason = format!("not prepared within {} ms", g.config.prepare_timeout.0);
+    let (checkup, timeout_ms) = (draft.checkup(), g.config.prepare_timeout.0);
+    let late = m.upcoming.moves.iter().filter(is_late).map(|(p, _)| p.clone());
+    let (waiting, late): (Vec<_>, Vec<_>) = late.partition(|p| can_wait(g, checkup.as_ref(), p));
+    let reason = format!("not prepared within {timeout_ms} ms");
+    // These calls keep running. Retries of one that hangs would fill all slots of the member.
+    if !waiting.is_empty() {
+        let reason = format!("{}: {reason}", g.labels(&waiting));
+        let timer = Timer::ExpirePreparation { member: id.clone(), asked_at };
+        draft.effects.push(Effect::NoteHealth(HealthChange::Postponed(id.clone(), reason, 0)));
+        draft.effects.push(Effect::Arm(timer, timeout_ms));
+    }
     record_failed(draft, id, late, &reason);
     move_prepared(draft, Some(id));
 }

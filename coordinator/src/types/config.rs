@@ -71,7 +71,7 @@ impl Default for MovePrice {
 /// The shortest `consumer.takeover.timeout.ms`. A live member needs this long to retry.
 const TAKEOVER_MIN_MS: u64 = 100;
 
-/// `consumer.prepare.timeout.ms`: a preparation that takes longer has failed.
+/// `consumer.prepare.timeout.ms`: a preparation that takes longer is overdue.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PrepareTimeout(pub u64);
 

@@ -113,3 +113,16 @@ fn group_is_abandoned_only_if_its_last_member_expires() {
         assert_eq!(w.records(0).any(|r| matches!(r, Record::Abandoned { .. })), !leaves);
     }
 }
+
+#[test]
+fn overdue_preparation_is_shown_but_not_restarted() {
+    let mut w = harness();
+    w.set_config(Setting::PrepareTimeout, Some(2_000));
+    let (mut w, mut a, mut b) = planned(w);
+    let asked = b.upcoming.clone();
+    (0..10).for_each(|_| renew(&mut w, &mut [&mut a, &mut b]));
+    let Ok(Response::Group(view)) = w.request(Command::Describe) else { panic!() };
+    assert_eq!((&b.upcoming, view.health.postponed[0].partitions), (&asked, 2));
+    prepare(&mut w, &mut [&mut a, &mut b]);
+    assert_eq!(b.member.owned.len(), 2);
+}

@@ -89,8 +89,6 @@ pub fn group_overview(g: &Group, image: &Metadata, times: OverviewTimes) -> Grou
     let (partitions, owned) = counts.unzip();
     let unowned = partitions.zip(owned).map(|(all, owned)| all.saturating_sub(owned));
     let problem = find_problem(g, image, unowned.unwrap_or(0), times);
-    let partitions =
-        partitions.map(|n| n + g.keys.as_ref().map_or(0, |t| t.suspended.len() as u64));
     GroupOverview { partitions, unowned, problem, is_streams: g.is_streams() }
 }
 
