@@ -114,7 +114,9 @@ fn successors<'a>(g: &'a GroupView, members: &[String]) -> Vec<&'a str> {
         let mut from = warm::upcoming(m, false)
             .filter(|x| x.state != PreparationState::Failed)
             .filter_map(|x| owners.get(&(&*x.topic, x.partition)));
-        from.any(|owner| members.iter().any(|member| member == owner))
+        let mut postponed = g.health.iter().flat_map(|health| &health.postponed);
+        !postponed.any(|moves| moves.member_id == m.member_id)
+            && from.any(|owner| members.iter().any(|member| member == owner))
     };
     g.members.iter().filter(succeeds).map(|m| m.member_id.as_str()).collect()
 }

@@ -43,7 +43,7 @@ pub struct GroupConfig {
     /// speeds up rebalances. 0: it is sent at once.
     #[serde(rename = "consumer.heartbeat.hold", default, skip_serializing_if = "Option::is_none")]
     pub heartbeat_hold: Option<u64>,
-    /// A preparation that takes longer has failed. A group also needs attention if an owner loads a
+    /// A preparation that takes longer is overdue. A group also needs attention if an owner loads a
     /// partition for longer.
     #[serde(
         rename = "consumer.prepare.timeout.ms",

@@ -44,7 +44,7 @@ mod tests {
     /// The drills check this too, but only `cargo xtask soak` runs them.
     #[test]
     fn the_drills_name_each_section_of_the_runbook() {
-        let modules = ["drill", "credentials", "process", "recovery", "resources"];
+        let modules = ["drill", "credentials", "process", "recovery", "resources", "tenants"];
         let drills = modules.map(|name| read(&format!("{}/{name}.py", super::FOLDER))).concat();
         let page = read("docs/operations/runbook.md");
         for section in page.lines().filter_map(|line| line.strip_prefix("## ")) {

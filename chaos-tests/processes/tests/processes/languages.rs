@@ -2,7 +2,7 @@
 //! a minute; `cargo xtask soak members` runs the same for an hour.
 
 use baton_process_tests::{
-    ProcessCluster,
+    GROUP, ProcessCluster,
     languages::{Fault, Fleet, Kind, missing},
 };
 use baton_testkit::eventually;
@@ -32,6 +32,9 @@ fn a_worker_that_does_not_catch_up_loses_an_update() {
     let options = ["--turn-ms", "10", "--prepare-ms", "500"];
     cluster.worker("first", &options);
     eventually("the first worker writes", || cluster.sink().writes > 0);
+    eventually("Baton knows that it has loaded everything", || {
+        cluster.ask("GET", &format!("/v1/groups/{GROUP}"), "")["health"].is_null()
+    });
     cluster.worker("careful", &options);
     eventually("a prepared state is outdated", || cluster.sink().outdated_reads > 0);
     assert_eq!(cluster.sink().violations, [""; 0]);
