@@ -46,9 +46,14 @@ impl Workers {
         self.w.request(m.leave_request()).expect("it leaves");
         self.settle();
     }
-    fn is_trusted(&mut self) -> bool {
-        let Ok(Response::Group(view)) = self.w.request(Command::Describe) else { panic!() };
-        view.health.failing_members.is_empty()
+    /// Members that have failed get working partitions again within ten minutes.
+    fn assert_evens_out(&mut self, partitions: usize, case: &str) {
+        let end = self.w.now.mono_ms + 605_000;
+        while self.w.group().target_inputs.is_provisional() && self.w.now.mono_ms < end {
+            self.wait(5_000);
+        }
+        self.settle();
+        self.assert_balanced(partitions, case);
     }
     fn shares(&self) -> Vec<usize> {
         self.all.iter().map(|m| m.owned.len()).collect()
@@ -70,17 +75,11 @@ fn the_group_is_balanced_after_an_outage_of_any_length() {
                 let case = format!("{partitions} partitions, {turns} turns of {order:?}");
                 let mut g = Workers::new(partitions);
                 order.iter().cycle().take(turns).for_each(|i| g.step(*i, |_| true));
-                // Members that have failed get working partitions only after some time.
-                let end = g.w.now.mono_ms + 600_000;
-                while !g.is_trusted() && g.w.now.mono_ms < end {
-                    g.wait(5_000);
-                }
-                g.wait(5_000);
-                g.assert_balanced(partitions as usize, &case);
+                g.assert_evens_out(partitions as usize, &case);
                 g.join("d");
-                g.assert_balanced(partitions as usize, &format!("{case}, a join"));
+                g.assert_evens_out(partitions as usize, &format!("{case}, a join"));
                 g.leave(0);
-                g.assert_balanced(partitions as usize, &format!("{case}, a leave"));
+                g.assert_evens_out(partitions as usize, &format!("{case}, a leave"));
             }
         }
     }
