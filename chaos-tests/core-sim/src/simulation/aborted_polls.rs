@@ -1,6 +1,7 @@
 //! Long polls whose connections close, and the check of the early removals that follow.
 
 use super::*;
+use baton_coordinator::records::{Batch, Record};
 
 /// Connections that close within this time close together.
 const TOGETHER_MS: Ms = 90;
@@ -58,10 +59,11 @@ impl Simulation {
 
     pub(super) fn note_contact(&mut self, n: usize, call: usize) {
         let c = &self.calls[call];
-        // A process that is no member yet is not known by its heartbeats.
-        let member = self.replicas.nodes[n].shard.group(&c.group);
+        // A leader watches only members, and only once their group has opted in (`safety.md` 44).
+        let group = self.replicas.nodes[n].shard.group(&c.group);
         if let (Some(i), Command::Heartbeat(h)) = (c.process, &c.command)
-            && member
+            && group
+                .filter(|g| g.config.takeover_timeout_ms > 0)
                 .and_then(|g| g.members.get(&h.member))
                 .is_some_and(|m| m.incarnation == h.incarnation)
         {
@@ -87,7 +89,8 @@ impl Simulation {
 
     /// A member is removed early only if its newest heartbeat was aborted one timeout ago, it is not
     /// static, and most members were not cut off with it.
-    pub(super) fn check_takeover(&self, n: usize, group: &GroupId, id: &MemberId) -> CheckResult {
+    pub(super) fn check_takeover(&self, n: usize, b: &Batch, id: &MemberId) -> CheckResult {
+        let group = &b.group;
         let Some(g) = self.replicas.nodes[n].shard.group(group) else { return Ok(()) };
         let aborted_at = |incarnation: Incarnation| {
             let i = self.processes.iter().position(|p| p.incarnation == incarnation)?;
@@ -97,6 +100,13 @@ impl Simulation {
                 .aborted_at
         };
         let Some(m) = g.members.get(id) else { return Ok(()) };
+        let earlier = b
+            .records
+            .iter()
+            .take_while(|r| !matches!(r, Record::Removed { member, .. } if member == id));
+        let is_new =
+            |r: &&Record| matches!(r, Record::Joined(j) if !g.members.contains_key(&j.member));
+        let members = g.members.len() + earlier.filter(is_new).count();
         let why = match aborted_at(m.incarnation) {
             _ if m.instance_id.is_some() => "it is static",
             None => "its newest heartbeat was not aborted",
@@ -105,7 +115,7 @@ impl Simulation {
             }
             Some(at) => {
                 let others = g.members.values().filter_map(|m| aborted_at(m.incarnation));
-                if 2 * others.filter(|t| t.abs_diff(at) <= TOGETHER_MS).count() <= g.members.len() {
+                if 2 * others.filter(|t| t.abs_diff(at) <= TOGETHER_MS).count() <= members {
                     return Ok(());
                 }
                 "most members were cut off with it"

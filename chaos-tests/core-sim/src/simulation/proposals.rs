@@ -144,7 +144,7 @@ impl Simulation {
                 if self.steady_member(&b.group, m).is_some() {
                     self.event_counts.hit("live member removed early");
                 }
-                self.check_takeover(n, &b.group, m)
+                self.check_takeover(n, b, m)
             }
             "expired" if h.cause.contains("sent no heartbeat for its session") => {
                 self.event_counts.hit("sessions expired");
