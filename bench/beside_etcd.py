@@ -77,7 +77,7 @@ async def measure_sessions(cluster: Cluster[C]) -> Column:
     def check_sessions() -> None:
         for session in sessions:
             if session.done():
-                raise RuntimeError(f"a session has ended: {session.exception()!r}")
+                raise RuntimeError(f"a session failed: {session.exception()!r}")
 
     try:
         while len(cluster.owners) < SESSIONS:

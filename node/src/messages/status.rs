@@ -55,7 +55,7 @@ pub struct NodeDetails {
     pub peer_address: String,
     /// The disk of the node is full.
     pub disk_full: bool,
-    /// Groups of the shards that the node leads, with partitions that stand still because their
+    /// Groups of the shards that the node leads, with partitions that are stalled because their
     /// members are silent. Only the leader knows them.
     pub silent_groups: BTreeMap<GroupId, Silence>,
     /// Unix time since which the node runs a version with its newest feature level.
