@@ -4,6 +4,7 @@
 //! # name    role    groups             credential
 //! alice     admin   *                  sha256:2c26b4…
 //! billing   member  billing-,invoices  sha256:fcde2b…
+//! oncall    admin   only:billing-      sha256:7d865e…
 //! exporter  read    *                  certificate
 //! shop      member  shop-              kafka
 //! ```
@@ -19,7 +20,7 @@ use crate::{
     tls::NO_DNS_NAME,
 };
 use sha2::{Digest, Sha256};
-use std::{fmt, path::PathBuf, str::FromStr, sync::Arc};
+use std::{collections::BTreeSet, fmt, path::PathBuf, str::FromStr, sync::Arc};
 use subtle::ConstantTimeEq;
 
 /// What a principal may do. Each role includes the previous ones.
@@ -56,12 +57,20 @@ impl FromStr for Role {
     }
 }
 
-/// The groups that a principal may join.
+/// The groups that a member may join, or to which another role is limited.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Groups {
     All,
     /// Groups whose id starts with one of these texts.
     Prefixes(Vec<String>),
+}
+impl Groups {
+    pub fn contains(&self, group: &str) -> bool {
+        match self {
+            Groups::All => true,
+            Groups::Prefixes(prefixes) => prefixes.iter().any(|p| group.starts_with(p)),
+        }
+    }
 }
 impl fmt::Display for Groups {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -97,6 +106,8 @@ pub struct Principal {
     pub name: String,
     pub role: Role,
     pub groups: Groups,
+    /// `groups` limits the role `read` or `admin`. Lines that earlier versions wrote do not.
+    is_limited: bool,
 }
 
 impl Principal {
@@ -108,24 +119,30 @@ impl Principal {
                 "{name:?} is not a valid principal name; use 1 to 64 letters, digits, - _ . or @"
             ));
         }
-        Ok(Principal { name: name.into(), role, groups })
+        let is_limited = role != Role::Member && groups != Groups::All;
+        Ok(Principal { name: name.into(), role, groups, is_limited })
     }
 
-    /// Checks the role, and for the role `member` the group. The error says what is missing.
+    /// The groups that the principal may read.
+    pub fn visible_groups(&self) -> &Groups {
+        if self.is_limited { &self.groups } else { &Groups::All }
+    }
+
+    /// Checks the role for one group, or with None for all. The error says what is missing.
     pub fn check(&self, needed: Role, group: Option<&str>) -> Result<(), String> {
         if self.role < needed {
             let Principal { name, role, .. } = self;
             return Err(format!("{name} has the role {role}; this request needs {needed}"));
         }
-        match &self.groups {
-            Groups::Prefixes(prefixes)
-                if needed == Role::Member
-                    && self.role == Role::Member
-                    && !prefixes.iter().any(|p| group.is_some_and(|g| g.starts_with(p))) =>
-            {
-                Err(format!("{} may join only groups that start with {}", self.name, self.groups))
-            }
-            _ => Ok(()),
+        let Principal { name, role, groups, is_limited } = self;
+        if group.map_or(*groups == Groups::All, |group| groups.contains(group)) {
+            Ok(())
+        } else if *is_limited {
+            Err(format!("{name} is limited to groups that start with {groups}"))
+        } else if needed == Role::Member && *role == Role::Member {
+            Err(format!("{name} may join only groups that start with {groups}"))
+        } else {
+            Ok(())
         }
     }
 
@@ -139,6 +156,8 @@ impl Principal {
 }
 
 const EVERYONE: &str = "*";
+/// Precedes the groups of a limited principal.
+const ONLY: &str = "only:";
 
 #[derive(Debug)]
 enum Credential {
@@ -198,6 +217,10 @@ impl Authenticator {
             if principals.is_empty() && previous.is_some_and(|p| !p.is_empty()) {
                 return Err(no_principal(&name));
             }
+            // The caller reports those of the first content.
+            for warning in ignored_prefixes(&principals).filter(|_| previous.is_some()) {
+                tracing::warn!("{name}: {warning}");
+            }
             Ok(principals)
         };
         Reloaded::open(vec![file.clone()], parse)
@@ -208,6 +231,19 @@ impl Authenticator {
     pub fn check(&self) -> Result<(), FileError> {
         let name = self.file.display().to_string();
         if self.principals.get().is_empty() { Err(no_principal(&name)) } else { Ok(()) }
+    }
+
+    /// Describes each line whose prefixes have no effect.
+    pub fn warnings(&self) -> Vec<String> {
+        let file = self.file.display();
+        ignored_prefixes(&self.principals.get()).map(|text| format!("{file}: {text}")).collect()
+    }
+
+    /// A hash of the principals in use. It ignores comments, spacing and the order of lines.
+    pub fn digest(&self) -> u64 {
+        let principals = self.principals.get();
+        let lines: BTreeSet<String> = principals.iter().map(|(p, c)| format_line(p, c)).collect();
+        half_hash(String::from_iter(lines).as_bytes())
     }
 
     /// Reads the file again. Returns it if its content is refused.
@@ -231,9 +267,10 @@ impl Authenticator {
             principals.iter().find(|(p, c)| is_valid(p, c)).map(|(p, _)| p.clone())
         };
         if let Some(token) = token {
-            let hash = token_hash(token);
-            return find(&|_, credential| {
-                matches!(credential, Credential::Token(h) if bool::from(h.ct_eq(&hash)))
+            let (unlimited, limited) = (token_hash(token, false), token_hash(token, true));
+            return find(&|principal, credential| {
+                let hash = if principal.is_limited { &limited } else { &unlimited };
+                matches!(credential, Credential::Token(h) if bool::from(h.ct_eq(hash)))
             })
             .ok_or(AuthenticationError::Token);
         }
@@ -271,8 +308,11 @@ fn half_hash(bytes: &[u8]) -> u64 {
     u64::from_be_bytes(*hash.first_chunk().expect("a hash has 32 bytes"))
 }
 
-fn token_hash(token: &str) -> [u8; 32] {
-    Sha256::digest(token.as_bytes()).into()
+/// Baton 0.3 ignores the limit of a token, so it must not recognize the token either. It hashes
+/// only text, which cannot start with the byte 0xff.
+fn token_hash(token: &str, is_limited: bool) -> [u8; 32] {
+    let marker: &[u8] = if is_limited { &[0xff] } else { &[] };
+    Sha256::new_with_prefix(marker).chain_update(token).finalize().into()
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -288,8 +328,30 @@ pub fn new_token() -> Result<String, getrandom::Error> {
 
 /// The line of the principals file for a principal with this token. It contains only the hash.
 pub fn principal_line(principal: &Principal, token: &str) -> String {
-    let Principal { name, role, groups } = principal;
-    format!("{name} {role} {groups} sha256:{}\n", hex(&token_hash(token)))
+    format_line(principal, &Credential::Token(token_hash(token, principal.is_limited)))
+}
+
+fn format_line(principal: &Principal, credential: &Credential) -> String {
+    let Principal { name, role, groups, is_limited } = principal;
+    let credential = match credential {
+        Credential::Token(hash) => format!("sha256:{}", hex(hash)),
+        Credential::Certificate => "certificate".into(),
+        Credential::Kafka => "kafka".into(),
+    };
+    format!("{name} {role} {}{groups} {credential}\n", if *is_limited { ONLY } else { "" })
+}
+
+fn ignored_prefixes(principals: &Principals) -> impl Iterator<Item = String> {
+    let is_ignored = |p: &&Principal| p.role != Role::Member && p.groups != *p.visible_groups();
+    principals.iter().map(|(p, _)| &**p).filter(is_ignored).map(|p| {
+        format!(
+            "{} has the role {} for all groups, and {:?} is ignored. To limit it, replace the line \
+             with a token from `baton token create --groups`; otherwise write *",
+            p.name,
+            p.role,
+            p.groups.to_string()
+        )
+    })
 }
 
 fn parse(text: &str) -> Result<Principals, String> {
@@ -308,7 +370,9 @@ fn parse_line(line: &str) -> Result<(Arc<Principal>, Credential), String> {
     let [name, role, groups, credential] = fields[..] else {
         return Err("expected: name role groups credential".into());
     };
-    let (role, groups) = (role.parse()?, groups.parse()?);
+    let role = role.parse()?;
+    let limit = groups.strip_prefix(ONLY).filter(|_| role != Role::Member);
+    let (groups, is_limited) = (limit.unwrap_or(groups).parse()?, limit.is_some());
     let credential = match credential.strip_prefix("sha256:") {
         Some(hash) => Credential::Token(
             parse_hash(hash).ok_or("a hash has 64 hexadecimal digits after sha256:")?,
@@ -318,8 +382,13 @@ fn parse_line(line: &str) -> Result<(Arc<Principal>, Credential), String> {
         None => return Err("the credential must be sha256:HASH, certificate or kafka".into()),
     };
     let principal = match credential {
-        Credential::Kafka if name == EVERYONE => Principal { name: name.into(), role, groups },
-        _ => Principal::new(name, role, groups)?,
+        Credential::Certificate | Credential::Kafka if is_limited => {
+            return Err(format!("{ONLY} requires a token from `baton token create --groups`"));
+        }
+        Credential::Kafka if name == EVERYONE => {
+            Principal { name: name.into(), role, groups, is_limited }
+        }
+        _ => Principal { is_limited, ..Principal::new(name, role, groups)? },
     };
     Ok((Arc::new(principal), credential))
 }
@@ -336,88 +405,4 @@ fn parse_hash(hex: &str) -> Option<[u8; 32]> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn principal(role: Role, groups: &str) -> Principal {
-        Principal::new("ann", role, groups.parse().expect("groups")).expect("a principal")
-    }
-
-    #[test]
-    fn roles_include_the_previous_ones_and_members_have_their_groups() {
-        let member = principal(Role::Member, "billing-,invoices");
-        assert_eq!(member.check(Role::Read, Some("other")), Ok(()));
-        assert_eq!(member.check(Role::Member, Some("billing-1")), Ok(()));
-        assert_eq!(member.check(Role::Member, Some("invoices")), Ok(()));
-        assert!(member.check(Role::Member, Some("billing")).is_err());
-        assert!(member.check(Role::Admin, Some("billing-1")).is_err());
-        assert!(principal(Role::Read, "*").check(Role::Member, Some("x")).is_err());
-        assert_eq!(principal(Role::Admin, "x").check(Role::Member, Some("billing-1")), Ok(()));
-    }
-
-    #[test]
-    fn the_file_contains_hashes_and_is_read_again() {
-        let path = std::env::temp_dir().join(format!("baton-principals-{}", std::process::id()));
-        let token = new_token().expect("random bytes");
-        let line = principal_line(&principal(Role::Admin, "*"), &token);
-        assert!(!line.contains(&token));
-        let others = "bob read * certificate # until May\nshop member shop- kafka\n";
-        std::fs::write(&path, format!("# comment\n\n{line}{others}")).expect("write");
-        let file = Authenticator::open(path.clone()).expect("a valid file");
-        let name = |token, certificate: &[&str]| {
-            let names: Vec<String> = certificate.iter().map(|n| n.to_string()).collect();
-            file.authenticate(token, &names).map(|p| p.name.clone())
-        };
-        assert_eq!(name(Some(&token), &[]), Ok("ann".into()));
-        assert_eq!(name(None, &["x", "bob"]), Ok("bob".into()));
-        assert_eq!(name(None, &["ann"]), Err(AuthenticationError::Certificate));
-        assert_eq!(name(None, &["shop"]), Err(AuthenticationError::Certificate));
-        assert_eq!(file.kafka_client(Some("shop")).map(|p| p.role), Some(Role::Member));
-        assert_eq!(file.kafka_client(Some("ann")), None, "a token is not valid for Kafka");
-        assert_eq!(file.kafka_client(None), None);
-        assert_eq!(name(Some("baton_1"), &["bob"]), Err(AuthenticationError::Token));
-        assert_eq!(name(None, &[]), Err(AuthenticationError::Missing));
-        assert_eq!(name(None, &[""]), Err(AuthenticationError::NoDnsName));
-
-        std::fs::write(&path, "ann admin\n").expect("write");
-        file.reload();
-        assert_eq!(name(Some(&token), &[]), Ok("ann".into()), "the last valid content stays");
-        for empty in ["", "\n", "# nobody\r# at all\r"] {
-            std::fs::write(&path, empty).expect("write");
-            file.reload();
-            assert_eq!(name(Some(&token), &[]), Ok("ann".into()), "{empty:?} locks nobody out");
-        }
-        std::fs::write(&path, "* read * kafka\nshop member * kafka\n").expect("write");
-        file.reload();
-        let role = |name| file.kafka_client(name).map(|p| p.role);
-        assert_eq!([role(Some("shop")), role(Some("ann"))], [Some(Role::Member), Some(Role::Read)]);
-        assert_eq!(role(None), Some(Role::Read));
-        assert_eq!(name(Some(&token), &[]), Err(AuthenticationError::Token));
-        std::fs::remove_file(&path).expect("remove");
-    }
-
-    #[test]
-    fn errors_name_the_line_but_not_its_content() {
-        let secret = "baton_0123";
-        for bad in [
-            "ann admin * baton_0123",
-            "baton_0123",
-            "ann king * certificate",
-            "ann read a* certificate",
-            "* read * certificate",
-        ] {
-            let error = parse(&format!("# first\n{bad}")).expect_err(bad);
-            assert!(error.starts_with("line 2: ") && !error.contains(secret), "{error}");
-        }
-    }
-
-    #[test]
-    fn incarnations_of_two_principals_differ_in_the_first_half() {
-        let bind = |name: &str, i| {
-            Principal::new(name, Role::Member, Groups::All).expect("valid").bind_incarnation(i)
-        };
-        assert_eq!(bind("a", 1) >> 64, bind("a", 2) >> 64);
-        assert_ne!(bind("a", 1), bind("a", 2));
-        assert_ne!(bind("a", 1) >> 64, bind("b", 1) >> 64);
-    }
-}
+mod tests;

@@ -167,7 +167,7 @@ pub struct NewToken {
     /// read, member or admin; each role includes the previous ones
     #[arg(long)]
     role: Role,
-    /// Groups that a member may join: group id prefixes, or * for all
+    /// Limit the token to groups with these prefixes; a member can still read all groups
     #[arg(long, value_name = "PREFIX,...", default_value = "*")]
     groups: Groups,
     /// The file that the nodes read with --principals
@@ -180,8 +180,12 @@ pub struct NewToken {
 pub fn token(TokenCommand::Create(new): TokenCommand) -> Result<ExitCode> {
     let principal = Principal::new(&new.name, new.role, new.groups).map_err(anyhow::Error::msg)?;
     let token = create_token(&principal, &new.file)?;
+    let limit = match &principal.groups {
+        Groups::All => String::new(),
+        prefixes => format!(" for groups that start with {prefixes}"),
+    };
     baton_cli::print_note(&format!(
-        "{} has the role {}. The nodes accept this token within {} s of a change to {}. It will \
+        "{} has the role {}{limit}. The nodes accept this token within {} s of a change to {}. It will \
          not be shown again.",
         principal.name,
         principal.role,

@@ -1,0 +1,124 @@
+use super::*;
+
+fn principal(role: Role, groups: &str) -> Principal {
+    Principal::new("ann", role, groups.parse().expect("groups")).expect("a principal")
+}
+
+#[test]
+fn roles_include_the_previous_ones_and_members_have_their_groups() {
+    let member = principal(Role::Member, "billing-,invoices");
+    assert_eq!(member.check(Role::Read, Some("other")), Ok(()));
+    assert_eq!(member.check(Role::Member, Some("billing-1")), Ok(()));
+    assert_eq!(member.check(Role::Member, Some("invoices")), Ok(()));
+    assert!(member.check(Role::Member, Some("billing")).is_err());
+    assert!(member.check(Role::Admin, Some("billing-1")).is_err());
+    assert!(principal(Role::Read, "*").check(Role::Member, Some("x")).is_err());
+}
+
+fn open(text: &str) -> Authenticator {
+    let path = std::env::temp_dir().join(new_token().expect("random bytes"));
+    std::fs::write(&path, text).expect("write");
+    let file = Authenticator::open(path.clone()).expect("a valid file");
+    std::fs::remove_file(path).expect("remove");
+    file
+}
+
+#[test]
+fn a_limited_token_is_invalid_without_its_limit() {
+    for role in [Role::Read, Role::Admin] {
+        let line = principal_line(&principal(role, "shop-"), "secret");
+        let ann = open(&line).authenticate(Some("secret"), &[]).expect("a valid token");
+        let allowed = [Some("shop-1"), Some("shop"), None].map(|g| ann.check(role, g).is_ok());
+        assert_eq!((allowed, open(&line).warnings().len()), ([true, false, false], 0));
+        // This is how Baton 0.3 reads the line.
+        let unlimited = open(&line.replace(ONLY, ""));
+        assert_eq!(unlimited.authenticate(Some("secret"), &[]), Err(AuthenticationError::Token));
+    }
+}
+
+#[test]
+fn lines_of_earlier_versions_keep_their_access_and_get_a_warning() {
+    let hash = hex(&Sha256::digest("secret"));
+    let others = "bob read a certificate\ncy admin b kafka\ndi member c kafka\ned read * kafka";
+    let file = open(&format!("ann admin shop- sha256:{hash}\n{others}"));
+    let ann = file.authenticate(Some("secret"), &[]).expect("a valid token");
+    assert_eq!(ann.check(Role::Admin, None), Ok(()));
+    assert_eq!(file.warnings().len(), 3, "{:?}", file.warnings());
+}
+
+#[test]
+fn the_digest_changes_only_with_the_access() {
+    let digest = open("a read * kafka\nb member x kafka").digest();
+    assert_eq!(open("# new\r\nb  member x kafka\r\na read * kafka\r\n").digest(), digest);
+    for other in ["", "c member x kafka", "b admin x kafka", "b member y kafka"] {
+        assert_ne!(open(&format!("a read * kafka\n{other}")).digest(), digest, "{other}");
+    }
+}
+
+#[test]
+fn the_file_contains_hashes_and_is_read_again() {
+    let path = std::env::temp_dir().join(format!("baton-principals-{}", std::process::id()));
+    let token = new_token().expect("random bytes");
+    let line = principal_line(&principal(Role::Admin, "*"), &token);
+    assert!(!line.contains(&token));
+    let others = "bob read * certificate # until May\nshop member shop- kafka\n";
+    std::fs::write(&path, format!("# comment\n\n{line}{others}")).expect("write");
+    let file = Authenticator::open(path.clone()).expect("a valid file");
+    let name = |token, certificate: &[&str]| {
+        let names: Vec<String> = certificate.iter().map(|n| n.to_string()).collect();
+        file.authenticate(token, &names).map(|p| p.name.clone())
+    };
+    assert_eq!(name(Some(&token), &[]), Ok("ann".into()));
+    assert_eq!(name(None, &["x", "bob"]), Ok("bob".into()));
+    assert_eq!(name(None, &["ann"]), Err(AuthenticationError::Certificate));
+    assert_eq!(name(None, &["shop"]), Err(AuthenticationError::Certificate));
+    assert_eq!(file.kafka_client(Some("shop")).map(|p| p.role), Some(Role::Member));
+    assert_eq!(file.kafka_client(Some("ann")), None, "a token is not valid for Kafka");
+    assert_eq!(file.kafka_client(None), None);
+    assert_eq!(name(Some("baton_1"), &["bob"]), Err(AuthenticationError::Token));
+    assert_eq!(name(None, &[]), Err(AuthenticationError::Missing));
+    assert_eq!(name(None, &[""]), Err(AuthenticationError::NoDnsName));
+
+    std::fs::write(&path, "ann admin\n").expect("write");
+    file.reload();
+    assert_eq!(name(Some(&token), &[]), Ok("ann".into()), "the last valid content stays");
+    for empty in ["", "\n", "# nobody\r# at all\r"] {
+        std::fs::write(&path, empty).expect("write");
+        file.reload();
+        assert_eq!(name(Some(&token), &[]), Ok("ann".into()), "{empty:?} locks nobody out");
+    }
+    std::fs::write(&path, "* read * kafka\nshop member * kafka\n").expect("write");
+    file.reload();
+    let role = |name| file.kafka_client(name).map(|p| p.role);
+    assert_eq!([role(Some("shop")), role(Some("ann"))], [Some(Role::Member), Some(Role::Read)]);
+    assert_eq!(role(None), Some(Role::Read));
+    assert_eq!(name(Some(&token), &[]), Err(AuthenticationError::Token));
+    std::fs::remove_file(&path).expect("remove");
+}
+
+#[test]
+fn errors_name_the_line_but_not_its_content() {
+    let secret = "baton_0123";
+    for bad in [
+        "ann admin * baton_0123",
+        "baton_0123",
+        "ann king * certificate",
+        "ann read a* certificate",
+        "* read * certificate",
+        "ann admin only:a certificate",
+        "* admin only:a kafka",
+    ] {
+        let error = parse(&format!("# first\n{bad}")).expect_err(bad);
+        assert!(error.starts_with("line 2: ") && !error.contains(secret), "{error}");
+    }
+}
+
+#[test]
+fn incarnations_of_two_principals_differ_in_the_first_half() {
+    let bind = |name: &str, i| {
+        Principal::new(name, Role::Member, Groups::All).expect("valid").bind_incarnation(i)
+    };
+    assert_eq!(bind("a", 1) >> 64, bind("a", 2) >> 64);
+    assert_ne!(bind("a", 1), bind("a", 2));
+    assert_ne!(bind("a", 1) >> 64, bind("b", 1) >> 64);
+}
