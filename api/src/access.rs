@@ -4,7 +4,7 @@
 //! needs `read` for GET and `admin` for everything else, so it is never too open.
 
 use crate::{
-    caller::{Caller, Connection},
+    caller::{Audit, Caller, Connection},
     error::ApiError,
     operations,
 };
@@ -30,16 +30,21 @@ fn needed_role(method: &Method, route: &str) -> Option<Role> {
     operations::find(method, route).map_or(Some(default), |operation| operation.role)
 }
 
-/// A request of an administrator, for the audit log.
-pub(crate) struct Administration {
-    caller: Caller,
-    action: String,
-}
-impl Administration {
-    pub fn finished(self, status: axum::http::StatusCode) {
-        self.caller.audit(&self.action, status.as_str());
-    }
-}
+/// Reads that every principal may send, even one that is limited to some groups. Their responses
+/// name no group, or their handlers leave out those that the caller may not see.
+const SHARED_READS: [&str; 11] = [
+    "/v1/groups",
+    "/v1/keys",
+    "/v1/lag",
+    "/v1/events",
+    "/v1/topics",
+    "/v1/topics/{topic}",
+    "/v1/topics/{topic}/status",
+    "/v1/topics/{topic}/layout",
+    "/v1/cluster",
+    "/v1/whoami",
+    "/openapi.json",
+];
 
 /// What a request was allowed with, so that it can be checked again.
 #[derive(Clone)]
@@ -49,6 +54,9 @@ pub(crate) struct Permit {
     certificate_names: Arc<[String]>,
     role: Role,
     group: Option<GroupId>,
+    is_shared_read: bool,
+    /// The principal when the request arrived.
+    first: Option<Arc<Principal>>,
 }
 
 impl Permit {
@@ -60,7 +68,12 @@ impl Permit {
     }
 
     fn check(&self, principal: &Principal) -> Result<(), ApiError> {
-        let allowed = principal.check(self.role, self.group.as_ref().map(|g| g.as_str()));
+        let has_same_groups = |p: &Arc<Principal>| p.visible_groups() == principal.visible_groups();
+        let allowed = match self.is_shared_read {
+            true if self.first.as_ref().is_none_or(has_same_groups) => Ok(()),
+            true => Err(format!("the groups of {} have changed", principal.name)),
+            false => principal.check(self.role, self.group.as_ref().map(|g| g.as_str())),
+        };
         allowed.map_err(|why| ApiError::new(code::FORBIDDEN, why))
     }
 
@@ -73,7 +86,7 @@ impl Permit {
 /// What follows from allowing a request.
 #[derive(Default)]
 pub(crate) struct Allowed {
-    pub administration: Option<Administration>,
+    pub audit: Option<Audit>,
     /// Only for reads and heartbeats, which can stay open. Other requests finish: a refusal would
     /// hide that they have had an effect.
     pub permit: Option<Permit>,
@@ -99,24 +112,27 @@ pub(crate) fn authorize(
         certificate_names: connection.certificate_names,
         role,
         group: group_in(path),
+        is_shared_read: role == Role::Read && SHARED_READS.contains(&route),
+        first: None,
     });
     let principal = permit.as_ref().map(Permit::authenticate).transpose()?;
     let caller = Caller { principal, address: connection.address };
-    let administration = (role == Role::Admin).then(|| {
+    let audit = (role == Role::Admin).then(|| {
         let target = request.uri().path_and_query().map_or(path, |p| p.as_str());
-        Administration { caller: caller.clone(), action: format!("{} {target}", request.method()) }
+        caller.audit(format!("{} {target}", request.method()))
     });
     if let Some((permit, principal)) = permit.as_ref().zip(caller.principal.as_ref())
         && let Err(error) = permit.check(principal)
     {
-        if let Some(a) = administration {
-            a.finished(axum::http::StatusCode::FORBIDDEN);
+        if let Some(audit) = audit {
+            audit.finish(axum::http::StatusCode::FORBIDDEN.as_str());
         }
         return Err(error);
     }
     let can_stay_open = request.method() == Method::GET || route == operations::HEARTBEAT.path;
+    let permit = permit.map(|permit| Permit { first: caller.principal.clone(), ..permit });
     request.extensions_mut().insert(caller);
-    Ok(Allowed { administration, permit: permit.filter(|_| can_stay_open) })
+    Ok(Allowed { audit, permit: permit.filter(|_| can_stay_open) })
 }
 
 /// The group id in a path, if it has one.

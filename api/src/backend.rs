@@ -1,6 +1,6 @@
 //! The interface between the HTTP server and a node. `node.rs` implements it; tests use a fake.
 
-use baton_api_types::{ClusterView, Outage};
+use baton_api_types::{ClusterView, GroupClients, Outage};
 use baton_coordinator::{
     command::{GroupError, GroupState, HistoryRecord, Request, Response},
     routes::Routes,
@@ -9,7 +9,8 @@ use baton_coordinator::{
     types::topics::{MetaCommand, MetaError, Metadata},
 };
 use baton_node::{
-    GroupLag, GroupTotals, NodeChange, NodeChangeStatus, OnAbort, RoutesQuery, TopicOffsets,
+    FoundKeys, GroupLag, GroupTotals, KeySearch, NodeChange, NodeChangeStatus, OnAbort,
+    RoutesQuery, TopicOffsets,
 };
 use futures_util::Stream;
 use prometheus_client::registry::Registry;
@@ -42,6 +43,8 @@ pub trait Backend: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<ShardState, BackendError>> + Send;
     /// All groups, in any order.
     fn list_groups(&self) -> impl Future<Output = Result<GroupList, BackendError>> + Send;
+    /// Finds keys in all groups.
+    fn search_keys(&self, search: KeySearch) -> impl Future<Output = FoundKeys> + Send;
     /// The offsets of a Kafka group, read now. None: Baton stores the group's offsets.
     fn group_lag(
         &self,
@@ -129,6 +132,7 @@ pub struct GroupItem {
     pub classic: bool,
     /// What the members of a classic group say; `streams` for a Kafka Streams application.
     pub protocol_type: Option<String>,
+    pub clients: Option<GroupClients>,
     pub state: GroupState,
     pub members: u64,
     pub revision: u64,

@@ -2,10 +2,10 @@
 
 use crate::error::ApiError;
 use axum::{extract::FromRequestParts, http::request::Parts};
-use baton_api_types::{Whoami, code};
+use baton_api_types::{ClusterView, Whoami, code};
 use baton_coordinator::types::ids::Incarnation;
 use baton_node::{OnAbort, Pool};
-use baton_security::{Principal, Role};
+use baton_security::{Groups, Principal, Role};
 use std::{
     convert::Infallible,
     net::SocketAddr,
@@ -48,7 +48,8 @@ pub(crate) struct Caller {
 impl<S: Send + Sync> FromRequestParts<S> for Caller {
     type Rejection = Infallible;
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        Ok(parts.extensions.get().cloned().unwrap_or_default())
+        let address = parts.extensions.get::<Connection>().and_then(|c| c.address);
+        Ok(parts.extensions.get().cloned().unwrap_or(Caller { principal: None, address }))
     }
 }
 
@@ -62,17 +63,41 @@ impl Caller {
         self.authenticated_name().unwrap_or("anonymous")
     }
 
-    /// Only for administrators: `action` is written to the audit log.
-    pub fn require_admin(&self, action: &str) -> Result<(), ApiError> {
-        let allowed = self.principal.as_ref().map_or(Ok(()), |p| p.check(Role::Admin, None));
-        self.audit(action, if allowed.is_ok() { "allowed" } else { "refused" });
+    /// The groups that lists and streams may name.
+    pub fn visible_groups(&self) -> &Groups {
+        self.principal.as_ref().map_or(&Groups::All, |p| p.visible_groups())
+    }
+
+    /// The prefixes of the visible groups. Empty if all are visible.
+    pub fn prefixes(&self) -> Vec<String> {
+        match self.visible_groups() {
+            Groups::All => Vec::new(),
+            Groups::Prefixes(prefixes) => prefixes.clone(),
+        }
+    }
+
+    /// Removes the problems of groups that the caller may not see.
+    pub fn filter_cluster(&self, mut view: ClusterView) -> ClusterView {
+        let visible = self.visible_groups();
+        view.problems.retain(|p| p.group.as_ref().is_none_or(|group| visible.contains(group)));
+        view
+    }
+
+    pub fn require(&self, role: Role, group: &str) -> Result<(), ApiError> {
+        let allowed = self.principal.as_ref().map_or(Ok(()), |p| p.check(role, Some(group)));
         allowed.map_err(|why| ApiError::new(code::FORBIDDEN, why))
     }
 
-    pub fn audit(&self, action: &str, result: &str) {
-        let client = self.address.map_or_else(|| "unknown".into(), |a| a.to_string());
-        let principal = self.name();
-        tracing::info!(target: "baton::audit", principal, client, action, result, "administration");
+    /// Only for the group's administrators: `action` is written to the audit log.
+    pub fn require_admin(&self, action: &str, group: &str) -> Result<(), ApiError> {
+        let allowed = self.require(Role::Admin, group);
+        let result = if allowed.is_ok() { "allowed" } else { "refused" };
+        self.audit(format!("{action} of group {group}")).finish(result);
+        allowed
+    }
+
+    pub fn audit(&self, action: String) -> Audit {
+        Audit { caller: self.clone(), action: Some(action), result: "unknown".into() }
     }
 
     /// The incarnation of a member as the coordinator knows it.
@@ -89,6 +114,30 @@ impl Caller {
 
     pub fn whoami(&self) -> Whoami {
         let role = self.principal.as_ref().map_or(Role::Admin, |p| p.role);
-        Whoami { principal: self.name().into(), role: role.to_string() }
+        Whoami { principal: self.name().into(), role: role.to_string(), groups: self.prefixes() }
+    }
+}
+
+/// A line of the audit log. It is written on drop, because a request can take effect after its
+/// client has closed the connection.
+pub(crate) struct Audit {
+    caller: Caller,
+    /// None: there is nothing to log.
+    pub action: Option<String>,
+    result: String,
+}
+
+impl Audit {
+    pub fn finish(mut self, result: &str) {
+        self.result = result.into();
+    }
+}
+
+impl Drop for Audit {
+    fn drop(&mut self) {
+        let Audit { caller, action: Some(action), result } = &*self else { return };
+        let client = caller.address.map_or_else(|| "unknown".into(), |a| a.to_string());
+        let principal = caller.name();
+        tracing::info!(target: "baton::audit", principal, client, action, result, "administration");
     }
 }

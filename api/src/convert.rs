@@ -122,6 +122,7 @@ pub fn group_summary(g: GroupItem) -> api::GroupSummary {
         kind: if g.classic { api::GroupType::Classic } else { api::GroupType::Consumer },
         state: group_state(g.state),
         members: g.members,
+        clients: g.clients,
         revision: g.revision,
         partitions: g.partitions,
         unowned_partitions: g.unowned,
@@ -368,6 +369,7 @@ fn moved(m: core::Moved) -> api::Moved {
 pub fn history(r: core::HistoryRecord) -> api::HistoryRecord {
     api::HistoryRecord {
         silent_ms: r.silent_ms(),
+        incomplete: r.is_incomplete(),
         revision: r.revision,
         at_ms: r.at_ms,
         kind: r.kind.into(),

@@ -132,6 +132,9 @@ impl ApiError {
         }
         self
     }
+    pub fn status(&self) -> u16 {
+        self.0.0.status
+    }
     pub fn has_code(&self, code: &str) -> bool {
         self.0.0.code == code
     }

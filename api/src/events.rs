@@ -2,7 +2,7 @@
 
 use crate::{
     backend::{Backend, Event},
-    caller::Connection,
+    caller::{Caller, Connection},
     convert,
     error::ApiError,
     extract::InQuery,
@@ -17,6 +17,7 @@ use axum::{
 use baton_api_types::{ChangeEvent, EventsQuery, GroupDeletedEvent, Problem, code};
 use baton_coordinator::types::ids::GroupId;
 use baton_node::Pool;
+use baton_security::Role;
 use futures_util::StreamExt;
 use std::{
     future::pending,
@@ -27,12 +28,12 @@ use std::{
 /// Maximum number of open streams of a node.
 const STREAMS_MAX: usize = 256;
 
-/// Limits the open streams.
+/// Limits the open streams, by principal or else by address.
 #[derive(Clone, Default)]
-pub struct Slots(Arc<OnceLock<Arc<Pool>>>);
+pub struct Slots(Arc<OnceLock<Arc<Pool<String>>>>);
 impl Slots {
     /// A stream is never idle, so streams get at most a quarter of the node's connections.
-    fn pool(&self, connections: Option<&Pool>) -> &Arc<Pool> {
+    fn pool(&self, connections: Option<&Pool>) -> &Arc<Pool<String>> {
         let max = connections.map_or(STREAMS_MAX, |pool| (pool.max / 4).clamp(1, STREAMS_MAX));
         self.0.get_or_init(|| Pool::new(max, Duration::ZERO))
     }
@@ -45,22 +46,27 @@ pub async fn stream<B: Backend>(
     Extension(slots): Extension<Slots>,
     stopping: Option<Extension<Stopping>>,
     connection: Option<Extension<Connection>>,
+    caller: Caller,
     headers: HeaderMap,
     InQuery(q): InQuery<EventsQuery>,
 ) -> Result<impl IntoResponse, ApiError> {
+    if let Some(group) = &q.group {
+        caller.require(Role::Read, group)?;
+    }
     let Extension(connection) = connection.unwrap_or_default();
     let pool = slots.pool(connection.pool.as_deref());
     // A stream that is closed for another client continues elsewhere, at its last event.
-    let client = connection.address.map(|address| address.ip());
-    let slot = pool.take(client, pool.count(client) + 2).await.ok_or_else(|| {
+    let address = connection.address.map(|address| address.ip().to_string());
+    let client = caller.authenticated_name().map(String::from).or(address);
+    let slot = pool.take(client.clone(), pool.count(client) + 2).await.ok_or_else(|| {
         let detail = format!("the node has reached its limit of {} event streams", pool.max);
         Problem::new(code::TOO_MANY_CONNECTIONS, detail).at_limit("event streams").after(5_000)
     })?;
     let last_id = headers.get("last-event-id").and_then(|id| id.to_str().ok());
     let since = last_id.map(String::from).or(q.since).filter(|id| !id.is_empty());
-    let events = node
-        .events(q.group.map(GroupId::from), since)
-        .map(|(event, position)| to_sse(event).map(|event| event.id(position)));
+    let events = node.events(q.group.map(GroupId::from), since).map(move |(event, position)| {
+        to_sse(visible_to(&caller, event)).map(|event| event.id(position))
+    });
     let stopped = async move {
         match stopping {
             Some(Extension(stopping)) => stopping.wait().await,
@@ -73,6 +79,17 @@ pub async fn stream<B: Backend>(
         [("x-accel-buffering", "no")],
         Sse::new(events.take_until(Box::pin(stopped)).take_until(evicted)),
     ))
+}
+
+/// A hidden event still advances the position and keeps the connection open.
+fn visible_to(caller: &Caller, event: Event) -> Event {
+    let group = match event {
+        Event::Change(ref group, _) | Event::GroupDeleted(ref group) => group,
+        Event::Group(ref item) => &item.group,
+        Event::Cluster(view) => return Event::Cluster(caller.filter_cluster(view)),
+        Event::Reset | Event::Idle => return event,
+    };
+    if caller.visible_groups().contains(group.as_str()) { event } else { Event::Idle }
 }
 
 fn to_sse(event: Event) -> Result<sse::Event, axum::Error> {

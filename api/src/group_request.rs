@@ -49,7 +49,14 @@ pub(crate) async fn request_group_slowly<B: Backend>(
     command: Command,
 ) -> Result<Response, ApiError> {
     let principal = caller.authenticated_name().map(String::from);
-    send(node, Request { principal, ..request(group, command) }, Some(TIMEOUT_MS_MAX)).await
+    // The leader must know the feature level that this node knows.
+    let min_meta_revision = node.metadata().revision;
+    send(
+        node,
+        Request { principal, min_meta_revision, ..request(group, command) },
+        Some(TIMEOUT_MS_MAX),
+    )
+    .await
 }
 
 /// As `request_group`, but the leader must know the revision of topics and settings in `q`.

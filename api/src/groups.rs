@@ -1,5 +1,5 @@
 //! Handlers of `/v1/groups`: list, describe, delete, repair, rebalance, pause, resume, drain, plan,
-//! assignment, history, settings.
+//! assignment, settings.
 
 use crate::{
     backend::Backend,
@@ -7,7 +7,7 @@ use crate::{
     convert,
     error::ApiError,
     extract::{InBody, InPath, InQuery},
-    group_request::{request_group, request_group_as, request_group_at},
+    group_request::{request_group, request_group_as, request_group_at, require_level},
     json::Json,
     metadata::{WithRevision, change_metadata, with_revision},
     page::paginate,
@@ -16,19 +16,22 @@ use axum::{extract::State, http::StatusCode};
 use baton_api_types::*;
 use baton_coordinator::types::pause::PAUSE_MAX_MS;
 use baton_coordinator::{
-    command::{Command, Drain, GroupView as View, Response},
+    command::{Command, Drain, GroupView as View, KeysCommand, Response},
     types::ids::{GroupId, MemberId},
     types::{
         config::Setting,
+        encoding::FeatureLevel,
         topics::{MetaCommand, Metadata},
     },
 };
 
 pub async fn list<B: Backend>(
     State(node): State<B>,
+    caller: Caller,
     InQuery(q): InQuery<ListQuery>,
 ) -> Result<Json<Page<GroupSummary>>, ApiError> {
     let mut all = node.list_groups().await?;
+    all.groups.retain(|g| caller.visible_groups().contains(g.group.as_str()));
     all.groups.sort_by(|a, b| a.group.cmp(&b.group));
     let groups = all
         .groups
@@ -93,14 +96,14 @@ pub async fn delete<B: Backend>(
     InPath(group): InPath<String>,
     InQuery(q): InQuery<DeleteGroupQuery>,
 ) -> Result<StatusCode, ApiError> {
-    match request_group(
-        &node,
-        group,
-        Command::DeleteGroup { force: q.force.unwrap_or(false) },
-        None,
-    )
-    .await?
-    {
+    let force = q.force.unwrap_or(false);
+    let command = if q.keys == Some(true) && !force {
+        require_level(&node, FeatureLevel::V0_4)?;
+        Command::Keys(KeysCommand::DeleteGroup)
+    } else {
+        Command::DeleteGroup { force }
+    };
+    match request_group(&node, group, command, None).await? {
         Response::Deleted => Ok(StatusCode::NO_CONTENT),
         _ => Err(ApiError::unexpected_response()),
     }
@@ -214,49 +217,6 @@ pub async fn plan<B: Backend>(
         Response::Plan(plan) => Ok(Json(convert::plan(*plan))),
         _ => Err(ApiError::unexpected_response()),
     }
-}
-
-pub async fn history<B: Backend>(
-    State(node): State<B>,
-    InPath(group): InPath<String>,
-    InQuery(q): InQuery<HistoryQuery>,
-) -> Result<Json<HistoryResponse>, ApiError> {
-    let partition = q.partition.as_deref().map(topic_and_number).transpose()?;
-    let since = q.since.unwrap_or(0);
-    let id = GroupId::from(group.as_str());
-    let Response::History(records) =
-        request_group(&node, group, Command::History { since }, None).await?
-    else {
-        return Err(ApiError::unexpected_response());
-    };
-    // `next` is based on the unfiltered records. Otherwise a client with a filter would get the
-    // same records again.
-    let next = records.last().map_or(since, |r| r.revision.saturating_add(1));
-    let records = records.into_iter().map(convert::history).filter(|r| {
-        let moves = |(topic, number): &(&str, i32)| {
-            r.moved.iter().chain(&r.planned).any(|m| m.topic == *topic && m.partition == *number)
-        };
-        let about = |member: &str| {
-            r.member_id.as_deref() == Some(member)
-                || r.moved
-                    .iter()
-                    .chain(&r.planned)
-                    .any(|m| m.from.as_deref() == Some(member) || m.to.as_deref() == Some(member))
-        };
-        let names = |key: &String| {
-            r.keys.contains(key)
-                || r.moved.iter().chain(&r.planned).any(|m| m.key.as_ref() == Some(key))
-        };
-        q.member.as_deref().is_none_or(about)
-            && partition.as_ref().is_none_or(moves)
-            && q.key.as_ref().is_none_or(names)
-    });
-    Ok(Json(HistoryResponse { records: records.collect(), next, outages: node.outages(&id) }))
-}
-
-fn topic_and_number(text: &str) -> Result<(&str, i32), ApiError> {
-    let parts = text.rsplit_once(':').and_then(|(topic, n)| Some((topic, n.parse().ok()?)));
-    parts.ok_or_else(|| ApiError::invalid_field("partition", "expected topic:number"))
 }
 
 pub async fn config<B: Backend>(

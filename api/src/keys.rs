@@ -1,4 +1,4 @@
-//! Handlers of `/v1/groups/{group}/keys`: list, get, change, replace.
+//! Handlers for keys: list, search, get, change, replace.
 
 use crate::{
     backend::{Backend, BackendError},
@@ -16,20 +16,59 @@ use baton_coordinator::{
     command::{self as core, Command, GroupError, KeysChange, KeysCommand, Response},
     types::{encoding::FeatureLevel, ids::KeyName, names::check_id},
 };
+use baton_node::KeySearch;
 
 pub async fn list<B: Backend>(
     State(node): State<B>,
     InPath(group): InPath<String>,
     InQuery(q): InQuery<KeysQuery>,
 ) -> Result<Json<Page<KeyDetails>>, ApiError> {
-    let limit = q.limit.map_or(PAGE_MAX, |limit| (limit as usize).clamp(1, PAGE_MAX));
-    let (prefix, after) = (q.prefix.unwrap_or_default(), q.page.unwrap_or_default());
-    // One more for the key that ended the last page, and one to see whether a page follows.
-    let mut items = read(&node, group, prefix, after.as_str().into(), limit + 2).await?;
-    items.retain(|item| item.view.key != after);
-    let next = (items.len() > limit).then(|| items[limit - 1].view.key.clone());
+    let (limit, after) = (page_size(q.limit), q.page.unwrap_or_default());
+    let prefix = q.prefix.unwrap_or_default();
+    let items = read(&node, group, prefix, after.as_str().into(), limit + LOOKAHEAD).await?;
+    Ok(Json(page(items, |item| &item.view.key, &after, limit)))
+}
+
+pub async fn list_removed<B: Backend>(
+    State(node): State<B>,
+    InPath(group): InPath<String>,
+    InQuery(q): InQuery<KeysQuery>,
+) -> Result<Json<Page<RemovedKey>>, ApiError> {
+    require_level(&node, FeatureLevel::V0_4)?;
+    let (limit, after) = (page_size(q.limit), q.page.unwrap_or_default());
+    let (prefix, first) = (q.prefix.unwrap_or_default(), after.as_str().into());
+    let list = KeysCommand::ListRemoved { prefix, first, limit: (limit + LOOKAHEAD) as u32 };
+    let Response::RemovedKeys(keys) =
+        request_group(&node, group, Command::Keys(list), None).await?
+    else {
+        return Err(ApiError::unexpected_response());
+    };
+    Ok(Json(page(keys.into_iter().map(removed_key).collect(), |item| &item.key, &after, limit)))
+}
+
+pub async fn search<B: Backend>(
+    State(node): State<B>,
+    caller: Caller,
+    InQuery(q): InQuery<KeySearchQuery>,
+) -> Json<KeySearchResponse> {
+    let (group_prefixes, limit) = (caller.prefixes(), page_size(q.limit));
+    let found = node.search_keys(KeySearch { text: q.search, group_prefixes, limit }).await;
+    let items = found.keys.into_iter().map(|(k, g)| FoundKey { group: g.into(), key: k.into() });
+    Json(KeySearchResponse { items: items.collect(), more: found.has_more })
+}
+
+/// One more key for the one that ended the last page, and one to see whether a page follows.
+const LOOKAHEAD: usize = 2;
+
+fn page_size(limit: Option<u32>) -> usize {
+    limit.map_or(PAGE_MAX, |limit| (limit as usize).clamp(1, PAGE_MAX))
+}
+
+fn page<T>(mut items: Vec<T>, name: fn(&T) -> &String, after: &str, limit: usize) -> Page<T> {
+    items.retain(|item| name(item) != after);
+    let next = (items.len() > limit).then(|| name(&items[limit - 1]).clone());
     items.truncate(limit);
-    Ok(Json(Page { items, next, as_of_index: None }))
+    Page { items, next, as_of_index: None }
 }
 
 pub async fn get<B: Backend>(
@@ -61,6 +100,7 @@ pub async fn patch<B: Backend>(
     State(node): State<B>,
     caller: Caller,
     InPath(group): InPath<String>,
+    InQuery(PatchKeysQuery { restore: restores, .. }): InQuery<PatchKeysQuery>,
     InLargeBody(b, _permit): InLargeBody<KeysPatch, KEYS_BODY_MAX>,
 ) -> Result<Json<KeysChangeDetails>, ApiError> {
     let reason = b.reason.unwrap_or_default();
@@ -73,7 +113,8 @@ pub async fn patch<B: Backend>(
     let add = b.add.into_iter().map(|new| (new.key.into(), new.weight)).collect();
     let [remove, suspend, resume] =
         [b.remove, b.suspend, b.resume].map(|names| names.into_iter().map(KeyName::from).collect());
-    let patch = KeysChange { add, remove, suspend, resume, reason, ..KeysChange::default() };
+    let patch =
+        KeysChange { add, remove, suspend, resume, reason, restores, ..KeysChange::default() };
     change(&caller, &node, group, patch).await
 }
 
@@ -81,11 +122,12 @@ pub async fn put<B: Backend>(
     State(node): State<B>,
     caller: Caller,
     InPath(group): InPath<String>,
-    InQuery(SetKeysQuery { force, dry_run }): InQuery<SetKeysQuery>,
+    InQuery(SetKeysQuery { force, dry_run, restore: restores }): InQuery<SetKeysQuery>,
     InLargeBody(b, _permit): InLargeBody<KeysRequest, KEYS_BODY_MAX>,
 ) -> Result<Json<KeysChangeDetails>, ApiError> {
     let add = b.keys.into_iter().map(|key| (key.into(), None)).collect();
-    let replacement = KeysChange { add, replaces: true, force, dry_run, ..KeysChange::default() };
+    let replacement =
+        KeysChange { add, replaces: true, force, dry_run, restores, ..KeysChange::default() };
     change(&caller, &node, group, replacement).await
 }
 
@@ -95,10 +137,11 @@ async fn change<B: Backend>(
     group: String,
     change: KeysChange,
 ) -> Result<Json<KeysChangeDetails>, ApiError> {
-    let command = Command::Keys(KeysCommand::Change(change));
-    let Response::KeysChanged(v) = request_group_slowly(caller, node, group, command).await? else {
-        return Err(ApiError::unexpected_response());
-    };
+    let restores = change.restores;
+    let v = send_audited(caller, node, group, change).await?;
+    let keys = v.returned.into_iter().map(removed_key).collect();
+    let returned = Some(RemovedKeys { count: v.returned_count, keys }).filter(|k| k.count > 0);
+    let (restored, not_restored) = if restores { (returned, None) } else { (None, returned) };
     let names = |keys: Vec<KeyName>| keys.into_iter().map(String::from).collect();
     let change = KeysChangeResponse {
         count: v.count,
@@ -114,7 +157,56 @@ async fn change<B: Backend>(
         suspended: names(v.suspended.first),
         resumed: names(v.resumed.first),
         resumed_count: Some(v.resumed.count).filter(|count| *count > 0),
+        removed_kept: v.keeps_removed,
+        restored,
+        not_restored,
     }))
+}
+
+/// Sends the change, and audits it unless it has only added or reweighted keys.
+async fn send_audited<B: Backend>(
+    caller: &Caller,
+    node: &B,
+    group: String,
+    change: KeysChange,
+) -> Result<core::KeysChangeView, ApiError> {
+    let action = format!("change keys of group {group}");
+    let (audit, restores) =
+        ((!change.dry_run).then(|| caller.audit(action.clone())), change.restores);
+    let command = Command::Keys(KeysCommand::Change(change));
+    let result = match request_group_slowly(caller, node, group, command).await {
+        Ok(Response::KeysChanged(view)) => Ok(view),
+        Ok(_) => Err(ApiError::unexpected_response()),
+        Err(error) => Err(error),
+    };
+    if let Some(mut audit) = audit {
+        if let Ok(view) = &result {
+            audit.action =
+                describe_for_audit(view, restores).map(|text| format!("{action}: {text}"));
+        }
+        audit.finish(&result.as_ref().map_or_else(ApiError::status, |_| 200).to_string());
+    }
+    result
+}
+
+fn describe_for_audit(v: &core::KeysChangeView, restores: bool) -> Option<String> {
+    let first = v.returned.iter().map(|returned| returned.key.clone()).collect();
+    let returned = core::NamedKeys { count: v.returned_count, first };
+    let parts = [
+        ("removed", &v.removed),
+        (if restores { "restored" } else { "added without restoring" }, &returned),
+        ("suspended", &v.suspended),
+        ("resumed", &v.resumed),
+    ];
+    let texts = parts.iter().filter(|(_, keys)| keys.count > 0).map(|(verb, keys)| {
+        format!("{verb} {}", core::list_names(keys.first.iter().map(KeyName::as_str), keys.count))
+    });
+    texts.reduce(|all, text| format!("{all}; {text}"))
+}
+
+fn removed_key(v: core::RemovedKeyView) -> RemovedKey {
+    let core::RemovedKeyView { key, weight, offset, removed_at_ms } = v;
+    RemovedKey { key: key.into(), weight, offset, removed_at_ms }
 }
 
 fn key_view(v: core::KeyView) -> KeyDetails {

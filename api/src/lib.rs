@@ -17,6 +17,7 @@ mod extract;
 mod flush_on_write;
 mod group_request;
 mod groups;
+mod history;
 mod identity;
 mod json;
 mod key_routes;

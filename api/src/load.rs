@@ -19,10 +19,10 @@ use baton_coordinator::{
 pub async fn of_group<B: Backend>(
     State(node): State<B>,
     InPath(group): InPath<String>,
-    InQuery(LoadQuery { per_member }): InQuery<LoadQuery>,
+    InQuery(LoadQuery { per_member, key }): InQuery<LoadQuery>,
 ) -> Result<Json<GroupLoad>, ApiError> {
     require_level(&node, FeatureLevel::V0_3)?;
-    let command = Command::Load { per_member };
+    let command = Command::Load { per_member, key: key.map(Into::into) };
     let Response::Load(view) = request_group(&node, group, command, None).await? else {
         return Err(ApiError::unexpected_response());
     };

@@ -126,7 +126,7 @@ pub async fn delete<B: Backend>(
             ));
         }
         (true, None, None) => {
-            caller.require_admin(&format!("remove member {member} of group {group}"))?;
+            caller.require_admin(&format!("remove member {member}"), &group)?;
             Command::RemoveMember { member }
         }
         (true, ..) => {

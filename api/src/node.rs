@@ -10,8 +10,8 @@ use baton_coordinator::{
     types::topics::{MetaCommand, MetaError, Metadata},
 };
 use baton_node::{
-    ClusterStatus, GroupLag, GroupTotals, MetaRequestError, Node, NodeChange, NodeChangeStatus,
-    OnAbort, RequestError, RoutesQuery, ShardStatus, TopicOffsets,
+    ClusterStatus, FoundKeys, GroupLag, GroupTotals, KeySearch, MetaRequestError, Node, NodeChange,
+    NodeChangeStatus, OnAbort, RequestError, RoutesQuery, ShardStatus, TopicOffsets,
 };
 use futures_util::{Stream, stream};
 use prometheus_client::registry::Registry;
@@ -83,6 +83,9 @@ impl Backend for Node {
         // Each shard has its own log. The whole list is at least as new as the lowest index.
         let as_of_index = all.iter().map(|g| g.as_of_index).min();
         Ok(GroupList { groups: all.into_iter().map(item).collect(), as_of_index })
+    }
+    async fn search_keys(&self, search: KeySearch) -> FoundKeys {
+        Node::search_keys(self, search).await
     }
     async fn group_lag(&self, group: GroupId) -> Result<Option<GroupLag>, BackendError> {
         Ok(Node::group_lag(self, group).await?)
@@ -157,7 +160,10 @@ impl Backend for Node {
 }
 
 fn item(g: baton_node::GroupInfo) -> GroupItem {
+    let is_kafka = g.has_kafka_members || g.protocol_type.is_some();
+    let workers = (g.has_keys || g.members > 0).then_some(api::GroupClients::Workers);
     GroupItem {
+        clients: if is_kafka { Some(api::GroupClients::Kafka) } else { workers },
         group: g.group,
         classic: g.classic,
         protocol_type: g.protocol_type,
@@ -172,6 +178,7 @@ fn item(g: baton_node::GroupInfo) -> GroupItem {
 }
 
 fn cluster(v: ClusterStatus) -> api::ClusterView {
+    let differing = v.nodes_with_other_principals();
     let node = |n: baton_node::ClusterNode| api::NodeView {
         node_id: n.id,
         http: n.http,
@@ -181,6 +188,7 @@ fn cluster(v: ClusterStatus) -> api::ClusterView {
         draining: n.draining,
         version: n.version,
         stall: n.stall,
+        principals_differ: differing.contains(&n.id),
         clock_offset_ms: n.clock_offset_ms,
         cluster_name: n.profile.cluster_name,
         uptime_ms: n.profile.uptime_ms.filter(|_| n.alive),

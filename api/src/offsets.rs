@@ -27,7 +27,7 @@ pub async fn commit<B: Backend>(
     let mut member = commit_member(b.member_id, b.incarnation, b.commit_seq)?;
     match &mut member {
         Some(member) => member.incarnation = caller.bind(member.incarnation),
-        None => caller.require_admin(&format!("set offsets of group {group}"))?,
+        None => caller.require_admin("set offsets", &group)?,
     }
     let keys: Vec<KeyName> =
         b.offsets.iter().flat_map(|o| o.key.as_deref()).map(Into::into).collect();

@@ -5,8 +5,8 @@ use axum::{Extension, extract::State};
 use baton_api_types::{ClusterView, Problem, Whoami, code};
 use serde_json::Value;
 
-pub async fn cluster<B: Backend>(State(node): State<B>) -> Json<ClusterView> {
-    Json(node.cluster())
+pub async fn cluster<B: Backend>(State(node): State<B>, caller: Caller) -> Json<ClusterView> {
+    Json(caller.filter_cluster(node.cluster()))
 }
 
 /// The principal of the request.

@@ -148,8 +148,7 @@ async fn respond<B: Backend>(
     next: Next,
 ) -> Result<Response, ApiError> {
     origin::check(&request, authenticator.is_some(), || dashboard::node_addresses(node))?;
-    let access::Allowed { administration, permit } =
-        access::authorize(authenticator, &mut request)?;
+    let access::Allowed { audit, permit } = access::authorize(authenticator, &mut request)?;
     let handler = async {
         catch_panic(pin!(next.run(request))).await.unwrap_or_else(|_| {
             let detail = "the request caused a panic, and its outcome is unknown";
@@ -160,8 +159,8 @@ async fn respond<B: Backend>(
         Some(permit) => revocation::respond_until(handler, move || permit.clone().revoked()).await,
         None => handler.await,
     };
-    if let Some(administration) = administration {
-        administration.finished(response.status());
+    if let Some(audit) = audit {
+        audit.finish(response.status().as_str());
     }
     Ok(response)
 }

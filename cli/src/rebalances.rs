@@ -26,9 +26,6 @@ const COURSE: &[&str] = &[
 /// prepared.
 const SEQUELS: &[&str] = &["prepared", "cold"];
 
-/// Kinds of history records after which a member has no partitions.
-const REMOVALS: &[&str] = &["left", "expired", "removed", "fenced", "takeover"];
-
 /// The most keys that a record names.
 const NAMED_KEYS_MAX: usize = 1_000;
 
@@ -144,7 +141,7 @@ pub fn of(records: &[HistoryRecord]) -> Vec<Rebalance> {
             let new = || Rebalance { at_ms: r.at_ms, since_ms: r.at_ms, ..Rebalance::default() };
             current.get_or_insert_with(new).causes.push(cause(r));
         }
-        if let Some(member) = r.member_id.as_deref().filter(|_| REMOVALS.contains(&&*r.kind)) {
+        if let Some(member) = r.removed_member() {
             owners.remove(member, last_sign_of_life(r));
         }
         if r.kind == "keys_resumed" {
@@ -152,8 +149,9 @@ pub fn of(records: &[HistoryRecord]) -> Vec<Rebalance> {
         }
         for m in &r.moved {
             let partition = (m.topic.as_str(), m.partition);
-            let stopped_at = owners.change(partition, m.to.as_deref(), r.at_ms);
+            let stopped_at = owners.change(partition, m.to.as_deref(), last_sign_of_life(r));
             if m.to.is_some()
+                && r.kind == "moved"
                 && let Some(c) = &mut current
             {
                 c.moved += 1;
@@ -274,6 +272,7 @@ mod tests {
             moved: moved.collect(),
             took_ms: (kind == "stable").then_some(40),
             silent_ms: None,
+            incomplete: false,
             keys: Default::default(),
             planned: Default::default(),
         }

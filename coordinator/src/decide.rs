@@ -19,6 +19,7 @@
 //! | `health`, `suspension` | when stalls and recoveries start a rebalance; suspended keys |
 //! | `crashes` | which keys are blamed for a crash |
 //! | `request_limits` | which requests are too large, or have invalid names |
+//! | `removed_keys` | how long a removed key can be restored |
 //! | `offsets`, `retention` | how offsets are stored, read and deleted, and when they expire |
 //! | `target` | new target assignments |
 //! | `metadata` | changed topics and settings |
@@ -54,6 +55,7 @@ pub mod offload;
 mod offsets;
 pub mod regexes;
 mod removal;
+mod removed_keys;
 mod request_limits;
 mod retention;
 mod sessions;
@@ -118,7 +120,7 @@ pub fn decide_request(
         }
         Command::DeleteOffsets { topic } => offsets::delete(draft, group, topic),
         Command::RemoveMember { member } => removal::remove(draft, group, member),
-        Command::DeleteGroup { force } => admin::delete_group(draft, group, *force),
+        Command::DeleteGroup { force } => admin::delete_group(draft, group, *force, *force),
         Command::Repair => admin::repair_group(draft, group),
         Command::Rebalance => admin::rebalance(draft, group),
         Command::Pause { for_ms } => admin::pause(draft, group, *for_ms),
@@ -160,6 +162,10 @@ fn decide_keys(
             let resolved = keys::resolve_commit(require_group(draft, group)?, names, c)?;
             commit(draft, group, &resolved)
         }
+        KeysCommand::ListRemoved { prefix, first, limit } => {
+            Ok(removed_keys::list(require_group(draft, group)?, prefix, first, *limit))
+        }
+        KeysCommand::DeleteGroup => admin::delete_group(draft, group, false, true),
         KeysCommand::DeleteOffset { key } => keys::delete_offset(draft, group, key),
         KeysCommand::FetchOffset { key } => keys::fetch_offset(require_group(draft, group)?, key),
     }

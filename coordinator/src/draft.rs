@@ -1,5 +1,7 @@
 //! The draft: a copy of one group on which the leader decides commands. Dropping it undoes them.
 
+mod moves;
+
 use crate::{
     budget::{Growth, Room},
     command::*,
@@ -10,10 +12,18 @@ use crate::{
     replay::{self, Violation},
     timer::{Timer, Timing},
     types::{
-        config::Limits, encoding::FeatureLevel, history_kind::HistoryKind, ids::*, load::LoadId,
-        state::*, streams::StreamsMemory, topics::Metadata,
+        config::Limits,
+        encoding::FeatureLevel,
+        history::{MOVED_MAX, partly_listed},
+        history_kind::HistoryKind,
+        ids::*,
+        load::LoadId,
+        state::*,
+        streams::StreamsMemory,
+        topics::Metadata,
     },
 };
+use moves::Moves;
 use std::{collections::BTreeSet, sync::Arc};
 
 /// Everything that a decision may read besides the group.
@@ -79,6 +89,7 @@ pub struct Draft<'a> {
     pub effects: Vec<Effect>,
     /// What the records add to the group.
     pub growth: Growth,
+    moves: Moves,
     /// A record contradicts the draft. The batch must be refused.
     violation: Option<Violation>,
 }
@@ -97,6 +108,7 @@ impl<'a> Draft<'a> {
             unfinished: false,
             effects: Vec::new(),
             growth: Growth::default(),
+            moves: Moves::default(),
             violation: None,
         }
     }
@@ -142,6 +154,9 @@ impl<'a> Draft<'a> {
     /// Adds a record and applies it to the drafted group.
     pub fn add_record(&mut self, record: Record) {
         if self.violation.is_none() {
+            if let Some(g) = &self.slot {
+                self.moves.add(g, &record);
+            }
             let before = Growth::before(self.slot.as_deref(), &record, &self.context.room);
             self.violation =
                 replay::apply_record(&mut self.slot, &record, &mut self.last_token).err();
@@ -190,7 +205,7 @@ impl<'a> Draft<'a> {
         let epoch = self.group().map_or(1, |g| g.epoch) + 1;
         let epoch = epoch.max(self.context.metadata.floors.group_epoch);
         self.add_record(Record::Epoch { epoch, time_ms: self.context.time_ms });
-        self.add_history(kind, cause, member, Vec::new());
+        self.add_history(kind, cause, member);
     }
     /// Records the end of the rebalance, if every member has reached the target of the group epoch.
     pub fn finish_rebalance(&mut self) {
@@ -213,20 +228,8 @@ impl<'a> Draft<'a> {
             ..self.history_record()
         });
     }
-    pub fn add_history(
-        &mut self,
-        kind: HistoryKind,
-        cause: String,
-        member: Option<&MemberId>,
-        moved: Vec<Moved>,
-    ) {
-        self.write(HistoryRecord {
-            kind,
-            cause,
-            member: member.cloned(),
-            moved,
-            ..self.history_record()
-        });
+    pub fn add_history(&mut self, kind: HistoryKind, cause: String, member: Option<&MemberId>) {
+        self.write(HistoryRecord { kind, cause, member: member.cloned(), ..self.history_record() });
     }
     /// Lets the history record that was just added name these keys.
     pub fn name_keys(&mut self, keys: impl Iterator<Item = KeyName>) {
@@ -243,8 +246,22 @@ impl<'a> Draft<'a> {
     fn history_record(&self) -> HistoryRecord {
         HistoryRecord { at_ms: self.context.wall_us / 1000, ..HistoryRecord::default() }
     }
-    fn write(&mut self, h: HistoryRecord) {
+    /// Adds a history record with the moves since the last one. Further records take the excess.
+    fn write(&mut self, mut h: HistoryRecord) {
+        // A revocation moves nothing yet.
+        let is_cause = h.kind != HistoryKind::Revoking;
+        let moves = if is_cause { std::mem::take(&mut self.moves) } else { Moves::default() };
+        let (member, mut parts) = (h.member.clone(), moves.listed.chunks(MOVED_MAX));
+        h.moved = parts.next().unwrap_or_default().to_vec();
         self.add_record(Record::History(Box::new(h)));
+        let rest = parts.map(|part| ("the previous change continues".into(), part.to_vec()));
+        let listed = moves.listed.len();
+        let gap = (listed < moves.count).then(|| (partly_listed(moves.count, listed), Vec::new()));
+        for (cause, moved) in rest.chain(gap) {
+            let (kind, member) = (HistoryKind::Moved, member.clone());
+            let h = HistoryRecord { kind, cause, member, moved, ..self.history_record() };
+            self.add_record(Record::History(Box::new(h)));
+        }
     }
     /// Runs a decision. If it panics, the draft is refused like one that breaks an invariant: a client
     /// that retries must not make every leader exit (`safety.md` 25).
@@ -259,7 +276,10 @@ impl<'a> Draft<'a> {
         !self.records.is_empty() || self.violation.is_some()
     }
     /// The result of the draft, or the violation because of which it must be refused.
-    pub fn finish(self) -> Result<FinishedDraft, Violation> {
+    pub fn finish(mut self) -> Result<FinishedDraft, Violation> {
+        if self.moves.count > 0 {
+            self.add_history(HistoryKind::Moved, "partitions changed their owner".into(), None);
+        }
         match self.violation {
             Some(v) => Err(v),
             None => Ok(FinishedDraft {

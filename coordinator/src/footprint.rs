@@ -10,6 +10,7 @@ use crate::{
     types::{
         classic::Opaque,
         ids::*,
+        keys::RemovedKey,
         state::{Group, Member},
         streams::Topology,
         topics::{Layout, MetaCommand, Metadata},
@@ -37,7 +38,9 @@ pub fn of_group(g: &Group) -> u64 {
     let keys = g.keys.iter().flat_map(|table| table.all().values());
     let keys: u64 = keys.map(|key| KEY_BYTES + key.name.as_str().len() as u64).sum();
     let suspended: u64 = g.suspensions().map(|(_, s)| ENTRY_BYTES + of_text(&s.reason)).sum();
-    counted(g) + of_members(g) + offsets + regexes + keys + suspended + Part::Topics.bytes(g)
+    let removed: u64 = g.removed_keys.iter().map(|(name, key)| of_removed_key(name, key)).sum();
+    let keys = keys + suspended + removed;
+    counted(g) + of_members(g) + offsets + regexes + keys + Part::Topics.bytes(g)
 }
 
 /// The part of [`of_group`] that the members take.
@@ -151,6 +154,7 @@ impl<'a> Part<'a> {
             | Record::Deleted
             | Record::Keys(_)
             | Record::Suspended { .. }
+            | Record::RemovedKeysExpired { .. }
             | Record::OffsetsRemoved { .. }
             | Record::OffsetsExpired { .. } => one(Part::All),
             Record::Joined(j) => one(Part::Member(&j.member)),
@@ -242,6 +246,11 @@ fn of_member(m: &Member) -> u64 {
 /// Rounded down, so that a few more bytes of metadata are no growth.
 fn of_offset(metadata: &str) -> u64 {
     OFFSET_BYTES + metadata.len() as u64 / ENTRY_BYTES * ENTRY_BYTES
+}
+
+fn of_removed_key(name: &KeyName, key: &RemovedKey) -> u64 {
+    let offset = of_offset(key.offset.as_ref().map_or("", |o| &o.metadata));
+    of_text(name.as_str()) + offset + key.suspension.as_ref().map_or(0, |s| of_text(&s.reason))
 }
 
 fn of_topology(topology: &Topology) -> u64 {

@@ -15,7 +15,7 @@ pub mod reports;
 mod step;
 
 pub use consumer::{ReportedPartitions, reconcile_consumer};
-pub use step::{MOVED_MAX, record_step, unchanged_step};
+pub use step::{record_step, unchanged_step};
 
 use crate::{
     command::Heartbeat,

@@ -169,6 +169,9 @@ pub enum Record {
     Suspended { numbers: Vec<i32>, suspension: Option<Shared<Suspension>> },
     /// The last member has crashed, at this wall-clock time. From feature level 6 on.
     Abandoned { at_ms: u64 },
+    /// Keys that were removed until this time of the shard can no longer be restored. From feature
+    /// level 6 on.
+    RemovedKeysExpired { time_ms: u64 },
 }
 
 impl Record {

@@ -49,8 +49,11 @@ pub use messages::{
         UnknownOffset, WantedOffsets,
     },
     peer::{NodeChange, NodeChangeStatus},
-    queries::{Event, GroupInfo, RoutesQuery},
-    status::{ClusterNode, ClusterProblem, ClusterStatus, NodeProfile, ShardStatus, Usage},
+    queries::{Event, FoundKeys, GroupInfo, KeySearch, RoutesQuery},
+    status::{
+        ClusterNode, ClusterProblem, ClusterStatus, NodeProfile, PrincipalsInUse, ShardStatus,
+        Usage,
+    },
 };
 pub use panics::catch_panic;
 pub use pool::{Busy, Pool, Slot};

@@ -6,7 +6,7 @@ use crate::{
     locks::lock,
     messages::{
         peer::{NodeChange, NodeChangeStatus, PeerRequest},
-        queries::{GroupInfo, RoutesQuery},
+        queries::{FoundKeys, GroupInfo, KeySearch, RoutesQuery},
         status::{ClusterProblem, ClusterStatus, NodeProfile},
     },
     metrics::NodeMetrics,
@@ -142,6 +142,11 @@ impl Node {
     /// All groups, ordered by id, as applied on this node or on another one with their data.
     pub fn list_groups(&self) -> BoxFuture<'_, Result<Vec<GroupInfo>, RequestError>> {
         Box::pin(async move { self.0.list_groups().await })
+    }
+
+    /// Finds keys in all groups.
+    pub fn search_keys(&self, search: KeySearch) -> BoxFuture<'_, FoundKeys> {
+        Box::pin(self.0.search_keys(search))
     }
 
     /// The groups that this node leads.

@@ -1,6 +1,6 @@
-//! What the clients of a node share, connections or event streams, counted by client address.
+//! What the clients of a node share, connections or event streams, counted by client.
 //!
-//! When all are in use, a new client gets an idle one of the address that has the most. So a client
+//! When all are in use, a new client gets an idle one of the client that has the most. So a client
 //! that leaks connections loses its own, and a load balancer keeps those with an open request.
 
 use std::{
@@ -22,17 +22,21 @@ const EVICTION_TIMEOUT: Duration = Duration::from_millis(200);
 /// In place of the time since which a slot is idle.
 const BUSY: u64 = u64::MAX;
 
-/// None: the address is not known.
-type Client = Option<IpAddr>;
+/// What tells clients apart: an address or a name.
+pub trait Client: Clone + Ord + ToString {}
+impl<C: Clone + Ord + ToString> Client for C {}
+
+/// The slots of each client by id. None: the client is not known.
+type Uses<C> = BTreeMap<Option<C>, BTreeMap<u64, Arc<Use>>>;
 
 #[derive(Debug)]
-pub struct Pool {
+pub struct Pool<C: Client = IpAddr> {
     pub max: usize,
     pub free: Arc<Semaphore>,
     /// A slot that was used more recently is never evicted.
     idle_after: Duration,
     began: Instant,
-    clients: Mutex<BTreeMap<Client, BTreeMap<u64, Arc<Use>>>>,
+    clients: Mutex<Uses<C>>,
     last_id: AtomicU64,
     evictions: AtomicU64,
     refusals: AtomicU64,
@@ -49,9 +53,9 @@ struct Use {
 
 /// One of the slots of a pool, until it is dropped.
 #[derive(Debug)]
-pub struct Slot {
-    pub pool: Arc<Pool>,
-    key: (Client, u64),
+pub struct Slot<C: Client = IpAddr> {
+    pub pool: Arc<Pool<C>>,
+    key: (Option<C>, u64),
     used: Arc<Use>,
     _permit: OwnedSemaphorePermit,
 }
@@ -59,15 +63,19 @@ pub struct Slot {
 /// Keeps a slot from being evicted.
 pub struct Busy(Arc<Slot>);
 
-impl Pool {
-    pub fn new(max: usize, idle_after: Duration) -> Arc<Pool> {
+impl<C: Client> Pool<C> {
+    pub fn new(max: usize, idle_after: Duration) -> Arc<Self> {
         let (clients, last_id, evictions, refusals) = Default::default();
         let (free, began) = (Arc::new(Semaphore::new(max)), Instant::now());
         Arc::new(Pool { max, free, idle_after, began, clients, last_id, evictions, refusals })
     }
 
     /// A free slot, or an idle one of a client that has at least `at_least`.
-    pub async fn take(self: &Arc<Self>, client: Client, at_least: usize) -> Option<Arc<Slot>> {
+    pub async fn take(
+        self: &Arc<Self>,
+        client: Option<C>,
+        at_least: usize,
+    ) -> Option<Arc<Slot<C>>> {
         let permit = match self.free.clone().try_acquire_owned() {
             Ok(permit) => permit,
             Err(_) => {
@@ -82,7 +90,7 @@ impl Pool {
             requests: 0.into(),
             evicted: Notify::new(),
         });
-        self.clients().entry(client).or_default().insert(id, used.clone());
+        self.clients().entry(client.clone()).or_default().insert(id, used.clone());
         Some(Arc::new(Slot { pool: self.clone(), key: (client, id), used, _permit: permit }))
     }
 
@@ -100,7 +108,7 @@ impl Pool {
         let evictions = self.evictions.fetch_add(1, Relaxed) + 1;
         // A client that keeps leaking must not fill the log.
         if evictions.is_power_of_two() {
-            let client = client.map(|address| address.to_string());
+            let client = client.as_ref().map(C::to_string);
             let max = self.max;
             tracing::warn!(
                 client,
@@ -123,14 +131,15 @@ impl Pool {
     }
 
     /// The number of slots that a client has.
-    pub fn count(&self, client: Client) -> usize {
+    pub fn count(&self, client: Option<C>) -> usize {
         self.clients().get(&client).map_or(0, BTreeMap::len)
     }
 
     /// The client with the most slots, and their number.
-    pub fn largest_user(&self) -> Option<(IpAddr, usize)> {
+    pub fn largest_user(&self) -> Option<(C, usize)> {
         let clients = self.clients();
-        let counts = clients.iter().filter_map(|(client, uses)| Some(((*client)?, uses.len())));
+        let counts =
+            clients.iter().filter_map(|(client, uses)| Some((client.clone()?, uses.len())));
         counts.max_by_key(|(_, count)| *count)
     }
 
@@ -147,7 +156,7 @@ impl Pool {
     }
 
     // The map is consistent after every statement, so a panic elsewhere does not corrupt it.
-    fn clients(&self) -> MutexGuard<'_, BTreeMap<Client, BTreeMap<u64, Arc<Use>>>> {
+    fn clients(&self) -> MutexGuard<'_, Uses<C>> {
         self.clients.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -158,7 +167,9 @@ impl Slot {
         self.used.idle_since.store(BUSY, Relaxed);
         Busy(self.clone())
     }
+}
 
+impl<C: Client> Slot<C> {
     /// Returns when another client needs the slot, and it is not busy.
     pub async fn evicted(&self) {
         // A request may have arrived since the pool chose this slot.
@@ -179,10 +190,10 @@ impl Drop for Busy {
     }
 }
 
-impl Drop for Slot {
+impl<C: Client> Drop for Slot<C> {
     fn drop(&mut self) {
-        let ((client, id), mut clients) = (self.key, self.pool.clients());
-        let uses = clients.entry(client).or_default();
+        let ((client, id), mut clients) = (self.key.clone(), self.pool.clients());
+        let uses = clients.entry(client.clone()).or_default();
         uses.remove(&id);
         if uses.is_empty() {
             clients.remove(&client);
@@ -194,7 +205,7 @@ impl Drop for Slot {
 mod tests {
     use super::*;
 
-    fn client(n: u8) -> Client {
+    fn client(n: u8) -> Option<IpAddr> {
         Some([127, 0, 0, n].into())
     }
 

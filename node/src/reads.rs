@@ -2,6 +2,7 @@
 
 pub mod events;
 pub mod groups;
+mod keys;
 pub mod lag;
 pub mod routes;
 pub mod stopped;

@@ -1,9 +1,11 @@
-//! Tells the cluster this node's uptime and resource usage, and the cluster's name in its settings.
+//! Tells the cluster this node's uptime, resource usage and principals, and its cluster name.
 
 use crate::{resources, settings};
-use baton_node::{Node, NodeProfile, Usage};
+use baton_node::{Node, NodeProfile, PrincipalsInUse, Usage};
+use baton_security::Authenticator;
 use std::{
     path::PathBuf,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -25,14 +27,22 @@ pub struct Sources {
     pub data: PathBuf,
     /// The memory that the node may use, in bytes.
     pub memory: u64,
+    pub authenticator: Option<Arc<Authenticator>>,
 }
 
 /// Updates the profile until the process exits.
 pub async fn report(node: Node, sources: Sources) {
-    let Sources { cluster_name, started, data, memory } = sources;
+    let Sources { cluster_name, started, data, memory, authenticator } = sources;
     let mut profile = NodeProfile { cluster_name, ..NodeProfile::default() };
     node.set_profile(profile.clone());
+    let mut loaded = started;
     loop {
+        let digest = authenticator.as_ref().map(|principals| principals.digest());
+        if profile.principals.is_some_and(|p| p.digest != digest) {
+            loaded = Instant::now();
+        }
+        let age_ms = loaded.elapsed().as_millis() as u64;
+        profile.principals = Some(PrincipalsInUse { digest, age_ms });
         profile.uptime_ms = Some(started.elapsed().as_millis() as u64);
         let usage = |used_bytes| Usage { used_bytes, total_bytes: memory };
         profile.memory = resources::resident_memory().map(usage);

@@ -198,7 +198,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
         ..RaftConfig::default()
     };
     let (directory, segment_bytes) = (data.node.directory_id()?, data.node.wal_segment_bytes);
-    let profile = profile_sources(&options, dir);
+    let profile = profile_sources(&options, &security, dir);
     let config = NodeConfig {
         limits: limits(&options),
         state_budget: state_budget(profile.memory),
@@ -241,11 +241,12 @@ fn listen(address: &str) -> std::io::Result<TcpListener> {
     Ok(listener)
 }
 
-fn profile_sources(options: &Options, data: &Path) -> profile::Sources {
+fn profile_sources(options: &Options, security: &Security, data: &Path) -> profile::Sources {
     profile::Sources {
         cluster_name: options.cluster_name.clone(),
         started: Instant::now(),
         data: data.into(),
+        authenticator: security.authenticator.clone(),
         memory: options.memory_mib.map_or_else(resources::memory, |mib| mib << 20),
     }
 }

@@ -56,6 +56,7 @@ fn responses(mut generator: SchemaGenerator) -> Schemas {
     generator.subschema_for::<HeartbeatResponse>();
     generator.subschema_for::<HistoryResponse>();
     generator.subschema_for::<KeysChangeDetails>();
+    generator.subschema_for::<KeySearchResponse>();
     generator.subschema_for::<LagList>();
     generator.subschema_for::<NodeChangeResponse>();
     generator.subschema_for::<OffsetsResponse>();
@@ -71,6 +72,7 @@ fn responses(mut generator: SchemaGenerator) -> Schemas {
     let named = [
         ("GroupPage", Page::<GroupSummary>::json_schema(&mut generator).to_value()),
         ("KeyPage", Page::<KeyDetails>::json_schema(&mut generator).to_value()),
+        ("RemovedKeyPage", Page::<RemovedKey>::json_schema(&mut generator).to_value()),
         ("TopicPage", Page::<TopicView>::json_schema(&mut generator).to_value()),
         ("ErrorCode", one_of(&codes, "Why a request failed.")),
         ("CommitErrorCode", one_of(code::COMMIT, "Why an offset in a commit was rejected.")),

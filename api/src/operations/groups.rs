@@ -4,7 +4,7 @@ use super::{
     Content::{Empty, Json},
     MIN_META_REVISION, Operation, PAGE, PREFIX, Type, optional,
 };
-use crate::{backend::Backend, groups, lag, load, member, offsets};
+use crate::{backend::Backend, groups, history, lag, load, member, offsets};
 use axum::routing::on;
 use baton_security::Role::{Admin, Member, Read};
 
@@ -154,12 +154,15 @@ impl<B: Backend> Operation<B> {
             summary: "Delete an empty group",
             body: None,
             response: Empty,
-            query: &[optional(
-                "force",
-                Type::Boolean,
-                "Delete the group even if it has keys or held partitions. A removed member and a \
+            query: &[
+                optional("keys", Type::Boolean, "Delete the group even if it has keys."),
+                optional(
+                    "force",
+                    Type::Boolean,
+                    "Delete the group even if it has keys or held partitions. A removed member and a \
                  new owner may then use the same partition.",
-            )],
+                ),
+            ],
         },
         Operation {
             method: "post",
@@ -264,18 +267,21 @@ impl<B: Backend> Operation<B> {
             summary: "Get the measured load of a group that uses the `load` assignor",
             body: None,
             response: Json("GroupLoad"),
-            query: &[optional(
-                "per_member",
-                Type::Number,
-                "The load that one member should carry. The response then includes \
+            query: &[
+                optional(
+                    "per_member",
+                    Type::Number,
+                    "The load that one member should carry. The response then includes \
                  `members_needed`, or has status 503 until a minute has been measured.",
-            )],
+                ),
+                optional("key", Type::Text, "List only this key in `largest`."),
+            ],
         },
         Operation {
             method: "get",
             path: "/v1/groups/{group}/history",
             role: Some(Read),
-            handler: |method, _| on(method, groups::history::<B>),
+            handler: |method, _| on(method, history::get::<B>),
             summary: "Get a group's history: its changes and their causes, oldest first",
             body: None,
             response: Json("HistoryResponse"),

@@ -1,9 +1,17 @@
 //! The operations for the keys and the routes of a group.
 
-use super::{Content::Json, Operation, PAGE, PREFIX, Type, optional};
+use super::{Content::Json, Operation, PAGE, PREFIX, Parameter, Type, optional};
 use crate::{backend::Backend, key_routes, keys};
 use axum::routing::on;
 use baton_security::Role::{Member, Read};
+
+const LIMIT: Parameter =
+    optional("limit", Type::Count, "Page size. The default and maximum is 1,000.");
+const RESTORE: Parameter = optional(
+    "restore",
+    Type::Boolean,
+    "Keys that were removed within the last day get their offsets, weights and suspensions back.",
+);
 
 impl<B: Backend> Operation<B> {
     pub(super) const KEYS: &'static [Operation<B>] = &[
@@ -15,10 +23,29 @@ impl<B: Backend> Operation<B> {
             summary: "List a group's keys by name, with their owners",
             body: None,
             response: Json("KeyPage"),
+            query: &[PREFIX, PAGE, LIMIT],
+        },
+        Operation {
+            method: "get",
+            path: "/v1/groups/{group}/removed-keys",
+            role: Some(Read),
+            handler: |method, _| on(method, keys::list_removed::<B>),
+            summary: "List a group's removed keys that can still be restored",
+            body: None,
+            response: Json("RemovedKeyPage"),
+            query: &[PREFIX, PAGE, LIMIT],
+        },
+        Operation {
+            method: "get",
+            path: "/v1/keys",
+            role: Some(Read),
+            handler: |method, _| on(method, keys::search::<B>),
+            summary: "Search for keys in all groups",
+            body: None,
+            response: Json("KeySearchResponse"),
             query: &[
-                PREFIX,
-                PAGE,
-                optional("limit", Type::Count, "Page size. The default and maximum is 1,000."),
+                optional("search", Type::Text, "Text in the key's name. ASCII case is ignored."),
+                LIMIT,
             ],
         },
         Operation {
@@ -40,7 +67,7 @@ impl<B: Backend> Operation<B> {
             summary: "Add, remove, reweight, suspend and resume keys. Creates the group if needed",
             body: Some("KeysPatch"),
             response: Json("KeysChangeResponse"),
-            query: &[],
+            query: &[RESTORE],
         },
         Operation {
             method: "put",
@@ -53,6 +80,7 @@ impl<B: Backend> Operation<B> {
             query: &[
                 optional("force", Type::Boolean, "Allow removing more than half of the keys."),
                 optional("dry_run", Type::Boolean, "Only report what would change."),
+                RESTORE,
             ],
         },
         Operation {

@@ -141,6 +141,104 @@ async fn a_role_that_is_too_small_is_refused() {
     assert_eq!(call_with(at, "PUT", "/v1/topics/t", &tokens.admin, topic).await.status, 200);
 }
 
+async fn start_as(fake: &Fake, role: Role, groups: &str) -> (SocketAddr, &'static str) {
+    let line = principal_line(&Principal::new("ann", role, groups.parse().unwrap()).unwrap(), "t");
+    let router = authenticated_router(fake.clone(), Some(authenticator(&line)));
+    (start_router(router).await, "authorization: Bearer t\r\n")
+}
+
+/// Method, path and body of every operation, and of the requests whose handlers check the role.
+fn all_requests() -> Vec<(String, String, &'static str)> {
+    let mut all = vec![
+        ("DELETE".into(), "/v1/groups/{group}/members/m?force=true".into(), ""),
+        ("PUT".into(), "/v1/groups/{group}/offsets".into(), r#"{"offsets":[]}"#),
+    ];
+    for (path, methods) in openapi_document()["paths"].as_object().unwrap() {
+        let path = ["{topic}", "{member}", "{key}", "{id}"]
+            .iter()
+            .fold(path.clone(), |path, p| path.replace(p, "1"));
+        let methods = methods.as_object().unwrap().keys().filter(|m| *m != "parameters");
+        all.extend(methods.map(|method| (method.to_uppercase(), path.clone(), "")));
+    }
+    all
+}
+
+#[tokio::test]
+async fn a_limited_role_has_all_its_rights_for_its_groups_and_none_for_others() {
+    let fake = Fake::default();
+    fake.0.lock().unwrap().shown = &["shop-1", "payroll"];
+    let (open, mut lists) = (start(&fake).await, 0);
+    for role in Role::ALL {
+        let (unlimited, token) = start_as(&fake, role, "*").await;
+        let (limited, _) = start_as(&fake, role, "cart,shop-").await;
+        for (method, path, body) in all_requests() {
+            call(open, "PUT", "/v1/topics/1", r#"{"partitions":1}"#).await;
+            let send = async |at, group| {
+                call_with(at, &method, &path.replace("{group}", group), token, body).await
+            };
+            let what = format!("{role} {method} {path}");
+            let (own, full) = (send(limited, "shop%2D1").await, send(unlimited, "shop-1").await);
+            let is_read = method == "GET" || path.ends_with("/plan");
+            if path.contains("{group}") {
+                assert_eq!(own.status, full.status, "{what}");
+                for other in ["payroll", "shop", "Shop-1", "x%2Fshop-1", "shop-%FF"] {
+                    let is_refused = send(limited, other).await.status == 403;
+                    assert_eq!(is_refused, role != Role::Member || !is_read, "{what} {other}");
+                }
+            } else if role == Role::Member {
+                assert_eq!(own.status, full.status, "{what}");
+                assert_eq!(own.body.contains("payroll"), full.body.contains("payroll"), "{what}");
+            } else if !is_read || ["/v1/backup", "/metrics"].contains(&&*path) {
+                assert_eq!(own.status, 403, "{what}");
+            } else {
+                let count = |reply: &Reply, group| reply.body.matches(group).count();
+                assert_eq!((own.status, count(&own, "payroll")), (200, 0), "{what}");
+                assert_eq!(count(&own, "shop-1"), count(&full, "shop-1"), "{what}");
+                lists += usize::from(full.body.contains("payroll"));
+            }
+        }
+    }
+    assert_eq!(lists, 2 * 6, "groups, keys, lag, events, cluster and a topic's status");
+    let (at, token) = start_as(&fake, Role::Admin, "shop-").await;
+    call_with(at, "GET", "/v1/events?group=payroll", token, "").await.problem(code::FORBIDDEN);
+    assert_eq!(
+        call_with(at, "GET", "/v1/whoami", token, "").await.json()["groups"],
+        json!(["shop-"])
+    );
+}
+
+#[tokio::test]
+async fn a_stream_ends_when_the_groups_of_its_principal_change() {
+    let ann = Principal::new("ann", Role::Read, "g,h".parse().unwrap()).unwrap();
+    let (path, line) = (temporary_path(), principal_line(&ann, "t"));
+    std::fs::write(&path, &line).unwrap();
+    let authenticator = Arc::new(Authenticator::open(path.clone()).unwrap());
+    let at = start_router(authenticated_router(Fake::default(), Some(authenticator.clone()))).await;
+    let mut events = open(at, "/v1/events?group=g", "authorization: Bearer t\r\n").await;
+    read_until(&mut events, "keep-alive").await;
+    std::fs::write(&path, line.replace("g,h", "h")).unwrap();
+    authenticator.reload();
+    let ended =
+        tokio::time::timeout(baton_testkit::PATIENCE, events.read_to_end(&mut Vec::new())).await;
+    assert!(ended.is_ok());
+    std::fs::remove_file(path).unwrap();
+}
+
+#[tokio::test]
+async fn a_principal_that_leaks_streams_leaves_room_for_another_at_the_same_address() {
+    allow_many_connections();
+    let (at, tokens) = start_with_tokens(&Fake::default()).await;
+    let mut leaked = Vec::new();
+    for token in std::iter::repeat_n(&tokens.reader, 256).chain([&tokens.admin]) {
+        let mut events = open(at, "/v1/events?group=g", token).await;
+        read_until(&mut events, "keep-alive").await;
+        leaked.push(events);
+    }
+    call_with(at, "GET", "/v1/events", &tokens.reader, "")
+        .await
+        .problem(code::TOO_MANY_CONNECTIONS);
+}
+
 #[tokio::test]
 async fn another_principal_has_another_incarnation() {
     let fake = Fake::default();

@@ -1,13 +1,16 @@
 //! A fake node behind the real HTTP server, and a client that sends raw requests.
 
 use baton_api::*;
-use baton_api_types::{ClusterView, NodeView, Problem, hex128};
+use baton_api_types::{ClusterProblem, ClusterView, NodeView, Problem, hex128};
 use baton_coordinator::{
     command::*, routes::Routes, types::ids::*, types::state::*, types::topics::*,
 };
-use baton_node::{GroupLag, GroupTotals, NodeChange, NodeChangeStatus, RoutesQuery, TopicOffsets};
+use baton_node::{
+    FoundKeys, GroupLag, GroupTotal, GroupTotals, KeySearch, NodeChange, NodeChangeStatus,
+    RoutesQuery, TopicOffsets,
+};
 use baton_testkit::PATIENCE;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{FutureExt, Stream, StreamExt, stream};
 use prometheus_client::{metrics::gauge::ConstGauge, registry::Registry};
 use serde_json::{Value, json};
 use std::{
@@ -50,6 +53,8 @@ pub struct Inner {
     /// Delays each response.
     pub delay: Option<Duration>,
     pub not_ready: bool,
+    /// Groups that every list and stream names.
+    pub shown: &'static [&'static str],
     /// The lag of every group.
     pub lag: Option<GroupLag>,
     /// The routes of every group, and the queries for them.
@@ -123,6 +128,7 @@ impl Backend for Fake {
         let g = |name: &str, state| GroupItem {
             group: name.into(),
             classic: false,
+            clients: None,
             protocol_type: (name == "c1").then(|| "streams".into()),
             state,
             members: 2,
@@ -132,14 +138,25 @@ impl Backend for Fake {
             problem: Some(("no member gets 1 partition".into(), None)),
             lacks_quorum: name == "a",
         };
+        let shown = self.0.lock().unwrap().shown;
         Ok(GroupList {
-            groups: vec![
+            groups: [
                 g("b", GroupState::Stable),
                 g("a", GroupState::Empty),
                 g("c1", GroupState::Stable),
-            ],
+            ]
+            .into_iter()
+            .chain(shown.iter().map(|name| g(name, GroupState::Stable)))
+            .collect(),
             as_of_index: Some(4),
         })
+    }
+    async fn search_keys(&self, search: KeySearch) -> FoundKeys {
+        let (shown, prefixes) = (self.0.lock().unwrap().shown, search.group_prefixes);
+        let groups = shown
+            .iter()
+            .filter(|g| prefixes.is_empty() || prefixes.iter().any(|p| g.starts_with(p)));
+        FoundKeys { keys: groups.map(|g| ("acme".into(), (*g).into())).collect(), has_more: false }
     }
     async fn routes(&self, query: RoutesQuery) -> Result<Routes, BackendError> {
         let mut i = self.0.lock().unwrap();
@@ -150,7 +167,16 @@ impl Backend for Fake {
         Ok(self.0.lock().unwrap().lag.clone())
     }
     async fn lag_totals(&self, _: Option<TopicName>) -> GroupTotals {
-        GroupTotals::default()
+        let total = |group: &&str| GroupTotal {
+            group: (*group).into(),
+            members: 1,
+            is_kafka: true,
+            total: Default::default(),
+            age_ms: None,
+            problem: None,
+        };
+        let groups = self.0.lock().unwrap().shown.iter().map(total).collect();
+        GroupTotals { groups, ..GroupTotals::default() }
     }
     async fn upstream_has_group(&self, group: GroupId) -> bool {
         group.as_str() == "only-in-kafka"
@@ -177,12 +203,19 @@ impl Backend for Fake {
         // Only the stream of a single group is endless.
         let rest = stream::pending().take(usize::from(group.is_some()));
         let group = group.unwrap_or("a".into());
-        let events = [
-            Event::Change(group.clone(), record),
+        let mut events = vec![
+            Event::Change(group.clone(), record.clone()),
             Event::GroupDeleted(group),
             Event::Reset,
             Event::Idle,
         ];
+        let shown = self.0.lock().unwrap().shown;
+        for group in shown.iter().copied().map(GroupId::from) {
+            let all = self.list_groups().now_or_never().unwrap().unwrap().groups;
+            events.extend(all.into_iter().filter(|item| item.group == group).map(Event::Group));
+            events.push(Event::Change(group.clone(), record.clone()));
+            events.extend([Event::GroupDeleted(group), Event::Cluster(self.cluster())]);
+        }
         let after = since.unwrap_or("start".into());
         let numbered = (1..).zip(events).map(move |(n, event)| (event, format!("{after}+{n}")));
         stream::iter(numbered.collect::<Vec<_>>()).chain(rest)
@@ -205,7 +238,13 @@ impl Backend for Fake {
     fn cluster(&self) -> ClusterView {
         let node =
             NodeView { node_id: 1, http: Some("127.0.0.1:7001".into()), ..Default::default() };
-        ClusterView { node_id: 1, nodes: vec![node], ..Default::default() }
+        let problem = |g: &&str| ClusterProblem {
+            group: Some(g.to_string()),
+            text: "stuck".into(),
+            topics: vec![],
+        };
+        let problems = self.0.lock().unwrap().shown.iter().map(problem).collect();
+        ClusterView { node_id: 1, nodes: vec![node], problems, ..Default::default() }
     }
     fn leader_http(&self, group: Option<&GroupId>) -> Option<String> {
         Some(group.map_or("meta:1".into(), |g| format!("{g}:2")))

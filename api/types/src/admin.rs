@@ -103,12 +103,26 @@ pub enum GroupType {
     Classic,
 }
 
+/// What the members of a group are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum GroupClients {
+    /// All members use Baton's own protocol.
+    Workers,
+    /// Some members are Kafka clients.
+    Kafka,
+}
+
 /// A group in a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupSummary {
     /// Group id.
     pub group: String,
+    /// Whether the members are workers or Kafka clients; absent if an empty group does not tell.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clients: Option<GroupClients>,
     /// Whether the coordinator (`consumer`) or a member (`classic`) computes the assignment.
     #[serde(rename = "type")]
     pub kind: GroupType,
@@ -359,6 +373,9 @@ pub struct RebalanceResponse {
 pub struct DeleteGroupQuery {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub force: Option<bool>,
+    /// Deletes a group with keys, but not one with held partitions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys: Option<bool>,
 }
 
 /// Response of `GET /v1/groups/{group}/assignment`: all partitions of all subscribed topics.
@@ -407,4 +424,7 @@ pub struct Whoami {
     pub principal: String,
     /// `read`, `member` or `admin`.
     pub role: String,
+    /// The group prefixes to which the role `read` or `admin` is limited; absent without a limit.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
 }

@@ -97,6 +97,9 @@ pub struct NodeView {
     /// Why the node is stalled; null if it is not.
     #[serde(default)]
     pub stall: Option<String>,
+    /// True if the node's principals have differed from those of most nodes for 30 s.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub principals_differ: bool,
     /// How far its wall clock is ahead of the cluster's; null if unknown.
     #[serde(default)]
     pub clock_offset_ms: Option<i64>,

@@ -85,7 +85,7 @@ codes! {
         "Check the name, or add the key with `baton keys add` or PATCH /v1/groups/{group}/keys."
     GROUP_HAS_KEYS 409 false
         "The group has keys"
-        "Remove the keys first, or delete with force=true."
+        "Remove the keys first, or delete with keys=true."
     TOO_MANY_KEYS_REMOVED 409 false
         "The replacement would remove more than half of the keys"
         "Check that the list is complete. If it is, retry with force=true."

@@ -28,6 +28,9 @@ pub struct HistoryResponse {
     pub records: Vec<HistoryRecord>,
     /// Value of `since` to continue after this response.
     pub next: u64,
+    /// True if the history has reached its limit, so that changes before the first one are unknown.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub truncated: bool,
     /// Periods in which the group had no quorum and could not change: the last 20 since the
     /// responding node started.
     #[serde(default)]
@@ -58,8 +61,12 @@ pub struct HistoryRecord {
     pub cause: String,
     /// The member affected by the change.
     pub member_id: Option<String>,
-    /// Partitions whose owner changed, at most 1,000.
+    /// Partitions whose owner changed, in order. Beyond 1,000, records of the kind `moved` follow.
     pub moved: Vec<Moved>,
+    /// True if partitions may have moved that no record lists. The filters `key` and
+    /// `partition` keep such records.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub incomplete: bool,
     /// Duration of a completed rebalance.
     pub took_ms: Option<u64>,
     /// Set if the member's session expired or it was taken over: the time from its last heartbeat,
@@ -73,6 +80,14 @@ pub struct HistoryRecord {
     /// has not prepared (`cold`, `postponed`, `standby_failed`), at most 1,000.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub planned: Vec<Moved>,
+}
+
+impl HistoryRecord {
+    /// The member that this change removes from the group.
+    pub fn removed_member(&self) -> Option<&str> {
+        let kinds = ["left", "expired", "removed", "fenced", "takeover"];
+        self.member_id.as_deref().filter(|_| kinds.contains(&self.kind.as_str()))
+    }
 }
 
 /// A partition whose owner changed.

@@ -20,7 +20,7 @@ pub struct KeysPatch {
     /// Keys to add. For an existing key, only the weight is updated, if given.
     #[serde(default, deserialize_with = "limited_or_null")]
     pub add: Vec<NewKey>,
-    /// Keys to remove, with their offsets. Unknown keys are ignored.
+    /// Keys to remove. They can be restored for a day. Unknown keys are ignored.
     #[serde(default, deserialize_with = "limited_or_null")]
     pub remove: Vec<String>,
     /// Keys to take from their owners until they are resumed, at most 1,000. They keep their
@@ -67,6 +67,21 @@ pub struct SetKeysQuery {
     /// Only reports what would change.
     #[serde(default)]
     pub dry_run: bool,
+    /// As in [`PatchKeysQuery`].
+    #[serde(default)]
+    pub restore: bool,
+}
+
+/// Query of `PATCH /v1/groups/{group}/keys`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PatchKeysQuery {
+    /// Added keys get back what they had when they were removed.
+    #[serde(default)]
+    pub restore: bool,
+    /// Has no effect. Some clients add it to every request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min_meta_revision: Option<u64>,
 }
 
 /// The result of changing keys. Each list has at most 1,000 names.
@@ -106,6 +121,70 @@ pub struct KeysChangeDetails {
     /// Number of resumed keys; absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resumed_count: Option<u64>,
+    /// True if the removed keys can be restored.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub removed_kept: bool,
+    /// The added keys that were restored; absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored: Option<RemovedKeys>,
+    /// The added keys that start fresh, with what `restore` would have brought back; absent if
+    /// there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_restored: Option<RemovedKeys>,
+}
+
+/// Keys as they were when they were removed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RemovedKeys {
+    /// Number of keys.
+    pub count: u64,
+    /// The first 1,000 by name.
+    pub keys: Vec<RemovedKey>,
+}
+
+/// A key as it was when it was removed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RemovedKey {
+    /// Key name.
+    pub key: String,
+    /// Used by the `weighted` assignor.
+    pub weight: u32,
+    /// The last committed offset; null if there was none.
+    pub offset: Option<i64>,
+    /// Time of the removal, as Unix time in milliseconds.
+    pub removed_at_ms: u64,
+}
+
+/// Query of `GET /v1/keys`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct KeySearchQuery {
+    #[serde(default)]
+    pub search: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<u32>,
+}
+
+/// The keys that a search has found.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct KeySearchResponse {
+    /// The shortest names first, and so exact matches before all others.
+    pub items: Vec<FoundKey>,
+    /// True if more keys match, or if some groups could not be searched.
+    pub more: bool,
+}
+
+/// A key with its group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct FoundKey {
+    /// Group id.
+    pub group: String,
+    /// Key name.
+    pub key: String,
 }
 
 /// Query of `GET /v1/groups/{group}/keys`.

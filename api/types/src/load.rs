@@ -48,11 +48,13 @@ pub struct TopicLoad {
 }
 
 /// Query of `GET /v1/groups/{group}/load`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LoadQuery {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub per_member: Option<f64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
 }
 
 /// Response of `GET /v1/groups/{group}/load`. Loads are averages over the last minute.

@@ -36,7 +36,7 @@ const fn i(
 }
 
 /// All invariants, sorted by number.
-pub const ALL: [Invariant; 24] = [
+pub const ALL: [Invariant; 25] = [
     i(
         "I1",
         "one-owner",
@@ -200,6 +200,13 @@ pub const ALL: [Invariant; 24] = [
         &[Work],
         "A group needs attention if one of its keys has been failing for 20 s under one leader, \
          and no longer once all keys have recovered.",
+    ),
+    i(
+        "I25",
+        "history",
+        &[Core],
+        "Replaying the moves in a group's history gives the owners of its partitions, except in a \
+         classic group.",
     ),
 ];
 

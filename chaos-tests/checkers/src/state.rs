@@ -6,6 +6,7 @@
 
 mod commits;
 mod group;
+mod history;
 mod keys;
 mod upcoming;
 
@@ -82,6 +83,7 @@ pub struct StateChecker {
     sinks: SinkChecker<GroupPartition>,
     revocations: RevocationChecker,
     batches: BatchChecker,
+    history: history::HistoryChecker,
     keys: keys::KeyChecker,
     upcoming: upcoming::UpcomingChecker,
 }
@@ -222,7 +224,8 @@ impl StateChecker {
             self.note_record(&batch.group, record, force);
         }
         self.check_upcoming(batch)?;
-        self.check_keys(batch, after)
+        self.check_keys(batch, after)?;
+        self.history.check_batch(batch, after)
     }
 
     /// Checks that a record grants partitions only under new tokens.

@@ -28,7 +28,7 @@ impl Command {
         use {ClassicCommand as C, Command::*, KeysCommand as K};
         match self {
             Describe | FetchOffsets { .. } | History { .. } => Class::Lookup,
-            Keys(K::List { .. } | K::FetchOffset { .. }) => Class::Lookup,
+            Keys(K::List { .. } | K::ListRemoved { .. } | K::FetchOffset { .. }) => Class::Lookup,
             KafkaFetch(_) | DescribeStreams | Load { .. } | Plan(_) => Class::Query,
             Heartbeat(h) => Class::Heartbeat { joins: h.epoch == 0 },
             ConsumerGroupHeartbeat(h) => Class::Heartbeat { joins: h.epoch == 0 },
@@ -43,7 +43,7 @@ impl Command {
             KafkaCommit(_) | Classic(C::Commit(_)) => {
                 Class::Store { creates: true, restores: false }
             }
-            DeleteOffsets { .. } | DeleteGroup { .. } => Class::Change,
+            DeleteOffsets { .. } | DeleteGroup { .. } | Keys(K::DeleteGroup) => Class::Change,
             Keys(K::DeleteOffset { .. }) | RemoveMember { .. } | Repair | Rebalance => {
                 Class::Change
             }

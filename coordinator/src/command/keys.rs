@@ -1,7 +1,12 @@
 //! Requests about the named keys of a group, and their responses.
 
 use super::{health::StallView, offsets::Commit};
-use crate::types::{encoding::since_v0_4, ids::*, keys::Suspension, state::OwnerState};
+use crate::types::{
+    encoding::{is_zero, since_v0_4},
+    ids::*,
+    keys::Suspension,
+    state::OwnerState,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,6 +31,14 @@ pub enum KeysCommand {
     DeleteOffset {
         key: KeyName,
     },
+    /// As `List`, for the keys that can be restored. From feature level 6 on.
+    ListRemoved {
+        prefix: String,
+        first: KeyName,
+        limit: u32,
+    },
+    /// Deletes an empty group with its keys, unless some are held. From feature level 6 on.
+    DeleteGroup,
 }
 
 /// A change of the keys. It applies as a whole or not at all, and creates the group if necessary.
@@ -52,6 +65,9 @@ pub struct KeysChange {
     /// When they were suspended, if a backup is restored.
     #[serde(default, with = "since_v0_4", skip_serializing_if = "Option::is_none")]
     pub suspended_at_ms: Option<u64>,
+    /// Added keys get back what they had when they were removed.
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "std::ops::Not::not")]
+    pub restores: bool,
 }
 
 /// What a [`KeysChange`] did.
@@ -67,6 +83,23 @@ pub struct KeysChangeView {
     pub resumed: NamedKeys,
     /// The number of keys afterwards.
     pub count: u64,
+    /// The removed keys can be restored.
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_removed: bool,
+    /// The first of the added keys that were restored or, without `restores`, could have been.
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "Vec::is_empty")]
+    pub returned: Vec<RemovedKeyView>,
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "is_zero")]
+    pub returned_count: u64,
+}
+
+/// A key that can be restored.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
+pub struct RemovedKeyView {
+    pub key: KeyName,
+    pub weight: u32,
+    pub offset: Option<i64>,
+    pub removed_at_ms: u64,
 }
 
 /// The maximum number of names in [`NamedKeys`] and in a history record.

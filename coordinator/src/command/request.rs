@@ -87,7 +87,12 @@ pub enum Command {
     /// A request about the named keys of the group.
     Keys(KeysCommand),
     /// Returns the measured load, and how many members it needs if each carries `per_member`.
-    Load { per_member: Option<f64> },
+    Load {
+        per_member: Option<f64>,
+        /// Lists this key instead of the largest partitions.
+        #[serde(default, with = "since_v0_4", skip_serializing_if = "Option::is_none")]
+        key: Option<KeyName>,
+    },
     /// Kafka's StreamsGroupHeartbeat (KIP-1071): a member joins, sends a heartbeat or leaves.
     #[serde(skip)]
     StreamsHeartbeat(Box<StreamsHeartbeat>),

@@ -4,7 +4,7 @@ use super::{
     classic::ClassicResponse,
     error::describe_missing,
     health::HealthView,
-    keys::{KeyView, KeysChangeView},
+    keys::{KeyView, KeysChangeView, RemovedKeyView},
     load::LoadView,
     offsets::*,
     plan::PlanView,
@@ -68,6 +68,7 @@ pub enum Response {
     KeysChanged(KeysChangeView),
     Keys(Vec<KeyView>),
     Load(Box<LoadView>),
+    RemovedKeys(Vec<RemovedKeyView>),
     #[serde(skip)]
     StreamsGroup(Box<StreamsGroupView>),
 }

@@ -121,7 +121,6 @@ pub fn upgrade(draft: &mut Draft, group: &GroupId, epoch: Epoch) -> Result<bool,
              now"
         ),
         None,
-        Vec::new(),
     );
     Ok(true)
 }
@@ -271,11 +270,10 @@ pub fn downgrade(draft: &mut Draft, because: Option<&str>) -> bool {
         HistoryKind::Converted,
         "the last consumer member left: the group is a classic group now".into(),
         None,
-        Vec::new(),
     );
     if let Some(reason) = because {
         draft.add_record(Record::Classic(Box::new(ClassicRecord::Preparing)));
-        draft.add_history(HistoryKind::Rebalance, reason.into(), None, Vec::new());
+        draft.add_history(HistoryKind::Rebalance, reason.into(), None);
     }
     true
 }

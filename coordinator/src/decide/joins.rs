@@ -41,12 +41,7 @@ pub fn regrant_partitions(draft: &mut Draft, id: &MemberId) {
     let Some(m) = draft.member(id).filter(|m| !m.assigned.is_empty()) else { return };
     let (revision, tokens) = new_tokens(draft, m);
     draft.add_record(Record::Regranted { member: id.clone(), revision, tokens });
-    draft.add_history(
-        HistoryKind::Rejoined,
-        format!("{id} rejoined with epoch 0"),
-        Some(id),
-        Vec::new(),
-    );
+    draft.add_history(HistoryKind::Rejoined, format!("{id} rejoined with epoch 0"), Some(id));
 }
 
 /// A static member returns: the new process receives the partitions of its place under new tokens.
@@ -79,6 +74,5 @@ pub fn replace_static_member(
         HistoryKind::Returned,
         format!("{new} returned in the place of {old}"),
         Some(new),
-        Vec::new(),
     );
 }

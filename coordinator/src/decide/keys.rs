@@ -7,7 +7,7 @@ use super::{
     conversion,
     errors::*,
     metadata::{Bump, refresh_metadata},
-    offsets, suspension,
+    offsets, removed_keys, suspension,
     target::update_target,
 };
 use crate::{
@@ -32,7 +32,10 @@ pub fn change(draft: &mut Draft, group: &GroupId, c: &KeysChange) -> Result<Resp
     require_current_metadata(draft)?;
     let none = KeyTable::default();
     let table = draft.group().and_then(|g| g.keys.as_deref()).unwrap_or(&none);
-    let (record, mut view) = difference(table, c);
+    let (mut record, mut view) = difference(draft.group(), table, c);
+    record.kept_since =
+        removed_keys::removal_time(draft.context).filter(|_| view.removed.count > 0);
+    view.keeps_removed = record.kept_since.is_some();
     let (suspend, resume) = suspensions(draft, table, c, &mut view)?;
     check_change(table, c, &view)?;
     if view.added.count > 0 && draft.group().is_some_and(Group::has_kafka_members) {
@@ -49,6 +52,7 @@ pub fn change(draft: &mut Draft, group: &GroupId, c: &KeysChange) -> Result<Resp
         }
         conversion::upgrade(draft, group, 0)?;
         record_change(draft, group, record, &view, sender);
+        removed_keys::expire(draft);
     }
     let number = |name| draft.group()?.number_of(name);
     forgotten.extend(c.resume.iter().filter_map(number));
@@ -93,14 +97,20 @@ fn suspensions<'a>(
         s.until_ms.is_some() || !c.reason.is_empty() && s.reason != error_line(&c.reason)
     };
     let suspend = c.suspend.iter().filter(|key| current(key).is_none_or(|s| is_replaced(s)));
-    let resume = c.resume.iter().filter(|key| current(key).is_some());
+    let restored = |key: &KeyName| draft.group()?.removed_keys.get(key)?.suspension.as_ref();
+    let resume =
+        c.resume.iter().filter(|k| current(k).is_some() || c.restores && restored(k).is_some());
     Ok((
         suspend.inspect(|key| view.suspended.push(key)).collect(),
         resume.inspect(|key| view.resumed.push(key)).collect(),
     ))
 }
 
-fn difference(table: &KeyTable, c: &KeysChange) -> (KeysChanged, KeysChangeView) {
+fn difference(
+    g: Option<&Group>,
+    table: &KeyTable,
+    c: &KeysChange,
+) -> (KeysChanged, KeysChangeView) {
     let (mut record, mut view) = (KeysChanged::default(), KeysChangeView::default());
     let removed: Vec<(i32, &Key)> = match c.replaces {
         true => table.live_from(&"".into()).filter(|(_, k)| !c.add.contains_key(&k.name)).collect(),
@@ -113,7 +123,15 @@ fn difference(table: &KeyTable, c: &KeysChange) -> (KeysChanged, KeysChangeView)
     let mut free = table.free_numbers();
     for (name, weight) in &c.add {
         let known = table.find(name);
-        let weight = weight.or(known.map(|(_, key)| key.weight)).unwrap_or(1);
+        let kept = g.and_then(|g| Some(removed_keys::view(g, name, g.removed_keys.get(name)?)));
+        let restored_weight = kept.as_ref().filter(|_| c.restores).map(|key| key.weight);
+        let weight = weight.or(known.map(|(_, key)| key.weight)).or(restored_weight).unwrap_or(1);
+        let is_lost = |k: &RemovedKeyView| known.is_none() && (k.offset.is_some() || k.weight != 1);
+        if let Some(key) = kept.filter(|key| c.restores || is_lost(key)) {
+            record.restores = c.restores;
+            view.returned_count += 1;
+            view.returned.extend((view.returned.len() < NAMED_KEYS_MAX).then_some(key));
+        }
         match known.filter(|(_, key)| !key.is_removed) {
             Some((_, key)) if key.weight == weight => continue,
             Some(_) => view.reweighted.push(name),
@@ -157,7 +175,11 @@ fn record_change(
         let names = list_names(keys.first.iter().map(KeyName::as_str), keys.count);
         format!("{verb} {} {names}", if keys.count == 1 { "key" } else { "keys" })
     };
-    let texts: Vec<String> = parts.iter().filter(|(_, k)| k.count > 0).map(describe).collect();
+    let mut texts: Vec<String> = parts.iter().filter(|(_, k)| k.count > 0).map(describe).collect();
+    if record.restores {
+        let names = view.returned.iter().map(|k| k.key.as_str());
+        texts.push(format!("restored {}", list_names(names, view.returned_count)));
+    }
     draft.add_record(Record::Keys(Box::new(record)));
     draft.bump_epoch(HistoryKind::Keys, format!("{sender} {}", texts.join("; ")), None);
     draft.name_keys(parts.iter().flat_map(|(_, keys)| keys.first.iter().cloned()));
@@ -177,7 +199,7 @@ pub fn add_singleton(
         return invalid("singleton", detail);
     }
     let change = KeysChange { add: [(name, None)].into(), ..KeysChange::default() };
-    let (record, view) = difference(table, &change);
+    let (record, view) = difference(Some(g), table, &change);
     let record = KeysChanged { is_singleton: true, ..record };
     if view.added.count > 0 {
         record_change(draft, group, record, &view, member.as_str());

@@ -8,8 +8,9 @@ use crate::{
     command::LoadMove,
     draft::{Draft, Effect},
     load::{History, OpenSlot},
-    reconcile::MOVED_MAX,
-    types::{history_kind::HistoryKind, ids::*, load::*, state::*, topics::Metadata},
+    types::{
+        history::MOVED_MAX, history_kind::HistoryKind, ids::*, load::*, state::*, topics::Metadata,
+    },
 };
 use std::sync::Arc;
 
@@ -56,12 +57,12 @@ pub fn record_moves(draft: &mut Draft, moves: &[LoadMove]) {
     draft.effects.push(Effect::NoteMoves(left));
     let (explained, others) = moves.split_at(moves.len().min(EXPLAINED_MAX));
     for x in explained {
-        draft.add_history(HistoryKind::Load, x.to_string(), x.moved.from.as_ref(), Vec::new());
+        draft.add_history(HistoryKind::Load, x.to_string(), x.moved.from.as_ref());
         draft.name_planned(vec![x.moved.clone()]);
     }
     if !others.is_empty() {
         let cause = format!("{} more partitions move by load", others.len());
-        draft.add_history(HistoryKind::Load, cause, None, Vec::new());
+        draft.add_history(HistoryKind::Load, cause, None);
         draft.name_planned(others.iter().take(MOVED_MAX).map(|x| x.moved.clone()).collect());
     }
 }

@@ -53,6 +53,7 @@ pub enum Task {
         image: Arc<Metadata>,
         measurements: Measurements,
         per_member: Option<f64>,
+        key: Option<KeyName>,
     },
     /// Finds the topics that these expressions match.
     Resolve { expressions: BTreeSet<String>, image: Arc<Metadata> },
@@ -133,8 +134,9 @@ impl Job {
                     .map(|c| JobOutput::Slot(Box::new(c)))
                     .map_err(|_| "the assignor load failed".into())
             }
-            Task::Load { group, default_assignor, image, measurements, per_member } => {
-                let view = load_view(&group, &default_assignor, &image, &measurements, per_member);
+            Task::Load { group, default_assignor, image, measurements, per_member, key } => {
+                let view =
+                    load_view(&group, &default_assignor, &image, &measurements, per_member, key);
                 Ok(JobOutput::Response(Ok(Response::Load(Box::new(view)))))
             }
             Task::Resolve { expressions, image } => {

@@ -57,7 +57,7 @@ pub fn partitions_of(m: &Member) -> Vec<Partition> {
 pub fn record_static_leave(draft: &mut Draft, member: &MemberId) {
     draft.add_record(Record::StaticMemberLeft { member: member.clone() });
     let cause = format!("{member} left temporarily and keeps its place");
-    draft.add_history(HistoryKind::Away, cause, Some(member), Vec::new());
+    draft.add_history(HistoryKind::Away, cause, Some(member));
 }
 
 /// An administrator removes a member, which may still be running.
@@ -223,5 +223,5 @@ pub fn release_holds(draft: &mut Draft, holds: Vec<(Partition, FencingToken)>, w
         draft.add_record(Record::HoldReleased { partition, token });
     }
     let cause = format!("{count} held partitions are released: {why}");
-    draft.add_history(HistoryKind::HoldReleased, cause, None, Vec::new());
+    draft.add_history(HistoryKind::HoldReleased, cause, None);
 }

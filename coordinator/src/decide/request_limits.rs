@@ -80,7 +80,7 @@ pub fn check_request(group: &GroupId, command: &Command, limits: &Limits) -> Che
             plan(changes, limits)
         }
         Command::Drain(d) => selection(("members", &d.members), ("racks", &d.racks)),
-        Command::Load { per_member: Some(load) } if !(load.is_finite() && *load > 0.0) => {
+        Command::Load { per_member: Some(load), .. } if !(load.is_finite() && *load > 0.0) => {
             Err(invalid("per_member", format!("{load} is not a number above 0")))
         }
         Command::Load { .. }
@@ -104,7 +104,9 @@ fn commit(c: &Commit) -> Check {
 fn keys(command: &KeysCommand) -> Check {
     match command {
         KeysCommand::Change(c) => keys_change(c),
-        KeysCommand::List { prefix, first, .. } => {
+        KeysCommand::DeleteGroup => Ok(()),
+        KeysCommand::List { prefix, first, .. }
+        | KeysCommand::ListRemoved { prefix, first, .. } => {
             text("prefix", prefix, NAME_MAX)?;
             text("page", first.as_str(), NAME_MAX)
         }

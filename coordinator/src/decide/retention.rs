@@ -1,7 +1,8 @@
 //! Retention: offsets that nobody uses expire, and then the empty group does (`safety.md` 18).
 
-use super::topics::classic_subscriptions;
+use super::{removed_keys, topics::classic_subscriptions};
 use crate::{
+    budget::Budget,
     draft::Draft,
     records::Record,
     types::{classic::ClassicPhase, history_kind::HistoryKind, ids::*, state::*, topics::Metadata},
@@ -13,9 +14,16 @@ fn keep_ms(group: &GroupId, image: &Metadata) -> u64 {
 }
 
 /// Whether [`expire_offsets`] would change the group at this time of the shard.
-pub fn to_sweep(group: &GroupId, g: &Group, image: &Metadata, time_ms: u64) -> bool {
+pub fn to_sweep(
+    group: &GroupId,
+    g: &Group,
+    image: &Metadata,
+    budget: Budget,
+    time_ms: u64,
+) -> bool {
     let before = time_ms.checked_sub(keep_ms(group, image));
     is_over(g, before)
+        || removed_keys::expired_until(g, budget, time_ms).is_some()
         || !expired(g, before).is_empty()
         || offsets_of_deleted_topics(g, image).next().is_some()
 }
@@ -24,6 +32,7 @@ pub fn to_sweep(group: &GroupId, g: &Group, image: &Metadata, time_ms: u64) -> b
 /// it is empty.
 pub fn expire_offsets(draft: &mut Draft, group: &GroupId) {
     drop_offsets_of_deleted_topics(draft);
+    removed_keys::expire(draft);
     if draft.image_is_behind() {
         return; // its settings may be older than what was promised
     }
@@ -40,7 +49,6 @@ pub fn expire_offsets(draft: &mut Draft, group: &GroupId) {
                 keep_ms / 60_000
             ),
             None,
-            Vec::new(),
         );
         draft.add_record(Record::OffsetsExpired { partitions });
     }
@@ -101,6 +109,7 @@ fn is_over(g: &Group, before: Option<u64>) -> bool {
     let empty = g.members_count() == 0
         && g.holds.is_empty()
         && g.keys.is_none()
+        && g.removed_keys.is_empty()
         && g.offsets.is_empty()
         && g.quarantined.is_none();
     empty && before.is_some_and(|b| g.changed_at_ms <= b)

@@ -199,7 +199,7 @@ fn fill_places(draft: &mut Draft) {
     }
     for (from, to) in taken {
         let cause = format!("{to} takes the place of {from} during the pause");
-        draft.add_history(HistoryKind::PlaceTaken, cause, Some(&to), Vec::new());
+        draft.add_history(HistoryKind::PlaceTaken, cause, Some(&to));
         draft.add_record(Record::PlaceTaken { from, to });
     }
 }

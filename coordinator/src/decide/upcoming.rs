@@ -8,12 +8,11 @@ use crate::{
     command::error_line,
     draft::{Draft, Effect},
     health::HealthChange,
-    reconcile::MOVED_MAX,
     records::*,
     timer::Timer,
     types::{
-        history::Moved, history_kind::HistoryKind, ids::*, shared::PartitionSet, state::*,
-        upcoming::*,
+        history::MOVED_MAX, history::Moved, history_kind::HistoryKind, ids::*,
+        shared::PartitionSet, state::*, upcoming::*,
     },
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,7 +51,7 @@ pub fn record_planned(draft: &mut Draft, planned: &Planned, outdated: &OutdatedT
         draft.add_record(Record::Upcoming(Box::new(change)));
         if !waiting.is_empty() {
             let cause = format!("{member} prepares {names} while the current owners keep working");
-            draft.add_history(HistoryKind::Preparing, cause, Some(&member), Vec::new());
+            draft.add_history(HistoryKind::Preparing, cause, Some(&member));
             draft.name_planned(moved);
         }
     }
@@ -195,7 +194,7 @@ pub fn record_failed(draft: &mut Draft, id: &MemberId, failed: Vec<Partition>, r
         if !partitions.is_empty() {
             let named = |p: &Partition| Moved::new(&g, p, g.working_member(p), Some(id));
             let cause = format!("{id} {what} {}: {reason}", g.labels(&partitions));
-            draft.add_history(kind, cause, Some(id), Vec::new());
+            draft.add_history(kind, cause, Some(id));
             draft.name_planned(partitions.iter().take(MOVED_MAX).map(named).collect());
         }
     }

@@ -50,5 +50,5 @@ pub fn explain_withheld(draft: &mut Draft) {
             .into()
     };
     let cause = format!("no member gets {missing} partitions: {cause}");
-    draft.add_history(HistoryKind::Withheld, cause, None, Vec::new());
+    draft.add_history(HistoryKind::Withheld, cause, None);
 }

@@ -73,7 +73,7 @@ pub fn release_untaken(draft: &mut Draft, id: &MemberId) -> bool {
 
 fn record_timeout(draft: &mut Draft, id: &MemberId, count: usize) {
     let cause = format!("{id} did not report {count} partitions within its rebalance timeout");
-    draft.add_history(HistoryKind::Unreported, cause, Some(id), Vec::new());
+    draft.add_history(HistoryKind::Unreported, cause, Some(id));
 }
 
 /// Whether responses repeat the assignment, because a rebalance may be waiting for its report.

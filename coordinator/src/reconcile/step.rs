@@ -3,7 +3,7 @@
 use crate::{
     draft::Draft,
     records::{Reconciled, Record},
-    types::{history::Moved, history_kind::HistoryKind, ids::*, state::*},
+    types::{history_kind::HistoryKind, ids::*, state::*},
 };
 
 /// The part of a member's target that it can have now, in order.
@@ -71,29 +71,18 @@ pub fn unchanged_step(id: &MemberId, m: &Member) -> Reconciled {
     }
 }
 
-/// The maximum number of partitions that one history record lists.
-pub const MOVED_MAX: usize = 1_000;
-
-/// Records a step, and in the history the partitions that it moved.
+/// Records a step, also in the history.
 pub fn record_step(draft: &mut Draft, id: &MemberId, step: Reconciled) {
-    let Some(g) = draft.group() else { return };
-    let granted = step.granted.iter().map(|(p, _)| Moved::new(g, p, None, Some(id)));
-    let released = step.released.iter().map(|p| Moved::new(g, p, Some(id), None));
-    let count = step.granted.len() + step.released.len();
-    let moved: Vec<Moved> = granted.chain(released).take(MOVED_MAX).collect();
+    let has_moves = !step.granted.is_empty() || !step.released.is_empty();
     let revoked = step.revoked.len();
     let largest = revoked.max(step.released.len()).max(step.granted.len());
     draft.unfinished |= largest >= draft.context.step_max;
     draft.add_record(Record::Reconciled(Box::new(step)));
     if revoked > 0 {
         let cause = format!("{revoked} partitions are revoked from {id}");
-        draft.add_history(HistoryKind::Revoking, cause, Some(id), Vec::new());
+        draft.add_history(HistoryKind::Revoking, cause, Some(id));
     }
-    if !moved.is_empty() {
-        let mut cause = format!("{id} moved towards the target");
-        if count > MOVED_MAX {
-            cause += &format!(": {count} partitions, of which {MOVED_MAX} are listed");
-        }
-        draft.add_history(HistoryKind::Moved, cause, Some(id), moved);
+    if has_moves {
+        draft.add_history(HistoryKind::Moved, format!("{id} moved towards the target"), Some(id));
     }
 }

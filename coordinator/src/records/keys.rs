@@ -1,6 +1,6 @@
 //! The record that changes the keys of a group.
 
-use crate::types::ids::KeyName;
+use crate::types::{encoding::since_v0_4, ids::KeyName, keys::RemovalTime};
 use serde::{Deserialize, Serialize};
 
 /// See [`Record::Keys`](super::Record::Keys).
@@ -11,4 +11,10 @@ pub struct KeysChanged {
     pub removed: Vec<i32>,
     /// The group runs a singleton job from now on.
     pub is_singleton: bool,
+    /// Set if the removed keys can be restored.
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "Option::is_none")]
+    pub kept_since: Option<RemovalTime>,
+    /// Keys that return get their offsets and suspensions back.
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "std::ops::Not::not")]
+    pub restores: bool,
 }

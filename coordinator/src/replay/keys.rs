@@ -3,7 +3,14 @@
 use super::{upcoming::void_preparations, violation::*};
 use crate::{
     records::KeysChanged,
-    types::{ids::*, keys::*, shared::Shared, state::Group, topics::TopicMetadata},
+    types::{
+        ids::*,
+        keys::*,
+        shared::Shared,
+        shared_map::SharedMap,
+        state::{CommittedOffset, Group},
+        topics::TopicMetadata,
+    },
 };
 use std::collections::BTreeSet;
 
@@ -12,11 +19,16 @@ pub(super) fn keys_changed(g: &mut Group, r: &KeysChanged) -> Result<(), Violati
     let mut unused = Vec::new();
     for number in &r.removed {
         let key = table.live(*number).ok_or_else(|| missing(format!("key number {number}")))?;
+        if let Some(at) = r.kept_since {
+            let suspension = table.suspended.get(number).filter(|s| s.until_ms.is_none()).cloned();
+            let kept = RemovedKey { at, weight: key.weight, offset: None, suspension };
+            g.removed_keys.insert(key.name.clone(), kept.into());
+        }
         table.put(*number, Key { is_removed: true, ..key.clone() });
         table.suspended.remove(number);
         // The name stays with its number for as long as an owner may use it (`safety.md` 42).
         if !g.owners.contains_key(&key_partition(*number)) {
-            table.free(*number);
+            free(table, *number, &g.offsets, &mut g.removed_keys);
             unused.push(*number);
         }
     }
@@ -30,10 +42,47 @@ pub(super) fn keys_changed(g: &mut Group, r: &KeysChanged) -> Result<(), Violati
     }
     table.is_singleton = r.is_singleton;
     forget_numbers(g, &unused);
+    restore_keys(g, r);
     Ok(())
 }
 
-/// A suspended key leaves the target at once, so it is revoked even during a pause.
+/// A key that returns gets back what it had, or loses that for good.
+fn restore_keys(g: &mut Group, r: &KeysChanged) {
+    let Some(table) = &mut g.keys else { return };
+    let mut suspended = Vec::new();
+    for (number, name, _) in &r.put {
+        let Some(kept) = g.removed_keys.remove(name).filter(|_| r.restores) else { continue };
+        if let Some(offset) = &kept.offset {
+            g.offsets.insert(key_partition(*number), offset.clone());
+        }
+        if let Some(suspension) = &kept.suspension {
+            table.suspended.insert(*number, suspension.clone());
+            suspended.push(*number);
+        }
+    }
+    if !suspended.is_empty() {
+        follow_suspensions(g, &suspended);
+    }
+}
+
+pub(super) fn removed_keys_expired(g: &mut Group, time_ms: u64) {
+    g.removed_keys.retain(|_, key| key.at.time_ms > time_ms);
+}
+
+/// Frees the number of a removed key, and keeps its last offset. Returns false for other numbers.
+fn free(
+    table: &mut KeyTable,
+    number: i32,
+    offsets: &SharedMap<Partition, CommittedOffset>,
+    removed_keys: &mut SharedMap<KeyName, Shared<RemovedKey>>,
+) -> bool {
+    let key = table.all().get(&number).filter(|key| key.is_removed);
+    if let Some(kept) = key.and_then(|key| removed_keys.get_mut(&key.name)) {
+        kept.offset = offsets.get(&key_partition(number)).cloned();
+    }
+    table.free(number)
+}
+
 pub(super) fn suspended(
     g: &mut Group,
     numbers: &[i32],
@@ -47,20 +96,27 @@ pub(super) fn suspended(
             None => table.suspended.remove(number),
         };
     }
+    follow_suspensions(g, numbers);
+    Ok(())
+}
+
+/// A suspended key leaves the target at once, so it is revoked even during a pause.
+fn follow_suspensions(g: &mut Group, numbers: &[i32]) {
+    let Some(table) = &g.keys else { return };
     let is_suspended =
         |p: &Partition| p.topic.is_keys() && table.suspended.contains_key(&p.partition);
     for (_, target) in g.target.iter_mut().filter(|(_, target)| target.iter().any(is_suspended)) {
         *target = target.iter().filter(|p| !is_suspended(p)).cloned().collect();
     }
     restart_numbers(g, numbers);
-    Ok(())
 }
 
 /// These partitions have left the owner map. Frees the numbers of those that are removed keys.
 pub(super) fn free_removed_keys<'a>(g: &mut Group, released: impl Iterator<Item = &'a Partition>) {
     let Some(table) = &mut g.keys else { return };
     let numbers = released.filter(|p| p.topic.is_keys()).map(|p| p.partition);
-    let freed: Vec<i32> = numbers.filter(|number| table.free(*number)).collect();
+    let freed: Vec<i32> =
+        numbers.filter(|n| free(table, *n, &g.offsets, &mut g.removed_keys)).collect();
     if !freed.is_empty() {
         forget_numbers(g, &freed);
     }

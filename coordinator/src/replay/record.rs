@@ -72,6 +72,7 @@ fn apply_to_group(g: &mut Group, r: &Record, last_token: &mut u64) -> Result<(),
         Record::Repaired => drop(g.quarantined.take().ok_or_else(|| missing("a quarantine"))?),
         Record::Suspended { numbers, suspension } => suspended(g, numbers, suspension.as_ref())?,
         Record::Abandoned { at_ms } => g.abandoned_at_ms = Some(*at_ms),
+        Record::RemovedKeysExpired { time_ms } => removed_keys_expired(g, *time_ms),
         Record::Resumed => return resumed(g),
         Record::Draining { members, draining } => {
             for m in members {

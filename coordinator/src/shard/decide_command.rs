@@ -195,12 +195,13 @@ fn respond_in_job(
             partitions_max: GROUP_PARTITIONS_MAX.min(builder.budget.limit / PARTITION_BYTES),
             measurements: view.measurements(&w.group, builder.now),
         },
-        Command::Load { per_member } => Task::Load {
+        Command::Load { per_member, key } => Task::Load {
             group: g.clone(),
             default_assignor: view.limits.default_assignor().into(),
             image: view.metadata.clone(),
             measurements: view.measurements(&w.group, builder.now),
             per_member: *per_member,
+            key: key.clone(),
         },
         _ => view.description(&w.group, g, builder.now),
     };

@@ -325,6 +325,8 @@ fn weight(records: &[Record]) -> usize {
         },
         // A partition costs less than its share of the bytes, but as much time as a small record.
         Record::Reconciled(r) => 50 * (r.released.len() + r.revoked.len() + r.granted.len()),
+        Record::Removed { freed, .. } => 50 * freed.len(),
+        Record::Replaced(r) => 50 * r.tokens.len(),
         Record::Suspended { numbers, .. } => 50 * numbers.len(),
         Record::Keys(k) => 50 * (k.put.len() + k.removed.len()),
         _ => 0,

@@ -9,6 +9,7 @@ use super::{
     long_polls::requeue_long_polls,
 };
 use crate::{
+    budget::Budget,
     decide::{self, offload::JobKind},
     records::{ClassicRecord, *},
     timer::Timer,
@@ -161,7 +162,13 @@ const SWEEP_STEP: (usize, Millis) = (500, 20);
 
 /// One step of the retention sweep: queues a command for groups with expired offsets. After the
 /// last group the shard's time is written, so that it also advances in an idle shard.
-pub(super) fn sweep_retention(l: &mut LeaderState, state: &ShardState, image: &Metadata, now: Now) {
+pub(super) fn sweep_retention(
+    l: &mut LeaderState,
+    state: &ShardState,
+    image: &Metadata,
+    budget: Budget,
+    now: Now,
+) {
     let time_ms = l.shard_time(now);
     let from = l.swept.take().map_or(std::ops::Bound::Unbounded, std::ops::Bound::Excluded);
     let mut checked = 0;
@@ -171,7 +178,7 @@ pub(super) fn sweep_retention(l: &mut LeaderState, state: &ShardState, image: &M
         }
         checked += 1;
         l.swept = Some(id.clone());
-        if decide::to_sweep(id, g, image, time_ms) {
+        if decide::to_sweep(id, g, image, budget, time_ms) {
             l.queue_timer(id, Timer::Sweep, now);
         }
     }
@@ -260,6 +267,7 @@ pub(super) fn members_of(records: &[Record]) -> BTreeSet<MemberId> {
             | Record::Keys(_)
             | Record::Suspended { .. }
             | Record::Abandoned { .. }
+            | Record::RemovedKeysExpired { .. }
             | Record::Topics { .. }
             | Record::Config { .. }
             | Record::Offset(_)

@@ -5,6 +5,9 @@ use super::{
 };
 use serde::{Deserialize, Serialize};
 
+/// The maximum number of moves that one history record lists.
+pub const MOVED_MAX: usize = 1_000;
+
 /// One change of a group.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq)]
 pub struct HistoryRecord {
@@ -45,7 +48,22 @@ pub fn taken_over(member: &MemberId, timeout_ms: u64) -> String {
     format!("others take over from {member}{CLOSED_FOR}{timeout_ms} ms")
 }
 
+/// As [`SILENT_FOR`], for the end of a cause whose record lacks moves.
+const ARE_LISTED: &str = " are listed";
+
+/// The cause of the record that follows the listed moves of a change that has more.
+pub fn partly_listed(count: usize, listed: usize) -> String {
+    format!("{count} partitions moved, of which {listed}{ARE_LISTED}")
+}
+
 impl HistoryRecord {
+    /// Whether partitions may have moved that no record lists. The members of a classic group
+    /// assign partitions among themselves.
+    pub fn is_incomplete(&self) -> bool {
+        self.kind == HistoryKind::Assigned
+            || self.kind == HistoryKind::Moved && self.cause.ends_with(ARE_LISTED)
+    }
+
     /// How long the member was silent, if the record says that it was removed for that.
     pub fn silent_ms(&self) -> Option<u64> {
         let separator = match self.kind {

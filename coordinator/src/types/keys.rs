@@ -10,7 +10,7 @@ use super::{
     ids::*,
     shared::Shared,
     shared_map::SharedMap,
-    state::Group,
+    state::{CommittedOffset, Group},
     topics::{Metadata, TopicMetadata},
 };
 use serde::{Deserialize, Serialize};
@@ -22,6 +22,8 @@ pub const KEYS_TOPIC: &str = "@keys";
 pub const KEYS_TOPIC_ID: u128 = 1;
 /// Maximum number of keys of a group, without removed ones.
 pub const KEYS_MAX: usize = 100_000;
+/// How long a removed key can be restored.
+pub const REMOVED_KEY_MS: u64 = 24 * 3_600_000;
 
 /// [`KEYS_TOPIC`] as a name.
 pub fn keys_topic() -> &'static TopicName {
@@ -60,6 +62,25 @@ pub struct Suspension {
     pub until_ms: Option<u64>,
     /// The key is one of several suspects, and the next crash resumes it.
     pub is_trial: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RemovalTime {
+    /// Only for display.
+    pub wall_ms: u64,
+    /// The shard's time, which retention uses.
+    pub time_ms: u64,
+}
+
+/// What a removed key gets back when it is restored.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RemovedKey {
+    pub at: RemovalTime,
+    pub weight: u32,
+    /// Set once the last owner has released the key, because it can commit until then.
+    pub offset: Option<CommittedOffset>,
+    /// Only a suspension that a client has asked for.
+    pub suspension: Option<Shared<Suspension>>,
 }
 
 /// The keys of a group. Never empty in a group.

@@ -8,7 +8,7 @@ use super::{
     group_encoding,
     history::HistoryMark,
     ids::*,
-    keys::KeyTable,
+    keys::{KeyTable, RemovedKey},
     pause::Pause,
     shared::{PartitionSet, Shared},
     shared_map::SharedMap,
@@ -126,6 +126,9 @@ pub struct Group {
     /// When the last member crashed, in wall-clock ms. None if it left, or if there are members.
     #[serde(default, with = "since_v0_4", skip_serializing_if = "Option::is_none")]
     pub abandoned_at_ms: Option<u64>,
+    /// Removed keys that can be restored. No other key has one of these names.
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "SharedMap::is_empty")]
+    pub removed_keys: SharedMap<KeyName, Shared<RemovedKey>>,
 }
 
 /// The owner of a partition.
@@ -208,6 +211,7 @@ impl Group {
             streams: None,
             keys: None,
             abandoned_at_ms: None,
+            removed_keys: SharedMap::default(),
         }
     }
     /// The state of the group in the terms of its protocol.

@@ -139,3 +139,25 @@ fn history_names_the_administrator() {
         assert!(w.history.values().any(|r| r.cause == cause), "{cause}: {:?}", w.history);
     }
 }
+
+/// The simulations check the same for every kind of change, but only in small groups.
+#[test]
+fn history_of_a_large_group_gives_the_real_owners_or_says_that_it_cannot() {
+    for (size, is_complete) in [(1_000, true), (1_001, true), (9_000, true), (25_001, false)] {
+        let (mut w, mut a) = (ShardHarness::new(&[("t", size)]), HttpMember::new("a", &["t"]));
+        let is_true = |w: &ShardHarness| {
+            let moves = w.history.values().flat_map(|r| &r.moved);
+            let last: std::collections::BTreeMap<_, _> =
+                moves.map(|m| (&m.partition, &m.to)).collect();
+            let replayed = last.into_iter().filter_map(|(p, to)| Some((p, to.as_ref()?)));
+            replayed.eq(w.group().owners.iter().map(|(p, o)| (p, &o.member)))
+        };
+        w.join(&mut a);
+        w.settle(&mut [&mut a]);
+        assert!(a.owned.len() == size as usize && is_true(&w), "{size}");
+        w.advance(16_000);
+        assert_eq!((w.group().owners.len(), is_true(&w)), (0, is_complete), "{size}");
+        assert_eq!(w.history.values().any(HistoryRecord::is_incomplete), !is_complete);
+        assert!(w.history.values().all(|r| r.moved.len() <= 1_000));
+    }
+}

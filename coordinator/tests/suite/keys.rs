@@ -12,7 +12,7 @@ fn harness() -> ShardHarness {
     h
 }
 
-fn change(add: &[&str], remove: &[&str]) -> KeysChange {
+pub fn change(add: &[&str], remove: &[&str]) -> KeysChange {
     KeysChange {
         add: add.iter().map(|name| ((*name).into(), None)).collect(),
         remove: remove.iter().map(|name| (*name).into()).collect(),
@@ -20,14 +20,14 @@ fn change(add: &[&str], remove: &[&str]) -> KeysChange {
     }
 }
 
-fn send(h: &mut ShardHarness, change: KeysChange) -> Result<KeysChangeView, GroupError> {
+pub fn send(h: &mut ShardHarness, change: KeysChange) -> Result<KeysChangeView, GroupError> {
     match h.request(Command::Keys(KeysCommand::Change(change)))? {
         Response::KeysChanged(view) => Ok(view),
         other => panic!("{other:?}"),
     }
 }
 
-fn partition(h: &ShardHarness, name: &str) -> Partition {
+pub fn partition(h: &ShardHarness, name: &str) -> Partition {
     key_partition(h.group().keys.as_ref().unwrap().find(&name.into()).unwrap().0)
 }
 
@@ -37,7 +37,7 @@ fn names(h: &ShardHarness, m: &HttpMember) -> Vec<String> {
     names
 }
 
-fn commit(h: &mut ShardHarness, m: &HttpMember, name: &str) -> Result<Response, GroupError> {
+pub fn commit(h: &mut ShardHarness, m: &HttpMember, name: &str) -> Result<Response, GroupError> {
     let token = h.group().owners[&partition(h, name)].token;
     let offset = CommitOffset { token, ..commit_offset(KEYS_TOPIC, 0, 7) };
     let Command::Commit(commit) = m.commit_request(1, vec![offset]) else { unreachable!() };
@@ -90,26 +90,27 @@ fn a_name_that_returns_before_its_release_waits_for_its_owner() {
     assert!(b.owned.contains(&p) && h.group().owners[&p].token > token);
 }
 
+type Release = fn(&mut ShardHarness, &mut HttpMember);
 /// Every way in which a partition leaves the owner map.
+pub const RELEASES: [Release; 6] = [
+    |h, a| h.settle(&mut [a]),
+    |h, a| drop(h.request(a.leave_request()).unwrap()),
+    |h, _| h.advance(16_000),
+    |h, a| drop(h.heartbeat(a.join_request()).unwrap()),
+    |h, a| {
+        h.request(Command::RemoveMember { member: a.id.clone() }).unwrap();
+        h.advance(16_000);
+    },
+    |h, a| {
+        h.renew(a);
+        let Command::Leave(leave) = a.leave_request() else { unreachable!() };
+        h.request(Command::Leave(Leave { is_static: true, ..leave })).unwrap();
+    },
+];
+
 #[test]
 fn the_next_name_of_a_number_inherits_nothing() {
-    type Release = fn(&mut ShardHarness, &mut HttpMember);
-    let releases: [Release; 6] = [
-        |h, a| h.settle(&mut [a]),
-        |h, a| drop(h.request(a.leave_request()).unwrap()),
-        |h, _| h.advance(16_000),
-        |h, a| drop(h.heartbeat(a.join_request()).unwrap()),
-        |h, a| {
-            h.request(Command::RemoveMember { member: a.id.clone() }).unwrap();
-            h.advance(16_000);
-        },
-        |h, a| {
-            h.renew(a);
-            let Command::Leave(leave) = a.leave_request() else { unreachable!() };
-            h.request(Command::Leave(Leave { is_static: true, ..leave })).unwrap();
-        },
-    ];
-    for (n, release) in releases.into_iter().enumerate() {
+    for (n, release) in RELEASES.into_iter().enumerate() {
         let (mut h, mut a) = (harness(), HttpMember::new("a", &[KEYS_TOPIC]));
         let heavy = KeysChange { add: [("old".into(), Some(9))].into(), ..Default::default() };
         send(&mut h, heavy).unwrap();

@@ -41,6 +41,7 @@ mod pauses;
 mod plans;
 mod reconcile;
 mod regexes;
+mod removed_keys;
 mod replay;
 mod reports;
 mod request_limits;

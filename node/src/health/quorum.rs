@@ -15,7 +15,7 @@ use crate::{
         outages::{Outage, SHORTEST_MS},
     },
 };
-use baton_coordinator::types::ids::Millis;
+use baton_coordinator::types::{encoding::FeatureLevel, ids::Millis};
 use baton_raft::NodeId;
 use std::{
     collections::BTreeMap,
@@ -69,7 +69,9 @@ impl Inner {
         {
             return Err(reason);
         }
-        let others: Vec<NodeId> = self.other_nodes().collect();
+        // A node that is being added may not have started yet.
+        let voters = self.group(META).map(|g| g.status().voters).unwrap_or_default();
+        let others: Vec<NodeId> = self.other_nodes().filter(|n| voters.contains(n)).collect();
         if !others.is_empty() && !others.iter().any(|node| self.answers(*node)) {
             return Err("no other node is responding: repair the network between them".into());
         }
@@ -83,6 +85,10 @@ impl Inner {
             return Some("this node has not received all topics and settings yet".into());
         };
         let starts = since < Duration::from_millis(START_MS);
+        // A new cluster has the oldest feature level for a moment.
+        if starts && self.meta.image().feature_level == FeatureLevel::OLDEST {
+            return Some("the cluster has not enabled its features yet".into());
+        }
         self.shard_groups().find_map(|no| {
             let shard = no.shard();
             let has_leader = self.has_quorum(no) || self.peers_know_quorum(no);

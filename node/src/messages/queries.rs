@@ -11,8 +11,8 @@ use baton_coordinator::{
     command::{GroupState, HistoryRecord},
     routes::Selection,
     types::{
-        encoding::since_v0_3,
-        ids::{GroupId, Millis, TopicName},
+        encoding::{since_v0_3, since_v0_4},
+        ids::{GroupId, KeyName, Millis, TopicName},
     },
 };
 use serde::{Deserialize, Serialize};
@@ -47,6 +47,8 @@ pub struct GroupInfo {
     /// The problem is that the group's shard has no quorum.
     #[serde(default, with = "since_v0_3", skip_serializing_if = "std::ops::Not::not")]
     pub lacks_quorum: bool,
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "std::ops::Not::not")]
+    pub has_keys: bool,
 }
 
 /// An event for operators.
@@ -75,12 +77,32 @@ pub enum ShardQuery {
     Groups { group: Option<GroupId>, only_problems: bool },
     /// Asks for the events after a position, or only for the present position.
     Events { after: Option<Position>, group: Option<GroupId> },
+    /// From feature level 6 on.
+    Keys(KeySearch),
+}
+
+/// Asks for the keys that contain a text, ignoring ASCII case.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct KeySearch {
+    pub text: String,
+    /// Only groups with one of these prefixes. Empty: all groups.
+    pub group_prefixes: Vec<String>,
+    pub limit: usize,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct FoundKeys {
+    /// The shortest names first, and so exact matches before all others.
+    pub keys: Vec<(KeyName, GroupId)>,
+    /// The limit was exceeded, or a shard could not be read.
+    pub has_more: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ShardAnswer {
     Groups(Vec<GroupInfo>),
     Events(ShardEvents),
+    Keys(FoundKeys),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -116,6 +116,16 @@ pub struct NodeProfile {
     pub disk: Option<Usage>,
     /// The resident memory of the process, and how much it may use.
     pub memory: Option<Usage>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub principals: Option<PrincipalsInUse>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PrincipalsInUse {
+    /// None: the node does not authenticate its clients.
+    pub digest: Option<u64>,
+    /// Time since the node loaded them.
+    pub age_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]

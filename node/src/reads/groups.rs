@@ -5,7 +5,7 @@ use crate::{
     locks::lock,
     messages::{
         peer::{PeerRequest, PeerResponse},
-        queries::{Event, GroupInfo, ShardAnswer, ShardEvents, ShardQuery},
+        queries::{Event, FoundKeys, GroupInfo, KeySearch, ShardAnswer, ShardEvents, ShardQuery},
         status::NodeDetails,
     },
     raft_group::RaftGroup,
@@ -20,6 +20,7 @@ use baton_coordinator::{
     decide::{GroupProblem, OverviewTimes, group_overview},
     shard::shard_of,
     types::{
+        encoding::FeatureLevel,
         ids::GroupId,
         state::{Group, GroupKind},
         streams::STREAMS_PROTOCOL_TYPE,
@@ -85,6 +86,13 @@ impl Inner {
                 }
                 ShardQuery::Events { after, group } => {
                     ShardAnswer::Events(self.read_events(*shard, *after, group.as_ref()).await)
+                }
+                ShardQuery::Keys(search) => {
+                    let groups = self.shards[usize::from(*shard)].shard().state().groups.clone();
+                    let search = search.clone();
+                    let found = baton_raft::blocking(move || search.run(&groups)).await;
+                    let Ok(found) = found else { continue };
+                    ShardAnswer::Keys(found)
                 }
             };
             answers.insert(*shard, answer);
@@ -154,11 +162,28 @@ impl Inner {
         }
         let groups = |answer| match answer {
             ShardAnswer::Groups(groups) => groups,
-            ShardAnswer::Events(_) => Vec::new(),
+            ShardAnswer::Events(_) | ShardAnswer::Keys(_) => Vec::new(),
         };
         let mut all: Vec<GroupInfo> = found.into_values().flat_map(groups).collect();
         all.sort_by(|a, b| a.group.cmp(&b.group));
         Ok(all)
+    }
+
+    pub async fn search_keys(&self, search: KeySearch) -> FoundKeys {
+        let queries = (0..self.config.shards).map(|s| (s, ShardQuery::Keys(search.clone())));
+        // Nodes of earlier versions cannot read the query.
+        let answers = match self.meta.image().feature_level < FeatureLevel::V0_4 {
+            true => self.read_hosted_shards(&queries.collect()).await,
+            false => self.read_shards(queries.collect()).await,
+        };
+        let parts = answers.values().filter_map(|answer| match answer {
+            ShardAnswer::Keys(found) => Some(found),
+            ShardAnswer::Groups(_) | ShardAnswer::Events(_) => None,
+        });
+        let complete = parts.clone().filter(|found| !found.has_more).count();
+        let mut found = search.select_best(parts.flat_map(|p| &p.keys).map(|(k, g)| (k, g)));
+        found.has_more |= complete < usize::from(self.config.shards);
+        found
     }
 
     /// One group, if it exists. Fails if no node with the data of its shard answers.
@@ -225,6 +250,7 @@ impl Inner {
                 shard: shared.id,
                 led,
                 has_kafka_members: g.has_kafka_members(),
+                has_keys: g.keys.is_some(),
                 as_of_index,
                 partitions: overview.partitions,
                 unowned: overview.unowned,

@@ -1,7 +1,10 @@
 //! Named keys that come and go while everything else fails.
 
 use super::*;
-use baton_coordinator::types::keys::{key_partition, keys_topic};
+use baton_coordinator::{
+    records::KeysChanged,
+    types::keys::{key_partition, keys_topic},
+};
 
 /// The share of runs in which a first group of HTTP members has keys.
 const RUNS_PCT: u64 = 50;
@@ -39,6 +42,7 @@ impl Simulation {
                 _ => {}
             }
         }
+        change.restores = change.add.len() % 2 == 1;
         let group = self.groups[0].clone();
         let table = self.replicas.newest().shard.group(&group).and_then(|g| g.keys.as_ref());
         if self.rng.pct(30) {
@@ -56,11 +60,29 @@ impl Simulation {
         self.send_offset_call(&group, Command::Keys(KeysCommand::Change(change)));
     }
 
-    /// The offsets of these removed keys go some time later.
-    pub(super) fn record_removed_keys(&mut self, group: &GroupId, numbers: &[i32]) {
-        if !numbers.is_empty() {
-            let partitions = numbers.iter().copied().map(key_partition).collect();
-            self.record_expired_offsets(group.clone(), partitions);
+    /// The offsets of removed keys go some time later, and those of restored keys return.
+    pub(super) fn record_changed_keys(&mut self, node: usize, b: &Batch, change: &KeysChanged) {
+        if !change.removed.is_empty() {
+            let partitions = change.removed.iter().copied().map(key_partition).collect();
+            self.record_expired_offsets(b.group.clone(), partitions);
+        }
+        if !change.restores {
+            return;
+        }
+        self.event_counts.hit("key restored");
+        let mut g = self.replicas.nodes[node].shard.state().groups.get(&b.group).cloned();
+        let is_change = |r: &Record| matches!(r, Record::Keys(k) if std::ptr::eq(&**k, change));
+        for record in b.records.iter().take_while(|r| !is_change(r)) {
+            baton_coordinator::replay::apply_record(&mut g, record, &mut 0).expect("a valid batch");
+        }
+        for (number, name, _) in &change.put {
+            let kept = g.as_ref().and_then(|g| g.removed_keys.get(name)?.offset.clone());
+            if let Some(o) = kept {
+                let value = offsets::Value { offset: o.offset, metadata: o.metadata };
+                let (at, key) =
+                    (self.next_event_number(), (b.group.clone(), key_partition(*number)));
+                self.call_history.begin_call(at, key, offsets::OffsetOp::Set { value });
+            }
         }
     }
 }

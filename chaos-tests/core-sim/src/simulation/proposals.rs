@@ -100,7 +100,7 @@ impl Simulation {
             Record::Removed { member, held, .. } => {
                 changes.removed.push((b.group.clone(), member.clone(), !held.is_empty()))
             }
-            Record::Keys(change) => self.record_removed_keys(&b.group, &change.removed),
+            Record::Keys(change) => self.record_changed_keys(n, b, change),
             Record::PlaceTaken { .. } => self.event_counts.hit("place taken during a pause"),
             Record::OffsetsExpired { partitions } => {
                 let removed = changes

@@ -17,12 +17,13 @@ use crate::{
 };
 
 /// Deletes an empty group. Holds prevent the deletion unless `force` is set, which gives up the
-/// guarantee of one believer for the held partitions. `force` also deletes a group with keys, and one
-/// whose members have all left temporarily, because its partitions are not in use.
+/// guarantee of one believer for the held partitions. `force` also deletes a group whose members
+/// have all left temporarily, because its partitions are not in use.
 pub fn delete_group(
     draft: &mut Draft,
     group: &GroupId,
     force: bool,
+    with_keys: bool,
 ) -> Result<Response, GroupError> {
     let g = require_group(draft, group)?;
     let left: Vec<MemberId> = g
@@ -37,7 +38,7 @@ pub fn delete_group(
     if !g.holds.is_empty() && !force {
         return Err(draining(draft, g));
     }
-    if g.keys.is_some() && !force {
+    if g.keys.is_some() && !with_keys {
         return Err(GroupError::GroupHasKeys { count: g.keys_count() as u64 });
     }
     for id in left {
@@ -66,7 +67,6 @@ pub fn repair_group(draft: &mut Draft, group: &GroupId) -> Result<Response, Grou
         HistoryKind::Repaired,
         format!("{} lifted the quarantine; its reason was: {reason}", draft.administrator()),
         None,
-        Vec::new(),
     );
     Ok(Response::Repaired)
 }

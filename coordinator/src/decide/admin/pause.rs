@@ -31,7 +31,7 @@ pub fn pause(draft: &mut Draft, group: &GroupId, for_ms: u64) -> Result<Response
     draft.add_record(Record::Paused(Pause { until_ms, length_ms: for_ms }));
     let seconds = for_ms.div_ceil(1_000);
     let cause = format!("{} paused rebalancing for {seconds} s", draft.administrator());
-    draft.add_history(HistoryKind::Paused, cause, None, Vec::new());
+    draft.add_history(HistoryKind::Paused, cause, None);
     Ok(Response::Paused { remaining_ms: for_ms })
 }
 
@@ -53,7 +53,7 @@ pub fn expire_pause(draft: &mut Draft, until_ms: u64) {
 /// One rebalance follows for all changes during the pause.
 fn end_pause(draft: &mut Draft, cause: String) {
     draft.add_record(Record::Resumed);
-    draft.add_history(HistoryKind::Resumed, cause, None, Vec::new());
+    draft.add_history(HistoryKind::Resumed, cause, None);
     move_prepared(draft, None);
     update_target(draft);
 }

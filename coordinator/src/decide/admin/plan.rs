@@ -10,8 +10,8 @@ use crate::{
     command::*,
     decide::topics::current_topics,
     footprint,
-    reconcile::MOVED_MAX,
     types::{
+        history::MOVED_MAX,
         ids::*,
         state::{Group, GroupKind},
         streams::StreamsGroup,

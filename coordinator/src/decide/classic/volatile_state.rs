@@ -86,7 +86,7 @@ impl<'t, 'd> Transition<'t, 'd> {
         self.draft.add_record(Record::Classic(Box::new(record)));
     }
     pub fn add_history(&mut self, kind: HistoryKind, cause: String, member: Option<&MemberId>) {
-        self.draft.add_history(kind, cause, member, Vec::new());
+        self.draft.add_history(kind, cause, member);
     }
     pub fn arm(&mut self, timer: Timer, after_ms: u64) {
         self.draft.effects.push(Effect::Arm(timer, after_ms));

@@ -22,6 +22,7 @@ pub fn load_view(
     image: &Metadata,
     of: &Measurements,
     per_member: Option<f64>,
+    only_key: Option<KeyName>,
 ) -> LoadView {
     if let Some(problem) = unused(g, default_assignor) {
         return LoadView { problems: vec![problem], ..LoadView::default() };
@@ -34,7 +35,7 @@ pub fn load_view(
     view.unit = Some(w.shares.unit);
     view.total = w.shares.recent.iter().map(|load| f64::from(*load)).sum();
     view.members = members(&w, &owners, history);
-    view.largest = largest(g, &w, &owners);
+    view.largest = largest(g, &w, &owners, only_key.as_ref());
     view.peaks = history.slots.iter().rev().map(|slot| (slot.ended_ms, slot.peak)).collect();
     let is_known =
         history.slots.iter().take(RECENT_SLOTS).filter(|s| s.is_reported).count() == RECENT_SLOTS;
@@ -111,9 +112,15 @@ fn members(w: &Weighed, owners: &[Option<usize>], history: &History) -> Vec<Memb
     members
 }
 
-fn largest(g: &Group, w: &Weighed, owners: &[Option<usize>]) -> Vec<PartitionLoad> {
+fn largest(
+    g: &Group,
+    w: &Weighed,
+    owners: &[Option<usize>],
+    only_key: Option<&KeyName>,
+) -> Vec<PartitionLoad> {
     let shares = w.shares.rows.iter().map(|row| w.shares.recent_mean(row));
     let mut ranked: Vec<(usize, f32)> = shares.enumerate().collect();
+    ranked.retain(|(i, _)| only_key.is_none() || g.key_of(&w.partitions[*i]) == only_key);
     ranked.sort_by(|a, b| b.1.total_cmp(&a.1));
     let view = |(i, share): (usize, f32)| PartitionLoad {
         partition: w.partitions[i].clone(),

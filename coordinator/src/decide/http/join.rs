@@ -85,7 +85,7 @@ fn replace_stopped_instance(
     remove_member(draft, &holder, removal);
     let why = if has_left { "has left" } else { "is dead according to its operator" };
     let cause = format!("{} replaces {holder}, which {why}", h.member);
-    draft.add_history(HistoryKind::Replaced, cause, Some(&h.member), Vec::new());
+    draft.add_history(HistoryKind::Replaced, cause, Some(&h.member));
     Ok(())
 }
 
@@ -239,7 +239,7 @@ fn record_join(
     let change = update_member_metadata(draft, &h.member, &old, &new)?;
     if unchanged && !change.bump {
         let cause = format!("{} rejoined with epoch 0", h.member);
-        draft.add_history(HistoryKind::Rejoined, cause, Some(&h.member), Vec::new());
+        draft.add_history(HistoryKind::Rejoined, cause, Some(&h.member));
         return Ok(JoinOutcome { released: Vec::new(), unresolved: change.unresolved });
     }
     let how = if replaces.is_some() {

@@ -12,9 +12,9 @@ use crate::{
         metadata::{Bump, refresh_metadata, revoke},
     },
     draft::Draft,
-    reconcile::{MOVED_MAX, unchanged_step},
+    reconcile::unchanged_step,
     records::*,
-    types::{history::Moved, history_kind::HistoryKind, ids::*, state::*, statements::*},
+    types::{history_kind::HistoryKind, ids::*, state::*, statements::*},
 };
 
 /// Members that give partitions up within this time fail together, ms. A member that stays broken
@@ -85,7 +85,7 @@ fn give_up(draft: &mut Draft, h: &Heartbeat, partitions: &[Partition]) {
     let (cause, keys) = (describe(g, h, partitions), g.key_names(partitions.iter()).into_values());
     // During a pause no target follows that could find another owner.
     if draft.group().is_some_and(|g| g.pause.is_some()) {
-        draft.add_history(HistoryKind::GivenUp, cause, Some(id), Vec::new());
+        draft.add_history(HistoryKind::GivenUp, cause, Some(id));
         draft.name_keys(keys);
     } else {
         draft.bump_epoch(HistoryKind::GivenUp, cause, Some(id));
@@ -190,24 +190,23 @@ pub fn take_unconfirmed(draft: &mut Draft, id: &MemberId, revoked_at: Assignment
         m.revocation_ms()
     );
     take(draft, id, &unconfirmed);
-    draft.add_history(HistoryKind::Taken, cause, Some(id), Vec::new());
+    draft.add_history(HistoryKind::Taken, cause, Some(id));
 }
 
 /// One enforced session has passed since these partitions were taken: the member's last deadline for
 /// them has passed, so they are free.
 pub fn release_taken(draft: &mut Draft, id: &MemberId, at: AssignmentRevision) {
-    let (Some(g), Some(m)) = (draft.group(), draft.member(id)) else { return };
+    let Some(m) = draft.member(id) else { return };
     let ended = |p: &&Partition| m.taken(p).is_some_and(|t| t.at == at);
     let max = draft.context.step_max;
     let released: Vec<Partition> = m.pending.keys().filter(ended).take(max).cloned().collect();
     if released.is_empty() {
         return;
     }
-    let moved = released.iter().map(|p| Moved::new(g, p, Some(id), None));
-    let (count, moved) = (released.len(), moved.take(MOVED_MAX).collect());
+    let count = released.len();
     let step = Reconciled { released, ..unchanged_step(id, m) };
     draft.unfinished = count >= max;
     draft.add_record(Record::Reconciled(Box::new(step)));
     let cause = format!("{count} partitions are free: one session ago they were taken from {id}");
-    draft.add_history(HistoryKind::Moved, cause, Some(id), moved);
+    draft.add_history(HistoryKind::Moved, cause, Some(id));
 }

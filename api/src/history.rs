@@ -1,0 +1,71 @@
+//! Handler of `GET /v1/groups/{group}/history`.
+
+use crate::{
+    backend::Backend,
+    convert,
+    error::ApiError,
+    extract::{InPath, InQuery},
+    group_request::request_group,
+    json::Json,
+};
+use axum::extract::State;
+use baton_api_types::{HistoryQuery, HistoryRecord, HistoryResponse, Moved};
+use baton_coordinator::{
+    command::{Command, Response},
+    types::{config::Limits, ids::GroupId},
+};
+
+pub async fn get<B: Backend>(
+    State(node): State<B>,
+    InPath(group): InPath<String>,
+    InQuery(q): InQuery<HistoryQuery>,
+) -> Result<Json<HistoryResponse>, ApiError> {
+    let partition = q.partition.as_deref().map(topic_and_number).transpose()?;
+    let since = q.since.unwrap_or(0);
+    let id = GroupId::from(group.as_str());
+    let Response::History(records) =
+        request_group(&node, group, Command::History { since }, None).await?
+    else {
+        return Err(ApiError::unexpected_response());
+    };
+    // `next` is based on the unfiltered records. Otherwise a client with a filter would get the
+    // same records again.
+    let next = records.last().map_or(since, |r| r.revision.saturating_add(1));
+    let truncated = records.len() >= Limits::default().history_max;
+    let mut records: Vec<HistoryRecord> = records.into_iter().map(convert::history).collect();
+    if let Some((topic, number)) = partition {
+        keep_partition(&mut records, None, |m| m.topic == topic && m.partition == number);
+    }
+    if let Some(key) = &q.key {
+        keep_partition(&mut records, Some(key), |m| m.key == q.key);
+    }
+    if q.member.is_some() {
+        let names = |m: &Moved| m.from == q.member || m.to == q.member;
+        records.retain(|r| r.member_id == q.member || r.moved.iter().chain(&r.planned).any(names));
+    }
+    Ok(Json(HistoryResponse { records, next, truncated, outages: node.outages(&id) }))
+}
+
+/// Keeps the records that concern one partition, or may do so. That includes the removal of its
+/// owner, which lists no move if the partition is held, or if Baton 0.3 has recorded it.
+fn keep_partition(
+    records: &mut Vec<HistoryRecord>,
+    key: Option<&String>,
+    is_selected: impl Fn(&Moved) -> bool,
+) {
+    let mut owner: Option<String> = None;
+    records.retain(|r| {
+        let loses_owner = owner.take_if(|owner| r.removed_member() == Some(owner)).is_some();
+        if let Some(last) = r.moved.iter().rfind(|m| is_selected(m)) {
+            owner = last.to.clone();
+            return true;
+        }
+        let is_named = key.is_some_and(|key| r.keys.contains(key));
+        loses_owner || is_named || r.incomplete || r.planned.iter().any(&is_selected)
+    });
+}
+
+fn topic_and_number(text: &str) -> Result<(&str, i32), ApiError> {
+    let parts = text.rsplit_once(':').and_then(|(topic, n)| Some((topic, n.parse().ok()?)));
+    parts.ok_or_else(|| ApiError::invalid_field("partition", "expected topic:number"))
+}

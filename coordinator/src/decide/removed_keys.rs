@@ -1,0 +1,48 @@
+//! Removed keys that can be restored: how long they are kept, and how they are listed.
+
+use crate::{
+    budget::Budget,
+    command::{RemovedKeyView, Response},
+    draft::{Context, Draft},
+    records::Record,
+    types::{encoding::FeatureLevel, ids::KeyName, keys::*, state::Group},
+};
+
+/// None if keys that are removed now cannot be kept.
+pub fn removal_time(c: &Context) -> Option<RemovalTime> {
+    let keeps = c.metadata.feature_level >= FeatureLevel::V0_4 && !c.room.budget.is_tight();
+    keeps.then_some(RemovalTime { wall_ms: c.wall_us / 1_000, time_ms: c.time_ms })
+}
+
+/// The time of the latest removal that must be forgotten now. Removed keys give way to all other
+/// state, and beyond [`KEYS_MAX`] to those that were removed later.
+pub fn expired_until(g: &Group, budget: Budget, time_ms: u64) -> Option<u64> {
+    let mut times: Vec<u64> = g.removed_keys.values().map(|key| key.at.time_ms).collect();
+    let is_expired = |at: &u64| budget.is_tight() || at + REMOVED_KEY_MS <= time_ms;
+    let expired = times.iter().copied().filter(is_expired).max();
+    let excess = times.len().checked_sub(KEYS_MAX + 1).map(|n| *times.select_nth_unstable(n).1);
+    expired.max(excess)
+}
+
+pub fn expire(draft: &mut Draft) {
+    let c = draft.context;
+    if let Some(time_ms) = draft.group().and_then(|g| expired_until(g, c.room.budget, c.time_ms)) {
+        draft.add_record(Record::RemovedKeysExpired { time_ms });
+    }
+}
+
+pub fn list(g: &Group, prefix: &str, first: &KeyName, limit: u32) -> Response {
+    let keys = g.removed_keys.iter_from(&first.clone().max(prefix.into()));
+    let keys = keys.take_while(|(name, _)| name.as_str().starts_with(prefix));
+    Response::RemovedKeys(keys.take(limit as usize).map(|(name, key)| view(g, name, key)).collect())
+}
+
+pub fn view(g: &Group, name: &KeyName, key: &RemovedKey) -> RemovedKeyView {
+    let of_owner = || g.offsets.get(&key_partition(g.keys.as_ref()?.find(name)?.0));
+    RemovedKeyView {
+        key: name.clone(),
+        weight: key.weight,
+        offset: key.offset.as_ref().or_else(of_owner).map(|o| o.offset),
+        removed_at_ms: key.at.wall_ms,
+    }
+}

@@ -1,0 +1,115 @@
+//! Removed keys that can be restored.
+
+use crate::{
+    common::*,
+    keys::{RELEASES, change, commit, partition, send},
+};
+use baton_coordinator::{budget::Budget, types::keys::*};
+
+/// One member owns acme, which has the weight 3.
+fn start(level: FeatureLevel) -> (ShardHarness, HttpMember) {
+    let (mut h, mut a) = (ShardHarness::new(&[]), HttpMember::new("a", &[KEYS_TOPIC]));
+    h.change_metadata(MetaCommand::RaiseFeatureLevel { level });
+    send(&mut h, KeysChange { add: [("acme".into(), Some(3))].into(), ..change(&[], &[]) })
+        .unwrap();
+    let join = Heartbeat { instance_id: Some("i".into()), ..a.join_request() };
+    a.apply(&h.heartbeat(join).unwrap());
+    h.settle(&mut [&mut a]);
+    (h, a)
+}
+
+fn removed(h: &mut ShardHarness) -> Vec<(u32, Option<i64>)> {
+    let list = KeysCommand::ListRemoved { prefix: "ac".into(), first: "".into(), limit: 9 };
+    let Ok(Response::RemovedKeys(keys)) = h.request(Command::Keys(list)) else { panic!() };
+    keys.iter().map(|key| (key.weight, key.offset)).collect()
+}
+
+#[test]
+fn only_a_restored_key_gets_its_weight_and_its_last_commit_back() {
+    for (release, restores) in RELEASES.into_iter().flat_map(|r| [(r, true), (r, false)]) {
+        let (mut h, mut a) = start(FeatureLevel::V0_4);
+        assert!(send(&mut h, change(&[], &["acme"])).unwrap().keeps_removed);
+        commit(&mut h, &a, "acme").unwrap();
+        assert_eq!(removed(&mut h), [(3, Some(7))], "while it has an owner");
+        release(&mut h, &mut a);
+        assert!(h.group().keys.is_none());
+        // It takes the number that acme had.
+        send(&mut h, KeysChange { restores, ..change(&["bolt"], &[]) }).unwrap();
+        let add = KeysChange { restores, ..change(&["acme"], &[]) };
+        let preview = send(&mut h, KeysChange { dry_run: true, ..add.clone() }).unwrap();
+        assert_eq!((removed(&mut h), preview.returned[0].offset), (vec![(3, Some(7))], Some(7)));
+        assert_eq!(send(&mut h, add), Ok(preview));
+        let (p, g) = (partition(&h, "acme"), h.group());
+        let weight = g.keys.as_ref().unwrap().live(p.partition).unwrap().weight;
+        let offsets: Vec<_> = g.offsets.iter().map(|(p, o)| (p.clone(), o.offset)).collect();
+        assert_eq!((weight, offsets), if restores { (3, vec![(p, 7)]) } else { (1, vec![]) });
+        assert_eq!(removed(&mut h), []);
+    }
+}
+
+#[test]
+fn a_suspended_key_is_restored_as_suspended() {
+    for is_released in [false, true] {
+        let (mut h, mut a) = start(FeatureLevel::V0_4);
+        send(&mut h, KeysChange { suspend: ["acme".into()].into(), ..change(&[], &[]) }).unwrap();
+        send(&mut h, change(&[], &["acme"])).unwrap();
+        if is_released {
+            h.settle(&mut [&mut a]);
+        }
+        send(&mut h, KeysChange { restores: true, ..change(&["acme"], &[]) }).unwrap();
+        h.settle(&mut [&mut a]);
+        assert_eq!((h.group().suspensions().count(), a.owned.len()), (1, 0));
+    }
+}
+
+#[test]
+fn a_removed_key_is_kept_for_a_day_even_if_its_group_would_expire() {
+    let (mut h, _) = start(FeatureLevel::V0_4);
+    h.set_config(Setting::OffsetsRetention, Some(1));
+    send(&mut h, change(&[], &["acme"])).unwrap();
+    h.advance(REMOVED_KEY_MS - 1_000);
+    assert_eq!(removed(&mut h).len(), 1);
+    h.advance(1_300_000);
+    assert!(h.shard.state().groups.is_empty());
+}
+
+#[test]
+fn removed_keys_give_way_to_other_state() {
+    let (mut h, _) = start(FeatureLevel::V0_4);
+    send(&mut h, change(&["ace"], &["acme"])).unwrap();
+    h.shard.set_budget(Budget { limit: 1 << 20, free: 0 });
+    h.advance(601_000);
+    assert_eq!(removed(&mut h), []);
+    assert!(!send(&mut h, change(&[], &["ace"])).unwrap().keeps_removed);
+    assert_eq!(removed(&mut h), []);
+}
+
+#[test]
+fn the_oldest_removals_are_forgotten_beyond_the_limit() {
+    let (mut h, a) = start(FeatureLevel::V0_4);
+    h.request(a.leave_request()).unwrap();
+    let none = KeysChange { replaces: true, force: true, ..KeysChange::default() };
+    let add = (0..KEYS_MAX).map(|n| (n.to_string().into(), None)).collect();
+    send(&mut h, KeysChange { add, ..none.clone() }).unwrap();
+    h.advance(1);
+    send(&mut h, none).unwrap();
+    assert_eq!((removed(&mut h), h.group().removed_keys.len()), (vec![], KEYS_MAX));
+}
+
+#[test]
+fn nothing_is_kept_while_a_rollback_is_possible() {
+    let (mut h, _) = start(FeatureLevel::V0_3);
+    assert!(!send(&mut h, change(&[], &["acme"])).unwrap().keeps_removed);
+    assert!(h.group().removed_keys.is_empty());
+}
+
+#[test]
+fn deleting_a_group_with_its_keys_waits_for_leases() {
+    let (mut h, a) = start(FeatureLevel::V0_4);
+    let delete = Command::Keys(KeysCommand::DeleteGroup);
+    assert!(h.request(delete.clone()).is_err(), "it has a member");
+    h.request(Command::RemoveMember { member: a.id }).unwrap();
+    assert!(h.request(delete.clone()).is_err(), "the member may still work");
+    h.advance(16_000);
+    assert_eq!(h.request(delete), Ok(Response::Deleted));
+}
