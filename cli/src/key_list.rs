@@ -1,21 +1,73 @@
-//! Reads names of keys, one in each line. A name is never changed: it is taken or refused.
+//! Reads a list of key names. A misread name removes a key, so ambiguous input is refused.
 
+mod columns;
+mod delimited;
+mod table;
+
+use crate::text::shell_word;
 use baton_api_types::KEYS_MAX;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 const NAME_MAX: usize = 249;
+const AS_LINES: &str = "If each line is a name exactly as written, pass --format lines";
+const AS_CSV: &str = "pass --format csv, or --column NAME if it has a header";
 
-#[derive(Debug, Default, PartialEq)]
-pub struct KeyList {
-    pub names: BTreeSet<String>,
-    /// The lines whose names begin or end with a space, which is rarely intended.
-    pub padded_lines: Vec<usize>,
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Format {
+    /// One name per line, exactly as written
+    Lines,
+    /// A table as psql prints it
+    Table,
+    /// An array of strings
+    Json,
+    /// Values separated by commas, semicolons, tabs or vertical bars
+    Csv,
 }
 
-/// Skips blank lines and duplicates. The error names the first invalid line.
-pub fn parse(bytes: &[u8]) -> Result<KeyList, String> {
-    let text = baton_client::decode_text(bytes);
+#[derive(clap::Args, Debug, Default)]
+pub struct ListOptions {
+    /// The format of the list; all formats except CSV are detected
+    #[arg(long, value_enum)]
+    pub format: Option<Format>,
+    /// The CSV or table column with the keys: its header, or its number if there is no header
+    #[arg(long, value_name = "NAME")]
+    pub column: Option<String>,
+}
+
+#[derive(Debug)]
+pub struct KeyList {
+    /// Each name with the number of its first line or JSON item.
+    pub names: BTreeMap<String, usize>,
+    pub warnings: Vec<String>,
+    format: Format,
+    is_utf8: bool,
+}
+
+/// Skips blank names and duplicates. The error names the first invalid line.
+pub fn parse(bytes: &[u8], options: &ListOptions) -> Result<KeyList, String> {
+    let text = decode(bytes)?;
+    let column = options.column.as_deref();
+    let format = options.format.unwrap_or_else(|| detect_format(&text, column));
     let is_utf8 = str::from_utf8(bytes).is_ok();
+    let mut list = KeyList { names: BTreeMap::new(), warnings: Vec::new(), format, is_utf8 };
+    match format {
+        Format::Lines => (1..).zip(text.lines()).try_for_each(|(n, line)| list.add(n, line))?,
+        Format::Table => table::read(&text, column, &mut list)?,
+        Format::Json => read_json(&text, &mut list)?,
+        Format::Csv => delimited::read(&text, column, &mut list)?,
+    }
+    list.warn_of_padding();
+    if format == Format::Lines && options.format.is_none() {
+        list.warn_of_other_format();
+    }
+    Ok(list)
+}
+
+fn decode(bytes: &[u8]) -> Result<String, String> {
+    if bytes.starts_with(b"PK\x03\x04") {
+        return Err("line 1: this is a workbook or a ZIP archive; export the list as CSV".into());
+    }
+    let text = baton_client::decode_text(bytes);
     // Appended single-byte text would be read as other characters, and its keys would be removed.
     let is_utf16 = matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
     if is_utf16 && (bytes.len() % 2 == 1 || bytes.ends_with(b"\n") && !text.ends_with('\n')) {
@@ -24,19 +76,138 @@ pub fn parse(bytes: &[u8]) -> Result<KeyList, String> {
             "line {line}: the UTF-16 text is truncated or ends in another encoding"
         ));
     }
-    let mut list = KeyList::default();
-    for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
-        if let Some(problem) = problem(line, is_utf8) {
-            return Err(format!("line {number}: {problem}"));
-        }
-        if list.names.insert(line.into()) && line.trim() != line {
-            list.padded_lines.push(number);
-        }
-        if list.names.len() > KEYS_MAX {
-            return Err(format!("line {number}: a group can have at most {KEYS_MAX} keys"));
-        }
+    Ok(text)
+}
+
+fn detect_format(text: &str, column: Option<&str>) -> Format {
+    match column {
+        _ if table::is_table(text) => Format::Table,
+        Some(_) => Format::Csv,
+        None if is_json_array(text.trim()) => Format::Json,
+        None => Format::Lines,
     }
-    Ok(list)
+}
+
+/// True for a truncated array too, but not for lines such as `[eu] acme` or `["eu", 1]`.
+fn is_json_array(text: &str) -> bool {
+    let Some(items) = text.strip_prefix('[') else { return false };
+    let is_json = |text| serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok();
+    let has_items = items.trim_start().starts_with(['"', '{']);
+    is_json(text) || has_items && !text.lines().next().is_some_and(is_json)
+}
+
+fn read_json(text: &str, list: &mut KeyList) -> Result<(), String> {
+    let names: Vec<String> = serde_json::from_str(text)
+        .map_err(|e| format!("line {}: not a JSON array of strings: {e}. {AS_LINES}", e.line()))?;
+    (1..).zip(names).try_for_each(|(n, name)| list.add(n, &name))
+}
+
+impl KeyList {
+    fn place(&self, number: usize) -> String {
+        format!("{} {number}", if self.format == Format::Json { "item" } else { "line" })
+    }
+
+    fn add(&mut self, number: usize, name: &str) -> Result<(), String> {
+        if name.trim().is_empty() {
+            return Ok(());
+        }
+        if let Some(mut problem) = problem(name, self.is_utf8) {
+            if self.format == Format::Lines && name.contains('\t') {
+                problem += "; if the list has columns, choose one with --column";
+            }
+            return Err(format!("{}: {problem}", self.place(number)));
+        }
+        self.names.entry(name.into()).or_insert(number);
+        if self.names.len() > KEYS_MAX {
+            let place = self.place(number);
+            return Err(format!("{place}: a group can have at most {KEYS_MAX} keys"));
+        }
+        Ok(())
+    }
+
+    fn warn_of_padding(&mut self) {
+        let padded = self.names.iter().filter(|(name, _)| unpad(name) != *name).map(|(_, n)| *n);
+        let Some(first) = padded.clone().min().map(|n| self.place(n)) else { return };
+        let total = padded.count();
+        let noun = if total == 1 { "name" } else { "names" };
+        self.warnings.push(format!(
+            "spaces around a name are part of it ({total} {noun}, the first in {first})"
+        ));
+    }
+
+    fn warn_of_other_format(&mut self) {
+        let Some((first, _)) = self.names.iter().min_by_key(|(_, n)| **n) else { return };
+        let is_in_most = |separator: u8| {
+            let lines = self.names.keys().filter(|name| name.contains(char::from(separator)));
+            2 * lines.count() > self.names.len()
+        };
+        let opens_json =
+            |name: &String| matches!(name.as_bytes(), [b'[' | b'{'] | [b'[' | b'{', b'"', ..]);
+        let advice = if self.names.keys().any(opens_json) {
+            "JSON, but is read as plain lines because it is not a single array".into()
+        } else if delimited::SEPARATORS.into_iter().any(is_in_most)
+            || self.names.keys().any(|name| unquote(name, "\"").is_some())
+            || columns::is_usual_header(first)
+        {
+            format!("CSV, but is read as plain lines. For CSV, {AS_CSV}")
+        } else {
+            return;
+        };
+        self.warnings.push(format!("the list looks like {advice}. {AS_LINES}"));
+    }
+
+    /// False if [`KeyList::check_replacements`] succeeds for any group.
+    pub fn may_replace_keys(&self) -> bool {
+        self.format == Format::Table || self.names.keys().any(|name| strip(name) != *name)
+    }
+
+    /// Fails if a new name differs from a key that the list removes only by quotes or padding.
+    pub fn check_replacements(&self, keys: &BTreeSet<String>) -> Result<(), String> {
+        let removed = keys.iter().filter(|key| !self.names.contains_key(*key));
+        let removed: BTreeMap<String, &String> = removed.map(|key| (strip(key), key)).collect();
+        let added = self.names.iter().filter(|(name, _)| !keys.contains(*name));
+        let replacements = added.filter_map(|(name, number)| {
+            let key = *removed.get(&strip(name))?;
+            // A shorter name corrects an earlier mistake, unless a table has hidden its spaces.
+            let is_hidden = self.format == Format::Table && key.trim() == name;
+            (name.len() >= key.len() || is_hidden).then_some((*number, name, key))
+        });
+        let Some((number, name, key)) = replacements.min() else { return Ok(()) };
+        let cause = if name.len() < key.len() {
+            format!("a table does not show the spaces around the key {key:?}; use psql -At")
+        } else if unpad(name) == unpad(key) {
+            format!(
+                "{name:?} would replace the key {key:?} with its padded form; remove the spaces"
+            )
+        } else {
+            let key = shell_word(key);
+            format!("{name} would replace the key {key} with its quoted form. For CSV, {AS_CSV}")
+        };
+        let otherwise = match self.format {
+            Format::Lines => AS_LINES,
+            _ => "To rename the key, remove it first",
+        };
+        Err(format!("{}: {cause}. {otherwise}", self.place(number)))
+    }
+}
+
+fn unpad(name: &str) -> &str {
+    name.trim_matches(|c: char| c.is_whitespace() || matches!(c, '\u{200b}' | '\u{feff}'))
+}
+
+fn unquote(name: &str, quote: &str) -> Option<String> {
+    let inner = name.strip_prefix(quote)?.strip_suffix(quote)?;
+    Some(inner.replace(&quote.repeat(2), quote))
+}
+
+/// The name without padding, and without the quotes of JSON, CSV or SQL.
+fn strip(name: &str) -> String {
+    let name = unpad(name);
+    let json = || name.contains("\\\"").then(|| serde_json::from_str::<String>(name).ok())?;
+    match json().or_else(|| unquote(name, "\"")).or_else(|| unquote(name, "'")) {
+        Some(inner) => strip(&inner),
+        None => name.into(),
+    }
 }
 
 fn problem(name: &str, is_utf8: bool) -> Option<String> {
@@ -54,45 +225,4 @@ fn problem(name: &str, is_utf8: bool) -> Option<String> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn utf16(text: &str, unit: fn(u16) -> [u8; 2]) -> Vec<u8> {
-        format!("\u{feff}{text}").encode_utf16().flat_map(unit).collect()
-    }
-
-    #[test]
-    fn every_editor_gives_the_same_names() {
-        let unix = "acme\n\n#1 café/🦀\n  \nacme\n b \n";
-        let windows = unix.replace('\n', "\r\n");
-        for bytes in [
-            unix.into(),
-            unix.trim_end_matches('\n').into(),
-            format!("\u{feff}{windows}").into_bytes(),
-            utf16(&windows, u16::to_le_bytes),
-            utf16(&windows, u16::to_be_bytes),
-        ] {
-            let names = ["acme", "#1 café/🦀", " b "].map(String::from).into();
-            assert_eq!(parse(&bytes), Ok(KeyList { names, padded_lines: vec![6] }));
-        }
-    }
-
-    #[test]
-    fn what_cannot_be_taken_exactly_is_refused_with_its_line() {
-        let start = utf16("a\nb", u16::to_le_bytes);
-        for bytes in [
-            b"a\ncaf\xe9\n".to_vec(),
-            b"a\nb\tc\n".to_vec(),
-            "a\n\u{feff}b".into(),
-            format!("a\n{}", "é".repeat(125)).into_bytes(),
-            [&start[..], &[0x00, 0xd8]].concat(),
-            [&start[..], &[0x61]].concat(),
-            [&utf16("a\r\n", u16::to_le_bytes)[..], b"cato\r\n"].concat(),
-            [&utf16("a\r\n", u16::to_be_bytes)[..], b"cato\r\n"].concat(),
-        ] {
-            assert!(parse(&bytes).unwrap_err().starts_with("line 2: "), "{bytes:?}");
-        }
-        let too_many: String = (0..=KEYS_MAX).map(|n| format!("{n}\n")).collect();
-        assert!(parse(too_many.as_bytes()).unwrap_err().starts_with("line 100001: "));
-    }
-}
+mod tests;

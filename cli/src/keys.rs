@@ -1,9 +1,13 @@
 //! `baton keys`.
 
+mod describe;
+mod input;
+
 use crate::{
     api::{Api, Exit, Failure, parse, print_json},
     group_list::path,
-    key_details, key_list,
+    key_details,
+    key_list::ListOptions,
     output::{count, key_names, print, print_error, table},
     report::{done, note},
     stalls,
@@ -16,16 +20,8 @@ use baton_api_types::{
 use baton_client::http::Method;
 use serde::Serialize;
 use serde_json::json;
-use std::{
-    collections::BTreeSet,
-    fs::File,
-    io::Read,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
-/// Twice the size of the longest list in UTF-16.
-const INPUT_MAX: u64 = 128 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(clap::Subcommand, Debug)]
@@ -82,15 +78,25 @@ pub enum Command {
         #[arg(long)]
         suspended: bool,
     },
-    /// Replace all keys with the names in a file, one per line
+    /// Show a key's state, last error, owner, offset, load and history
+    Describe {
+        /// The group id
+        group: String,
+        /// The key name
+        key: String,
+    },
+    /// Replace all keys with the names in a file
     ///
     /// Keys that remain keep their owners, weights and offsets. Blank lines and duplicates are
-    /// skipped. Spaces around a name are part of it. The file is UTF-8 or UTF-16.
+    /// skipped. The file has one name per line, a psql table, a JSON array of strings or CSV, in
+    /// UTF-8 or UTF-16. In plain lines, spaces, commas and quotes are part of the name.
     Set {
         /// The group id
         group: String,
         /// The file, or - for standard input
         file: PathBuf,
+        #[command(flatten)]
+        list: ListOptions,
         /// Allow removing more than half of the keys
         #[arg(long)]
         force: bool,
@@ -111,7 +117,10 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
         Command::List { group, prefix, suspended } => {
             list(api, &group, prefix.as_deref(), suspended)
         }
-        Command::Set { group, file, force, dry_run } => set(api, &group, &file, force, dry_run),
+        Command::Describe { group, key } => describe::run(api, &group, &key),
+        Command::Set { group, file, list, force, dry_run } => {
+            set(api, &group, input::read(api, &group, &file, &list)?, force, dry_run)
+        }
     }
 }
 
@@ -223,8 +232,14 @@ fn resume(api: &Api, group: &str, names: Vec<String>) -> Result<Exit, Failure> {
     done(api, &changed, &text)
 }
 
-fn set(api: &Api, group: &str, file: &Path, force: bool, dry_run: bool) -> Result<Exit, Failure> {
-    let request = KeysRequest { keys: read(file)? };
+fn set(
+    api: &Api,
+    group: &str,
+    keys: Vec<String>,
+    force: bool,
+    dry_run: bool,
+) -> Result<Exit, Failure> {
+    let request = KeysRequest { keys };
     if request.keys.is_empty() {
         print_error("warning: the input has no names. Did the command that produces it fail?");
     }
@@ -235,29 +250,6 @@ fn set(api: &Api, group: &str, file: &Path, force: bool, dry_run: bool) -> Resul
         print_error("note: this removes more than half of the keys, so it needs --force");
     }
     done(api, &changed, &describe(group, &changed, dry_run))
-}
-
-fn read(file: &Path) -> Result<Vec<String>, Failure> {
-    let is_stdin = file == Path::new("-");
-    let source = if is_stdin { "standard input".into() } else { file.display().to_string() };
-    let source = printable(&source);
-    let mut bytes = Vec::new();
-    let size = match is_stdin {
-        true => std::io::stdin().take(INPUT_MAX).read_to_end(&mut bytes),
-        false => File::open(file).and_then(|f| f.take(INPUT_MAX).read_to_end(&mut bytes)),
-    };
-    if size.map_err(|e| Failure::new(format!("cannot read {source}: {e}")))? as u64 == INPUT_MAX {
-        return Err(Failure::new(format!("{source} is too large for a list of keys")));
-    }
-    let list = key_list::parse(&bytes)
-        .map_err(|problem| Failure::new(format!("{source}, {problem}. Nothing was changed")))?;
-    if let Some(first) = list.padded_lines.first() {
-        print_error(&format!(
-            "warning: spaces around a name are part of it ({}, the first in line {first})",
-            count(list.padded_lines.len(), "name")
-        ));
-    }
-    Ok(list.names.into_iter().collect())
 }
 
 fn describe(group: &str, c: &KeysChangeResponse, dry_run: bool) -> String {

@@ -31,6 +31,10 @@ fn a_suspended_key_is_rewound_in_a_running_group_and_survives_a_restore() {
         heartbeat(json!({"stalled": [{"topic": "@keys", "partitions": [0], "error": "oops"}]}));
         run(&http, "keys list g").contains(": oops")
     });
+    let described = run(&http, "keys describe g acme");
+    for part in ["failing for", "oops", "127.0.0.1", "from nobody to m", "keys suspend g acme"] {
+        assert!(described.contains(part), "{part}: {described}");
+    }
     let has_metric = |line| client.call(Method::GET, "/metrics").unwrap().contains(line);
     assert!(has_metric(r#"baton_group_failing_partitions{group="g"} 1"#));
 
@@ -46,6 +50,15 @@ fn a_suspended_key_is_rewound_in_a_running_group_and_survives_a_restore() {
     assert!(has_metric("baton_unowned_partitions 0"));
     let suspended = run(&http, "keys list g --suspended -o json");
     assert!(suspended.contains("4712") && !suspended.contains("bolt"), "{suspended}");
+    let key: Value = serde_json::from_str(&run(&http, "keys describe g acme -o json")).unwrap();
+    assert_eq!((&key["offset"], &key["suspended"]["reason"]), (&json!(4712), &json!("broken")));
+    assert!(!baton(&http, "keys describe g acm").0, "a prefix is not a key");
+
+    fs::write(old.path("export"), "\"acme\"\r\nbolt\r\n").unwrap();
+    let (done, printed) = baton(&http, "keys set g export --force");
+    assert!(!done && printed.contains("--format csv"), "{printed}");
+    assert!(run(&http, "keys set g export --format csv").contains("no change"));
+    assert!(run(&http, "keys set g export --format lines --dry-run").contains("would remove 1"));
 
     // The restored cluster waits for the longest session in the backup.
     let revision = &last["assignment_revision"];

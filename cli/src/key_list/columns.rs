@@ -1,0 +1,68 @@
+//! Chooses the column of a table or a CSV file that has the keys.
+
+use super::KeyList;
+
+#[derive(Clone)]
+pub struct Row {
+    pub line: usize,
+    pub cells: Vec<String>,
+}
+
+pub fn is_usual_header(cell: &str) -> bool {
+    let cell = cell.trim().to_lowercase();
+    ["key", "slug", "tenant"].contains(&&*cell)
+        || matches!(cell.rsplit(['_', ' ']).next(), Some("id" | "name"))
+}
+
+impl Row {
+    pub fn is_blank(&self) -> bool {
+        self.cells.iter().all(|cell| cell.trim().is_empty())
+    }
+
+    /// The positions of the cells with this text, ignoring case and padding.
+    pub fn find(&self, name: &str) -> Vec<usize> {
+        let name = name.trim().to_lowercase();
+        (0..self.cells.len()).filter(|i| self.cells[*i].trim().to_lowercase() == name).collect()
+    }
+
+    /// The position of the column that `--column` selects in this first row.
+    pub fn select(&self, column: Option<&str>) -> Result<usize, String> {
+        let width = self.cells.len();
+        let problem = match column.map(|name| (name, name.parse::<usize>())) {
+            None if width == 1 => return Ok(0),
+            None => format!("there are {width} columns"),
+            Some((_, Ok(number))) if (1..=width).contains(&number) => return Ok(number - 1),
+            Some((_, Ok(number))) => format!("there is no column {number}"),
+            Some((name, Err(_))) => match self.find(name)[..] {
+                [only] => return Ok(only),
+                [] => format!("there is no column {name:?}"),
+                _ => format!("several columns are called {name:?}"),
+            },
+        };
+        Err(format!(
+            "line {}: {problem}. The row has: {:.200}. Pass --column with a unique header, or with \
+             a number from 1 if there is no header",
+            self.line,
+            self.cells.join(", ")
+        ))
+    }
+
+    /// Adds the name at `position`, if this row has as many columns as the `first`.
+    pub fn add_to(&self, list: &mut KeyList, first: &Row, position: usize) -> Result<(), String> {
+        let (line, width, expected) = (self.line, self.cells.len(), first.cells.len());
+        if self.is_blank() {
+            Ok(())
+        } else if width != expected {
+            Err(format!(
+                "line {line}: expected {expected} columns as in line {}, but found {width}. The \
+                 row is incomplete, or a value contains the separator; export the list as CSV with \
+                 quotes",
+                first.line
+            ))
+        } else if self.cells[position].trim().is_empty() {
+            Err(format!("line {line}: column {} is empty; fill it or delete the row", position + 1))
+        } else {
+            list.add(line, &self.cells[position])
+        }
+    }
+}
