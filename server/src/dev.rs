@@ -173,7 +173,7 @@ fn supervise(
 
 fn print_welcome(ports: &Ports, secure: Option<&SecureFiles>) {
     let a = &ports.http[0];
-    let commands = secure.map_or_else(|| unprotected_commands(a), |s| s.commands(a));
+    let commands = secure.map_or_else(|| unprotected_commands(ports), |s| s.commands(a));
     let scheme = if secure.is_some() { "https" } else { "http" };
     print_line(&format!(
         "\nDashboard: {scheme}://{a}/\n\nTry this in another terminal:\n{commands}
@@ -184,10 +184,26 @@ Ctrl-C stops the cluster.\n",
     print_line(&ports.ready_line());
 }
 
-fn unprotected_commands(a: &str) -> String {
-    format!("  curl -X PUT http://{a}/v1/topics/hello -H 'content-type: application/json' -d '{{\"partitions\":4}}'
-  curl -X POST http://{a}/v1/groups/g1/members/w1/heartbeat -H 'content-type: application/json' -d '{{\"member_epoch\":0,\"incarnation\":\"0123456789abcdef0123456789abcdef\",\"subscribed_topics\":[\"hello\"],\"owned\":[]}}'
-  curl http://{a}/v1/groups/g1")
+fn unprotected_commands(ports: &Ports) -> String {
+    // After `cargo run`, the binary is not on the PATH.
+    let mut program = PathBuf::from(std::env::args_os().next().unwrap_or_else(|| "baton".into()));
+    if program.components().count() > 1 {
+        program = std::path::absolute(&program).unwrap_or(program);
+    }
+    let baton = baton_cli::text::shell_word(&program.to_string_lossy());
+    let (work, worker) = if cfg!(target_os = "linux") {
+        (
+            "keys add billing acme bolt cato",
+            r#"run --keys billing -- sh -c 'while echo "working on $BATON_KEY"; do sleep 1; done'"#,
+        )
+    } else {
+        ("topic declare orders --partitions 4", "worker")
+    };
+    format!(
+        "  export BATON_SERVERS={}\n  {baton} {work}\n  {baton} {worker}\n\
+         Repeat this in a third terminal, and the two workers share the work.",
+        ports.http.join(",")
+    )
 }
 
 /// Chooses the ports, and stores new peer ports in `dev.json`.

@@ -18,6 +18,7 @@ mod refusals;
 mod resolver;
 mod resources;
 mod restore;
+mod run;
 mod security;
 mod serve;
 mod settings;
@@ -59,6 +60,9 @@ enum Command {
     Operate(baton_cli::Command),
     /// Prepare a new cluster from a backup
     Restore(restore::Options),
+    /// Run any program as a worker: as a singleton, or one process per key
+    #[command(after_help = run::HELP)]
+    Run(run::Options),
     /// Join a group and print its partitions; a demo worker that does no real work
     #[command(after_help = config::ENVIRONMENT_HELP)]
     Worker(worker::Options),
@@ -82,6 +86,11 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    #[cfg(target_os = "linux")]
+    if let Some(code) = run::keeper::run_if_requested() {
+        return code;
+    }
+    let inherited = run::Inherited::capture(&CLIENT_VARIABLES);
     disable_huge_pages();
     resolver::configure();
     tidy_environment();
@@ -95,7 +104,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    match run(command) {
+    match run(command, inherited) {
         Ok(code) => {
             log::flush();
             code
@@ -164,13 +173,14 @@ fn command_line(
     }))
 }
 
-fn run(command: Command) -> Result<ExitCode> {
+fn run(command: Command, inherited: run::Inherited) -> Result<ExitCode> {
     match command {
         Command::Dev(options) => dev::run(options),
         Command::Serve(options) => {
             panics::set_hook();
             serve::run(*options)
         }
+        Command::Run(options) => run::run(options, inherited),
         Command::Worker(options) => worker::run(options),
         Command::Token(command) => security::token(command),
         Command::Certificate(command) => certificate::run(command),

@@ -1,0 +1,207 @@
+//! The supervisor's life: it checks the system, joins the group, waits for a reason to stop, and
+//! leaves.
+
+use super::{
+    Inherited, Options,
+    children::Children,
+    handler::{Handler, State},
+    keeper::{self, SWEEP_INTERVAL, Settings},
+    preflight::{self, Facilities},
+    sys::{self, Signal, SignalQueue},
+};
+use crate::{log, serve::LogFormat};
+use anyhow::{Context, Result, bail, ensure};
+use baton_cli::{Failure, servers};
+use baton_client::{
+    Event, LONG_POLL, Member,
+    http::{HttpClient, Method, escape},
+};
+use std::{
+    env,
+    ffi::OsString,
+    io,
+    process::ExitCode,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+use tokio::{
+    io::{Interest, unix::AsyncFd},
+    select,
+    sync::watch,
+    time::{sleep, timeout},
+};
+
+/// The time after the stop timeout for killing what is left and telling the cluster.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an exit waits for the cluster, and for processes, once everything has got SIGKILL.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The exit code after a second Ctrl-C.
+const INTERRUPTED: u8 = 130;
+
+pub fn run(options: Options, inherited: Inherited) -> Result<ExitCode> {
+    servers::check(&options.servers, options.security.ca.is_some()).map_err(Failure::usage)?;
+    // The parser has seen the arguments only as UTF-8.
+    let command: Vec<OsString> =
+        env::args_os().skip(env::args_os().len() - options.command.len()).collect();
+    if let Err((code, problem)) = preflight::find_program(&command[0]) {
+        log::write_last(&format!("{:?} {problem}", command[0]));
+        return Ok(code.into());
+    }
+    ensure!(sys::is_executable(keeper::PROGRAM.as_ref()), "`baton run` needs /proc; mount it");
+    let mut signals = vec![Signal::INT, Signal::TERM];
+    // `nohup` ignores SIGHUP, so that the process survives its terminal.
+    signals.extend((!sys::is_ignored(Signal::HUP)).then_some(Signal::HUP));
+    let signals = SignalQueue::new(&signals).context("cannot listen for signals")?;
+    let facilities = Facilities::probe().context("cannot start a process")?;
+    log::start(LogFormat::Text)?;
+    match facilities.describe_missing() {
+        Some(missing) if options.best_effort => tracing::warn!("{missing}"),
+        Some(missing) => bail!("{missing}. To run the command anyway, add --best-effort"),
+        None => {}
+    }
+    let stop_timeout = options.stop_timeout.as_nanos() as u64;
+    let settings = Settings { stop_timeout, facilities, huge_pages: inherited.huge_pages };
+    let handler = Arc::new(Handler {
+        group: options.singleton.clone().or(options.keys.clone()).unwrap_or_default(),
+        is_singleton: options.singleton.is_some(),
+        arguments: [vec![serde_json::to_string(&settings)?.into()], command].concat(),
+        variables: inherited.variables,
+        state: watch::Sender::default(),
+        children: Children::new(facilities.subreaper)?.into(),
+        starting: Default::default(),
+    });
+    // `Children` relies on a single thread. The library renews the lease on its own thread.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let result = runtime.block_on(async {
+        select! {
+            Err(e) = handle_signals(signals, &handler) => Err(e).context("cannot read signals"),
+            result = supervise(&options, &handler) => result,
+        }
+    });
+    // A name lookup must not delay the exit.
+    runtime.shutdown_background();
+    result
+}
+
+async fn supervise(options: &Options, handler: &Arc<Handler>) -> Result<ExitCode> {
+    let member = join(options, handler).await?;
+    let mut state = handler.state.subscribe();
+    let failure = select! {
+        _ = state.wait_for(|state| state.exit.is_some()) => None,
+        reason = member.ended() => Some(reason),
+    };
+    if failure.is_none() {
+        let interrupted = async {
+            drop(state.wait_for(|state| state.is_killing).await);
+            sleep(EXIT_TIMEOUT).await;
+        };
+        select! {
+            left = member.leave_within(options.stop_timeout + RELEASE_TIMEOUT) => {
+                if let Err(e) = left {
+                    tracing::warn!("cannot leave, so the keys move when the session expires: {e}");
+                }
+            }
+            () = interrupted => {}
+        }
+    }
+    handler.state.send_modify(|state| state.is_killing = true);
+    let all_gone = async {
+        while !handler.children().is_empty() {
+            sleep(Duration::from_nanos(SWEEP_INTERVAL)).await;
+        }
+    };
+    timeout(EXIT_TIMEOUT, all_gone).await.ok().context(
+        "a process has survived SIGKILL; check whether it runs as another user or is stuck in I/O",
+    )?;
+    match failure {
+        Some(reason) => Err(reason.into()),
+        None => Ok(state.borrow().exit.unwrap_or_default().into()),
+    }
+}
+
+async fn join(options: &Options, handler: &Arc<Handler>) -> Result<Member, Failure> {
+    let Options { servers, security, .. } = options;
+    let credentials = security.credentials()?;
+    let http = HttpClient::new(servers.clone(), &credentials)?;
+    let max_keys = (!handler.is_singleton).then_some(options.max_keys);
+    let mut builder = Member::builder(servers, &handler.group)
+        .credentials(credentials)
+        .long_poll(LONG_POLL)
+        .rebalance_timeout(options.stop_timeout + RELEASE_TIMEOUT)
+        .on_event(follow_events(handler.state.clone(), max_keys));
+    builder = match max_keys {
+        Some(limit) => builder.keys().max_partitions(limit),
+        None => builder.singleton(),
+    };
+    if let Some(file) = &security.token_file {
+        builder = builder.token_file(file);
+    }
+    if let Some(id) = &security.cluster {
+        builder = builder.cluster(id);
+    }
+    if let Some(rack) = &options.rack {
+        builder = builder.rack(rack);
+    }
+    tokio::spawn(warn_of_quick_takeover(http, handler.clone()));
+    let handler = handler.clone();
+    builder.work(move |guard| handler.clone().work(guard)).spawn().await.map_err(Failure::of_worker)
+}
+
+/// Wakes the handlers when the lease is renewed or a key is lost.
+fn follow_events(state: watch::Sender<State>, max_keys: Option<u32>) -> impl Fn(&Event) {
+    let owned = AtomicU32::new(0);
+    move |event| match event {
+        Event::Lease { deadline, .. } => state.send_modify(|state| state.lease = *deadline),
+        Event::Granted { .. } => {
+            let count = owned.fetch_add(1, Relaxed) + 1;
+            if Some(count) == max_keys {
+                tracing::warn!(
+                    "this worker has reached --max-keys {count}; if keys are left without an \
+                     owner, raise the limit or start more workers"
+                );
+            }
+        }
+        Event::Stopped { reason, .. } => {
+            owned.fetch_sub(1, Relaxed);
+            state.send_if_modified(|_| *reason != baton_client::StopReason::Revoked);
+        }
+        _ => {}
+    }
+}
+
+/// Failures are not reported, because the member logs its own.
+async fn warn_of_quick_takeover(http: HttpClient, handler: Arc<Handler>) -> Option<()> {
+    handler.state.subscribe().wait_for(|state| state.lease > 0).await.ok()?;
+    let path = format!("/v1/groups/{}/config", escape(&handler.group));
+    let reply = http.call(Method::GET, &path, None, Duration::from_secs(60)).await.ok()?;
+    let settings: serde_json::Value = serde_json::from_slice(&reply.body).ok()?;
+    (settings["consumer.takeover.timeout.ms"].as_u64()? > 0).then(|| {
+        tracing::warn!(
+            "the group uses quick takeover: if this worker is cut off, its commands may keep \
+             running beside their successors until the lease expires"
+        );
+    })
+}
+
+/// Reaps children and passes stop signals on to the handlers. Returns only after an error.
+async fn handle_signals(signals: SignalQueue, handler: &Handler) -> io::Result<()> {
+    let signals = AsyncFd::with_interest(signals, Interest::READABLE)?;
+    loop {
+        let is_sweeping = handler.children().reap();
+        let signal = select! {
+            signal = signals.async_io(Interest::READABLE, SignalQueue::pop) => signal?,
+            () = sleep(Duration::from_nanos(SWEEP_INTERVAL)), if is_sweeping => continue,
+        };
+        let is_stopping = handler.state.borrow().exit.is_some();
+        if signal != Signal::CHILD && !is_stopping {
+            tracing::info!("stopping the commands; Ctrl-C kills them immediately");
+            handler.stop(0);
+        } else if signal == Signal::INT {
+            // Not a second SIGTERM or SIGHUP: `timeout` and terminals send those twice.
+            handler.state.send_modify(|s| (s.exit, s.is_killing) = (Some(INTERRUPTED), true));
+        }
+    }
+}
