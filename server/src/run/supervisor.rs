@@ -13,7 +13,7 @@ use crate::{log, serve::LogFormat};
 use anyhow::{Context, Result, bail, ensure};
 use baton_cli::{Failure, servers};
 use baton_client::{
-    Event, LONG_POLL, Member,
+    Event, LONG_POLL, Member, StopReason,
     http::{HttpClient, Method, escape},
 };
 use std::{
@@ -28,7 +28,7 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    io::{Interest, unix::AsyncFd},
+    io::Interest,
     select,
     sync::watch,
     time::{sleep, timeout},
@@ -166,7 +166,7 @@ fn follow_events(state: watch::Sender<State>, max_keys: Option<u32>) -> impl Fn(
         }
         Event::Stopped { reason, .. } => {
             owned.fetch_sub(1, Relaxed);
-            state.send_if_modified(|_| *reason != baton_client::StopReason::Revoked);
+            state.send_if_modified(|_| *reason != StopReason::Revoked);
         }
         _ => {}
     }
@@ -188,7 +188,7 @@ async fn warn_of_quick_takeover(http: HttpClient, handler: Arc<Handler>) -> Opti
 
 /// Reaps children and passes stop signals on to the handlers. Returns only after an error.
 async fn handle_signals(signals: SignalQueue, handler: &Handler) -> io::Result<()> {
-    let signals = AsyncFd::with_interest(signals, Interest::READABLE)?;
+    let signals = signals.register()?;
     loop {
         let is_sweeping = handler.children().reap();
         let signal = select! {

@@ -22,6 +22,7 @@ use std::{
     ptr::{null, null_mut},
     sync::Arc,
 };
+use tokio::io::{Interest, unix::AsyncFd};
 
 /// From `asm-generic/fcntl.h`. The libc crate lacks it.
 const F_SETSIG: c_int = 10;
@@ -257,6 +258,11 @@ impl SignalQueue {
             let fd = check(libc::signalfd(-1, &set, libc::SFD_NONBLOCK | libc::SFD_CLOEXEC))?;
             Ok(SignalQueue(File::from_raw_fd(fd)))
         }
+    }
+
+    pub fn register(self) -> io::Result<AsyncFd<SignalQueue>> {
+        // SAFETY: the queue owns its descriptor and never replaces it.
+        Ok(unsafe { AsyncFd::register_with_interest(self, Interest::READABLE) }?)
     }
 
     pub fn pop(&self) -> io::Result<Signal> {

@@ -27,6 +27,20 @@ fn declare(address: &str, topic: &str) {
 }
 
 #[test]
+fn the_printed_commands_start_a_worker() {
+    let dir = TempDir::new("dev-hint");
+    let cluster = DevCluster::start(&dir, &["--nodes=1"]);
+    let printed = cluster.process.printed();
+    let hint = printed.lines().skip_while(|line| !line.starts_with("Try this")).skip(1);
+    let lines = Vec::from_iter(hint.take_while(|line| line.starts_with("  ")));
+    let (worker, setup) = lines.split_last().unwrap();
+    let script = format!("{}\nexec {worker}", setup.join("\n"));
+    let mut worker = Process::start(launcher::command("sh").args(["-ec", &script]), &dir.join("w"));
+    worker.wait_for_line("working on cato", PATIENCE);
+    assert!(worker.stop().success());
+}
+
+#[test]
 fn clusters_that_start_at_once_lock_different_ports() {
     let dirs = ["dev"; 4].map(TempDir::new);
     let starting = dirs.each_ref().map(|dir| DevCluster::spawn(dir, &["--nodes=1"]));

@@ -3,6 +3,7 @@
 mod commands;
 mod dev;
 mod files;
+mod run;
 mod suspend;
 mod text;
 
