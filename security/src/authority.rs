@@ -2,7 +2,7 @@
 
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, date_time_ymd,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, date_time_ymd,
 };
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -40,7 +40,7 @@ impl Authority {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         set_validity(&mut params, valid);
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let (certificate, pem) = (params.self_signed(&key)?.pem(), key.serialize_pem());
         Ok((Self { certificate, issuer: Issuer::new(params, key) }, pem))
     }
@@ -70,7 +70,7 @@ impl Authority {
     }
 
     pub(crate) fn sign(&self, params: CertificateParams) -> Result<CertifiedKey, IssueError> {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let certificate = params.signed_by(&key, &self.issuer)?.pem();
         Ok(CertifiedKey { certificate, key: key.serialize_pem() })
     }
@@ -90,6 +90,11 @@ pub(crate) fn params(holder: Holder, names: &[&str]) -> Result<CertificateParams
     // Tells two authorities with the same name apart, while one replaces the other.
     params.use_authority_key_identifier_extension = true;
     Ok(params)
+}
+
+/// P-256, because Envoy accepts no other curve in an upstream's certificate by default.
+fn generate_key() -> Result<KeyPair, IssueError> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
 }
 
 fn set_validity(params: &mut CertificateParams, valid: Duration) {
