@@ -44,15 +44,21 @@ impl Exit {
 pub struct Failure {
     pub exit: Exit,
     pub message: String,
+    /// The API's error code, if a node refused the request.
+    pub code: Option<String>,
 }
 
 impl Failure {
+    pub fn with_exit(exit: Exit, message: impl Into<String>) -> Failure {
+        Failure { exit, message: message.into(), code: None }
+    }
+
     pub fn new(message: impl Into<String>) -> Failure {
-        Failure { exit: Exit::Failed, message: message.into() }
+        Failure::with_exit(Exit::Failed, message)
     }
 
     pub fn usage(message: impl Into<String>) -> Failure {
-        Failure { exit: Exit::Usage, message: message.into() }
+        Failure::with_exit(Exit::Usage, message)
     }
 
     /// Keeps the field names and the advice of the API, which fit a worker.
@@ -62,6 +68,7 @@ impl Failure {
             Error::Unreachable(_) => Exit::NoQuorum,
             _ => Exit::Failed,
         };
+        let code = e.code().map(String::from);
         let message = match e {
             Error::Refused(p) if p.code == code::UNAUTHENTICATED => {
                 format!("{}; set --token-file, BATON_TOKEN_FILE or BATON_TOKEN", p.detail)
@@ -73,7 +80,14 @@ impl Failure {
             Error::Refused(p) => format!("{}. {}", p.detail.trim_end_matches('.'), p.action),
             e => e.to_string(),
         };
-        Failure { exit, message: printable(&message) }
+        Failure { exit, message: printable(&message), code }
+    }
+
+    /// Prints one line of JSON to standard error, where no script can take it for a result.
+    pub fn print_json(&self) {
+        let Failure { exit, message, code } = self;
+        let json = serde_json::json!({"error": message, "code": code, "exit_code": *exit as u8});
+        crate::output::print_note(&printable_json(&json.to_string()));
     }
 }
 
@@ -82,7 +96,8 @@ impl From<Error> for Failure {
         if let Error::Refused(p) = &e
             && let Some(message) = words::of_the_command_line(p)
         {
-            return Failure { exit: exit_of(p), message: printable(&message) };
+            let code = Some(p.code.clone());
+            return Failure { exit: exit_of(p), message: printable(&message), code };
         }
         Failure::of_worker(e)
     }
@@ -104,6 +119,21 @@ pub enum Format {
     Table,
     /// Machine-readable: the API response, or what changed
     Json,
+}
+
+impl Format {
+    /// The format that a command line asks for. clap cannot tell, because it stops at the first
+    /// usage error.
+    pub fn of_arguments(argv: &[String]) -> Format {
+        let words: Vec<&str> = argv.iter().map(String::as_str).take_while(|w| *w != "--").collect();
+        let is_json = words.windows(2).any(|pair| {
+            matches!(
+                pair,
+                ["-o" | "--output", "json"] | [_, "-ojson" | "-o=json" | "--output=json"]
+            )
+        });
+        if is_json { Format::Json } else { Format::Table }
+    }
 }
 
 /// How to authenticate, and which nodes to trust.

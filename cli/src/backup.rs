@@ -6,7 +6,7 @@ mod tests;
 use crate::{
     api::{Api, Connection, Exit, Failure, Format, print_json},
     backup_file::{self, Summary, Writer},
-    output::{print, print_error},
+    output::{print, print_error, print_note},
     text::printable,
 };
 use baton_api_types::{BackupCount, BackupRecord, ClusterView, code};
@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 pub struct Options {
     #[command(flatten)]
     pub connection: Connection,
-    /// The file to create
+    /// The file to create, or - for standard output
     #[arg(required_unless_present = "data")]
     file: Option<PathBuf>,
     /// Read the data directories of stopped nodes instead of a running cluster
@@ -43,22 +43,23 @@ impl Options {
         !self.data.is_empty()
     }
 
-    /// Prints the result.
+    /// Prints the result, to standard error if standard output has the backup.
     pub fn report(&self, summary: &Summary) {
         let file = self.paths().0;
-        let bytes = file.metadata().map_or(0, |m| m.len());
-        let (topics, groups) = (summary.topics.len(), summary.groups);
+        let (bytes, topics, groups) = (summary.bytes, summary.topics.len(), summary.groups);
         warn_of_deleted_topics(summary);
-        match self.connection.output {
-            Format::Json => print_json(&serde_json::json!({
-                "file": file.to_string_lossy(), "bytes": bytes, "topics": topics, "groups": groups,
-                "keys": summary.keys,
-            })),
-            Format::Table => print(&format!(
-                "wrote {} ({bytes} bytes). Topics: {topics}. Groups with offsets: {groups}.{}",
-                file.display(),
-                summary.describe_keys()
-            )),
+        let json = serde_json::json!({
+            "file": file.to_string_lossy(), "bytes": bytes, "topics": topics, "groups": groups,
+            "keys": summary.keys,
+        });
+        let keys = summary.describe_keys();
+        let text =
+            format!("({bytes} bytes). Topics: {topics}. Groups with offsets: {groups}.{keys}");
+        match (self.connection.output, backup_file::is_stream(file)) {
+            (Format::Json, false) => print_json(&json),
+            (Format::Json, true) => print_note(&json.to_string()),
+            (Format::Table, false) => print(&format!("wrote {} {text}", file.display())),
+            (Format::Table, true) => print_note(&format!("wrote the backup {text}")),
         }
     }
 }

@@ -17,33 +17,37 @@ use std::{
 #[error("{0}")]
 pub struct Error(String);
 
-/// Writes a backup under a temporary name, so that the file is complete or absent. Dropping it
-/// removes the temporary file.
+/// Whether a file name means standard input or output.
+pub fn is_stream(path: &Path) -> bool {
+    path.as_os_str() == "-"
+}
+
+/// Writes a backup, and checks each record as a restore does. After a failure there is no file, and
+/// a stream lacks the last record, without which it cannot be restored.
 pub struct Writer {
     path: PathBuf,
-    temporary: PathBuf,
-    file: BufWriter<File>,
+    /// None for standard output.
+    temporary: Option<Temporary>,
+    out: BufWriter<Box<dyn Write>>,
     checksum: u32,
+    summary: Summary,
 }
 
 impl Writer {
-    /// Starts the backup of a cluster. Only the owner can read the file: it has the offsets of all
-    /// groups.
+    /// Starts the backup of a cluster.
     pub fn create(path: &Path, cluster_id: String) -> Result<Writer, Error> {
-        if path.exists() {
+        let (path, temporary, out): (PathBuf, _, Box<dyn Write>) = if is_stream(path) {
+            ("standard output".into(), None, Box::new(io::stdout()))
+        } else if path.exists() {
             return Err(Error(format!("{} already exists; choose another name", path.display())));
-        }
-        let mut temporary = path.as_os_str().to_owned();
-        temporary.push(".part");
-        // The file of a killed command would keep its mode.
-        let _ = fs::remove_file(&temporary);
-        let mut options = File::options();
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let file = options.write(true).create_new(true).open(&temporary);
-        let file = BufWriter::new(file.map_err(|e| cannot("write", path, e))?);
-        let mut writer =
-            Writer { path: path.into(), temporary: temporary.into(), file, checksum: 0 };
+        } else {
+            let failed = |e| cannot("write", path, e);
+            let temporary = Temporary::create(path.with_added_extension("part")).map_err(failed)?;
+            let file = temporary.file.try_clone().map_err(failed)?;
+            (path.into(), Some(temporary), Box::new(file))
+        };
+        let (out, summary) = (BufWriter::new(out), Summary::default());
+        let mut writer = Writer { path, temporary, out, checksum: 0, summary };
         let version = env!("CARGO_PKG_VERSION").to_string();
         writer.record(&BackupRecord::Backup { format: BACKUP_FORMAT, version, cluster_id })?;
         Ok(writer)
@@ -57,37 +61,64 @@ impl Writer {
 
     /// Adds a record as a node has sent it, with the fields that this version does not know.
     pub(crate) fn line(&mut self, line: &[u8]) -> Result<(), Error> {
+        let record = serde_json::from_slice(line).map_err(|e| format!("cannot be read ({e})"));
+        record
+            .and_then(|record| self.summary.add(record))
+            .map_err(|why| Error(format!("a record {why}; run the command again")))?;
+        self.summary.bytes += line.len() as u64;
         self.checksum = crc32c::crc32c_append(self.checksum, line);
-        self.file.write_all(line).map_err(|e| cannot("write", &self.path, e))
+        self.out.write_all(line).map_err(|e| cannot("write", &self.path, e))
     }
 
-    /// Reads the file as a restore does, and only then gives it its name. `has_all_topics` is that
-    /// of [`BackupRecord::End`].
+    /// Completes the backup. `has_all_topics` is that of [`BackupRecord::End`].
     pub fn finish(mut self, has_all_topics: bool) -> Result<Summary, Error> {
-        self.record(&BackupRecord::End { checksum: self.checksum, has_all_topics })?;
-        let synced = self.file.flush().and_then(|()| self.file.get_ref().sync_all());
-        synced.map_err(|e| cannot("write", &self.path, e))?;
-        let summary = Summary::read(&self.temporary)?;
-        if let Some(doubt) = summary.doubt() {
+        self.summary.has_all_topics |= has_all_topics;
+        if let Some(doubt) = self.summary.doubt() {
             return Err(Error(format!("{doubt}; run the command again later")));
         }
-        rename(&self.temporary, &self.path).map_err(|e| cannot("write", &self.path, e))?;
-        Ok(summary)
+        self.record(&BackupRecord::End { checksum: self.checksum, has_all_topics })?;
+        let failed = |e| cannot("write", &self.path, e);
+        self.out.flush().map_err(failed)?;
+        if let Some(temporary) = self.temporary {
+            // Another command with the same file name may have replaced it.
+            Summary::read(&temporary.path)?;
+            temporary.persist(&self.path).map_err(failed)?;
+        }
+        Ok(self.summary)
     }
 }
 
-impl Drop for Writer {
+/// A backup under a temporary name. Dropping it removes the file.
+pub struct Temporary {
+    pub path: PathBuf,
+    pub file: File,
+}
+
+impl Temporary {
+    /// Only the owner can read the file: it has the offsets of all groups.
+    pub fn create(path: PathBuf) -> io::Result<Temporary> {
+        // The file of a killed command would keep its mode.
+        let _ = fs::remove_file(&path);
+        let mut options = File::options();
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+        Ok(Temporary { file: options.write(true).create_new(true).open(&path)?, path })
+    }
+
+    /// Syncs and renames the file, and syncs its directory where the file system supports that.
+    pub fn persist(self, to: &Path) -> io::Result<()> {
+        self.file.sync_all()?;
+        fs::rename(&self.path, to)?;
+        let directory = to.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let _ = File::open(directory).and_then(|d| d.sync_all());
+        Ok(())
+    }
+}
+
+impl Drop for Temporary {
     fn drop(&mut self) {
-        let _ = fs::remove_file(&self.temporary);
+        let _ = fs::remove_file(&self.path);
     }
-}
-
-/// Renames a file, and syncs its directory where the file system supports that.
-pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    fs::rename(from, to)?;
-    let directory = to.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let _ = File::open(directory).and_then(|d| d.sync_all());
-    Ok(())
 }
 
 fn cannot(verb: &str, path: &Path, e: io::Error) -> Error {
@@ -106,7 +137,20 @@ pub struct Reader {
 
 impl Reader {
     pub fn open(path: &Path) -> Result<Reader, Error> {
-        let file = BufReader::new(File::open(path).map_err(|e| cannot("open", path, e))?);
+        Reader::open_copy(path, path)
+    }
+
+    /// Reads `copy`. Errors name its original, `path`.
+    pub fn open_copy(copy: &Path, path: &Path) -> Result<Reader, Error> {
+        let mut file = BufReader::new(File::open(copy).map_err(|e| cannot("open", copy, e))?);
+        // Byte order marks, from Notepad and from `>` in Windows PowerShell.
+        match file.fill_buf().map_err(|e| cannot("read", copy, e))? {
+            [0xef, 0xbb, 0xbf, ..] => file.consume(3),
+            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
+                return Err(Error(format!("{} is in UTF-16; convert it to UTF-8", path.display())));
+            }
+            _ => {}
+        }
         let mut reader =
             Reader { path: path.into(), file, checksum: 0, line: 0, has_all_topics: false };
         match reader.next_record() {
@@ -127,6 +171,10 @@ impl Reader {
         self.line += 1;
         if line.last() != Some(&b'\n') {
             return Err(self.damaged("is incomplete"));
+        }
+        // Git and terminals add carriage returns, which the checksum does not cover.
+        while line.ends_with(b"\r\n") {
+            line.remove(line.len() - 2);
         }
         match serde_json::from_slice(&line) {
             Ok(BackupRecord::End { checksum, has_all_topics }) if checksum == self.checksum => {

@@ -68,7 +68,7 @@ impl Focus {
         else {
             let describe = suggest("group describe", &[&g.group]);
             let message = format!("{} has no {name}; {describe} shows what it has", g.group);
-            return Err(Failure { exit: Exit::NotFound, message });
+            return Err(Failure::with_exit(Exit::NotFound, message));
         };
         Ok(Some(match (&p.owner, p.state) {
             (Some(owner), OwnerState::Held) => format!("{name} is held for {owner}."),

@@ -9,7 +9,7 @@ use crate::{
     group_config::{self, period},
     group_delete,
     group_list::{Filter, list, path, word},
-    lag, load, offsets,
+    key_details, lag, load, offsets,
     output::{
         add_partition, count, duration, key_names, partition_names, partition_noun, partitions,
         print, print_json_line, print_note, print_raw, table, time, time_of_day,
@@ -27,7 +27,10 @@ use baton_api_types::{
 };
 use baton_client::http::Method;
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 /// Time between two reads of `baton group watch`.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
@@ -47,7 +50,6 @@ pub enum Command {
         group: String,
         /// Explain all rebalances in this period instead, for example 30m, 24h or 7d
         #[arg(long, value_name = "PERIOD", value_parser = period)]
-        #[arg(conflicts_with_all = ["member", "partition", "key"])]
         since: Option<u64>,
         #[command(flatten)]
         focus: Focus,
@@ -141,7 +143,7 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
         Command::List(filter) => list(api, &filter),
         Command::Describe { group } => describe(api, &group),
         Command::Why { group, since: None, focus } => why::now(api, &group, &focus),
-        Command::Why { group, since: Some(period_ms), .. } => past(api, &group, period_ms),
+        Command::Why { group, since: Some(ms), focus } => past(api, &group, ms, &focus),
         Command::Watch { group } => watch(api, &group),
         Command::History { group, focus } => history(api, &group, &focus),
         Command::Config { group, set, unset } => group_config::run(api, &group, &set, &unset),
@@ -380,10 +382,20 @@ fn history_line(r: &HistoryRecord, key: Option<&str>) -> String {
     )
 }
 
-fn past(api: &Api, group: &str, period_ms: u64) -> Result<Exit, Failure> {
+fn past(api: &Api, group: &str, period_ms: u64, focus: &Focus) -> Result<Exit, Failure> {
     let found: HistoryResponse = api.get(&path(group, "/history"))?;
     let from_ms = now_ms().saturating_sub(period_ms);
     let mut all = rebalances::of(&found.records);
+    let subject = focus.partition_name().or(focus.member.as_ref());
+    if subject.is_some() {
+        let own: HistoryResponse =
+            api.get(&path(group, &format!("/history?since=0{}", focus.query())))?;
+        // A record belongs to the last rebalance that began before it.
+        let position =
+            |r: &HistoryRecord| all.partition_point(|b| b.at_ms <= r.at_ms).checked_sub(1);
+        let positions: BTreeSet<usize> = own.records.iter().filter_map(position).collect();
+        all = positions.into_iter().map(|i| all[i].clone()).collect();
+    }
     all.extend(found.outages.iter().map(rebalances::outage));
     all.retain(|r| r.at_ms + r.took_ms.unwrap_or(u64::MAX / 2) >= from_ms);
     all.sort_by_key(|r| r.since_ms);
@@ -392,12 +404,20 @@ fn past(api: &Api, group: &str, period_ms: u64) -> Result<Exit, Failure> {
         return Ok(Exit::Success);
     }
     // What the group waits for now is not in its history yet.
-    let g: GroupView = api.get(&path(group, ""))?;
+    let mut g: GroupView = api.get(&path(group, ""))?;
+    if subject.is_some() {
+        // A key that has been removed still has a past.
+        let key = focus.key.as_ref().and_then(|key| key_details::find(api, group, key).ok()?);
+        focus.narrow(&mut g);
+        focus.narrow_health(&mut g, key.as_ref());
+    }
     for reason in [why::explain(&g), stalls::explain(&g), warm::moves(&g)].iter().flatten() {
         print(&format!("Now: {reason}\n"));
     }
     if all.is_empty() {
-        print(&format!("{group} had no rebalance and no outage in this period"));
+        let about =
+            subject.map(|name| format!(" that mentions {}", printable(name))).unwrap_or_default();
+        print(&format!("{group} had no rebalance{about} and no outage in this period"));
     }
     all.iter().rev().for_each(|r| print(&printable(&r.to_string())));
     Ok(Exit::Success)

@@ -3,9 +3,9 @@
 use crate::{
     api::{Connection, Exit, Failure, Format, http_client, print_json},
     cluster,
-    output::{count, print, table},
+    output::{count, print, print_error, table},
 };
-use baton_api_types::ClusterView;
+use baton_api_types::{ClusterView, NodeView};
 use baton_client::{Credentials, Error, http::Method};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -157,6 +157,9 @@ impl Client {
         };
         let first: Vec<String> = targets.iter().map(|t| ask(&t.addresses[0])).collect();
         let mut answers = self.ask("/readyz", &first);
+        // Behind a load balancer. If only some advertised addresses fail, those nodes are broken.
+        let is_indirect =
+            view.is_some() && !answers.iter().any(|a| matches!(a, Ok(_) | Err(Error::Refused(_))));
         // The advertised address may be unknown here, for example outside a container network.
         for (t, answer) in targets.iter().zip(&mut answers) {
             if let (Err(Error::Unreachable(_)), Some(given)) = (&*answer, t.addresses.get(1))
@@ -165,20 +168,39 @@ impl Client {
                 *answer = second;
             }
         }
-        // A stalled node may be unable to answer, but it has told the others why.
-        let stall = |id| {
-            let node = view?.nodes.iter().find(|n| Some(n.node_id) == id)?;
-            node.stall.as_ref().map(|why| format!("stalled: {why}"))
-        };
-        let checked = targets.into_iter().zip(answers).map(|(t, answer)| Checked {
-            node: t.node,
-            address: t.addresses[0].clone(),
-            reason: (t.removed).or(answer
-                .err()
-                .map(|e| stall(t.node).unwrap_or_else(|| Failure::from(e).message))),
+        if is_indirect && targets.iter().any(|t| t.node.is_some() && t.addresses.len() == 1) {
+            print_error(
+                "note: the nodes' own addresses are out of reach, so this is one node's view",
+            );
+        }
+        let checked = targets.into_iter().zip(answers).map(|(t, answer)| {
+            let node = view.and_then(|v| v.nodes.iter().find(|n| Some(n.node_id) == t.node));
+            let reason = match (node, answer) {
+                (Some(node), a) if is_indirect && !matches!(a, Err(Error::Refused(_))) => {
+                    reported_problem(node)
+                }
+                (_, Err(e)) => node.and_then(stall).or(Some(Failure::from(e).message)),
+                (_, Ok(_)) => None,
+            };
+            Checked { node: t.node, address: t.addresses[0].clone(), reason: t.removed.or(reason) }
         });
         Ok((checked.collect(), view.cloned()))
     }
+}
+
+/// A stalled node may be unable to answer, but it has told the others why.
+fn stall(node: &NodeView) -> Option<String> {
+    node.stall.as_ref().map(|why| format!("stalled: {why}"))
+}
+
+/// Why a node is not ready, as far as another node knows.
+fn reported_problem(node: &NodeView) -> Option<String> {
+    let problems = [
+        (!node.alive, "it does not respond to its peers"),
+        (node.draining, "draining"),
+        (!node.voter, "joining"),
+    ];
+    stall(node).or_else(|| problems.iter().find(|(has, _)| *has).map(|(_, why)| why.to_string()))
 }
 
 /// A node, or an address that no known node has.

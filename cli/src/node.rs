@@ -106,7 +106,7 @@ fn require_member(cluster: &ClusterView, node: u64) -> Result<(), Failure> {
     }
     let known: Vec<String> = cluster.nodes.iter().map(|n| n.node_id.to_string()).collect();
     let message = format!("node {node} is not in the cluster; it has nodes {}", known.join(", "));
-    Err(Failure { exit: Exit::NotFound, message })
+    Err(Failure::with_exit(Exit::NotFound, message))
 }
 
 /// What the cluster loses with a node, if no other one could fail afterwards.

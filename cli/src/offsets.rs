@@ -3,8 +3,8 @@
 use crate::{
     api::{Api, Exit, Failure, parse},
     group_list, key_details, lag,
-    output::{count, print, table, time},
-    question::confirm,
+    output::{count, key_names, print, table, time},
+    question::{confirm, has_terminal, warn},
     report::{declined, done, note},
     text::{printable, suggest},
 };
@@ -13,6 +13,11 @@ use baton_api_types::{
     GroupLagView, KEYS_TOPIC, OffsetsResponse, TopicView,
 };
 use baton_client::http::{Method, escape};
+use std::collections::BTreeMap;
+
+/// A node's limits for one commit. The second leaves room for the rest of the body.
+const COMMIT_OFFSETS_MAX: usize = 10_000;
+const COMMIT_BYTES_MAX: usize = (1 << 20) - 1_024;
 
 #[derive(clap::Subcommand, Debug)]
 pub enum Command {
@@ -87,7 +92,7 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
     }
 }
 
-/// Shows what would be lost, asks, and deletes it.
+/// On a terminal, first shows what would be lost and asks.
 fn delete(
     api: &Api,
     group: &str,
@@ -96,11 +101,14 @@ fn delete(
     yes: bool,
 ) -> Result<Exit, Failure> {
     let path = key.map_or_else(|| path(group, topic), |key| key_path(group, key));
+    let name = printable(key.or(topic).unwrap_or_default());
     if !yes {
-        let found = api.get::<OffsetsResponse>(&path)?.offsets;
-        let question = format!("Delete {} of {group}?", count(found.len(), "offset"));
-        note(api, &describe(group, found));
-        if !confirm(&question)? {
+        if has_terminal() {
+            note(api, &describe(group, api.get::<OffsetsResponse>(&path)?.offsets));
+        }
+        let warning =
+            format!("this deletes the committed offsets of {name} in {}", printable(group));
+        if !warn(&warning, "Delete them?", yes)? {
             return declined(api);
         }
     }
@@ -114,7 +122,6 @@ fn delete(
              --delete-offsets"
         )));
     }
-    let name = printable(key.or(topic).unwrap_or_default());
     done(api, &deleted, &format!("deleted {} of {name}", count(deleted.count as usize, "offset")))
 }
 
@@ -181,9 +188,9 @@ fn reset(
     yes: bool,
 ) -> Result<Exit, Failure> {
     let known: TopicView = api.get(&format!("/v1/topics/{}", escape(topic)))?;
-    let before: Vec<CommittedOffset> = match api.get::<OffsetsResponse>(&path(group, Some(topic))) {
-        Ok(found) => found.offsets,
-        Err(e) if e.exit == Exit::NotFound => Vec::new(),
+    let before: BTreeMap<i32, i64> = match api.get::<OffsetsResponse>(&path(group, Some(topic))) {
+        Ok(found) => found.offsets.iter().map(|o| (o.partition, o.offset)).collect(),
+        Err(e) if e.exit == Exit::NotFound => BTreeMap::new(),
         Err(e) => return Err(e),
     };
     let chosen: Vec<i32> =
@@ -197,8 +204,7 @@ fn reset(
     let rows: Vec<Vec<String>> = chosen
         .iter()
         .map(|p| {
-            let old = before.iter().find(|o| o.partition == *p);
-            let old = old.map_or("-".into(), |o| o.offset.to_string());
+            let old = before.get(p).map_or("-".into(), i64::to_string);
             vec![topic.into(), p.to_string(), old, to.to_string()]
         })
         .collect();
@@ -228,20 +234,36 @@ fn reset_key(api: &Api, group: &str, key: String, to: i64, yes: bool) -> Result<
     commit(api, group, vec![offset]).map_err(|e| suggest_suspension(api, group, Some(&key), e))
 }
 
+/// Commits in as few requests as a node's limits allow.
 fn commit(api: &Api, group: &str, offsets: Vec<CommitOffset>) -> Result<Exit, Failure> {
-    let request = CommitRequest { offsets, ..CommitRequest::default() };
-    let response: CommitResponse =
-        parse(&api.call(Method::PUT, &path(group, None), Some(&request))?)?;
+    let sizes = offsets.iter().flat_map(serde_json::to_vec).map(|json| json.len() + 1);
+    let per_request = (COMMIT_BYTES_MAX / sizes.max().unwrap_or(1)).clamp(1, COMMIT_OFFSETS_MAX);
+    let mut response = CommitResponse { results: Vec::new() };
+    for chunk in offsets.chunks(per_request) {
+        let request = CommitRequest { offsets: chunk.to_vec(), ..CommitRequest::default() };
+        let reply =
+            api.call(Method::PUT, &path(group, None), Some(&request)).map_err(|mut e| {
+                let set = response.results.iter().filter(|r| r.code.is_none()).count();
+                if set > 0 {
+                    let all = offsets.len();
+                    e.message +=
+                        &format!("\n{set} of {all} offsets are set. Run the command again.");
+                }
+                e
+            })?;
+        response.results.extend(parse::<CommitResponse>(&reply)?.results);
+    }
     let refused: Vec<String> = response
         .results
         .iter()
         .filter_map(|r| {
             let name = r.key.clone().unwrap_or_else(|| format!("{}:{}", r.topic, r.partition));
-            Some(format!("{} {}", printable(&name), r.code.as_ref()?))
+            Some(format!("{name} {}", r.code.as_ref()?))
         })
         .collect();
     if !refused.is_empty() {
-        return Err(Failure::new(format!("some offsets were refused: {}", refused.join(", "))));
+        let names = key_names(refused.iter().map(String::as_str), refused.len());
+        return Err(Failure::new(format!("some offsets were refused: {names}")));
     }
-    done(api, &response, &format!("set {}", count(request.offsets.len(), "offset")))
+    done(api, &response, &format!("set {}", count(offsets.len(), "offset")))
 }

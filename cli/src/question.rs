@@ -17,8 +17,12 @@ pub fn confirm(question: &str) -> Result<bool, Failure> {
 /// is a script, which decided before.
 pub fn warn(warning: &str, question: &str, yes: bool) -> Result<bool, Failure> {
     print_error(warning);
-    let has_terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-    if yes || !has_terminal { Ok(true) } else { ask(question) }
+    if yes || !has_terminal() { Ok(true) } else { ask(question) }
+}
+
+/// Whether a person reads the output and can answer.
+pub fn has_terminal() -> bool {
+    std::io::stdin().is_terminal() && std::io::stdout().is_terminal()
 }
 
 fn ask(question: &str) -> Result<bool, Failure> {

@@ -40,6 +40,10 @@ pub fn note(api: &Api, text: &str) {
 
 /// The user has answered no.
 pub fn declined(api: &Api) -> Result<Exit, Failure> {
-    note(api, "nothing was changed");
+    const TEXT: &str = "nothing was changed";
+    if api.json {
+        return Err(Failure::new(TEXT));
+    }
+    print(TEXT);
     Ok(Exit::Failed)
 }

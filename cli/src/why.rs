@@ -26,7 +26,7 @@ pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
         Ok(g) => g,
         // The group does not exist, because it is migrating or every join has failed.
         Err(e) if e.exit == Exit::NotFound && !outside.of_group.is_empty() => {
-            return Err(Failure { exit: Exit::Unhealthy, message: outside.of_group.join("\n") });
+            return Err(Failure::with_exit(Exit::Unhealthy, outside.of_group.join("\n")));
         }
         Err(e) => return Err(e),
     };
@@ -92,7 +92,7 @@ fn listed_problem(api: &Api, group: &str) -> Result<Option<String>, Failure> {
     let problem = summary.and_then(|g| g.problem).map(|problem| printable(&problem));
     if let Some(problem) = problem.as_ref().filter(|_| lacks_quorum) {
         let message = format!("{problem}. `baton cluster` says which nodes to start");
-        return Err(Failure { exit: Exit::NoQuorum, message });
+        return Err(Failure::with_exit(Exit::NoQuorum, message));
     }
     Ok(problem)
 }

@@ -4,7 +4,7 @@
 use crate::data_dir::StoppedDir;
 use anyhow::{Error, Result, anyhow, bail};
 use baton_api_types::hex128;
-use baton_cli::{BackupOptions, backup_file::Writer, print_error};
+use baton_cli::{BackupOptions, Failure, backup_file::Writer, print_error};
 use baton_coordinator::types::{state::ShardState, topics::Metadata};
 use baton_node::StoppedNodes;
 use baton_storage::ReadOnlyDisk;
@@ -13,8 +13,7 @@ use std::{path::PathBuf, process::ExitCode, sync::Arc};
 pub fn run(options: &BackupOptions) -> Result<ExitCode> {
     let (file, directories) = options.paths();
     if directories.is_empty() {
-        print_error("the file is missing: run `baton backup FILE --data DIR...`");
-        return Ok(ExitCode::from(2));
+        bail!(Failure::usage("the file is missing: run `baton backup FILE --data DIR...`"));
     }
     let opened = directories.iter().map(|dir| StoppedDir::open(dir));
     let opened = opened.collect::<Result<Vec<_>>>()?;

@@ -27,6 +27,7 @@ mod upgrade;
 mod worker;
 
 use anyhow::{Context, Result};
+use baton_cli::{Failure, Format};
 use clap::{CommandFactory, FromArgMatches, Parser};
 use std::{
     path::PathBuf,
@@ -95,25 +96,42 @@ fn main() -> ExitCode {
     resolver::configure();
     tidy_environment();
     let argv: Vec<String> = std::env::args_os().map(|a| a.to_string_lossy().into_owned()).collect();
+    let is_json = Format::of_arguments(&argv) == Format::Json;
     let command = match command_line(&argv, &|n| std::env::var(n).ok()) {
         Ok(Ok(command)) => command,
+        Ok(Err(e)) if is_json && e.use_stderr() => {
+            return fail(
+                Failure::usage(e.to_string().trim_start_matches("error: ").trim_end()).into(),
+                is_json,
+            );
+        }
         // Prints help, the version or what is wrong, and exits with 0 or 2.
         Ok(Err(e)) => e.exit(),
-        Err(e) => {
-            baton_cli::print_error(&format!("{e:#}"));
-            return ExitCode::from(2);
-        }
+        Err(e) => return fail(Failure::usage(format!("{e:#}")).into(), is_json),
     };
     match run(command, inherited) {
         Ok(code) => {
             log::flush();
             code
         }
-        Err(e) => {
-            log::write_last(&format!("{e:#}"));
-            ExitCode::from(e.downcast_ref().map_or(1, |f: &baton_cli::Failure| f.exit as u8))
-        }
+        Err(e) => fail(e, is_json),
     }
+}
+
+/// Prints why the command has failed, as its last output.
+fn fail(error: anyhow::Error, is_json: bool) -> ExitCode {
+    let message = format!("{error:#}");
+    let failure = match error.downcast::<Failure>() {
+        Ok(failure) => Failure { message, ..failure },
+        Err(_) => Failure::new(message),
+    };
+    if is_json {
+        log::flush();
+        failure.print_json();
+    } else {
+        log::write_last(&failure.message);
+    }
+    ExitCode::from(failure.exit as u8)
 }
 
 /// The variables of the operator commands.

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use baton_api_types::{
     BackupKey, BackupOffset, BackupRecord, BackupSuspension, KEYS_TOPIC, TopicLayout, parse_hex128,
 };
-use baton_cli::backup_file::{self, Reader, Summary};
+use baton_cli::backup_file::{self, Reader, Summary, Temporary};
 use baton_coordinator::{
     command::{
         Command, Commit, CommitOffset, GroupError, KeysChange, KeysCommand, NAMED_KEYS_MAX,
@@ -30,8 +30,7 @@ use std::{
     collections::BTreeMap,
     fs::{self, File},
     future::Future,
-    io,
-    os::unix::fs::OpenOptionsExt,
+    io::{self, IsTerminal, Read},
     path::{Path, PathBuf},
     process::ExitCode,
     sync::Arc,
@@ -41,7 +40,7 @@ use tokio::task::JoinSet;
 
 #[derive(clap::Args, Debug)]
 pub struct Options {
-    /// A file written by `baton backup`
+    /// A file written by `baton backup`, or - for standard input
     file: PathBuf,
     /// Empty data directory for the new cluster's node with the lowest id
     #[arg(long, value_name = "DIR")]
@@ -64,7 +63,9 @@ const FLOOR_FILE_NAME: &str = "restore.floor";
 /// The backup in a data directory, until the cluster is created.
 const FILE_NAME: &str = "restore.jsonl";
 /// The same file while it is copied.
-const PARTIAL_FILE_NAME: &str = "restore.part";
+const PARTIAL_FILE_NAME: &str = "restore.jsonl.part";
+/// What a failed attempt can leave. The last is the floor file while it is written.
+const LEFTOVERS: [&str; 3] = [PARTIAL_FILE_NAME, FLOOR_FILE_NAME, "restore.part"];
 /// Maximum number of requests at the same time.
 const CONCURRENT: usize = 64;
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -74,22 +75,21 @@ const OFFSETS_PER_COMMIT: usize = 1_000;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 pub fn run(options: Options) -> Result<ExitCode> {
-    let Options { file, data, token_floor, skip_missing_topics, output } = options;
-    let summary = Summary::read(&file)?;
-    if let Some(doubt) = summary.doubt().filter(|_| !skip_missing_topics) {
-        bail!("{doubt}. Use another backup, or add --skip-missing-topics to skip such offsets");
-    }
-    fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
-    if let Some(name) = first_content(&data)? {
-        bail!(
-            "{} is not empty, it contains {name}; restore a backup only into a new data directory",
-            data.display()
-        );
-    }
-    // Before the backup, whose presence completes the command.
-    write_new(&data.join(FLOOR_FILE_NAME), token_floor.unwrap_or(0).to_string().as_bytes(), 0o644)?;
-    let copy = data.join(FILE_NAME);
-    copy_file(&file, &copy).with_context(|| format!("cannot write {}", copy.display()))?;
+    let Options { file, data, output, .. } = &options;
+    let (file, mut input): (&Path, Box<dyn Read>) = if !backup_file::is_stream(file) {
+        let opened = File::open(file).with_context(|| format!("cannot open {}", file.display()))?;
+        (file, Box::new(opened))
+    } else if io::stdin().is_terminal() {
+        bail!("standard input is a terminal; run `baton restore - --data DIR < FILE`");
+    } else {
+        (Path::new("the input"), Box::new(io::stdin()))
+    };
+    let is_new = !data.exists();
+    let summary = install(&mut input, file, &options).inspect_err(|_| {
+        if is_new {
+            let _ = fs::remove_dir(data);
+        }
+    })?;
     baton_cli::warn_of_deleted_topics(&summary);
     let json = serde_json::json!({"topics": summary.topics.len(), "groups": summary.groups, "keys": summary.keys});
     output.print(
@@ -122,9 +122,7 @@ fn first_content(data: &Path) -> Result<Option<String>> {
     let read = || -> std::io::Result<Option<String>> {
         for entry in fs::read_dir(data)? {
             let name = entry?.file_name().to_string_lossy().into_owned();
-            if !OF_VOLUMES.contains(&&*name)
-                && ![PARTIAL_FILE_NAME, FLOOR_FILE_NAME].contains(&&*name)
-            {
+            if !OF_VOLUMES.contains(&&*name) && !LEFTOVERS.contains(&&*name) {
                 return Ok(Some(name));
             }
         }
@@ -133,19 +131,28 @@ fn first_content(data: &Path) -> Result<Option<String>> {
     read().with_context(|| format!("cannot read {}", data.display()))
 }
 
-/// Copies a file of any size, so that `to` is complete or absent.
-fn copy_file(from: &Path, to: &Path) -> std::io::Result<()> {
-    let temporary = to.with_file_name(PARTIAL_FILE_NAME);
-    let copy = || {
-        let mut options = File::options();
-        let mut file =
-            options.write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        io::copy(&mut File::open(from)?, &mut file)?;
-        file.sync_all()?;
-        backup_file::rename(&temporary, to)
-    };
-    // It takes space that the disk may lack.
-    copy().inspect_err(|_| drop(fs::remove_file(&temporary)))
+/// Copies the backup into the data directory. Checks the copy, because a pipe can be read only once.
+fn install(input: &mut dyn Read, name: &Path, options: &Options) -> Result<Summary> {
+    let Options { data, token_floor, skip_missing_topics, .. } = options;
+    fs::create_dir_all(data).with_context(|| format!("cannot create {}", data.display()))?;
+    if let Some(content) = first_content(data)? {
+        bail!(
+            "{} is not empty, it contains {content}; restore a backup only into a new data directory",
+            data.display()
+        );
+    }
+    let path = data.join(FILE_NAME);
+    let failed = || format!("cannot write {} from {}", path.display(), name.display());
+    let mut copy = Temporary::create(data.join(PARTIAL_FILE_NAME)).with_context(failed)?;
+    io::copy(input, &mut copy.file).with_context(failed)?;
+    let summary = Summary::of(Reader::open_copy(&copy.path, name)?)?;
+    if let Some(doubt) = summary.doubt().filter(|_| !skip_missing_topics) {
+        bail!("{doubt}. Use another backup, or add --skip-missing-topics to skip such offsets");
+    }
+    // Before the backup, whose presence completes the command.
+    write_new(&data.join(FLOOR_FILE_NAME), token_floor.unwrap_or(0).to_string().as_bytes(), 0o644)?;
+    copy.persist(&path).with_context(failed)?;
+    Ok(summary)
 }
 
 /// The backup that the node in this data directory has to restore.

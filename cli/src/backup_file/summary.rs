@@ -18,6 +18,8 @@ pub struct Summary {
     pub groups: usize,
     /// The number of keys of all groups.
     pub keys: usize,
+    /// The size of a backup that has just been written.
+    pub bytes: u64,
     pub has_suspensions: bool,
     /// The names of the settings that any group has changed.
     pub settings: BTreeSet<String>,
@@ -28,60 +30,71 @@ pub struct Summary {
     /// The highest partition with an offset, by name and id of its topic.
     used: BTreeMap<(String, String), i32>,
     /// The list of topics is known to be whole.
-    has_all_topics: bool,
+    pub(super) has_all_topics: bool,
+    shards: u16,
+    /// The group of the latest offset.
+    last_group: String,
 }
 
 impl Summary {
     /// Reads and checks the whole file.
     pub fn read(path: &Path) -> Result<Summary, Error> {
-        let mut reader = Reader::open(path)?;
-        let (mut s, mut shards, mut last_group) = (Summary::default(), 0, String::new());
+        Summary::of(Reader::open(path)?)
+    }
+
+    /// Reads and checks all records.
+    pub fn of(mut reader: Reader) -> Result<Summary, Error> {
+        let mut summary = Summary::default();
         while let Some(record) = reader.next_record()? {
-            match record {
-                BackupRecord::Shard { shard, last_token, group_epoch, session_timeout_ms } => {
-                    if shard != shards {
-                        return Err(reader.damaged(&format!("has shard {shard}, not {shards}")));
-                    }
-                    shards += 1;
-                    s.last_token = s.last_token.max(last_token);
-                    s.group_epoch = s.group_epoch.max(group_epoch);
-                    s.session_timeout_ms = s.session_timeout_ms.max(session_timeout_ms);
-                }
-                BackupRecord::Offsets { group, topic, topic_id, offsets } => {
-                    s.groups += usize::from(group != last_group);
-                    last_group = group;
-                    let highest = s.used.entry((topic, topic_id)).or_default();
-                    *highest = offsets.iter().map(|o| o.partition).fold(*highest, i32::max);
-                }
-                BackupRecord::Keys { group, keys } => {
-                    s.keys += keys.len();
-                    s.has_suspensions |= keys.iter().any(|key| key.suspended.is_some());
-                    if keys.iter().any(|key| key.offset.is_some()) {
-                        s.groups += usize::from(group != last_group);
-                        last_group = group;
-                    }
-                }
-                BackupRecord::Topic { topic, topic_id, partitions, .. } => {
-                    let key = (topic, topic_id);
-                    if s.used.get(&key).is_some_and(|highest| *highest >= partitions) {
-                        return Err(
-                            reader.damaged("has a topic with fewer partitions than offsets")
-                        );
-                    }
-                    s.topics.insert(key.0, (key.1, partitions));
-                }
-                BackupRecord::Settings { settings, .. } => {
-                    let changed = settings.get(SESSION_TIMEOUT).copied();
-                    s.session_timeout_ms = s.session_timeout_ms.max(changed.unwrap_or(0));
-                    s.settings.extend(settings.into_keys());
-                    // Settings follow the last topic.
-                    s.has_all_topics = true;
-                }
-                BackupRecord::Backup { .. } | BackupRecord::End { .. } => {}
-            }
+            summary.add(record).map_err(|why| reader.damaged(&why))?;
         }
-        s.has_all_topics |= reader.has_all_topics;
-        Ok(s)
+        summary.has_all_topics |= reader.has_all_topics;
+        Ok(summary)
+    }
+
+    /// Fails if the record contradicts the earlier ones.
+    pub(super) fn add(&mut self, record: BackupRecord) -> Result<(), String> {
+        match record {
+            BackupRecord::Shard { shard, last_token, group_epoch, session_timeout_ms } => {
+                if shard != self.shards {
+                    return Err(format!("has shard {shard}, not {}", self.shards));
+                }
+                self.shards += 1;
+                self.last_token = self.last_token.max(last_token);
+                self.group_epoch = self.group_epoch.max(group_epoch);
+                self.session_timeout_ms = self.session_timeout_ms.max(session_timeout_ms);
+            }
+            BackupRecord::Offsets { group, topic, topic_id, offsets } => {
+                self.groups += usize::from(group != self.last_group);
+                self.last_group = group;
+                let highest = self.used.entry((topic, topic_id)).or_default();
+                *highest = offsets.iter().map(|o| o.partition).fold(*highest, i32::max);
+            }
+            BackupRecord::Keys { group, keys } => {
+                self.keys += keys.len();
+                self.has_suspensions |= keys.iter().any(|key| key.suspended.is_some());
+                if keys.iter().any(|key| key.offset.is_some()) {
+                    self.groups += usize::from(group != self.last_group);
+                    self.last_group = group;
+                }
+            }
+            BackupRecord::Topic { topic, topic_id, partitions, .. } => {
+                let key = (topic, topic_id);
+                if self.used.get(&key).is_some_and(|highest| *highest >= partitions) {
+                    return Err("has a topic with fewer partitions than offsets".into());
+                }
+                self.topics.insert(key.0, (key.1, partitions));
+            }
+            BackupRecord::Settings { settings, .. } => {
+                let changed = settings.get(SESSION_TIMEOUT).copied();
+                self.session_timeout_ms = self.session_timeout_ms.max(changed.unwrap_or(0));
+                self.settings.extend(settings.into_keys());
+                // Settings follow the last topic.
+                self.has_all_topics = true;
+            }
+            BackupRecord::Backup { .. } | BackupRecord::End { .. } => {}
+        }
+        Ok(())
     }
 
     /// A sentence to append to a report; empty without keys.

@@ -4,7 +4,7 @@ use super::*;
 use std::collections::BTreeSet;
 
 /// These have no result: they run until they are stopped and log, or they write a script.
-const WITHOUT_RESULT: [&str; 3] = ["serve", "dev", "completion"];
+const WITHOUT_RESULT: [&str; 4] = ["serve", "dev", "run", "completion"];
 
 /// The subcommands that have none of their own, from the manual pages that clap writes.
 fn subcommands(dir: &Dir) -> BTreeSet<String> {
@@ -33,14 +33,17 @@ impl Sweep<'_> {
         self.dir.baton(&words, &[("BATON_SERVERS", &self.servers)])
     }
 
-    /// A command prints one JSON value if it succeeds, and only to standard error if it fails.
-    fn run(&mut self, line: &str, code: i32) {
+    /// A command prints one JSON value if it succeeds, and one to standard error if it fails.
+    fn run(&mut self, line: &str, code: i32) -> Value {
         let Output { status, stdout, stderr } = output(&mut self.command(line));
         let (stdout, stderr) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
         assert_eq!(status.code(), Some(code), "{line}: {stdout}{stderr}");
         match code {
-            0 => drop(json_of(line, &stdout)),
-            _ => assert!(stdout.is_empty() && !stderr.is_empty(), "{line}: {stdout}"),
+            0 => json_of(line, &stdout),
+            _ => {
+                assert!(stdout.is_empty(), "{line}: {stdout}");
+                failure_of(line, &stderr, code)
+            }
         }
     }
 
@@ -90,6 +93,12 @@ fn json_of(line: &str, printed: &str) -> Value {
     serde_json::from_str(printed).unwrap_or_else(|e| panic!("{line}: {e}: {printed:?}"))
 }
 
+fn failure_of(line: &str, stderr: &str, code: i32) -> Value {
+    let failure = json_of(line, stderr.lines().last().unwrap_or_default());
+    assert!(failure["exit_code"] == code && failure["error"].is_string(), "{line}: {failure}");
+    failure
+}
+
 /// Commands with their exit codes, in an order in which they work. `g` has the member MEMBER.
 const COMMANDS: &[(&str, i32)] = &[
     ("health", 0),
@@ -104,6 +113,7 @@ const COMMANDS: &[(&str, i32)] = &[
     ("group list", 0),
     ("group describe g", 0),
     ("group why g --since 1h", 0),
+    ("group why g --since 1h --member MEMBER --partition t:0", 0),
     ("group history g", 0),
     ("group config g --set offsets.retention.minutes=60", 0),
     ("group config g --set offsets.retention.minutes", 2),
@@ -128,6 +138,8 @@ const COMMANDS: &[(&str, i32)] = &[
     ("keys set named names", 1),
     ("keys set named names --force", 0),
     ("keys list named", 0),
+    ("keys describe named cato", 0),
+    ("keys describe named typo", 4),
     ("offsets reset named --key cato --to 1 --yes", 0),
     ("keys suspend named cato --reason test --wait", 0),
     ("keys suspend named typo", 4),
@@ -139,14 +151,21 @@ const COMMANDS: &[(&str, i32)] = &[
     ("group delete named --yes", 1),
     ("backup saved", 0),
     ("restore saved --data restored", 0),
-    ("offsets delete idle --topic t", 1),
+    ("backup saved", 1),
+    ("backup --data d1", 2),
+    ("restore names --data other", 1),
+    ("offsets delete idle --topic t", 0),
     ("offsets delete idle --topic t --yes", 0),
     ("group delete idle", 1),
     ("group delete idle --yes", 0),
     ("topic delete t --yes", 0),
     ("upgrade finish", 0),
     ("token create ann --role read --file principals", 0),
+    ("token create ann --role read --file missing/principals", 1),
+    ("certificate node localhost", 1),
+    ("certificate client ann", 1),
     ("certificate ca", 0),
+    ("certificate ca", 1),
     ("certificate node localhost", 0),
     ("certificate client ann", 0),
     ("config check --config node.toml", 0),
@@ -197,8 +216,9 @@ fn every_subcommand_prints_json_and_has_the_documented_exit_codes() {
     client.extend_sessions("g");
     client.send(Method::POST, "/v1/groups/g/members/MEMBER/heartbeat", &join).unwrap();
     drop(s.start("group watch g"));
-    NOT_FOUND.iter().for_each(|line| s.run(line, 4));
-    COMMANDS.iter().for_each(|(line, code)| s.run(line, *code));
+    NOT_FOUND.iter().for_each(|line| drop(s.run(line, 4)));
+    assert_eq!(s.run("group describe x", 4)["code"], baton_api_types::code::UNKNOWN_GROUP);
+    COMMANDS.iter().for_each(|(line, code)| drop(s.run(line, *code)));
 
     let full_disk = fs::File::create("/dev/full").unwrap();
     let status = Process::spawn(s.command("topic list").stdout(full_disk)).unwrap().wait();
@@ -219,5 +239,32 @@ fn wrong_usage_exits_with_2() {
         let error = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{name}: {error}");
         assert!(error.contains("expected HOST:PORT") || error.contains("unexpected"), "{error}");
+        for option in ["-o json", "-ojson", "-o=json", "--output json", "--output=json"] {
+            let words = Vec::from_iter(words.iter().copied().chain(option.split(' ')));
+            failure_of(&name, &dir.run(&words, &[]).1, 2);
+        }
     }
+}
+
+#[test]
+fn a_reset_may_exceed_the_limits_of_one_request() {
+    let dir = Dir::new("reset");
+    let (_node, servers) = Node::single(&dir);
+    let mut s = Sweep { dir: &dir, servers, left: BTreeSet::new() };
+    for (topic, partitions) in [("t".into(), 20_001), ("t".repeat(249), 5_000)] {
+        s.run(&format!("topic declare {topic} --partitions {partitions}"), 0);
+        let reset = s.run(&format!("offsets reset g --topic {topic} --to 5 --yes"), 0);
+        assert_eq!(reset["results"].as_array().unwrap().len(), partitions);
+        assert_eq!(s.run(&format!("offsets delete g --topic {topic}"), 0)["count"], partitions);
+    }
+}
+
+#[test]
+fn past_rebalances_can_be_narrowed_to_a_key() {
+    let dir = Dir::new("past");
+    let (_node, servers) = Node::single(&dir);
+    let mut s = Sweep { dir: &dir, servers, left: BTreeSet::new() };
+    s.run("keys add g acme", 0);
+    assert_ne!(s.run("group why g --since 1h --key acme", 0), json!([]));
+    assert_eq!(s.run("group why g --since 1h --key bolt", 0), json!([]));
 }

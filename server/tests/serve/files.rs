@@ -87,3 +87,38 @@ fn files_from_every_editor_mean_the_same() {
         eventually(editor, || run("topic list --ca ca.pem --token-file token").0);
     }
 }
+
+#[test]
+fn a_backup_passes_through_pipes_and_editors() {
+    let dir = Dir::new("pipes");
+    let (node, http) = Node::single(&dir);
+    let baton =
+        |line: &str| dir.baton(&Vec::from_iter(line.split(' ')), &[("BATON_SERVERS", &http)]);
+    let printed = |line| String::from_utf8(output(&mut baton(line)).stdout).unwrap();
+    printed("keys add g acme");
+    let (text, json) = (printed("backup -"), printed("backup - -o json"));
+    let full_disk = File::create("/dev/full").unwrap();
+    assert!(!Process::spawn(baton("backup -").stdout(full_disk)).unwrap().wait().success());
+    drop(node);
+    let cases = [
+        (text.clone().into(), "Keys: 1"),
+        (json.into(), "Keys: 1"),
+        (printed("backup - --data d1").into(), "Keys: 1"),
+        (format!("\u{feff}{}", text.replace('\n', "\r\n")).into(), "Keys: 1"),
+        (utf16(&text, u16::to_le_bytes), "convert it to UTF-8"),
+        (text[..text.len() - 9].into(), "is incomplete"),
+        (Vec::new(), "is not a Baton backup"),
+    ];
+    for (bytes, expected) in cases {
+        fs::write(dir.path("saved"), &bytes).unwrap();
+        for file in ["saved", "-", "/dev/stdin"] {
+            let (reader, mut writer) = std::io::pipe().unwrap();
+            std::io::Write::write_all(&mut writer, &bytes).unwrap();
+            drop(writer);
+            let out = baton(&format!("restore {file} --data new")).stdin(reader).output().unwrap();
+            let said = String::from_utf8([out.stdout, out.stderr].concat()).unwrap();
+            assert!(said.contains(expected), "{file}: expected {expected:?}: {said}");
+            assert_eq!(fs::remove_dir_all(dir.path("new")).is_ok(), out.status.success());
+        }
+    }
+}
