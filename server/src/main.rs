@@ -18,6 +18,7 @@ mod refusals;
 mod resolver;
 mod resources;
 mod restore;
+mod run;
 mod security;
 mod serve;
 mod settings;
@@ -26,6 +27,7 @@ mod upgrade;
 mod worker;
 
 use anyhow::{Context, Result};
+use baton_cli::{Failure, Format};
 use clap::{CommandFactory, FromArgMatches, Parser};
 use std::{
     path::PathBuf,
@@ -59,6 +61,9 @@ enum Command {
     Operate(baton_cli::Command),
     /// Prepare a new cluster from a backup
     Restore(restore::Options),
+    /// Run any program as a worker: as a singleton, or one process per key
+    #[command(after_help = run::HELP)]
+    Run(run::Options),
     /// Join a group and print its partitions; a demo worker that does no real work
     #[command(after_help = config::ENVIRONMENT_HELP)]
     Worker(worker::Options),
@@ -82,29 +87,51 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    #[cfg(target_os = "linux")]
+    if let Some(code) = run::keeper::run_if_requested() {
+        return code;
+    }
+    let inherited = run::Inherited::capture(&CLIENT_VARIABLES);
     disable_huge_pages();
     resolver::configure();
     tidy_environment();
     let argv: Vec<String> = std::env::args_os().map(|a| a.to_string_lossy().into_owned()).collect();
+    let is_json = Format::of_arguments(&argv) == Format::Json;
     let command = match command_line(&argv, &|n| std::env::var(n).ok()) {
         Ok(Ok(command)) => command,
+        Ok(Err(e)) if is_json && e.use_stderr() => {
+            return fail(
+                Failure::usage(e.to_string().trim_start_matches("error: ").trim_end()).into(),
+                is_json,
+            );
+        }
         // Prints help, the version or what is wrong, and exits with 0 or 2.
         Ok(Err(e)) => e.exit(),
-        Err(e) => {
-            baton_cli::print_error(&format!("{e:#}"));
-            return ExitCode::from(2);
-        }
+        Err(e) => return fail(Failure::usage(format!("{e:#}")).into(), is_json),
     };
-    match run(command) {
+    match run(command, inherited) {
         Ok(code) => {
             log::flush();
             code
         }
-        Err(e) => {
-            log::write_last(&format!("{e:#}"));
-            ExitCode::from(e.downcast_ref().map_or(1, |f: &baton_cli::Failure| f.exit as u8))
-        }
+        Err(e) => fail(e, is_json),
     }
+}
+
+/// Prints why the command has failed, as its last output.
+fn fail(error: anyhow::Error, is_json: bool) -> ExitCode {
+    let message = format!("{error:#}");
+    let failure = match error.downcast::<Failure>() {
+        Ok(failure) => Failure { message, ..failure },
+        Err(_) => Failure::new(message),
+    };
+    if is_json {
+        log::flush();
+        failure.print_json();
+    } else {
+        log::write_last(&failure.message);
+    }
+    ExitCode::from(failure.exit as u8)
 }
 
 /// The variables of the operator commands.
@@ -164,13 +191,14 @@ fn command_line(
     }))
 }
 
-fn run(command: Command) -> Result<ExitCode> {
+fn run(command: Command, inherited: run::Inherited) -> Result<ExitCode> {
     match command {
         Command::Dev(options) => dev::run(options),
         Command::Serve(options) => {
             panics::set_hook();
             serve::run(*options)
         }
+        Command::Run(options) => run::run(options, inherited),
         Command::Worker(options) => worker::run(options),
         Command::Token(command) => security::token(command),
         Command::Certificate(command) => certificate::run(command),
