@@ -67,7 +67,9 @@ pub fn status(api: &Api) -> Result<Exit, Failure> {
 pub fn exit(cluster: &ClusterView) -> Exit {
     if lost_quorum(cluster).is_some() {
         Exit::NoQuorum
-    } else if is_removed(cluster) || cluster.nodes.iter().any(|n| !n.alive || n.stall.is_some()) {
+    } else if is_removed(cluster)
+        || cluster.nodes.iter().any(|n| !n.alive || n.stall.is_some() || n.principals_differ)
+    {
         Exit::Unhealthy
     } else {
         Exit::Success
@@ -180,7 +182,14 @@ pub fn node_problems(n: &NodeView) -> impl Iterator<Item = String> {
             n.node_id
         )
     });
-    stall.into_iter().chain(clock)
+    let principals = n.principals_differ.then(|| {
+        format!(
+            "The principals of node {} differ from those of the other nodes: give all nodes the \
+             same --principals file, and check their logs for a refused one.",
+            n.node_id
+        )
+    });
+    stall.into_iter().chain(clock).chain(principals)
 }
 
 /// What keeps groups from working outside Baton.

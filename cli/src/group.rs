@@ -124,6 +124,9 @@ pub enum Command {
         /// The group ids
         #[arg(required = true, value_name = "GROUP")]
         groups: Vec<String>,
+        /// Delete the group even if it has keys; their offsets cannot be restored
+        #[arg(long)]
+        keys: bool,
         /// Delete the group even if it has keys, or if removed members may still use partitions
         #[arg(long)]
         force: bool,
@@ -167,7 +170,9 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
             done(api, &json!({"group": group, "paused_for_ms": null}), &text)
         }
         Command::Plan { group, changes } => plan::run(api, &group, changes),
-        Command::Delete { groups, force, yes } => group_delete::run(api, &groups, force, yes),
+        Command::Delete { groups, keys, force, yes } => {
+            group_delete::run(api, &groups, keys, force, yes)
+        }
         Command::Repair { group } => {
             api.send(Method::POST, &path(&group, "/repair"))?;
             let history = suggest("group history", &[&group]);
@@ -342,6 +347,9 @@ fn history(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
         return api.print_json(&path);
     }
     let found: HistoryResponse = api.get(&path)?;
+    if found.truncated {
+        print_note("the history is incomplete: older changes are no longer kept");
+    }
     if let Some(key) = key.filter(|_| found.records.is_empty()) {
         print_note(&printable(&format!("the history of {group} does not mention the key {key}")));
     }
@@ -360,6 +368,7 @@ fn history_line(r: &HistoryRecord, key: Option<&str>) -> String {
             let [from, to] = [&m.from, &m.to].map(|member| member.as_deref().unwrap_or("nobody"));
             Some(printable(&format!(" (owner: from {from} to {to})")))
         }
+        None if r.incomplete => Some(" (incomplete: some owners are unknown)".into()),
         None => (!r.moved.is_empty())
             .then(|| format!(" ({}{})", count(r.moved.len(), noun), names.unwrap_or_default())),
     };

@@ -16,9 +16,15 @@ use serde_json::{Value, json};
 const STAY: &str = "offsets stay in Kafka, where `kafka-consumer-groups --delete` removes them";
 
 /// Asks once. A group that cannot be deleted does not keep the others from being deleted.
-pub fn run(api: &Api, groups: &[String], force: bool, yes: bool) -> Result<Exit, Failure> {
+pub fn run(
+    api: &Api,
+    groups: &[String],
+    keys: bool,
+    force: bool,
+    yes: bool,
+) -> Result<Exit, Failure> {
     let question = match groups {
-        [group] => question(api, group, force)?,
+        [group] => question(api, group, keys || force)?,
         _ => Some(format!("Delete {} and their offsets in Baton?", count(groups.len(), "group"))),
     };
     if let Some(question) = question.filter(|_| !yes)
@@ -26,9 +32,14 @@ pub fn run(api: &Api, groups: &[String], force: bool, yes: bool) -> Result<Exit,
     {
         return declined(api);
     }
+    let query = match (force, keys) {
+        (true, _) => "?force=true",
+        (false, true) => "?keys=true",
+        (false, false) => "",
+    };
     let (mut exit, mut results) = (Exit::Success, Vec::new());
     for group in groups {
-        match delete(api, group, force) {
+        match delete(api, group, query) {
             Ok(result) => results.push(result),
             Err(e) if groups.len() == 1 || e.exit == Exit::NoQuorum => return Err(e),
             Err(e) => {
@@ -47,11 +58,11 @@ pub fn run(api: &Api, groups: &[String], force: bool, yes: bool) -> Result<Exit,
 }
 
 /// None if the group has members: the node refuses then, unless they have all left temporarily.
-/// Without `force` it also refuses a group with keys.
-fn question(api: &Api, group: &str, force: bool) -> Result<Option<String>, Failure> {
+/// Without `with_keys` it also refuses a group with keys.
+fn question(api: &Api, group: &str, with_keys: bool) -> Result<Option<String>, Failure> {
     let g: GroupView = api.get(&path(group, ""))?;
     let keys = g.keys.map(|n| format!(", its {}", count(n as usize, "key"))).unwrap_or_default();
-    let asks = g.state == GroupState::Empty && (force || g.keys.is_none());
+    let asks = g.state == GroupState::Empty && (with_keys || g.keys.is_none());
     Ok(asks.then(|| match has_kafka_offsets(api, group) {
         true => format!("Delete {group} ({})? Its {STAY}.", word(g.state)),
         false => format!("Delete {group} ({}){keys} and its offsets?", word(g.state)),
@@ -63,9 +74,9 @@ fn has_kafka_offsets(api: &Api, group: &str) -> bool {
     view.is_some_and(|v| !v.partitions.is_empty() || v.total.is_some_and(|t| t.problem.is_some()))
 }
 
-fn delete(api: &Api, group: &str, force: bool) -> Result<Value, Failure> {
+fn delete(api: &Api, group: &str, query: &str) -> Result<Value, Failure> {
     let rest = if has_kafka_offsets(api, group) { format!("; its {STAY}") } else { String::new() };
-    api.send(Method::DELETE, &path(group, if force { "?force=true" } else { "" }))?;
+    api.send(Method::DELETE, &path(group, query))?;
     if !api.json {
         print(&format!("deleted {group}{rest}"));
     }

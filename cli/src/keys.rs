@@ -2,6 +2,7 @@
 
 mod describe;
 mod input;
+mod removed;
 
 use crate::{
     api::{Api, Exit, Failure, parse, print_json},
@@ -14,8 +15,8 @@ use crate::{
     text::{printable, suggest},
 };
 use baton_api_types::{
-    GroupView, HistoryResponse, KeyDetails, KeysChangeDetails, KeysChangeResponse, KeysPatch,
-    KeysRequest, NewKey, OwnerState,
+    GroupView, HistoryResponse, KeyDetails, KeysChangeDetails, KeysPatch, KeysRequest, NewKey,
+    OwnerState, SetKeysQuery,
 };
 use baton_client::http::Method;
 use serde::Serialize;
@@ -36,8 +37,11 @@ pub enum Command {
         /// Load of each key relative to the others, for the `weighted` and `load` assignors
         #[arg(long, value_name = "N")]
         weight: Option<u32>,
+        /// Bring back the offsets and weights of keys that were removed within the last day
+        #[arg(long)]
+        restore: bool,
     },
-    /// Remove keys and their offsets
+    /// Remove keys; for a day, `add --restore` brings them back with their offsets and weights
     Remove {
         /// The group id
         group: String,
@@ -77,6 +81,9 @@ pub enum Command {
         /// Only suspended keys
         #[arg(long)]
         suspended: bool,
+        /// List the removed keys that can still be restored instead
+        #[arg(long, conflicts_with = "suspended")]
+        removed: bool,
     },
     /// Show a key's state, last error, owner, offset, load and history
     Describe {
@@ -103,24 +110,33 @@ pub enum Command {
         /// Only show what would change
         #[arg(long)]
         dry_run: bool,
+        /// Bring back the offsets and weights of keys that were removed within the last day
+        #[arg(long)]
+        restore: bool,
     },
 }
 
 pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
     match command {
-        Command::Add { group, names, weight } => add(api, &group, names, weight),
+        Command::Add { group, names, weight, restore } => add(api, &group, names, weight, restore),
         Command::Remove { group, names } => remove(api, &group, names),
         Command::Suspend { group, names, reason, wait } => {
             suspend(api, &group, names, reason, wait)
         }
         Command::Resume { group, names } => resume(api, &group, names),
-        Command::List { group, prefix, suspended } => {
+        Command::List { group, prefix, removed: true, .. } => {
+            removed::list(api, &group, prefix.as_deref())
+        }
+        Command::List { group, prefix, suspended, .. } => {
             list(api, &group, prefix.as_deref(), suspended)
         }
         Command::Describe { group, key } => describe::run(api, &group, &key),
-        Command::Set { group, file, list, force, dry_run } => {
-            set(api, &group, input::read(api, &group, &file, &list)?, force, dry_run)
-        }
+        Command::Set { group, file, list, force, dry_run, restore } => set(
+            api,
+            &group,
+            input::read(api, &group, &file, &list)?,
+            SetKeysQuery { force, dry_run, restore },
+        ),
     }
 }
 
@@ -129,14 +145,26 @@ fn change(
     method: Method,
     path: &str,
     body: &impl Serialize,
-) -> Result<KeysChangeResponse, Failure> {
+) -> Result<KeysChangeDetails, Failure> {
     parse(&api.call_slowly(method, path, body)?)
 }
 
-fn add(api: &Api, group: &str, names: Vec<String>, weight: Option<u32>) -> Result<Exit, Failure> {
+fn add(
+    api: &Api,
+    group: &str,
+    names: Vec<String>,
+    weight: Option<u32>,
+    restore: bool,
+) -> Result<Exit, Failure> {
     let add = names.into_iter().map(|key| NewKey { key, weight }).collect();
     let patch = KeysPatch { add, ..KeysPatch::default() };
-    let changed = change(api, Method::PATCH, &path(group, "/keys"), &patch)?;
+    let changed = change(
+        api,
+        Method::PATCH,
+        &path(group, if restore { "/keys?restore=true" } else { "/keys" }),
+        &patch,
+    )?;
+    removed::print_notes(group, &changed, false);
     let is_weighted = || {
         api.get::<GroupView>(&path(group, ""))
             .is_ok_and(|g| ["weighted", "load"].contains(&&*g.assignor))
@@ -155,8 +183,9 @@ fn remove(api: &Api, group: &str, names: Vec<String>) -> Result<Exit, Failure> {
     let unique = unknown.len();
     let patch = KeysPatch { remove: names, ..KeysPatch::default() };
     let changed = change(api, Method::PATCH, &path(group, "/keys"), &patch)?;
-    let unknown_count = unique.saturating_sub(changed.removed_count as usize);
-    for name in &changed.removed {
+    removed::print_notes(group, &changed, false);
+    let unknown_count = unique.saturating_sub(changed.change.removed_count as usize);
+    for name in &changed.change.removed {
         unknown.remove(name);
     }
     // The response names only the first of very many keys.
@@ -181,8 +210,7 @@ fn suspend(
     wait: bool,
 ) -> Result<Exit, Failure> {
     let patch = KeysPatch { suspend: names, reason, ..KeysPatch::default() };
-    let changed: KeysChangeDetails =
-        parse(&api.call_slowly(Method::PATCH, &path(group, "/keys"), &patch)?)?;
+    let changed = change(api, Method::PATCH, &path(group, "/keys"), &patch)?;
     if wait {
         patch.suspend.iter().try_for_each(|name| wait_until_free(api, group, name))?;
         warn_if_unconfirmed(api, group)?;
@@ -222,8 +250,7 @@ fn warn_if_unconfirmed(api: &Api, group: &str) -> Result<(), Failure> {
 
 fn resume(api: &Api, group: &str, names: Vec<String>) -> Result<Exit, Failure> {
     let patch = KeysPatch { resume: names, ..KeysPatch::default() };
-    let changed: KeysChangeDetails =
-        parse(&api.call_slowly(Method::PATCH, &path(group, "/keys"), &patch)?)?;
+    let changed = change(api, Method::PATCH, &path(group, "/keys"), &patch)?;
     let names = changed.resumed.iter().map(String::as_str);
     let text = match changed.resumed_count.unwrap_or(0) as usize {
         0 => format!("no change, not suspended: {}", stalls::list_names(&patch.resume)),
@@ -236,24 +263,27 @@ fn set(
     api: &Api,
     group: &str,
     keys: Vec<String>,
-    force: bool,
-    dry_run: bool,
+    SetKeysQuery { force, dry_run, restore }: SetKeysQuery,
 ) -> Result<Exit, Failure> {
     let request = KeysRequest { keys };
     if request.keys.is_empty() {
         print_error("warning: the input has no names. Did the command that produces it fail?");
     }
-    let path = path(group, &format!("/keys?force={force}&dry_run={dry_run}"));
+    // Older nodes refuse the parameter.
+    let restore = if restore { "&restore=true" } else { "" };
+    let path = path(group, &format!("/keys?force={force}&dry_run={dry_run}{restore}"));
     let changed = change(api, Method::PUT, &path, &request)?;
-    let before = changed.count + changed.removed_count - changed.added_count;
-    if dry_run && !force && 2 * changed.removed_count > before {
+    removed::print_notes(group, &changed, dry_run);
+    let c = &changed.change;
+    let before = c.count + c.removed_count - c.added_count;
+    if dry_run && !force && 2 * c.removed_count > before {
         print_error("note: this removes more than half of the keys, so it needs --force");
     }
     done(api, &changed, &describe(group, &changed, dry_run))
 }
 
-fn describe(group: &str, c: &KeysChangeResponse, dry_run: bool) -> String {
-    let mut lines = Vec::new();
+fn describe(group: &str, changed: &KeysChangeDetails, dry_run: bool) -> String {
+    let (c, mut lines) = (&changed.change, Vec::new());
     for (past, planned, names, total) in [
         ("added", "would add", &c.added, c.added_count),
         ("removed", "would remove", &c.removed, c.removed_count),
@@ -265,6 +295,8 @@ fn describe(group: &str, c: &KeysChangeResponse, dry_run: bool) -> String {
             lines.push(format!("{verb} {}: {names}", count(total as usize, "key")));
         }
     }
+    let verb = if dry_run { "would restore" } else { "restored" };
+    lines.extend(changed.restored.iter().map(|keys| format!("{verb} {}", removed::describe(keys))));
     let unchanged = if lines.is_empty() { "no change: " } else { "" };
     let (group, has) = (printable(group), if dry_run { "would have" } else { "has" });
     lines.push(format!("{unchanged}{group} {has} {}", count(c.count as usize, "key")));

@@ -33,7 +33,7 @@ const ACTIONS: &[(&str, &str)] = &[
     (code::UNKNOWN_KEY, "`baton keys list GROUP` shows all keys."),
     (
         code::GROUP_HAS_KEYS,
-        "Add --force to delete them with their weights and offsets. Workers do not add them again.",
+        "Add --keys to delete them with their weights and offsets. Workers do not add them again.",
     ),
     (
         code::TOO_MANY_KEYS_REMOVED,

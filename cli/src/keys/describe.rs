@@ -9,9 +9,9 @@ use crate::{
     stalls,
     text::{printable, suggest},
 };
-use baton_api_types::{GroupLoad, GroupView, HistoryRecord, KeyDetails, LoadUnit, OwnerState};
+use baton_api_types::{GroupLoad, GroupView, HistoryResponse, KeyDetails, LoadUnit, OwnerState};
 use baton_client::http::escape;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 /// The number of history records in the text.
 const SHOWN_MAX: usize = 20;
@@ -26,34 +26,23 @@ struct Description<'a> {
     stuck_because: Option<&'a str>,
     load: Option<f64>,
     load_unit: Option<LoadUnit>,
-    history: History,
-}
-
-#[derive(Serialize, Deserialize)]
-struct History {
-    records: Vec<Record>,
-    #[serde(default)]
-    truncated: bool,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Record {
-    #[serde(default)]
-    incomplete: bool,
-    #[serde(flatten)]
-    change: HistoryRecord,
+    history: HistoryResponse,
 }
 
 pub fn run(api: &Api, group: &str, name: &str) -> Result<Exit, Failure> {
     let Some(key) = key_details::find(api, group, name)? else {
         let list = suggest("keys list", &[group]);
-        let message = printable(&format!("{group} has no key {name}; {list} shows its keys"));
+        let message = printable(&format!(
+            "{group} has no key {name}; {list} shows its keys, or with --removed those that can be \
+             restored"
+        ));
         return Err(Failure { exit: Exit::NotFound, ..Failure::new(message) });
     };
     let g: GroupView = api.get(&path(group, ""))?;
     let is_this = |key: &Option<String>| key.as_deref() == Some(name);
-    let mut history: History = api.get(&path(group, &format!("/history?key={}", escape(name))))?;
-    for Record { change, .. } in &mut history.records {
+    let mut history: HistoryResponse =
+        api.get(&path(group, &format!("/history?key={}", escape(name))))?;
+    for change in &mut history.records {
         change.moved.retain(|m| is_this(&m.key));
         change.planned.retain(|m| is_this(&m.key));
         change.keys.retain(|key| key == name);
@@ -133,7 +122,7 @@ impl Description<'_> {
     }
 
     fn list_history(&self) -> Vec<String> {
-        let History { records, truncated } = &self.history;
+        let HistoryResponse { records, truncated, .. } = &self.history;
         let hidden = records.len().saturating_sub(SHOWN_MAX);
         let mut lines = vec!["History".into()];
         if hidden > 0 {
@@ -143,13 +132,13 @@ impl Description<'_> {
                 "  (earlier changes are unknown: the group keeps only recent history)".into(),
             );
         }
-        lines.extend(records[hidden..].iter().map(|Record { change: r, incomplete }| {
+        lines.extend(records[hidden..].iter().map(|r| {
             let owner = match r.moved.first() {
                 Some(m) => {
                     let [from, to] = [&m.from, &m.to].map(|id| id.as_deref().unwrap_or("nobody"));
                     format!(" (owner: from {from} to {to})")
                 }
-                None if *incomplete && r.keys.is_empty() => " (effect on this key unknown)".into(),
+                None if r.incomplete && r.keys.is_empty() => " (effect on this key unknown)".into(),
                 None => String::new(),
             };
             format!("  {}  {}{owner}", time(r.at_ms), r.cause)

@@ -138,6 +138,7 @@ const COMMANDS: &[(&str, i32)] = &[
     ("keys set named names", 1),
     ("keys set named names --force", 0),
     ("keys list named", 0),
+    ("keys list named --removed", 0),
     ("keys describe named cato", 0),
     ("keys describe named typo", 4),
     ("offsets reset named --key cato --to 1 --yes", 0),

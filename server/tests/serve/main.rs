@@ -5,6 +5,7 @@ mod dev;
 mod files;
 mod run;
 mod suspend;
+mod teams;
 mod text;
 
 use baton_client::{

@@ -1,0 +1,61 @@
+//! Removed keys that can be restored.
+
+use crate::{
+    api::{Api, Exit, Failure},
+    group_list::path,
+    output::{count, print_error, table, time},
+    report::done,
+    text::{printable, suggest},
+};
+use baton_api_types::{KeysChangeDetails, RemovedKey, RemovedKeys};
+use baton_client::http::escape;
+
+/// The number of keys in a sentence.
+const SHOWN_MAX: usize = 20;
+
+pub fn list(api: &Api, group: &str, prefix: Option<&str>) -> Result<Exit, Failure> {
+    let query = prefix.map(|p| format!("prefix={}&", escape(p))).unwrap_or_default();
+    let keys: Vec<RemovedKey> = api.get_all(&path(group, "/removed-keys"), &query)?;
+    if keys.is_empty() {
+        let such = if prefix.is_some() { " with this prefix" } else { "" };
+        return done(api, &keys, &format!("{} has no removed keys{such}", printable(group)));
+    }
+    let row = |k: &RemovedKey| {
+        let offset = k.offset.map_or("-".into(), |offset| offset.to_string());
+        vec![k.key.clone(), k.weight.to_string(), offset, time(k.removed_at_ms)]
+    };
+    let rows: Vec<_> = keys.iter().map(row).collect();
+    done(api, &keys, &table(&["KEY", "WEIGHT", "OFFSET", "REMOVED"], &rows))
+}
+
+pub fn describe(all: &RemovedKeys) -> String {
+    let describe = |k: &RemovedKey| {
+        let offset = k.offset.map_or("no offset".into(), |offset| format!("offset {offset}"));
+        format!("{} ({offset}, weight {})", printable(&k.key), k.weight)
+    };
+    let mut shown: Vec<String> = all.keys.iter().take(SHOWN_MAX).map(describe).collect();
+    let more = (all.count as usize).saturating_sub(shown.len());
+    shown.extend((more > 0).then(|| format!("and {more} more")));
+    format!("{}: {}", count(all.count as usize, "key"), shown.join(", "))
+}
+
+/// Says what a change has discarded, and how to undo a removal.
+pub fn print_notes(group: &str, changed: &KeysChangeDetails, dry_run: bool) {
+    if let Some(keys) = &changed.not_restored {
+        let verb = if dry_run { "would bring" } else { "would have brought" };
+        print_error(&format!("note: starting fresh; --restore {verb} back {}", describe(keys)));
+    }
+    let undo = match &changed.change.removed[..] {
+        [] => return,
+        [name] => suggest("keys add --restore", &[group, name]),
+        _ => "`keys add` or `keys set` with --restore".into(),
+    };
+    if !changed.removed_kept {
+        print_error(
+            "warning: removed keys cannot be restored, because an upgrade is unfinished or the \
+             state budget is nearly used up",
+        );
+    } else if !dry_run {
+        print_error(&format!("note: to undo the removal within a day, run {undo}"));
+    }
+}

@@ -1,0 +1,71 @@
+//! Two teams share a node, and one of them undoes a mistake with its own token.
+
+use super::*;
+
+/// Each command of the team, and a part of its output. The audit log gets the third text.
+const STEPS: &[(&str, &str, &str)] = &[
+    ("offsets reset shop-1 --key acme --to 4711 --yes", "4711", "set offsets of group shop-1"),
+    ("keys remove shop-1 acme", "keys add --restore shop-1 acme", "shop-1: removed acme"),
+    ("keys list shop-1 --removed", "4711", ""),
+    ("keys set shop-1 both --dry-run", "would bring back 1 key: acme (offset 4711, weight 3)", ""),
+    ("keys set shop-1 both --restore", "restored 1 key: acme", "restored acme"),
+    ("keys describe shop-1 acme", "4711", ""),
+    ("keys set shop-1 none --force", "removed 2 keys", "removed Acme-2"),
+    ("keys add shop-1 acme", "would have brought back", "added without restoring acme"),
+    ("keys add shop-1 Acme-2 --restore", "(no offset, weight 3)", "restored Acme-2"),
+    ("keys list shop-1 --removed", "no removed keys", ""),
+    ("offsets delete shop-1 --key acme --yes", "", "DELETE /v1/groups/shop-1/offsets?key=acme"),
+    ("group list", "shop-1", ""),
+    ("health", "healthy", ""),
+    ("group delete shop-1 --keys --yes", "deleted", "DELETE /v1/groups/shop-1?keys=true"),
+];
+
+#[test]
+fn a_team_administers_only_its_own_groups_and_every_deletion_is_audited() {
+    let (dir, [http, peer]) = (Dir::new("teams"), addresses());
+    let [root, ann] = [("root", "*"), ("ann", "shop-")].map(|(name, groups)| {
+        let args =
+            ["token", "create", name, "--role=admin", "--file=principals", "--groups", groups];
+        String::from_utf8(output(&mut dir.baton(&args, &[])).stdout).unwrap().trim().to_string()
+    });
+    let options =
+        format!("--node-id 1 --data d --http {http} --peers 1={peer} --principals principals");
+    let _node = Node::with_options(&dir, &options);
+    let run = |token: &str, line: &str| {
+        dir.run(
+            &Vec::from_iter(line.split(' ')),
+            &[("BATON_SERVERS", &http), ("BATON_TOKEN", token)],
+        )
+    };
+    eventually("readiness", || run(&root, "keys add payroll acme").0);
+    assert!(run(&ann, "keys add shop-1 acme Acme-2 --weight 3").0);
+    let search = |token: &str, query: &str| -> Value {
+        let credentials = Credentials { ca: None, token: Some(token.into()) };
+        let http = HttpClient::new(vec![http.clone()], &credentials).unwrap();
+        let client = Client(tokio::runtime::Runtime::new().unwrap(), http);
+        let found = client.call(Method::GET, &format!("/v1/keys?limit=2&search={query}"));
+        serde_json::from_str(&found.unwrap()).unwrap()
+    };
+    let [other, exact, longer] = [("payroll", "acme"), ("shop-1", "acme"), ("shop-1", "Acme-2")]
+        .map(|(group, key)| json!({"group": group, "key": key}));
+    assert_eq!(search(&root, "ACME"), json!({"items": [other, exact], "more": true}));
+    assert_eq!(search(&ann, "ACME"), json!({"items": [exact, longer], "more": false}));
+    assert_eq!(search(&ann, "e-"), json!({"items": [longer], "more": false}));
+
+    fs::write(dir.path("both"), "acme\nAcme-2\n").unwrap();
+    fs::write(dir.path("none"), "").unwrap();
+    for (line, expected, audited) in STEPS {
+        let (done, printed) = run(&ann, line);
+        assert!(
+            done && printed.contains(expected) && !printed.contains("payroll"),
+            "{line}: {printed}"
+        );
+        let is_audit =
+            |line: &str| ["audit", "ann", audited].iter().all(|part| line.contains(part));
+        eventually(audited, || dir.log().lines().any(is_audit));
+        if line.contains("shop-1") {
+            let (done, printed) = run(&ann, &line.replace("shop-1", "payroll"));
+            assert!(!done && printed.contains("limited to groups"), "{line}: {printed}");
+        }
+    }
+}
