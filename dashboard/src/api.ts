@@ -1,7 +1,7 @@
 // Requests to a node: the one that serves this page, or another one after that has stopped.
 import { signal } from '@preact/signals';
 import { plain } from './format.ts';
-import type { Page, Problem, Role } from './types.ts';
+import type { Page, Principal, Problem } from './types.ts';
 
 const TOKEN_KEY = 'baton-token';
 const TIMEOUT_MS = 8_000;
@@ -10,7 +10,7 @@ const TIMEOUT_MS = 8_000;
 export const token = signal<string | null>(sessionStorage.getItem(TOKEN_KEY));
 /** Why the node wants a login; null if it does not. */
 export const loginNeeded = signal<string | null>(null);
-export const principal = signal<{ principal: string; role: Role } | null>(null);
+export const principal = signal<Principal | null>(null);
 /** Where requests go, a URL that ends with `/`. */
 export const server = signal(new URL('.', document.baseURI).href);
 /** The clock of the node minus the clock of this browser, in ms. */
@@ -86,7 +86,8 @@ export const groupPath = (group: string, rest = '') =>
 export const memberPath = (group: string, member: string, rest = '') =>
   groupPath(group, `/members/${encodeURIComponent(member)}${rest}`);
 
-const routes = signal<Set<string>>(new Set());
+type Operation = { parameters?: { name: string }[] };
+const routes = signal(new Map<string, Operation>());
 type Described = { properties?: Record<string, { description?: string }> };
 const groupConfig = signal<Described>({});
 const withoutNames = (path: string) => path.replace(/\{[^}]*\}/g, '{}');
@@ -94,13 +95,13 @@ const withoutNames = (path: string) => path.replace(/\{[^}]*\}/g, '{}');
 /** Reads which routes this node has: during an upgrade, older nodes lack some. */
 export async function loadRoutes() {
   const document = await get<{
-    paths: Record<string, object>;
+    paths: Record<string, Record<string, Operation>>;
     components: { schemas: { GroupConfig: Described } };
   }>('openapi.json');
   groupConfig.value = document.components.schemas.GroupConfig;
-  routes.value = new Set(
+  routes.value = new Map(
     Object.entries(document.paths).flatMap(([path, methods]) =>
-      Object.keys(methods).map((method) => `${method} ${withoutNames(path)}`),
+      Object.entries(methods).map(([method, o]) => [`${method} ${withoutNames(path)}`, o] as const),
     ),
   );
   principal.value = has('get', '/v1/whoami') ? await get('v1/whoami') : null;
@@ -109,6 +110,9 @@ export async function loadRoutes() {
 /** Whether the node has a route, for example `has('post', '/v1/groups/{}/plan')`. */
 export const has = (method: string, path: string) => routes.value.has(`${method} ${path}`);
 
+export const hasParameter = (method: string, path: string, name: string) =>
+  routes.value.get(`${method} ${path}`)?.parameters?.some((p) => p.name === name) ?? false;
+
 /** Whether the node is known not to have a route, because it runs an older version. */
 export const lacks = (method: string, path: string) => routes.value.size > 0 && !has(method, path);
 
@@ -116,8 +120,18 @@ export const lacks = (method: string, path: string) => routes.value.size > 0 && 
 export const describeSetting = (name: string) =>
   groupConfig.value.properties?.[name]?.description ?? '';
 
-/** Whether the user may change the cluster. The node checks this again. */
-export const mayAdminister = () => principal.value === null || principal.value.role === 'admin';
+/** The prefixes of the groups that the user is limited to; empty without a limit. */
+export const ownPrefixes = () => principal.value?.groups ?? [];
+
+/** Whether the user may change the groups that they can see. The node checks this again. */
+export const mayAdminister = () => principal.value?.role === 'admin' || lacks('get', '/v1/whoami');
+
+export const mayChangeCluster = () => mayAdminister() && ownPrefixes().length === 0;
+
+export const mayChangeKeys = (group: string) =>
+  mayAdminister() ||
+  (principal.value?.role === 'member' &&
+    (ownPrefixes().length === 0 || ownPrefixes().some((prefix) => group.startsWith(prefix))));
 
 /** The command that does the same in a terminal. */
 export function curl(path: string, method = 'GET', body?: unknown): string {

@@ -6,6 +6,7 @@ import { clusterSummary } from './cluster.ts';
 import { duration } from './format.ts';
 import { GroupPage } from './pages/group.tsx';
 import { GroupsPage } from './pages/groups.tsx';
+import { KeyPage } from './pages/key.tsx';
 import { NodesPage } from './pages/nodes.tsx';
 import { SettingsPage } from './pages/settings.tsx';
 import { TopicPage, TopicsPage } from './pages/topics.tsx';
@@ -57,7 +58,12 @@ function Failure() {
     );
   }
   const { text, since, unreachable } = failure.value;
-  const kept: Record<string, { value: unknown }> = { groups, group: detail, nodes: cluster };
+  const kept: Record<string, { value: unknown }> = {
+    groups,
+    group: detail,
+    key: detail,
+    nodes: cluster,
+  };
   const hasData = Boolean(kept[route.value.page]?.value);
   const others = otherNodes();
   return (
@@ -83,10 +89,11 @@ function Failure() {
 }
 
 function Page() {
-  const { page, group, topic } = route.value;
+  const { page, group, key, topic } = route.value;
   return {
     groups: <GroupsPage />,
     group: <GroupPage key={group} group={group} />,
+    key: <KeyPage key={location.hash} group={group} name={key} />,
     settings: <SettingsPage key={group} group={group} />,
     topics: <TopicsPage />,
     topic: <TopicPage key={topic} topic={topic} />,
@@ -108,7 +115,7 @@ function App() {
           {cluster.value?.name && <bdi title="Name of the cluster">{cluster.value.name}</bdi>}
         </span>
         <nav aria-label="Pages">
-          <a href="#/" {...current(['groups', 'group', 'settings'].includes(page))}>
+          <a href="#/" {...current(['groups', 'group', 'key', 'settings'].includes(page))}>
             Groups
           </a>
           <a href="#/topics" {...current(page === 'topics' || page === 'topic')}>

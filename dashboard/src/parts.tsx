@@ -1,8 +1,8 @@
 // Small parts that several pages share.
 import type { ComponentChildren } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
-import { curl } from './api.ts';
-import { cluster, groupLink, route, topicLink } from './store.ts';
+import { curl, ownPrefixes } from './api.ts';
+import { cluster, groupLink, keyLink, route, topicLink } from './store.ts';
 
 /** Names the page and its cluster in the browser's tab. */
 export function useTitle(page: string) {
@@ -25,6 +25,20 @@ export const TopicLink = ({ topic }: { topic: string }) => (
     {topic}
   </a>
 );
+
+export const KeyLink = ({ group, name }: { group: string; name: string }) => (
+  <a href={keyLink(group, name)} title={name}>
+    {name}
+  </a>
+);
+
+/** Says that a list of groups is limited by the user's token. */
+export const LimitNote = () =>
+  ownPrefixes().length > 0 && (
+    <p class="dim">
+      Your token is limited to groups whose names start with “{ownPrefixes().join('” or “')}”.
+    </p>
+  );
 
 /** The attribute of a link that leads to the current page. */
 export const current = (is: boolean) => (is ? { 'aria-current': 'page' as const } : {});

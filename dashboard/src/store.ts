@@ -6,40 +6,39 @@ import {
   getAll,
   groupPath,
   has,
+  lacks,
   loadRoutes,
   loginNeeded,
   nodeTime,
+  principal,
   server,
   token,
 } from './api.ts';
 import { readEvents } from './events.ts';
+import { joinRecords, type Snapshot } from './ownership.ts';
+import { NAMED_MAX } from './replay.ts';
 import type {
   ClusterView,
   GroupConfig,
   GroupSummary,
   GroupView,
-  HistoryRecord,
+  HistoryResponse,
   OwnerView,
 } from './types.ts';
 
 export interface Route {
-  page: 'groups' | 'group' | 'settings' | 'topics' | 'topic' | 'nodes';
+  page: 'groups' | 'group' | 'key' | 'settings' | 'topics' | 'topic' | 'nodes';
   /** Empty on the pages that have none. */
   group: string;
+  key: string;
   topic: string;
 }
 
-export interface GroupDetail {
-  view: GroupView;
-  owners: OwnerView[];
-  records: HistoryRecord[];
+export interface GroupDetail extends Snapshot {
   /** Value of `since` for the next records. */
   next: number;
-  sessionMs: number;
   /** The setting `consumer.assignor`. */
   chosenAssignor: string | undefined;
-  /** When the view was read, in the time of the node. */
-  readAt: number;
 }
 
 const PROBE_MS = 2_000;
@@ -66,16 +65,30 @@ export const shownTime = computed(() =>
 );
 export const route = signal<Route>(readRoute());
 
+/** A typed address can have a percent sign that starts no escape. */
+function decode(text: string): string {
+  try {
+    return decodeURIComponent(text);
+  } catch {
+    return text;
+  }
+}
+
 function readRoute(): Route {
-  const [page, encoded = '', tab] = location.hash.replace(/^#\/?/, '').split('/');
-  const [none, name] = [{ group: '', topic: '' }, decodeURIComponent(encoded)];
+  const [page, name = '', tab, ...rest] = location.hash.replace(/^#\/?/, '').split('/').map(decode);
+  const [none, key] = [{ group: '', key: '', topic: '' }, rest.join('/')];
   if (page === 'nodes') return { ...none, page };
   if (page === 'topics') return { ...none, page: name ? 'topic' : page, topic: name };
   if (page !== 'groups' || !name) return { ...none, page: 'groups' };
+  if (tab === 'keys' && key) return { ...none, page: 'key', group: name, key };
   return { ...none, page: tab === 'settings' ? tab : 'group', group: name };
 }
 
+const showsDetail = () => ['group', 'key'].includes(route.value.page);
+
 export const groupLink = (group: string) => `#/groups/${encodeURIComponent(group)}`;
+export const keyLink = (group: string, key: string) =>
+  `${groupLink(group)}/keys/${encodeURIComponent(key)}`;
 export const topicLink = (topic: string) => `#/topics/${encodeURIComponent(topic)}`;
 
 /** Adds the time at which the problem of a group began. */
@@ -87,13 +100,15 @@ async function loadGroups() {
   groups.value = new Map(all.map((g) => [g.group, withBegin(g)]));
 }
 
-async function loadDetail(group: string) {
-  const before = detail.value?.view.group === group ? detail.value : null;
+async function loadDetail(group: string, before = detail.value): Promise<void> {
   const since = before?.next ?? 0;
   const [view, history] = await Promise.all([
     get<GroupView>(groupPath(group)),
-    get<{ records: HistoryRecord[]; next: number }>(groupPath(group, `/history?since=${since}`)),
+    get<HistoryResponse>(groupPath(group, `/history?since=${since}`)),
   ]);
+  // Records were dropped since the last read, or the group was created again.
+  if (before && ((history.truncated && history.records.length > 0) || history.next < since))
+    return loadDetail(group, null);
   const changed = !before || history.records.length > 0 || view.state !== before.view.state;
   // Every change of an owner has a record, so that the owners are read only after a new one.
   const [owners, config] = await Promise.all([
@@ -108,7 +123,10 @@ async function loadDetail(group: string) {
       })),
   ]);
   if (route.value.group !== group) return;
-  const records = [...(before?.records ?? []), ...history.records].slice(-RECORDS_MAX);
+  // Nodes without the search for keys cut off long lists of moves, and do not say so.
+  if (lacks('get', '/v1/keys'))
+    for (const r of history.records) r.incomplete ??= r.moved.length >= NAMED_MAX;
+  const records = [...(before?.records ?? []), ...joinRecords(history.records)];
   detail.value = {
     view,
     owners,
@@ -116,7 +134,8 @@ async function loadDetail(group: string) {
     chosenAssignor: config.chosenAssignor,
     next: history.next,
     readAt: nodeTime(),
-    records: changed ? records : before.records,
+    records: changed ? records.slice(-RECORDS_MAX) : before.records,
+    isTruncated: !!(before?.isTruncated ?? history.truncated) || records.length > RECORDS_MAX,
   };
 }
 
@@ -124,7 +143,7 @@ async function loadDetail(group: string) {
 export async function refresh() {
   const { page, group } = route.value;
   const loadCluster = get<ClusterView>('v1/cluster').then((c) => (cluster.value = c));
-  const rest = page === 'group' ? loadDetail(group) : page === 'groups' ? loadGroups() : null;
+  const rest = showsDetail() ? loadDetail(group) : page === 'groups' ? loadGroups() : null;
   await Promise.all([loadCluster, rest]);
 }
 
@@ -172,7 +191,7 @@ function applyEvent(name: string, data: unknown, changed: () => void) {
     if (summary.deleted) all.delete(summary.group);
     else all.set(summary.group, withBegin(summary));
     groups.value = all;
-  } else if (name === 'reset' || route.value.page === 'group') changed();
+  } else if (name === 'reset' || showsDetail()) changed();
 }
 
 /** Keeps the data of one page up to date until it is stopped. */
@@ -196,8 +215,8 @@ async function follow(stop: AbortSignal) {
     if (!stop.aborted) await update();
   };
   const stream = async () => {
-    const { page, group } = route.value;
-    const path = page === 'group' ? `v1/events?group=${encodeURIComponent(group)}` : 'v1/events';
+    const { group } = route.value;
+    const path = showsDetail() ? `v1/events?group=${encodeURIComponent(group)}` : 'v1/events';
     while (!stop.aborted) {
       const onEvent = (name: string, data: unknown) => applyEvent(name, data, changed);
       // Reading everything after each start leaves no gap.
@@ -209,7 +228,7 @@ async function follow(stop: AbortSignal) {
   const streams = has('get', '/v1/events');
   if (streams) void stream();
   // There are no events for heartbeats, which the page of a group shows.
-  const pause = streams && route.value.page !== 'group' ? RELOAD_MS : POLL_MS;
+  const pause = streams && !showsDetail() ? RELOAD_MS : POLL_MS;
   while (!stop.aborted) {
     await sleep(pause, stop);
     if (!stop.aborted) await update();
@@ -223,10 +242,13 @@ export function start() {
   addEventListener('hashchange', () =>
     batch(() => {
       route.value = readRoute();
+      if (route.value.page === 'key') scrollTo(0, 0);
       if (detail.value?.view.group !== route.value.group) detail.value = null;
       failure.value = null;
     }),
   );
+  // Another token may see other groups.
+  token.subscribe(() => (principal.value = groups.value = detail.value = null));
   effect(() => {
     // Read here, so that the loop starts again after each change.
     const [, , , login] = [route.value, token.value, server.value, loginNeeded.value];

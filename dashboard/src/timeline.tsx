@@ -13,8 +13,9 @@ import {
   nameOf,
   nounOf,
 } from './format.ts';
-import { standsStill, type Lane, type Segment } from './ownership.ts';
+import { standsStill, type Lane } from './ownership.ts';
 import { describePreparation, type Preparation } from './preparations.ts';
+import type { Segment } from './replay.ts';
 
 const ROW = 24;
 const AXIS = 22;
@@ -44,10 +45,14 @@ const KINDS: Record<Segment['kind'], string> = {
   silent: 'stalled: no heartbeat from',
   unowned: 'stalled: no owner',
   suspended: 'suspended',
-  unrecorded: 'owned; the owner is not recorded',
+  unknown: 'unknown: the history does not say',
 };
 
 export const describeSegment = (s: Segment) => [KINDS[s.kind], s.member].filter(Boolean).join(' ');
+
+/** A segment that follows an unknown period may have started within it. */
+export const describeStart = ({ segments }: Lane, s: Segment) =>
+  time(s.from) + (segments[segments.indexOf(s) - 1]?.kind === 'unknown' ? ' or earlier' : '');
 
 interface Frame {
   width: number;
@@ -178,7 +183,11 @@ class Painter {
     ctx.fillStyle = this.colour(
       still ? 'alert-soft' : index === undefined ? 'line' : `member-${index % 7}`,
     );
-    ctx.fillRect(...box);
+    if (s.kind === 'unknown') {
+      ctx.strokeStyle = this.colour('dim');
+      ctx.setLineDash([3, 3]);
+      ctx.strokeRect(left + 0.5, y + 2.5, width - 1, ROW - 6);
+    } else ctx.fillRect(...box);
     if (still || s.kind === 'revoking') {
       ctx.fillStyle =
         s.kind === 'unowned'
@@ -188,7 +197,7 @@ class Painter {
             : this.dimHatch;
       ctx.fillRect(...box);
     }
-    if ((s.kind !== 'owned' && s.kind !== 'suspended') || width < 40) return;
+    if (still || s.kind === 'revoking' || width < 40) return;
     ctx.fillStyle = this.colour('ink');
     ctx.font = '12px system-ui, sans-serif';
     ctx.fillText(this.shorten(s.member ?? s.kind, width - 8), left + 5, y + 16);
@@ -306,10 +315,10 @@ export function Timeline({ lanes, now, label }: Props) {
     if (!lane) return setTip(null);
     const where = nameOf(lane);
     if (!s) return setTip({ x, y, text: where });
-    const since =
-      s.from > 0 ? ` ${time(s.from)}, for ${duration(Math.min(s.to, now) - s.from)}` : '';
+    const length = duration(Math.min(s.to, now) - s.from);
+    const since = s.from > 0 ? `${describeStart(lane, s)}, for ${length}` : '';
     const prepared = lane.preparations.filter((p) => p.from - near <= at && at <= p.to + near);
-    const lines = [where, describeSegment(s), since.trim(), ...prepared.map(describePreparation)];
+    const lines = [where, describeSegment(s), since, ...prepared.map(describePreparation)];
     setTip({ x, y, text: lines.filter(Boolean).join('\n') });
   };
 
@@ -356,7 +365,10 @@ export function Timeline({ lanes, now, label }: Props) {
       )}
       <p class="legend" aria-hidden="true">
         <span class="unowned">no owner</span> <span class="silent">no heartbeat from owner</span>{' '}
-        <span class="revoking">asked to stop</span>
+        <span class="revoking">asked to stop</span>{' '}
+        {lanes.some((l) => l.segments.some((s) => s.kind === 'unknown' && s.to > frame.from)) && (
+          <span class="unknown">unknown</span>
+        )}
         {lanes.some((l) => l.preparations.length > 0) && (
           <>
             {' '}

@@ -20,6 +20,8 @@ export interface GroupSummary {
   /** For how long; null if that is unknown. */
   problem_since_ms?: number | null;
   protocol_type?: string | null;
+  /** Absent if unknown. */
+  clients?: 'workers' | 'kafka';
   /** Not part of the API: when the problem began, in the time of the node. */
   problemBegan?: number;
 }
@@ -128,28 +130,51 @@ export interface GroupView {
   health?: GroupHealth;
 }
 
+export interface Stall {
+  topic: string;
+  partition: number;
+  key?: string;
+  member_id: string;
+  /** Null while the partition is loading. */
+  error: string | null;
+  for_ms: number;
+}
+
+export interface Suspension {
+  by: string | null;
+  reason: string;
+  at_ms: number;
+  until_ms: number | null;
+}
+
+export interface KeyView {
+  key: string;
+  weight: number;
+  member_id: string | null;
+  address: string | null;
+  offset: number | null;
+  stall?: Stall;
+  suspended?: Suspension;
+}
+
+export interface FoundKey {
+  group: string;
+  key: string;
+}
+
+export interface FoundKeys {
+  items: FoundKey[];
+  more: boolean;
+}
+
 /** Each list has at most 1,000 entries. */
 export interface GroupHealth {
   problem: string | null;
   failing: number;
   loading: number;
-  stalls: {
-    topic: string;
-    partition: number;
-    key?: string;
-    member_id: string;
-    /** Null while the partition is loading. */
-    error: string | null;
-    for_ms: number;
-  }[];
+  stalls: Stall[];
   suspended_count: number;
-  suspended: {
-    key: string;
-    by: string | null;
-    reason: string;
-    at_ms: number;
-    until_ms: number | null;
-  }[];
+  suspended: (Suspension & { key: string })[];
   postponed: { member_id: string; partitions: number; reason: string; retry_in_ms: number }[];
   suspects?: {
     crashes: number;
@@ -193,6 +218,15 @@ export interface HistoryRecord {
   keys?: string[];
   took_ms: number | null;
   silent_ms?: number | null;
+  /** Moves may be missing. */
+  incomplete?: boolean;
+}
+
+export interface HistoryResponse {
+  records: HistoryRecord[];
+  next: number;
+  /** Older records were dropped. */
+  truncated?: boolean;
 }
 
 export interface NodeView {
@@ -206,6 +240,7 @@ export interface NodeView {
   clock_offset_ms?: number | null;
   /** The name that the node's own settings give the cluster. */
   cluster_name?: string | null;
+  principals_differ?: boolean;
   uptime_ms?: number | null;
   disk?: Usage | null;
   memory?: Usage | null;
@@ -371,7 +406,12 @@ export interface Problem {
   retry_after_ms?: number;
 }
 
-export type Role = 'read' | 'member' | 'admin';
+export interface Principal {
+  principal: string;
+  role: 'read' | 'member' | 'admin';
+  /** The prefixes of its groups; absent or empty if it is not limited. */
+  groups?: string[];
+}
 
 export interface MemberLoad {
   member_id: string;

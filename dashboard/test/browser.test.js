@@ -3,6 +3,8 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { WAIT, assertNoProblems, openPage, startBrowser } from './browser.js';
 import { Member, createTopic, forEach, request, startCluster, until } from './cluster.js';
+import { testHistory } from './history.js';
+import { testKeys } from './keys.js';
 import { total } from './lag.js';
 import { testLoad } from './load.js';
 import { CLUSTER_NAME, testOffsets } from './offsets.js';
@@ -180,9 +182,8 @@ test('keys are shown by name, and are deleted only after a warning', async () =>
   const running = ann.run(100);
   await page.getByText('All 3 keys have an owner.').first().waitFor(WAIT);
   await page.getByRole('cell', { name: joinsWith.address }).waitFor(WAIT);
-  await page.getByRole('row', { name: `${odd} 42` }).waitFor(WAIT);
-  await page.getByRole('button', { name: 'Table', exact: true }).click();
-  const owner = (key) => page.getByRole('row', { name: `${key} owned by ann` });
+  await page.getByRole('row', { name: `${odd} working ann 42` }).waitFor(WAIT);
+  const owner = (key) => page.getByRole('row', { name: `${key} working ann` });
   await owner('gone').waitFor(WAIT);
   await change({ remove: ['gone'] });
   await page.getByText('All 2 keys have an owner.').first().waitFor(WAIT);
@@ -193,18 +194,12 @@ test('keys are shown by name, and are deleted only after a warning', async () =>
   await page.getByRole('button', { name: 'Compute' }).click();
   await page.getByText(/Keys that would move: .*acme/).waitFor(WAIT);
   assert.doesNotMatch(await page.locator('main').innerHTML(), /(@|%40)keys/);
-  await page.getByLabel('History of a key').fill(odd);
-  await page.getByText(`${odd}: granted to ann`).waitFor(WAIT);
   assert.equal(await page.locator('main b').count(), 0);
   await assertNoProblems(page);
 
   ann.stop();
   await running;
-  await request(
-    url,
-    'DELETE',
-    `${group}/members/ann?incarnation=${ann.incarnation}&assignment_revision=${ann.revision}`,
-  );
+  await ann.leave();
   await page.getByRole('button', { name: 'Delete …' }).click(WAIT);
   await page.getByRole('button', { name: 'Delete with 2 keys' }).click();
   await page.getByRole('table', { name: 'Groups' }).waitFor(WAIT);
@@ -212,6 +207,8 @@ test('keys are shown by name, and are deleted only after a warning', async () =>
   await page.close();
 });
 
+testKeys(() => [browser, url]);
+testHistory(() => [browser, url]);
 testOffsets(() => [browser, url]);
 testLoad(() => [browser, url]);
 

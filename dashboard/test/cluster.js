@@ -37,6 +37,8 @@ export async function request(url, method, path, body) {
 export const createTopic = (url, topic, partitions) =>
   request(url, 'PUT', `/v1/topics/${topic}`, { partitions });
 
+export const tenants = (length) => Array.from({ length }, (_, i) => `tenant-${i}`);
+
 /** A member that sends heartbeats. With `confirms: false` it never says that it released a partition. */
 export class Member {
   constructor(url, group, id, topics, { confirms = true, joinsWith = {} } = {}) {
@@ -52,6 +54,7 @@ export class Member {
       member_epoch: this.epoch,
       incarnation: this.incarnation,
       wait_ms: waitMs,
+      ...(!join && { stalled: this.stalled }),
       ...(join && { subscribed_topics: this.topics, ...this.joinsWith }),
       ...((join || this.confirms) && { owned: this.owned, assignment_revision: this.revision }),
     });
@@ -73,6 +76,15 @@ export class Member {
       );
       await sleep(state === 'stable' ? intervalMs : 100);
     }
+  }
+
+  leave(query = '') {
+    const proof = `incarnation=${this.incarnation}&assignment_revision=${this.revision}`;
+    return request(
+      this.url,
+      'DELETE',
+      `/v1/groups/${this.group}/members/${this.id}?${proof}${query}`,
+    );
   }
 
   stop() {

@@ -2,10 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { axisEnd, buildBars, buildMarks } from '../build/load.js';
-
-// Browsers have this function, but Node.js 20 does not.
-Map.groupBy ??= (all, keyOf) =>
-  new Map(all.map(keyOf).map((key) => [key, all.filter((x) => keyOf(x) === key)]));
+import './group-by.js';
 
 const key = (key, member_id, load) => ({ topic: '@keys', key, member_id, load, share: load / 100 });
 const member = (member_id, load, partitions) => ({ member_id, load, partitions });

@@ -2,7 +2,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { suggest } from '../build/format.js';
+import { listChanges } from '../build/keys.js';
 import { buildEpisodes, buildLanes, foldLanes, pauses } from '../build/ownership.js';
+import './group-by.js';
 
 const SESSION = 15_000;
 const group = (members = [], type = 'consumer', stuck_because = []) => ({
@@ -28,6 +30,8 @@ const record = (at_ms, kind, member_id, moved = []) => ({
   took_ms: null,
   moved: moved.map(([partition, from, to]) => ({ topic: 't', partition, from, to })),
 });
+const replay = (view, owners, records, sessionMs, readAt) =>
+  buildLanes({ view, owners, records, sessionMs, readAt });
 const segments = (lane) => lane.segments.map((s) => [s.from, s.kind, s.member]);
 
 test('a partition is revoked, released and assigned', () => {
@@ -41,7 +45,7 @@ test('a partition is revoked, released and assigned', () => {
     record(5_100, 'moved', 'ann', [[1, 'ann', null]]),
     record(5_200, 'moved', 'ben', [[1, null, 'ben']]),
   ];
-  const lanes = buildLanes(
+  const lanes = replay(
     group([member('ann')]),
     [owner(0, 'ann'), owner(1, 'ben')],
     records,
@@ -63,7 +67,7 @@ test('the record of a removal tells how long the member was silent', () => {
     record(1_000, 'moved', 'ann', [[0, null, 'ann']]),
     { ...record(100_000, 'expired', 'ann'), silent_ms: 45_000 },
   ];
-  const [lane] = buildLanes(group(), [owner(0, null, 'free')], records, SESSION, 100_500);
+  const [lane] = replay(group(), [owner(0, null, 'free')], records, SESSION, 100_500);
   assert.deepEqual(segments(lane), [
     [1_000, 'owned', 'ann'],
     [55_000, 'silent', 'ann'],
@@ -71,7 +75,7 @@ test('the record of a removal tells how long the member was silent', () => {
   ]);
 });
 
-test('a member that expires was silent for a session, also if it joined before the first record', () => {
+test('a removed member is not taken for the owner of what others get next', () => {
   const records = [
     record(100_000, 'expired', 'ann'),
     record(100_050, 'moved', 'ben', [
@@ -80,7 +84,7 @@ test('a member that expires was silent for a session, also if it joined before t
     ]),
     record(100_050, 'stable', null),
   ];
-  const lanes = buildLanes(
+  const lanes = replay(
     group([member('ben')]),
     [owner(0, 'ben'), owner(1, 'ben')],
     records,
@@ -88,8 +92,6 @@ test('a member that expires was silent for a session, also if it joined before t
     200_000,
   );
   assert.deepEqual(segments(lanes[0]), [
-    [0, 'owned', 'ann'],
-    [85_000, 'silent', 'ann'],
     [100_000, 'unowned', null],
     [100_050, 'owned', 'ben'],
   ]);
@@ -99,7 +101,7 @@ test('a member that expires was silent for a session, also if it joined before t
     [[0, 1]],
   );
   const [episode] = buildEpisodes(records, lanes, 200_000);
-  assert.deepEqual([episode.pause, episode.moved, episode.done], [15_050, 2, true]);
+  assert.deepEqual([episode.pause, episode.moved, episode.done], [50, 2, true]);
 });
 
 test('the present comes from the description of the group', () => {
@@ -117,7 +119,7 @@ test('the present comes from the description of the group', () => {
     owner(2, null, 'free'),
     owner(3, 'cem', 'held'),
   ];
-  const lanes = buildLanes(
+  const lanes = replay(
     group(members, 'consumer', stuck),
     owners,
     [record(40_000, 'revoking', 'ben')],
@@ -129,27 +131,28 @@ test('the present comes from the description of the group', () => {
     [
       [41_000, 'silent'],
       [40_000, 'revoking'],
-      [0, 'unowned'],
-      [0, 'unowned'],
+      [40_000, 'unowned'],
+      [40_000, 'unowned'],
     ],
   );
 });
 
-test('all partitions of a classic group stand still during a rebalance', () => {
+test('a classic rebalance stalls all partitions only with an eager assignor', () => {
   const records = [
     record(1_000, 'assigned', 'ann'),
     record(8_000, 'rebalance', null),
     record(9_500, 'assigned', 'ann'),
   ];
-  const [lane] = buildLanes(
-    group([member('ann')], 'classic'),
-    [owner(0, 'ann')],
-    records,
-    SESSION,
-    20_000,
-  );
-  assert.deepEqual(segments(lane), [
-    [1_000, 'unrecorded', null],
+  const withAssignor = (protocol) => {
+    const view = { ...group([member('ann')], 'classic'), protocol };
+    return segments(replay(view, [owner(0, 'ann')], records, SESSION, 20_000)[0]);
+  };
+  assert.deepEqual(withAssignor('cooperative-sticky'), [
+    [1_000, 'unknown', null],
+    [9_500, 'owned', 'ann'],
+  ]);
+  assert.deepEqual(withAssignor('range'), [
+    [1_000, 'unknown', null],
     [8_000, 'unowned', null],
     [9_500, 'owned', 'ann'],
   ]);
@@ -161,7 +164,7 @@ test('only the partitions of a silent member count as stalled', () => {
     record(1_000, 'moved', 'ann', [[0, null, 'ann']]),
     record(1_000, 'moved', 'ben', [[1, null, 'ben']]),
     record(1_000, 'stable', null),
-    record(30_000, 'expired', 'ann'),
+    { ...record(30_000, 'expired', 'ann'), silent_ms: SESSION },
     record(30_010, 'moved', 'ben', [[1, 'ben', null]]),
     record(30_020, 'moved', 'eve', [
       [0, null, 'eve'],
@@ -170,7 +173,7 @@ test('only the partitions of a silent member count as stalled', () => {
     record(30_020, 'stable', null),
   ];
   const owners = [owner(0, 'eve'), owner(1, 'eve')];
-  const lanes = buildLanes(group([member('eve')]), owners, records, SESSION, 31_000);
+  const lanes = replay(group([member('eve')]), owners, records, SESSION, 31_000);
   const [last] = buildEpisodes(records, lanes, 31_000);
   assert.deepEqual([last.moved, last.stalled], [2, 1]);
 });
@@ -184,12 +187,13 @@ test('a key is identified by its name, not by its number', () => {
   const records = [
     move(1_000, 'old', 0, null, 'ann'),
     move(2_000, 'old', 0, 'ann', null),
+    { ...record(3_000, 'keys', null), keys: ['new'] },
     move(3_000, 'new', 0, null, 'ben'),
     { ...record(8_000, 'keys', null), keys: ['old'] },
     move(8_100, 'old', 1, null, 'ben'),
   ];
   const owners = [keyed(owner(0, 'ben'), 'new'), keyed(owner(1, 'ben'), 'old')];
-  const [first, second] = buildLanes(group(), owners, records, SESSION, 9_000);
+  const [first, second] = replay(group(), owners, records, SESSION, 9_000);
   assert.deepEqual([first.keys, segments(first)], [['new'], [[3_000, 'owned', 'ben']]]);
   // The key was not stalled while it did not exist.
   assert.deepEqual([...pauses(second, 9_000)], [{ from: 8_000, to: 8_100 }]);
@@ -201,7 +205,7 @@ test('a takeover ends the ownership, without a session of silence', () => {
     record(60_000, 'takeover', 'ann'),
     record(60_010, 'moved', 'ben', [[0, null, 'ben']]),
   ];
-  const [lane] = buildLanes(group(), [owner(0, 'ben')], records, SESSION, 61_000);
+  const [lane] = replay(group(), [owner(0, 'ben')], records, SESSION, 61_000);
   assert.deepEqual([...pauses(lane, 61_000)], [{ from: 60_000, to: 60_010 }]);
 });
 
@@ -223,7 +227,7 @@ test('a preparation ends with its move, cold or cancelled, or lasts until now', 
   ];
   const owners = [owner(0, 'ben'), ...[1, 2, 3, 4].map((p) => owner(p, 'ann'))];
   const view = group([{ ...member('ben'), upcoming }]);
-  const lanes = buildLanes(view, owners, records, SESSION, 9_000);
+  const lanes = replay(view, owners, records, SESSION, 9_000);
   assert.deepEqual(
     lanes.map((lane) => lane.preparations.flatMap((p) => [p.from, p.to, p.isCold])),
     [
@@ -251,12 +255,28 @@ test('a suspended key is not stalled', () => {
   ];
   const free = [{ ...key, owner: null, state: 'free' }];
   const stalls = (view, records) => [
-    ...pauses(buildLanes(view, free, records, SESSION, 9_000)[0], 9_000),
+    ...pauses(replay(view, free, records, SESSION, 9_000)[0], 9_000),
   ];
   assert.deepEqual(stalls(group(), records), [{ from: 8_000, to: 9_000 }]);
   assert.deepEqual(
-    stalls({ ...group(), health: { suspended: [key], suspended_count: 1 } }, []),
+    stalls(
+      { ...group(), health: { suspended: [{ ...key, at_ms: 1_000 }], suspended_count: 1 } },
+      [],
+    ),
     [],
+  );
+});
+
+test('a key’s history shows its owner’s removal, and what may have affected it', () => {
+  const records = [
+    { ...record(1, 'moved', 'ann'), moved: [{ key: 'acme', from: null, to: 'ann' }] },
+    record(2, 'left', 'ben'),
+    record(3, 'left', 'ann'),
+    { ...record(4, 'moved', 'eve'), incomplete: true },
+  ];
+  assert.deepEqual(
+    listChanges('acme', records).map((c) => c.text),
+    ['unknown whether this affected the key: eve moved', 'ann left', 'granted to ann'],
   );
 });
 

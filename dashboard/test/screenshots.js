@@ -3,7 +3,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { openPage, startBrowser } from './browser.js';
-import { Member, createTopic, sleep, startCluster } from './cluster.js';
+import { Member, createTopic, request, sleep, startCluster, tenants } from './cluster.js';
 
 const root = fileURLToPath(new URL('../../', import.meta.url));
 const folder = `${root}target/screenshots`;
@@ -18,6 +18,8 @@ const PAGES = {
   groups: '',
   demo: 'groups/demo',
   billing: 'groups/billing',
+  keys: 'groups/tenants',
+  key: 'groups/tenants/keys/acme',
   settings: 'groups/demo/settings',
   topics: 'topics',
   topic: 'topics/payments',
@@ -28,6 +30,7 @@ const DOCUMENTS = [
   ['groups', 'light', 560],
   ['demo', 'light', 800],
   ['billing', 'dark', 620],
+  ['key', 'light', 760],
 ];
 
 /** WebP needs a third of the size of PNG. The browser encodes it. */
@@ -71,7 +74,15 @@ try {
   await run(url, 'search-index', ['indexer-1', 'indexer-2', 'indexer-3'], ['clicks']);
   await run(url, 'invoice-mail', ['mail-a', 'mail-b'], ['invoices']);
   await run(url, 'billing', ['worker-7'], ['payments'], { confirms: false });
+  const keys = ['acme', ...tenants((process.env.BATON_KEYS ?? 200) - 1)];
+  await request(url, 'PUT', '/v1/groups/tenants/keys', { keys });
+  await request(url, 'PUT', '/v1/groups/tenants/offsets', {
+    offsets: [{ key: 'acme', offset: 4711 }],
+  });
+  await run(url, 'tenants', ['app-1', 'app-2'], [], { joinsWith: { keys: true } });
   await sleep(20_000);
+  const error = 'UndefinedTable: relation "invoice" does not exist';
+  for (const m of members.slice(-2)) m.stalled = [{ topic: '@keys', partitions: [0], error }];
   const workers = (await (await fetch(`${url}/v1/groups/demo`)).json()).members.map(
     (m) => m.member_id,
   );

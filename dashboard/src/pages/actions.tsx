@@ -1,7 +1,7 @@
 // Actions on a group. Each asks first and says what will happen.
 import { signal } from '@preact/signals';
 import { useEffect, useState } from 'preact/hooks';
-import { call, curl, groupPath, has, memberPath } from '../api.ts';
+import { call, curl, groupPath, has, hasParameter, memberPath } from '../api.ts';
 import {
   byTopic,
   count,
@@ -217,9 +217,14 @@ function GroupDialog({
 function DeleteDialog({ view, offsets }: { view: GroupView; offsets: GroupOffsets }) {
   const { group } = view;
   const keys = view.keys ? count(view.keys, 'key') : null;
-  // `force` would also delete the group while a process may use a key. The node refuses without it.
+  // Older nodes need `force`, which also deletes the group while a process may use a key.
   const isUnused = view.members.length === 0 && view.holds.length === 0;
-  const path = groupPath(group, keys && isUnused ? '?force=true' : '');
+  const withKeys = hasParameter('delete', '/v1/groups/{}', 'keys')
+    ? '?keys=true'
+    : isUnused
+      ? '?force=true'
+      : '';
+  const path = groupPath(group, keys ? withKeys : '');
   const remove = async () => {
     await call('DELETE', path);
     action.value = null;

@@ -1,6 +1,6 @@
 // One group: why it is not stable, who owned each partition when, members, history.
 import { signal } from '@preact/signals';
-import { useMemo, useState } from 'preact/hooks';
+import { useMemo } from 'preact/hooks';
 import { groupPath, has, mayAdminister } from '../api.ts';
 import {
   byTopic,
@@ -12,7 +12,6 @@ import {
   nameOf,
   nounOf,
   stateText,
-  time,
 } from '../format.ts';
 import {
   buildEpisodes,
@@ -21,18 +20,19 @@ import {
   pauses,
   standsStill,
   type Lane,
-  type Segment,
 } from '../ownership.ts';
 import { amountText, hasNoCommits } from '../lag.tsx';
 import { Announce, Command, GroupTabs, Source, useTitle } from '../parts.tsx';
 import { describePreparation, movesOf, standbysOf } from '../preparations.ts';
+import type { Segment } from '../replay.ts';
 import { detail, failure, shownTime, type GroupDetail } from '../store.ts';
 import { Table, type Column } from '../table.tsx';
-import { Timeline, describeSegment } from '../timeline.tsx';
+import { Timeline, describeSegment, describeStart } from '../timeline.tsx';
 import type { Lag, StreamsView, SubtopologyView } from '../types.ts';
 import { explain } from '../why.ts';
 import { ActionDialog, action } from './actions.tsx';
 import { History } from './history.tsx';
+import { Keys, useAllHealth } from './keys.tsx';
 import { Load, showsLoad } from './load.tsx';
 import { Members } from './members.tsx';
 import { Offsets, useOffsets } from './offsets.tsx';
@@ -91,14 +91,12 @@ function nowText(lane: Lane, last: Segment): string {
   return [describeSegment(last), ...next].join('; ');
 }
 
-const HEADS = { key: 'Key', task: 'Task', partition: 'Partition' };
-
 const ownerColumns = (
-  noun: keyof typeof HEADS,
+  noun: string,
   standbys: ((lane: Lane) => string[]) | undefined,
 ): Column<Lane>[] => [
   {
-    head: HEADS[noun],
+    head: noun === 'task' ? 'Task' : 'Partition',
     cell: (l) => <span title={nameOf(l)}>{nameOf(l)}</span>,
   },
   {
@@ -111,10 +109,7 @@ const ownerColumns = (
   ...(standbys ? [{ head: 'Standby', cell: (l: Lane) => standbys(l).join(', ') || '–' }] : []),
   {
     head: 'Since',
-    cell: (l) => {
-      const from = l.segments.at(-1)?.from ?? 0;
-      return from > 0 ? time(from) : '–';
-    },
+    cell: (l) => describeStart(l, l.segments.at(-1)!),
   },
   {
     head: 'Longest pause',
@@ -129,51 +124,31 @@ const ownerColumns = (
 ];
 
 function ownershipTitle(lanes: Lane[]): string {
-  const noun = nounOf(lanes);
-  if (noun !== 'partition') return noun === 'task' ? 'Active tasks' : 'Keys';
-  if (lanes.some(isKeys)) return 'Keys, partitions';
+  if (nounOf(lanes) === 'task') return 'Active tasks';
   const { topic } = lanes[0]!;
   return lanes.every((l) => l.topic === topic) ? `Partitions of ${topic}` : 'Partitions';
 }
 
 function Ownership({ detail: d, lanes }: { detail: GroupDetail; lanes: Lane[] }) {
-  const [typed, setSearch] = useState('');
-  const hasKeys = lanes.some(isKeys);
-  const search = hasKeys ? typed.toLowerCase() : '';
   const rows = useMemo(() => {
-    const found = search ? lanes.filter((l) => l.keys?.[0]?.toLowerCase().includes(search)) : lanes;
-    // A few keys have a row each, so that all their names can be read.
-    const isShort = found.length <= ROWS_IN_ORDER && found.every(isKeys);
-    const folded = isShort ? found : foldLanes(found);
+    const folded = foldLanes(lanes);
     if (folded.length <= ROWS_IN_ORDER) return folded;
     const still = (l: Lane) => (standsStill(l.segments.at(-1)) ? 0 : 1);
     return folded.sort((a, b) => still(a) - still(b));
-  }, [lanes, search]);
+  }, [lanes]);
   const unowned = lanes.filter((l) => standsStill(l.segments.at(-1))).length;
   const noun = nounOf(lanes);
-  const label = `Owners of ${count(lanes.length, noun)} over time. Now ${unowned ? `${unowned} stalled` : d.view.health?.suspended_count ? 'all that are not suspended have an owner' : 'all have an owner'}. Choose “Table” for the details.`;
+  const label = `Owners of ${count(lanes.length, noun)} over time. Now ${unowned ? `${unowned} stalled` : 'all have an owner'}. Choose “Table” for the details.`;
   if (lanes.length === 0) return null;
   return (
     <section aria-labelledby="owners">
       <div class="title">
         <h2 id="owners">{ownershipTitle(lanes)} and their owners</h2>
-        {hasKeys && (
-          <input
-            type="search"
-            class="last"
-            aria-label="Search keys"
-            placeholder="Search keys"
-            value={typed}
-            onInput={(e) => setSearch(e.currentTarget.value)}
-          />
-        )}
         <button aria-pressed={asTable.value} onClick={() => (asTable.value = !asTable.value)}>
           Table
         </button>
       </div>
-      {rows.length === 0 ? (
-        <p class="dim">No key matches.</p>
-      ) : asTable.value ? (
+      {asTable.value ? (
         <Table
           label="Owners"
           columns={ownerColumns(noun, standbyFinder(d))}
@@ -259,7 +234,10 @@ function Summary({ detail: d, lanes, total }: SummaryProps) {
   const { failing = 0, loading = 0, suspended_count: suspended = 0 } = g.health ?? {};
   const idle = Object.entries({ stalled: still, failing, loading, suspended })
     .filter(([, n]) => n > 0)
-    .map(([state, n], i) => `${n}${i === 0 ? ` of ${count(lanes.length, noun)}` : ''} ${state}`);
+    .map(
+      ([state, n], i) =>
+        `${formatNumber(n)}${i === 0 ? ` of ${count(lanes.length, noun)}` : ''} ${state}`,
+    );
   const headline =
     idle.length > 0
       ? `${idle.join(', ')}.`
@@ -301,11 +279,10 @@ function Summary({ detail: d, lanes, total }: SummaryProps) {
 export function GroupPage({ group }: { group: string }) {
   useTitle(group);
   const offsets = useOffsets(group);
-  const d = detail.value;
-  const lanes = useMemo(
-    () => (d ? buildLanes(d.view, d.owners, d.records, d.sessionMs, d.readAt) : []),
-    [d],
-  );
+  const d = useAllHealth(detail.value);
+  const lanes = useMemo(() => (d ? buildLanes(d) : []), [d]);
+  const keys = useMemo(() => lanes.filter((l) => l.keys), [lanes]);
+  const partitions = useMemo(() => lanes.filter((l) => !isKeys(l)), [lanes]);
   const episodes = useMemo(() => (d ? buildEpisodes(d.records, lanes, d.readAt) : []), [lanes]);
   if (!d) {
     return failure.value ? (
@@ -320,16 +297,18 @@ export function GroupPage({ group }: { group: string }) {
     <>
       <Summary detail={d} lanes={lanes} total={offsets.kafka?.total} />
       <Why detail={d} />
-      <Ownership detail={d} lanes={lanes} />
+      {keys.length > 0 && <Keys detail={d} lanes={keys} offsets={offsets} />}
+      <Ownership detail={d} lanes={partitions} />
       {showsLoad(d) && <Load detail={d} />}
-      <Offsets offsets={offsets} />
+      {(keys.length === 0 || offsets.stored?.some((o) => !isKeys(o))) && (
+        <Offsets offsets={offsets} />
+      )}
       <Members detail={d} lags={offsets.kafka?.members ?? []} />
       {d.view.streams && <Topology streams={d.view.streams} />}
       <History
         episodes={episodes}
         running={!['stable', 'empty'].includes(d.view.state)}
-        group={group}
-        hasKeys={!!d.view.keys || d.records.some((r) => r.keys)}
+        isTruncated={d.isTruncated}
       />
       {mayAdminister() &&
         has('post', '/v1/groups/{}/plan') &&

@@ -5,11 +5,12 @@ import { has } from '../api.ts';
 import { clusterProblems, type Attention } from '../cluster.ts';
 import { byName, count, duration, formatNumber, plain, stateText } from '../format.ts';
 import { LagCell, lagOrder } from '../lag.tsx';
-import { Announce, Source, useTitle } from '../parts.tsx';
+import { Announce, LimitNote, Source, useTitle } from '../parts.tsx';
 import { useResource } from '../resource.ts';
 import { cluster, groupLink, groups, now } from '../store.ts';
 import { Table, type Column } from '../table.tsx';
 import type { GroupSummary, LagList } from '../types.ts';
+import { KeySearch, findBestLink, searchPath } from './key-search.tsx';
 
 const search = signal('');
 /** More problems than this are counted, not listed. */
@@ -71,9 +72,16 @@ function NeedsAttention({ problems }: { problems: Attention[] }) {
   );
 }
 
-/** The type of a Kafka Streams group is `consumer`, because older clients know no other. */
-const protocolOf = (g: GroupSummary) =>
-  g.type === 'consumer' && g.protocol_type === 'streams' ? 'streams' : g.type;
+/** Workers, Kafka Streams and KIP-848 consumers all have groups of the type `consumer`. */
+function clientsOf(g: GroupSummary): string {
+  if (g.clients === 'workers') return 'workers';
+  if (g.protocol_type === 'streams') return 'Kafka Streams';
+  if (g.type !== 'classic') return g.clients === 'kafka' ? 'Kafka consumers' : '–';
+  if (!g.protocol_type) return '–';
+  return g.protocol_type === 'consumer'
+    ? 'Kafka consumers (classic)'
+    : `Kafka (${g.protocol_type})`;
+}
 
 /** The protocol calls a group stable even if a member is silent or a topic is missing. */
 const stateOf = (g: GroupSummary) =>
@@ -81,12 +89,7 @@ const stateOf = (g: GroupSummary) =>
 
 const COLUMNS: Column<GroupSummary>[] = [
   { head: 'Group', cell: (g) => <a href={groupLink(g.group)}>{g.group}</a>, sort: (g) => g.group },
-  {
-    head: 'Protocol',
-    cell: (g) => protocolOf(g),
-    sort: protocolOf,
-    class: 'wide',
-  },
+  { head: 'Clients', cell: clientsOf, sort: clientsOf },
   {
     head: 'State',
     cell: (g) => <span class={problemOf(g) ? 'alert' : ''}>{stateOf(g)}</span>,
@@ -97,7 +100,7 @@ const COLUMNS: Column<GroupSummary>[] = [
     cell: (g) => formatNumber(g.members),
     sort: (g) => g.members,
     descending: true,
-    class: 'number',
+    class: 'number wide',
   },
   {
     head: 'Owned keys or partitions',
@@ -125,7 +128,7 @@ function withLag(lags: LagList | null): Column<GroupSummary>[] {
     descending: true,
     class: 'number',
   };
-  return [...COLUMNS.map((c) => (c.head === 'Members' ? { ...c, class: 'number wide' } : c)), lag];
+  return [...COLUMNS, lag];
 }
 
 export function GroupsPage() {
@@ -134,20 +137,23 @@ export function GroupsPage() {
   const columns = useMemo(() => withLag(lags), [lags]);
   if (!groups.value) return <p class="dim">Loading …</p>;
   const all = [...groups.value.values()].sort((a, b) => byName(a.group, b.group));
-  const found = all.filter((g) => g.group.toLowerCase().includes(search.value.toLowerCase()));
+  const text = search.value.trim();
+  const keysPath = searchPath(text);
+  const found = all.filter((g) => g.group.toLowerCase().includes(text.toLowerCase()));
   const problems = [
     ...(cluster.value ? clusterProblems(cluster.value) : []),
     ...groupProblems(all),
     ...(lags ? lagProblems(lags) : []),
   ];
-  const open = (event: Event) => {
+  const open = async (event: Event) => {
     event.preventDefault();
-    if (found[0]) location.hash = groupLink(found[0].group);
+    const link = await findBestLink(text, found);
+    if (link) location.hash = link;
   };
   return (
     <>
       <NeedsAttention problems={problems} />
-      <section aria-labelledby="groups">
+      <section class="groups" aria-labelledby="groups">
         <form class="title" role="search" onSubmit={open}>
           <h2 id="groups">
             Groups ({search.value && `${formatNumber(found.length)} of `}
@@ -155,24 +161,26 @@ export function GroupsPage() {
           </h2>
           <input
             type="search"
-            aria-label="Search groups"
-            placeholder="Search (press /)"
+            aria-label="Search groups and keys"
+            placeholder="Group or key (press /)"
             value={search.value}
             onInput={(e) => (search.value = e.currentTarget.value)}
           />
         </form>
-        <Table
-          label="Groups"
-          columns={columns}
-          rows={found}
-          rowKey={(g) => g.group}
-          empty={
-            all.length
-              ? 'No group has this name.'
-              : 'There are no groups yet. A group is created by its first key or member.'
-          }
-        />
+        <LimitNote />
+        {text && found.length === 0 ? (
+          <p class="dim">No group matches.</p>
+        ) : (
+          <Table
+            label="Groups"
+            columns={columns}
+            rows={found}
+            rowKey={(g) => g.group}
+            empty="There are no groups yet. A group is created by its first key or member."
+          />
+        )}
       </section>
+      {keysPath && <KeySearch path={keysPath} />}
       <Source paths={['v1/groups', ...(lags?.groups.length ? ['v1/lag'] : [])]} />
     </>
   );

@@ -1,5 +1,6 @@
 // The nodes of the cluster: whether another one can fail, and how to replace one.
 import { signal } from '@preact/signals';
+import { mayChangeCluster } from '../api.ts';
 import { clockText, hasWrongClock, spareNodes } from '../cluster.ts';
 import { bytes, count, duration, formatNumber, time } from '../format.ts';
 import { Announce, Command, Dialog, Source, useTitle } from '../parts.tsx';
@@ -60,14 +61,20 @@ function spareText(view: ClusterView): { answer: string; text: string } {
   };
 }
 
-const state = (n: NodeView) =>
-  !n.alive ? 'not responding' : !n.voter ? 'joining' : n.draining ? 'draining' : 'ok';
+function state(n: NodeView): string {
+  if (!n.alive) return 'not responding';
+  if (n.principals_differ) return 'principals differ';
+  return !n.voter ? 'joining' : n.draining ? 'draining' : 'ok';
+}
 
 function nodeColumns(view: ClusterView): Column<NodeView>[] {
   const leads = (n: NodeView) => view.shards.filter((s) => s.leader === n.node_id).length;
   const columns: Column<NodeView>[] = [
     { head: 'Node', cell: (n) => n.node_id, class: 'number first' },
-    { head: 'State', cell: (n) => <span class={n.alive ? '' : 'alert'}>{state(n)}</span> },
+    {
+      head: 'State',
+      cell: (n) => <span class={n.alive && !n.principals_differ ? '' : 'alert'}>{state(n)}</span>,
+    },
     {
       head: 'Address',
       cell: (n) =>
@@ -83,6 +90,7 @@ function nodeColumns(view: ClusterView): Column<NodeView>[] {
   if (view.nodes.some((n) => n.version)) {
     columns.push({ head: 'Version', cell: (n) => n.version ?? '–', class: 'wide' });
   }
+  if (!mayChangeCluster()) return columns;
   columns.push({
     head: 'Actions',
     cell: (n) => <button onClick={() => (replaced.value = n)}>Replace …</button>,

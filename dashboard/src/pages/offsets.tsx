@@ -2,7 +2,7 @@
 import type { ComponentChildren } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
 import { groupPath, has, lacks } from '../api.ts';
-import { ago, duration, formatNumber, idOf, isKeys, keyName, nounOf, time } from '../format.ts';
+import { ago, duration, formatNumber, idOf, isKeys, time } from '../format.ts';
 import { Bar, Notes, Reason, amountText } from '../lag.tsx';
 import { TopicLink } from '../parts.tsx';
 import { useResource } from '../resource.ts';
@@ -35,21 +35,18 @@ export function useOffsets(group: string): GroupOffsets {
   };
 }
 
-type Row = { topic: string; partition: number | null; key?: string };
+type Row = { topic: string; partition: number | null };
 
-const nameOfRow = (p: Row) => (isKeys(p) ? keyName(p.key) : `${p.topic} ${p.partition}`);
+const nameOfRow = (p: Row) => `${p.topic} ${p.partition}`;
 const offset = (n: number | null) => (n === null ? <span class="dim">–</span> : formatNumber(n));
 
 const PARTITION: Column<Row> = {
   head: 'Partition',
-  cell: (p) =>
-    isKeys(p) ? (
-      <span title={nameOfRow(p)}>{nameOfRow(p)}</span>
-    ) : (
-      <span class="partition">
-        <TopicLink topic={p.topic} /> <span>{p.partition}</span>
-      </span>
-    ),
+  cell: (p) => (
+    <span class="partition">
+      <TopicLink topic={p.topic} /> <span>{p.partition}</span>
+    </span>
+  ),
   sort: nameOfRow,
 };
 
@@ -104,8 +101,6 @@ const STORED_COLUMNS: Column<CommittedOffset>[] = [
   },
 ];
 
-const KEY_COLUMNS = [{ ...PARTITION, head: 'Key' }, ...STORED_COLUMNS.slice(1)];
-
 /** Why the offsets cannot be read now. */
 function Problem({ total }: { total: Lag }) {
   if (total.problem === null) return null;
@@ -129,7 +124,6 @@ interface SectionProps<T> {
 
 function Section<T extends Row & { owner?: string | null }>(props: SectionProps<T>) {
   const [search, setSearch] = useState('');
-  const noun = nounOf(props.rows);
   const rows = useMemo(
     () => props.rows.filter((p) => `${nameOfRow(p)} ${p.owner ?? ''}`.includes(search)),
     [props.rows, search],
@@ -142,7 +136,7 @@ function Section<T extends Row & { owner?: string | null }>(props: SectionProps<
           <input
             type="search"
             aria-label="Search offsets"
-            placeholder={`Search ${noun}s`}
+            placeholder="Search partitions"
             value={search}
             onInput={(e) => setSearch(e.currentTarget.value)}
           />
@@ -159,7 +153,7 @@ function Section<T extends Row & { owner?: string | null }>(props: SectionProps<
           rowKey={idOf}
           limit={SHOWN}
           sortedBy={props.sortedBy}
-          empty={`No ${noun} matches.`}
+          empty="No partition matches."
         />
       )}
     </section>
@@ -186,8 +180,8 @@ export function Offsets({ offsets: { kafka, stored, error } }: { offsets: GroupO
   return (
     <Section
       title="Offsets"
-      rows={stored ?? []}
-      columns={nounOf(stored ?? []) === 'key' ? KEY_COLUMNS : STORED_COLUMNS}
+      rows={stored?.filter((o) => !isKeys(o)) ?? []}
+      columns={STORED_COLUMNS}
       empty={error ? '' : stored ? EMPTY : 'Loading …'}
     >
       {error && <p class="alert">The offsets cannot be read. {error}</p>}

@@ -4,7 +4,7 @@ import { useMemo } from 'preact/hooks';
 import { getAll, has, lacks } from '../api.ts';
 import { byName, count, formatNumber } from '../format.ts';
 import { LagCell, Notes, Reason, lagOrder } from '../lag.tsx';
-import { Pending, Source, TopicLink, useTitle } from '../parts.tsx';
+import { LimitNote, Pending, Source, TopicLink, useTitle } from '../parts.tsx';
 import { useResource } from '../resource.ts';
 import { groupLink, topicLink } from '../store.ts';
 import { Table, type Column } from '../table.tsx';
@@ -163,6 +163,7 @@ export function TopicPage({ topic }: { topic: string }) {
       </section>
       <section class="compact" aria-labelledby="groups">
         <h2 id="groups">Groups ({formatNumber(t.groups.length)})</h2>
+        <LimitNote />
         {t.problems.map((problem) => (
           <p key={problem} class="alert">
             Groups may be missing: {problem}.

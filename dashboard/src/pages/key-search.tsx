@@ -1,0 +1,60 @@
+// The keys of all groups that match the first page's search.
+import { useEffect, useState } from 'preact/hooks';
+import { get, has } from '../api.ts';
+import { KeyLink } from '../parts.tsx';
+import { useResource } from '../resource.ts';
+import { groupLink, keyLink } from '../store.ts';
+import { Table, type Column } from '../table.tsx';
+import type { FoundKey, FoundKeys, GroupSummary } from '../types.ts';
+
+const LIMIT = 20;
+const TYPING_MS = 200;
+const POLL_MS = 30_000;
+
+/** Null if there is nothing to search for, or if the node cannot search keys. */
+export const searchPath = (text: string) =>
+  text && has('get', '/v1/keys')
+    ? `v1/keys?search=${encodeURIComponent(text)}&limit=${LIMIT}`
+    : null;
+
+/** The page that Enter opens: an exact match before a partial one, and a group before a key. */
+export async function findBestLink(text: string, groups: GroupSummary[]) {
+  const isExact = (name: string) => name.toLowerCase() === text.toLowerCase();
+  const exact = groups.find((g) => isExact(g.group));
+  if (exact) return groupLink(exact.group);
+  const path = searchPath(text);
+  const first = path && (await get<FoundKeys>(path).catch(() => null))?.items[0];
+  if (first && (isExact(first.key) || !groups[0])) return keyLink(first.group, first.key);
+  return groups[0] && groupLink(groups[0].group);
+}
+
+const COLUMNS: Column<FoundKey>[] = [
+  { head: 'Key', cell: (k) => <KeyLink group={k.group} name={k.key} /> },
+  { head: 'Group', cell: (k) => <a href={groupLink(k.group)}>{k.group}</a> },
+];
+
+export function KeySearch({ path }: { path: string }) {
+  const [settled, setSettled] = useState<string | null>(null);
+  useEffect(() => {
+    const timer = setTimeout(() => setSettled(path), TYPING_MS);
+    return () => clearTimeout(timer);
+  }, [path]);
+  const { data, error } = useResource<FoundKeys>(settled, POLL_MS);
+  return (
+    <section class="keys compact" aria-labelledby="keys">
+      <h2 id="keys">Keys{data && ` (${data.more ? 'first ' : ''}${data.items.length})`}</h2>
+      {data?.items.length ? (
+        <Table
+          label="Keys"
+          columns={COLUMNS}
+          rows={data.items}
+          rowKey={(k) => keyLink(k.group, k.key)}
+          empty=""
+        />
+      ) : (
+        <p class={error ? 'alert' : 'dim'}>{error ?? (data ? 'No key matches.' : 'Searching …')}</p>
+      )}
+      {data?.more && <p class="dim">More keys match. Type more of the name.</p>}
+    </section>
+  );
+}
