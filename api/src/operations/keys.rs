@@ -67,7 +67,7 @@ impl<B: Backend> Operation<B> {
             summary: "Add, remove, reweight, suspend and resume keys. Creates the group if needed",
             body: Some("KeysPatch"),
             response: Json("KeysChangeResponse"),
-            query: &[RESTORE],
+            query: &[RESTORE, optional("min_meta_revision", Type::Count, "Has no effect.")],
         },
         Operation {
             method: "put",

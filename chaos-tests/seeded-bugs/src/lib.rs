@@ -253,6 +253,12 @@ pub const BUGS: &[SeededBug] = &[
         found_by: Core(&["worked-on"]),
     },
     SeededBug {
+        number: 219,
+        what: "the history omits the end of a hold",
+        rule: 29,
+        found_by: Core(&["history"]),
+    },
+    SeededBug {
         number: 7,
         what: "a leader responds after its lease has ended",
         rule: 3,

@@ -4,7 +4,7 @@ use crate::{
     common::*,
     keys::{RELEASES, change, commit, partition, send},
 };
-use baton_coordinator::{budget::Budget, types::keys::*};
+use baton_coordinator::types::keys::*;
 
 /// One member owns acme, which has the weight 3.
 fn start(level: FeatureLevel) -> (ShardHarness, HttpMember) {
@@ -77,7 +77,7 @@ fn a_removed_key_is_kept_for_a_day_even_if_its_group_would_expire() {
 fn removed_keys_give_way_to_other_state() {
     let (mut h, _) = start(FeatureLevel::V0_4);
     send(&mut h, change(&["ace"], &["acme"])).unwrap();
-    h.shard.set_budget(Budget { limit: 1 << 20, free: 0 });
+    h.budget = 1_024;
     h.advance(601_000);
     assert_eq!(removed(&mut h), []);
     assert!(!send(&mut h, change(&[], &["ace"])).unwrap().keeps_removed);
