@@ -32,7 +32,7 @@ pub use supervisor::run;
 
 use crate::settings;
 use baton_cli::servers;
-use clap::builder::NonEmptyStringValueParser;
+use clap::builder::NonEmptyStringValueParser as NonEmpty;
 use std::{env, ffi::OsString, time::Duration};
 
 /// The text below the options.
@@ -45,10 +45,10 @@ pub const HELP: &str = "The command gets BATON_GROUP, BATON_KEY, BATON_RESOURCE 
 #[cfg_attr(not(target_os = "linux"), allow(dead_code))]
 pub struct Options {
     /// Run the command on exactly one of the workers that use this name
-    #[arg(long, group = "work", value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, group = "work", value_name = "NAME", value_parser = NonEmpty::new())]
     singleton: Option<String>,
     /// Run one process for each key of this group that this worker owns
-    #[arg(long, group = "work", value_name = "GROUP", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, group = "work", value_name = "GROUP", value_parser = NonEmpty::new())]
     keys: Option<String>,
     /// Time between SIGTERM and SIGKILL when the command must stop, at most 30 minutes
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = stop_timeout)]

@@ -8,7 +8,7 @@ use std::{fs, process::Command, time::Duration};
 const COMMANDS: [(&str, &str); 5] = [
     ("cargo run -- dev", "ready http="),
     ("cargo run -- keys add billing", "cato"),
-    ("cargo run -p baton-client --example tenants", "working on cato with token"),
+    ("cargo run -- run --keys billing", "working on cato"),
     ("cargo run -- keys list billing", "cato"),
     ("cargo run -- status", "billing"),
 ];
@@ -67,7 +67,7 @@ fn every_command_of_the_readme_works() {
     let mut worker = worker.expect("the worker runs");
     worker.signal(libc::SIGINT);
     worker.wait_for_line("released", PATIENCE);
-    worker.wait();
+    worker.wait_for_success();
     cluster.process.signal(libc::SIGINT);
     cluster.process.wait_for_success();
 }
