@@ -80,7 +80,7 @@ impl Simulation {
         }
     }
 
-    fn next_event_number(&mut self) -> u64 {
+    pub(super) fn next_event_number(&mut self) -> u64 {
         self.event_number += 1;
         self.event_number
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use baton_coordinator::{
-    records::KeysChanged,
+    records::{Batch, KeysChanged, Record},
     types::keys::{key_partition, keys_topic},
 };
 

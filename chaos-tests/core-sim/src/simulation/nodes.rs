@@ -109,7 +109,11 @@ impl Simulation {
         let c = &self.calls[call];
         let Command::Heartbeat(h) = &c.command else { return false };
         let sender = c.process.map(|i| &self.processes[i]);
-        c.copy && h.predecessor_dead && sender.is_some_and(|p| !p.alive() && p.received == 0)
+        // A deleted group has forgotten its processes.
+        let is_unknown = !self.checker.has_been_in(&c.group, h.incarnation);
+        c.copy
+            && h.predecessor_dead
+            && sender.is_some_and(|p| !p.alive() && (p.received == 0 || is_unknown))
     }
 
     /// Records the committed state that concerns a request when it arrives.
