@@ -61,7 +61,8 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 6m
         exp_samples:
-          - {labels: '{alertname="BatonNodeDown"}', value: 1}
+          - {labels: '{alertname="BatonNodeDown"}', value: 2}
+          - {labels: '{alertname="BatonClusterDown"}', value: 1}
           - {labels: '{alertname="BatonNoQuorum"}', value: 1}
           - {labels: '{alertname="BatonNodeNotReady"}', value: 1}
           - {labels: '{alertname="BatonNodeStalled"}', value: 1}
@@ -97,3 +98,19 @@ tests:
               summary: 3 partitions in group billing have no working owner
               action: "Run `baton group why billing` for the reason."
               runbook_url: "docs/operations/runbook.md#batonpartitionsunowned"
+
+  - name: a healthy cluster hides neither a crash loop nor targets that have vanished
+    interval: 15s
+    input_series:
+      - {series: 'up{job="baton", cluster="healthy"}', values: 1x60}
+      - {series: 'baton_raft_has_quorum{cluster="healthy"}', values: 1x60}
+      - {series: 'up{job="baton", cluster="looping"}', values: 1 0 1 0 1 0 1 0 1}
+      - {series: 'baton_raft_has_quorum{cluster="looping"}', values: 0 stale 0 stale 0 stale 0 stale 0}
+      - {series: 'up{job="baton", namespace="gone"}', values: 1 stale}
+      - {series: 'baton_raft_has_quorum{namespace="gone"}', values: 1 stale}
+    promql_expr_test:
+      - expr: count by (cluster, namespace) (ALERTS{alertname="BatonClusterDown", alertstate="firing"})
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{cluster="looping"}', value: 1}
+          - {labels: '{namespace="gone"}', value: 1}

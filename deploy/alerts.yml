@@ -1,19 +1,38 @@
 # Prometheus alert rules. They assume that the scrape job is named `baton`. Each `runbook_url` is a
 # path in this repository: prefix it with the URL at which you host the manual.
+# Clusters are told apart by the target labels `cluster` and `namespace`; one cluster needs neither.
+# In an action, a group name that a shell would interpret appears as GROUP.
 # The tests are in alerts.test.yml.
 groups:
   - name: baton
     rules:
-      - alert: BatonNodeDown
-        expr: up{job="baton"} == 0
-        for: 2m
-        labels: {severity: warning}
+      - alert: BatonClusterDown
+        # Service discovery drops the targets of dead nodes, so this remembers a cluster for a day.
+        expr: >-
+          (group by (cluster, namespace) (last_over_time(up{job="baton"}[1d]))
+          unless on (cluster, namespace) baton_raft_has_quorum == 1)
+          or on () absent(baton_raft_has_quorum == 1)
+        for: 30s
+        labels: {severity: critical}
         annotations:
-          summary: "Baton node {{ $labels.instance }} is not responding"
+          summary: "No Baton node reports a quorum, so all workers stop"
+          action: "Start the nodes that `baton health` lists. If it succeeds, check the scrape job."
+          runbook_url: "docs/operations/runbook.md#batonclusterdown"
+      - alert: BatonNodeDown
+        # The node does not respond, is cut off from the others, or is no longer a target.
+        expr: >-
+          up{job="baton"} == 0
+          or max without (raft_group) (baton_raft_has_quorum) == 0
+          or (max by (cluster, namespace) (max_over_time(baton_nodes_alive{job="baton"}[1d])) >= 3
+          unless count by (cluster, namespace) (up{job="baton"}) >= 3)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "A Baton node is down or cut off{{ with $labels.instance }}: {{ . }}{{ end }}"
           action: "Restart it. `baton cluster` shows whether another node can fail."
           runbook_url: "docs/operations/runbook.md#batonnodedown"
       - alert: BatonNoQuorum
-        expr: max by (raft_group) (baton_raft_has_quorum) == 0
+        expr: max by (cluster, namespace, raft_group) (baton_raft_has_quorum) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -29,7 +48,7 @@ groups:
           action: "Run `baton health` for the reason."
           runbook_url: "docs/operations/runbook.md#batonnodenotready"
       - alert: BatonNodeStalled
-        expr: max(baton_stalled_nodes) > 0
+        expr: max by (cluster, namespace) (baton_stalled_nodes) > 0
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -75,41 +94,51 @@ groups:
           action: "Run `baton cluster`, and install the version that it names."
           runbook_url: "docs/operations/runbook.md#batonshardstopped"
       - alert: BatonGroupQuarantined
-        expr: sum(baton_quarantined_groups) > 0
+        expr: sum by (cluster, namespace) (baton_quarantined_groups) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} groups are quarantined and assign no partitions"
           action: "`baton group list` names them. Report the bug, then run `baton group repair`."
           runbook_url: "docs/operations/runbook.md#batongroupquarantined"
       - alert: BatonPartitionsUnowned
-        expr: max by (group) (baton_group_unowned_partitions) > 0
+        expr: max by (cluster, namespace, group) (baton_group_unowned_partitions) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions in group {{ $labels.group }} have no working owner"
-          action: "Run `baton group why {{ $labels.group }}` for the reason."
+          action: >-
+            {{ $g := reReplaceAll "(?s)^(-|.*[^a-zA-Z0-9_.:/-]).*" "GROUP" $labels.group -}}
+            Run `baton group why {{ $g }}` for the reason.
           runbook_url: "docs/operations/runbook.md#batonpartitionsunowned"
       - alert: BatonPartitionsFailing
         expr: >-
-          max by (group) (baton_group_failing_partitions
+          max by (cluster, namespace, group) (baton_group_failing_partitions
           or (baton_group_loading_partitions and baton_group_stalled_seconds)) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions in group {{ $labels.group }} are failing or do not finish loading"
-          action: "Run `baton group why` for this group to see the errors."
+          action: >-
+            {{ $g := reReplaceAll "(?s)^(-|.*[^a-zA-Z0-9_.:/-]).*" "GROUP" $labels.group -}}
+            Run `baton group why {{ $g }}` to see the errors. If one key fails, run
+            `baton keys suspend {{ $g }} KEY --wait`, fix its data or skip the record with
+            `baton offsets reset {{ $g }} --key KEY --to OFFSET`, and then run
+            `baton keys resume {{ $g }} KEY`.
           runbook_url: "docs/operations/runbook.md#batonpartitionsfailing"
       - alert: BatonKeySuspended
         # The first suspension lasts only a minute.
-        expr: max by (group) (max_over_time(baton_group_suspended_keys{cause="crashes"}[5m])) > 0
+        expr: max by (cluster, namespace, group) (max_over_time(baton_group_suspended_keys{cause="crashes"}[5m])) > 0
         labels: {severity: critical}
         annotations:
           summary: "Baton has suspended {{ $value }} keys in group {{ $labels.group }} after worker crashes"
-          action: "Run `baton group why` for this group to see the keys."
+          action: >-
+            {{ $g := reReplaceAll "(?s)^(-|.*[^a-zA-Z0-9_.:/-]).*" "GROUP" $labels.group -}}
+            Run `baton group why {{ $g }}` to see the keys. To stop the crashes while you repair a
+            key, run `baton keys suspend {{ $g }} KEY`, and later `baton keys resume {{ $g }} KEY`.
           runbook_url: "docs/operations/runbook.md#batonkeysuspended"
       - alert: BatonGroupAbandoned
         # A group with keys raises BatonPartitionsUnowned instead.
-        expr: max by (group) (baton_group_abandoned unless baton_group_unowned_partitions) > 0
+        expr: max by (cluster, namespace, group) (baton_group_abandoned unless baton_group_unowned_partitions) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -117,7 +146,7 @@ groups:
           action: "Start the group's workers, and check their logs."
           runbook_url: "docs/operations/runbook.md#batongroupabandoned"
       - alert: BatonGroupNeedsAttention
-        expr: sum(baton_problem_groups) > 0
+        expr: sum by (cluster, namespace) (baton_problem_groups) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -125,7 +154,7 @@ groups:
           action: "Run `baton group list` for the reasons."
           runbook_url: "docs/operations/runbook.md#batongroupneedsattention"
       - alert: BatonUpstreamProblem
-        expr: max(baton_upstream_problems) > 0
+        expr: max by (cluster, namespace) (baton_upstream_problems) > 0
         for: 2m
         labels: {severity: critical}
         annotations:

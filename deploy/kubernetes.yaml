@@ -104,7 +104,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: baton}
       containers:
         - name: baton
-          image: baton:0.3.0
+          image: baton:0.4.0
           args: [serve, "--config=/etc/baton-nodes/$(POD_NAME).toml"]
           # The settings for Kafka clients, if kubernetes-kafka.yaml has been applied.
           envFrom: [{configMapRef: {name: baton-kafka, optional: true}}]
@@ -118,16 +118,14 @@ spec:
             # Services still send requests to a pod for a moment after its SIGTERM.
             - {name: BATON_STOP_DELAY_MS, value: "5000"}
             - {name: BATON_SECRET_FILE, value: /etc/baton/secret}
-            # Only on a trusted network. Otherwise use TLS and API tokens
-            # (docs/operations/security.md).
+            # Only on a trusted network. Otherwise add kubernetes-tls.yaml.
             - {name: BATON_INSECURE, value: "true"}
             - {name: BATON_LOG_FORMAT, value: json}
           ports:
             - {name: http, containerPort: 7600}
             - {name: peer, containerPort: 7700}
             - {name: kafka, containerPort: 9092}
-          # /healthz does not depend on other nodes, so a lost quorum restarts nothing. With TLS, add
-          # `scheme: HTTPS` to all three probes.
+          # /healthz does not depend on other nodes, so a lost quorum restarts nothing.
           startupProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 1, failureThreshold: 60}
           livenessProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 10, timeoutSeconds: 3, failureThreshold: 6}
           readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, timeoutSeconds: 2}

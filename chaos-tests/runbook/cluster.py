@@ -2,10 +2,12 @@
 
 import json
 import os
+import shutil
 import signal
 import ssl
 import subprocess
 import sys
+import tempfile
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
@@ -23,6 +25,16 @@ PROGRAMS = testkit.baton_path().parent
 # Long enough for a busy machine.
 PATIENCE = 240.0
 accepts, reserve_port, reserve_ports = testkit.accepts, testkit.reserve_port, testkit.reserve_ports
+
+
+class Skipped(Exception):
+    """A drill needs something that this machine does not have."""
+
+
+def program(name: str) -> str:
+    if path := shutil.which(name) or shutil.which(name, path="/usr/sbin"):
+        return path
+    raise Skipped(f"{name} is not installed")
 
 
 def wait_until(what: str, is_true: Callable[[], object]) -> None:
@@ -196,3 +208,26 @@ class Cluster:
             program.wait()
         for node in self.nodes:
             node.end(signal.SIGKILL)
+
+
+def run_cases(cases: dict[str, Callable[[Path], None]]) -> None:
+    """Runs the cases that the command line names, or all. Each gets the path for its cluster."""
+    folder, failed = Path(tempfile.mkdtemp(prefix="baton-operations-")), []
+    for name in sys.argv[1:] or cases:
+        print(f"=== {name}", flush=True)
+        try:
+            with deadline(name, 900):
+                cases[name](folder / name)
+        except Skipped as reason:
+            print(f"SKIPPED: {reason}")
+            if os.environ.get("BATON_NO_SKIPS"):
+                failed.append(name)
+        except (AssertionError, subprocess.SubprocessError, OSError) as error:
+            print(f"FAILED: {error}")
+            failed.append(name)
+        finally:
+            for cluster in Cluster.all:
+                cluster.end()
+    if failed:
+        sys.exit(f"failed: {', '.join(failed)}; the logs are in {folder}")
+    shutil.rmtree(folder)

@@ -94,8 +94,23 @@ def revoke_token(operator: Operator) -> None:
     cluster.end()
 
 
+def principals_differ(operator: Operator) -> None:
+    cluster = operator.cluster
+    cluster.run("baton token create ann --role read --file new > ann; cp new old")
+    cluster.run("baton token create bob --role read --file new")
+    for node, file in zip(cluster.nodes, ["new", "new", "old"], strict=True):
+        node.options["principals"] = str(cluster.folder / file)
+    cluster.start().variables["BATON_TOKEN_FILE"] = "ann"
+    operator.run("baton health", "principals of node 3 differ")
+    cluster.run("cp new old")
+    operator.instead_of("systemctl reload baton", lambda: reload(cluster))
+    wait_until("the nodes agree", lambda: cluster.run("baton health").startswith("healthy"))
+    cluster.end()
+
+
 DRILLS: dict[str, tuple[str, Callable[[Operator], None]]] = {
     "BatonFileRefused": ("new", file_refused),
+    "Nodes have different principals": ("new", principals_differ),
     "Revoke an API token": ("new", revoke_token),
     "Rotate the cluster secret": ("new", rotate_secret),
 }

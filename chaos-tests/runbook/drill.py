@@ -27,6 +27,7 @@ from cluster import (
     ROOT,
     Cluster,
     Node,
+    Skipped,
     accepts,
     deadline,
     reserve_port,
@@ -46,10 +47,6 @@ FAKETIME = sorted(Path("/usr/lib").glob("*/faketime/libfaketime.so.1"))
 STORED = '"results"'
 GATEWAY_PORTS = 101
 KAFKA = PROGRAMS / "baton-kafka-clients"
-
-
-class Skipped(Exception):
-    """A drill needs something that this machine does not have."""
 
 
 def drill(section: str, kind: str = "plain") -> Callable[[Drill], Drill]:
@@ -96,6 +93,15 @@ def no_quorum(operator: Operator) -> None:
     wait_until("one repaired node is enough", first.is_ready)
     assert "billing" in operator.cluster.run("baton group list")
     lost[1].start()
+
+
+@drill("BatonClusterDown")
+def cluster_down(operator: Operator) -> None:
+    for node in operator.cluster.nodes:
+        node.end(signal.SIGKILL)
+    operator.run("baton health", "NOT healthy: 0 of")
+    operator.instead_of("systemctl start baton", operator.cluster.start)
+    operator.run("baton health", "healthy: 3 of 3")
 
 
 @drill("BatonNodeNotReady")
@@ -184,8 +190,10 @@ def lost_node(operator: Operator) -> None:
 
     def replace() -> None:
         words = [BATON, "node", "replace", "3", address, f"--servers={cluster.servers}"]
-        command = cluster.start_program(*words)
         log = cluster.folder / "programs.log"
+        # An earlier drill has printed a command for node 4 too.
+        log.write_text("")
+        command = cluster.start_program(*words)
         wait_until("the command for the new node", lambda: "--node-id 4 --join" in log.read_text())
         peers = log.read_text().split("--peers ")[1].split()[0]
         options = {"http": f"127.0.0.1:{reserve_port()}", "peers": peers, "join": ""}
@@ -393,7 +401,7 @@ def kafka_unreachable(operator: Operator) -> None:
         wait_until("Baton serves Kafka clients", lambda: accepts(listen))
     finally:
         if broker is not None:
-            os.killpg(broker.pid, signal.SIGINT)
+            os.killpg(broker.pid, signal.SIGTERM)
             broker.wait()
             shutil.rmtree(ROOT / "target" / "kafka" / f"data-{kafka}", ignore_errors=True)
         cluster.end()

@@ -5,6 +5,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import time
 from collections.abc import Callable
 
 from cluster import BATON, Node, reserve_port, wait_until
@@ -31,6 +32,8 @@ def stalled(operator: Operator) -> None:
     cluster.start()
     # A node whose disk hangs accepts no new connection of a peer.
     wait_until("all are connected", lambda: "can fail: yes" in cluster.run("baton cluster"))
+    # Peers still open connections in a new cluster's first second, and nothing shows the last one.
+    time.sleep(3)
     hang.touch()
     cluster.run("baton topic declare orders --partitions 12")
     wait_until("the alert", lambda: cluster.nodes[0].metric("baton_stalled_nodes") == [1])

@@ -1,9 +1,13 @@
 //! `cargo xtask soak kubernetes`: the manifests in `deploy/` on a real API server with the real
-//! controllers. No kubelet runs there, so no container starts: the test marks pods as ready itself.
+//! controllers. No kubelet runs there, so the test marks pods as ready itself. For the manual's
+//! procedures, `chaos-tests/runbook/pods.py` also runs their commands.
 
 mod control_plane;
 
-use crate::skip;
+use crate::{
+    cargo::{cargo, target_dir},
+    skip,
+};
 use anyhow::{Result, ensure};
 use control_plane::{ControlPlane, Server, wait_until};
 use std::{fs, process::Command, thread::sleep, time::Duration};
@@ -18,6 +22,7 @@ pub fn check() -> Result<()> {
     if !is_root || Command::new("micromamba").arg("--version").output().is_err() {
         return skip("the manifest for Kubernetes is not tested, that needs root and micromamba");
     }
+    cargo("build -p baton-server")?;
     let k = ControlPlane::start()?;
     for manifest in MANIFESTS {
         let text = Command::new("git").args(["show", &format!("{EARLIER}:{manifest}")]).output()?;
@@ -33,7 +38,13 @@ pub fn check() -> Result<()> {
     }
     rollout_waits_for_a_pod_that_is_down(&k)?;
     ensure!(k.get("pvc", "{.items[*].metadata.uid}")? == volumes, "the volumes were replaced");
-    load_balancer_selects_only_pods_with_a_login(&k)
+    load_balancer_selects_only_pods_with_a_login(&k)?;
+
+    let baton = format!("BATON={}", target_dir().join("debug/baton").display());
+    let Server(manual) =
+        &mut k.script("env", &[&baton, "python3", "chaos-tests/runbook/pods.py"])?;
+    ensure!(manual.wait()?.success(), "a procedure of docs/operations/kubernetes.md failed");
+    Ok(())
 }
 
 fn set_ready(k: &ControlPlane, pod: &str, ready: bool) -> Result<()> {
@@ -52,7 +63,7 @@ fn rollout_waits_for_a_pod_that_is_down(k: &ControlPlane) -> Result<()> {
         PODS.into_iter().zip(&before).filter(is_new).map(|(pod, _)| pod).collect()
     };
     set_ready(k, "baton-2", false)?;
-    let Server(script) = &mut k.script("deploy/rollout.sh")?;
+    let Server(script) = &mut k.script("deploy/rollout.sh", &[])?;
     for expected in [&["baton-2"][..], &["baton-1", "baton-2"], &PODS] {
         wait_until(&format!("{expected:?} are restarted"), || restarted().len() >= expected.len())?;
         // Several rounds of the script.

@@ -230,8 +230,8 @@ const CLIENT_LAYERS: Layers = &[
 ];
 
 const CLI_LAYERS: Layers = &[
-    &["backup_file", "clock", "key_list", "servers", "text"],
-    &["output"],
+    &["backup_file", "clock", "servers", "text"],
+    &["key_list", "output"],
     &["words"],
     &["api", "rebalances", "warm"],
     &["lag"],

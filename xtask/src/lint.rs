@@ -42,7 +42,7 @@ pub fn check_features() -> Result<()> {
     // `--workspace` needs all features, so it comes first.
     let commands = [test::WORKSPACE, test::DETERMINISTIC, test::FAILOVER, test::SERVER]
         .into_iter()
-        .chain([test::README_WORKER, test::clients::PROGRAMS, BINARIES])
+        .chain([test::clients::PROGRAMS, BINARIES])
         .chain(["build", "test", "build -p baton-xtask"])
         .map(String::from)
         .chain(bugs::test_commands());

@@ -63,11 +63,21 @@ const PARTS: &[Part] = &[
         what: "failures that docs/operations/runbook.md repairs",
         run: runbook::run,
     },
-    Part { name: "memory", what: "no operation exhausts a node of 1 GiB", run: runbook::exhaust },
+    Part {
+        name: "memory",
+        what: "no operation exhausts a node of 1 GiB",
+        run: || runbook::script("exhaust"),
+    },
+    Part { name: "alerts", what: "every alert in Prometheus", run: || runbook::script("alerts") },
+    Part {
+        name: "balancers",
+        what: "every command through nginx and HAProxy",
+        run: || runbook::script("balancers"),
+    },
     Part { name: "packages", what: "each package starts in a fresh root", run: install::check },
     Part {
         name: "kubernetes",
-        what: "upgrade and rollout of the manifests",
+        what: "upgrade, rollout, TLS and restore with the manifests",
         run: kubernetes::check,
     },
     Part { name: "platforms", what: "macOS and Windows pass the compiler", run: platforms::check },

@@ -28,8 +28,6 @@ pub const SERVER: &str = "build -p baton-server";
 /// With the server's package, so that the workers reuse the libraries of its build.
 pub const FAILOVER: &str = "test -p baton-server -p baton-process-tests --test failover";
 pub const WORKSPACE: &str = "test --workspace";
-/// README's test starts this example with `cargo run`, which must find it compiled.
-pub const README_WORKER: &str = "build -p baton-client --example tenants";
 
 const TEST_LIMIT: Duration = Duration::from_secs(240);
 /// A simulation test is a batch of runs, and may share the cores with compilers.
@@ -118,7 +116,6 @@ pub fn compile_system(report: &Report) -> Option<Vec<Test>> {
         let mut tests = compile(WORKSPACE)?;
         let is_deterministic = |test: &Test| DETERMINISTIC.split(' ').any(|p| p == test.package);
         tests.retain(|test| !is_deterministic(test) && !matches(test, &["core-sim/seeds "]));
-        build(README_WORKER)?;
         build(SERVER)?;
         Ok(tests)
     })

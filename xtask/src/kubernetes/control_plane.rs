@@ -49,8 +49,9 @@ pub fn wait_until(what: &str, holds: impl FnMut() -> bool) -> Result<()> {
 impl ControlPlane {
     pub fn start() -> Result<ControlPlane> {
         let tools = env::current_dir()?.join(TOOLS).join("kubernetes");
-        if !tools.join("bin/kube-apiserver").exists() {
-            conda(&tools, &["kubernetes-server", "kubernetes-client", "etcd"].map(String::from))?;
+        if !tools.join("bin/bwrap").exists() {
+            let packages = ["kubernetes-server", "kubernetes-client", "etcd", "bubblewrap"];
+            conda(&tools, &packages.map(String::from))?;
         }
         let data = env::temp_dir().join(format!("baton-kubernetes-{}", std::process::id()));
         fs::create_dir(&data)?;
@@ -68,7 +69,7 @@ impl ControlPlane {
         }
         let options = [
             format!("--kubeconfig={}", k.data.join("kubeconfig").display()),
-            "--controllers=statefulset,disruption,serviceaccount".into(),
+            "--controllers=statefulset,disruption,pvc-protection,serviceaccount".into(),
             "--leader-elect=false".into(),
             "--secure-port=0".into(),
         ];
@@ -88,8 +89,13 @@ impl ControlPlane {
     }
 
     /// Starts a script that uses kubectl.
-    pub fn script(&self, path: &str) -> Result<Server> {
-        Ok(Server(self.command(path).spawn().with_context(|| format!("cannot start {path}"))?))
+    pub fn script(&self, path: &str, args: &[&str]) -> Result<Server> {
+        Ok(Server(
+            self.command(path)
+                .args(args)
+                .spawn()
+                .with_context(|| format!("cannot start {path}"))?,
+        ))
     }
 
     fn command(&self, program: &str) -> Command {

@@ -20,10 +20,10 @@ pub fn run() -> Result<()> {
     python(Command::new("python3").arg(format!("{FOLDER}/drill.py")))
 }
 
-/// `cargo xtask soak memory`
-pub fn exhaust() -> Result<()> {
+/// Runs another script of the folder.
+pub fn script(name: &str) -> Result<()> {
     cargo("build -p baton-server")?;
-    python(Command::new("python3").arg(format!("{FOLDER}/exhaust.py")))
+    python(Command::new("python3").arg(format!("{FOLDER}/{name}.py")))
 }
 
 fn python(command: &mut Command) -> Result<()> {
