@@ -50,6 +50,7 @@ mod tests {
     #[test]
     fn the_newest_records_of_each_member_are_shown_as_plain_text() {
         let record = |member: &str, n: u64| HistoryRecord {
+            incomplete: false,
             revision: n,
             at_ms: n * 1_000,
             kind: "given_up".into(),

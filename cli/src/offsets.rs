@@ -18,6 +18,8 @@ use std::collections::BTreeMap;
 /// A node's limits for one commit. The second leaves room for the rest of the body.
 const COMMIT_OFFSETS_MAX: usize = 10_000;
 const COMMIT_BYTES_MAX: usize = (1 << 20) - 1_024;
+/// A commit that even a busy node answers within the usual time limit.
+const BATCH: usize = 1_000;
 
 #[derive(clap::Subcommand, Debug)]
 pub enum Command {
@@ -234,23 +236,26 @@ fn reset_key(api: &Api, group: &str, key: String, to: i64, yes: bool) -> Result<
     commit(api, group, vec![offset]).map_err(|e| suggest_suspension(api, group, Some(&key), e))
 }
 
-/// Commits in as few requests as a node's limits allow.
+/// Commits in one request if a node's limits allow it, and otherwise in batches.
 fn commit(api: &Api, group: &str, offsets: Vec<CommitOffset>) -> Result<Exit, Failure> {
     let sizes = offsets.iter().flat_map(serde_json::to_vec).map(|json| json.len() + 1);
-    let per_request = (COMMIT_BYTES_MAX / sizes.max().unwrap_or(1)).clamp(1, COMMIT_OFFSETS_MAX);
+    let fits = offsets.len() <= COMMIT_OFFSETS_MAX && sizes.sum::<usize>() <= COMMIT_BYTES_MAX;
     let mut response = CommitResponse { results: Vec::new() };
-    for chunk in offsets.chunks(per_request) {
+    for chunk in offsets.chunks(if fits { COMMIT_OFFSETS_MAX } else { BATCH }) {
         let request = CommitRequest { offsets: chunk.to_vec(), ..CommitRequest::default() };
-        let reply =
-            api.call(Method::PUT, &path(group, None), Some(&request)).map_err(|mut e| {
-                let set = response.results.iter().filter(|r| r.code.is_none()).count();
-                if set > 0 {
-                    let all = offsets.len();
-                    e.message +=
-                        &format!("\n{set} of {all} offsets are set. Run the command again.");
-                }
-                e
-            })?;
+        let reply = if offsets.len() > BATCH {
+            api.call_slowly(Method::PUT, &path(group, None), &request)
+        } else {
+            api.call(Method::PUT, &path(group, None), Some(&request))
+        };
+        let reply = reply.map_err(|mut e| {
+            let set = response.results.iter().filter(|r| r.code.is_none()).count();
+            if set > 0 {
+                let all = offsets.len();
+                e.message += &format!("\n{set} of {all} offsets are set. Run the command again.");
+            }
+            e
+        })?;
         response.results.extend(parse::<CommitResponse>(&reply)?.results);
     }
     let refused: Vec<String> = response
