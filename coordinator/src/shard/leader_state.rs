@@ -91,8 +91,9 @@ pub(super) struct LeaderState {
     pub(super) job_requests: BTreeMap<u64, Ticket>,
     /// The number of the last job.
     pub(super) runs: u64,
-    /// Groups that replay changed since the last poll, with the members named by the batch.
-    pub(super) changed: Vec<(GroupId, BTreeSet<MemberId>)>,
+    /// Groups that replay changed since the last poll, with the members named by the batch, and
+    /// whether their sessions restart.
+    pub(super) changed: Vec<(GroupId, BTreeSet<MemberId>, bool)>,
     /// Timers that an applied entry starts, each with the time of its decision.
     pub(super) armed: Vec<(ArmedTimer, Millis)>,
     /// Groups whose batch in flight was not applied, until the next poll.

@@ -256,10 +256,10 @@ impl Shard {
         let Some(l) = &mut self.leader_state else { return };
         restart_armed_timers(l, now);
         classic::restart_rejected(l, &mut self.out, &self.state, &self.limits, now);
-        for (id, members) in std::mem::take(&mut l.changed) {
+        for (id, members, restarts_sessions) in std::mem::take(&mut l.changed) {
             let group = self.state.groups.get(&id).map(|g| &**g);
             l.group_mut(&id).burst.poll(now.mono_ms);
-            follow_group(l, &id, group, &members, now);
+            follow_group(l, &id, group, &members, restarts_sessions, now);
             if let Some(g) = group
                 && std::mem::take(&mut l.group_mut(&id).has_pending_metadata)
             {

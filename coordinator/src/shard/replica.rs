@@ -5,7 +5,7 @@ use super::{
     fields::{EntryId, Shard},
     leader_state::InFlight,
     long_polls::respond_or_wait,
-    timer_updates::members_of,
+    timer_updates::{members_of, only_takes},
 };
 use crate::{
     command::*,
@@ -84,7 +84,7 @@ impl Shard {
             } else {
                 members_of(&b.records)
             };
-            l.changed.push((b.group.clone(), members));
+            l.changed.push((b.group.clone(), members, !only_takes(&b.records)));
         }
     }
 

@@ -6,7 +6,8 @@
 //! | classic, in a consumer group | by `Effect::RenewSession` | `ExpireSession` |
 //! | of a classic group | by `Transition::restart_session` | `ExpireClassicSession` |
 //!
-//! A batch that names a member restarts its session too (`follow_group` in `timer_updates`).
+//! A batch that names a member restarts its session too, unless it only takes partitions
+//! (`follow_group` in `timer_updates`).
 
 use super::{actions::Now, fields::Shard, leader_state::LeaderState};
 use crate::{

@@ -13,7 +13,7 @@ use crate::{
     decide::{self, offload::JobKind},
     records::{ClassicRecord, *},
     timer::Timer,
-    types::{config::Limits, ids::*, state::*, topics::Metadata},
+    types::{config::Limits, history_kind::HistoryKind, ids::*, state::*, topics::Metadata},
 };
 use std::collections::BTreeSet;
 
@@ -197,6 +197,7 @@ pub(super) fn follow_group(
     id: &GroupId,
     group: Option<&Group>,
     members: &BTreeSet<MemberId>,
+    restarts_sessions: bool,
     now: Now,
 ) {
     let Some(g) = group else {
@@ -210,7 +211,7 @@ pub(super) fn follow_group(
                 // A new member, or one that has just sent a heartbeat. Any other member learns of
                 // the change within its session, so a full session is safe for it too.
                 let at = now.mono_ms + member.session_enforced_ms;
-                if l.timers.deadline(id, &session).is_none_or(|old| old < at) {
+                if l.timers.deadline(id, &session).is_none_or(|old| restarts_sessions && old < at) {
                     l.timers.arm(id, session, at);
                 }
                 arm_member(l, id, m, member, now);
@@ -229,6 +230,17 @@ pub(super) fn follow_group(
     for (timer, hold_ms) in hold_timers(g) {
         l.timers.arm_if_absent(id, timer, now.mono_ms + hold_ms);
     }
+}
+
+/// Whether the batch only takes partitions from members that did not confirm their revocation. It
+/// extends no lease, and those members may be dead.
+pub(super) fn only_takes(records: &[Record]) -> bool {
+    records.chunks(3).all(|step| match step {
+        [Record::MemberUpdated { .. }, Record::Reconciled(_), Record::History(h)] => {
+            h.kind == HistoryKind::Taken
+        }
+        _ => false,
+    })
 }
 
 /// The members whose timers may change with this batch.

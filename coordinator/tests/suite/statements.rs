@@ -333,3 +333,14 @@ fn invalid_statements_are_refused_with_the_name_of_the_field() {
         assert_eq!(invalid_field(w.heartbeat(h)).as_deref(), Some(field));
     }
 }
+
+#[test]
+fn taking_a_partition_from_a_dead_member_does_not_restart_its_session() {
+    let (mut w, [a]) = members(["a"], 2);
+    w.heartbeat(Heartbeat { leaving_ms: Some(10_000), ..states(&a) }).expect("accepted");
+    w.advance(SESSION_MS - 1);
+    assert!(w.history.values().any(|r| r.kind.as_str() == "taken"));
+    assert_eq!(w.group().owners.len(), 2);
+    w.advance(100);
+    assert!(w.group().owners.is_empty());
+}
