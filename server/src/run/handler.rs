@@ -74,13 +74,20 @@ impl Handler {
             }
             let outcome = self.run_keeper(&mut grant).await;
             match outcome.map_err(|e| format!("cannot start the command: {e}"))? {
-                Outcome::Stopped if grant.is_wanted() => tracing::warn!(
+                Outcome::Stopped | Outcome::Killed if grant.is_wanted() => tracing::warn!(
                     "stopped the command for {}, because the lease was about to expire",
                     grant.guard
                 ),
                 Outcome::Stopped => {}
+                Outcome::Killed => tracing::warn!(
+                    "killed the command for {}, because it did not exit in time after SIGTERM",
+                    grant.guard
+                ),
                 Outcome::Exited { code, reason } if self.is_singleton => {
-                    tracing::info!("{reason}");
+                    match code {
+                        0 => tracing::info!("{reason}"),
+                        _ => tracing::warn!("{reason}"),
+                    }
                     self.stop(code);
                 }
                 Outcome::Exited { reason, .. } => return Err(reason.into()),

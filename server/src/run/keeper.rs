@@ -67,6 +67,8 @@ impl Deadlines {
 pub(super) enum Outcome {
     /// The keeper stopped the command, or had no time left to start it.
     Stopped,
+    /// As `Stopped`, but processes were still running when their time after SIGTERM ended.
+    Killed,
     /// The command exited by itself or could not be executed. The code is what a shell reports.
     Exited { code: u8, reason: String },
     /// The keeper itself failed.
@@ -169,8 +171,10 @@ impl Keeper<'_> {
             }
             let kill_at = self.deadlines.lease.saturating_sub(KILL_MARGIN);
             let next = stop_by.unwrap_or(self.deadlines.terminate).min(kill_at);
-            if !has_children || now >= next {
+            if !has_children {
                 break;
+            } else if now >= next {
+                return Outcome::Killed;
             }
             self.signals.wait(Some(self.socket.as_raw_fd()), next - now);
         }

@@ -188,6 +188,7 @@ fn children_of_a_shell_get_the_stop_timeout_unless_ctrl_c_is_repeated() {
         }
         worker.signal(signal);
         assert_eq!(worker.wait().code(), Some(code));
+        assert_eq!(fs::read_to_string(&log).unwrap().contains("did not exit in time"), code == 0);
         assert!(!is_alive(pid) && (signal == SIGINT || began.elapsed().as_secs() >= seconds));
     }
 }
