@@ -12,7 +12,7 @@ use axum::extract::State;
 use baton_api_types::{HistoryQuery, HistoryRecord, HistoryResponse, Moved};
 use baton_coordinator::{
     command::{Command, Response},
-    types::{config::Limits, ids::GroupId},
+    types::{config::Limits, history::READ_MAX, ids::GroupId},
 };
 
 pub async fn get<B: Backend>(
@@ -23,15 +23,15 @@ pub async fn get<B: Backend>(
     let partition = q.partition.as_deref().map(topic_and_number).transpose()?;
     let since = q.since.unwrap_or(0);
     let id = GroupId::from(group.as_str());
-    let Response::History(records) =
-        request_group(&node, group, Command::History { since }, None).await?
-    else {
+    let command = Command::History { since, key: q.key.as_deref().map(Into::into) };
+    let Response::History(records) = request_group(&node, group, command, None).await? else {
         return Err(ApiError::unexpected_response());
     };
     // `next` is based on the unfiltered records. Otherwise a client with a filter would get the
     // same records again.
     let next = records.last().map_or(since, |r| r.revision.saturating_add(1));
-    let truncated = records.len() >= Limits::default().history_max;
+    let truncated = records.len() >= Limits::default().history_max
+        || records.iter().map(|r| r.count_listed()).sum::<usize>() >= READ_MAX;
     let mut records: Vec<HistoryRecord> = records.into_iter().map(convert::history).collect();
     if let Some((topic, number)) = partition {
         keep_partition(&mut records, None, |m| m.topic == topic && m.partition == number);

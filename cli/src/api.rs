@@ -260,6 +260,11 @@ impl Api {
         parse(&self.call(Method::GET, path, None::<&()>)?)
     }
 
+    /// As [`get`](Self::get), with time for a large response.
+    pub fn get_slowly<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
+        parse(&self.run(self.http.call_slowly(Method::GET, path, Vec::new()))?)
+    }
+
     /// The items of all pages of a list. `query` is empty or ends with `&`.
     pub fn get_all<T: DeserializeOwned>(&self, path: &str, query: &str) -> Result<Vec<T>, Failure> {
         let (mut items, mut page) = (Vec::new(), String::new());

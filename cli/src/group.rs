@@ -216,7 +216,7 @@ fn describe(api: &Api, group: &str) -> Result<Exit, Failure> {
     if let Some(text) = lag.as_ref().map(lag::describe).or(stored) {
         print(&format!("\n{text}"));
     }
-    let HistoryResponse { records, .. } = api.get(&path(group, "/history"))?;
+    let HistoryResponse { records, .. } = api.get_slowly(&path(group, "/history"))?;
     let notes = [
         why::explain(&g),
         stalls::explain(&g),
@@ -344,11 +344,12 @@ fn history(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
     let path = path(group, &format!("/history?since=0{}", focus.query()));
     let key = focus.key.as_deref();
     if api.json {
-        return api.print_json(&path);
+        print_json(&api.get_slowly::<serde_json::Value>(&path)?);
+        return Ok(Exit::Success);
     }
-    let found: HistoryResponse = api.get(&path)?;
+    let found: HistoryResponse = api.get_slowly(&path)?;
     if found.truncated {
-        print_note("the history is incomplete: older changes are no longer kept");
+        print_note("the history is incomplete: older changes are beyond its limit");
     }
     if let Some(key) = key.filter(|_| found.records.is_empty()) {
         print_note(&printable(&format!("the history of {group} does not mention the key {key}")));
@@ -369,7 +370,7 @@ fn history_line(r: &HistoryRecord, key: Option<&str>) -> String {
             Some(printable(&format!(" (owner: from {from} to {to})")))
         }
         None if r.incomplete => Some(" (incomplete: some owners are unknown)".into()),
-        None => (!r.moved.is_empty())
+        None => (key.is_none() && !r.moved.is_empty())
             .then(|| format!(" ({}{})", count(r.moved.len(), noun), names.unwrap_or_default())),
     };
     // The causes of cold moves and of single moves by load name their partitions.
@@ -392,13 +393,13 @@ fn history_line(r: &HistoryRecord, key: Option<&str>) -> String {
 }
 
 fn past(api: &Api, group: &str, period_ms: u64, focus: &Focus) -> Result<Exit, Failure> {
-    let found: HistoryResponse = api.get(&path(group, "/history"))?;
+    let found: HistoryResponse = api.get_slowly(&path(group, "/history"))?;
     let from_ms = now_ms().saturating_sub(period_ms);
     let mut all = rebalances::of(&found.records);
     let subject = focus.partition_name().or(focus.member.as_ref());
     if subject.is_some() {
         let own: HistoryResponse =
-            api.get(&path(group, &format!("/history?since=0{}", focus.query())))?;
+            api.get_slowly(&path(group, &format!("/history?since=0{}", focus.query())))?;
         // A record belongs to the last rebalance that began before it.
         let position =
             |r: &HistoryRecord| all.partition_point(|b| b.at_ms <= r.at_ms).checked_sub(1);

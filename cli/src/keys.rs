@@ -238,7 +238,7 @@ fn wait_until_free(api: &Api, group: &str, name: &str) -> Result<(), Failure> {
 
 /// A key also becomes free when the lease of a hung or frozen owner expires.
 fn warn_if_unconfirmed(api: &Api, group: &str) -> Result<(), Failure> {
-    let history: HistoryResponse = api.get(&path(group, "/history"))?;
+    let history: HistoryResponse = api.get_slowly(&path(group, "/history"))?;
     let mut since = history.records.iter().rev().take_while(|r| r.kind != "keys_suspended");
     let kinds = ["taken", "fenced", "expired", "takeover", "removed"];
     if let Some(record) = since.find(|r| kinds.contains(&r.kind.as_str())) {

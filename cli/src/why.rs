@@ -44,7 +44,7 @@ pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
     let defect = verdict.problem.filter(|_| outside.of_group.is_empty());
     let reasons = explain(&g).or(defect).into_iter().chain(verdict.unowned);
     let reason = outside.add_to(&g, reasons.reduce(|a, b| format!("{a}\n{b}")));
-    let history: HistoryResponse = api.get(&path(group, "/history"))?;
+    let history: HistoryResponse = api.get_slowly(&path(group, "/history"))?;
     let records = focus.select(&history.records);
     let (given_up, incidents) =
         (given_up::recent(&records, &g), warm::incidents(&records, now_ms()));

@@ -253,11 +253,12 @@ impl<'a> Draft<'a> {
         let moves = if is_cause { std::mem::take(&mut self.moves) } else { Moves::default() };
         let (member, mut parts) = (h.member.clone(), moves.listed.chunks(MOVED_MAX));
         h.moved = parts.next().unwrap_or_default().to_vec();
+        let rest: Vec<_> =
+            parts.map(|part| (format!("{} (continued)", h.cause), part.to_vec())).collect();
         self.add_record(Record::History(Box::new(h)));
-        let rest = parts.map(|part| ("the previous change continues".into(), part.to_vec()));
         let listed = moves.listed.len();
         let gap = (listed < moves.count).then(|| (partly_listed(moves.count, listed), Vec::new()));
-        for (cause, moved) in rest.chain(gap) {
+        for (cause, moved) in rest.into_iter().chain(gap) {
             let (kind, member) = (HistoryKind::Moved, member.clone());
             let h = HistoryRecord { kind, cause, member, moved, ..self.history_record() };
             self.add_record(Record::History(Box::new(h)));

@@ -100,7 +100,7 @@ const MODULES: &[(&str, &[&str], Layers)] = &[
         &["requests"],
         &[&["forward"], &["leader"], &["aborted_polls", "gateway_calls", "routing"]],
     ),
-    ("node", &["health"], &[&["clocks", "quorum", "upgrade"], &["status"]]),
+    ("node", &["health"], &[&["clocks", "principals", "quorum", "upgrade"], &["status"]]),
     ("node", &["cluster"], CLUSTER_LAYERS),
     ("node", &["reads"], &[&["groups", "keys"], &["events", "lag", "routes", "stopped"]]),
     ("clients/rust", &[], CLIENT_LAYERS),

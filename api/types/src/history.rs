@@ -28,7 +28,7 @@ pub struct HistoryResponse {
     pub records: Vec<HistoryRecord>,
     /// Value of `since` to continue after this response.
     pub next: u64,
-    /// True if the history has reached its limit, so that changes before the first one are unknown.
+    /// True if older changes may be missing, because of a limit: 1,000 records or 100,000 moves.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub truncated: bool,
     /// Periods in which the group had no quorum and could not change: the last 20 since the

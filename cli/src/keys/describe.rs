@@ -41,7 +41,7 @@ pub fn run(api: &Api, group: &str, name: &str) -> Result<Exit, Failure> {
     let g: GroupView = api.get(&path(group, ""))?;
     let is_this = |key: &Option<String>| key.as_deref() == Some(name);
     let mut history: HistoryResponse =
-        api.get(&path(group, &format!("/history?key={}", escape(name))))?;
+        api.get_slowly(&path(group, &format!("/history?key={}", escape(name))))?;
     for change in &mut history.records {
         change.moved.retain(|m| is_this(&m.key));
         change.planned.retain(|m| is_this(&m.key));

@@ -73,7 +73,12 @@ pub enum Command {
     /// A request of the classic protocol.
     Classic(ClassicCommand),
     /// Returns the history records from number `since` on.
-    History { since: u64 },
+    History {
+        since: u64,
+        /// Records that do not name this key may come without their lists.
+        #[serde(default, with = "since_v0_4", skip_serializing_if = "Option::is_none")]
+        key: Option<KeyName>,
+    },
     /// Starts a rebalance now, without waiting for the assignment interval.
     Rebalance,
     /// Returns what would move if the group changed. Changes nothing.

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 /// The maximum number of moves that one history record lists.
 pub const MOVED_MAX: usize = 1_000;
+/// A read of the history leaves out older records once it lists this many moves and keys.
+pub const READ_MAX: usize = 100_000;
 
 /// One change of a group.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq)]
@@ -57,6 +59,16 @@ pub fn partly_listed(count: usize, listed: usize) -> String {
 }
 
 impl HistoryRecord {
+    /// The number of moves and keys in the record.
+    pub fn count_listed(&self) -> usize {
+        self.moved.len() + self.planned.len() + self.keys.len()
+    }
+
+    pub fn names_key(&self, key: &KeyName) -> bool {
+        let mut moves = self.moved.iter().chain(&self.planned);
+        self.keys.contains(key) || moves.any(|m| m.key.as_ref() == Some(key))
+    }
+
     /// Whether partitions may have moved that no record lists. The members of a classic group
     /// assign partitions among themselves.
     pub fn is_incomplete(&self) -> bool {

@@ -8,7 +8,11 @@
 use baton_coordinator::{
     command::HistoryRecord,
     replay::HistoryChange,
-    types::{encoding::FeatureLevel, ids::GroupId},
+    types::{
+        encoding::FeatureLevel,
+        history::READ_MAX,
+        ids::{GroupId, KeyName},
+    },
 };
 use baton_raft::{Changes, CheckpointReader};
 use std::{
@@ -19,7 +23,7 @@ use std::{
 };
 
 /// Records by group and number. None: the record was deleted.
-type Layer = BTreeMap<(GroupId, u64), Option<HistoryRecord>>;
+type Layer = BTreeMap<(GroupId, u64), Option<Arc<HistoryRecord>>>;
 
 #[derive(Default)]
 pub struct History {
@@ -35,7 +39,7 @@ impl History {
         for change in changes {
             match change {
                 HistoryChange::Added { group, number, record } => {
-                    self.newest.insert((group, number), Some(record));
+                    self.newest.insert((group, number), Some(record.into()));
                 }
                 HistoryChange::Dropped { group, first, next } => {
                     self.newest.extend((first..next).map(|n| ((group.clone(), n), None)));
@@ -85,6 +89,7 @@ impl History {
             group: group.clone(),
             numbers: first..next,
             found,
+            key: None,
             stored: self.stored.clone(),
         }
     }
@@ -114,7 +119,7 @@ impl FrozenLayer {
             });
         }
         for ((group, number), record) in &*self.layer {
-            let value = record.as_ref().map(|r| self.level.encode_body(r));
+            let value = record.as_deref().map(|r| self.level.encode_body(r));
             changes.insert(record_key(key_kind(self.level), group, *number), value);
         }
         changes.into_iter().collect()
@@ -125,7 +130,8 @@ impl FrozenLayer {
 pub struct HistoryRead {
     group: GroupId,
     numbers: Range<u64>,
-    found: BTreeMap<u64, Option<HistoryRecord>>,
+    found: BTreeMap<u64, Option<Arc<HistoryRecord>>>,
+    key: Option<KeyName>,
     stored: Option<CheckpointReader>,
 }
 
@@ -135,28 +141,49 @@ impl HistoryRead {
         self.numbers.clone().any(|number| !self.found.contains_key(&number))
     }
 
-    /// Returns the records with a revision of at least `since`. Reads the disk if it has to.
+    /// Empties the lists of records that do not name the key, so that the read reaches further.
+    pub fn for_key(self, key: Option<KeyName>) -> Self {
+        Self { key, ..self }
+    }
+
+    /// Returns the newest records with a revision of at least `since`, up to [`READ_MAX`], in
+    /// order. Reads the disk if it has to.
     pub fn read(mut self, since: u64) -> io::Result<Vec<HistoryRecord>> {
+        let (mut records, mut listed) = (Vec::new(), 0);
+        for number in self.numbers.clone().rev() {
+            let record = match self.found.remove(&number) {
+                Some(record) => record.map(Arc::unwrap_or_clone),
+                None => self.read_stored(number)?,
+            };
+            let Some(mut record) = record else { continue };
+            if record.revision < since || listed >= READ_MAX {
+                break;
+            }
+            if self.key.as_ref().is_some_and(|key| !record.names_key(key)) {
+                (record.moved, record.planned, record.keys) = Default::default();
+            }
+            listed += record.count_listed();
+            records.push(record);
+        }
+        records.reverse();
+        Ok(records)
+    }
+
+    fn read_stored(&self, number: u64) -> io::Result<Option<HistoryRecord>> {
+        let (Some(stored), mut record) = (&self.stored, None) else { return Ok(None) };
         // Level 1 first: a record that is written again in the meantime is then found twice instead
         // of not at all.
         for (kind, level) in [(LEVEL_1, FeatureLevel::OLDEST), (RECORD, FeatureLevel::NEWEST)] {
-            let Some(stored) = self.stored.as_ref().filter(|_| self.needs_disk()) else { break };
-            let first = record_key(kind, &self.group, self.numbers.start);
-            let is_single = self.numbers.end == self.numbers.start + 1;
-            let prefix = if is_single { first.clone() } else { group_prefix(kind, &self.group) };
-            stored.visit(&prefix, &first, &mut |key, value| {
-                let number = key.last_chunk::<8>().map_or(u64::MAX, |n| u64::from_be_bytes(*n));
-                if self.numbers.contains(&number) && !self.found.contains_key(&number) {
-                    let record = level.decode_body(value).map_err(|e| {
-                        let error = format!("cannot read history record {number}: {e}");
-                        io::Error::new(io::ErrorKind::InvalidData, error)
-                    })?;
-                    self.found.insert(number, Some(record));
-                }
+            let key = record_key(kind, &self.group, number);
+            stored.visit(&key, &key, &mut |_, value| {
+                record = Some(level.decode_body(value).map_err(|e| {
+                    let error = format!("cannot read history record {number}: {e}");
+                    io::Error::new(io::ErrorKind::InvalidData, error)
+                })?);
                 Ok(())
             })?;
         }
-        Ok(self.found.into_values().flatten().filter(|r| r.revision >= since).collect())
+        Ok(record)
     }
 }
 
@@ -168,12 +195,31 @@ fn key_kind(level: FeatureLevel) -> &'static [u8] {
     if level == FeatureLevel::OLDEST { LEVEL_1 } else { RECORD }
 }
 
-fn group_prefix(kind: &[u8], group: &GroupId) -> Vec<u8> {
+fn record_key(kind: &[u8], group: &GroupId, number: u64) -> Vec<u8> {
     let name = group.as_str().as_bytes();
     // The length separates the group from groups whose names start with its name.
-    [kind, &(name.len() as u16).to_be_bytes(), name].concat()
+    [kind, &(name.len() as u16).to_be_bytes(), name, &number.to_be_bytes()].concat()
 }
 
-fn record_key(kind: &[u8], group: &GroupId, number: u64) -> Vec<u8> {
-    [&group_prefix(kind, group)[..], &number.to_be_bytes()].concat()
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_is_limited_to_the_newest_lists_that_it_needs() {
+        let (mut history, group) = (History::default(), GroupId::from("g"));
+        let added = |number: u64| {
+            let keys = vec![number.to_string().into(); READ_MAX / 100];
+            let record = HistoryRecord { revision: number, keys, ..HistoryRecord::default() };
+            HistoryChange::Added { group: group.clone(), number, record }
+        };
+        history.apply_changes((0..150).map(added).collect());
+        let read =
+            |since, key| history.begin_read(&group, 0, 150).for_key(key).read(since).unwrap();
+        assert!(read(0, None).iter().map(|r| r.revision).eq(50..150));
+        assert!(read(148, None).iter().map(|r| r.revision).eq(148..150));
+        let of_key = read(0, Some("3".into()));
+        assert!(of_key.iter().filter(|r| !r.keys.is_empty()).map(|r| r.revision).eq([3]));
+        assert_eq!(of_key.len(), 150);
+    }
 }

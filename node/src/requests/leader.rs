@@ -18,7 +18,7 @@ use baton_coordinator::{
     command::{Command, GroupError, Request, Response},
     shard::shard_of,
     types::{
-        ids::{GroupId, MemberId, Millis, Term},
+        ids::{GroupId, KeyName, MemberId, Millis, Term},
         topics::{MetaCommand, MetaError},
     },
 };
@@ -135,8 +135,8 @@ impl Inner {
         let Some(queue) = lock(&self.shards[usize::from(shard)].requests).clone() else {
             return Outcome::NotExecuted("this node is starting".into()).into();
         };
-        let history = match request.command {
-            Command::History { since } => Some((request.group.clone(), since)),
+        let history = match &request.command {
+            Command::History { since, key } => Some((request.group.clone(), *since, key.clone())),
             _ => None,
         };
         let member = request.command.heartbeat_member().cloned();
@@ -158,9 +158,10 @@ impl Inner {
             Err(_) => Outcome::unknown(self.describe_timeout(shard)).into(),
         };
         if let Outcome::Done(Ok(Response::HistoryAt { first, next })) = decided.outcome
-            && let Some((group, since)) = history
+            && let Some((group, since, key)) = history
         {
-            decided.outcome = Box::pin(self.read_history(shard, group, first, next, since)).await;
+            decided.outcome =
+                Box::pin(self.read_history(shard, group, first, next, since, key)).await;
         }
         decided
     }
@@ -180,9 +181,10 @@ impl Inner {
         first: u64,
         next: u64,
         since: u64,
+        key: Option<KeyName>,
     ) -> Outcome {
         let history = &self.shards[usize::from(shard)].history;
-        let read = lock(history).begin_read(&group, first, next);
+        let read = lock(history).begin_read(&group, first, next).for_key(key);
         match baton_raft::blocking(move || read.read(since)).await.and_then(|records| records) {
             Ok(records) => Outcome::Done(Ok(Response::History(records))),
             Err(e) => Outcome::unknown(format!("cannot read the history of the group: {e}")),

@@ -32,7 +32,7 @@ async fn records(reader: &mut EventReader, count: usize) -> Vec<HistoryRecord> {
 }
 
 async fn history(node: &Node) -> Vec<HistoryRecord> {
-    match ask_until_available(node, "g", Command::History { since: 0 }).await {
+    match ask_until_available(node, "g", Command::History { since: 0, key: None }).await {
         Response::History(records) => records,
         other => panic!("unexpected response: {other:?}"),
     }

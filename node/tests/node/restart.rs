@@ -30,7 +30,7 @@ async fn start<D: Disk + Clone + Sync>(
 }
 
 async fn history(node: &Node, group: &str) -> Vec<HistoryRecord> {
-    match ask_until_available(node, group, Command::History { since: 0 }).await {
+    match ask_until_available(node, group, Command::History { since: 0, key: None }).await {
         Response::History(records) => records,
         other => panic!("unexpected response: {other:?}"),
     }
