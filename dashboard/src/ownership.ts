@@ -1,7 +1,7 @@
 // Who owned each partition over time, computed from the history of a group.
 import { idOf } from './format.ts';
 import { buildPreparations, type Preparation } from './preparations.ts';
-import { Replay, mayOmitMoves, type Segment } from './replay.ts';
+import { NAMED_MAX, Replay, mayOmitMoves, type Segment } from './replay.ts';
 import type { GroupView, HistoryRecord, MemberView, OwnerView, TopicPartitions } from './types.ts';
 
 export interface Lane extends TopicPartitions {
@@ -118,11 +118,15 @@ function addCurrentState(replay: Replay, { view, owners, records, sessionMs, rea
 /** Joins the records that one large change was split into. */
 export function joinRecords(records: HistoryRecord[]): HistoryRecord[] {
   const joined: HistoryRecord[] = [];
-  for (const r of records) {
+  for (const [i, r] of records.entries()) {
     const last = joined.at(-1);
-    const fields = ['revision', 'kind', 'member_id', 'cause', 'incomplete'] as const;
-    if (last && r.moved.length > 0 && fields.every((f) => last[f] === r[f]))
-      last.moved.push(...r.moved);
+    const continues =
+      r.kind === 'moved' &&
+      !r.incomplete &&
+      r.revision === last?.revision &&
+      r.member_id === last.member_id &&
+      records[i - 1]!.moved.length === NAMED_MAX;
+    if (continues) last.moved.push(...r.moved);
     else joined.push({ ...r, moved: [...r.moved] });
   }
   return joined;

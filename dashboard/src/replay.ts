@@ -58,6 +58,12 @@ export class Track {
     if (!continues) this.segments.push({ from, to: Infinity, kind, member });
   }
 
+  /** Makes the time since the last known owner unknown. */
+  forgetGap() {
+    const [first] = this.segments.splice(this.segments.findLastIndex((s) => s.member) + 1);
+    if (first) this.change(first.from, 'unknown');
+  }
+
   setOwner(at: number, member: string | null) {
     this.change(at, member ? 'owned' : 'unowned', member);
   }
@@ -172,7 +178,7 @@ export class Replay {
       const isFree = track.last?.kind === 'unowned' || track.last?.kind === 'suspended';
       if (r.kind === 'keys') {
         // The record does not say whether the key existed until now.
-        if (isFree) track.change(0, 'unknown');
+        track.forgetGap();
       } else if (named.has(track)) {
         if (isFree && r.kind === 'keys_resumed') track.change(0, 'suspended');
         track.isSuspended = r.kind === 'keys_suspended';

@@ -106,9 +106,8 @@ async function loadDetail(group: string, before = detail.value): Promise<void> {
     get<GroupView>(groupPath(group)),
     get<HistoryResponse>(groupPath(group, `/history?since=${since}`)),
   ]);
-  // Records were dropped since the last read, or the group was created again.
-  if (before && ((history.truncated && history.records.length > 0) || history.next < since))
-    return loadDetail(group, null);
+  // Records were dropped since the last read.
+  if (before && history.truncated) return loadDetail(group, null);
   const changed = !before || history.records.length > 0 || view.state !== before.view.state;
   // Every change of an owner has a record, so that the owners are read only after a new one.
   const [owners, config] = await Promise.all([

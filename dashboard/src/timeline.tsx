@@ -112,7 +112,7 @@ class Painter {
       ctx.fillRect(x, AXIS - 4, 1, height);
       ctx.fillStyle = this.colour('dim');
       const text = shortTime(at);
-      if (x + ctx.measureText(text).width < f.width - 28) ctx.fillText(text, x + 3, 13);
+      if (x + ctx.measureText(text).width < f.width - 36) ctx.fillText(text, x + 3, 13);
     }
     ctx.textAlign = 'right';
     ctx.fillStyle = this.colour('dim');

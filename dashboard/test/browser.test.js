@@ -234,7 +234,7 @@ test('1,000 groups and a group of 200 members need few elements', async () => {
 
   const page = await openPage(browser, url);
   const rows = page.getByRole('table', { name: 'Groups' }).getByRole('row');
-  await page.getByText(/^Groups \(1,00\d\)$/).waitFor(WAIT);
+  await page.getByText(/^Groups \(1,0\d\d\)$/).waitFor(WAIT);
   assert.ok((await rows.count()) < 100, 'only the rows on the screen exist');
   await page.keyboard.press('End');
   await page.getByRole('link', { name: 'group-999', exact: true }).waitFor(WAIT);

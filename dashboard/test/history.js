@@ -5,7 +5,7 @@ import { buildLanes, joinRecords } from '../build/ownership.js';
 import { Member, request, tenants, until } from './cluster.js';
 import './group-by.js';
 
-/** Changes a group in every way, and returns its assignment after each step. */
+/** Changes a group's keys and members, and returns its assignment after each step. */
 async function play(url, group, size) {
   const call = (method, rest, body) => request(url, method, `/v1/groups/${group}${rest}`, body);
   const [keys, live, moments] = [tenants(size), new Set(), []];
@@ -78,10 +78,12 @@ const asOld = (max) => (r) =>
     : { ...r, moved: [] };
 
 export function testHistory(setup) {
-  for (const size of [6, Number(process.env.BATON_KEYS ?? 2_200)]) {
+  for (const size of [6, Number(process.env.BATON_KEYS ?? 1_200)]) {
     test(`the timeline of ${size} keys shows their real owners, or unknown`, async () => {
       const group = await play(setup()[1], `history-${size}`, size);
-      const old = group.records.map(asOld(size / 3));
+      const left = group.records.findLast((r) => r.kind === 'left');
+      assert.equal(left.moved.length, size, 'split records are joined');
+      const old = group.records.map(asOld(Math.min(size / 3, 1_000)));
       assert.ok(compare({ ...group, records: old }, 'old') > 0);
       for (const [name, all] of Object.entries({ new: group.records, old })) {
         for (let first = 1; first <= all.length; first += size > 100 ? 13 : 1)

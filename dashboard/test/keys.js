@@ -79,8 +79,11 @@ async function useTeamTokens(browser, t) {
     'lee --role read --groups shop-',
   ].map(
     (line) =>
-      JSON.parse(execFileSync(node[0], [...`token create ${line} -o json --file`.split(' '), file]))
-        .token,
+      JSON.parse(
+        execFileSync(node[0], [...`token create ${line} -o json --file`.split(' '), file], {
+          stdio: 'pipe',
+        }),
+      ).token,
   );
   const page = await openPage(browser, url, { ignoreHTTPSErrors: true });
   const send = async (token, method, path, data) =>

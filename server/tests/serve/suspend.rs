@@ -54,12 +54,6 @@ fn a_suspended_key_is_rewound_in_a_running_group_and_survives_a_restore() {
     assert_eq!((&key["offset"], &key["suspended"]["reason"]), (&json!(4712), &json!("broken")));
     assert!(!baton(&http, "keys describe g acm").0, "a prefix is not a key");
 
-    fs::write(old.path("export"), "\"acme\"\r\nbolt\r\n").unwrap();
-    let (done, printed) = baton(&http, "keys set g export --force");
-    assert!(!done && printed.contains("--format csv"), "{printed}");
-    assert!(run(&http, "keys set g export --format csv").contains("no change"));
-    assert!(run(&http, "keys set g export --format lines --dry-run").contains("would remove 1"));
-
     // The restored cluster waits for the longest session in the backup.
     let revision = &last["assignment_revision"];
     let query = format!("incarnation={incarnation}&assignment_revision={revision}");
@@ -76,4 +70,21 @@ fn a_suspended_key_is_rewound_in_a_running_group_and_survives_a_restore() {
     assert_eq!(run(&http, "keys list g --suspended -o json"), suspended);
     assert_eq!(run(&http, "keys resume g acme"), "resumed 1 key: acme\n");
     assert_eq!(run(&http, "keys list g --suspended"), "g has no suspended keys\n");
+}
+
+#[test]
+fn a_quoted_name_replaces_a_key_only_with_format_lines() {
+    let dir = Dir::new("key-list");
+    let (_node, http) = Node::single(&dir);
+    let baton = |line: &str| dir.run(&Vec::from_iter(line.split(' ')), &[("BATON_SERVERS", &http)]);
+    assert!(baton("keys add g acme bolt").0);
+    fs::write(dir.path("export"), "\"acme\"\r\nbolt\r\n").unwrap();
+    for (option, succeeds, text) in [
+        ("--force", false, "--format csv"),
+        ("--format csv", true, "no change"),
+        ("--format lines", true, "removed 1 key: acme"),
+    ] {
+        let (done, printed) = baton(&format!("keys set g export {option}"));
+        assert!(done == succeeds && printed.contains(text), "{option}: {printed}");
+    }
 }
