@@ -141,9 +141,7 @@ impl Description<'_> {
                 None if r.incomplete && r.keys.is_empty() => " (effect on this key unknown)".into(),
                 None => String::new(),
             };
-            // The cause of such a record can refer to one that does not concern this key.
-            let cause = if r.kind == "moved" && !r.moved.is_empty() { "moved" } else { &r.cause };
-            format!("  {}  {cause}{owner}", time(r.at_ms))
+            format!("  {}  {}{owner}", time(r.at_ms), r.cause)
         }));
         lines
     }
