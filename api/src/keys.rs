@@ -205,8 +205,8 @@ fn describe_for_audit(v: &core::KeysChangeView, restores: bool) -> Option<String
 }
 
 fn removed_key(v: core::RemovedKeyView) -> RemovedKey {
-    let core::RemovedKeyView { key, weight, offset, removed_at_ms } = v;
-    RemovedKey { key: key.into(), weight, offset, removed_at_ms }
+    let core::RemovedKeyView { key, weight, offset, is_suspended, removed_at_ms } = v;
+    RemovedKey { key: key.into(), weight, offset, suspended: is_suspended, removed_at_ms }
 }
 
 fn key_view(v: core::KeyView) -> KeyDetails {

@@ -10,6 +10,7 @@ use crate::{
 };
 use baton_api_types::{
     GroupLagSummary, GroupView, MemberView, PartitionStatus, TopicRequest, TopicStatus, TopicView,
+    Whoami,
 };
 use baton_client::http::{Method, escape};
 use serde_json::{Value, json};
@@ -137,6 +138,9 @@ fn describe(api: &Api, topic: &str) -> Result<Exit, Failure> {
     };
     let rows: Vec<Vec<String>> = t.groups.iter().map(group).collect();
     match rows.is_empty() {
+        true if api.get::<Whoami>("/v1/whoami").is_ok_and(|who| !who.groups.is_empty()) => {
+            print("\nnone of this token's groups uses it")
+        }
         true => print("\nno group uses it"),
         false => print(&format!("\n{}", table(&["GROUP", "MEMBERS", "LAG", "PROBLEM"], &rows))),
     }

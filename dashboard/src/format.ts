@@ -2,7 +2,9 @@
 import type { TopicPartitions } from './types.ts';
 
 const number = new Intl.NumberFormat('en');
-export const formatNumber = (n: number) => number.format(n);
+/** JavaScript rounds offsets above 2^53. */
+export const formatNumber = (n: number) =>
+  (n > Number.MAX_SAFE_INTEGER ? 'about ' : '') + number.format(n);
 
 /** `1 member`, `2 members`. */
 export const count = (n: number, noun: string) => `${formatNumber(n)} ${noun}${n === 1 ? '' : 's'}`;

@@ -49,7 +49,7 @@ codes! {
         "Send a valid API token as authorization: Bearer TOKEN, or use a client certificate."
     FORBIDDEN 403 false
         "Permission denied"
-        "Use the API token of a principal that has the role named in the detail."
+        "Use the API token of a principal that has the required role and groups."
     FOREIGN_ORIGIN 403 false
         "Cross-origin changes are not allowed"
         "Open the dashboard at a node's address. Behind a proxy, use HTTPS or have the proxy \

@@ -153,6 +153,8 @@ pub struct RemovedKey {
     pub weight: u32,
     /// The last committed offset; null if there was none.
     pub offset: Option<i64>,
+    /// True if the key was suspended.
+    pub suspended: bool,
     /// Time of the removal, as Unix time in milliseconds.
     pub removed_at_ms: u64,
 }

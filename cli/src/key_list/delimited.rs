@@ -48,13 +48,28 @@ pub fn read(text: &str, column: Option<&str>, list: &mut KeyList) -> Result<(), 
         }
         first.add_to(list, &first, position)?;
     }
+    let mut has_warned = false;
     rows.try_for_each(|row| {
         let row = row?;
+        if !has_warned && may_hide_rows(&row, separator) {
+            has_warned = true;
+            list.warnings.push(format!(
+                "line {}: a quoted value spans lines that look like rows, and they are not read as \
+                 keys; check for a stray quote",
+                row.line
+            ));
+        }
         if name.is_some() && row.cells.len() > 1 && row.cells == first.cells {
             return Err(format!("line {}: the header is repeated; delete this line", row.line));
         }
         row.add_to(list, &first, position)
     })
+}
+
+/// Two stray quotes turn the rows between them into one valid value.
+fn may_hide_rows(row: &Row, separator: u8) -> bool {
+    let mut lines = row.cells.iter().flat_map(|cell| cell.lines().skip(1));
+    lines.any(|line| line.bytes().filter(|b| *b == separator).count() + 1 >= row.cells.len())
 }
 
 /// The rows that are not blank, in a text that ends with a line end.

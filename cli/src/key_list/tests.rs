@@ -157,3 +157,10 @@ fn no_key_is_replaced_by_its_quoted_or_padded_form() {
         }
     }
 }
+
+#[test]
+fn rows_between_stray_quotes_cause_a_warning() {
+    let warnings = |text: &str| read(text.as_bytes(), "Name").unwrap().warnings.concat();
+    assert!(warnings("Name,N\na,\"5 inch\nb,y\nc,6\"\nd,z").starts_with("line 2: a quoted"));
+    assert_eq!(warnings("Name,N\na,\"two\nlines\"\nd,z"), "");
+}

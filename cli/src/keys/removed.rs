@@ -31,7 +31,8 @@ pub fn list(api: &Api, group: &str, prefix: Option<&str>) -> Result<Exit, Failur
 pub fn describe(all: &RemovedKeys) -> String {
     let describe = |k: &RemovedKey| {
         let offset = k.offset.map_or("no offset".into(), |offset| format!("offset {offset}"));
-        format!("{} ({offset}, weight {})", printable(&k.key), k.weight)
+        let suspended = if k.suspended { ", suspended" } else { "" };
+        format!("{} ({offset}, weight {}{suspended})", printable(&k.key), k.weight)
     };
     let mut shown: Vec<String> = all.keys.iter().take(SHOWN_MAX).map(describe).collect();
     let more = (all.count as usize).saturating_sub(shown.len());

@@ -99,6 +99,7 @@ pub struct RemovedKeyView {
     pub key: KeyName,
     pub weight: u32,
     pub offset: Option<i64>,
+    pub is_suspended: bool,
     pub removed_at_ms: u64,
 }
 

@@ -126,7 +126,9 @@ fn difference(
         let kept = g.and_then(|g| Some(removed_keys::view(g, name, g.removed_keys.get(name)?)));
         let restored_weight = kept.as_ref().filter(|_| c.restores).map(|key| key.weight);
         let weight = weight.or(known.map(|(_, key)| key.weight)).or(restored_weight).unwrap_or(1);
-        let is_lost = |k: &RemovedKeyView| known.is_none() && (k.offset.is_some() || k.weight != 1);
+        let is_lost = |k: &RemovedKeyView| {
+            k.is_suspended || known.is_none() && (k.offset.is_some() || k.weight != 1)
+        };
         if let Some(key) = kept.filter(|key| c.restores || is_lost(key)) {
             record.restores = c.restores;
             view.returned_count += 1;

@@ -43,6 +43,7 @@ pub fn view(g: &Group, name: &KeyName, key: &RemovedKey) -> RemovedKeyView {
         key: name.clone(),
         weight: key.weight,
         offset: key.offset.as_ref().or_else(of_owner).map(|o| o.offset),
+        is_suspended: key.suspension.is_some(),
         removed_at_ms: key.at.wall_ms,
     }
 }
