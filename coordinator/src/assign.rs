@@ -269,6 +269,11 @@ fn balance(
         }
         let together = assignor.keeps_numbers_together();
         inputs.passed_over = doubts::correct(g, input, checkup, together, &mut target);
+        if inputs.unplaced > 0 && !inputs.passed_over.is_empty() {
+            let all = id_mapping::named(input, &owners).into_values().flatten();
+            let placed = maximum::use_room(input, &mut target, all.collect());
+            inputs.unplaced = inputs.unplaced.saturating_sub(placed);
+        }
         let stated = short.iter().flatten().filter_map(|id| g.members.get(id)?.statements());
         inputs.uneven_until_ms =
             stated.filter_map(|s| s.given_up.values().map(|x| x.until_ms).max()).min();

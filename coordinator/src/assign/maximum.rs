@@ -29,6 +29,24 @@ pub(super) fn correct(input: &AssignmentInput, target: &mut Assignment) -> Optio
     Some(unplaced)
 }
 
+/// Places those of `all` that the target lacks, after a later correction has made room. Returns how
+/// many it has placed.
+pub(super) fn use_room(
+    input: &AssignmentInput,
+    target: &mut Assignment,
+    all: BTreeSet<Partition>,
+) -> u64 {
+    let placed: BTreeSet<&Partition> = target.values().flatten().collect();
+    let left: Vec<Partition> = all.into_iter().filter(|p| !placed.contains(p)).collect();
+    let mut count = 0;
+    for of_topic in left.chunk_by(|a, b| a.topic == b.topic) {
+        let slots = slots(input, target, &of_topic[0].topic, of_topic.len());
+        count += slots.values().sum::<usize>() as u64;
+        fill(target, slots, of_topic.to_vec(), &Holders::new());
+    }
+    count
+}
+
 /// Takes the excess from each member: first what nobody had, last what it had itself.
 fn trim(
     input: &AssignmentInput,

@@ -51,3 +51,37 @@ fn every_assignor_respects_random_maximums() {
         }
     }
 }
+
+/// A member that is passed over after a failure has room for what fits nowhere else.
+#[test]
+fn no_partition_stays_unowned_while_a_subscriber_has_room() {
+    for seed in 0..30 {
+        let mut r = Rng(seed);
+        let mut w = ShardHarness::new(&[("t", r.range(1, 3) as i32), ("u", 4), ("v", 4)]);
+        w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
+        let mut all = [("a", "t", r.range(1, 4)), ("b", "t", r.range(1, 2)), ("c", "v", 99)]
+            .map(|(id, topic, max)| (HttpMember::new(id, &[topic, "u"]), max as u32));
+        for round in 0..12 {
+            for (m, max) in all.iter_mut().take(round + 1) {
+                let mut h = if m.epoch == 0 { m.join_request() } else { m.heartbeat_request() };
+                (h.obeys_taken, h.profile.max_partitions) = (true, (m.epoch == 0).then_some(*max));
+                h.give_up
+                    .extend(m.owned.last().filter(|_| r.pct(20)).map(|p| (p.clone(), "x".into())));
+                m.apply(&w.heartbeat(h).unwrap());
+                w.advance(200);
+            }
+            let g = w.group();
+            let placed =
+                g.target.values().flat_map(|own| own.iter()).filter(|p| p.topic.as_str() == "t");
+            let is_full = |(m, max): &(HttpMember, u32)| {
+                g.target.get(&m.id).is_some_and(|own| own.len() == *max as usize)
+            };
+            let is_complete = placed.count() == g.topics[&"t".into()].partitions as usize;
+            assert!(
+                round == 0 || is_complete || all[..2].iter().all(is_full),
+                "{seed}: {:?}",
+                g.target
+            );
+        }
+    }
+}
