@@ -3,9 +3,7 @@
 use baton_node::Usage;
 use std::{
     cell::Cell,
-    ffi::CString,
     fs,
-    os::unix::ffi::OsStrExt,
     path::Path,
     time::{Duration, Instant},
 };
@@ -72,12 +70,7 @@ pub fn resident_memory() -> Option<u64> {
 
 /// The usage of the file system that contains `path`. As in `df`, reserved blocks do not count.
 pub fn disk_usage(path: &Path) -> Option<Usage> {
-    let path = CString::new(path.as_os_str().as_bytes()).ok()?;
-    // SAFETY: zeros are valid for the struct, and the call only reads the path and fills the struct.
-    let stat = unsafe {
-        let mut stat: libc::statvfs = std::mem::zeroed();
-        (libc::statvfs(path.as_ptr(), &mut stat) == 0).then_some(stat)?
-    };
+    let stat = rustix::fs::statvfs(path).ok()?;
     let used_bytes = (stat.f_blocks - stat.f_bfree) * stat.f_frsize;
     Some(Usage { used_bytes, total_bytes: used_bytes + stat.f_bavail * stat.f_frsize })
 }
