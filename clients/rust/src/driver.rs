@@ -161,8 +161,8 @@ impl MemberDriver {
     /// listener has ended.
     async fn run_until_departure(&mut self) -> Result<Departure, EndReason> {
         let mut in_flight: Option<(HeartbeatTicket, InFlight)> = None;
-        // A replaced long poll stays open until the coordinator has accepted a later heartbeat. A
-        // closed connection would look like a crash.
+        // A replaced long poll stays open until it is answered. It can reach the leader after the
+        // heartbeat that replaces it, and a closed connection would then look like a crash.
         let mut replaced = None;
         let mut departure: Option<Departure> = None;
         loop {
@@ -213,7 +213,6 @@ impl MemberDriver {
                 _ = response(&mut replaced) => replaced = None,
                 (ticket, outcome) = response(&mut in_flight) => {
                     in_flight = None;
-                    replaced.take_if(|_| matches!(outcome, HeartbeatOutcome::Accepted(_)));
                     self.handle_response(ticket, outcome);
                 }
                 () = self.context.table.loaded(), if self.stalls.due.is_none() => {

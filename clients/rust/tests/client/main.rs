@@ -4,6 +4,7 @@
 mod common;
 
 mod listener_failures;
+mod long_polls;
 mod member;
 mod proxies;
 mod vectors;

@@ -91,7 +91,7 @@ pub struct Request {
     pub body: Vec<u8>,
 }
 impl Request {
-    fn json(&self) -> Value {
+    pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or(Value::Null)
     }
 }
@@ -133,7 +133,7 @@ async fn connection(mut stream: TcpStream, number: usize, script: Arc<RawScript>
     }
 }
 
-async fn read_request(
+pub async fn read_request(
     stream: &mut TcpStream,
     connection: usize,
     buffer: &mut Vec<u8>,
