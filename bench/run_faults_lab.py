@@ -40,7 +40,7 @@ class Lab(ExitStack):
     def __init__(self, nodes: int = 1) -> None:
         super().__init__()
         self.folder = Path(self.enter_context(TemporaryDirectory(prefix="baton-run-")))
-        compiler = ["cc", "-xc", "-", "-o", self.folder / "tick"]
+        compiler = ["cc", "-xc", "-", "-o", str(self.folder / "tick")]
         subprocess.run(compiler, input=TICK, text=True, check=True)
         self.server = self.enter_context(Server(self.folder, nodes))
         self.numbers = itertools.count()
@@ -64,7 +64,7 @@ class Lab(ExitStack):
                 *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
             ]
         )
-        health = [directory / "etcdctl", "--endpoints", client, "endpoint", "health"]
+        health = [str(directory / "etcdctl"), "--endpoints", client, "endpoint", "health"]
         wait_until(lambda: subprocess.run(health, capture_output=True).returncode == 0)
         return client.removeprefix("http://")
 
@@ -110,7 +110,7 @@ class Link(Listener):
 
     def __init__(self, target: str) -> None:
         self.target, self.is_cut = ("127.0.0.1", int(target.rpartition(":")[2])), False
-        super().__init__(Relay)
+        super().__init__(Relay)  # type: ignore[no-untyped-call]
 
 
 class Relay(socketserver.BaseRequestHandler):
