@@ -89,6 +89,7 @@ function handler(member, label, sink) {
     // The count is stale until the answer to the registration replaces it.
     let [count, isRegistered, committed, used] = [prepared, false, 0, time()];
     let commitAt = performance.now() + Number(o['commit-every-ms']);
+    let failedCheck = false;
     log('grant', used, label, guard, token);
     try {
       do {
@@ -111,9 +112,12 @@ function handler(member, label, sink) {
       } while (await sleep(Number(o['turn-ms']), guard.signal));
     } catch (error) {
       if (!(error instanceof Lost)) throw error;
+      // After a freeze, the check fails before the lease thread reports the loss.
+      failedCheck = true;
     } finally {
       // After a loss, others may have the partition for some time already.
-      const isLost = member().endOf(guard) < 0 || guard.signal.reason instanceof Lost;
+      const isLost =
+        failedCheck || member().endOf(guard) < 0 || guard.signal.reason instanceof Lost;
       if (isLost) log('fenced', time(), label, 'lost');
       log('stop', isLost ? used : time(), label, guard, token);
     }
