@@ -22,7 +22,7 @@ const ITEMS_MAX: usize = 2;
 const VARIABLE: &[(&str, &str)] = &[
     ("applied last_log as_of_index meta_revision", "12"),
     ("assignment_revision token", "1800000000000001"),
-    ("at_ms committed_at_ms joined_at_ms", "1800000000000"),
+    ("at_ms committed_at_ms joined_at_ms removed_at_ms", "1800000000000"),
     ("clock_offset_ms took_ms", "0"),
     ("cluster_id", r#""3ed5ac055684bb9dbbfaa492561f43f7""#),
     ("disk memory", r#"{"total_bytes": 8589934592, "used_bytes": 104857600}"#),
