@@ -172,8 +172,9 @@ fn a_key_whose_command_exits_is_failing_and_can_be_suspended() {
 #[test]
 fn children_of_a_shell_get_the_stop_timeout_unless_ctrl_c_is_repeated() {
     let cluster = Cluster::start();
-    let script = r#"sh -c 'trap "echo stopping $$" TERM; echo started job $$
-                           for i in $(seq 200); do sleep 1 & wait; done'; true"#;
+    // `seq` runs first, because SIGTERM would kill it and leave the loop empty.
+    let script = r#"sh -c 'all=$(seq 200); trap "echo stopping $$" TERM; echo started job $$
+                           for i in $all; do sleep 1 & wait; done'; true"#;
     for (signal, seconds, code) in [(SIGTERM, 1, 0), (SIGHUP, 1, 0), (SIGINT, 600, 130)] {
         let options = format!("--singleton job --stop-timeout {seconds}s");
         // The tests may run under `nohup`.
