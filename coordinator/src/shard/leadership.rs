@@ -232,7 +232,7 @@ impl Shard {
         if let Some(due) = l.timers.next()
             && now.mono_ms > due + LATE_MS
         {
-            l.timers.postpone(now.mono_ms - due);
+            l.postpone_timers(now.mono_ms - due);
             // The earliest deadline is now. The driver reads waiting requests before the next call.
             return;
         }

@@ -206,3 +206,19 @@ fn lapse_during_a_join_keeps_the_join_phase_and_the_session() {
     w.advance(60_000);
     assert!(state(&w).members.is_empty(), "its session expired");
 }
+
+#[test]
+fn lapse_after_a_late_driver_keeps_the_timers_of_the_entry_in_flight() {
+    let (mut w, mut a) = (harness(), ClassicClient::new("a"));
+    w.start_join(&mut a);
+    w.auto_commit = false;
+    w.advance(3_000);
+    assert_eq!(state(&w).phase, ClassicPhase::Preparing, "the generation is in flight");
+    w.now.mono_ms += 20_000;
+    w.shard.handle_timeout(w.now);
+    w.shard.lead(1, 1, w.now);
+    w.commit();
+    w.run();
+    let sync = w.shard.due_timers(u64::MAX).into_iter().find(|(_, _, t)| *t == Timer::EndSyncPhase);
+    assert_eq!(sync.map(|(at, _, _)| at - w.now.mono_ms), Some(30_000));
+}
