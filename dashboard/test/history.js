@@ -9,12 +9,20 @@ import './group-by.js';
 async function play(url, group, size) {
   const call = (method, rest, body) => request(url, method, `/v1/groups/${group}${rest}`, body);
   const [keys, live, moments] = [tenants(size), new Set(), []];
+  // One read returns at most 100,000 moves, so this follows the history as an open page does.
+  const records = [];
+  let since = 0;
+  const follow = async () => {
+    const history = await call('GET', `/history?since=${since}`);
+    records.push(...history.records);
+    since = history.next;
+    return since;
+  };
   const note = async () => {
-    const revision = async (since) => (await call('GET', `/history?since=${since}`)).next;
-    const next = await revision(moments.at(-1)?.next ?? 0);
+    const next = await follow();
     if (next === moments.at(-1)?.next) return;
     const { partitions } = await call('GET', '/assignment');
-    if (next === (await revision(next))) moments.push({ next, partitions });
+    if (next === (await follow())) moments.push({ next, partitions });
   };
   const settle = async () => {
     await note();
@@ -43,7 +51,7 @@ async function play(url, group, size) {
   await leave(ann).then(settle);
   await leave(successor).then(settle);
   await join('ann');
-  const { records } = await call('GET', '/history');
+  await follow();
   const { partitions: owners } = await call('GET', '/assignment');
   // Revisions serve as the clock, because several can share a millisecond.
   const timed = joinRecords(records).map((r) => ({ ...r, at_ms: r.revision }));
