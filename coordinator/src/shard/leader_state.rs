@@ -168,13 +168,17 @@ impl LeaderState {
     pub(super) fn queue_timer(&mut self, group: &GroupId, timer: Timer, now: Now) {
         self.enqueue_internal(group, CommandSource::Timer(timer), now);
     }
-    /// Moves all timers by `ms`. The entry in flight recognizes its timers by their deadlines, so
-    /// its copies move too.
+    /// Moves all timers by `ms`. An entry that is in flight or has just been applied recognizes its
+    /// timers by their deadlines, so its copies move too.
     pub(super) fn postpone_timers(&mut self, ms: Millis) {
         self.timers.postpone(ms);
         if let Some(f) = &mut self.in_flight {
             f.decided_at += ms;
             f.armed.iter_mut().for_each(|timer| timer.at += ms);
+        }
+        for (timer, decided_at) in &mut self.armed {
+            timer.at += ms;
+            *decided_at += ms;
         }
     }
     /// Restarts the timers that belong to the entry in flight: its members and phases are not part

@@ -207,18 +207,42 @@ fn lapse_during_a_join_keeps_the_join_phase_and_the_session() {
     assert!(state(&w).members.is_empty(), "its session expired");
 }
 
-#[test]
-fn lapse_after_a_late_driver_keeps_the_timers_of_the_entry_in_flight() {
+/// The driver has been paused for 20 s while a new generation was in flight.
+fn paused_during_a_generation() -> ShardHarness {
     let (mut w, mut a) = (harness(), ClassicClient::new("a"));
     w.start_join(&mut a);
     w.auto_commit = false;
     w.advance(3_000);
     assert_eq!(state(&w).phase, ClassicPhase::Preparing, "the generation is in flight");
     w.now.mono_ms += 20_000;
+    w
+}
+
+fn time_left_to_sync(w: &ShardHarness) -> Option<u64> {
+    let sync = w.shard.due_timers(u64::MAX).into_iter().find(|(_, _, t)| *t == Timer::EndSyncPhase);
+    sync.map(|(at, _, _)| at - w.now.mono_ms)
+}
+
+#[test]
+fn lapse_after_a_late_driver_keeps_the_timers_of_the_entry_in_flight() {
+    let mut w = paused_during_a_generation();
     w.shard.handle_timeout(w.now);
     w.shard.lead(1, 1, w.now);
     w.commit();
     w.run();
-    let sync = w.shard.due_timers(u64::MAX).into_iter().find(|(_, _, t)| *t == Timer::EndSyncPhase);
-    assert_eq!(sync.map(|(at, _, _)| at - w.now.mono_ms), Some(30_000));
+    assert_eq!(time_left_to_sync(&w), Some(30_000));
+}
+
+#[test]
+fn late_driver_restarts_the_timers_of_an_applied_entry() {
+    for lapses in [false, true] {
+        let mut w = paused_during_a_generation();
+        w.commit();
+        w.shard.handle_timeout(w.now);
+        if lapses {
+            w.shard.lead(1, 1, w.now);
+        }
+        w.run();
+        assert_eq!(time_left_to_sync(&w), Some(30_000), "lapses: {lapses}");
+    }
 }
