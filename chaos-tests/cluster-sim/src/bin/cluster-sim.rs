@@ -40,6 +40,10 @@ usage: cluster-sim COMMAND
   soak --hours H [--state FILE] [--first SEED] [--jobs N] [--bug N]
                                   run for a long time and reduce what fails";
 
+    /// The search for a seeded bug gives up after this many seeds. Some bugs show in only one seed
+    /// in a hundred, and any change to the code's timing changes which seeds those are.
+    const BUG_SEEDS: u64 = 1_000;
+
     pub fn main() -> Result<()> {
         // A run catches panics and reports them as broken invariants.
         std::panic::set_hook(Box::new(|_| {}));
@@ -59,7 +63,7 @@ usage: cluster-sim COMMAND
                 let seed = args.get(1).and_then(|s| s.parse().ok()).context(USAGE)?;
                 replay(seed, bug, value("--html"))
             }
-            Some("bugs") => bugs(value("--seeds").map_or(Ok(150), |b| b.parse())?, jobs),
+            Some("bugs") => bugs(value("--seeds").map_or(Ok(BUG_SEEDS), |b| b.parse())?, jobs),
             Some("soak") => soak::soak(
                 value("--hours").context(USAGE)?.parse()?,
                 &value("--state").unwrap_or("target/sim-soak.json".into()),
