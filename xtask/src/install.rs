@@ -212,8 +212,11 @@ fn debian<'a>(network: &'a Network, target: &Target) -> Result<Installed<'a>> {
     fs::copy(file(&format!("baton_{VERSION}_{}.deb", target.debian))?, root.join("baton.deb"))?;
     run(Command::new("chroot").arg(&root).args(["dpkg", "--install", "/baton.deb"]))?;
     unit::check(&root)?;
-    // The next node begins without data.
-    fs::remove_dir_all(root.join("var/lib/baton"))?;
+    // The next node begins without data. There is none if the unit was skipped.
+    let data = root.join("var/lib/baton");
+    if data.exists() {
+        fs::remove_dir_all(data)?;
+    }
     as_service(network, root)
 }
 
