@@ -29,9 +29,11 @@ mod heartbeat;
 mod incoming;
 mod parts;
 mod receive;
+pub mod wire;
 
 use parts::{Content, MAX_WHOLE, Pace};
 pub use receive::{handle, refuse};
+use wire::AppendResponse;
 
 const APPEND: u8 = 0;
 const VOTE: u8 = 1;
@@ -156,10 +158,7 @@ impl PeerClient {
     }
 
     /// Sends log entries. Heartbeats do not wait for them, however many there are.
-    async fn send_entries(
-        &mut self,
-        body: Vec<u8>,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, Failure> {
+    async fn send_entries(&mut self, body: Vec<u8>) -> Result<AppendResponse, Failure> {
         if body.len() <= MAX_WHOLE {
             return self.call(APPEND, body, false, APPEND_TIMEOUT).await;
         }
@@ -190,13 +189,15 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         o: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let mut body = encode(&q).map_err(Failure::local)?;
-        if !q.entries.is_empty() {
+        let response = if q.entries.is_empty() {
+            body.extend_from_slice(&self.leader_contact.quorum.statement());
+            self.call(APPEND, body, false, o.hard_ttl()).await?
+        } else {
             // openraft allows one heartbeat interval. Entries wait for the peer's disk, which may
             // take longer, and a retry would only send them again.
-            return Ok(self.send_entries(body).await?);
-        }
-        body.extend_from_slice(&self.leader_contact.quorum.statement());
-        Ok(self.call(APPEND, body, false, o.hard_ttl()).await?)
+            self.send_entries(body).await?
+        };
+        Ok(response.into_openraft())
     }
 
     async fn vote(
@@ -204,7 +205,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         q: VoteRequest<TypeConfig>,
         o: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.rpc(VOTE, &q, o.hard_ttl()).await
+        self.rpc(VOTE, &wire::VoteRequest::from(q), o.hard_ttl()).await
     }
 
     async fn pre_vote(
@@ -212,7 +213,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         q: VoteRequest<TypeConfig>,
         o: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.rpc(PRE_VOTE, &q, o.hard_ttl()).await
+        self.rpc(PRE_VOTE, &wire::VoteRequest::from(q), o.hard_ttl()).await
     }
 
     async fn transfer_leader(

@@ -1,20 +1,22 @@
 //! Pins the bytes of Raft entries, votes, checkpoints, snapshot files and peer messages.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use baton_pinned_formats::{Formats, hex};
 use baton_storage::{Disk, DiskFile, Kv, SimDisk, SimKv};
-use openraft::EntryPayload;
 use openraft::impls::leader_id_std::LeaderId;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteResponse,
 };
 use openraft::vote::RaftLeaderId;
+use openraft::{BasicNode, EntryPayload, Membership};
 
 use crate::checkpoint::{AppliedPosition, GroupCheckpoint, Header};
 use crate::identity::IdentityClaim;
 use crate::log_store::Removal;
+use crate::network::wire::{AppendResponse, VoteRequest};
 use crate::restore_guard::Statement;
 use crate::snapshot::{SnapshotDir, SnapshotFile};
 use crate::types::{Entry, LogId, Payload, SnapshotMeta, TypeConfig, Vote, decode, encode};
@@ -57,16 +59,27 @@ fn raft_types_have_their_pinned_bytes() {
             leader_commit: Some(id)
         }
     );
-    values!(AppendEntriesResponse<TypeConfig>:
-        AppendEntriesResponse::Success,
-        AppendEntriesResponse::PartialSuccess(Some(id)),
-        AppendEntriesResponse::Conflict,
-        AppendEntriesResponse::HigherVote(vote)
+    values!(AppendResponse:
+        AppendResponse::Success,
+        AppendResponse::PartialSuccess(Some(id)),
+        AppendResponse::Conflict,
+        AppendResponse::HigherVote(vote)
     );
-    values!(VoteRequest<TypeConfig>: VoteRequest::new(vote, Some(id)));
+    values!(VoteRequest:
+        VoteRequest { vote, last_log_id: Some(id), leadership_transfer: false },
+        VoteRequest { vote, last_log_id: Some(id), leadership_transfer: true }
+    );
     values!(VoteResponse<TypeConfig>: VoteResponse::new(vote, Some(id), true));
     values!(SnapshotResponse<TypeConfig>: SnapshotResponse::new(vote));
     values!(TransferLeaderRequest<TypeConfig>: TransferLeaderRequest::new(vote, 3, Some(id)));
+    values!(TransferLeaderResponse<TypeConfig>:
+        Ok(()),
+        Err(TransferLeaderError::VoteChanged { expected: vote, actual: Vote::new(3, 2) }),
+        Err(TransferLeaderError::LogNotFlushed { expected: Some(id), actual: None })
+    );
+    let nodes = BTreeMap::from([1, 2, 3].map(|n| (n, BasicNode::new(n))));
+    let joint = Membership::new(vec![[1].into(), [2].into()], nodes).unwrap();
+    values!(Membership<u64, BasicNode>: joint);
     formats.check(concat!(env!("CARGO_MANIFEST_DIR"), "/src/stored_formats.txt"));
 }
 

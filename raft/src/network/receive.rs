@@ -5,11 +5,12 @@ use std::io;
 use std::time::Duration;
 
 use openraft::errors::RaftError;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse};
+use openraft::raft::{AppendEntriesRequest, SnapshotResponse};
 use tokio::time::Instant;
 
 use super::incoming::Incoming;
 use super::parts::Part;
+use super::wire::{AppendResponse, VoteRequest};
 use super::{
     APPEND, MESSAGE_END, MESSAGE_PART, PRE_VOTE, SNAPSHOT, SNAPSHOT_END, SNAPSHOT_PART, TRANSFER,
     UNKNOWN_KIND, VOTE, heartbeat,
@@ -47,14 +48,14 @@ pub async fn handle(
             Err(e) => refuse(e),
         },
         VOTE => {
-            let answer = raft.vote(request!()).await;
+            let answer = raft.vote(VoteRequest::into_openraft(request!())).await;
             #[cfg(madsim)]
             if answer.as_ref().is_ok_and(|a| a.vote_granted) {
                 crate::faults::pass("vote granted", group).await;
             }
             reply(answer)
         }
-        PRE_VOTE => reply(raft.pre_vote(request!()).await),
+        PRE_VOTE => reply(raft.pre_vote(VoteRequest::into_openraft(request!())).await),
         TRANSFER => reply(raft.handle_transfer_leader(request!()).await),
         MESSAGE_PART | SNAPSHOT_PART | SNAPSHOT | SNAPSHOT_END if health.is_full() => {
             refuse(DISK_FULL)
@@ -136,7 +137,8 @@ async fn append(
         health.wait_for_log_space().await;
         (raft.append_entries(request).await, None)
     };
-    if answer.as_ref().is_ok_and(|a| !matches!(a, AppendEntriesResponse::HigherVote(_))) {
+    let answer = answer.map(AppendResponse::from);
+    if answer.as_ref().is_ok_and(|a| !matches!(a, AppendResponse::HigherVote(_))) {
         leader.record_contact(Instant::now());
         if let Some(statement) = quorum {
             leader.quorum.receive(statement);

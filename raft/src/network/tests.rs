@@ -187,7 +187,7 @@ impl Follower {
     }
 }
 
-type Appended = tokio::task::JoinHandle<Result<AppendEntriesResponse<TypeConfig>, String>>;
+type Appended = tokio::task::JoinHandle<Result<AppendResponse, String>>;
 
 fn vote() -> Vote {
     Vote::new_committed(1, LEADER)
@@ -213,7 +213,7 @@ async fn within<T>(what: &str, result: impl Future<Output = T>) -> T {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn heartbeats_do_not_wait_for_the_disk() {
     let follower = Follower::start().await;
-    let success = |reply| assert_eq!(reply, Ok(AppendEntriesResponse::Success));
+    let success = |reply| assert_eq!(reply, Ok(AppendResponse::Success));
     success(within("the first entries", follower.append(0..3, None)).await.unwrap());
     follower.disk.set_closed(true);
     let entries = follower.append(3..6, None);
@@ -221,12 +221,12 @@ async fn heartbeats_do_not_wait_for_the_disk() {
     // These answers would claim that the new entries are durable.
     let mut claims = follower.append(6..6, None);
     while let Ok(reply) = timeout(Duration::from_millis(300), &mut claims).await {
-        assert_eq!(reply.unwrap(), Ok(AppendEntriesResponse::Conflict), "it overtook the entries");
+        assert_eq!(reply.unwrap(), Ok(AppendResponse::Conflict), "it overtook the entries");
         claims = follower.append(6..6, None);
     }
     assert!(!entries.is_finished());
     let conflict = within("a conflict", follower.append(9..9, None)).await.unwrap();
-    assert_eq!(conflict, Ok(AppendEntriesResponse::Conflict));
+    assert_eq!(conflict, Ok(AppendResponse::Conflict));
     follower.disk.set_closed(false);
     success(within("the entries", entries).await.unwrap());
     success(within("the last heartbeat", claims).await.unwrap());
@@ -263,7 +263,7 @@ async fn second_snapshot_waits_for_the_first() {
         within("entries", reply).await.unwrap().unwrap();
     }
     let last = follower.append_as(next, 51..52, Some(51));
-    assert_eq!(within("the last entry", last).await.unwrap(), Ok(AppendEntriesResponse::Success));
+    assert_eq!(within("the last entry", last).await.unwrap(), Ok(AppendResponse::Success));
     assert_eq!(group.status().failed, None);
     follower.node.shutdown().await;
 }
