@@ -11,7 +11,7 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend};
@@ -187,7 +187,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         &mut self,
         q: AppendEntriesRequest<TypeConfig>,
         o: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let mut body = encode(&q).map_err(Failure::local)?;
         let response = if q.entries.is_empty() {
             body.extend_from_slice(&self.leader_contact.quorum.statement());
@@ -197,7 +197,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             // take longer, and a retry would only send them again.
             self.send_entries(body).await?
         };
-        Ok(response.into_openraft())
+        Ok(response.into_openraft(&q).map_err(Failure::local)?)
     }
 
     async fn vote(

@@ -77,7 +77,8 @@ fn openraft_config(c: &RaftConfig) -> Result<Config, RaftStartError> {
         heartbeat_interval: c.heartbeat_ms,
         election_timeout_min: c.election_min_ms,
         election_timeout_max: c.election_max_ms,
-        // A restarted leader has forgotten its promises (`safety.md` 20).
+        // A restarted leader would campaign without a pre-vote, even if its elections are disabled
+        // (`safety.md` 20).
         enable_leader_restore: Some(false),
         enable_pre_vote: Some(true),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(every),

@@ -33,7 +33,7 @@ fn raft_types_have_their_pinned_bytes() {
         Payload,
         LogId,
         Vote,
-        openraft::EntryPayload<Payload, u64, openraft::BasicNode>,
+        EntryPayload<Payload, Membership<u64, BasicNode>>,
         Entry,
         SnapshotMeta,
         Header,

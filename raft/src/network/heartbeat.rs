@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use openraft::errors::RaftError;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 
 use crate::runtime::Rt;
 use crate::types::{LogId, Raft, TypeConfig, Vote};
@@ -20,13 +20,13 @@ const PATIENCE: Duration = Duration::from_millis(10);
 pub async fn answer(
     raft: &Raft,
     request: AppendEntriesRequest<TypeConfig>,
-) -> Result<AppendEntriesResponse<TypeConfig>, RaftError<TypeConfig>> {
+) -> Result<AppendResult<TypeConfig>, RaftError<TypeConfig>> {
     let (vote, previous) = (request.vote, request.prev_log_id);
     let answer = raft.append_entries(request);
     tokio::pin!(answer);
     tokio::select! { biased;
         answer = &mut answer => answer,
-        () = accepted(raft, vote, previous) => Ok(AppendEntriesResponse::Success),
+        () = accepted(raft, vote, previous) => Ok(Ok(previous)),
     }
 }
 

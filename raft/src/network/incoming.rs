@@ -7,7 +7,7 @@ use std::time::Duration;
 use baton_storage::DiskFile;
 use openraft::AsyncRuntime;
 use openraft::errors::Fatal;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, SnapshotResponse};
 use tokio::time::Instant;
 
 use super::parts::{Part, Received};
@@ -258,8 +258,8 @@ async fn install(
     let request =
         AppendEntriesRequest { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last };
     match raft.append_entries(request).await.map_err(io::Error::other)? {
-        AppendEntriesResponse::Success => Ok(SnapshotResponse::new(vote)),
-        AppendEntriesResponse::HigherVote(higher) => Ok(SnapshotResponse::new(higher)),
+        Ok(_) => Ok(SnapshotResponse::new(vote)),
+        Err(AppendError::HigherVote(higher)) => Ok(SnapshotResponse::new(higher)),
         _ => Err(io::Error::other("the log has changed meanwhile")),
     }
 }

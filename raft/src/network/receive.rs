@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use openraft::errors::RaftError;
-use openraft::raft::{AppendEntriesRequest, SnapshotResponse};
+use openraft::raft::{AppendEntriesRequest, SnapshotResponse, VoteResponse};
 use tokio::time::Instant;
 
 use super::incoming::Incoming;
@@ -48,14 +48,17 @@ pub async fn handle(
             Err(e) => refuse(e),
         },
         VOTE => {
-            let answer = raft.vote(VoteRequest::into_openraft(request!())).await;
+            let answer = answer_vote(raft, request!()).await;
             #[cfg(madsim)]
             if answer.as_ref().is_ok_and(|a| a.vote_granted) {
                 crate::faults::pass("vote granted", group).await;
             }
             reply(answer)
         }
-        PRE_VOTE => reply(raft.pre_vote(VoteRequest::into_openraft(request!())).await),
+        PRE_VOTE => {
+            let VoteRequest { vote, last_log_id, .. } = request!();
+            reply(raft.pre_vote(openraft::raft::VoteRequest::new(vote, last_log_id)).await)
+        }
         TRANSFER => reply(raft.handle_transfer_leader(request!()).await),
         MESSAGE_PART | SNAPSHOT_PART | SNAPSHOT | SNAPSHOT_END if health.is_full() => {
             refuse(DISK_FULL)
@@ -87,6 +90,14 @@ pub async fn handle(
         }
         _ => refuse(UNKNOWN_KIND),
     }
+}
+
+async fn answer_vote(
+    raft: &Raft,
+    request: VoteRequest,
+) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
+    let own = raft.with_raft_state(|state| *state.vote_ref()).await?;
+    raft.vote(request.into_openraft(own)).await
 }
 
 /// Waits for the installation of a snapshot, and reports it.

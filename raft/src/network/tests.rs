@@ -21,6 +21,8 @@ use crate::runtime::Executor;
 use crate::snapshot::{SnapshotDir, SnapshotFile};
 use crate::types::{Entry, LogId, Payload, SnapshotMeta};
 
+mod leases;
+
 const GROUP: GroupNo = 1;
 /// The node that leads the group in these tests. Only its messages exist.
 const LEADER: NodeId = 2;
@@ -111,6 +113,10 @@ struct Follower {
 
 impl Follower {
     async fn start() -> Follower {
+        Follower::start_with(RaftConfig::default()).await
+    }
+
+    async fn start_with(config: RaftConfig) -> Follower {
         let (machine, disk) = (GatedMachine::default(), Arc::<Gate>::default());
         let wal = GatedDisk(SimDisk::new(), disk.clone());
         let config = RaftConfig {
@@ -118,7 +124,7 @@ impl Follower {
             listen: "127.0.0.1:0".into(),
             guard_ms: 0,
             checkpoint_ms: 60_000,
-            ..RaftConfig::default()
+            ..config
         };
         let node = RaftNode::start(
             config,
@@ -410,9 +416,30 @@ async fn peers_of_earlier_versions_get_whole_messages() {
             leader_commit: None,
         };
         let appended = within("entries", client.append_entries(entries, option)).await;
-        assert_eq!(appended.unwrap(), AppendEntriesResponse::Success);
+        assert_eq!(appended.unwrap(), Ok(Some(id(6))));
         assert_eq!(took(&kinds), entry_kinds);
         follower.node.shutdown().await;
+    }
+}
+
+#[test]
+fn append_response_refers_to_its_request() {
+    let request = |prev_log_id, entries: std::ops::Range<u64>| AppendEntriesRequest {
+        vote: vote(),
+        prev_log_id,
+        entries: entries.map(|i| Entry { log_id: id(i), payload: EntryPayload::Blank }).collect(),
+        leader_commit: None,
+    };
+    let conflict = openraft::raft::AppendError::Conflict { log_id: id(2), hint: None };
+    for (response, previous, entries, expected) in [
+        (AppendResponse::Success, Some(2), 3..5, Some(Ok(Some(id(4))))),
+        (AppendResponse::Success, Some(2), 3..3, Some(Ok(Some(id(2))))),
+        (AppendResponse::PartialSuccess(Some(id(3))), Some(2), 3..5, Some(Ok(Some(id(3))))),
+        (AppendResponse::PartialSuccess(Some(id(5))), Some(2), 3..5, None),
+        (AppendResponse::Conflict, Some(2), 3..5, Some(Err(conflict))),
+        (AppendResponse::Conflict, None, 0..2, None),
+    ] {
+        assert_eq!(response.into_openraft(&request(previous.map(id), entries)).ok(), expected);
     }
 }
 

@@ -1,7 +1,9 @@
 //! Raft messages whose layout Baton defines itself, because openraft's differs between versions.
 //! `stored_formats.txt` pins their bytes, and those of the messages that use openraft's types.
 
-use openraft::raft::AppendEntriesResponse;
+use std::io;
+
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use serde::{Deserialize, Serialize};
 
 use crate::types::{LogId, TypeConfig, Vote};
@@ -17,15 +19,23 @@ pub struct VoteRequest {
 
 impl From<openraft::raft::VoteRequest<TypeConfig>> for VoteRequest {
     fn from(request: openraft::raft::VoteRequest<TypeConfig>) -> VoteRequest {
-        let openraft::raft::VoteRequest { vote, last_log_id, leadership_transfer } = request;
-        VoteRequest { vote, last_log_id, leadership_transfer }
+        let openraft::raft::VoteRequest { vote, last_log_id, leadership_transfer_from } = request;
+        VoteRequest { vote, last_log_id, leadership_transfer: leadership_transfer_from.is_some() }
     }
 }
 
 impl VoteRequest {
-    pub fn into_openraft(self) -> openraft::raft::VoteRequest<TypeConfig> {
+    /// Converts the request for a voter whose vote is `own`.
+    ///
+    /// A transfer ends only the promise to the leader that asked for it (`safety.md` 20). The
+    /// message does not name that leader, but a term has only one, and its successor campaigns in
+    /// the next term. openraft ignores the transfer if the voter's vote is no longer `own`.
+    pub fn into_openraft(self, own: Vote) -> openraft::raft::VoteRequest<TypeConfig> {
         let VoteRequest { vote, last_log_id, leadership_transfer } = self;
-        openraft::raft::VoteRequest { vote, last_log_id, leadership_transfer }
+        let follows_source =
+            own.committed && vote.leader_id.term.checked_sub(1) == Some(own.leader_id.term);
+        let leadership_transfer_from = (leadership_transfer && follows_source).then_some(own);
+        openraft::raft::VoteRequest { vote, last_log_id, leadership_transfer_from }
     }
 }
 
@@ -41,24 +51,34 @@ pub enum AppendResponse {
     HigherVote(Vote),
 }
 
-impl From<AppendEntriesResponse<TypeConfig>> for AppendResponse {
-    fn from(response: AppendEntriesResponse<TypeConfig>) -> AppendResponse {
-        match response {
-            AppendEntriesResponse::Success => AppendResponse::Success,
-            AppendEntriesResponse::PartialSuccess(last) => AppendResponse::PartialSuccess(last),
-            AppendEntriesResponse::Conflict => AppendResponse::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => AppendResponse::HigherVote(vote),
+impl From<AppendResult<TypeConfig>> for AppendResponse {
+    fn from(result: AppendResult<TypeConfig>) -> AppendResponse {
+        match result {
+            // openraft accepts all entries of a request or none.
+            Ok(_) => AppendResponse::Success,
+            // Without the hint, the leader finds the last common entry by binary search.
+            Err(AppendError::Conflict { log_id: _, hint: _ }) => AppendResponse::Conflict,
+            Err(AppendError::HigherVote(vote)) => AppendResponse::HigherVote(vote),
         }
     }
 }
 
 impl AppendResponse {
-    pub fn into_openraft(self) -> AppendEntriesResponse<TypeConfig> {
-        match self {
-            AppendResponse::Success => AppendEntriesResponse::Success,
-            AppendResponse::PartialSuccess(last) => AppendEntriesResponse::PartialSuccess(last),
-            AppendResponse::Conflict => AppendEntriesResponse::Conflict,
-            AppendResponse::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote),
-        }
+    /// Converts the reply to `request`.
+    pub fn into_openraft(
+        self,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> io::Result<AppendResult<TypeConfig>> {
+        let previous = request.prev_log_id;
+        let last = request.entries.last().map(|entry| entry.log_id).or(previous);
+        let result = match self {
+            AppendResponse::Success => Some(Ok(last)),
+            AppendResponse::PartialSuccess(at) => (previous..=last).contains(&at).then_some(Ok(at)),
+            AppendResponse::Conflict => {
+                previous.map(|log_id| Err(AppendError::Conflict { log_id, hint: None }))
+            }
+            AppendResponse::HigherVote(vote) => Some(Err(AppendError::HigherVote(vote))),
+        };
+        result.ok_or_else(|| io::Error::other("the reply does not match the request"))
     }
 }

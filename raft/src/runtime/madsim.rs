@@ -57,6 +57,12 @@ impl Instant for SimInstant {
     fn now() -> Self {
         Self(i128::from(faults::now_ns()))
     }
+    fn checked_add(&self, d: Duration) -> Option<Self> {
+        self.0.checked_add(d.as_nanos() as i128).map(Self)
+    }
+    fn checked_sub(&self, d: Duration) -> Option<Self> {
+        self.0.checked_sub(d.as_nanos() as i128).map(Self)
+    }
 }
 
 /// Sleep on the host's own clock. It registers its timer once; the simulator's own sleep registers

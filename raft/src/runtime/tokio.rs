@@ -64,13 +64,19 @@ impl Instant for BootInstant {
         assert_eq!(rc, 0, "leases need a clock that counts suspended time");
         BootInstant(Duration::new(t.tv_sec as u64, t.tv_nsec as u32))
     }
+    fn checked_add(&self, d: Duration) -> Option<Self> {
+        self.0.checked_add(d).map(BootInstant)
+    }
+    fn checked_sub(&self, d: Duration) -> Option<Self> {
+        self.0.checked_sub(d).map(BootInstant)
+    }
 }
 
 /// The common tick of the Raft groups on one thread.
 ///
-/// openraft wakes each group five times per heartbeat interval, at its own times. With one tick per
-/// heartbeat, the thread wakes once, and the heartbeats of all groups share a write. Failover does
-/// not wait for a tick, because `election` has its own timer.
+/// openraft gives each group its own heartbeat timer, which waits in `timeout_at`. With a common
+/// tick, the thread wakes once, and the heartbeats of all groups share a write. Failover does not
+/// wait for a tick, because `election` has its own timer.
 #[derive(Clone, Copy)]
 struct Tick {
     period: Duration,
@@ -86,8 +92,8 @@ pub(super) fn share_ticks(heartbeat: Duration) {
 }
 
 impl Tick {
-    /// Postpones `t` to the next tick. openraft's only other deadline, a microsecond for which it
-    /// collects completed writes, stays as it is.
+    /// Postpones `t` to the next tick, unless it is due: openraft collects proposals until such a
+    /// deadline. A group whose heartbeat is due after the tick joins it within five heartbeats.
     fn align(&mut self, t: BootInstant, now: BootInstant) -> BootInstant {
         if t - now <= Duration::from_micros(1) {
             return t;
@@ -123,10 +129,7 @@ impl AsyncRuntime for BootRuntime {
         TokioRuntime::sleep(d)
     }
     fn sleep_until(t: BootInstant) -> Self::Sleep {
-        let (now, mut tick) = (BootInstant::now(), TICK.get());
-        let t = tick.as_mut().map_or(t, |tick| tick.align(t, now));
-        TICK.set(tick);
-        TokioRuntime::sleep(t - now)
+        TokioRuntime::sleep(t - BootInstant::now())
     }
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
         d: Duration,
@@ -138,7 +141,10 @@ impl AsyncRuntime for BootRuntime {
         t: BootInstant,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(t - BootInstant::now(), future)
+        let (now, mut tick) = (BootInstant::now(), TICK.get());
+        let t = tick.as_mut().map_or(t, |tick| tick.align(t, now));
+        TICK.set(tick);
+        TokioRuntime::timeout(t - now, future)
     }
     fn is_panic(e: &Self::JoinError) -> bool {
         e.is_panic()
