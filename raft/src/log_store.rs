@@ -275,15 +275,12 @@ impl RaftLogReader<TypeConfig> for GroupLogStore {
 
     /// Returns the entries for one message to a follower.
     async fn limited_get_log_entries(&mut self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
-        let (mut next, mut bytes) = (from, 0);
+        let mut bytes = 0;
         let cache = self.lock();
         let entries = cache.entries.range(from..to).map(|(_, entry)| entry);
         Ok(entries
             .take_while(|entry| {
-                // openraft may purge while it reads. It then expects no entries, and release builds
-                // of it would replicate a gap.
-                let fits = entry.log_id.index == next && bytes < MESSAGE_BYTES;
-                next += 1;
+                let fits = bytes < MESSAGE_BYTES;
                 bytes += match &entry.payload {
                     EntryPayload::Normal(payload) => payload.0.len(),
                     EntryPayload::Blank | EntryPayload::Membership(_) => 0,

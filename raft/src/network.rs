@@ -25,7 +25,6 @@ use crate::snapshot::SnapshotData;
 use crate::types::{Snapshot, TypeConfig, Vote, decode, encode};
 
 mod copy;
-mod heartbeat;
 mod incoming;
 mod parts;
 mod receive;

@@ -134,7 +134,7 @@ impl GroupHandle {
     }
 
     /// Changes the members, after this leader has committed an entry of its own term (`safety.md`
-    /// 35). openraft does not wait for it. All changes pass here.
+    /// 35). openraft would refuse the change until then. All changes pass here.
     async fn write_members(
         &self,
         change: impl Into<ChangeMembers<NodeId, BasicNode>>,

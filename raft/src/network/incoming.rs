@@ -7,7 +7,7 @@ use std::time::Duration;
 use baton_storage::DiskFile;
 use openraft::AsyncRuntime;
 use openraft::errors::Fatal;
-use openraft::raft::{AppendEntriesRequest, AppendError, SnapshotResponse};
+use openraft::raft::SnapshotResponse;
 use tokio::time::Instant;
 
 use super::parts::{Part, Received};
@@ -46,7 +46,7 @@ struct Transfers {
 #[derive(Clone, Default)]
 pub struct Incoming {
     transfers: Arc<Mutex<Transfers>>,
-    /// Held while a snapshot is installed, see [`install`].
+    /// Held while a snapshot is installed, so that a repeated request is not confirmed too early.
     installing: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -204,7 +204,7 @@ impl Incoming {
         });
         let snapshot = opened.await??;
         lock(&self.transfers).installed = Some(transfer);
-        let installed = install(raft, vote, snapshot).await;
+        let installed = raft.install_full_snapshot(vote, snapshot).await.map_err(io::Error::other);
         if !matches!(&installed, Ok(response) if response.vote == vote) {
             // The next leader may send the same snapshot.
             lock(&self.transfers).installed = None;
@@ -222,44 +222,5 @@ impl Incoming {
             // The next snapshot uses the file.
             _ => Ok(()),
         }
-    }
-
-    /// Installs a snapshot that has arrived in one message.
-    pub async fn install_whole(
-        &self,
-        raft: &Raft,
-        vote: Vote,
-        snapshot: Snapshot,
-    ) -> io::Result<SnapshotResponse<TypeConfig>> {
-        let _installing = self.installing.lock().await;
-        install(raft, vote, snapshot).await
-    }
-}
-
-/// Installs a snapshot. The caller makes sure that openraft gets one at a time, and only one that it
-/// needs: version 0.10.0-alpha.37 panics in two cases.
-///
-/// - A snapshot arrives while an earlier one is installed. The commands that follow the first one
-///   are still queued, and openraft may apply log entries that it has purged for the second one.
-/// - The log already has the last entry of the snapshot, and later ones.
-async fn install(
-    raft: &Raft,
-    vote: Vote,
-    snapshot: Snapshot,
-) -> io::Result<SnapshotResponse<TypeConfig>> {
-    let last = snapshot.meta.last_log_id;
-    let has_last = raft.with_raft_state(move |state| {
-        last.is_some_and(|last| state.log_ids.get(last.index) == Some(last))
-    });
-    if !has_last.await.map_err(io::Error::other)? {
-        return raft.install_full_snapshot(vote, snapshot).await.map_err(io::Error::other);
-    }
-    // The entries of a snapshot are committed, so this node can apply its own.
-    let request =
-        AppendEntriesRequest { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last };
-    match raft.append_entries(request).await.map_err(io::Error::other)? {
-        Ok(_) => Ok(SnapshotResponse::new(vote)),
-        Err(AppendError::HigherVote(higher)) => Ok(SnapshotResponse::new(higher)),
-        _ => Err(io::Error::other("the log has changed meanwhile")),
     }
 }

@@ -1,6 +1,6 @@
 //! Handles the Raft messages of peers.
 
-use std::io;
+use std::fmt::Display;
 #[cfg(madsim)]
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use super::parts::Part;
 use super::wire::{AppendResponse, VoteRequest};
 use super::{
     APPEND, MESSAGE_END, MESSAGE_PART, PRE_VOTE, SNAPSHOT, SNAPSHOT_END, SNAPSHOT_PART, TRANSFER,
-    UNKNOWN_KIND, VOTE, heartbeat,
+    UNKNOWN_KIND, VOTE,
 };
 use crate::api::GroupNo;
 use crate::election::LeaderContact;
@@ -80,8 +80,7 @@ pub async fn handle(
         SNAPSHOT => {
             let (vote, meta, dump): (Vote, SnapshotMeta, Payload) = request!();
             let snapshot = Snapshot { meta, snapshot: SnapshotData::Whole(dump) };
-            let incoming = raft.extension::<Incoming>();
-            installed(raft, group, vote, incoming.install_whole(raft, vote, snapshot)).await
+            installed(raft, group, vote, raft.install_full_snapshot(vote, snapshot)).await
         }
         SNAPSHOT_END => {
             let (vote, transfer): (Vote, u128) = request!();
@@ -101,11 +100,11 @@ async fn answer_vote(
 }
 
 /// Waits for the installation of a snapshot, and reports it.
-async fn installed(
+async fn installed<E: Display>(
     #[cfg_attr(not(madsim), allow(unused_variables))] raft: &Raft,
     group: GroupNo,
     vote: Vote,
-    installation: impl Future<Output = io::Result<SnapshotResponse<TypeConfig>>>,
+    installation: impl Future<Output = Result<SnapshotResponse<TypeConfig>, E>>,
 ) -> Vec<u8> {
     #[cfg(madsim)]
     let heard_at = crate::faults::now_ns();
@@ -138,17 +137,16 @@ async fn append(
     };
     #[cfg(madsim)]
     let term = request.vote.leader_id.term;
-    let (answer, quorum): (Result<_, RaftError<TypeConfig>>, _) = if request.entries.is_empty() {
-        let quorum = bytes_after(&request, body);
-        (heartbeat::answer(raft, request).await, quorum)
+    let quorum = if request.entries.is_empty() {
+        bytes_after(&request, body)
     } else {
         if health.is_full() {
             return refuse(DISK_FULL);
         }
         health.wait_for_log_space().await;
-        (raft.append_entries(request).await, None)
+        None
     };
-    let answer = answer.map(AppendResponse::from);
+    let answer = raft.append_entries(request).await.map(AppendResponse::from);
     if answer.as_ref().is_ok_and(|a| !matches!(a, AppendResponse::HigherVote(_))) {
         leader.record_contact(Instant::now());
         if let Some(statement) = quorum {
@@ -178,11 +176,11 @@ fn report_promise(raft: &Raft, group: GroupNo, term: u64, heard_at: u64) {
 }
 
 /// Encodes a refusal with its reason.
-pub fn refuse(why: impl std::fmt::Display) -> Vec<u8> {
+pub fn refuse(why: impl Display) -> Vec<u8> {
     reply(Err::<(), _>(why))
 }
 
-fn reply<T: serde::Serialize, E: std::fmt::Display>(result: Result<T, E>) -> Vec<u8> {
+fn reply<T: serde::Serialize, E: Display>(result: Result<T, E>) -> Vec<u8> {
     // Encoding these types into memory cannot fail. The peer would refuse an empty reply.
     encode(&result.map_err(|e| e.to_string())).unwrap_or_default()
 }

@@ -239,7 +239,7 @@ async fn heartbeats_do_not_wait_for_the_disk() {
     follower.node.shutdown().await;
 }
 
-/// Otherwise openraft applies entries that it has purged for the second snapshot, and panics.
+/// openraft must not apply entries that it has purged for the second snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn second_snapshot_waits_for_the_first() {
     let follower = Follower::start().await;
@@ -274,15 +274,17 @@ async fn second_snapshot_waits_for_the_first() {
     follower.node.shutdown().await;
 }
 
-/// Otherwise the progress of the log would go back, for which openraft panics in debug builds.
+/// The progress of the log must not go back to the end of the snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshot_of_known_entries_only_commits_them() {
+async fn snapshot_of_known_entries_keeps_the_later_ones() {
     let follower = Follower::start().await;
     within("entries", follower.append(0..20, None)).await.unwrap().unwrap();
     assert_eq!(within("a snapshot", follower.install(vote(), 5)).await.unwrap(), Ok(vote()));
     let group = follower.node.group(GROUP).unwrap();
     eventually_async("the entries are applied", async || group.status().last_applied >= 6).await;
-    assert_eq!(*follower.machine.loaded.lock().unwrap(), None);
+    let reply = within("a heartbeat", follower.append(20..20, Some(19))).await.unwrap();
+    assert_eq!(reply, Ok(AppendResponse::Success));
+    eventually_async("the rest is applied", async || group.status().last_applied == 20).await;
     assert_eq!((group.status().last_log, group.status().failed), (20, None));
     follower.node.shutdown().await;
 }
