@@ -7,7 +7,7 @@ use std::time::Duration;
 use baton_storage::DiskFile;
 use openraft::AsyncRuntime;
 use openraft::errors::Fatal;
-use openraft::raft::SnapshotResponse;
+use openraft::raft::{AppendEntriesRequest, AppendError, SnapshotResponse};
 use tokio::time::Instant;
 
 use super::parts::{Part, Received};
@@ -192,8 +192,7 @@ impl Incoming {
         };
         let Some(arrival) = arrival else {
             // The reply was lost.
-            let vote = raft.with_raft_state(|state| *state.vote_ref()).await;
-            return Ok(SnapshotResponse::new(vote.map_err(io::Error::other)?));
+            return renew_promise(raft, vote).await;
         };
         let opened = blocking(move || {
             lock(&*arrival.file).sync_data()?;
@@ -222,5 +221,17 @@ impl Incoming {
             // The next snapshot uses the file.
             _ => Ok(()),
         }
+    }
+}
+
+/// Treats a snapshot that is already installed as a heartbeat, because the leader counts the reply
+/// towards its lease (`safety.md` 20).
+async fn renew_promise(raft: &Raft, vote: Vote) -> io::Result<SnapshotResponse<TypeConfig>> {
+    let heartbeat =
+        AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+    match raft.append_entries(heartbeat).await.map_err(io::Error::other)? {
+        Ok(_) => Ok(SnapshotResponse::new(vote)),
+        Err(AppendError::HigherVote(higher)) => Ok(SnapshotResponse::new(higher)),
+        Err(conflict) => Err(io::Error::other(conflict.to_string())),
     }
 }

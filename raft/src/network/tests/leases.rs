@@ -74,3 +74,22 @@ async fn leader_serves_only_in_a_new_term_after_its_transfer_has_expired() {
     assert!(lease().await > term);
     node.shutdown().await;
 }
+
+/// The leader counts the reply to a snapshot towards its lease, even if nothing is installed.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reply_to_a_repeated_snapshot_is_a_promise() {
+    let follower = Follower::start_with_long_promises().await;
+    let group = follower.node.group(GROUP).unwrap();
+    let promised_at =
+        async || group.raft().with_raft_state(|s| s.vote_last_modified()).await.unwrap();
+    let file = SentFile::new(&follower, 5, 1_000);
+    file.part(0, &file.bytes).await;
+    assert_eq!(file.install(vote()).await, Ok(vote()));
+    let first = promised_at().await;
+    assert_eq!(file.install(vote()).await, Ok(vote()));
+    assert!(promised_at().await > first, "the promise is not renewed");
+    let next = Vote::new_committed(2, 3);
+    assert_eq!(file.install(next).await, Ok(next));
+    assert_eq!(file.install(vote()).await, Ok(next));
+    follower.node.shutdown().await;
+}
