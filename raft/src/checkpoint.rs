@@ -1,8 +1,9 @@
 //! Checkpoint of one group: its replicated state in the key-value store, at one applied index.
 //!
-//! Changed pairs and the header with the new index are written in one batch. The header also
-//! contains the number of pairs and their checksum, so that lost or additional pairs are detected
-//! at start.
+//! The header contains the index, the number of pairs and their checksum, so that lost or additional
+//! pairs are detected at start. A large write takes several batches: the first marks the checkpoint
+//! as unfinished, and the last replaces that mark by the new header. After a crash in between, the
+//! group starts from its snapshot and its log.
 
 mod layout;
 
@@ -10,7 +11,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use baton_storage::{Kv, KvOp, Pair, Visitor};
+use baton_storage::{Batches, Kv, KvOp, Pair, Visitor};
 use serde::{Deserialize, Serialize};
 
 use crate::api::GroupNo;
@@ -76,10 +77,24 @@ pub(crate) struct Header {
     sum: u64,
 }
 
+impl Header {
+    fn add(&mut self, key: &[u8], value: &[u8]) {
+        (self.pairs, self.sum) = (self.pairs + 1, self.sum.wrapping_add(pair_checksum(key, value)));
+    }
+
+    fn remove(&mut self, key: &[u8], value: &[u8]) {
+        (self.pairs, self.sum) = (self.pairs - 1, self.sum.wrapping_sub(pair_checksum(key, value)));
+    }
+}
+
 /// Writes the checkpoint of one group.
 pub struct GroupCheckpoint {
     stored: CheckpointReader,
     header: Header,
+    is_unfinished: bool,
+    /// Shared by the groups of a store. One at a time encodes, writes or loads its state, because
+    /// that takes memory. Never held while waiting for the log or for disk space.
+    pub(crate) turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Checksum of one pair. The checksum of a checkpoint is their sum, so pairs can be added and
@@ -121,18 +136,27 @@ impl GroupCheckpoint {
         if header.ident != ident {
             return Err(bad("it belongs to another node or data directory".into()));
         }
-        let (mut pairs, mut sum) = (0u64, 0u64);
-        stored.visit(&[], &[], &mut |k, v| {
-            (pairs, sum) = (pairs + 1, sum.wrapping_add(pair_checksum(k, v)));
-            Ok(())
-        })?;
-        if (pairs, sum) != (header.pairs, header.sum) {
-            return Err(bad(format!(
-                "the {pairs} stored pairs do not match the header ({} pairs)",
-                header.pairs
-            )));
+        let is_unfinished = stored.kv.get(&layout::unfinished_key(group))?.is_some();
+        if !is_unfinished {
+            let mut found = Header { pairs: 0, sum: 0, ..header.clone() };
+            stored.visit(&[], &[], &mut |k, v| {
+                found.add(k, v);
+                Ok(())
+            })?;
+            if found != header {
+                return Err(bad(format!(
+                    "the {} stored pairs do not match the header ({} pairs)",
+                    found.pairs, header.pairs
+                )));
+            }
         }
-        Ok(GroupCheckpoint { stored, header })
+        Ok(GroupCheckpoint { stored, header, is_unfinished, turn: Arc::default() })
+    }
+
+    /// Whether a crash has interrupted a write. The position is then the one before that write, and
+    /// the pairs must be [replaced](Self::replace) before they are read.
+    pub fn is_unfinished(&self) -> bool {
+        self.is_unfinished
     }
 
     pub fn stored(&self) -> CheckpointReader {
@@ -143,46 +167,29 @@ impl GroupCheckpoint {
         AppliedPosition { last: self.header.last, membership: self.header.membership.clone() }
     }
 
-    /// Advances the checkpoint: writes changes and position in one batch. After an error the store
-    /// must not be used any more.
+    /// Advances the checkpoint. After an error the store must not be used any more.
     pub fn advance(&mut self, at: AppliedPosition, changes: Changes) -> io::Result<()> {
         if self.header.format != self.allowed_format() {
             self.change_layout()?;
         }
-        let mut ops = Vec::with_capacity(changes.len() + 1);
-        let mut header = Header { last: at.last, membership: at.membership, ..self.header.clone() };
-        for (key, new) in changes {
-            let old = self.stored.get(&key)?;
-            if let Some(old) = &old {
-                header.pairs -= 1;
-                header.sum = header.sum.wrapping_sub(pair_checksum(&key, old));
+        self.write(at, |stored, header, batches| {
+            for (key, new) in changes {
+                let old = stored.get(&key)?;
+                old.iter().for_each(|old| header.remove(&key, old));
+                new.iter().for_each(|new| header.add(&key, new));
+                let whole_key = || layout::whole_key(stored.group, &key);
+                match (old, new) {
+                    (old, new) if header.format == VALUES_IN_PARTS => {
+                        let values = (old.as_deref(), new.as_deref());
+                        layout::replace_parts(stored.group, &key, values, batches)?;
+                    }
+                    (_, Some(new)) => batches.put(whole_key(), new)?,
+                    (Some(old), None) => batches.delete(whole_key(), old.len())?,
+                    (None, None) => {}
+                }
             }
-            if let Some(new) = &new {
-                header.pairs += 1;
-                header.sum = header.sum.wrapping_add(pair_checksum(&key, new));
-            }
-            self.replace_value(&key, (old, new), header.format, &mut ops);
-        }
-        self.write(ops, header)
-    }
-
-    /// Adds the operations that replace one value. `None` is no value.
-    fn replace_value(
-        &self,
-        key: &[u8],
-        (old, new): (Option<Vec<u8>>, Option<Vec<u8>>),
-        format: u16,
-        ops: &mut Vec<KvOp>,
-    ) {
-        let group = self.stored.group;
-        match new {
-            new if format == VALUES_IN_PARTS => {
-                layout::replace_parts(group, key, (old.as_deref(), new.as_deref()), ops);
-            }
-            Some(new) => ops.push(KvOp::Put(layout::whole_key(group, key), new)),
-            None if old.is_some() => ops.push(KvOp::Delete(layout::whole_key(group, key))),
-            None => {}
-        }
+            Ok(())
+        })
     }
 
     fn allowed_format(&self) -> u16 {
@@ -193,43 +200,76 @@ impl GroupCheckpoint {
         }
     }
 
-    /// Stores all values in parts, in one batch. The content stays the same.
+    /// Stores all values in parts. The content stays the same.
     fn change_layout(&mut self) -> io::Result<()> {
-        let mut ops = Vec::new();
-        let group = self.stored.group;
-        self.stored.visit(&[], &[], &mut |k, v| {
-            ops.push(KvOp::Delete(layout::whole_key(group, k)));
-            layout::replace_parts(group, k, (None, Some(v)), &mut ops);
+        self.write(self.applied_position(), |stored, header, batches| {
+            header.format = VALUES_IN_PARTS;
+            let whole = layout::whole_key(stored.group, &[]);
+            stored.kv.visit(&whole, &whole, &mut |k, v| {
+                layout::replace_parts(stored.group, &k[whole.len()..], (None, Some(v)), batches)?;
+                batches.delete(k.to_vec(), v.len())
+            })
+        })
+    }
+
+    /// Replaces all pairs by those of a snapshot, which are in key order. Writes only what differs.
+    pub fn replace(
+        &mut self,
+        at: AppliedPosition,
+        mut pairs: impl Iterator<Item = io::Result<Pair>>,
+    ) -> io::Result<()> {
+        let format = self.allowed_format();
+        self.write(at, |stored, header, batches| {
+            (header.format, header.pairs, header.sum) = (format, 0, 0);
+            let mut parts = Vec::new().into_iter();
+            let mut read_next = || -> io::Result<Option<Pair>> {
+                if let Some(part) = parts.next() {
+                    return Ok(Some(part));
+                }
+                let Some((key, value)) = pairs.next().transpose()? else { return Ok(None) };
+                header.add(&key, &value);
+                if format == WHOLE_VALUES {
+                    return Ok(Some((layout::whole_key(stored.group, &key), value)));
+                }
+                parts = layout::split(stored.group, &key, &value).into_iter();
+                Ok(parts.next())
+            };
+            let mut next = read_next()?;
+            layout::visit_stored(&*stored.kv, stored.group, &mut |old_key, old| {
+                let mut stays = false;
+                while let Some((key, value)) = next.take_if(|(key, _)| &key[..] <= old_key) {
+                    stays |= key == old_key;
+                    if key != old_key || value != old {
+                        batches.put(key, value)?;
+                    }
+                    next = read_next()?;
+                }
+                if stays { Ok(()) } else { batches.delete(old_key.to_vec(), old.len()) }
+            })?;
+            while let Some((key, value)) = next {
+                batches.put(key, value)?;
+                next = read_next()?;
+            }
             Ok(())
-        })?;
-        self.write(ops, Header { format: VALUES_IN_PARTS, ..self.header.clone() })
+        })
     }
 
-    /// Replaces all pairs by those of a snapshot.
-    pub fn replace(&mut self, at: AppliedPosition, pairs: Vec<Pair>) -> io::Result<()> {
-        let mut ops = Vec::new();
-        layout::visit_stored_keys(&*self.stored.kv, self.stored.group, &mut |stored| {
-            ops.push(KvOp::Delete(stored.to_vec()));
-        })?;
-        let sum = pairs.iter().fold(0u64, |sum, (k, v)| sum.wrapping_add(pair_checksum(k, v)));
-        let header = Header {
-            format: self.allowed_format(),
-            last: at.last,
-            membership: at.membership,
-            pairs: pairs.len() as u64,
-            sum,
-            ..self.header.clone()
-        };
-        for (key, value) in pairs {
-            self.replace_value(&key, (None, Some(value)), header.format, &mut ops);
-        }
-        self.write(ops, header)
-    }
-
-    fn write(&mut self, mut ops: Vec<KvOp>, header: Header) -> io::Result<()> {
-        ops.push(KvOp::Put(layout::header_key(self.stored.group), encode(&header)?));
-        self.stored.kv.write(ops)?;
-        self.header = header;
+    /// Moves the checkpoint to `at`. `change` writes the pairs, and accounts for them in the header.
+    fn write(
+        &mut self,
+        at: AppliedPosition,
+        change: impl FnOnce(&CheckpointReader, &mut Header, &mut Batches) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let group = self.stored.group;
+        let mut header = Header { last: at.last, membership: at.membership, ..self.header.clone() };
+        let mut batches = Batches::new(&*self.stored.kv);
+        batches.put(layout::unfinished_key(group), Vec::new())?;
+        change(&self.stored, &mut header, &mut batches)?;
+        batches.finish(vec![
+            KvOp::Put(layout::header_key(group), encode(&header)?),
+            KvOp::Delete(layout::unfinished_key(group)),
+        ])?;
+        (self.header, self.is_unfinished) = (header, false);
         Ok(())
     }
 
@@ -240,34 +280,6 @@ impl GroupCheckpoint {
     pub fn flush(&self) -> io::Result<()> {
         self.stored.kv.flush()
     }
-
-    /// Encodes all pairs for a snapshot.
-    pub fn dump(&self) -> io::Result<Vec<u8>> {
-        let mut out = Vec::new();
-        self.stored.visit(&[], &[], &mut |k, v| {
-            for part in [k, v] {
-                out.extend_from_slice(&(part.len() as u32).to_be_bytes());
-                out.extend_from_slice(part);
-            }
-            Ok(())
-        })?;
-        Ok(out)
-    }
-}
-
-/// Decodes the result of [`GroupCheckpoint::dump`]. Returns `None` if the bytes are invalid.
-pub fn parse_dump(mut bytes: &[u8]) -> Option<Vec<Pair>> {
-    fn part(bytes: &mut &[u8]) -> Option<Vec<u8>> {
-        let (length, rest) = bytes.split_first_chunk::<4>()?;
-        let (part, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
-        *bytes = rest;
-        Some(part.to_vec())
-    }
-    let mut pairs = Vec::new();
-    while !bytes.is_empty() {
-        pairs.push((part(&mut bytes)?, part(&mut bytes)?));
-    }
-    Some(pairs)
 }
 
 #[cfg(test)]
@@ -289,21 +301,29 @@ mod tests {
     }
 
     #[test]
-    fn dump_round_trips_and_truncated_ones_are_rejected() {
-        let mut checkpoint =
-            GroupCheckpoint::open(Arc::new(SimKv::default()), 300, [7; 24]).unwrap();
-        let pairs: Vec<Pair> = vec![(b"a".to_vec(), vec![]), (b"b".to_vec(), vec![9; 300])];
-        checkpoint.replace(AppliedPosition::default(), pairs.clone()).unwrap();
-        let dump = checkpoint.dump().unwrap();
-        assert_eq!(parse_dump(&dump), Some(pairs));
-        assert_eq!(parse_dump(&[]), Some(vec![]));
-        for end in 1..dump.len() {
-            assert_eq!(
-                parse_dump(&dump[..end]).is_some(),
-                end == 4 + 1 + 4,
-                "{end} of {} bytes",
-                dump.len()
-            );
+    fn interrupted_write_is_unfinished_until_it_is_replaced() {
+        let pairs = |step: usize, byte: u8| {
+            (0..12u8).step_by(step).map(move |k| Ok((vec![k], vec![byte; usize::from(k) * 900])))
+        };
+        let open = |kv: &SimKv| GroupCheckpoint::open(Arc::new(kv.mount()), 3, [7; 24]).unwrap();
+        let replace = |kv: &SimKv, step, byte| {
+            let mut checkpoint = open(kv);
+            checkpoint.stored().allow_parts();
+            checkpoint.replace(AppliedPosition::default(), pairs(step, byte)).unwrap();
+        };
+        let before = SimKv::default();
+        replace(&before, 2, 1);
+        let complete = before.copy();
+        replace(&complete, 3, 2);
+        let batches = complete.unsynced();
+        assert!(batches > 3, "{batches}");
+        for kept in 0..=batches {
+            let kv = before.copy();
+            replace(&kv, 3, 2);
+            kv.crash(kept);
+            assert_eq!(open(&kv).is_unfinished(), 0 < kept && kept < batches, "{kept} batches");
+            replace(&kv, 2, 1);
+            assert!(kv.mount().scan(&[]).unwrap() == before.scan(&[]).unwrap(), "{kept} batches");
         }
     }
 

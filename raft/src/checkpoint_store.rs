@@ -25,6 +25,7 @@ pub struct CheckpointStore {
     ident: Ident,
     /// Verified checkpoints whose groups are not started yet.
     checked: Mutex<BTreeMap<GroupNo, GroupCheckpoint>>,
+    turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl CheckpointStore {
@@ -81,7 +82,7 @@ impl CheckpointStore {
         let (kv, checked) = opened.unwrap_or_else(|_| {
             Err(io::Error::new(io::ErrorKind::InvalidData, "the database panicked while opening"))
         })?;
-        Ok(CheckpointStore { kv, ident, checked: Mutex::new(checked) })
+        Ok(CheckpointStore { kv, ident, checked: Mutex::new(checked), turn: Arc::default() })
     }
 
     pub(crate) fn ident(&self) -> Ident {
@@ -95,10 +96,12 @@ impl CheckpointStore {
 
     /// Takes the checkpoint of a group out of the store, for its only writer.
     pub(crate) fn group(&self, no: GroupNo) -> io::Result<GroupCheckpoint> {
-        match self.lock().remove(&no) {
-            Some(checkpoint) => Ok(checkpoint),
-            None => GroupCheckpoint::open(self.kv.clone(), no, self.ident),
-        }
+        let mut checkpoint = match self.lock().remove(&no) {
+            Some(checkpoint) => checkpoint,
+            None => GroupCheckpoint::open(self.kv.clone(), no, self.ident)?,
+        };
+        checkpoint.turn = self.turn.clone();
+        Ok(checkpoint)
     }
 
     /// Takes back the checkpoint of a group that has stopped, and may start again.

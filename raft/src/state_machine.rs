@@ -15,14 +15,16 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{AsyncRuntime, EntryPayload, OptionalSend};
 
 use crate::api::{FrozenChanges, GroupNo, RaftStartError, StateMachine};
-use crate::checkpoint::{AppliedPosition, GroupCheckpoint};
+use crate::checkpoint::{AppliedPosition, CheckpointReader, GroupCheckpoint};
 use crate::log_store::GroupLogStore;
 use crate::runtime::{Executor, Rt, background};
 use crate::snapshot::{Copies, SnapshotData, SnapshotFile};
 use crate::types::{LogId, Payload, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 
+mod recovery;
 mod snapshot_builder;
 
+use recovery::recover_checkpoint;
 use snapshot_builder::{FrozenState, SnapshotBuilder};
 
 struct MachineState {
@@ -91,34 +93,7 @@ impl StateMachineAdapter {
         file: Arc<dyn SnapshotFile>,
         log: GroupLogStore,
     ) -> Result<StateMachineAdapter, RaftStartError> {
-        let bad = |reason: String| RaftStartError::Snapshot { group, reason };
-        file.discard_received()?;
-        let snapshot = file.open().map_err(|e| bad(e.to_string()))?;
-        if let Some((_, stored)) = &snapshot {
-            stored.verify().map_err(|e| bad(e.to_string()))?;
-        }
-        let newest = checkpoint
-            .applied_position()
-            .last
-            .max(snapshot.as_ref().and_then(|(meta, _)| meta.last_log_id));
-        log.verify_state(newest)?;
-        if let Some((meta, stored)) = snapshot
-            && meta.last_log_id > checkpoint.applied_position().last
-        {
-            let pairs = SnapshotData::Stored(stored).pairs().map_err(|e| bad(e.to_string()))?;
-            if log.is_used() {
-                tracing::info!(
-                    group,
-                    checkpoint = checkpoint.applied_position().last.map_or(0, |id| id.index + 1),
-                    snapshot = meta.last_log_id.map_or(0, |id| id.index + 1),
-                    "starting from the snapshot, which is newer than the checkpoint"
-                );
-            }
-            checkpoint.replace(
-                AppliedPosition { last: meta.last_log_id, membership: meta.last_membership },
-                pairs,
-            )?;
-        }
+        recover_checkpoint(group, &mut checkpoint, &*file, &log)?;
         if checkpoint.applied_position().last.is_none() && log.has_entries() {
             tracing::warn!(group, "no checkpoint found, replaying the whole log");
         }
@@ -199,7 +174,9 @@ impl StateMachineAdapter {
         self.wait_for_store_space(checkpoint).await?;
         crate::failpoint!("checkpoint about to be written", self.group);
         let mut writer = checkpoint.take().ok_or_else(store_failed)?;
+        let turn = writer.turn.clone().lock_owned().await;
         let written = background(move || {
+            let _turn = turn;
             for (at, changes) in frozen {
                 writer.advance(at, changes())?;
             }
@@ -297,12 +274,8 @@ impl StateMachineAdapter {
     async fn install(self, meta: SnapshotMeta, data: SnapshotData) -> io::Result<()> {
         let mut checkpoint = self.checkpoint.lock().await;
         checkpoint.as_ref().ok_or_else(store_failed)?;
-        let (data, pairs) = Rt::spawn_blocking(move || {
-            let pairs = data.pairs();
-            (data, pairs)
-        })
-        .await?;
-        let pairs = pairs.map_err(|e| {
+        let verified = Rt::spawn_blocking(move || data.verify_pairs().map(|()| data));
+        let data = verified.await?.map_err(|e| {
             io::Error::new(e.kind(), format!("group {}: the snapshot is damaged: {e}", self.group))
         })?;
         // Must be durable before the file has its final name: a start accepts a snapshot beyond the
@@ -315,15 +288,23 @@ impl StateMachineAdapter {
         let mut writer = checkpoint.take().ok_or_else(store_failed)?;
         let at =
             AppliedPosition { last: meta.last_log_id, membership: meta.last_membership.clone() };
+        let _turn = writer.turn.clone().lock_owned().await;
         let written = Rt::spawn_blocking(move || {
-            writer.replace(at, pairs)?;
+            writer.replace(at, data.pairs())?;
             writer.flush()?;
             Ok::<GroupCheckpoint, io::Error>(writer)
         });
         let writer = written.await??;
         crate::failpoint!("installation in the store", self.group);
+        let (adapter, stored) = (self.clone(), writer.stored());
+        Rt::spawn_blocking(move || adapter.load_installed(meta, &stored)).await??;
+        *checkpoint = Some(writer);
+        Ok(())
+    }
+
+    fn load_installed(&self, meta: SnapshotMeta, stored: &CheckpointReader) -> io::Result<()> {
         let mut state = self.lock()?;
-        state.machine.load(&writer.stored()).map_err(io::Error::other)?;
+        state.machine.load(stored).map_err(io::Error::other)?;
         state.last = meta.last_log_id;
         state.membership = meta.last_membership;
         // The snapshot replaces the collected changes.
@@ -332,8 +313,6 @@ impl StateMachineAdapter {
         if let Some(id) = &meta.last_log_id {
             state.machine.on_applied(id.index + 1, id.leader_id.term);
         }
-        drop(state);
-        *checkpoint = Some(writer);
         Ok(())
     }
 }

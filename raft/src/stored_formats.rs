@@ -95,12 +95,11 @@ fn snapshot_file_has_its_pinned_bytes() {
 }
 
 #[test]
-fn checkpoint_dump_has_its_pinned_bytes() {
-    let mut checkpoint = GroupCheckpoint::open(Arc::new(SimKv::default()), 3, [7; 24]).unwrap();
-    checkpoint
-        .advance(AppliedPosition::default(), vec![(b"key".to_vec(), Some(b"value".to_vec()))])
-        .unwrap();
-    assert_eq!(hex(&checkpoint.dump().unwrap()), "000000036b65790000000576616c7565");
+fn snapshot_pair_has_its_pinned_bytes() {
+    let file = SnapshotDir::new(SimDisk::new(), 3);
+    file.write(&SnapshotMeta::default(), &|each| each(b"key", b"value")).unwrap();
+    let (_, stored) = file.open().unwrap().unwrap();
+    assert_eq!(hex(&stored.dump().unwrap()), "000000036b65790000000576616c7565");
 }
 
 #[test]

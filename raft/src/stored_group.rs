@@ -72,13 +72,20 @@ impl StoredGroup {
     }
 
     /// Loads the snapshot into an empty machine and applies all entries, including those that are
-    /// not known to be committed: the last acknowledged entry is usually among them.
-    pub fn replay(self, machine: &mut dyn StateMachine) -> io::Result<()> {
+    /// not known to be committed: the last acknowledged entry is usually among them. The machine
+    /// gets only the stored pairs whose key `is_needed`.
+    pub fn replay(
+        self,
+        machine: &mut dyn StateMachine,
+        is_needed: fn(&[u8]) -> bool,
+    ) -> io::Result<()> {
         let mut checkpoint = GroupCheckpoint::open(Arc::new(SimKv::default()), 0, [0; 24])?;
         machine.attach_checkpoint(checkpoint.stored());
         if let Some(snapshot) = self.snapshot {
             snapshot.verify()?;
-            let pairs = SnapshotData::Stored(snapshot).pairs()?;
+            let data = SnapshotData::Stored(snapshot);
+            let pairs =
+                data.pairs().filter(|pair| !matches!(pair, Ok((key, _)) if !is_needed(key)));
             checkpoint.replace(AppliedPosition::default(), pairs)?;
             machine.load(&checkpoint.stored()).map_err(io::Error::other)?;
         }

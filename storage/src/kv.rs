@@ -26,6 +26,8 @@ pub trait Kv: Send + Sync + 'static {
     /// Applies all operations or none. They are visible immediately. After a crash a prefix of the
     /// batches survives.
     fn write(&self, ops: Vec<KvOp>) -> io::Result<()>;
+    /// The size at which [`Batches`](crate::Batches) starts another batch.
+    fn batch_bytes(&self) -> usize;
     /// Makes earlier writes durable.
     fn flush(&self) -> io::Result<()>;
     fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
@@ -72,8 +74,12 @@ impl KvLocation for SledLocation {
     }
 }
 
-/// Each round frees up to 512 objects.
-const RECLAIM_ROUNDS: usize = 64;
+/// Frees replaced pages and write buffers. sled does that a few at a time, during later operations:
+/// too slowly for a large write, and never on an idle node.
+fn reclaim_memory() {
+    // Each round frees up to 512 objects.
+    (0..64).for_each(|_| sled::pin().flush());
+}
 
 /// [`Kv`] on sled.
 #[derive(Clone, Debug)]
@@ -114,13 +120,16 @@ impl Kv for SledKv {
                 KvOp::Delete(k) => batch.remove(k),
             }
         }
-        Ok(self.db.apply_batch(batch)?)
+        self.db.apply_batch(batch)?;
+        reclaim_memory();
+        Ok(())
+    }
+    fn batch_bytes(&self) -> usize {
+        1 << 20
     }
     fn flush(&self) -> io::Result<()> {
         self.db.flush()?;
-        // sled frees replaced pages and write buffers a few at a time, during later operations. An
-        // idle node would never free those of its last checkpoint.
-        (0..RECLAIM_ROUNDS).for_each(|_| sled::pin().flush());
+        reclaim_memory();
         Ok(())
     }
     fn free_bytes(&self) -> io::Result<u64> {
@@ -135,6 +144,9 @@ impl Kv for SledKv {
             if !k.starts_with(prefix) {
                 break;
             }
+            // Each of the 256 queues of sled's cache evicts pages only after 64 accesses, and a scan
+            // accesses a page once. It would keep 16,000 pages in memory, whatever their size.
+            self.db.contains_key(&k)?;
             each(&k, &v)?;
         }
         Ok(())
@@ -255,6 +267,10 @@ impl Kv for SimKv {
         apply(&mut s.live, &ops);
         s.unsynced.push(ops);
         Ok(())
+    }
+    /// Small, so that simulated crashes fall between the batches of a write.
+    fn batch_bytes(&self) -> usize {
+        6 << 10
     }
     fn flush(&self) -> io::Result<()> {
         let mut s = self.change()?;

@@ -3,6 +3,7 @@
 //!
 //! This crate handles bytes and log indexes. It knows nothing about consumer groups.
 
+mod batches;
 mod disk;
 mod kv;
 mod read_only;
@@ -10,6 +11,7 @@ mod replace;
 mod sim;
 pub mod wal;
 
+pub use batches::Batches;
 pub use disk::{Disk, DiskFile, RealDisk, RealFile};
 pub use kv::{Kv, KvLocation, KvOp, Pair, SimKv, SledKv, SledLocation, Visitor};
 pub use read_only::{ReadOnlyDisk, ReadOnlyFile};

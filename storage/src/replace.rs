@@ -3,7 +3,7 @@
 //! sled writes a page of more than 128 KiB to a file of its own in `blobs/`. It notes only in memory
 //! which of these files it may delete, so the others are left over after a restart.
 
-use crate::{Kv, KvOp, SledKv};
+use crate::{Batches, Kv, SledKv};
 use std::{
     fs::{self, File, TryLockError},
     io,
@@ -19,8 +19,6 @@ const LARGE: usize = 6 << 10;
 /// Space for the copy of each byte, and space that stays free.
 const COPY_FACTOR: u64 = 4;
 const MIN_FREE_BYTES: u64 = 64 << 20;
-/// Size of the batches of a copy.
-const BATCH_BYTES: usize = 1 << 20;
 
 /// Opens the database at `path`.
 ///
@@ -75,17 +73,9 @@ fn content_size(kv: &SledKv) -> io::Result<(u64, u64)> {
 /// Writes the content of a database to a new one and makes that durable.
 fn write_copy(from: &SledKv, to: &Path) -> io::Result<()> {
     let copy = SledKv::open(to)?;
-    let (mut batch, mut bytes) = (Vec::new(), 0);
-    from.visit(&[], &[], &mut |k, v| {
-        bytes += k.len() + v.len();
-        batch.push(KvOp::Put(k.to_vec(), v.to_vec()));
-        if bytes < BATCH_BYTES {
-            return Ok(());
-        }
-        bytes = 0;
-        copy.write(std::mem::take(&mut batch))
-    })?;
-    copy.write(batch)?;
+    let mut batches = Batches::new(&copy);
+    from.visit(&[], &[], &mut |k, v| batches.put(k.to_vec(), v.to_vec()))?;
+    batches.finish(Vec::new())?;
     copy.flush()?;
     sync(to)
 }

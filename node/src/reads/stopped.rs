@@ -4,6 +4,7 @@
 use crate::{
     config::storage_ident,
     raft_group::{META, RaftGroup},
+    replica::history::is_record_key,
     replica::state_machine::{MetaStateMachine, ShardStateMachine, SharedMetadata, SharedShard},
 };
 use baton_coordinator::types::{config::Limits, state::ShardState, topics::Metadata};
@@ -86,7 +87,9 @@ impl StoppedNodes {
         let Some(NewestCopy { node, group, .. }) = self.groups.remove(&no) else {
             return Err(format!("no directory contains {}", name(no)));
         };
-        let error = group.replay(machine).err().map(|e| e.to_string()).or_else(stopped);
+        // A backup contains no history, which may be far larger than the state.
+        let replayed = group.replay(machine, |key| !is_record_key(key));
+        let error = replayed.err().map(|e| e.to_string()).or_else(stopped);
         error.map_or(Ok(()), |e| Err(format!("cannot read {} of node {node}: {e}", name(no))))
     }
 }

@@ -191,6 +191,10 @@ impl HistoryRead {
 const LEVEL_1: &[u8] = b"h";
 const RECORD: &[u8] = b"r";
 
+pub fn is_record_key(key: &[u8]) -> bool {
+    key.starts_with(LEVEL_1) || key.starts_with(RECORD)
+}
+
 fn key_kind(level: FeatureLevel) -> &'static [u8] {
     if level == FeatureLevel::OLDEST { LEVEL_1 } else { RECORD }
 }

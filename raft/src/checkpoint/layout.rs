@@ -9,16 +9,17 @@
 
 use std::io;
 
-use baton_storage::{Kv, KvOp};
+use baton_storage::{Batches, Kv, Pair, Visitor};
 
 use crate::api::GroupNo;
 
 /// Size of a part in bytes.
 const PART: usize = 4096;
-/// Key layout: group number, then one of these. [`HEADER`] has no further bytes.
+/// Key layout: group number, then one of these. The first and the last have no further bytes.
 const HEADER: u8 = 0;
 const WHOLE: u8 = 1;
 const PARTS: u8 = 2;
+const UNFINISHED: u8 = 3;
 /// Ends the key in the key of a part; the number of the part follows. A zero byte of the key itself
 /// is followed by 255, so that the parts are in the order of their keys.
 const END: [u8; 2] = [0, 0];
@@ -28,6 +29,11 @@ type Each<'a> = &'a mut dyn FnMut(Vec<u8>, Vec<u8>) -> io::Result<()>;
 
 pub(super) fn header_key(group: GroupNo) -> Vec<u8> {
     [&group.to_be_bytes()[..], &[HEADER]].concat()
+}
+
+/// Exists while a write has stored only some of its batches.
+pub(super) fn unfinished_key(group: GroupNo) -> Vec<u8> {
+    [&group.to_be_bytes()[..], &[UNFINISHED]].concat()
 }
 
 /// The stored key of a value in one piece, the layout up to feature level 3.
@@ -67,26 +73,37 @@ fn parts(value: Option<&[u8]>) -> impl Iterator<Item = &[u8]> {
         .flat_map(|v| (0..=v.len() / PART).map(move |n| &v[n * PART..v.len().min((n + 1) * PART)]))
 }
 
-/// Adds the operations that replace the parts of `old` by those of `new`.
+fn part_key(group: GroupNo, key: &[u8], number: u32) -> Vec<u8> {
+    [&parts_prefix(group, key)[..], &END, &number.to_be_bytes()].concat()
+}
+
+/// The stored pairs of a value in parts.
+pub(super) fn split(group: GroupNo, key: &[u8], value: &[u8]) -> Vec<Pair> {
+    (0..)
+        .zip(parts(Some(value)))
+        .map(|(n, part)| (part_key(group, key, n), part.to_vec()))
+        .collect()
+}
+
+/// Replaces the parts of `old` by those of `new`.
 pub(super) fn replace_parts(
     group: GroupNo,
     key: &[u8],
     (old, new): (Option<&[u8]>, Option<&[u8]>),
-    ops: &mut Vec<KvOp>,
-) {
-    let prefix = [&parts_prefix(group, key)[..], &END].concat();
+    batches: &mut Batches,
+) -> io::Result<()> {
     let (mut old, mut new) = (parts(old), parts(new));
-    for number in 0u32.. {
-        let stored_key = || [&prefix[..], &number.to_be_bytes()].concat();
+    for number in 0.. {
         match (old.next(), new.next()) {
             (None, None) => break,
-            (Some(_), None) => ops.push(KvOp::Delete(stored_key())),
+            (Some(old), None) => batches.delete(part_key(group, key, number), old.len())?,
             (old, Some(new)) if old != Some(new) => {
-                ops.push(KvOp::Put(stored_key(), new.to_vec()));
+                batches.put(part_key(group, key, number), new.to_vec())?;
             }
             _ => {}
         }
     }
+    Ok(())
 }
 
 /// Calls `each` for the stored pairs in parts whose key starts with `prefix` and is at least `from`,
@@ -100,19 +117,10 @@ pub(super) fn visit_parts(
     visit_stored_parts(kv, (&parts_prefix(group, prefix), &parts_prefix(group, from)), each)
 }
 
-/// Calls `each` for the stored keys of all pairs, in both layouts.
-pub(super) fn visit_stored_keys(
-    kv: &dyn Kv,
-    group: GroupNo,
-    each: &mut dyn FnMut(&[u8]),
-) -> io::Result<()> {
-    for prefix in [whole_key(group, &[]), parts_prefix(group, &[])] {
-        kv.visit(&prefix, &prefix, &mut |k, _| {
-            each(k);
-            Ok(())
-        })?;
-    }
-    Ok(())
+/// Calls `each` for all pairs as they are stored, in both layouts, in key order.
+pub(super) fn visit_stored(kv: &dyn Kv, group: GroupNo, each: Visitor) -> io::Result<()> {
+    let prefixes = [whole_key(group, &[]), parts_prefix(group, &[])];
+    prefixes.iter().try_for_each(|prefix| kv.visit(prefix, prefix, each))
 }
 
 /// Returns the value of a key that is stored in parts.
@@ -152,7 +160,7 @@ fn visit_stored_parts(kv: &dyn Kv, (prefix, from): (&[u8], &[u8]), each: Each) -
 mod tests {
     use super::*;
     use crate::checkpoint::{AppliedPosition, Changes, GroupCheckpoint};
-    use baton_storage::{Pair, SimKv};
+    use baton_storage::{KvOp, SimKv};
     use std::collections::BTreeMap;
     use std::sync::Arc;
 
@@ -198,7 +206,7 @@ mod tests {
                 model.extend(value.clone().map(|value| (key.clone(), value)));
             }
             if below(20) == 0 {
-                let all = model.clone().into_iter().collect();
+                let all = model.clone().into_iter().map(Ok);
                 checkpoint.replace(AppliedPosition::default(), all).unwrap();
             } else {
                 let changes: Changes = changes.into_iter().collect();
@@ -230,16 +238,18 @@ mod tests {
         let mut new = old.clone();
         new[3 * PART] = 2;
         new.truncate(8 * PART + 5);
-        let mut ops = Vec::new();
-        replace_parts(1, b"k", (Some(&old), Some(&new)), &mut ops);
+        let kv = SimKv::default();
         let key = |number: u8| vec![0, 1, PARTS, b'k', 0, 0, 0, 0, 0, number];
+        kv.write([0, 9, 10].map(|n| KvOp::Put(key(n), b"untouched".to_vec())).into()).unwrap();
+        let mut batches = Batches::new(&kv);
+        replace_parts(1, b"k", (Some(&old), Some(&new)), &mut batches).unwrap();
+        batches.finish(Vec::new()).unwrap();
         let expected = [
-            KvOp::Put(key(3), new[3 * PART..4 * PART].to_vec()),
-            KvOp::Put(key(8), vec![1; 5]),
-            KvOp::Delete(key(9)),
-            KvOp::Delete(key(10)),
+            (key(0), b"untouched".to_vec()),
+            (key(3), new[3 * PART..4 * PART].to_vec()),
+            (key(8), vec![1; 5]),
         ];
-        assert!(ops == expected, "{} operations", ops.len());
+        assert!(kv.scan(&[]).unwrap() == expected);
     }
 
     /// A value whose parts are being deleted, or are damaged, is left out.

@@ -76,7 +76,7 @@ impl RaftNode {
         // Takes long for a large state.
         let removed = Rt::spawn_blocking(move || {
             snapshot.remove()?;
-            checkpoint.replace(AppliedPosition::default(), Vec::new())?;
+            checkpoint.replace(AppliedPosition::default(), std::iter::empty())?;
             checkpoint.flush()?;
             Ok::<_, io::Error>(checkpoint)
         });

@@ -4,13 +4,12 @@
 //! A file consists of a header, the position of the snapshot, and its pairs. The header has the
 //! length and the checksum of the rest.
 
-use std::io;
+use std::io::{self, BufRead, BufReader, Read};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use baton_storage::{DiskFile, Pair, Visitor};
 
 use super::copies::CopyGuard;
-use crate::checkpoint::parse_dump;
 use crate::types::{Payload, SnapshotMeta, decode, encode};
 
 const MAGIC: &[u8; 8] = b"BATSNAP2";
@@ -58,7 +57,7 @@ impl<'a, F: DiskFile> Writer<'a, F> {
         Ok(())
     }
 
-    /// Adds a pair, encoded like in `GroupCheckpoint::dump`.
+    /// Adds a pair: the key and the value, each after its length.
     pub fn write_pair(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         for part in [key, value] {
             self.write(&(part.len() as u32).to_be_bytes())?;
@@ -176,35 +175,38 @@ impl StoredSnapshot {
         Ok(())
     }
 
-    fn pairs(&self) -> io::Result<Vec<Pair>> {
-        let (mut pairs, mut rest) = (Vec::new(), Vec::new());
-        for block in self.blocks(self.pairs_at) {
-            rest.extend(block?);
-            let complete = complete_pairs(&rest);
-            pairs.extend(parse_dump(&rest[..complete]).unwrap_or_default());
-            rest.drain(..complete);
-        }
-        if rest.is_empty() { Ok(pairs) } else { Err(invalid("the last pair is not complete")) }
-    }
-
-    /// All pairs in the encoding of `GroupCheckpoint::dump`.
+    /// All pairs, encoded.
     pub fn dump(&self) -> io::Result<Vec<u8>> {
         self.read(self.pairs_at, usize::MAX)
     }
 }
 
-/// Length of the complete pairs at the start of `bytes`.
-fn complete_pairs(bytes: &[u8]) -> usize {
-    let end_of_part = |at: usize| {
-        let (length, rest) = bytes.get(at..)?.split_first_chunk::<4>()?;
-        let length = u32::from_be_bytes(*length) as usize;
-        (length <= rest.len()).then_some(at + 4 + length)
-    };
-    let mut end = 0;
-    while let Some(next) = end_of_part(end).and_then(end_of_part) {
-        end = next;
+/// Reads a snapshot file from a position to its end.
+struct FileReader<'a>(&'a StoredSnapshot, u64);
+
+impl Read for FileReader<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let bytes = self.0.read(self.1, buffer.len())?;
+        buffer[..bytes.len()].copy_from_slice(&bytes);
+        self.1 += bytes.len() as u64;
+        Ok(bytes.len())
     }
-    end
+}
+
+/// Reads what [`Writer::write_pair`] wrote. None at the end of the input.
+fn read_pair(input: &mut dyn BufRead) -> io::Result<Option<Pair>> {
+    if input.fill_buf()?.is_empty() {
+        return Ok(None);
+    }
+    let mut read_part = || {
+        let mut length = [0; 4];
+        input.read_exact(&mut length)?;
+        let length = u32::from_be_bytes(length) as usize;
+        let mut part = Vec::with_capacity(length.min(BLOCK));
+        (&mut *input).take(length as u64).read_to_end(&mut part)?;
+        if part.len() == length { Ok(part) } else { Err(invalid("the last pair is not complete")) }
+    };
+    Ok(Some((read_part()?, read_part()?)))
 }
 
 /// The content of a snapshot as openraft passes it on.
@@ -216,14 +218,20 @@ pub enum SnapshotData {
 }
 
 impl SnapshotData {
-    /// Reads all pairs.
-    pub fn pairs(&self) -> io::Result<Vec<Pair>> {
-        match self {
-            SnapshotData::Stored(stored) => stored.pairs(),
-            SnapshotData::Whole(dump) => {
-                parse_dump(&dump.0).ok_or_else(|| invalid("the pairs cannot be decoded"))
+    /// Reads the pairs one at a time.
+    pub fn pairs(&self) -> impl Iterator<Item = io::Result<Pair>> + '_ {
+        let mut input: Box<dyn BufRead> = match self {
+            SnapshotData::Stored(stored) => {
+                Box::new(BufReader::with_capacity(BLOCK / 16, FileReader(stored, stored.pairs_at)))
             }
-        }
+            SnapshotData::Whole(dump) => Box::new(&dump.0[..]),
+        };
+        std::iter::from_fn(move || read_pair(&mut input).transpose())
+    }
+
+    /// Verifies that all pairs can be read.
+    pub fn verify_pairs(&self) -> io::Result<()> {
+        self.pairs().try_for_each(|pair| pair.map(drop))
     }
 }
 
@@ -237,6 +245,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn truncated_pairs_are_rejected() {
+        let dump = b"\0\0\0\x01a\0\0\0\0\0\0\0\x01b\0\0\0\x02cd";
+        for end in 0..=dump.len() {
+            let data = SnapshotData::Whole(Payload(dump[..end].to_vec().into()));
+            assert_eq!(data.verify_pairs().is_ok(), [0, 9, dump.len()].contains(&end), "{end}");
+        }
+    }
+
+    #[test]
     fn pairs_of_every_size_survive_blocks() {
         let disk = SimDisk::new();
         for sizes in [&[][..], &[0, 0], &[BLOCK - 30, 1, 40], &[3 * BLOCK, 0, BLOCK, 7]] {
@@ -248,8 +265,10 @@ mod tests {
             writer.finish().unwrap();
             let (meta, stored) = StoredSnapshot::open(Arc::new(Mutex::new(file))).unwrap();
             assert_eq!((meta, stored.verify().is_ok()), (SnapshotMeta::default(), true));
-            assert!(stored.pairs().unwrap() == pairs, "{sizes:?}");
-            assert!(parse_dump(&stored.dump().unwrap()).unwrap() == pairs, "{sizes:?}");
+            let whole = SnapshotData::Whole(Payload(stored.dump().unwrap().into()));
+            for data in [SnapshotData::Stored(stored.clone()), whole] {
+                assert!(data.pairs().map(Result::unwrap).eq(pairs.clone()), "{sizes:?}");
+            }
             disk.damage("file", |bytes| *bytes.last_mut().unwrap() ^= 1);
             assert!(stored.verify().is_err());
             disk.damage("file", |bytes| bytes.truncate(bytes.len() - 1));

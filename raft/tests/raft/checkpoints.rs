@@ -230,7 +230,7 @@ async fn crash_once(at: u64, disk: &CrashedDisk, seed: u64) -> Result<(), String
 async fn crash_everywhere(seed: u64) -> Result<u64, String> {
     let mut crashes = 0;
     for (disk, name, most) in [
-        (CrashedDisk::State, "state", 30),
+        (CrashedDisk::State, "state", 60),
         (CrashedDisk::Log, "log", 70),
         (CrashedDisk::Snapshots, "snapshots", 20),
     ] {
@@ -251,7 +251,7 @@ async fn crash_at_any_operation_leaves_a_valid_checkpoint_behind_the_log() {
         crashes += crash_everywhere(seed).await.unwrap();
     }
     println!("{crashes} crashes");
-    assert_eq!(crashes, 360);
+    assert_eq!(crashes, 450);
 }
 
 /// Runs a process with snapshots to its regular end and returns its disks.
@@ -322,6 +322,25 @@ async fn log_that_ends_before_the_state_is_refused() {
     );
 }
 
+#[tokio::test]
+async fn unfinished_checkpoint_still_reveals_a_shortened_log() {
+    let disks = Disks::default();
+    let mut process = disks.start().await.unwrap();
+    process.run(3, &mut Rng(1)).await.unwrap();
+    process.store.barrier().await.unwrap();
+    let old = disks.log.copy();
+    process.run(6, &mut Rng(1)).await.unwrap();
+    disks.state.crash_at(2);
+    process.run(6, &mut Rng(1)).await.unwrap_err();
+    drop(process);
+    disks.state.crash(1);
+    assert!(
+        GroupCheckpoint::open(Arc::new(disks.state.mount()), 0, IDENT).unwrap().is_unfinished()
+    );
+    let restored = Disks { log: old, ..disks };
+    assert!(matches!(restored.start().await, Err(RaftStartError::LogBehindState { .. })));
+}
+
 /// The snapshot of a leader is accepted beyond the end of the log if the log announced it
 /// (`safety.md` 28). Crashes at every operation of the installation.
 #[tokio::test]
@@ -334,7 +353,7 @@ async fn announced_snapshot_may_be_beyond_the_log() {
     follower.adapter.install_snapshot(&snapshot.meta, snapshot.snapshot.clone()).await.unwrap();
     assert_eq!(follower.machine.state.lock().unwrap().index, 50);
     let mut installed = 0;
-    for at in 0..40 {
+    for at in 0..75 {
         let disks = Disks::default();
         let mut follower = disks.start().await.unwrap();
         follower.run(5, &mut Rng(at)).await.unwrap();
@@ -359,7 +378,7 @@ async fn announced_snapshot_may_be_beyond_the_log() {
         installed += u64::from(applied == 50);
         assert_eq!(follower.machine.state.lock().unwrap().chain, chain(applied));
     }
-    assert!(installed > 5 && installed < 40, "{installed}");
+    assert!(installed > 5 && installed < 75, "{installed}");
     // Without the announcement the same file proves that the log has lost entries.
     let disks = Disks { snapshots: source.snapshots.clone(), ..Disks::default() };
     assert!(matches!(disks.start().await, Err(RaftStartError::LogBehindState { .. })));

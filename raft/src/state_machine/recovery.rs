@@ -1,0 +1,44 @@
+//! Chooses the state from which a group starts.
+
+use std::io;
+
+use crate::api::{GroupNo, RaftStartError};
+use crate::checkpoint::{AppliedPosition, GroupCheckpoint};
+use crate::log_store::GroupLogStore;
+use crate::snapshot::{SnapshotData, SnapshotFile};
+
+/// Verifies the checkpoint and the snapshot against the log (`safety.md` 28). Replaces a checkpoint
+/// that is unfinished, or older than the snapshot.
+pub(super) fn recover_checkpoint(
+    group: GroupNo,
+    checkpoint: &mut GroupCheckpoint,
+    file: &dyn SnapshotFile,
+    log: &GroupLogStore,
+) -> Result<(), RaftStartError> {
+    let bad = |e: io::Error| RaftStartError::Snapshot { group, reason: e.to_string() };
+    file.discard_received()?;
+    let (meta, snapshot) = file.open().map_err(bad)?.unzip();
+    if let Some(stored) = &snapshot {
+        stored.verify().map_err(bad)?;
+    }
+    let (meta, written) = (meta.unwrap_or_default(), checkpoint.applied_position().last);
+    // An unfinished checkpoint still proves how far the log once went.
+    log.verify_state(written.max(meta.last_log_id))?;
+    if checkpoint.is_unfinished() {
+        log.verify_state(meta.last_log_id)?;
+    } else if written >= meta.last_log_id {
+        return Ok(());
+    }
+    if log.is_used() {
+        tracing::info!(
+            group,
+            checkpoint = written.map_or(0, |id| id.index + 1),
+            snapshot = meta.last_log_id.map_or(0, |id| id.index + 1),
+            "starting from the snapshot, because the checkpoint is older or unfinished"
+        );
+    }
+    let data = snapshot.map(SnapshotData::Stored);
+    data.iter().try_for_each(SnapshotData::verify_pairs).map_err(bad)?;
+    let at = AppliedPosition { last: meta.last_log_id, membership: meta.last_membership };
+    Ok(checkpoint.replace(at, data.iter().flat_map(SnapshotData::pairs))?)
+}
