@@ -75,6 +75,9 @@ pub struct RaftConfig {
     pub snapshot_bytes: u64,
     /// A group takes a snapshot when its oldest entry is more than this many log segments old.
     pub pin_segments: u64,
+    /// Above this size of all log entries in memory, the largest groups take snapshots. Above twice
+    /// that, new entries are delayed.
+    pub cached_log_bytes: u64,
     /// Time between two checkpoints. Bounds what a restart has to replay; large states are written
     /// less often.
     pub checkpoint_ms: u64,
@@ -99,6 +102,7 @@ impl Default for RaftConfig {
             snapshot_every: 10_000,
             snapshot_bytes: 64 << 20,
             pin_segments: 2,
+            cached_log_bytes: 512 << 20,
             checkpoint_ms: 2_000,
         }
     }

@@ -2,7 +2,7 @@
 //! disks are full, and reports groups that have failed.
 //!
 //! openraft requests snapshots by the number of entries only. Entries differ in size, and an idle
-//! group would keep the oldest log segments forever.
+//! group would keep the oldest log segments forever. All entries are in memory too.
 //!
 //! A node with a full disk should not lead, because a leader appends entries. But replicas have the
 //! same data, so their disks fill together. When no quorum has space, another leader could not
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::api::{GroupStatus, NodeId};
+use crate::api::{GroupNo, GroupStatus, NodeId, RaftConfig};
 use crate::failure::NodeFailure;
 use crate::group::GroupHandle;
 use crate::log_writer::LogHealth;
@@ -164,7 +164,7 @@ fn describe(full: &BTreeSet<NodeId>, own: Option<(NodeId, String)>) -> String {
 pub async fn run(
     groups: impl Fn() -> Option<Vec<GroupHandle>>,
     health: Arc<LogHealth>,
-    snapshot_bytes: u64,
+    config: RaftConfig,
     failure: Arc<NodeFailure>,
 ) {
     let (mut full_since, mut pause) = (None, Duration::ZERO);
@@ -179,6 +179,8 @@ pub async fn run(
             full_since.get_or_insert_with(Instant::now);
         }
         pause = INTERVAL;
+        let cached = groups.iter().map(|group| (group.store().cached(), group.number())).collect();
+        let too_large = limit_cache(cached, config.cached_log_bytes, &health);
         let mut nobody_has_space = true;
         for group in groups {
             let status = group.status();
@@ -189,7 +191,8 @@ pub async fn run(
                 ));
                 continue;
             }
-            if group.compact_log(health.is_pinning(group.number()), snapshot_bytes).await {
+            let pinning = health.is_pinning(group.number()) || too_large.contains(&group.number());
+            if group.compact_log(pinning, config.snapshot_bytes).await {
                 pause = SNAPSHOT_PENDING_INTERVAL;
             }
             group.step_down_if_removed().await;
@@ -200,6 +203,19 @@ pub async fn run(
         }
         health.accept_on_full_disk(nobody_has_space);
     }
+}
+
+/// Returns the largest groups, without which the entries in memory fit into `limit`. Delays new
+/// entries above twice the limit.
+fn limit_cache(mut cached: Vec<(u64, GroupNo)>, limit: u64, health: &LogHealth) -> Vec<GroupNo> {
+    cached.sort_unstable();
+    let mut total = 0;
+    cached.retain(|(bytes, _)| {
+        total += bytes;
+        total > limit
+    });
+    health.cache_full.store(total / 2 > limit, Ordering::Release);
+    cached.into_iter().map(|(_, group)| group).collect()
 }
 
 /// Gives the leadership away if a quorum of the others has space and this node has not.
@@ -244,6 +260,18 @@ async fn give_leadership_away(group: &GroupHandle) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn largest_groups_give_up_their_entries_first() {
+        let health = LogHealth::default();
+        let limit = |bytes| {
+            let groups = limit_cache(vec![(30, 1), (60, 2), (10, 3)], bytes, &health);
+            (groups, health.cache_full.load(Ordering::Acquire))
+        };
+        assert_eq!(limit(39), (vec![1, 2], true));
+        assert_eq!(limit(99), (vec![2], false));
+        assert_eq!(limit(100), (vec![], false));
+    }
 
     #[test]
     fn full_disk_matters_only_while_a_quorum_of_others_has_space() {

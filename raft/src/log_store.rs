@@ -90,9 +90,32 @@ struct Cache {
     appended: u64,
     /// The part of it that was loaded.
     loaded: u64,
+    /// The memory that `entries` take.
+    bytes: u64,
+}
+
+/// The memory of an entry in a map, whose nodes are half full.
+fn cached_size(entry: &Entry) -> u64 {
+    let payload =
+        if let EntryPayload::Normal(payload) = &entry.payload { payload.0.len() } else { 0 };
+    (2 * size_of::<Entry>() + payload) as u64
 }
 
 impl Cache {
+    fn insert(&mut self, entry: Entry) {
+        self.bytes += cached_size(&entry);
+        self.bytes -=
+            self.entries.insert(entry.log_id.index, entry).as_ref().map_or(0, cached_size);
+    }
+
+    /// Returns whether there were any such entries.
+    fn remove(&mut self, indexes: impl RangeBounds<u64>) -> bool {
+        let removed = self.entries.extract_if(indexes, |_, _| true);
+        let bytes: u64 = removed.map(|(_, entry)| cached_size(&entry)).sum();
+        self.bytes -= bytes;
+        bytes > 0
+    }
+
     fn last(&self) -> Option<LogId> {
         self.entries.last_key_value().map(|(_, e)| e.log_id).or(self.purged)
     }
@@ -124,7 +147,7 @@ impl GroupLogStore {
                 ));
             }
             cache.appended += body.len() as u64;
-            cache.entries.insert(entry.log_id.index, entry);
+            cache.insert(entry);
         }
         cache.loaded = cache.appended;
         cache.vote = read_slot(&stored.meta, SLOT_VOTE)?;
@@ -159,6 +182,11 @@ impl GroupLogStore {
     pub fn written(&self) -> u64 {
         let cache = self.lock();
         cache.appended - cache.loaded
+    }
+
+    /// The memory that the entries take, in bytes.
+    pub fn cached(&self) -> u64 {
+        self.lock().bytes
     }
 
     /// Whether this node has ever taken part in the group.
@@ -356,7 +384,7 @@ impl RaftLogStorage<TypeConfig> for GroupLogStore {
                 index: entry.log_id.index + 1 + offset,
                 body,
             });
-            cache.entries.insert(entry.log_id.index, entry);
+            cache.insert(entry);
         }
         self.with_committed(&mut cache, &mut records)?;
         // Submitted under the lock, so that records have the same order as changes in memory.
@@ -366,7 +394,7 @@ impl RaftLogStorage<TypeConfig> for GroupLogStore {
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let mut cache = self.lock();
         let keep = last.map_or(0, |l| l.index + 1);
-        if cache.entries.split_off(&keep).is_empty() {
+        if !cache.remove(keep..) {
             return Ok(());
         }
         self.writer.submit(
@@ -380,7 +408,7 @@ impl RaftLogStorage<TypeConfig> for GroupLogStore {
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         crate::failpoint!("log about to be purged", self.group);
         let mut cache = self.lock();
-        cache.entries = cache.entries.split_off(&(upto.index + 1));
+        cache.remove(..=upto.index);
         cache.purged = cache.purged.max(Some(upto));
         let mut records = vec![
             self.meta(SLOT_PURGED, &cache.purged.unwrap_or(upto))?,

@@ -99,6 +99,8 @@ pub struct LogHealth {
     pub disk: DiskSpace,
     bytes: AtomicU64,
     oversized: AtomicBool,
+    /// The entries in memory exceed their limit.
+    pub cache_full: AtomicBool,
     /// Groups that pin more old segments than allowed.
     pinning: Mutex<BTreeSet<GroupNo>>,
     /// How long it takes to write and sync a batch of records.
@@ -128,7 +130,7 @@ impl LogHealth {
     /// [`SPACE_TIMEOUT_MS`] in any case, because a snapshot may hang.
     pub async fn wait_for_log_space(&self) {
         for _ in 0..SPACE_TIMEOUT_MS / SPACE_POLL_MS {
-            if !self.oversized.load(Ordering::Acquire) {
+            if !self.oversized.load(Ordering::Acquire) && !self.cache_full.load(Ordering::Acquire) {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(SPACE_POLL_MS)).await;

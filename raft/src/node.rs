@@ -249,7 +249,7 @@ impl RaftNode {
         tokio::spawn(log_retention::run(
             groups,
             self.shared.writer.health().clone(),
-            self.shared.config.snapshot_bytes,
+            self.shared.config.clone(),
             self.shared.failure.clone(),
         ));
     }

@@ -189,16 +189,17 @@ pub fn run(options: Options) -> Result<ExitCode> {
     // The node binds this port itself after its restart guard. This check reports a used port now.
     drop(TcpListener::bind(&peer).map_err(|e| bind_error("peer", &peer, e))?);
 
+    let profile = profile_sources(&options, &security, dir);
     let raft = RaftConfig {
         node: id,
         listen: peer.clone(),
         secret,
         refusal_store: refusals::open(dir, id)?,
         tls: security.tls.clone().filter(|tls| tls.covers_peers()),
+        cached_log_bytes: profile.memory / 16,
         ..RaftConfig::default()
     };
     let (directory, segment_bytes) = (data.node.directory_id()?, data.node.wal_segment_bytes);
-    let profile = profile_sources(&options, &security, dir);
     let config = NodeConfig {
         limits: limits(&options),
         state_budget: state_budget(profile.memory),
