@@ -23,15 +23,22 @@ pub async fn get<B: Backend>(
     let partition = q.partition.as_deref().map(topic_and_number).transpose()?;
     let since = q.since.unwrap_or(0);
     let id = GroupId::from(group.as_str());
-    let command = Command::History { since, key: q.key.as_deref().map(Into::into) };
-    let Response::History(records) = request_group(&node, group, command, None).await? else {
-        return Err(ApiError::unexpected_response());
+    let command = Command::History { since, key: q.key.as_deref().map(Into::into), until: q.until };
+    let (mut records, has_gap) = match request_group(&node, group, command, None).await? {
+        Response::History(records) => (records, false),
+        Response::TruncatedHistory(records) => (records, true),
+        _ => return Err(ApiError::unexpected_response()),
     };
+    // Below feature level 7, only the number of records shows a gap.
+    let truncated = has_gap
+        || records.len() >= Limits::default().history_max
+        || records.iter().map(|r| r.count_listed()).sum::<usize>() >= READ_MAX;
+    // A leader of version 0.4 returns the later records too.
+    records.retain(|r| q.until.is_none_or(|until| r.revision <= until));
+    let shortened_until = records.iter().rfind(|r| r.is_shortened).map(|r| r.revision);
     // `next` is based on the unfiltered records. Otherwise a client with a filter would get the
     // same records again.
     let next = records.last().map_or(since, |r| r.revision.saturating_add(1));
-    let truncated = records.len() >= Limits::default().history_max
-        || records.iter().map(|r| r.count_listed()).sum::<usize>() >= READ_MAX;
     let mut records: Vec<HistoryRecord> = records.into_iter().map(convert::history).collect();
     if let Some((topic, number)) = partition {
         keep_partition(&mut records, None, |m| m.topic == topic && m.partition == number);
@@ -43,7 +50,13 @@ pub async fn get<B: Backend>(
         let names = |m: &Moved| m.from == q.member || m.to == q.member;
         records.retain(|r| r.member_id == q.member || r.moved.iter().chain(&r.planned).any(names));
     }
-    Ok(Json(HistoryResponse { records, next, truncated, outages: node.outages(&id) }))
+    Ok(Json(HistoryResponse {
+        records,
+        next,
+        truncated,
+        shortened_until,
+        outages: node.outages(&id),
+    }))
 }
 
 /// Keeps the records that concern one partition, or may do so. That includes the removal of its

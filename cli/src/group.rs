@@ -65,6 +65,9 @@ pub enum Command {
         group: String,
         #[command(flatten)]
         focus: Focus,
+        /// List the moves of all records, not only the newest 100,000
+        #[arg(long)]
+        full: bool,
     },
     /// Show or change settings
     ///
@@ -148,7 +151,7 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
         Command::Why { group, since: None, focus } => why::now(api, &group, &focus),
         Command::Why { group, since: Some(ms), focus } => past(api, &group, ms, &focus),
         Command::Watch { group } => watch(api, &group),
-        Command::History { group, focus } => history(api, &group, &focus),
+        Command::History { group, focus, full } => history(api, &group, &focus, full),
         Command::Config { group, set, unset } => group_config::run(api, &group, &set, &unset),
         Command::Rebalance { group } => {
             api.send(Method::POST, &path(&group, "/rebalance"))?;
@@ -340,15 +343,30 @@ fn member_row(
     ]
 }
 
-fn history(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
+const HISTORY_RECORDS_MAX: usize = 1_000;
+
+fn history(api: &Api, group: &str, focus: &Focus, full: bool) -> Result<Exit, Failure> {
     let path = path(group, &format!("/history?since=0{}", focus.query()));
     let key = focus.key.as_deref();
-    if api.json {
+    if api.json && !full {
         print_json(&api.get_slowly::<serde_json::Value>(&path)?);
         return Ok(Exit::Success);
     }
-    let found: HistoryResponse = api.get_slowly(&path)?;
-    if found.truncated {
+    let mut found: HistoryResponse = api.get_slowly(&path)?;
+    while let Some(until) = found.shortened_until.filter(|_| full) {
+        let mut older: HistoryResponse = api.get_slowly(&format!("{path}&until={until}"))?;
+        older.records.extend(found.records.into_iter().filter(|r| r.revision > until));
+        // Below feature level 7, a node cannot tell from a part that the whole is at its limit.
+        older.truncated |= older.records.len() >= HISTORY_RECORDS_MAX;
+        found = HistoryResponse { next: found.next, ..older };
+    }
+    if api.json {
+        print_json(&found);
+        return Ok(Exit::Success);
+    }
+    if found.shortened_until.is_some() {
+        print_note("the history is incomplete: add --full for the moves of older changes");
+    } else if found.truncated {
         print_note("the history is incomplete: older changes are beyond its limit");
     }
     if let Some(key) = key.filter(|_| found.records.is_empty()) {

@@ -13,7 +13,7 @@ pub use upcoming::{PreparationsEnded, UpcomingChanged};
 
 use crate::types::{
     config::GroupConfig,
-    encoding::{self, FeatureLevel, since_level_2, since_v0_2},
+    encoding::{self, FeatureLevel, since_level_2, since_v0_2, since_v0_5},
     history::HistoryRecord,
     ids::*,
     keys::Suspension,
@@ -39,6 +39,10 @@ pub struct LogEntry {
     /// The shard's time when the entry was decided, see [`ShardState::time_ms`].
     pub time_ms: u64,
     pub batches: Vec<Batch>,
+    /// The first history record that each of these groups keeps (`safety.md` 29). This is no change
+    /// of the group: it applies before the batches, and affects neither revisions nor retention.
+    #[serde(default, with = "since_v0_5", skip_serializing_if = "BTreeMap::is_empty")]
+    pub trimmed: BTreeMap<GroupId, u64>,
 }
 
 /// The records of one group. They apply together or not at all.

@@ -67,6 +67,11 @@ pub fn apply_entry(
     }
     state.sequence += 1;
     state.time_ms = state.time_ms.max(entry.time_ms);
+    for (id, first) in &entry.trimmed {
+        if let Some(g) = state.groups.get_mut(id) {
+            drop_history_before(id, Arc::make_mut(g), *first, history);
+        }
+    }
     // The batches of an entry share one token counter and were decided in any order. So each batch
     // starts from the counter before the entry.
     let (floor, mut highest) = (state.last_token, state.last_token);
@@ -160,10 +165,14 @@ fn collect_history(
     }
 }
 
-/// Drops the oldest records beyond `max`, and the times of members that are no longer in the group.
-fn trim_history(group: &GroupId, g: &mut Group, max: u64, history: &mut Vec<HistoryChange>) {
+fn drop_history_before(
+    group: &GroupId,
+    g: &mut Group,
+    first: u64,
+    history: &mut Vec<HistoryChange>,
+) {
     let mark = &mut g.history;
-    let first = mark.first.max(mark.next.saturating_sub(max));
+    let first = first.min(mark.next);
     if first > mark.first {
         history.push(HistoryChange::Dropped {
             group: group.clone(),
@@ -172,6 +181,12 @@ fn trim_history(group: &GroupId, g: &mut Group, max: u64, history: &mut Vec<Hist
         });
         mark.first = first;
     }
+}
+
+/// Drops the oldest records beyond `max`, and the times of members that are no longer in the group.
+fn trim_history(group: &GroupId, g: &mut Group, max: u64, history: &mut Vec<HistoryChange>) {
+    drop_history_before(group, g, g.history.next.saturating_sub(max), history);
+    let mark = &mut g.history;
     if mark.named.len() > 2 * (g.members.len() + g.holds.len()) + 16 {
         let holders: BTreeSet<&MemberId> = g.holds.values().map(|h| &h.member).collect();
         mark.named.retain(|m, _| g.members.contains_key(m) || holders.contains(m));

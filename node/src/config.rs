@@ -29,6 +29,8 @@ pub struct NodeConfig {
     pub limits: Limits,
     /// How many bytes of state this node accepts, see [`state_budget`].
     pub state_budget: u64,
+    /// How many bytes of history this node keeps, see [`history_budget`].
+    pub history_budget: u64,
     /// A node that has made no progress for this time is stalled.
     pub stall_ms: u64,
     /// The topics follow those of a Kafka cluster, so users cannot change them here.
@@ -59,6 +61,7 @@ impl Default for NodeConfig {
             shards: 8,
             limits: Limits::default(),
             state_budget: state_budget(8 << 30),
+            history_budget: history_budget(8 << 30),
             stall_ms: 4_000,
             topics_from_upstream: false,
             raft: RaftConfig::default(),
@@ -74,6 +77,12 @@ impl Default for NodeConfig {
 /// The state budget of a node that may use `memory` bytes. The rest is for the recent log, the copies
 /// that checkpoints and jobs make, and requests.
 pub fn state_budget(memory: u64) -> u64 {
+    memory / 8
+}
+
+/// The history budget of a node that may use `memory` bytes. The history is on disk, but its index
+/// is in memory, and every start and snapshot reads all of it.
+pub fn history_budget(memory: u64) -> u64 {
     memory / 8
 }
 

@@ -147,6 +147,16 @@ fn add_health(samples: &mut Samples, inner: &Inner) -> Result {
         inner.clock_offset_ms(inner.config.node).unwrap_or(0) as f64 / 1e3,
     )?;
     samples.gauge(
+        "baton_history_bytes",
+        "Size of the groups' history records on this node.",
+        inner.history_bytes().sum::<u64>(),
+    )?;
+    samples.gauge(
+        "baton_history_budget_bytes",
+        "The cluster's history budget. A shard above its equal share drops old records.",
+        inner.history_budget(),
+    )?;
+    samples.gauge(
         "baton_state_bytes",
         "Estimated memory used by the groups, offsets and topics on this node.",
         inner.budget.used(),

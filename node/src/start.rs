@@ -2,8 +2,8 @@
 
 use crate::{
     cluster::{
-        addresses, balance, bootstrap, identity::PeerVerifier, membership,
-        moved_shards::remove_moved, stall,
+        addresses, balance, bootstrap, history_budget::trim_history, identity::PeerVerifier,
+        membership, moved_shards::remove_moved, stall,
     },
     config::{NodeConfig, storage_ident},
     errors::StartError,
@@ -102,6 +102,7 @@ fn run(
         inner.spawn(addresses::follow(inner.clone()));
         inner.spawn(membership::place_shards(inner.clone()));
         inner.spawn(remove_moved(inner.clone()));
+        inner.spawn(trim_history(inner.clone()));
         inner.spawn(watch_pauses(inner.clone()));
         lock(&inner.tasks).push(raft.spawn(Box::pin(stall::watch(inner.clone(), raft.clone()))));
         Ok(node)

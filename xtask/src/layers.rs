@@ -206,7 +206,7 @@ const REPLICA_LAYERS: Layers = &[
 ];
 
 const CLUSTER_LAYERS: Layers = &[
-    &["balance", "bootstrap", "identity", "moved_shards"],
+    &["balance", "bootstrap", "history_budget", "identity", "moved_shards"],
     &["drain", "stall"],
     &["membership"],
     &["addresses"],

@@ -291,6 +291,7 @@ impl<B: Backend> Operation<B> {
                     Type::Count,
                     "First revision to return; use `next` from the previous response.",
                 ),
+                optional("until", Type::Count, "Last revision to return."),
                 optional("member", Type::Text, "Only changes that affect this member."),
                 optional(
                     "partition",

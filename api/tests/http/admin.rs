@@ -247,7 +247,10 @@ async fn groups_are_listed_and_described_and_their_history_is_filtered() {
     let v = call(at, "GET", "/v1/groups/g/history?since=5&member=m&partition=t:0", "").await.json();
     assert_eq!((v["records"].as_array().unwrap().len(), &v["next"]), (1, &json!(7)));
     assert_eq!(v["records"][0]["silent_ms"], 15_000);
-    assert_eq!(fake.last_request().0.command, Command::History { since: 5, key: None });
+    assert_eq!(
+        fake.last_request().0.command,
+        Command::History { since: 5, key: None, until: None }
+    );
     assert_eq!(call(at, "DELETE", "/v1/groups/g?force=true", "").await.status, 204);
     assert_eq!(fake.last_request().0.command, Command::DeleteGroup { force: true });
 }

@@ -9,6 +9,9 @@ pub struct HistoryQuery {
     /// First revision to return: the `next` of the previous response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<u64>,
+    /// Last revision to return.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<u64>,
     /// Only changes that concern this member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
@@ -28,9 +31,14 @@ pub struct HistoryResponse {
     pub records: Vec<HistoryRecord>,
     /// Value of `since` to continue after this response.
     pub next: u64,
-    /// True if older changes may be missing, because of a limit: 1,000 records or 100,000 moves.
+    /// True if older records or their lists may be missing. A group keeps up to 1,000 records
+    /// within the history budget, and a response lists about 100,000 moves.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub truncated: bool,
+    /// Set if the records up to this revision come without their lists, marked as `incomplete`.
+    /// Pass it as `until` to read them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shortened_until: Option<u64>,
     /// Periods in which the group had no quorum and could not change: the last 20 since the
     /// responding node started.
     #[serde(default)]
@@ -63,7 +71,7 @@ pub struct HistoryRecord {
     pub member_id: Option<String>,
     /// Partitions whose owner changed, in order. Beyond 1,000, records of the kind `moved` follow.
     pub moved: Vec<Moved>,
-    /// True if partitions may have moved that no record lists. The filters `key` and
+    /// True if partitions may have moved that no returned record lists. The filters `key` and
     /// `partition` keep such records.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub incomplete: bool,

@@ -72,12 +72,15 @@ pub enum Command {
     Describe,
     /// A request of the classic protocol.
     Classic(ClassicCommand),
-    /// Returns the history records from number `since` on.
+    /// Returns the history records from revision `since` on.
     History {
         since: u64,
         /// Records that do not name this key may come without their lists.
         #[serde(default, with = "since_v0_4", skip_serializing_if = "Option::is_none")]
         key: Option<KeyName>,
+        /// The last revision. Nodes before version 0.5 ignore it.
+        #[serde(default, with = "since_level_2", skip_serializing_if = "Option::is_none")]
+        until: Option<u64>,
     },
     /// Starts a rebalance now, without waiting for the assignment interval.
     Rebalance,

@@ -69,6 +69,8 @@ pub enum Response {
     Keys(Vec<KeyView>),
     Load(Box<LoadView>),
     RemovedKeys(Vec<RemovedKeyView>),
+    /// As `History`, but older records that were requested may be gone. From feature level 7 on.
+    TruncatedHistory(Vec<HistoryRecord>),
     #[serde(skip)]
     StreamsGroup(Box<StreamsGroupView>),
 }

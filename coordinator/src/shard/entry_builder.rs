@@ -224,7 +224,7 @@ impl EntryBuilder {
     /// an entry without records.
     pub(super) fn close(
         self,
-        leader: &LeaderState,
+        leader: &mut LeaderState,
         base_sequence: u64,
         persist_time: bool,
     ) -> Option<(LogEntry, InFlight)> {
@@ -245,6 +245,7 @@ impl EntryBuilder {
             base_sequence,
             time_ms: self.time_ms,
             batches: self.batches.into_values().collect(),
+            trimmed: std::mem::take(&mut leader.trimmed),
         };
         Some((entry, in_flight))
     }

@@ -78,6 +78,8 @@ pub(super) struct LeaderState {
     pub(super) swept: Option<GroupId>,
     /// The shard's time must be written, even without other records.
     pub(super) persist_time: bool,
+    /// For [`trimmed`](crate::records::LogEntry::trimmed) of the next entry.
+    pub(super) trimmed: BTreeMap<GroupId, u64>,
     pub(super) queue: VecDeque<Arc<QueuedCommand>>,
     /// The number of commands at the front of the queue that wait for the entry in flight, and
     /// their groups.
@@ -114,6 +116,7 @@ impl LeaderState {
             sweep_at: now.mono_ms + FIRST_SWEEP_MS,
             swept: None,
             persist_time: false,
+            trimmed: BTreeMap::new(),
             queue: VecDeque::new(),
             deferred: Default::default(),
             in_flight: None,

@@ -5,8 +5,9 @@ use crate::{
     budget::{Budget, Room},
     footprint,
     records::*,
-    types::{ids::*, state::*},
+    types::{encoding::FeatureLevel, ids::*, state::*},
 };
+use std::collections::BTreeMap;
 
 impl Shard {
     /// The estimated size of the state in bytes, with what the entry in flight adds.
@@ -22,6 +23,18 @@ impl Shard {
             && std::mem::take(&mut l.counts_growth)
         {
             l.groups.values_mut().for_each(|g| g.grown = 0);
+        }
+    }
+
+    /// Lets the next entry drop each group's history records below a number, if this node leads and
+    /// the cluster has feature level 7. The numbers must come from the applied state. They cannot
+    /// reach a later group of the same name, because deleting and creating it takes two entries.
+    pub fn trim_history(&mut self, trimmed: BTreeMap<GroupId, u64>) {
+        if let Some(l) = &mut self.leader_state
+            && self.metadata.feature_level >= FeatureLevel::V0_5
+        {
+            l.persist_time |= !trimmed.is_empty();
+            l.trimmed = trimmed;
         }
     }
 

@@ -36,6 +36,7 @@ impl Shard {
         let batches: Vec<(&Batch, BatchOutcome)> = entry.batches.iter().zip(outcomes).collect();
         let changed = batches.iter().filter(|(_, outcome)| *outcome != BatchOutcome::Skipped);
         self.changed.extend(changed.map(|(b, _)| b.group.clone()));
+        self.changed.extend(entry.trimmed.keys().cloned());
         if self.proposed.take_if(|id| *id == EntryId::of(entry)).is_some() {
             for (b, outcome) in &batches {
                 self.count_batch(b, outcome);

@@ -188,7 +188,7 @@ pub(super) fn sweep_retention(
     }
     l.swept = None;
     l.sweep_at = now.mono_ms + SWEEP_EVERY_MS;
-    l.persist_time = !state.groups.is_empty() && time_ms >= state.time_ms + SWEEP_EVERY_MS / 2;
+    l.persist_time |= !state.groups.is_empty() && time_ms >= state.time_ms + SWEEP_EVERY_MS / 2;
 }
 
 /// Updates the timers of a group after a batch. `members` are those that the batch names.

@@ -23,10 +23,12 @@ impl FeatureLevel {
     pub const V0_2: FeatureLevel = FeatureLevel(4);
     /// The level of Baton 0.3.
     pub const V0_3: FeatureLevel = FeatureLevel(5);
-    /// The level of Baton 0.4. Its formats may change until that version is released.
+    /// The level of Baton 0.4.
     pub const V0_4: FeatureLevel = FeatureLevel(6);
+    /// The level of Baton 0.5. Its formats may grow until that version is released.
+    pub const V0_5: FeatureLevel = FeatureLevel(7);
     /// The newest level that this version supports.
-    pub const NEWEST: FeatureLevel = Self::V0_4;
+    pub const NEWEST: FeatureLevel = Self::V0_5;
 
     /// Whether this version reads and writes the level.
     pub fn is_supported(self) -> bool {
@@ -165,6 +167,11 @@ fields_since!(
     /// Like [`since_v0_2`], for a field that levels before 6 do not have.
     since_v0_4,
     FeatureLevel::V0_4
+);
+fields_since!(
+    /// Like [`since_v0_2`], for a field that levels before 7 do not have.
+    since_v0_5,
+    FeatureLevel::V0_5
 );
 
 /// For `skip_serializing_if`.

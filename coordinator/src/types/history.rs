@@ -1,13 +1,19 @@
 //! The history of a group: why and when it changed.
 
+mod move_list;
+
 use super::{
-    encoding::since_v0_3, history_kind::HistoryKind, ids::*, shared_map::SharedMap, state::Group,
+    encoding::{since_level_2, since_v0_3},
+    history_kind::HistoryKind,
+    ids::*,
+    shared_map::SharedMap,
+    state::Group,
 };
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of moves that one history record lists.
 pub const MOVED_MAX: usize = 1_000;
-/// A read of the history leaves out older records once it lists this many moves and keys.
+/// A read of the history empties the lists of older changes once it has this many moves and keys.
 pub const READ_MAX: usize = 100_000;
 
 /// One change of a group.
@@ -21,14 +27,18 @@ pub struct HistoryRecord {
     /// The reason as a sentence for operators.
     pub cause: String,
     pub member: Option<MemberId>,
+    #[serde(with = "move_list")]
     pub moved: Vec<Moved>,
     pub took_ms: Option<u64>,
     /// Keys that the change concerns without moving them.
     #[serde(default, with = "since_v0_3", skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<KeyName>,
     /// Moves that a member prepares, or has failed to prepare. They have not happened yet.
-    #[serde(default, with = "since_v0_3", skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, with = "move_list::since_v0_3", skip_serializing_if = "Vec::is_empty")]
     pub planned: Vec<Moved>,
+    /// A read has emptied the lists, see [`READ_MAX`]. Never stored, and older nodes ignore it.
+    #[serde(default, with = "since_level_2", skip_serializing_if = "std::ops::Not::not")]
+    pub is_shortened: bool,
 }
 
 /// Separates the member from the length of its session in the cause of an expired session.
@@ -72,7 +82,8 @@ impl HistoryRecord {
     /// Whether partitions may have moved that no record lists. The members of a classic group
     /// assign partitions among themselves.
     pub fn is_incomplete(&self) -> bool {
-        self.kind == HistoryKind::Assigned
+        self.is_shortened
+            || self.kind == HistoryKind::Assigned
             || self.kind == HistoryKind::Moved && self.cause.ends_with(ARE_LISTED)
     }
 

@@ -40,7 +40,7 @@ fn history_is_limited_and_deleted_with_its_group() {
             w.history
         );
         assert_eq!(
-            w.request(Command::History { since: 0, key: None }),
+            w.request(Command::History { since: 0, key: None, until: None }),
             Ok(Response::HistoryAt { first: mark.first, next: mark.next })
         );
         if round == 1 {

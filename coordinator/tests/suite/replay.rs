@@ -56,6 +56,7 @@ fn invalid_record_quarantines_only_its_group() {
     let batch =
         Batch { group: "g".into(), base_revision: w.group().revision, records: vec![poison] };
     let e = LogEntry {
+        trimmed: Default::default(),
         node: 9,
         term: 9,
         base_sequence: w.shard.state().sequence,
@@ -94,6 +95,7 @@ fn repaired_group_continues_from_its_last_valid_state() {
     let batch =
         Batch { group: "g".into(), base_revision: w.group().revision, records: vec![poison] };
     let e = LogEntry {
+        trimmed: Default::default(),
         node: 9,
         term: 9,
         base_sequence: w.shard.state().sequence,
@@ -141,6 +143,7 @@ fn batch_with_a_wrong_token_is_undone_and_quarantines_the_group() {
     let apply = |state: &mut ShardState, r: Record| {
         let g = &state.groups[&GroupId::from("g")];
         let e = LogEntry {
+            trimmed: Default::default(),
             node: 1,
             term: 9,
             base_sequence: state.sequence,
@@ -192,6 +195,7 @@ fn target_with_a_wrong_epoch_and_second_holder_of_an_instance_id_are_refused() {
         let mut s = state.clone();
         let base_revision = s.groups[&GroupId::from("g")].revision;
         let e = LogEntry {
+            trimmed: Default::default(),
             node: 1,
             term: 9,
             base_sequence: s.sequence,
@@ -237,6 +241,7 @@ fn target_with_a_wrong_epoch_and_second_holder_of_an_instance_id_are_refused() {
         records: vec![target(epoch + 1)],
     };
     w.shard.replay(&LogEntry {
+        trimmed: Default::default(),
         node: 1,
         term: 9,
         base_sequence: state.sequence,
@@ -277,6 +282,7 @@ fn record_about_an_unknown_object_is_undone_on_every_replica() {
             records: vec![Record::Epoch { epoch: good.epoch + 1, time_ms: 0 }, record],
         };
         let e = LogEntry {
+            trimmed: Default::default(),
             node: 9,
             term: 9,
             base_sequence: shard.state().sequence,

@@ -5,25 +5,28 @@
 //! newest one, and the others are being written to disk. A layer is dropped only after it has been
 //! written. A reader therefore finds every record if it reads the layers first and the disk second.
 
+mod read;
+mod sizes;
+mod stored;
+
+pub use read::{HistoryRead, Selected, Selection};
+pub use sizes::Sizes;
+pub use stored::is_record_key;
+
 use baton_coordinator::{
-    command::HistoryRecord,
     replay::HistoryChange,
-    types::{
-        encoding::FeatureLevel,
-        history::READ_MAX,
-        ids::{GroupId, KeyName},
-    },
+    types::{encoding::FeatureLevel, ids::GroupId},
 };
 use baton_raft::{Changes, CheckpointReader};
 use std::{
     collections::{BTreeMap, VecDeque},
-    io,
-    ops::Range,
     sync::Arc,
 };
+use stored::{LEVEL_1, RECORD, decode, encode, record_key};
 
-/// Records by group and number. None: the record was deleted.
-type Layer = BTreeMap<(GroupId, u64), Option<Arc<HistoryRecord>>>;
+/// Records by group and number. They are encoded, so they take no more memory than in the log. None:
+/// the record was deleted.
+type Layer = BTreeMap<(GroupId, u64), Option<Arc<[u8]>>>;
 
 #[derive(Default)]
 pub struct History {
@@ -31,21 +34,38 @@ pub struct History {
     /// Layers that are being written, the oldest first.
     frozen: VecDeque<Arc<Layer>>,
     stored: Option<CheckpointReader>,
+    sizes: Sizes,
+    /// The size of all records when the last checkpoint ended.
+    checkpoint_bytes: u64,
 }
 
 impl History {
-    /// Applies the changes of a log entry.
-    pub fn apply_changes(&mut self, changes: Vec<HistoryChange>) {
+    /// Applies the changes of a log entry of this feature level.
+    pub fn apply_changes(&mut self, level: FeatureLevel, changes: Vec<HistoryChange>) {
         for change in changes {
             match change {
                 HistoryChange::Added { group, number, record } => {
-                    self.newest.insert((group, number), Some(record.into()));
+                    let value = encode(level, &record);
+                    self.sizes.add(group.clone(), number, value.len());
+                    self.newest.insert((group, number), Some(value.into()));
                 }
                 HistoryChange::Dropped { group, first, next } => {
+                    self.sizes.drop_before(&group, next);
                     self.newest.extend((first..next).map(|n| ((group.clone(), n), None)));
                 }
             }
         }
+    }
+
+    /// The size of all records, as the budget counts it.
+    pub fn bytes(&self) -> u64 {
+        self.sizes.bytes()
+    }
+
+    /// The first record that groups keep in the next step towards `budget`. Deletions take memory
+    /// until they are written, so the history shrinks by at most one budget for each checkpoint.
+    pub fn next_trim(&self, budget: u64) -> BTreeMap<GroupId, u64> {
+        self.sizes.trim_to(budget.max(self.checkpoint_bytes.saturating_sub(budget)))
     }
 
     /// Starts a new layer and returns the previous one, to be written at `level`. `raised`: the
@@ -59,12 +79,14 @@ impl History {
     /// Drops the oldest frozen layer, which is on disk now.
     pub fn drop_persisted_layer(&mut self) {
         self.frozen.pop_front();
+        self.checkpoint_bytes = self.bytes();
     }
 
-    /// Drops all layers, because a checkpoint has replaced the state.
-    pub fn reset(&mut self) {
+    /// Drops all layers, because a checkpoint with records of these sizes has replaced the state.
+    pub fn reset(&mut self, sizes: Sizes) {
         self.newest.clear();
         self.frozen.clear();
+        (self.checkpoint_bytes, self.sizes) = (sizes.bytes(), sizes);
     }
 
     /// Sets the checkpoints that contain the older records.
@@ -89,7 +111,6 @@ impl History {
             group: group.clone(),
             numbers: first..next,
             found,
-            key: None,
             stored: self.stored.clone(),
         }
     }
@@ -110,120 +131,78 @@ impl FrozenLayer {
         if let Some(stored) = &self.rewrite {
             // A record that cannot be read stays as it is. A read of the history reports it.
             let _ = stored.visit(LEVEL_1, LEVEL_1, &mut |key, value| {
-                if let Ok(record) = FeatureLevel::OLDEST.decode_body::<HistoryRecord>(value) {
+                if let Ok(record) = decode(LEVEL_1, value) {
                     let new_key = [RECORD, &key[LEVEL_1.len()..]].concat();
-                    changes.insert(new_key, Some(self.level.encode_body(&record)));
+                    changes.insert(new_key, Some(encode(self.level, &record)));
                     changes.insert(key.to_vec(), None);
                 }
                 Ok(())
             });
         }
-        for ((group, number), record) in &*self.layer {
-            let value = record.as_deref().map(|r| self.level.encode_body(r));
-            changes.insert(record_key(key_kind(self.level), group, *number), value);
-        }
-        changes.into_iter().collect()
-    }
-}
-
-/// A read of one group's history. It has read the layers but not the disk.
-pub struct HistoryRead {
-    group: GroupId,
-    numbers: Range<u64>,
-    found: BTreeMap<u64, Option<Arc<HistoryRecord>>>,
-    key: Option<KeyName>,
-    stored: Option<CheckpointReader>,
-}
-
-impl HistoryRead {
-    /// Whether some records are not in memory.
-    pub fn needs_disk(&self) -> bool {
-        self.numbers.clone().any(|number| !self.found.contains_key(&number))
-    }
-
-    /// Empties the lists of records that do not name the key, so that the read reaches further.
-    pub fn for_key(self, key: Option<KeyName>) -> Self {
-        Self { key, ..self }
-    }
-
-    /// Returns the newest records with a revision of at least `since`, up to [`READ_MAX`], in
-    /// order. Reads the disk if it has to.
-    pub fn read(mut self, since: u64) -> io::Result<Vec<HistoryRecord>> {
-        let (mut records, mut listed) = (Vec::new(), 0);
-        for number in self.numbers.clone().rev() {
-            let record = match self.found.remove(&number) {
-                Some(record) => record.map(Arc::unwrap_or_clone),
-                None => self.read_stored(number)?,
+        for ((group, number), value) in &*self.layer {
+            let (kind, value) = if self.level == FeatureLevel::OLDEST {
+                let record =
+                    value.as_ref().map(|v| decode(RECORD, v).expect("this process wrote it"));
+                (LEVEL_1, record.map(|record| self.level.encode_body(&record)))
+            } else {
+                (RECORD, value.as_deref().map(<[u8]>::to_vec))
             };
-            let Some(mut record) = record else { continue };
-            if record.revision < since || listed >= READ_MAX {
-                break;
-            }
-            if self.key.as_ref().is_some_and(|key| !record.names_key(key)) {
-                (record.moved, record.planned, record.keys) = Default::default();
-            }
-            listed += record.count_listed();
-            records.push(record);
+            changes.insert(record_key(kind, group, *number), value);
         }
-        records.reverse();
-        Ok(records)
+        // Deletions come last, so that a rewritten record can be read at all times.
+        let mut changes: Changes = changes.into_iter().collect();
+        changes.sort_by_key(|(_, value)| value.is_none());
+        changes
     }
-
-    fn read_stored(&self, number: u64) -> io::Result<Option<HistoryRecord>> {
-        let (Some(stored), mut record) = (&self.stored, None) else { return Ok(None) };
-        // Level 1 first: a record that is written again in the meantime is then found twice instead
-        // of not at all.
-        for (kind, level) in [(LEVEL_1, FeatureLevel::OLDEST), (RECORD, FeatureLevel::NEWEST)] {
-            let key = record_key(kind, &self.group, number);
-            stored.visit(&key, &key, &mut |_, value| {
-                record = Some(level.decode_body(value).map_err(|e| {
-                    let error = format!("cannot read history record {number}: {e}");
-                    io::Error::new(io::ErrorKind::InvalidData, error)
-                })?);
-                Ok(())
-            })?;
-        }
-        Ok(record)
-    }
-}
-
-/// The first byte of the keys of records: of feature level 1, and of all later levels.
-const LEVEL_1: &[u8] = b"h";
-const RECORD: &[u8] = b"r";
-
-pub fn is_record_key(key: &[u8]) -> bool {
-    key.starts_with(LEVEL_1) || key.starts_with(RECORD)
-}
-
-fn key_kind(level: FeatureLevel) -> &'static [u8] {
-    if level == FeatureLevel::OLDEST { LEVEL_1 } else { RECORD }
-}
-
-fn record_key(kind: &[u8], group: &GroupId, number: u64) -> Vec<u8> {
-    let name = group.as_str().as_bytes();
-    // The length separates the group from groups whose names start with its name.
-    [kind, &(name.len() as u16).to_be_bytes(), name, &number.to_be_bytes()].concat()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use baton_coordinator::{command::HistoryRecord, types::history::READ_MAX};
+
+    /// 150 records of the group "g", three in each revision. 100 of them fill a read.
+    fn history() -> History {
+        let mut history = History::default();
+        for number in 0..150u64 {
+            let keys = vec![number.to_string().into(); READ_MAX / 100];
+            let record = HistoryRecord { revision: number / 3, keys, ..HistoryRecord::default() };
+            let level = if number < 75 { FeatureLevel::V0_4 } else { FeatureLevel::V0_5 };
+            history.apply_changes(
+                level,
+                vec![HistoryChange::Added { group: "g".into(), number, record }],
+            );
+        }
+        history
+    }
 
     #[test]
-    fn a_read_is_limited_to_the_newest_lists_that_it_needs() {
-        let (mut history, group) = (History::default(), GroupId::from("g"));
-        let added = |number: u64| {
-            let keys = vec![number.to_string().into(); READ_MAX / 100];
-            let record = HistoryRecord { revision: number, keys, ..HistoryRecord::default() };
-            HistoryChange::Added { group: group.clone(), number, record }
+    fn a_read_returns_every_record_and_marks_emptied_lists() {
+        let history = history();
+        let count = |since, until, key| {
+            let read = history.begin_read(&"g".into(), 0, 150);
+            let records = read.select(&Selection { since, until, key }).unwrap().records;
+            let shortened = records.iter().take_while(|r| r.is_incomplete()).count();
+            (records.len(), shortened, records.iter().filter(|r| !r.keys.is_empty()).count())
         };
-        history.apply_changes((0..150).map(added).collect());
-        let read =
-            |since, key| history.begin_read(&group, 0, 150).for_key(key).read(since).unwrap();
-        assert!(read(0, None).iter().map(|r| r.revision).eq(50..150));
-        assert!(read(148, None).iter().map(|r| r.revision).eq(148..150));
-        let of_key = read(0, Some("3".into()));
-        assert!(of_key.iter().filter(|r| !r.keys.is_empty()).map(|r| r.revision).eq([3]));
-        assert_eq!(of_key.len(), 150);
+        assert_eq!(count(0, None, None), (150, 48, 102));
+        assert_eq!(count(0, Some(15), None), (48, 0, 48));
+        assert_eq!(count(49, None, None), (3, 0, 3));
+        assert_eq!(count(0, None, Some("3".into())), (150, 0, 1));
+    }
+
+    #[test]
+    fn a_read_is_truncated_if_it_may_reach_dropped_records() {
+        let mut history = history();
+        let is_truncated = |history: &History, first, since| {
+            let read = history.begin_read(&"g".into(), first, 9);
+            read.select(&Selection { since, ..Selection::default() }).unwrap().is_truncated
+        };
+        assert!(!is_truncated(&history, 0, 0));
+        let dropped = HistoryChange::Dropped { group: "g".into(), first: 0, next: 4 };
+        history.apply_changes(FeatureLevel::NEWEST, vec![dropped]);
+        assert!(is_truncated(&history, 0, 0), "dropped during the read");
+        assert!(is_truncated(&history, 4, 1) && is_truncated(&history, 9, 0));
+        assert!(!is_truncated(&history, 4, 2));
     }
 }

@@ -5,11 +5,17 @@
 //! (`safety.md` 27). It keeps this entry and all later ones, also in checkpoints, until a version
 //! that can apply them has started.
 
+mod reported;
+
 use crate::{
     locks::lock,
     replica::{
-        changes::RecentChanges, client_load::ClientLoad, history::History, latency::ShardLatency,
-        queue::ShardMessage, step_time::LongestStep,
+        changes::RecentChanges,
+        client_load::ClientLoad,
+        history::{History, Sizes},
+        latency::ShardLatency,
+        queue::ShardMessage,
+        step_time::LongestStep,
     },
 };
 use baton_coordinator::{
@@ -21,20 +27,19 @@ use baton_coordinator::{
     types::{
         config::Limits,
         encoding::{self, FeatureLevel},
-        history_kind::HistoryKind,
         ids::{GroupId, Millis, Term},
         state::{Group, ShardState},
         topics::{MetaCommand, MetaError, Metadata},
     },
 };
 use baton_raft::{CheckpointReader, FrozenChanges, StateMachine};
+use reported::ReportedChange;
 use std::{
     io,
     sync::{
         Arc, Mutex, MutexGuard,
         atomic::{AtomicU16, AtomicU64, Ordering},
     },
-    time::Duration,
 };
 use tokio::sync::{Notify, mpsc};
 
@@ -102,7 +107,7 @@ impl SharedShard {
     }
 
     /// Replaces the whole state, for example by one from a checkpoint.
-    fn replace_state(&self, state: ShardState, level: FeatureLevel) {
+    fn replace_state(&self, state: ShardState, level: FeatureLevel, history: Sizes) {
         let sequence = state.sequence;
         // The last change of some group had a history record, so the highest difference is right.
         let offset = state
@@ -113,13 +118,13 @@ impl SharedShard {
         self.shard().replace_state(state);
         lock(&self.changes).reset(sequence);
         self.feature_level.store(level.0, Ordering::Release);
-        lock(&self.history).reset();
+        lock(&self.history).reset(history);
         *lock(&self.stopped) = None;
     }
 
     /// Removes the state of a shard that this node has left.
     pub fn clear(&self) {
-        self.replace_state(ShardState::default(), FeatureLevel::default());
+        self.replace_state(ShardState::default(), FeatureLevel::default(), Sizes::default());
         self.applied.store(0, Ordering::Release);
     }
 
@@ -227,43 +232,12 @@ impl ShardStateMachine {
             Some(_) => history.iter().filter_map(ReportedChange::of).collect(),
             None => Vec::new(),
         };
-        lock(&self.shared.history).apply_changes(history);
+        lock(&self.shared.history).apply_changes(level, history);
         drop(shard);
         for change in reported {
             change.report(&self.shared);
         }
         result
-    }
-}
-
-/// A change of a group for the log and the metrics of the leader.
-struct ReportedChange {
-    group: GroupId,
-    kind: String,
-    cause: String,
-    rebalance_ms: Option<Millis>,
-}
-
-impl ReportedChange {
-    /// None for the steps of single members, of which a rebalance can have thousands.
-    fn of(change: &HistoryChange) -> Option<Self> {
-        match change {
-            HistoryChange::Added { group, record, .. }
-                if !matches!(record.kind, HistoryKind::Moved | HistoryKind::Revoking) =>
-            {
-                let (kind, cause) = (record.kind.clone().into(), record.cause.clone());
-                Some(Self { group: group.clone(), kind, cause, rebalance_ms: record.took_ms })
-            }
-            _ => None,
-        }
-    }
-
-    fn report(self, shared: &SharedShard) {
-        let Self { group, kind, cause, rebalance_ms } = self;
-        tracing::info!(%group, kind, rebalance_ms, "{cause}");
-        if let Some(ms) = rebalance_ms {
-            shared.latency.rebalance.record(Duration::from_millis(ms));
-        }
     }
 }
 
@@ -322,7 +296,8 @@ impl StateMachine for ShardStateMachine {
         });
         read.map_err(|e| e.to_string())?;
         choose_layout(stored, level);
-        self.shared.replace_state(state, level);
+        let history = Sizes::read(stored).map_err(|e| format!("cannot read the history: {e}"))?;
+        self.shared.replace_state(state, level, history);
         self.stored_level = level;
         self.unapplied.clear();
         // This version may support entries that the writer of the checkpoint could not apply.

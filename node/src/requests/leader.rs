@@ -8,6 +8,7 @@ use crate::{
     locks::lock,
     raft_group::{META, RaftGroup},
     replica::{
+        history::{Selected, Selection},
         queue::{DecidedOutcome, Outcome, ShardMessage, ShardRequest},
         state_machine::{LeaseCheck, decode_meta_reply, encode_meta},
     },
@@ -18,7 +19,8 @@ use baton_coordinator::{
     command::{Command, GroupError, Request, Response},
     shard::shard_of,
     types::{
-        ids::{GroupId, KeyName, MemberId, Millis, Term},
+        encoding::FeatureLevel,
+        ids::{GroupId, MemberId, Millis, Term},
         topics::{MetaCommand, MetaError},
     },
 };
@@ -136,7 +138,10 @@ impl Inner {
             return Outcome::NotExecuted("this node is starting".into()).into();
         };
         let history = match &request.command {
-            Command::History { since, key } => Some((request.group.clone(), *since, key.clone())),
+            Command::History { since, key, until } => Some((
+                request.group.clone(),
+                Selection { since: *since, until: *until, key: key.clone() },
+            )),
             _ => None,
         };
         let member = request.command.heartbeat_member().cloned();
@@ -158,10 +163,10 @@ impl Inner {
             Err(_) => Outcome::unknown(self.describe_timeout(shard)).into(),
         };
         if let Outcome::Done(Ok(Response::HistoryAt { first, next })) = decided.outcome
-            && let Some((group, since, key)) = history
+            && let Some((group, selection)) = history
         {
             decided.outcome =
-                Box::pin(self.read_history(shard, group, first, next, since, key)).await;
+                Box::pin(self.read_history(shard, group, first, next, selection)).await;
         }
         decided
     }
@@ -180,13 +185,16 @@ impl Inner {
         group: GroupId,
         first: u64,
         next: u64,
-        since: u64,
-        key: Option<KeyName>,
+        selection: Selection,
     ) -> Outcome {
         let history = &self.shards[usize::from(shard)].history;
-        let read = lock(history).begin_read(&group, first, next).for_key(key);
-        match baton_raft::blocking(move || read.read(since)).await.and_then(|records| records) {
-            Ok(records) => Outcome::Done(Ok(Response::History(records))),
+        let read = lock(history).begin_read(&group, first, next);
+        let marks_gaps = self.meta.image().feature_level >= FeatureLevel::V0_5;
+        match baton_raft::blocking(move || read.select(&selection)).await.flatten() {
+            Ok(Selected { records, is_truncated: true }) if marks_gaps => {
+                Outcome::Done(Ok(Response::TruncatedHistory(records)))
+            }
+            Ok(Selected { records, .. }) => Outcome::Done(Ok(Response::History(records))),
             Err(e) => Outcome::unknown(format!("cannot read the history of the group: {e}")),
         }
     }

@@ -21,7 +21,7 @@ async fn assert_offset(node: &Node, expected: i64) {
 }
 
 async fn history(node: &Node, since: u64) -> Vec<HistoryRecord> {
-    match ask_until_available(node, "g", Command::History { since, key: None }).await {
+    match ask_until_available(node, "g", Command::History { since, key: None, until: None }).await {
         Response::History(records) => records,
         other => panic!("unexpected response: {other:?}"),
     }

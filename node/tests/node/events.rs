@@ -32,7 +32,9 @@ async fn records(reader: &mut EventReader, count: usize) -> Vec<HistoryRecord> {
 }
 
 async fn history(node: &Node) -> Vec<HistoryRecord> {
-    match ask_until_available(node, "g", Command::History { since: 0, key: None }).await {
+    match ask_until_available(node, "g", Command::History { since: 0, key: None, until: None })
+        .await
+    {
         Response::History(records) => records,
         other => panic!("unexpected response: {other:?}"),
     }

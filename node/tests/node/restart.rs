@@ -30,7 +30,9 @@ async fn start<D: Disk + Clone + Sync>(
 }
 
 async fn history(node: &Node, group: &str) -> Vec<HistoryRecord> {
-    match ask_until_available(node, group, Command::History { since: 0, key: None }).await {
+    match ask_until_available(node, group, Command::History { since: 0, key: None, until: None })
+        .await
+    {
         Response::History(records) => records,
         other => panic!("unexpected response: {other:?}"),
     }

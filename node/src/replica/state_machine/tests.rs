@@ -23,7 +23,7 @@ fn stored(changes: Changes) -> CheckpointReader {
 
 fn entry(term: Term, base_sequence: u64, group: &str, records: Vec<Record>) -> LogEntry {
     let batches = vec![Batch { group: group.into(), base_revision: 0, records }];
-    LogEntry { node: 1, term, base_sequence, time_ms: 5, batches }
+    LogEntry { node: 1, term, base_sequence, time_ms: 5, batches, ..LogEntry::default() }
 }
 
 /// An encoded entry that creates a group.
@@ -239,11 +239,7 @@ fn raised_feature_level_writes_the_whole_shard_again() {
             at_ms: 1,
             kind: baton_coordinator::types::history_kind::HistoryKind::Joined,
             cause: group.into(),
-            member: None,
-            moved: vec![],
-            took_ms: None,
-            keys: vec![],
-            planned: Default::default(),
+            ..HistoryRecord::default()
         };
         let records = vec![Record::Created, Record::History(Box::new(record))];
         let entry = entry(3, sequence, group, records);

@@ -97,6 +97,7 @@ impl TraceReplay {
         let batch = Batch { group: "g".into(), base_revision: g.revision, records };
         let state = self.harness.shard.state();
         let entry = LogEntry {
+            trimmed: Default::default(),
             node: 0,
             term: 0,
             base_sequence: state.sequence,
