@@ -9,6 +9,7 @@ use crate::{
     group_config::{self, period},
     group_delete,
     group_list::{Filter, list, path, word},
+    history::read_listed,
     key_details, lag, load, offsets,
     output::{
         add_partition, count, duration, key_names, partition_names, partition_noun, partitions,
@@ -32,6 +33,7 @@ use std::{
     time::Duration,
 };
 
+const BEYOND_LIMIT: &str = "the history is incomplete: older changes are beyond its limit";
 /// Time between two reads of `baton group watch`.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -343,8 +345,6 @@ fn member_row(
     ]
 }
 
-const HISTORY_RECORDS_MAX: usize = 1_000;
-
 fn history(api: &Api, group: &str, focus: &Focus, full: bool) -> Result<Exit, Failure> {
     let path = path(group, &format!("/history?since=0{}", focus.query()));
     let key = focus.key.as_deref();
@@ -352,14 +352,7 @@ fn history(api: &Api, group: &str, focus: &Focus, full: bool) -> Result<Exit, Fa
         print_json(&api.get_slowly::<serde_json::Value>(&path)?);
         return Ok(Exit::Success);
     }
-    let mut found: HistoryResponse = api.get_slowly(&path)?;
-    while let Some(until) = found.shortened_until.filter(|_| full) {
-        let mut older: HistoryResponse = api.get_slowly(&format!("{path}&until={until}"))?;
-        older.records.extend(found.records.into_iter().filter(|r| r.revision > until));
-        // Below feature level 7, a node cannot tell from a part that the whole is at its limit.
-        older.truncated |= older.records.len() >= HISTORY_RECORDS_MAX;
-        found = HistoryResponse { next: found.next, ..older };
-    }
+    let found = if full { read_listed(api, &path, 0)? } else { api.get_slowly(&path)? };
     if api.json {
         print_json(&found);
         return Ok(Exit::Success);
@@ -367,7 +360,7 @@ fn history(api: &Api, group: &str, focus: &Focus, full: bool) -> Result<Exit, Fa
     if found.shortened_until.is_some() {
         print_note("the history is incomplete: add --full for the moves of older changes");
     } else if found.truncated {
-        print_note("the history is incomplete: older changes are beyond its limit");
+        print_note(BEYOND_LIMIT);
     }
     if let Some(key) = key.filter(|_| found.records.is_empty()) {
         print_note(&printable(&format!("the history of {group} does not mention the key {key}")));
@@ -411,13 +404,17 @@ fn history_line(r: &HistoryRecord, key: Option<&str>) -> String {
 }
 
 fn past(api: &Api, group: &str, period_ms: u64, focus: &Focus) -> Result<Exit, Failure> {
-    let found: HistoryResponse = api.get_slowly(&path(group, "/history"))?;
     let from_ms = now_ms().saturating_sub(period_ms);
+    let read =
+        |query: &str| read_listed(api, &path(group, &format!("/history?since=0{query}")), from_ms);
+    let found = read("")?;
+    if found.truncated && found.records.first().is_none_or(|r| r.at_ms > from_ms) {
+        print_note(BEYOND_LIMIT);
+    }
     let mut all = rebalances::of(&found.records);
     let subject = focus.partition_name().or(focus.member.as_ref());
     if subject.is_some() {
-        let own: HistoryResponse =
-            api.get_slowly(&path(group, &format!("/history?since=0{}", focus.query())))?;
+        let own = read(&focus.query())?;
         // A record belongs to the last rebalance that began before it.
         let position =
             |r: &HistoryRecord| all.partition_point(|b| b.at_ms <= r.at_ms).checked_sub(1);

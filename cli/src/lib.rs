@@ -14,6 +14,7 @@ mod group_config;
 mod group_delete;
 mod group_list;
 mod health;
+mod history;
 mod key_details;
 mod key_list;
 mod keys;
