@@ -13,6 +13,7 @@
 //! | `errors`, `topics`, `regexes` | nothing: common checks, subscribed topics, regular expressions |
 //! | `sessions` | session timeouts and heartbeat intervals |
 //! | `joins` | new Kafka members, new tokens for a process that returns |
+//! | `tombstones` | what a group remembers of former processes |
 //! | `given_up`, `withheld` | partitions that a member gave up, or that the budget has no room for |
 //! | `load` | the end of a slot of measured load |
 //! | `upcoming` | what members prepare, and the moves that follow |
@@ -63,6 +64,7 @@ mod streams;
 mod subscription;
 mod suspension;
 mod target;
+mod tombstones;
 mod topics;
 mod upcoming;
 mod withheld;
@@ -242,6 +244,7 @@ pub fn decide_timer(draft: &mut Draft, group: &GroupId, timer: &Timer) {
             target::update_target(draft)
         }
         Timer::Refresh => refresh_group(draft, group),
+        Timer::ExpireTombstones(expired) => tombstones::expire(draft, expired),
         Timer::Sweep => retention::expire_offsets(draft, group),
         // The shard passes these to `classic::decide_timer`.
         Timer::ExpireClassicSession { .. } | Timer::EndJoinPhase | Timer::EndSyncPhase => {}

@@ -49,6 +49,12 @@ pub fn of_members(g: &Group) -> u64 {
     g.members.keys().chain(classic).map(|id| Part::Member(id).bytes(g)).sum()
 }
 
+/// The part of [`of_group`] that tombstones and fingerprints take.
+pub fn of_former_members(g: &Group) -> u64 {
+    let fingerprints = g.claimants.as_ref().map_or(0, |all| size_of_val(&all[..]));
+    (g.fenced.len() + g.departed.len()) as u64 * 2 * ENTRY_BYTES + fingerprints as u64
+}
+
 /// The number of partitions that take memory: those in the target, or those with an owner.
 pub fn partitions(g: &Group) -> u64 {
     g.target.values().map(|set| set.len()).sum::<usize>().max(g.owners.len()) as u64
@@ -199,6 +205,8 @@ impl<'a> Part<'a> {
             | Record::Repaired
             | Record::Paused(_)
             | Record::Resumed
+            | Record::Claimants { .. }
+            | Record::TombstonesExpired(_)
             | Record::Abandoned { .. }
             | Record::PlaceTaken { .. }
             | Record::Draining { .. } => [None, None],
@@ -230,10 +238,9 @@ impl<'a> Part<'a> {
 
 /// What follows from the lengths of the group's maps.
 fn counted(g: &Group) -> u64 {
-    let former_members = (g.fenced.len() + g.departed.len()) as u64;
     // At most one for each partition. The members are not searched, and moves end soon.
     let standbys = g.config.standby_replicas * ENTRY_BYTES;
-    GROUP_BYTES + partitions(g) * (PARTITION_BYTES + standbys) + former_members * 2 * ENTRY_BYTES
+    GROUP_BYTES + partitions(g) * (PARTITION_BYTES + standbys) + of_former_members(g)
 }
 
 fn of_member(m: &Member) -> u64 {

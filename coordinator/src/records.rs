@@ -22,6 +22,7 @@ use crate::types::{
     shared::{PartitionSet, Shared},
     state::*,
     streams::{StandbyStep, StreamsGroup},
+    tombstones::Tombstones,
     topics::TopicMetadata,
 };
 use serde::{Deserialize, Serialize};
@@ -176,6 +177,10 @@ pub enum Record {
     /// Keys that were removed until this time of the shard can no longer be restored. From feature
     /// level 6 on.
     RemovedKeysExpired { time_ms: u64 },
+    /// These processes may have joined with `predecessor_dead`. From feature level 7 on.
+    Claimants { fingerprints: Vec<u32> },
+    /// The group forgets these former processes. From feature level 7 on.
+    TombstonesExpired(Box<Tombstones>),
 }
 
 impl Record {

@@ -6,6 +6,7 @@
 use crate::types::{
     ids::*,
     state::{GroupKind, Member, Pending},
+    tombstones::Tombstones,
 };
 
 /// A timer of a group, named for what happens when it expires. Timers with the same deadline fire in
@@ -59,6 +60,8 @@ pub enum Timer {
     ReviewHealth,
     /// The automatic suspensions that end by this wall-clock time have lasted long enough.
     EndSuspensions { until_ms: u64 },
+    /// The state budget needs room, and the leader has known these tombstones for long enough.
+    ExpireTombstones(Box<Tombstones>),
     /// The load of the last 20 s is added to the history. A job does this without a decision.
     CloseSlot,
     /// The member's long poll gets its response. The shard does this without a decision.
@@ -118,6 +121,7 @@ impl Timer {
             | Timer::RetryPreparation { .. }
             | Timer::ReviewHealth
             | Timer::EndSuspensions { .. }
+            | Timer::ExpireTombstones(_)
             | Timer::CloseSlot
             | Timer::EndLongPoll { .. } => false,
         }

@@ -21,5 +21,6 @@ pub mod statements;
 pub mod streams;
 pub mod target_inputs;
 mod token_map;
+pub mod tombstones;
 pub mod topics;
 pub mod upcoming;

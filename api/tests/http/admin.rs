@@ -200,8 +200,7 @@ async fn groups_are_listed_and_described_and_their_history_is_filtered() {
             to: Some(member.into()),
             key: None,
         }],
-        keys: Default::default(),
-        planned: Default::default(),
+        ..Default::default()
     };
     let group = group_view();
     let fake = Fake::default()

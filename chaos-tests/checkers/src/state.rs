@@ -25,7 +25,7 @@ use crate::{
 };
 use baton_coordinator::{
     command::*, records::ClassicRecord, records::*, replay::HistoryChange, shard::Shard,
-    types::ids::*, types::state::*,
+    types::ids::*, types::state::*, types::tombstones::fingerprint,
 };
 use group::{check_last_join, check_one_owner, check_stable_members};
 use std::collections::{BTreeMap, BTreeSet};
@@ -284,7 +284,7 @@ impl StateChecker {
         self.ever_members.contains(&(group.clone(), incarnation))
     }
     /// A process that left, or whose member id another process took over, does not become a member
-    /// again (`safety.md` 6, 8). Kafka members have no incarnation.
+    /// again until its tombstone expires (`safety.md` 6, 8). Kafka members have no incarnation.
     fn check_incarnations(&mut self, group: &GroupId, r: &Record) -> CheckResult {
         let id = |m: &MemberId| (group.clone(), m.clone());
         match r {
@@ -315,6 +315,11 @@ impl StateChecker {
                 if let Some(i) = self.incarnations.remove(&id(member)).filter(|_| *fence) {
                     self.fenced.insert((group.clone(), member.clone(), i));
                 }
+            }
+            Record::TombstonesExpired(expired) => {
+                self.fenced.retain(|(g, m, i)| {
+                    g != group || !expired.fenced.contains(&fingerprint(m, *i))
+                });
             }
             Record::Deleted => {
                 self.incarnations.retain(|(g, _), _| g != group);

@@ -405,6 +405,8 @@ async fn run_node(id: u64, cluster: Arc<Cluster>) {
         raft,
         directory: directory.unwrap_or(u128::from(id) << 64 | 0xd1),
         segment_bytes: 1 << 16,
+        // A checker reads every history record of the warm group.
+        history_budget: if cluster.plan.has_warm_group { u64::MAX } else { 32 << 10 },
         place_shards: cluster.plan.nodes_change,
         ..NodeConfig::default()
     };

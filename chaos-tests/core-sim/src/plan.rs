@@ -89,6 +89,8 @@ pub struct FaultPlan {
     pub takeover_ms: u64,
     /// The groups have the assignor `load`, and HTTP members send reports.
     pub by_load: bool,
+    /// The budgets are nearly full: tombstones expire within a second, and leaders trim the history.
+    pub old_age: bool,
 }
 
 impl FaultPlan {
@@ -160,6 +162,7 @@ impl FaultPlan {
             warm: false,
             takeover_ms: 0,
             by_load: false,
+            old_age: false,
         }
     }
 }
@@ -198,6 +201,7 @@ pub const REQUIRED_EVENTS: &[&str] = &[
     "administrator removes a member",
     "administrator starts a rebalance",
     "rebalancing paused",
+    "tombstones expired",
     "pause ended by an administrator",
     "member drained",
     "drain ended by an administrator",

@@ -83,6 +83,9 @@ fn limits_of(plan: &FaultPlan) -> Limits {
     if plan.small_steps {
         (limits.step_heartbeats, limits.burst_joins) = (2, 2);
     }
+    if plan.old_age {
+        limits.tombstone_ms = 300;
+    }
     if plan.slow_work {
         limits.offload_from = 1;
     } else if plan.small_steps && plan.commit_ms <= 50 {

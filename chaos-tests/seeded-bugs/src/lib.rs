@@ -259,6 +259,12 @@ pub const BUGS: &[SeededBug] = &[
         found_by: Core(&["history"]),
     },
     SeededBug {
+        number: 220,
+        what: "a late join with predecessor_dead counts again after its tombstone has expired",
+        rule: 6,
+        found_by: Core(&["one-believer", "incarnations"]),
+    },
+    SeededBug {
         number: 7,
         what: "a leader responds after its lease has ended",
         rule: 3,

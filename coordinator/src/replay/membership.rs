@@ -3,7 +3,12 @@
 use super::{assignment::regranted, keys::free_removed_keys, violation::*};
 use crate::{
     records::*,
-    types::{ids::*, state::*, streams::StreamsMember},
+    types::{
+        ids::*,
+        state::*,
+        streams::StreamsMember,
+        tombstones::{Tombstones, fingerprint},
+    },
 };
 
 /// The maximum number of fenced incarnations of a group.
@@ -146,6 +151,22 @@ fn fence(g: &mut Group, member: &MemberId, incarnation: Incarnation) {
     g.fenced.push_back((member.clone(), incarnation));
     while g.fenced.len() > FENCED_MAX {
         g.fenced.pop_front();
+    }
+}
+
+pub(super) fn claimants_added(g: &mut Group, fingerprints: &[u32]) {
+    let all = g.claimants.get_or_insert_default();
+    all.extend(fingerprints);
+    // As many processes as the tombstones and the members can name.
+    let excess = all.len().saturating_sub(2 * FENCED_MAX + g.members.len());
+    all.drain(..excess);
+}
+
+pub(super) fn tombstones_expired(g: &mut Group, expired: &Tombstones) {
+    for (list, expired) in [(&mut g.fenced, &expired.fenced), (&mut g.departed, &expired.departed)]
+    {
+        list.retain(|(id, i)| expired.binary_search(&fingerprint(id, *i)).is_err());
+        list.shrink_to_fit();
     }
 }
 

@@ -5,7 +5,7 @@ use super::{
 };
 use crate::{
     records::*,
-    types::{ids::*, shared::PartitionSet, state::*},
+    types::{history::HistoryRecord, ids::*, shared::PartitionSet, state::*},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -73,6 +73,8 @@ fn apply_to_group(g: &mut Group, r: &Record, last_token: &mut u64) -> Result<(),
         Record::Suspended { numbers, suspension } => suspended(g, numbers, suspension.as_ref())?,
         Record::Abandoned { at_ms } => g.abandoned_at_ms = Some(*at_ms),
         Record::RemovedKeysExpired { time_ms } => removed_keys_expired(g, *time_ms),
+        Record::Claimants { fingerprints } => claimants_added(g, fingerprints),
+        Record::TombstonesExpired(expired) => tombstones_expired(g, expired),
         Record::Resumed => return resumed(g),
         Record::Draining { members, draining } => {
             for m in members {
@@ -93,16 +95,18 @@ fn apply_to_group(g: &mut Group, r: &Record, last_token: &mut u64) -> Result<(),
             g.metadata_revision = g.metadata_revision.max(o.metadata_revision);
         }
         Record::OffsetsRemoved { topic } => g.offsets.retain(|p, _| p.topic != *topic),
-        Record::History(h) => {
-            g.history.next += 1;
-            if let Some(m) = &h.member {
-                g.history.named.insert(m.clone(), h.at_ms);
-            }
-        }
+        Record::History(h) => history_added(g, h),
         Record::Quarantined { reason } => g.quarantined = Some(reason.clone()),
         Record::Paused(pause) => g.pause = Some(*pause),
     }
     Ok(())
+}
+
+fn history_added(g: &mut Group, h: &HistoryRecord) {
+    g.history.next += 1;
+    if let Some(m) = &h.member {
+        g.history.named.insert(m.clone(), h.at_ms);
+    }
 }
 
 fn regex_resolved(

@@ -329,6 +329,8 @@ fn weight(records: &[Record]) -> usize {
         Record::Removed { freed, .. } => 50 * freed.len(),
         Record::Replaced(r) => 50 * r.tokens.len(),
         Record::Suspended { numbers, .. } => 50 * numbers.len(),
+        Record::Claimants { fingerprints } => 5 * fingerprints.len(),
+        Record::TombstonesExpired(t) => 5 * (t.fenced.len() + t.departed.len()),
         Record::Keys(k) => 50 * (k.put.len() + k.removed.len()),
         _ => 0,
     };

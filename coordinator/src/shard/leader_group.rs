@@ -7,7 +7,7 @@ use crate::{
     decide::{classic::VolatileState, offload::JobKind},
     health::Health,
     load::LoadMemory,
-    types::{ids::*, streams::StreamsMemory},
+    types::{ids::*, streams::StreamsMemory, tombstones::Tombstones},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -41,6 +41,8 @@ pub(super) struct LeaderGroup {
     pub(super) refused: u32,
     /// By how many bytes the group has grown since the state budget became tight.
     pub(super) grown: i64,
+    /// The tombstones that expire next, and since when this leader has known them.
+    pub(super) tombstones: Option<(Millis, Box<Tombstones>)>,
     /// The waiting members of a classic group. Set while the applied or drafted group is one.
     pub(super) classic: Option<Box<VolatileState>>,
     /// What the members of a streams group have reported.
@@ -66,6 +68,7 @@ impl LeaderGroup {
         regexes_at: None,
         refused: 0,
         grown: 0,
+        tombstones: None,
         classic: None,
         streams: None,
         load: None,

@@ -237,7 +237,7 @@ impl Shard {
             return;
         }
         if now.mono_ms >= l.sweep_at {
-            sweep_retention(l, &self.state, &self.metadata, self.budget, now);
+            sweep_retention(l, &self.state, &self.metadata, &self.limits, self.budget, now);
         }
         let Some(mut view) = self.leader_view() else { return };
         while let Some((group, timer)) = view.leader.timers.pop_due(now.mono_ms) {

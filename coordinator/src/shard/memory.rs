@@ -52,7 +52,9 @@ impl Shard {
         if before.and(after).is_none() {
             l.groups.entry(b.group.clone()).and_modify(|g| g.grown = 0);
         } else if change != 0 {
-            l.group_mut(&b.group).grown += change;
+            // The reserve exists to replace members, so doing that must not use it up.
+            let former = |g: Option<&Group>| g.map_or(0, footprint::of_former_members) as i64;
+            l.group_mut(&b.group).grown += change - (former(after) - former(before));
             l.counts_growth = true;
         }
     }

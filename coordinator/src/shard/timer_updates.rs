@@ -13,7 +13,10 @@ use crate::{
     decide::{self, offload::JobKind},
     records::{ClassicRecord, *},
     timer::Timer,
-    types::{config::Limits, history_kind::HistoryKind, ids::*, state::*, topics::Metadata},
+    types::{
+        config::Limits, encoding::FeatureLevel, history_kind::HistoryKind, ids::*, state::*,
+        tombstones::Tombstones, topics::Metadata,
+    },
 };
 use std::collections::BTreeSet;
 
@@ -166,6 +169,7 @@ pub(super) fn sweep_retention(
     l: &mut LeaderState,
     state: &ShardState,
     image: &Metadata,
+    limits: &Limits,
     budget: Budget,
     now: Now,
 ) {
@@ -181,14 +185,32 @@ pub(super) fn sweep_retention(
         if decide::to_sweep(id, g, image, budget, time_ms) {
             l.queue_timer(id, Timer::Sweep, now);
         }
+        if image.feature_level >= FeatureLevel::V0_5 && budget.free < budget.limit / 2 {
+            // Departures cannot be refused, so they would exceed a full budget for the whole time.
+            let keep_ms = if budget.free == 0 { 0 } else { limits.tombstone_ms };
+            sweep_tombstones(l, id, g, keep_ms, now);
+        }
     }
     if checked == SWEEP_STEP.0 {
         l.sweep_at = now.mono_ms + SWEEP_STEP.1;
         return;
     }
     l.swept = None;
-    l.sweep_at = now.mono_ms + SWEEP_EVERY_MS;
+    l.sweep_at = now.mono_ms + SWEEP_EVERY_MS.min(limits.tombstone_ms);
     l.persist_time |= !state.groups.is_empty() && time_ms >= state.time_ms + SWEEP_EVERY_MS / 2;
+}
+
+/// Notes the tombstones of a group, and expires them in a sweep at least `keep_ms` later.
+fn sweep_tombstones(l: &mut LeaderState, id: &GroupId, g: &Group, keep_ms: Millis, now: Now) {
+    if l.group(id).tombstones.is_none() {
+        if let Some(found) = Tombstones::of(g) {
+            l.group_mut(id).tombstones = Some((now.mono_ms, Box::new(found)));
+        }
+    } else if let Some((_, expired)) =
+        l.group_mut(id).tombstones.take_if(|(since, _)| *since + keep_ms <= now.mono_ms)
+    {
+        l.queue_timer(id, Timer::ExpireTombstones(expired), now);
+    }
 }
 
 /// Updates the timers of a group after a batch. `members` are those that the batch names.
@@ -278,6 +300,8 @@ pub(super) fn members_of(records: &[Record]) -> BTreeSet<MemberId> {
             | Record::TargetChanged(_)
             | Record::Keys(_)
             | Record::Suspended { .. }
+            | Record::Claimants { .. }
+            | Record::TombstonesExpired(_)
             | Record::Abandoned { .. }
             | Record::RemovedKeysExpired { .. }
             | Record::Topics { .. }

@@ -4,7 +4,7 @@
 use super::{
     classic::{ClassicGroup, ClassicPhase},
     config::GroupConfig,
-    encoding::{since_level_2, since_v0_2, since_v0_3, since_v0_4},
+    encoding::{since_level_2, since_v0_2, since_v0_3, since_v0_4, since_v0_5},
     group_encoding,
     history::HistoryMark,
     ids::*,
@@ -95,8 +95,8 @@ pub struct Group {
     /// nothing that depends on metadata (`safety.md` 23).
     pub metadata_revision: u64,
     pub config: GroupConfig,
-    /// Incarnations that left or were replaced. They can never join again. Limited; the oldest are
-    /// dropped first.
+    /// Incarnations that left or were replaced. They cannot join again. Limited; the oldest are
+    /// dropped first, and they expire if the state budget needs room.
     pub fenced: VecDeque<(MemberId, Incarnation)>,
     /// Incarnations that expired or were removed. They may join again until another incarnation of
     /// the same member id does. Limited like `fenced`.
@@ -129,6 +129,10 @@ pub struct Group {
     /// Removed keys that can be restored. No other key has one of these names.
     #[serde(default, with = "since_v0_4", skip_serializing_if = "SharedMap::is_empty")]
     pub removed_keys: SharedMap<KeyName, Shared<RemovedKey>>,
+    /// The fingerprints of the last processes that may have joined with `predecessor_dead`, oldest
+    /// first. They outlast the tombstones. None until the first record of them.
+    #[serde(default, with = "since_v0_5", skip_serializing_if = "Option::is_none")]
+    pub claimants: Option<Shared<Vec<u32>>>,
 }
 
 /// The owner of a partition.
@@ -212,6 +216,7 @@ impl Group {
             keys: None,
             abandoned_at_ms: None,
             removed_keys: SharedMap::default(),
+            claimants: None,
         }
     }
     /// The state of the group in the terms of its protocol.

@@ -35,6 +35,7 @@ mod notices;
 mod offload;
 mod offset_retention;
 mod offsets;
+mod old_age;
 mod outages;
 mod overview;
 mod pauses;

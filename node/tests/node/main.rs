@@ -10,6 +10,7 @@ mod cluster;
 mod events;
 mod faults;
 mod long_polls;
+mod old_age;
 mod one_node;
 mod placement;
 mod readiness;

@@ -2,6 +2,7 @@
 //! responses only after a lease check.
 
 use super::*;
+use baton_coordinator::budget::Budget;
 use baton_coordinator::shard::*;
 
 impl Simulation {
@@ -388,6 +389,12 @@ impl Simulation {
         } else {
             Vec::new()
         };
+        if self.plan.old_age {
+            shard.set_budget(Budget { limit: u64::MAX, free: u64::MAX / 4 });
+            let long =
+                shard.state().groups.iter().filter(|(_, g)| g.history.next - g.history.first > 15);
+            shard.trim_history(long.map(|(id, g)| (id.clone(), g.history.next - 3)).collect());
+        }
         shard.handle_timeout(clocks);
         if late.is_empty() {
             return Ok(());

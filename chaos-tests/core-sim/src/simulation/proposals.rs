@@ -101,6 +101,7 @@ impl Simulation {
                 changes.removed.push((b.group.clone(), member.clone(), !held.is_empty()))
             }
             Record::Keys(change) => self.record_changed_keys(n, b, change),
+            Record::TombstonesExpired(_) => self.event_counts.hit("tombstones expired"),
             Record::PlaceTaken { .. } => self.event_counts.hit("place taken during a pause"),
             Record::OffsetsExpired { partitions } => {
                 let removed = changes

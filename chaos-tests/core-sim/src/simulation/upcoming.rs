@@ -8,6 +8,8 @@ use baton_coordinator::types::{config::Setting, upcoming::Profile};
 const WARM_PCT: u64 = 45;
 const TAKEOVER_PCT: u64 = 30;
 const LOAD_PCT: u64 = 20;
+/// The share of runs in which tombstones expire.
+const OLD_AGE_PCT: u64 = 25;
 const PREPARE_TIMEOUT_MS: Ms = 5_000;
 
 /// Gives some runs these options. The others stay as the seed has drawn them.
@@ -15,7 +17,8 @@ pub(super) fn with_options(seed: u64, plan: FaultPlan) -> FaultPlan {
     let mut r = Rng(seed ^ 0x3a73);
     let (warm, takes_over) = (r.pct(WARM_PCT), r.pct(TAKEOVER_PCT));
     let takeover_ms = if takes_over { r.range(100, 600) } else { 0 };
-    FaultPlan { warm, takeover_ms, by_load: r.pct(LOAD_PCT), wait: plan.wait || takes_over, ..plan }
+    let (by_load, old_age) = (r.pct(LOAD_PCT), r.pct(OLD_AGE_PCT));
+    FaultPlan { warm, takeover_ms, by_load, old_age, wait: plan.wait || takes_over, ..plan }
 }
 
 impl Simulation {

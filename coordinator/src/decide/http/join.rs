@@ -10,6 +10,7 @@ use crate::{
         metadata::{Bump, metadata_is_current, refresh_metadata, start_rebalance},
         removal::{Removal, partitions_of, release_holds, remove_member},
         subscription::update_member_metadata,
+        tombstones::{begin_claimants, record_claim},
         topics::missing_topics_note,
     },
     draft::{Draft, Effect},
@@ -32,10 +33,18 @@ pub struct JoinOutcome {
 /// A heartbeat with epoch 0: a first join, its retry, a rejoin after a lapse, or another process
 /// under the same member id (`safety.md` 6–8).
 pub fn join(draft: &mut Draft, group: &GroupId, h: &Heartbeat) -> Result<JoinOutcome, GroupError> {
-    let Some(g) = draft.group() else {
+    if draft.group().is_none() {
         draft.create_group(group);
-        return record_join(draft, group, h, None, Vec::new());
-    };
+    }
+    begin_claimants(draft);
+    if h.predecessor_dead && require_group(draft, group)?.is_claimant(&h.member, h.incarnation) {
+        return admit(draft, group, &Heartbeat { predecessor_dead: false, ..h.clone() });
+    }
+    admit(draft, group, h).inspect(|_| record_claim(draft, h))
+}
+
+fn admit(draft: &mut Draft, group: &GroupId, h: &Heartbeat) -> Result<JoinOutcome, GroupError> {
+    let g = require_group(draft, group)?;
     if g.is_fenced(&h.member, h.incarnation) {
         return Err(GroupError::FencedIncarnation);
     }
