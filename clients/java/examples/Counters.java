@@ -27,8 +27,8 @@ import java.util.concurrent.atomic.AtomicLong;
  *
  * <pre>
  * baton keys add counters acme bolt cato
- * java -cp baton-client-0.4.0.jar Counters.java serve 8001     # start more, on other ports
- * java -cp baton-client-0.4.0.jar Counters.java call acme bolt cato
+ * java -cp baton-client-0.5.0.jar Counters.java serve 8001     # start more, on other ports
+ * java -cp baton-client-0.5.0.jar Counters.java call acme bolt cato
  * </pre>
  */
 public final class Counters {
