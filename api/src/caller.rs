@@ -5,7 +5,7 @@ use axum::{extract::FromRequestParts, http::request::Parts};
 use baton_api_types::{ClusterView, Whoami, code};
 use baton_coordinator::types::ids::Incarnation;
 use baton_node::{OnAbort, Pool};
-use baton_security::{Groups, Principal, Role};
+use baton_security::{Groups, Principal, RequestBudget, Role};
 use std::{
     convert::Infallible,
     net::SocketAddr,
@@ -20,6 +20,7 @@ pub(crate) struct Connection {
     pub certificate_names: Arc<[String]>,
     /// All connections of the server.
     pub pool: Option<Arc<Pool>>,
+    pub budget: Option<RequestBudget>,
     pub on_abort: AbortHook,
 }
 

@@ -1,30 +1,28 @@
 //! Extractors for path, query and body of a request. Their errors name the invalid field.
 
 use crate::{
+    caller::Connection,
     error::ApiError,
     json::{ObjectsOnly, in_json_terms},
-    limits::{BODY_MAX, LARGE_BODY_MAX},
+    limits::BODY_MAX,
 };
 use axum::{
-    body::{Body, Bytes},
+    body::Body,
     extract::{FromRequest, FromRequestParts, Path, Query, Request},
     http::{header, request::Parts},
 };
-use baton_api_types::code;
-use baton_security::decode_text;
-use http_body_util::{BodyExt, LengthLimitError, Limited};
+use baton_api_types::{Problem, code};
+use baton_security::{BudgetError, Claim, decode_text, grow_buffer};
+use futures_util::FutureExt;
+use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
 use serde_json::error::Category;
-use std::{
-    error::Error,
-    future::{Future, poll_fn},
-    pin::pin,
-    task::Poll,
-    time::Duration,
-};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use std::{error::Error, time::Duration};
+use tokio::time::{Instant, timeout};
 
-/// Time limit for the arrival of a body.
+/// Time before the retry of a request that did not fit the request budget.
+const BUDGET_RETRY_MS: u64 = 1_000;
+/// Time limit for the arrival of a body. Waiting for the request budget does not count.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limits for `discard_body`, in bytes and in time.
 const DISCARD_MAX: usize = 16 * BODY_MAX;
@@ -56,36 +54,14 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for InQuery<T> {
     }
 }
 
-/// Extracts a JSON body. The content type is ignored.
-pub(crate) struct InBody<T>(pub T);
-impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for InBody<T> {
+/// Extracts a JSON body of up to `MAX` bytes, or [`BODY_MAX`] without a `content-length`.
+/// The content type is ignored. The handler keeps the claim until it responds.
+pub(crate) struct InBody<T, const MAX: usize = BODY_MAX>(pub T, pub Claim);
+impl<T: DeserializeOwned, S: Send + Sync, const MAX: usize> FromRequest<S> for InBody<T, MAX> {
     type Rejection = ApiError;
     async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
-        parse(&bytes(request, BODY_MAX).await?).map(InBody)
-    }
-}
-
-/// Bytes of bodies above [`BODY_MAX`] that a process works on at once. Further ones wait unread.
-static LARGE_BODIES: Semaphore = Semaphore::const_new(2 * LARGE_BODY_MAX);
-/// The same for bodies above [`LARGE_BODY_MAX`], by their number. Heartbeats never wait for them.
-static HUGE_BODIES: Semaphore = Semaphore::const_new(1);
-
-/// As [`InBody`], up to `MAX` bytes. The handler keeps the permit until it responds.
-pub(crate) struct InLargeBody<T, const MAX: usize = LARGE_BODY_MAX>(
-    pub T,
-    pub Option<SemaphorePermit<'static>>,
-);
-impl<T: DeserializeOwned, S: Send + Sync, const MAX: usize> FromRequest<S> for InLargeBody<T, MAX> {
-    type Rejection = ApiError;
-    async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
-        let length = content_length(&request);
-        let permit = match length.filter(|n| (BODY_MAX + 1..=MAX).contains(n)) {
-            Some(length) if length > LARGE_BODY_MAX => HUGE_BODIES.acquire().await.ok(),
-            Some(length) => LARGE_BODIES.acquire_many(length as u32).await.ok(),
-            None => None,
-        };
-        let max = if length.is_some() { MAX } else { BODY_MAX };
-        Ok(InLargeBody(parse(&bytes(request, max).await?)?, permit))
+        let (bytes, claim) = read_body(request, MAX).await?;
+        Ok(InBody(parse(&bytes)?, claim))
     }
 }
 
@@ -93,49 +69,81 @@ fn content_length(request: &Request) -> Option<usize> {
     request.headers().get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
-async fn bytes(request: Request<Body>, max: usize) -> Result<Bytes, ApiError> {
-    let too_large =
-        || ApiError::new(code::BODY_TOO_LARGE, format!("the body is larger than {max} bytes"));
-    let content_length = content_length(&request);
+async fn read_body(request: Request, max: usize) -> Result<(Vec<u8>, Claim), ApiError> {
+    let length = content_length(&request);
+    let connection = request.extensions().get::<Connection>();
+    let budget = connection.and_then(|c| c.budget.clone()).unwrap_or_default();
     // With `Expect: 100-continue` the client has not sent the body yet.
     let body_is_delayed = request.headers().contains_key(header::EXPECT);
     let mut body = request.into_body();
-    if content_length.is_some_and(|n| n > max) {
-        if !body_is_delayed {
-            discard_body(&mut body).await;
+    let received = match length {
+        Some(length) if length <= max => {
+            receive(&mut body, length, budget.open_claim(length)).await
         }
-        return Err(too_large());
-    }
-    // Most bodies arrive together with their headers. The first poll completes then, without a
-    // timer.
-    let received = {
-        let mut received = pin!(Limited::new(&mut body, max).collect());
-        match poll_fn(|cx| Poll::Ready(received.as_mut().poll(cx))).await {
-            Poll::Ready(result) => Ok(result),
-            Poll::Pending => tokio::time::timeout(BODY_TIMEOUT, received).await,
-        }
+        Some(_) if body_is_delayed => return Err(too_large(max)),
+        Some(_) => Err(too_large(max)),
+        None => receive(&mut body, BODY_MAX, budget.open_unknown_claim(BODY_MAX)).await,
     };
-    match received {
-        Ok(Ok(body)) => Ok(body.to_bytes()),
-        Ok(Err(e)) if e.downcast_ref::<LengthLimitError>().is_some() => {
-            discard_body(&mut body).await;
-            Err(too_large())
+    if received.as_ref().is_err_and(|e| !e.has_code(code::REQUEST_TIMEOUT)) {
+        discard_body(&mut body, max.max(DISCARD_MAX)).await;
+    }
+    received
+}
+
+/// Copies the body's chunks into one buffer, because each chunk keeps a whole read buffer alive.
+async fn receive(
+    body: &mut Body,
+    max: usize,
+    mut claim: Claim,
+) -> Result<(Vec<u8>, Claim), ApiError> {
+    let (mut bytes, mut time_left) = (Vec::new(), BODY_TIMEOUT);
+    loop {
+        // Most bodies arrive together with their headers, and need no timer.
+        let frame = match body.frame().now_or_never() {
+            Some(frame) => frame,
+            None => {
+                let began = Instant::now();
+                let frame = timeout(time_left, claim.read_from_client(body.frame())).await;
+                time_left = time_left.saturating_sub(began.elapsed());
+                frame.map_err(|_| too_late())?.map_err(over_budget)?
+            }
+        };
+        let Some(frame) = frame else { return Ok((bytes, claim)) };
+        let frame = frame.map_err(|e| {
+            ApiError::new(code::INVALID_REQUEST, format!("cannot read the body: {e}"))
+        })?;
+        if let Ok(chunk) = frame.into_data() {
+            if bytes.len() + chunk.len() > max {
+                return Err(too_large(max));
+            }
+            claim.grow_to(bytes.len() + chunk.len()).await.map_err(over_budget)?;
+            grow_buffer(&mut bytes, chunk.len(), max);
+            bytes.extend_from_slice(&chunk);
         }
-        Ok(Err(e)) => {
-            Err(ApiError::new(code::INVALID_REQUEST, format!("cannot read the body: {e}")))
-        }
-        Err(_) => Err(ApiError::new(
-            code::REQUEST_TIMEOUT,
-            format!("the body did not arrive within {} s", BODY_TIMEOUT.as_secs()),
-        )),
     }
 }
 
-/// Reads and discards the rest of a body that is too large. Closing a connection with unread bytes
+fn too_large(max: usize) -> ApiError {
+    ApiError::new(code::BODY_TOO_LARGE, format!("the body is larger than {max} bytes"))
+}
+
+fn too_late() -> ApiError {
+    let detail = format!("the body did not arrive within {} s", BODY_TIMEOUT.as_secs());
+    ApiError::new(code::REQUEST_TIMEOUT, detail)
+}
+
+fn over_budget(error: BudgetError) -> ApiError {
+    let detail = error.to_string();
+    match error {
+        BudgetError::Full => Problem::new(code::UNAVAILABLE, detail).after(BUDGET_RETRY_MS).into(),
+        BudgetError::Slow => ApiError::new(code::REQUEST_TIMEOUT, detail),
+    }
+}
+
+/// Reads and discards up to `left` bytes of a refused body. Closing a connection with unread bytes
 /// resets it, and the client would see a broken pipe instead of the problem document.
-async fn discard_body(body: &mut Body) {
-    let _ = tokio::time::timeout(DISCARD_TIMEOUT, async {
-        let mut left = DISCARD_MAX;
+async fn discard_body(body: &mut Body, mut left: usize) {
+    let _ = timeout(DISCARD_TIMEOUT, async {
         while let Some(Ok(frame)) = body.frame().await {
             match left.checked_sub(frame.data_ref().map_or(0, |d| d.len())) {
                 Some(n) => left = n,

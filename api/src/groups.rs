@@ -138,7 +138,7 @@ pub async fn pause<B: Backend>(
     State(node): State<B>,
     caller: Caller,
     InPath(group): InPath<String>,
-    InBody(PauseRequest { for_ms }): InBody<PauseRequest>,
+    InBody(PauseRequest { for_ms }, _claim): InBody<PauseRequest>,
 ) -> Result<Json<PauseResponse>, ApiError> {
     let response = request_group_as(&caller, &node, group, Command::Pause { for_ms }).await;
     let range = OutOfRange { value: for_ms, min: 1, max: PAUSE_MAX_MS };
@@ -166,7 +166,7 @@ pub async fn drain<B: Backend>(
     State(node): State<B>,
     caller: Caller,
     InPath(group): InPath<String>,
-    InBody(r): InBody<DrainRequest>,
+    InBody(r, _claim): InBody<DrainRequest>,
 ) -> Result<Json<DrainResponse>, ApiError> {
     let members = r.members.into_iter().map(MemberId::from).collect();
     let racks = r.racks.into_iter().collect();
@@ -210,7 +210,7 @@ async fn set_draining<B: Backend>(
 pub async fn plan<B: Backend>(
     State(node): State<B>,
     InPath(group): InPath<String>,
-    InBody(changes): InBody<PlanRequest>,
+    InBody(changes, _claim): InBody<PlanRequest>,
 ) -> Result<Json<PlanResponse>, ApiError> {
     let command = Command::Plan(convert::plan_changes(changes));
     match request_group(&node, group, command, None).await? {
@@ -250,7 +250,7 @@ pub async fn settings<B: Backend>(
 pub async fn patch_config<B: Backend>(
     State(node): State<B>,
     InPath(group): InPath<String>,
-    InBody(patch): InBody<GroupConfigPatch>,
+    InBody(patch, _claim): InBody<GroupConfigPatch>,
 ) -> Result<WithRevision<Json<GroupConfig>>, ApiError> {
     let group = GroupId::from(group);
     let image = change_metadata(

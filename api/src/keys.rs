@@ -5,7 +5,7 @@ use crate::{
     caller::Caller,
     convert,
     error::ApiError,
-    extract::{InLargeBody, InPath, InQuery},
+    extract::{InBody, InPath, InQuery},
     group_request::{request_group, request_group_slowly, require_level},
     json::Json,
     limits::{KEYS_BODY_MAX, PAGE_MAX},
@@ -101,7 +101,7 @@ pub async fn patch<B: Backend>(
     caller: Caller,
     InPath(group): InPath<String>,
     InQuery(PatchKeysQuery { restore: restores, .. }): InQuery<PatchKeysQuery>,
-    InLargeBody(b, _permit): InLargeBody<KeysPatch, KEYS_BODY_MAX>,
+    InBody(b, _claim): InBody<KeysPatch, KEYS_BODY_MAX>,
 ) -> Result<Json<KeysChangeDetails>, ApiError> {
     let reason = b.reason.unwrap_or_default();
     if b.suspend.is_empty() && !reason.is_empty() {
@@ -123,7 +123,7 @@ pub async fn put<B: Backend>(
     caller: Caller,
     InPath(group): InPath<String>,
     InQuery(SetKeysQuery { force, dry_run, restore: restores }): InQuery<SetKeysQuery>,
-    InLargeBody(b, _permit): InLargeBody<KeysRequest, KEYS_BODY_MAX>,
+    InBody(b, _claim): InBody<KeysRequest, KEYS_BODY_MAX>,
 ) -> Result<Json<KeysChangeDetails>, ApiError> {
     let add = b.keys.into_iter().map(|key| (key.into(), None)).collect();
     let replacement =

@@ -5,10 +5,10 @@ use crate::{
     caller::{Caller, Connection},
     convert,
     error::ApiError,
-    extract::{InLargeBody, InPath, InQuery},
+    extract::{InBody, InPath, InQuery},
     group_request::request_group_as,
     json::Json,
-    limits::time_limits,
+    limits::{LARGE_BODY_MAX, time_limits},
 };
 use axum::{Extension, extract::State, http::StatusCode};
 use baton_api_types::{HeartbeatRequest, HeartbeatResponse, LeaveQuery, MetaQuery};
@@ -19,6 +19,7 @@ use baton_coordinator::{
     types::state::ClientInfo,
     types::upcoming::Profile,
 };
+use baton_security::Claim;
 use std::collections::BTreeSet;
 
 pub async fn heartbeat<B: Backend>(
@@ -27,16 +28,9 @@ pub async fn heartbeat<B: Backend>(
     caller: Caller,
     InPath((group, member)): InPath<(String, String)>,
     InQuery(q): InQuery<MetaQuery>,
-    InLargeBody(b, _permit): InLargeBody<HeartbeatRequest>,
+    InBody(b, claim): InBody<HeartbeatRequest, LARGE_BODY_MAX>,
 ) -> Result<Json<HeartbeatResponse>, ApiError> {
-    let capacity = b
-        .capacity
-        .map(|c| {
-            u32::try_from(c).map_err(|_| {
-                ApiError::invalid_field("capacity", format!("{c} is not in the range 0 to 1000000"))
-            })
-        })
-        .transpose()?;
+    let capacity = b.capacity.map(check_capacity).transpose()?;
     let (budget_ms, deadline) = time_limits(b.timeout_ms, b.wait_ms);
     let (group, member) = (GroupId::from(group), MemberId::from(member));
     let connection = connection.map(|Extension(c)| c);
@@ -83,10 +77,21 @@ pub async fn heartbeat<B: Backend>(
         min_meta_revision: q.min_meta_revision.unwrap_or(0),
         principal: None,
     };
-    match node.request(request, deadline).await? {
+    let mut claim = Some(claim);
+    let response = tokio::select! { biased;
+        response = node.request(request, deadline) => response?,
+        never = Claim::release_when_parked(&mut claim), if b.wait_ms > 0 => match never {},
+    };
+    match response {
         Response::Heartbeat(view) => Ok(Json(convert::heartbeat(view))),
         _ => Err(ApiError::unexpected_response()),
     }
+}
+
+fn check_capacity(capacity: u64) -> Result<u32, ApiError> {
+    u32::try_from(capacity).map_err(|_| {
+        ApiError::invalid_field("capacity", format!("{capacity} is not in the range 0 to 1000000"))
+    })
 }
 
 /// Only a member that sets `keys` gets any. Another one would not know their names, and would fence

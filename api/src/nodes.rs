@@ -14,7 +14,7 @@ use baton_node::NodeChange;
 pub async fn put<B: Backend>(
     State(node): State<B>,
     InPath(id): InPath<u64>,
-    InBody(request): InBody<NodeRequest>,
+    InBody(request, _claim): InBody<NodeRequest>,
 ) -> Result<Json<NodeChangeResponse>, ApiError> {
     let port = request.peer.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
     if port.is_none_or(|p| p == 0) || id == 0 {

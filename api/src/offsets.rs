@@ -22,7 +22,7 @@ pub async fn commit<B: Backend>(
     State(node): State<B>,
     caller: Caller,
     InPath(group): InPath<String>,
-    InBody(b): InBody<CommitRequest>,
+    InBody(b, _claim): InBody<CommitRequest>,
 ) -> Result<Json<CommitResponse>, ApiError> {
     let mut member = commit_member(b.member_id, b.incarnation, b.commit_seq)?;
     match &mut member {

@@ -3,17 +3,19 @@
 //! axum's own server does not run on the simulated network, so this module has its own accept loop.
 //! No connection waits for another one.
 
+mod heads;
 #[cfg(not(madsim))]
 mod reserved;
 
 use crate::{caller::Connection, stopping::Stopping};
 use axum::{
     Router,
-    http::{HeaderValue, header},
+    http::{HeaderValue, StatusCode, header},
 };
 use baton_api_types::{PROBLEM_JSON, Problem, code};
 use baton_node::{Pool, Slot};
-use baton_security::{NodeTls, Stream};
+use baton_security::{NodeTls, RequestBudget, Stream};
+use heads::{HEAD_BUFFER, HeadSize, MeteredStream};
 use http_body_util::BodyExt;
 use hyper::service::{Service, service_fn};
 use hyper_util::{rt::TokioIo, service::TowerToHyperService};
@@ -42,9 +44,6 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for the first byte of a client that must use TLS.
 #[cfg(not(madsim))]
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Buffer of hyper for the headers of a request. It is larger than `HEADERS_MAX`, so that `routes`
-/// rejects most requests with too large headers and the client gets a problem document.
-const HEAD_BUFFER: usize = 64 << 10;
 
 /// Limits for slow and idle connections. The simulation does not use them.
 #[derive(Clone, Copy)]
@@ -83,11 +82,11 @@ pub async fn serve_limited(
     connections_max: usize,
     tls: Option<Arc<NodeTls>>,
 ) {
-    let leaving = std::future::pending();
-    serve_until(listener, router, leaving, shutdown, connections_max, tls).await
+    let (leaving, budget) = (std::future::pending(), RequestBudget::default());
+    serve_until(listener, router, leaving, shutdown, connections_max, budget, tls).await
 }
 
-/// As `serve_limited`, for a server that announces its end.
+/// As `serve_limited`, for a server that shares a request budget and announces its end.
 ///
 /// From the time that `leaving` resolves, the server closes each connection with its next response,
 /// and still accepts new ones. So no client loses a request when it stops, if the node says that it
@@ -98,6 +97,7 @@ pub async fn serve_until(
     leaving: impl Future<Output = ()>,
     shutdown: impl Future<Output = ()>,
     connections_max: usize,
+    budget: RequestBudget,
     tls: Option<Arc<NodeTls>>,
 ) {
     let pool = Pool::new(connections_max, EVICT_AFTER);
@@ -119,7 +119,7 @@ pub async fn serve_until(
         };
         match accepted {
             Ok((stream, client)) => match pool.take(Some(client.ip()), 0).await {
-                Some(slot) => spawn_client(stream, &tls, &router, &stop, slot),
+                Some(slot) => spawn_client(stream, &tls, &router, &stop, slot, budget.clone()),
                 #[cfg(not(madsim))]
                 None => reserved.accept(stream, stop.clone()),
                 #[cfg(madsim)]
@@ -152,12 +152,14 @@ fn spawn_client(
     router: &Router,
     stop: &Stop,
     slot: Arc<Slot>,
+    budget: RequestBudget,
 ) {
     let (router, tls, stop) = (router.clone(), tls.clone(), stop.clone());
     tokio::spawn(async move {
         let keep_alive = KeepAlive::new(KEEP_ALIVE, slot.pool.free.clone(), slot.pool.max);
+        let admitted = Some((&slot, budget));
         let served =
-            pin!(serve_client(stream, tls, router, stop, IDLE_LIMITS, keep_alive, Some(&slot)));
+            pin!(serve_client(stream, tls, router, stop, IDLE_LIMITS, keep_alive, admitted));
         tokio::select! { biased;
             // A panic, for example in the body of a response, closes only this connection.
             _ = baton_node::catch_panic(served) => {}
@@ -229,8 +231,9 @@ async fn serve_client(
     stop: Stop,
     limits: IdleLimits,
     keep_alive: Arc<KeepAlive>,
-    slot: Option<&Arc<Slot>>,
+    admitted: Option<(&Arc<Slot>, RequestBudget)>,
 ) {
+    let (slot, budget) = admitted.unzip();
     let _ = stream.set_nodelay(true);
     // A client that reads nothing would otherwise keep its connection, and its stream of events.
     #[cfg(all(target_os = "linux", not(madsim)))]
@@ -241,7 +244,7 @@ async fn serve_client(
         let _ = socket.set_tcp_keepalive(&probes.with_interval(PROBE_INTERVAL));
     }
     let (address, pool) = (stream.peer_addr().ok(), slot.map(|slot| slot.pool.clone()));
-    let mut client = Connection { address, pool, ..Connection::default() };
+    let mut client = Connection { address, pool, budget, ..Connection::default() };
     let Some(tls) = tls else {
         #[cfg(madsim)]
         let stream = crate::flush_on_write::FlushOnWrite::new(stream);
@@ -294,7 +297,9 @@ async fn serve_http(
             .header_read_timeout(usual);
     }
     let router = TowerToHyperService::new(router);
+    let head = &HeadSize::default();
     let service = service_fn(|mut request: hyper::Request<hyper::body::Incoming>| {
+        head.stop_counting();
         request.extensions_mut().insert(client.clone());
         request.extensions_mut().insert(Stopping(stop.graceful.clone()));
         keep_alive.has_served.store(true, Ordering::Relaxed);
@@ -303,8 +308,11 @@ async fn serve_http(
         async move {
             let mut response = response.await;
             on_abort.take();
+            head.start_counting();
+            // hyper never shrinks the buffer that oversized headers have filled.
             if let Ok(response) = &mut response
-                && stop.is_leaving()
+                && (stop.is_leaving()
+                    || response.status() == StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE)
             {
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(header::CONNECTION, close);
@@ -317,7 +325,9 @@ async fn serve_http(
             response.map(|response| response.map(|body| body.map_err(with_body)))
         }
     });
-    let mut conn = pin!(http.serve_connection(TokioIo::new(stream), service));
+    let mut conn =
+        pin!(http.serve_connection(TokioIo::new(MeteredStream { stream, head }), service));
+    let mut head_refused = pin!(head.charge_until_refused(client.budget.as_ref()));
     let mut graceful = pin!(stop.graceful.acquire());
     let mut idle_check = pin!(next_idle_check(limits));
     loop {
@@ -325,6 +335,7 @@ async fn serve_http(
             _ = graceful.as_mut() => break,
             // An error means that the peer has disconnected or did not send HTTP.
             _ = conn.as_mut() => return client.on_abort.take().map_or((), |report| report()),
+            () = head_refused.as_mut() => return,
             // Each pass through the loop polls `conn`, which then checks its deadlines (see
             // `timer`).
             () = idle_check.as_mut() => idle_check.set(next_idle_check(limits)),

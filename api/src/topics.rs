@@ -3,8 +3,9 @@
 use crate::{
     backend::{Backend, BackendError},
     error::ApiError,
-    extract::{InBody, InLargeBody, InPath, InQuery},
+    extract::{InBody, InPath, InQuery},
     json::Json,
+    limits::LARGE_BODY_MAX,
     metadata::{WithRevision, change_metadata, with_revision},
     page::paginate,
 };
@@ -18,7 +19,7 @@ use baton_coordinator::{
 pub async fn put<B: Backend>(
     State(node): State<B>,
     InPath(topic): InPath<String>,
-    InBody(b): InBody<TopicRequest>,
+    InBody(b, _claim): InBody<TopicRequest>,
 ) -> Result<WithRevision<Json<TopicView>>, ApiError> {
     let mut id = [0; 16];
     getrandom::fill(&mut id).map_err(|e| {
@@ -67,7 +68,7 @@ pub async fn layout<B: Backend>(
 pub async fn put_layout<B: Backend>(
     State(node): State<B>,
     InPath(topic): InPath<String>,
-    InLargeBody(b, _permit): InLargeBody<TopicLayout>,
+    InBody(b, _claim): InBody<TopicLayout, LARGE_BODY_MAX>,
 ) -> Result<WithRevision<Json<TopicLayout>>, ApiError> {
     let name = TopicName::from(topic);
     let layout = Layout {

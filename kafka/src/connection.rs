@@ -4,6 +4,7 @@
 //! upstream. [`respond`] sends the responses in the order of the requests.
 
 mod anonymous;
+mod buffered;
 mod configs;
 mod hidden;
 mod internal_topics;
@@ -41,7 +42,7 @@ use crate::{
     upstream::Access,
     versions,
 };
-use baton_security::BoxStream;
+use baton_security::{BoxStream, Claim};
 use std::{
     any::Any,
     io::{self, ErrorKind},
@@ -61,6 +62,8 @@ use tokio::{
 
 /// Responses that a connection may owe.
 const PENDING_MAX: usize = 64;
+/// After this many bytes of Baton's own responses, the next request waits until they are written.
+const UNFLUSHED_MAX: usize = 16 << 10;
 /// Largest frame before authentication, as Kafka's default of `sasl.server.max.receive.size`.
 const FIRST_FRAME_MAX: usize = 512 << 10;
 /// Time limit for the first request and for authentication.
@@ -119,8 +122,15 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin + Any>(
     let (reader, writer) = tokio::io::split(stream);
     let (pending, queue) = channel(PENDING_MAX);
     let client = FrameReader::new(reader);
-    let mut requests =
-        Requests { session: &session, client, pending, upstream: None, rights: Rights::new() };
+    let mut requests = Requests {
+        session: &session,
+        client,
+        pending,
+        upstream: None,
+        rights: Rights::new(),
+        claim: None,
+        unflushed: 0,
+    };
     let end = tokio::select! { biased;
         end = requests.run() => end,
         end = respond(&session, queue, writer) => end,
@@ -143,6 +153,10 @@ struct Requests<'a, R> {
     /// Opened by the first request that is passed.
     upstream: Option<WriteHalf<BoxStream>>,
     rights: Rights,
+    /// The current request's part of the request budget.
+    claim: Option<Claim>,
+    /// Bytes of Baton's own responses since the last `flush_responses`.
+    unflushed: usize,
 }
 
 impl<R: AsyncRead + Unpin> Requests<'_, R> {
@@ -164,6 +178,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
                         Some((length, key, version)) => self.handle(length, key, version).await?,
                         None => self.sasl_token().await?,
                     }
+                    self.claim = None;
                     is_first = false;
                 }
                 // The upstream has accepted the client meanwhile.
@@ -176,6 +191,9 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
     /// Length, API and version of the next request. Before authentication it has arrived as a
     /// whole. `None`: the next frame is a message of the authentication without a header.
     async fn next_request(&mut self) -> Result<Option<(usize, i16, i16)>, ConnectionError> {
+        if self.unflushed > UNFLUSHED_MAX {
+            self.flush_responses().await?;
+        }
         self.client.peek(4).await?;
         if self.session.authentication().sends_tokens {
             return Ok(None);
@@ -188,7 +206,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             return Err(ConnectionError::Refused("a request is shorter than its header".into()));
         }
         let known = if is_authenticated { 8 } else { length };
-        let frame = &self.client.peek(4 + known).await?[4..];
+        let frame = self.peek_frame(known).await?;
         let (key, version) = key_and_version(frame);
         let may_come_first =
             matches!(key, api::API_VERSIONS | api::SASL_HANDSHAKE | api::SASL_AUTHENTICATE);
@@ -279,6 +297,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         first_flexible: i16,
         body: &[u8],
     ) -> Result<(), ConnectionError> {
+        self.unflushed += body.len();
         self.push(Pending::Ready(with_length(|out| {
             let RequestHeader { key, version, correlation_id, .. } = *header;
             write_response_header(key, version, first_flexible, correlation_id, out);
@@ -289,7 +308,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
 
     /// Answers a request whose content does not matter.
     async fn answer_fixed<M: Message>(&mut self, response: M) -> Result<(), ConnectionError> {
-        let frame = self.client.frame(BUFFERED_FRAME_MAX).await?;
+        let frame = self.read_frame(BUFFERED_FRAME_MAX).await?;
         let (header, _) = RequestHeader::read(&frame, M::FIRST_FLEXIBLE)?;
         // The table lacks the first version of DescribeLogDirs. It has the form of the second one.
         let header = RequestHeader { version: header.version.max(*M::VERSIONS.start()), ..header };
@@ -309,7 +328,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
 
     /// Answers a Metadata request without the upstream.
     async fn known_metadata(&mut self) -> Result<(), ConnectionError> {
-        let frame = self.client.frame(BUFFERED_FRAME_MAX).await?;
+        let frame = self.read_frame(BUFFERED_FRAME_MAX).await?;
         let (header, body) = RequestHeader::read(&frame, MetadataRequest::FIRST_FLEXIBLE)?;
         let mut request = MetadataRequest::decode(body, header.version)?;
         if header.version == 0 {
@@ -325,7 +344,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
     }
 
     async fn group_request(&mut self) -> Result<(), ConnectionError> {
-        let mut frame = self.client.frame(BUFFERED_FRAME_MAX).await?;
+        let mut frame = self.read_frame(BUFFERED_FRAME_MAX).await?;
         if key_and_version(&frame) == (api::OFFSET_COMMIT, 1) {
             frame = old_versions::upgrade_commit(&frame)?;
         }
@@ -357,14 +376,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             denied,
             heartbeats: self.session.heartbeats.clone(),
         };
-        let response = gateway.groups.respond(request);
-        let response = match key {
-            api::HEARTBEAT | api::CONSUMER_GROUP_HEARTBEAT | api::STREAMS_GROUP_HEARTBEAT => {
-                self.await_heartbeat(response).await?
-            }
-            api::JOIN_GROUP => self.await_join(response).await?,
-            _ => self.await_other(response).await?,
-        };
+        let response = self.await_response(key, gateway.groups.respond(request)).await?;
         let response = self.add_upstream_configs(&header, body, response).await?;
         let response = self.list_at_brokers(&header, response).await?;
         let response = self.hide(&header, body, response).await?;
@@ -379,7 +391,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
     }
 
     async fn api_versions(&mut self) -> Result<(), ConnectionError> {
-        let frame = self.client.frame(BUFFERED_FRAME_MAX).await?;
+        let frame = self.read_frame(BUFFERED_FRAME_MAX).await?;
         let first_flexible = ApiVersionsRequest::FIRST_FLEXIBLE;
         // A future version may have another header, but the client must learn that it is not
         // supported.
@@ -404,7 +416,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
 
     /// Groups are coordinated by Baton, transactions by the upstream.
     async fn find_coordinator(&mut self) -> Result<(), ConnectionError> {
-        let frame = self.client.frame(BUFFERED_FRAME_MAX).await?;
+        let frame = self.read_frame(BUFFERED_FRAME_MAX).await?;
         let (header, body) = RequestHeader::read(&frame, FindCoordinatorRequest::FIRST_FLEXIBLE)?;
         let request = FindCoordinatorRequest::decode(body, header.version)?;
         let gateway = self.session.gateway;
@@ -425,7 +437,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
 
     /// Passes a message of the authentication that has no header.
     async fn sasl_token(&mut self) -> Result<(), ConnectionError> {
-        let token = self.client.frame(FIRST_FRAME_MAX).await?;
+        let token = self.read_frame(FIRST_FRAME_MAX).await?;
         self.session.authentication().token(&token);
         self.pass_buffered(&token, Pending::SaslToken).await
     }
@@ -434,7 +446,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         if length > FIRST_FRAME_MAX {
             return Err(ConnectionError::Refused("a SASL request is too long".into()));
         }
-        let frame = self.client.frame(FIRST_FRAME_MAX).await?;
+        let frame = self.read_frame(FIRST_FRAME_MAX).await?;
         let (_, body) = RequestHeader::read(&frame, first_flexible(key))?;
         match key {
             api::SASL_HANDSHAKE => self.session.authentication().handshake(body, version),

@@ -9,7 +9,7 @@ use crate::{
     upstream::{NodeAddress, Upstream, UpstreamConfig},
 };
 use baton_node::{Pool, Slot};
-use baton_security::{Authenticator, NodeTls, is_refused_certificate};
+use baton_security::{Authenticator, NodeTls, RequestBudget, is_refused_certificate};
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
@@ -54,6 +54,8 @@ pub struct GatewayConfig {
     pub authenticator: Option<Arc<Authenticator>>,
     /// At most [`CONNECTIONS_MAX`], and fewer if the process may not open enough files.
     pub connections_max: usize,
+    /// Shared with the HTTP port.
+    pub budget: RequestBudget,
 }
 
 impl GatewayConfig {

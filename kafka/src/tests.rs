@@ -1,6 +1,7 @@
 //! The gateway between a client and a small upstream, in one process.
 
 mod brokers;
+mod budget;
 mod closed;
 mod configs;
 mod names;
@@ -140,6 +141,7 @@ async fn setup_with(
     let nodes = BTreeMap::from([(1, NodeAddress { host: "baton".into(), port: 9000 })]);
     let config = GatewayConfig {
         connections_max: crate::CONNECTIONS_MAX,
+        budget: Default::default(),
         node: 1,
         listen,
         nodes,

@@ -6,6 +6,7 @@
 //! | `principals` | the principals file: names, roles and hashes of tokens |
 //! | `secret` | the cluster secret, or several during a rotation |
 //! | `certificates` | why a certificate cannot work, and when it ends |
+//! | `budget` | the memory that requests in progress may take |
 //! | `text` | text files as editors on any system save them |
 //! | `reload` | files that are read again when they change |
 //! | `sasl` | the account of Baton at another system, with SASL PLAIN and SCRAM |
@@ -16,6 +17,7 @@
 
 #[cfg(feature = "test-ca")]
 pub mod authority;
+mod budget;
 mod certificates;
 mod principals;
 mod reload;
@@ -27,6 +29,7 @@ mod text;
 mod tls;
 mod version_1;
 
+pub use budget::{BudgetError, Claim, RequestBudget, UNCOUNTED_MAX, grow_buffer};
 pub use certificates::{Expiration, is_refused_certificate};
 pub use principals::{
     AuthenticationError, Authenticator, Groups, Principal, Role, new_token, principal_hash,

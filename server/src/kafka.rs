@@ -144,6 +144,7 @@ pub fn gateway_config(
     let upstream = options.upstream_security.config(options.upstream.clone())?;
     Ok(Some(GatewayConfig {
         connections_max: baton_kafka::CONNECTIONS_MAX,
+        budget: Default::default(),
         node,
         listen,
         nodes,

@@ -18,7 +18,7 @@ use baton_coordinator::types::config::{Limits, MigrationPolicy};
 use baton_kafka::GatewayConfig;
 use baton_node::{Node, NodeConfig, history_budget, state_budget};
 use baton_raft::RaftConfig;
-use baton_security::ClusterSecret;
+use baton_security::{ClusterSecret, RequestBudget};
 use baton_storage::{RealDisk, SledLocation};
 use std::{
     net::TcpListener,
@@ -384,8 +384,10 @@ async fn serve(
     tracing::info!(ms = began.elapsed().as_millis() as u64, "started");
     update_node_file(node.clone(), data);
     tokio::spawn(data.upgrade.clone().open_rollback_window(node.clone()));
+    let budget = RequestBudget::for_memory(profile.memory);
     tokio::spawn(profile::report(node.clone(), profile));
     if let Some(gateway) = gateway {
+        let gateway = GatewayConfig { budget: budget.clone(), ..gateway };
         kafka::start(gateway, coordinates_groups, node.clone());
     }
     drop(started);
@@ -397,6 +399,7 @@ async fn serve(
         leaving,
         quitting,
         connections_max,
+        budget,
         security.tls,
     ));
     tokio::select! { biased;

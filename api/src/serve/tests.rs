@@ -80,7 +80,15 @@ async fn leaving_server_closes_connections_with_their_next_response() {
     let leaving = async {
         let _ = leaving.await;
     };
-    tokio::spawn(serve_until(listener, router, leaving, std::future::pending(), 9, None));
+    tokio::spawn(serve_until(
+        listener,
+        router,
+        leaving,
+        std::future::pending(),
+        9,
+        RequestBudget::default(),
+        None,
+    ));
     let mut old = TcpStream::connect(address).await.unwrap();
     let request = b"GET / HTTP/1.1\r\nhost: x\r\n\r\n";
     old.write_all(request).await.unwrap();

@@ -2,6 +2,7 @@
 
 mod access;
 mod admin;
+mod budget;
 mod connections;
 mod errors;
 mod events;

@@ -6,7 +6,7 @@ use crate::{
         DecodeError, Message, Reader, RequestHeader, Value,
         messages::{ProduceRequest, first_flexible},
     },
-    frames::{BUFFERED_FRAME_MAX, ConnectionError, with_length},
+    frames::{BUFFERED_FRAME_MAX, ConnectionError, KEPT_BUFFER_MAX, with_length},
     splice::Route,
     upstream::{Client, ForClient, first_success},
 };
@@ -29,7 +29,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
     ) -> Result<bool, ConnectionError> {
         let mut known = length.min(1 << 10);
         loop {
-            let frame = &self.client.peek(4 + known).await?[4..];
+            let frame = self.peek_frame(known).await?;
             match read_acks(frame, version) {
                 Ok(acks) => return Ok(acks != 0),
                 Err(e) if known == length || known > 2 * FIRST_FRAME_MAX => return Err(e.into()),
@@ -42,7 +42,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
     /// coordinator with Metadata, and its heartbeat follows unless it allows one request in flight.
     pub(super) async fn probe_pipelining(&mut self, length: usize) {
         const WAIT: Duration = Duration::from_millis(30);
-        if length < FIRST_FRAME_MAX
+        if length < KEPT_BUFFER_MAX
             && self.session.heartbeats.take_probe()
             && matches!(timeout(WAIT, self.client.peek(4 + length + 1)).await, Ok(Ok(_)))
         {
@@ -65,6 +65,8 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             false => self.session.ends_with_upstream.store(true, Relaxed),
         }
         let upstream = self.upstream.as_mut().ok_or(ErrorKind::NotConnected)?;
+        // The rest of the frame is not buffered, and may take any time.
+        self.claim = None;
         self.client.copy(4 + length, upstream).await?;
         Ok(upstream.flush().await?)
     }
@@ -79,7 +81,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         if length > BUFFERED_FRAME_MAX {
             return self.pass(length, key, version, true).await;
         }
-        let mut frame = self.client.frame(BUFFERED_FRAME_MAX).await?;
+        let mut frame = self.read_frame(BUFFERED_FRAME_MAX).await?;
         let changed =
             RequestHeader::read(&frame, first_flexible(key)).ok().and_then(|(_, body)| {
                 let upstream = self.session.gateway.upstream();

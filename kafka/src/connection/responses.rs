@@ -3,7 +3,7 @@
 use super::{FIRST_FRAME_MAX, Session};
 use crate::{
     codec::{Reader, Value, api, messages::first_flexible},
-    frames::{BUFFERED_FRAME_MAX, ConnectionError, FrameReader, with_length},
+    frames::{BUFFERED_FRAME_MAX, ConnectionError, FrameReader, KEPT_BUFFER_MAX, with_length},
     rewrite::pass_response,
 };
 use baton_security::BoxStream;
@@ -26,6 +26,8 @@ pub enum Pending {
     SaslToken,
     /// The next response of the upstream, to a request of Baton itself.
     Own(oneshot::Sender<Vec<u8>>),
+    /// Reports that all earlier responses are written.
+    Flush(oneshot::Sender<()>),
     /// The connection to the upstream, before its first response.
     Upstream(FrameReader<ReadHalf<BoxStream>>),
 }
@@ -42,9 +44,7 @@ pub async fn respond<W: AsyncWrite + Unpin>(
             Ok(pending) => pending,
             Err(TryRecvError::Disconnected) => return Ok(()),
             Err(TryRecvError::Empty) => {
-                client.write_all(&ready).await?;
-                client.flush().await?;
-                ready.clear();
+                write_ready(&mut ready, &mut client).await?;
                 let next = tokio::select! { biased;
                     next = queue.recv() => next,
                     () = end_of(&mut upstream) => {
@@ -63,6 +63,10 @@ pub async fn respond<W: AsyncWrite + Unpin>(
         let _busy = session.entry.busy();
         match pending {
             Pending::Ready(frame) => ready.extend_from_slice(&frame),
+            Pending::Flush(flushed) => {
+                write_ready(&mut ready, &mut client).await?;
+                let _ = flushed.send(());
+            }
             Pending::Upstream(reader) => upstream = Some(reader),
             Pending::Own(receiver) => {
                 let from = upstream.as_mut().ok_or(ErrorKind::NotConnected)?;
@@ -76,9 +80,7 @@ pub async fn respond<W: AsyncWrite + Unpin>(
                 ready.extend(with_length(|out| out.extend_from_slice(&token)));
             }
             Pending::Passed(key, version) => {
-                client.write_all(&ready).await?;
-                client.flush().await?;
-                ready.clear();
+                write_ready(&mut ready, &mut client).await?;
                 let from = upstream.as_mut().ok_or(ErrorKind::NotConnected)?;
                 if matches!(key, api::SASL_HANDSHAKE | api::SASL_AUTHENTICATE) {
                     let frame = from.frame(FIRST_FRAME_MAX).await?;
@@ -95,6 +97,18 @@ pub async fn respond<W: AsyncWrite + Unpin>(
             }
         }
     }
+}
+
+async fn write_ready(
+    ready: &mut Vec<u8>,
+    client: &mut (impl AsyncWrite + Unpin),
+) -> std::io::Result<()> {
+    client.write_all(ready).await?;
+    ready.clear();
+    if ready.capacity() > KEPT_BUFFER_MAX {
+        *ready = Vec::new();
+    }
+    client.flush().await
 }
 
 /// Returns when the upstream has closed the connection while no response is due.

@@ -5,13 +5,39 @@ use crate::{
     codec::{DecodeError, api},
     groups::GroupFuture,
 };
+use baton_security::Claim;
 use std::{future::pending, time::Instant};
 use tokio::io::AsyncRead;
 
 impl<R: AsyncRead + Unpin> Requests<'_, R> {
+    /// Waits for the response to a request of this API. A parked request releases its claim.
+    pub(super) async fn await_response(
+        &mut self,
+        key: i16,
+        response: GroupFuture<'_>,
+    ) -> Result<Vec<u8>, DecodeError> {
+        let is_heartbeat = matches!(
+            key,
+            api::HEARTBEAT | api::CONSUMER_GROUP_HEARTBEAT | api::STREAMS_GROUP_HEARTBEAT
+        );
+        let may_park = is_heartbeat || matches!(key, api::JOIN_GROUP | api::SYNC_GROUP);
+        let mut claim = self.claim.take_if(|_| may_park);
+        let response = async {
+            match key {
+                _ if is_heartbeat => self.await_heartbeat(response).await,
+                api::JOIN_GROUP => self.await_join(response).await,
+                _ => self.await_other(response).await,
+            }
+        };
+        tokio::select! { biased;
+            response = response => response,
+            never = Claim::release_when_parked(&mut claim) => match never {},
+        }
+    }
+
     /// Waits for the response to a heartbeat. Its long poll ends when another request arrives,
     /// because clients get their responses in the order of the requests.
-    pub(super) async fn await_heartbeat(
+    async fn await_heartbeat(
         &mut self,
         mut response: GroupFuture<'_>,
     ) -> Result<Vec<u8>, DecodeError> {
@@ -26,10 +52,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
     }
 
     /// Waits for the response to another request, and notes what that shows about the client.
-    pub(super) async fn await_other(
-        &mut self,
-        mut response: GroupFuture<'_>,
-    ) -> Result<Vec<u8>, DecodeError> {
+    async fn await_other(&mut self, mut response: GroupFuture<'_>) -> Result<Vec<u8>, DecodeError> {
         let began = Instant::now();
         self.session.heartbeats.note_request(began);
         let is_unknown = !self.session.heartbeats.is_pipelining();
@@ -45,10 +68,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
     }
 
     /// Waits for the response to a classic join, and notes if the client abandons it.
-    pub(super) async fn await_join(
-        &mut self,
-        mut response: GroupFuture<'_>,
-    ) -> Result<Vec<u8>, DecodeError> {
+    async fn await_join(&mut self, mut response: GroupFuture<'_>) -> Result<Vec<u8>, DecodeError> {
         tokio::select! { biased;
             () = self.leaves_or_closes() => self.session.heartbeats.interrupt(true),
             response = &mut response => return response,

@@ -36,6 +36,7 @@ impl Setup {
         let bootstrap = vec![format!("127.0.0.1:{}", upstream.port)];
         let config = GatewayConfig {
             connections_max: crate::CONNECTIONS_MAX,
+            budget: Default::default(),
             node: 1,
             listen: "127.0.0.1:0".parse().expect("an address"),
             nodes: [(1, address(9000)), (2, address(9200))].into(),

@@ -87,6 +87,7 @@ async fn the_live_nodes_are_followed_while_brokers_hang() {
     let bootstrap = vec![format!("127.0.0.1:{}", upstream.port); BROKERS];
     let config = GatewayConfig {
         connections_max: crate::CONNECTIONS_MAX,
+        budget: Default::default(),
         node: 1,
         listen: "127.0.0.1:0".parse().expect("an address"),
         nodes: [(1, NodeAddress { host: "baton".into(), port: 9000 })].into(),
