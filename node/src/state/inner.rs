@@ -63,6 +63,8 @@ pub struct Inner {
     /// Why this node makes no progress.
     pub stall: Mutex<Option<String>>,
     pub budget: Arc<NodeBudget>,
+    /// Limits concurrent reads of the history, because each may decode tens of MiB.
+    pub history_reads: Arc<tokio::sync::Semaphore>,
     /// Held while this node transfers its leaderships.
     pub transferring: tokio::sync::Mutex<()>,
     /// Requests a status of all peers now.
@@ -95,6 +97,7 @@ impl Inner {
         Arc::new(Inner {
             started: config.clock.mono_ms(),
             raft: OnceLock::new(),
+            history_reads: Arc::new(tokio::sync::Semaphore::new(2)),
             budget: NodeBudget::new(config.state_budget, meta.clone(), shards.clone()),
             meta,
             shards,
