@@ -151,9 +151,9 @@ pub const ALL: [Invariant; 25] = [
         "I18",
         "incarnations",
         &[Core],
-        "A process that left, or whose member id another process took over, never becomes a \
-         member again. A static member is not replaced by a process that started earlier. The \
-         process that joined last is the member.",
+        "A process that left, or whose member id another process took over, is no member again \
+         until its tombstone expires. A static member is not replaced by a process that started \
+         earlier. The process that joined last is the member.",
     ),
     i(
         "I19",
