@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 use baton_raft::{
     CheckpointReader, CheckpointStore, FrozenChanges, RaftConfig, RaftNode, StateMachine,
 };
-use baton_storage::wal::{Wal, WalOptions};
+use baton_storage::wal::{GroupLog, Wal, WalOptions};
 use baton_storage::{SimDisk, SimKv};
 
 /// State of one group on one node. The test shares it.
@@ -94,13 +94,10 @@ impl StateMachine for Machine {
     }
 }
 
-pub fn open(disk: SimDisk) -> (Wal<SimDisk>, BTreeMap<u16, baton_storage::wal::GroupLog>) {
+pub fn open(disk: SimDisk) -> (Wal<SimDisk>, BTreeMap<u16, GroupLog>) {
     open_with(disk, 1 << 16)
 }
-fn open_with(
-    disk: SimDisk,
-    segment_bytes: u64,
-) -> (Wal<SimDisk>, BTreeMap<u16, baton_storage::wal::GroupLog>) {
+fn open_with(disk: SimDisk, segment_bytes: u64) -> (Wal<SimDisk>, BTreeMap<u16, GroupLog>) {
     Wal::open(disk, WalOptions::new(segment_bytes, [7; 24])).unwrap()
 }
 
@@ -122,6 +119,17 @@ pub async fn start_with_segments(
     peers: &BTreeMap<u64, String>,
     machines: [Machine; 2],
 ) -> RaftNode {
+    start_with_log(config, open_with(wal, segment_bytes), (snapshots, state), peers, machines).await
+}
+
+/// Like [`start`], with a log that is already open.
+pub async fn start_with_log(
+    config: RaftConfig,
+    log: (Wal<SimDisk>, BTreeMap<u16, GroupLog>),
+    (snapshots, state): (SimDisk, SimKv),
+    peers: &BTreeMap<u64, String>,
+    machines: [Machine; 2],
+) -> RaftNode {
     let machines = machines
         .into_iter()
         .enumerate()
@@ -136,17 +144,9 @@ pub async fn start_with_segments(
         })
     });
     let checkpoints = CheckpointStore::open(&state, [7; 24], 0..2).unwrap();
-    RaftNode::start(
-        config,
-        open_with(wal, segment_bytes),
-        snapshots,
-        checkpoints,
-        machines,
-        peers.clone(),
-        forward,
-    )
-    .await
-    .unwrap()
+    RaftNode::start(config, log, snapshots, checkpoints, machines, peers.clone(), forward)
+        .await
+        .unwrap()
 }
 
 /// Simulates a power loss with a random kind of data loss.

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use baton_raft::{GroupHandle, RaftConfig, RaftNode};
+use baton_storage::wal::GroupLog;
 use baton_storage::{SimDisk, SimKv};
 use common::{Machine, State};
 use madsim::rand::Rng;
@@ -97,6 +98,14 @@ fn addresses(nodes: u64) -> BTreeMap<u64, String> {
     (1..=nodes).map(|id| (id, address(id))).collect()
 }
 
+/// Marks the recovered vote as not committed, so that openraft does not renew its promise.
+fn forget_promise(log: &mut GroupLog) {
+    const SLOT_VOTE: u8 = 1;
+    if let Some(committed) = log.meta.get_mut(&SLOT_VOTE).and_then(|vote| vote.last_mut()) {
+        *committed = 0;
+    }
+}
+
 impl SimulatedCluster {
     fn observed(&self) -> MutexGuard<'_, Observed> {
         self.observed.lock().unwrap()
@@ -135,9 +144,14 @@ impl SimulatedCluster {
             ..default
         };
         let (wal, snapshots, state) = &self.disks[&id];
-        let node = common::start(
+        let mut log = common::open(wal.mount());
+        if !self.plan.has_guard() {
+            log.1.values_mut().for_each(forget_promise);
+        }
+        let node = common::start_with_log(
             config,
-            (wal.mount(), snapshots.mount(), state.mount()),
+            log,
+            (snapshots.mount(), state.mount()),
             &addresses(self.plan.nodes()),
             [Machine::default(), machine.clone()],
         )
@@ -347,7 +361,7 @@ fn lease_never_overlaps_with_a_newer_leader() {
     }
 }
 
-/// Shows that the tests above can detect a missing restart guard.
+/// Shows that the tests above can detect a restarted node that breaks its promise.
 #[test]
 fn leases_overlap_without_the_restart_guard() {
     for plan in [Plan::RestartedVoter { guard: false }, Plan::Membership { guard: false }] {

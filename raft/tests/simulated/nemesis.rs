@@ -96,7 +96,11 @@ impl Nemesis {
     }
 
     pub async fn restart_voter(&self, leader: u64) {
-        let (first, second) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        self.restart_last_follower(leader, leader % 3 + 1, (leader + 1) % 3 + 1).await;
+    }
+
+    /// Restarts `second` when the lease rests on its promise alone.
+    async fn restart_last_follower(&self, leader: u64, first: u64, second: u64) {
         self.set_link(leader, first, false);
         sleep(Duration::from_millis(random(600, 1500))).await;
         self.set_link(leader, second, false);
@@ -125,7 +129,7 @@ impl Nemesis {
     }
 
     /// The new voter misses entries after it has caught up, and crashes once it has a vote. Then
-    /// the leader is disconnected.
+    /// the leader is disconnected. Finally, one of the new voters restarts during a lease.
     async fn replace_by_lagging_node(&self, all: &BTreeSet<u64>) {
         let cluster = &self.cluster;
         let replace = |now: &BTreeSet<u64>| replace_random(all, now);
@@ -136,6 +140,12 @@ impl Nemesis {
         self.restart(new);
         let leader = cluster.observed().last_leader();
         self.isolate(leader, 800, 3000).await;
+        sleep(Duration::from_secs(1)).await;
+        let leader = cluster.observed().last_leader();
+        let voters = cluster.leader().map(|g| g.voters()).unwrap_or_default();
+        if let [first, second] = Vec::from_iter(without(&voters, leader))[..] {
+            self.restart_last_follower(leader, first, second).await;
+        }
     }
 
     /// The next leader may know the old voters, the new ones, or both.
