@@ -14,6 +14,7 @@ use baton_process_tests::{
     http::call,
     launcher::baton_path,
     namespaces::{HUB, Network, address},
+    transfers::check_transfers,
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -32,7 +33,8 @@ usage: nemesis [--kills N] [--state FILE] [--first EPISODE] [--old BATON] [--pla
   --kills N      run until the state file contains this many kills of nodes [100]
   --state FILE   the results; a later call continues after them [target/nemesis.jsonl]
   --first N      the number of the first episode [after the last one in the state file]
-  --old BATON    an older server binary; each episode starts with it and upgrades node by node
+  --old BATON    an older server binary; each episode starts with it and upgrades node by node.
+                 Leadership transfers to and from it are checked first
   --plain        loopback only: no namespaces, so no partitions";
 /// The number of faults in an episode.
 const FAULTS: usize = 24;
@@ -92,6 +94,9 @@ fn main() -> Result<()> {
         }
     }
     let tag = std::env::var(TAG).ok();
+    if let (Some(old), None) = (&old, &tag) {
+        check_transfers(old);
+    }
     if tag.is_none() && !plain && Network::possible() {
         return run_in_namespace(&argv);
     }
