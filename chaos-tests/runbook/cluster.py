@@ -24,6 +24,7 @@ BATON = str(testkit.baton_path())
 PROGRAMS = testkit.baton_path().parent
 # Long enough for a busy machine.
 PATIENCE = 240.0
+GATEWAY_PORTS = 101
 accepts, reserve_port, reserve_ports = testkit.accepts, testkit.reserve_port, testkit.reserve_ports
 
 
@@ -66,6 +67,7 @@ class Node:
         self.number = number
         self.data = data
         self.options = options
+        self.binary = BATON
         self.environment: dict[str, str] = {}
         # A program that starts the node, with its arguments.
         self.prefix: list[str] = []
@@ -82,7 +84,7 @@ class Node:
         words = [f"--{name}={value}" if value else f"--{name}" for name, value in settings.items()]
         with self.log.open("ab") as log:
             environment = clean_environment() | self.environment
-            command = [*self.prefix, BATON, "serve", *words]
+            command = [*self.prefix, self.binary, "serve", *words]
             self.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
 
     def end(self, how: signal.Signals = signal.SIGTERM) -> None:

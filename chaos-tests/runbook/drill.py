@@ -23,6 +23,7 @@ import resources
 import tenants
 from cluster import (
     BATON,
+    GATEWAY_PORTS,
     PROGRAMS,
     ROOT,
     Cluster,
@@ -45,7 +46,6 @@ LEFT_OUT = {"BatonShardStopped", "BatonGroupQuarantined", "Roll back an upgrade"
 FAKETIME = sorted(Path("/usr/lib").glob("*/faketime/libfaketime.so.1"))
 # A part of the response to a successful commit.
 STORED = '"results"'
-GATEWAY_PORTS = 101
 KAFKA = PROGRAMS / "baton-kafka-clients"
 
 

@@ -93,10 +93,14 @@ CASES: dict[str, Callable[[Node, int], Answer]] = {
 }
 
 
-def peak_mib(node: Node) -> int:
+def status_mib(node: Node, field: str) -> int:
     assert node.process
     status = Path(f"/proc/{node.process.pid}/status").read_text()
-    return int(re.findall(r"VmHWM:\s*(\d+)", status)[0]) // 1024
+    return int(re.findall(rf"{field}:\s*(\d+)", status)[0]) // 1024
+
+
+def peak_mib(node: Node) -> int:
+    return status_mib(node, "VmHWM")
 
 
 def run(name: str, folder: Path) -> bool:

@@ -31,6 +31,7 @@ use arguments::values;
 use cargo::{BINARIES, cargo, cargo_command, run, run_package, simulated_command};
 use std::{
     env,
+    path::PathBuf,
     process::{Command, ExitCode},
 };
 
@@ -92,9 +93,13 @@ fn test_clients(suites: &[&str], soak: bool) -> Result<()> {
     report::Report::collect(|report| test::clients::run(report, &suites, soak))
 }
 
-/// Builds the server of an earlier commit, then upgrades a cluster from it node by node.
-fn upgrade(commit: &str) -> Result<()> {
-    let root = env::current_dir().context("no current folder")?.join("target/upgrade");
+fn upgrade_dir() -> Result<PathBuf> {
+    Ok(env::current_dir().context("no current folder")?.join("target/upgrade"))
+}
+
+/// Builds the server of an earlier commit with a Cargo profile, and returns the target directory.
+fn build_commit(commit: &str, profile: &str) -> Result<PathBuf> {
+    let root = upgrade_dir()?;
     let (source, target) = (root.join("source"), root.join("build"));
     let git = |args: &[&str]| -> Result<()> {
         let status = Command::new("git").args(args).status().context("git cannot be started")?;
@@ -105,11 +110,17 @@ fn upgrade(commit: &str) -> Result<()> {
         git(&["clone", "--quiet", "--shared", "--no-checkout", ".", &path])?;
     }
     git(&["-C", &path, "checkout", "--quiet", "--detach", commit])?;
-    run(cargo_command("build -p baton-server")
+    run(cargo_command(&format!("build -p baton-server --profile {profile}"))
         .current_dir(&source)
         .env("CARGO_TARGET_DIR", &target))?;
+    Ok(target)
+}
+
+/// Upgrades a cluster from an earlier commit node by node.
+fn upgrade(commit: &str) -> Result<()> {
+    let target = build_commit(commit, "dev")?;
     cargo(BINARIES)?;
-    let log = root.join("nemesis.jsonl");
+    let log = upgrade_dir()?.join("nemesis.jsonl");
     let _ = std::fs::remove_file(&log);
     run(cargo_command("run --quiet -p baton-process-tests --bin nemesis -- --kills 10 --old")
         .arg(target.join("debug/baton"))

@@ -1,6 +1,7 @@
 //! `cargo xtask soak`: longer runs of what `cargo xtask verify` tests, and what needs a release build
 //! or a second version of Kafka.
 
+mod age;
 mod runbook;
 
 use crate::{
@@ -27,8 +28,10 @@ struct Part {
     run: fn() -> Result<()>,
 }
 
-/// Commits whose data every later version reads: feature levels 1, 3, 4 and 5.
-const EARLIER: [&str; 4] = ["8b2d472", "2f46709", "ae72b757", "5ec827b8"];
+/// Commits whose data every later version reads: feature levels 1, 3, 4, 5 and 6.
+const EARLIER: [&str; 5] = ["8b2d472", "2f46709", "ae72b757", "5ec827b8", LEVEL_6];
+/// The last release without a history budget.
+const LEVEL_6: &str = "e9ab812f";
 
 const SEED_MINUTES: u32 = 10;
 
@@ -68,6 +71,8 @@ const PARTS: &[Part] = &[
         what: "no operation exhausts a node of 1 GiB",
         run: || runbook::script("exhaust"),
     },
+    Part { name: "age", what: "memory and disk level off over a year of use", run: age::run },
+    Part { name: "grown", what: "upgrade of a cluster that has outgrown 1 GiB", run: age::upgrade },
     Part { name: "alerts", what: "every alert in Prometheus", run: || runbook::script("alerts") },
     Part {
         name: "balancers",

@@ -4,7 +4,7 @@
 
 pub mod clients;
 mod runner;
-mod services;
+pub mod services;
 mod tools;
 
 use crate::{

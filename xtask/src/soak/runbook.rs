@@ -1,32 +1,22 @@
 //! `cargo xtask soak runbook`: breaks clusters as `docs/operations/runbook.md` describes, and
 //! repairs them with the commands of the page.
 
-use crate::cargo::{cargo, target_dir};
+use crate::{cargo::cargo, test::clients::RUNBOOK};
 use anyhow::{Context, Result, bail};
 use std::process::Command;
 
-const FOLDER: &str = "chaos-tests/runbook";
-
 pub fn run() -> Result<()> {
     cargo("build -p baton-server -p baton-kafka-clients")?;
-    // `cargo xtask languages` installs the linters.
-    let linters = target_dir().join("python/bin");
-    if linters.exists() {
-        python(Command::new(linters.join("ruff")).args(["check", FOLDER]))?;
-        python(Command::new(linters.join("ruff")).args(["format", "--check", FOLDER]))?;
-        let settings = format!("{FOLDER}/pyproject.toml");
-        python(Command::new(linters.join("mypy")).args(["--config-file", &settings, FOLDER]))?;
-    }
-    python(Command::new("python3").arg(format!("{FOLDER}/drill.py")))
+    python(Command::new("python3").arg(format!("{RUNBOOK}/drill.py")))
 }
 
 /// Runs another script of the folder.
 pub fn script(name: &str) -> Result<()> {
     cargo("build -p baton-server")?;
-    python(Command::new("python3").arg(format!("{FOLDER}/{name}.py")))
+    python(Command::new("python3").arg(format!("{RUNBOOK}/{name}.py")))
 }
 
-fn python(command: &mut Command) -> Result<()> {
+pub fn python(command: &mut Command) -> Result<()> {
     println!("> {command:?}");
     let status = command.status().with_context(|| format!("{command:?} cannot be started"))?;
     if status.success() { Ok(()) } else { bail!("{command:?} failed") }
@@ -45,7 +35,7 @@ mod tests {
     #[test]
     fn the_drills_name_each_section_of_the_runbook() {
         let modules = ["drill", "credentials", "process", "recovery", "resources", "tenants"];
-        let drills = modules.map(|name| read(&format!("{}/{name}.py", super::FOLDER))).concat();
+        let drills = modules.map(|name| read(&format!("{}/{name}.py", super::RUNBOOK))).concat();
         let page = read("docs/operations/runbook.md");
         for section in page.lines().filter_map(|line| line.strip_prefix("## ")) {
             assert!(drills.contains(&format!("{section:?}")), "{section} has no drill");

@@ -25,6 +25,7 @@ const GO: &str = "clients/go";
 const GO_WORKER: &str = "clients/scenarios/workers/go";
 const JAVA: &str = "clients/java";
 const SCENARIOS: &str = "clients/scenarios";
+pub const RUNBOOK: &str = "chaos-tests/runbook";
 const CHURN: &str = "conformance/clients/churn";
 
 /// One case of `cargo xtask soak churn`.
@@ -254,7 +255,7 @@ fn python(directory: &str, line: &str) -> Command {
     command(directory, target_dir().join("python/bin").join(program), args)
 }
 
-fn install_python_packages(soak: bool) -> Result<()> {
+pub fn install_python_packages(soak: bool) -> Result<()> {
     let venv = target_dir().join("python");
     if !venv.join("bin/pytest").exists() {
         job::run(command(".", "python3", "-m venv").arg(venv))?;
@@ -267,11 +268,12 @@ fn install_python_packages(soak: bool) -> Result<()> {
 
 fn prepare_python(report: &Report, soak: bool) -> Result<()> {
     install_python_packages(soak)?;
-    for directory in [PYTHON, SCENARIOS, "bench"] {
+    for directory in [PYTHON, SCENARIOS, RUNBOOK, "bench"] {
         lint(report, python(directory, "ruff format --check ."));
         lint(report, python(directory, "ruff check ."));
     }
     lint(report, python(PYTHON, "mypy"));
+    lint(report, python(RUNBOOK, "mypy ."));
     Ok(())
 }
 

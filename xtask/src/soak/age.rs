@@ -1,0 +1,35 @@
+//! `cargo xtask soak age grown`: memory and disk use of old clusters, with release builds.
+
+use super::{LEVEL_6, runbook::python};
+use crate::{
+    build_commit,
+    cargo::{cargo, target_dir},
+    test::{
+        clients::{RUNBOOK, install_python_packages},
+        services::Service,
+    },
+};
+use anyhow::Result;
+use std::process::Command;
+
+pub fn run() -> Result<()> {
+    let mut script = prepare_script("age")?;
+    cargo("build -p baton-kafka-clients")?;
+    let kafka = Service::kafka()?;
+    python(script.envs([kafka.variable.clone()]))
+}
+
+pub fn upgrade() -> Result<()> {
+    let old = build_commit(LEVEL_6, "release")?.join("release/baton");
+    python(prepare_script("grown")?.arg("--old").arg(old))
+}
+
+/// Builds the server, and returns the command that runs a script against it.
+fn prepare_script(name: &str) -> Result<Command> {
+    cargo("build --release -p baton-server")?;
+    install_python_packages(false)?;
+    let mut script = Command::new(target_dir().join("python/bin/python"));
+    script.arg(format!("{RUNBOOK}/{name}.py"));
+    script.arg("--baton").arg(target_dir().join("release/baton"));
+    Ok(script)
+}
