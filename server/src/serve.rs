@@ -174,13 +174,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
         kafka::gateway_config(&options.kafka, id, &security)?.map(|g| g.with_data(&options.data));
     let data = DataDir::open(dir, id, options.wal_segment_mib << 20, options.join)?;
     Node::allow_return(upgrade::ROLLBACK_WINDOW);
-    let backup = restore::pending(dir);
-    if backup.is_some() && (options.join || options.peers.keys().next() != Some(&id)) {
-        bail!(
-            "{} contains a backup; start the node with the lowest id on it, without --join",
-            dir.display()
-        );
-    }
+    let backup = pending_backup(dir, &options)?;
     let listener = listen(http).map_err(|e| bind_error("http", http, e))?;
     let wanted = options.http_max_connections.map(|n| n as usize);
     let (connections_max, kafka_max) = resources::connection_limits(wanted, gateway.is_some());
@@ -227,6 +221,18 @@ pub fn run(options: Options) -> Result<ExitCode> {
     panics::note_stop();
     runtime.shutdown_timeout(Duration::from_millis(500));
     result
+}
+
+/// The backup that `baton restore` has left in the data directory.
+fn pending_backup(dir: &Path, options: &Options) -> Result<Option<PathBuf>> {
+    let backup = restore::pending(dir);
+    if backup.is_some() && (options.join || options.peers.keys().next() != Some(&options.node_id)) {
+        bail!(
+            "{} contains a backup; start the node with the lowest id on it, without --join",
+            dir.display()
+        );
+    }
+    Ok(backup)
 }
 
 struct HttpPort {

@@ -190,6 +190,7 @@ impl Backend for Fake {
         since: Option<String>,
     ) -> impl Stream<Item = (Event, String)> + Send + use<> {
         let record = HistoryRecord {
+            is_shortened: false,
             revision: 3,
             at_ms: 4,
             kind: baton_coordinator::types::history_kind::HistoryKind::Joined,

@@ -141,6 +141,7 @@ mod tests {
     /// Adds an entry that changes each of these groups, with one history record each.
     fn add(changes: &mut RecentChanges, sequence: u64, groups: &[&str], exist: bool) {
         let record = HistoryRecord {
+            is_shortened: false,
             revision: sequence,
             at_ms: 0,
             kind: baton_coordinator::types::history_kind::HistoryKind::Joined,
