@@ -6,7 +6,10 @@ use std::{
     collections::BTreeMap,
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
 };
 
 /// One operation of an atomic batch.
@@ -81,11 +84,18 @@ fn reclaim_memory() {
     (0..64).for_each(|_| sled::pin().flush());
 }
 
+/// sled consolidates a page after this many changes.
+const CHANGES_PER_CONSOLIDATION: u8 = 10;
+/// Limits the work of one flush. Larger writes are sequential, and touch few pages per operation.
+const CLEANED_PAGES_MAX: usize = 10_000;
+
 /// [`Kv`] on sled.
 #[derive(Clone, Debug)]
 pub struct SledKv {
     db: sled::Db,
     path: PathBuf,
+    /// The number of operations since the last flush.
+    unflushed: Arc<AtomicUsize>,
 }
 impl SledKv {
     /// Opens the store. It writes to disk only on [`Kv::flush`].
@@ -102,7 +112,13 @@ impl SledKv {
                 Err(sled::Error::Io(e)) if e.to_string().contains("acquire lock") => {
                     std::thread::sleep(std::time::Duration::from_millis(100))
                 }
-                other => return Ok(Self { db: other?, path: path.to_path_buf() }),
+                other => {
+                    return Ok(Self {
+                        db: other?,
+                        path: path.to_path_buf(),
+                        unflushed: Arc::default(),
+                    });
+                }
             }
         }
         Err(io::Error::new(
@@ -110,9 +126,28 @@ impl SledKv {
             format!("{} is open in another process: stop it", path.display()),
         ))
     }
+
+    /// Moves up to `pages` live pages out of mostly unused segments, so that sled can reuse these.
+    ///
+    /// sled has no call for this. It moves one page whenever it consolidates another, which is too
+    /// seldom: the pages of idle groups would pin ever more segments. Changes to a tiny page in a
+    /// tree of its own cause cheap consolidations.
+    fn clean_segments(&self, pages: usize) -> io::Result<()> {
+        let tree = self.db.open_tree("cleaner")?;
+        for page in 1..=pages {
+            for change in 0..CHANGES_PER_CONSOLIDATION {
+                tree.insert([], &[change])?;
+            }
+            if page.is_multiple_of(100) {
+                reclaim_memory();
+            }
+        }
+        Ok(())
+    }
 }
 impl Kv for SledKv {
     fn write(&self, ops: Vec<KvOp>) -> io::Result<()> {
+        self.unflushed.fetch_add(ops.len(), Relaxed);
         let mut batch = sled::Batch::default();
         for op in ops {
             match op {
@@ -128,6 +163,8 @@ impl Kv for SledKv {
         1 << 20
     }
     fn flush(&self) -> io::Result<()> {
+        // Each operation may leave one page in a segment.
+        self.clean_segments(self.unflushed.swap(0, Relaxed).min(CLEANED_PAGES_MAX))?;
         self.db.flush()?;
         reclaim_memory();
         Ok(())

@@ -12,7 +12,7 @@ use std::{
 };
 
 /// The files of a database may have this multiple of the size of its content, plus [`FLOOR`].
-const FACTOR: u64 = 8;
+const FACTOR: u64 = 5;
 const FLOOR: u64 = 16 << 20;
 /// Values above this size can make a page so large that it gets a file of its own.
 const LARGE: usize = 6 << 10;
