@@ -5,14 +5,23 @@ use crate::{
     command::Heartbeat,
     draft::Draft,
     records::Record,
-    types::{encoding::FeatureLevel, tombstones::*},
+    types::{encoding::FeatureLevel, state::Group, tombstones::*},
 };
 
-/// Records whether an accepted join has used `predecessor_dead`.
+/// Whether the sender of a join uses `predecessor_dead`, or may have done so unnoticed: an unknown
+/// process that has a revision may have joined before its group was deleted.
+pub fn may_have_claimed(g: &Group, h: &Heartbeat) -> bool {
+    let is_known = || {
+        g.members.get(&h.member).is_some_and(|m| m.incarnation == h.incarnation)
+            || g.departed.contains(&(h.member.clone(), h.incarnation))
+    };
+    h.predecessor_dead || h.assignment_revision.0 > 0 && !is_known()
+}
+
+/// Adds the sender of an accepted join to the claimants.
 pub fn record_claim(draft: &mut Draft, h: &Heartbeat) {
-    // A leader with old metadata must not leave a gap in a list that has begun.
-    let has_list = draft.group().is_some_and(|g| g.claimants.is_some());
-    if has_list && h.predecessor_dead {
+    // Not by the feature level: a leader with old metadata must leave no gap in the list.
+    if draft.group().is_some_and(|g| g.claimants.is_some()) {
         let fingerprints = vec![fingerprint(&h.member, h.incarnation)];
         draft.add_record(Record::Claimants { fingerprints });
     }

@@ -53,7 +53,9 @@ fn restarts_do_not_use_up_the_reserve() {
 #[test]
 fn forgotten_join_evicts_nobody() {
     for level in [FeatureLevel::V0_4, FeatureLevel::V0_5] {
-        for (leaves, successor) in [(true, "a"), (false, "a"), (true, "b"), (false, "b")] {
+        for (leaves, successor) in
+            [(true, "a"), (false, "a"), (true, "b"), (false, "b"), (true, "c")]
+        {
             let (mut w, mut a) = (start(level), HttpMember::new("a", &["t"]));
             let join = |m: &HttpMember| Heartbeat {
                 predecessor_dead: true,
@@ -62,6 +64,12 @@ fn forgotten_join_evicts_nobody() {
             };
             let late = join(&a);
             a.apply(&w.heartbeat(late.clone()).unwrap());
+            if successor == "c" {
+                // The new group only sees a join without `predecessor_dead`.
+                w.request(Command::RemoveMember { member: a.id.clone() }).unwrap();
+                w.request(Command::DeleteGroup { force: true }).unwrap();
+                w.join(&mut a);
+            }
             if leaves {
                 w.request(a.leave_request()).unwrap();
             }

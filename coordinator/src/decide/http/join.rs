@@ -10,7 +10,7 @@ use crate::{
         metadata::{Bump, metadata_is_current, refresh_metadata, start_rebalance},
         removal::{Removal, partitions_of, release_holds, remove_member},
         subscription::update_member_metadata,
-        tombstones::{begin_claimants, record_claim},
+        tombstones::{begin_claimants, may_have_claimed, record_claim},
         topics::missing_topics_note,
     },
     draft::{Draft, Effect},
@@ -37,7 +37,11 @@ pub fn join(draft: &mut Draft, group: &GroupId, h: &Heartbeat) -> Result<JoinOut
         draft.create_group(group);
     }
     begin_claimants(draft);
-    if h.predecessor_dead && require_group(draft, group)?.is_claimant(&h.member, h.incarnation) {
+    let g = require_group(draft, group)?;
+    if !may_have_claimed(g, h) {
+        return admit(draft, group, h);
+    }
+    if g.is_claimant(&h.member, h.incarnation) {
         return admit(draft, group, &Heartbeat { predecessor_dead: false, ..h.clone() });
     }
     admit(draft, group, h).inspect(|_| record_claim(draft, h))
