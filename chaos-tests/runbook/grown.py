@@ -4,6 +4,7 @@ The cluster must open whole within 900 MiB, and trim its history only after `bat
 `cargo xtask soak grown` runs this script with release builds.
 """
 
+import json
 import signal
 
 from age_groups import Group, History, for_each, pass_month
@@ -41,6 +42,7 @@ class Upgrade:
             self.roll_back_one_node,
             self.check_nothing_is_lost,
             self.check_warning,
+            self.check_export,
             self.finish_upgrade,
             self.restart_each_node,
             self.sweep.check_state,
@@ -114,6 +116,16 @@ class Upgrade:
             lines = node.log.read_text().splitlines()
             has_warned = any("WARN" in line and WARNING in line for line in lines)
             self.sweep.check(has_warned, f"the log warns: {WARNING}", f"node {node.number}")
+
+    def check_export(self) -> None:
+        """The command of the upgrade notes returns every record with its lists."""
+        group = self.large[0]
+        printed = self.sweep.operate(f"group history {group.name} --full -o json")
+        records = json.loads(printed)["records"]
+        print(f"exported {sum(len(record['moved']) for record in records)} moves", flush=True)
+        expected = [record.revision for record in group.read_history().records]
+        complete = [record["revision"] for record in records if not record.get("incomplete")]
+        self.sweep.check(complete == expected, "an export is complete", group.name)
 
     def finish_upgrade(self) -> None:
         printed = self.sweep.operate("upgrade finish").strip()
