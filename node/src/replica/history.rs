@@ -159,14 +159,18 @@ impl FrozenLayer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use baton_coordinator::{command::HistoryRecord, types::history::READ_MAX};
+    use baton_coordinator::{
+        command::HistoryRecord,
+        types::{history::READ_MAX, history_kind::HistoryKind},
+    };
 
     /// 150 records of the group "g", three in each revision. 100 of them fill a read.
     fn history() -> History {
         let mut history = History::default();
         for number in 0..150u64 {
             let keys = vec![number.to_string().into(); READ_MAX / 100];
-            let record = HistoryRecord { revision: number / 3, keys, ..HistoryRecord::default() };
+            let (revision, kind) = (number / 3, HistoryKind::Moved);
+            let record = HistoryRecord { revision, kind, keys, ..HistoryRecord::default() };
             let level = if number < 75 { FeatureLevel::V0_4 } else { FeatureLevel::V0_5 };
             history.apply_changes(
                 level,
