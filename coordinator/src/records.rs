@@ -97,6 +97,9 @@ pub enum Record {
         #[serde(with = "partition_list")]
         held: Vec<Partition>,
         fence: bool,
+        /// The holds keep the topic ids of their grants.
+        #[serde(default, with = "since_v0_5", skip_serializing_if = "std::ops::Not::not")]
+        keeps_topic_ids: bool,
     },
     /// A hold ended: the partition is free.
     HoldReleased { partition: Partition, token: FencingToken },

@@ -254,5 +254,7 @@ pub fn leave(draft: &mut Draft, group: &GroupId, h: &Sender) -> Result<Response,
 pub fn longest_wait_ms(g: &Group, epoch: Epoch, v: &ConsumerView) -> Option<Millis> {
     let m = g.members.get(&v.member)?;
     let is_current = epoch > 0 && !v.has_news(epoch) && m.state != MemberState::UnrevokedPartitions;
-    is_current.then(|| lease_ms(m.session_enforced_ms) / 3)
+    // The member is about to report, and clients send one heartbeat at a time.
+    let has_reported = || m.unseen_grants().next().is_none();
+    (is_current && has_reported()).then(|| lease_ms(m.session_enforced_ms) / 3)
 }

@@ -238,7 +238,7 @@ pub fn delete(
 
 /// The id of a topic and the metadata revision that it comes from. The recorded metadata of the
 /// group takes precedence over the image.
-fn topic_id(draft: &Draft, g: &Group, topic: &TopicName) -> Option<(u128, u64)> {
+pub fn topic_id(draft: &Draft, g: &Group, topic: &TopicName) -> Option<(u128, u64)> {
     let recorded = g.topics.get(topic).map(|t| (t.id, g.metadata_revision));
     recorded.or_else(|| {
         draft.context.metadata.topics.get(topic).map(|t| (t.id, draft.context.metadata.revision))

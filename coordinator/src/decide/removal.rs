@@ -17,6 +17,7 @@ use crate::{
     reconcile::reports::release_untaken,
     records::Record,
     types::{
+        encoding::FeatureLevel,
         history::{session_expired, taken_over},
         history_kind::HistoryKind,
         ids::*,
@@ -175,7 +176,15 @@ pub fn remove_member(draft: &mut Draft, member: &MemberId, removal: Removal) -> 
     let (regex, consumer) =
         draft.member(member).map_or((None, false), |m| (m.regex.clone(), !m.is_classic()));
     let Removal { freed, held, fence } = removal;
-    draft.add_record(Record::Removed { member: member.clone(), freed, held, fence });
+    let keeps_topic_ids =
+        !held.is_empty() && draft.context.metadata.feature_level >= FeatureLevel::V0_5;
+    draft.add_record(Record::Removed {
+        member: member.clone(),
+        freed,
+        held,
+        fence,
+        keeps_topic_ids,
+    });
     subscription::forget_regex(draft, regex.as_ref());
     consumer
 }

@@ -150,7 +150,9 @@ impl View<'_, '_> {
                 ..self.step(epoch, MemberState::UnrevokedPartitions)
             };
         }
-        if self.awaited_revision().is_some() {
+        // The member may be starting a deleted topic by name. It hears of that revocation first.
+        let drops_unseen = revoke.iter().any(|(p, x)| x.is_unseen && !self.current(p, x));
+        if drops_unseen || self.awaited_revision().is_some() {
             return self.wait(released.into_iter().chain(revoke.into_keys().cloned()).collect());
         }
         let is_released =

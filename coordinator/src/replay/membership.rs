@@ -21,6 +21,7 @@ pub(super) fn removed(
     freed: &[Partition],
     held: &[Partition],
     fence_it: bool,
+    keeps_topic_ids: bool,
 ) -> Result<(), Violation> {
     let m = g.members.remove(member).ok_or_else(|| missing(format!("member {member}")))?;
     if m.assigned.len() + m.pending.len() != freed.len() + held.len() {
@@ -28,24 +29,20 @@ pub(super) fn removed(
             what: format!("the removal of {member} does not name all its partitions"),
         });
     }
-    let granted = |p: &Partition| {
-        m.assigned
-            .get(p)
-            .map(|x| (x.token, x.granted_at))
-            .or(m.pending.get(p).map(|x| (x.grant.token, x.grant.granted_at)))
-    };
+    let granted = |p: &Partition| m.assigned.get(p).or(m.pending.get(p).map(|x| &x.grant));
     for p in freed {
         granted(p).ok_or_else(|| missing(format!("{p} of {member}")))?;
         g.owners.remove(p);
     }
     for p in held {
-        let (token, granted_at) = granted(p).ok_or_else(|| missing(format!("{p} of {member}")))?;
+        let grant = granted(p).ok_or_else(|| missing(format!("{p} of {member}")))?;
         let hold = Hold {
             member: member.clone(),
             incarnation: m.incarnation,
-            token,
-            granted_at,
+            token: grant.token,
+            granted_at: grant.granted_at,
             enforced_session_ms: m.session_enforced_ms,
+            topic_id: keeps_topic_ids.then_some(grant.topic_id),
         };
         g.holds.insert(p.clone(), hold);
         if let Some(o) = g.owners.get_mut(p) {

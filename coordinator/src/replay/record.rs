@@ -50,8 +50,8 @@ fn apply_to_group(g: &mut Group, r: &Record, last_token: &mut u64) -> Result<(),
             return session_changed(g, member, *advertised_ms, *enforced_ms);
         }
         Record::Reconciled(r) => return reconciled(g, r, last_token),
-        Record::Removed { member, freed, held, fence } => {
-            return removed(g, member, freed, held, *fence);
+        Record::Removed { member, freed, held, fence, keeps_topic_ids } => {
+            return removed(g, member, freed, held, *fence, *keeps_topic_ids);
         }
         Record::HoldReleased { partition, token } => return hold_released(g, partition, *token),
         Record::Epoch { epoch, time_ms } => return epoch_raised(g, *epoch, *time_ms),

@@ -155,6 +155,9 @@ pub struct Hold {
     pub granted_at: AssignmentRevision,
     /// The enforced session of the removed member. The hold lasts for this time.
     pub enforced_session_ms: u64,
+    /// [`Grant::topic_id`]. None if the member was removed below feature level 7.
+    #[serde(default, with = "since_v0_5", skip_serializing_if = "Option::is_none")]
+    pub topic_id: Option<u128>,
 }
 
 /// The topics that a regular expression matches.

@@ -264,6 +264,7 @@ fn record_about_an_unknown_object_is_undone_on_every_replica() {
             freed: Vec::new(),
             held: Vec::new(),
             fence: false,
+            keeps_topic_ids: false,
         },
         Record::HoldReleased { partition: Partition::new("t", 0), token: FencingToken(1) },
         Record::OffsetsExpired { partitions: vec![Partition::new("t", 9)] },

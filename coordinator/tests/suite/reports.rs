@@ -105,6 +105,29 @@ fn unseen_partitions_of_a_deleted_topic_are_free_without_a_report() {
 }
 
 #[test]
+fn unseen_topic_is_revoked_before_its_successor_is_granted() {
+    let (mut w, a, _) = slow_start(FeatureLevel::V0_4);
+    w.delete_topic("t");
+    w.declare("t", 4);
+    w.advance(1_000);
+    assert_eq!(after(&mut w, a.heartbeat()), (0, 0));
+    assert_eq!(after(&mut w, a.heartbeat()), (2, 0));
+}
+
+#[test]
+fn heartbeat_is_held_only_after_the_grants_are_reported() {
+    let mut w = ShardHarness::new(&[("t", 4)]);
+    w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::V0_4 });
+    let mut a = KafkaMember::new("a", &["t"]);
+    a.apply(&w.kafka_heartbeat(a.join()).unwrap());
+    for (h, is_held) in [(a.heartbeat(), false), (a.heartbeat_with_owned(), true)] {
+        let ticket = w.submit(Command::ConsumerGroupHeartbeat(Box::new(h)), 4_000);
+        w.run();
+        assert_eq!(w.response(ticket).is_none(), is_held);
+    }
+}
+
+#[test]
 fn an_unsubscribed_topic_is_revoked_at_once_and_costs_no_membership() {
     for acknowledges in [true, false] {
         let (mut w, a, _) = slow_start(FeatureLevel::V0_4);

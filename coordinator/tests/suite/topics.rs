@@ -23,7 +23,40 @@ fn recreated_topic_is_revoked_and_loses_its_offsets() {
     assert!(w.member("a").assigned[&p].token > token);
 }
 
-/// The same for Kafka members, which identify topics by id.
+/// Every order of a removal, a deletion and a recreation, with and without a second subscriber.
+#[test]
+fn hold_accepts_commits_only_for_the_topic_of_its_grant() {
+    let orders = ["R", "RD", "DR", "RDC", "DRC", "DCR"];
+    for (steps, is_shared) in orders.into_iter().flat_map(|steps| [(steps, false), (steps, true)]) {
+        let mut w = ShardHarness::new(&[("t", 1)]);
+        w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::V0_5 });
+        let (mut a, mut b) = (HttpMember::new("a", &["t"]), HttpMember::new("b", &["t"]));
+        w.join(&mut a);
+        let token = w.member("a").assigned[&Partition::new("t", 0)].token;
+        assert_eq!(w.commit_first_partition(&a, 1, token, 1), Ok(()));
+        if is_shared {
+            w.join(&mut b);
+        }
+        for step in steps.chars() {
+            match step {
+                'R' => drop(w.request(Command::RemoveMember { member: a.id.clone() }).unwrap()),
+                'D' => w.delete_topic("t"),
+                _ => w.declare("t", 1),
+            }
+        }
+        assert_eq!(w.group().holds.len(), 1, "{steps}: the hold follows the name");
+        let result = w.commit_first_partition(&a, 2, token, 5_000);
+        let fetched = w.request(Command::FetchOffsets { topic: None, partition: None });
+        let Ok(Response::Offsets(offsets)) = fetched else { panic!("{fetched:?}") };
+        let expected = match steps {
+            "R" => (Ok(()), Some(5_000)),
+            _ => (Err(CommitError::UnknownPartition), None),
+        };
+        assert_eq!((result, offsets.first().map(|o| o.offset)), expected, "{steps}, {is_shared}");
+    }
+}
+
+/// Kafka members identify topics by id.
 #[test]
 fn recreated_topic_is_assigned_after_the_old_one_is_released() {
     let mut w = ShardHarness::new(&[("t", 2)]);

@@ -225,6 +225,7 @@ pub fn leaves_former_place(
         freed: had.iter().cloned().collect(),
         held: Vec::new(),
         fence: false,
+        keeps_topic_ids: false,
     };
     Ok(Some((FormerPlace { member: id, target, had }, removed)))
 }

@@ -2,7 +2,10 @@
 
 use crate::{
     command::*,
-    decide::offsets::{accept, check_offset, group_with_offsets, put_offsets},
+    decide::{
+        errors::require_current_metadata,
+        offsets::{accept, check_offset, group_with_offsets, put_offsets, topic_id},
+    },
     draft::Draft,
     types::{ids::*, state::Group},
 };
@@ -14,14 +17,20 @@ pub fn commit(
     offsets: &[CommitOffset],
 ) -> Result<Response, GroupError> {
     let g = group_with_offsets(draft, group)?;
+    // The group forgets a topic with its last subscriber, and an older image cannot tell its id.
+    let is_forgotten = |p: &Partition| g.holds.contains_key(p) && !g.topics.contains_key(&p.topic);
+    if offsets.iter().any(|o| is_forgotten(&o.partition)) {
+        require_current_metadata(draft)?;
+    }
     let (accepted, results) =
-        accept(offsets, |o| check_member_commit(g, member, o).map(|()| o.token));
+        accept(offsets, |o| check_member_commit(draft, g, member, o).map(|()| o.token));
     put_offsets(draft, &accepted, member.commit_seq);
     Ok(Response::Committed(results))
 }
 
 /// A member may commit for a partition only under the token by which it owns the partition.
 fn check_member_commit(
+    draft: &Draft,
     g: &Group,
     member: &CommitMember,
     o: &CommitOffset,
@@ -33,13 +42,7 @@ fn check_member_commit(
                 && x.incarnation == member.incarnation
                 && x.token == o.token =>
         {
-            // The topic was deleted. A new topic of the same name must not inherit the offset.
-            let granted = g.members.get(&x.member).and_then(|m| {
-                m.assigned.get(&o.partition).or(m.pending.get(&o.partition).map(|p| &p.grant))
-            });
-            if granted.is_some_and(|x| {
-                g.topics.get(&o.partition.topic).is_none_or(|t| t.id != x.topic_id)
-            }) {
+            if is_for_deleted_topic(draft, g, &x.member, &o.partition) {
                 return Err(CommitError::UnknownPartition);
             }
         }
@@ -56,4 +59,15 @@ fn check_member_commit(
         }
         _ => Ok(()),
     }
+}
+
+/// Whether the topic of a grant or hold was deleted. A new topic of the same name must not inherit
+/// its offset.
+fn is_for_deleted_topic(draft: &Draft, g: &Group, owner: &MemberId, p: &Partition) -> bool {
+    if let Some(held) = g.holds.get(p).and_then(|hold| hold.topic_id) {
+        return topic_id(draft, g, &p.topic).is_none_or(|(current, _)| current != held);
+    }
+    let m = g.members.get(owner);
+    let granted = m.and_then(|m| m.assigned.get(p).or(m.pending.get(p).map(|x| &x.grant)));
+    granted.is_some_and(|x| g.topics.get(&p.topic).is_none_or(|t| t.id != x.topic_id))
 }

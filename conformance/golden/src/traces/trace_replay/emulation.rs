@@ -345,6 +345,7 @@ impl TraceReplay {
                 freed: m.grants().map(|(p, ..)| p.clone()).collect(),
                 held: Vec::new(),
                 fence: false,
+                keeps_topic_ids: false,
             };
             let mut records = vec![removed];
             records.extend(
