@@ -9,6 +9,7 @@ tests:
       - {series: 'baton_ready{instance="a"}', values: 1x60}
       - {series: 'baton_disk_full{instance="a"}', values: 0x60}
       - {series: 'baton_stopped_shards{instance="a"}', values: 0x60}
+      - {series: 'baton_diverged_replicas{instance="a"}', values: 0x60}
       - {series: 'baton_raft_has_quorum{instance="a", raft_group="meta"}', values: 1x60}
       - {series: 'baton_quarantined_groups{instance="a"}', values: 0x60}
       - {series: 'baton_log_dropped_lines_total{instance="a"}', values: 7x60}
@@ -35,6 +36,7 @@ tests:
       - {series: 'baton_disk_free_bytes{instance="b"}', values: 1x60}
       - {series: 'baton_disk_wanted_bytes{instance="b"}', values: 2x60}
       - {series: 'baton_stopped_shards{instance="b"}', values: 1x60}
+      - {series: 'baton_diverged_replicas{instance="b"}', values: 1x60}
       - {series: 'baton_raft_has_quorum{instance="b", raft_group="shard-1"}', values: 0x60}
       - {series: 'baton_quarantined_groups{instance="b"}', values: 1x60}
       - {series: 'baton_stalled_nodes{instance="b"}', values: 1x60}
@@ -72,6 +74,7 @@ tests:
           - {labels: '{alertname="BatonDiskFull"}', value: 1}
           - {labels: '{alertname="BatonDiskNearlyFull"}', value: 1}
           - {labels: '{alertname="BatonShardStopped"}', value: 1}
+          - {labels: '{alertname="BatonReplicaDiverged"}', value: 1}
           - {labels: '{alertname="BatonGroupQuarantined"}', value: 1}
           - {labels: '{alertname="BatonPartitionsUnowned"}', value: 1}
           - {labels: '{alertname="BatonPartitionsFailing"}', value: 2}

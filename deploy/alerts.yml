@@ -93,6 +93,13 @@ groups:
           summary: "{{ $value }} shards have stopped on Baton node {{ $labels.instance }}"
           action: "Run `baton cluster`, and install the version that it names."
           runbook_url: "docs/operations/runbook.md#batonshardstopped"
+      - alert: BatonReplicaDiverged
+        expr: baton_diverged_replicas > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The data of Baton node {{ $labels.instance }} differs from that of other nodes"
+          action: "Run `baton health`. Keep its data directory: it may hold the only copy of a write."
+          runbook_url: "docs/operations/runbook.md#batonreplicadiverged"
       - alert: BatonGroupQuarantined
         expr: sum by (cluster, namespace) (baton_quarantined_groups) > 0
         labels: {severity: critical}

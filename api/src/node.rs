@@ -188,6 +188,7 @@ fn cluster(v: ClusterStatus) -> api::ClusterView {
         draining: n.draining,
         version: n.version,
         stall: n.stall,
+        divergence: n.divergence,
         principals_differ: differing.contains(&n.id),
         clock_offset_ms: n.clock_offset_ms,
         cluster_name: n.profile.cluster_name,
@@ -195,10 +196,12 @@ fn cluster(v: ClusterStatus) -> api::ClusterView {
         disk: n.profile.disk.filter(|_| n.alive).map(usage),
         memory: n.profile.memory.filter(|_| n.alive).map(usage),
     };
+    let waiting = |(node_id, peer)| api::WaitingNode { node_id, peer };
     api::ClusterView {
         cluster_id: if v.cluster_id == 0 { None } else { Some(api::hex128(v.cluster_id)) },
         name: v.name,
         node_id: v.node,
+        waiting_nodes: v.waiting_nodes.into_iter().map(waiting).collect(),
         next_node_id: v.next_node,
         meta_revision: v.meta_revision,
         new_node_options: v.new_node_options,

@@ -68,12 +68,17 @@ pub fn exit(cluster: &ClusterView) -> Exit {
     if lost_quorum(cluster).is_some() {
         Exit::NoQuorum
     } else if is_removed(cluster)
+        || has_diverged(cluster)
         || cluster.nodes.iter().any(|n| !n.alive || n.stall.is_some() || n.principals_differ)
     {
         Exit::Unhealthy
     } else {
         Exit::Success
     }
+}
+
+fn has_diverged(cluster: &ClusterView) -> bool {
+    cluster.nodes.iter().any(|n| n.divergence.is_some())
 }
 
 /// Whether the responding node knows that it is no longer part of the cluster.
@@ -131,6 +136,7 @@ fn spare_text(cluster: &ClusterView) -> String {
     let has_dead = cluster.nodes.iter().any(|n| !n.alive);
     match spare {
         1.. => "Another node can fail: yes".into(),
+        _ if has_diverged(cluster) => "Another node can fail: NO. Replicas have diverged.".into(),
         _ if has_dead => {
             "Another node can fail: NO. Start the dead nodes, or run `baton node replace`.".into()
         }
@@ -171,7 +177,7 @@ fn names_text(cluster: &ClusterView) -> Option<String> {
     ))
 }
 
-/// Why a node is stalled, and by how much its clock is wrong.
+/// What is wrong with a node, and what to do.
 pub fn node_problems(n: &NodeView) -> impl Iterator<Item = String> {
     let stall = n.stall.as_ref().map(|why| format!("Node {} is stalled: {why}.", n.node_id));
     let clock = n.clock_offset_ms.filter(|ms| ms.unsigned_abs() > CLOCK_OFFSET_MAX_MS).map(|ms| {
@@ -189,7 +195,14 @@ pub fn node_problems(n: &NodeView) -> impl Iterator<Item = String> {
             n.node_id
         )
     });
-    stall.into_iter().chain(clock).chain(principals)
+    let divergence = n.divergence.as_ref().map(|data| {
+        format!(
+            "Node {} has DIVERGED from other nodes in {data}. It may hold the only copy of some \
+             writes: keep its data directory, and follow BatonReplicaDiverged in the runbook.",
+            n.node_id
+        )
+    });
+    divergence.into_iter().chain(stall).chain(clock).chain(principals)
 }
 
 /// What keeps groups from working outside Baton.
@@ -242,6 +255,7 @@ fn node_row(cluster: &ClusterView, n: &NodeView) -> Vec<String> {
     let state = match (n.alive, n.draining) {
         _ if !n.voter => "joining",
         (false, _) => "DEAD",
+        _ if n.divergence.is_some() => "DIVERGED",
         _ if n.stall.is_some() => "STALLED",
         (true, true) => "draining",
         (true, false) => "ok",

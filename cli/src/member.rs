@@ -29,7 +29,8 @@ pub enum Command {
     },
     /// Remove a member that does not leave on its own
     ///
-    /// Its partitions are freed when its lease expires, because the process may still use them.
+    /// A worker's partitions are freed when its lease expires. A Kafka consumer has no lease: its
+    /// partitions move at once, and it may keep reading them until its next heartbeat.
     Remove {
         /// The group id
         group: String,

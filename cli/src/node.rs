@@ -138,10 +138,14 @@ fn add(api: &Api, peer: &str, replaces: Option<u64>) -> Result<Exit, Failure> {
     if known.is_none()
         && let Some(node) = replaces
     {
-        require_member(&cluster, node)?;
+        require_member(&cluster, node).map_err(|e| {
+            let message = format!("{}. If it was removed already, run `baton node add`", e.message);
+            Failure::with_exit(e.exit, message)
+        })?;
     }
-    let id = known.unwrap_or(cluster.next_node_id);
-    if cluster.nodes.iter().all(|n| n.node_id != id || !n.alive) {
+    let waiting = waiting_at(&cluster, peer);
+    let mut id = known.or(waiting).unwrap_or(cluster.next_node_id);
+    if waiting.is_none() && cluster.nodes.iter().all(|n| n.node_id != id || !n.alive) {
         note(
             api,
             &format!(
@@ -151,8 +155,10 @@ fn add(api: &Api, peer: &str, replaces: Option<u64>) -> Result<Exit, Failure> {
         );
     }
     let request = NodeRequest { peer: peer.into(), replaces };
-    let path = format!("/v1/nodes/{id}");
-    wait(api, || parse(&api.call(Method::PUT, &path, Some(&request))?))?;
+    wait(api, || {
+        id = follow_started_node(api, peer, id)?;
+        parse(&api.call(Method::PUT, &format!("/v1/nodes/{id}"), Some(&request))?)
+    })?;
     let text = match replaces {
         Some(old) => format!("node {id} has replaced node {old}; never start node {old} again"),
         None => format!("node {id} is part of the cluster"),
@@ -160,11 +166,32 @@ fn add(api: &Api, peer: &str, replaces: Option<u64>) -> Result<Exit, Failure> {
     done(api, &json!({"node_id": id, "peer": peer, "replaces": replaces}), &text)
 }
 
+fn waiting_at(cluster: &ClusterView, peer: &str) -> Option<u64> {
+    cluster.waiting_nodes.iter().rfind(|n| n.peer == peer).map(|n| n.node_id)
+}
+
+/// Returns the id to add. If the new node was started under another one, `expected` is withdrawn.
+fn follow_started_node(api: &Api, peer: &str, expected: u64) -> Result<u64, Failure> {
+    let cluster: ClusterView = api.get("/v1/cluster")?;
+    let is_absent = cluster.nodes.iter().any(|n| n.node_id == expected && !n.voter && !n.alive);
+    let Some(started) = waiting_at(&cluster, peer).filter(|_| is_absent) else {
+        return Ok(expected);
+    };
+    note(api, &format!("the new node runs with the id {started}, not {expected}"));
+    let path = format!("/v1/nodes/{expected}");
+    wait(api, || parse(&api.call(Method::DELETE, &path, None::<&()>)?))?;
+    Ok(started)
+}
+
 /// The id of the new node, if an interrupted command has added it already. It can have the address of
 /// the lost node, when another machine has taken over its name.
 fn added_before(cluster: &ClusterView, peer: &str, replaces: Option<u64>) -> Option<u64> {
-    let mut others = cluster.nodes.iter().filter(|n| Some(n.node_id) != replaces);
-    others.find(|n| n.peer == peer).map(|n| n.node_id)
+    // An older, dead node at that address is a predecessor of the replaced one.
+    let is_new = |n: &&NodeView| match replaces {
+        Some(old) => n.node_id > old || n.node_id < old && (n.alive || !n.voter),
+        None => true,
+    };
+    cluster.nodes.iter().filter(is_new).find(|n| n.peer == peer).map(|n| n.node_id)
 }
 
 /// The command that starts the new node.
@@ -199,7 +226,10 @@ fn new_node_options(cluster: &ClusterView, id: u64, host: &str) -> String {
 }
 
 /// Repeats a request until the change is done, and prints each new state.
-fn wait(api: &Api, step: impl Fn() -> Result<NodeChangeResponse, Failure>) -> Result<(), Failure> {
+fn wait(
+    api: &Api,
+    mut step: impl FnMut() -> Result<NodeChangeResponse, Failure>,
+) -> Result<(), Failure> {
     let mut last = String::new();
     loop {
         match step() {
@@ -268,6 +298,8 @@ mod tests {
         assert_eq!(added_before(&cluster, "n3:7700", Some(3)), None);
         cluster.nodes.push(node(4, "n3:7700"));
         assert_eq!(added_before(&cluster, "n3:7700", Some(3)), Some(4));
+        cluster.nodes[1].voter = true;
+        assert_eq!(added_before(&cluster, "n3:7700", Some(4)), None, "its disk is lost too");
     }
 
     #[test]

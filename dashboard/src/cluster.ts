@@ -56,6 +56,8 @@ export function clusterProblems(c: ClusterView): Attention[] {
       spareNodes(c) > 0 ? 'another node can still fail' : 'NO other node can fail safely';
     if (!n.alive) add(`node ${n.node_id}`, lost > 0 ? 'not responding' : `not responding; ${more}`);
     if (hasWrongClock(n)) add(`node ${n.node_id}`, `its clock is ${clockText(n.clock_offset_ms!)}`);
+    if (n.divergence)
+      add(`node ${n.node_id}`, `has diverged in ${n.divergence}: keep its data, see the runbook`);
     if (n.principals_differ)
       add(`node ${n.node_id}`, 'its principals differ: give every node the same principals file');
     if (n.cluster_name && n.cluster_name !== c.name) {

@@ -240,6 +240,7 @@ export interface NodeView {
   clock_offset_ms?: number | null;
   /** The name that the node's own settings give the cluster. */
   cluster_name?: string | null;
+  divergence?: string;
   principals_differ?: boolean;
   uptime_ms?: number | null;
   disk?: Usage | null;

@@ -82,7 +82,10 @@ impl Gateway {
             }
             return false;
         }
-        let Ok(Ok(mut other)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await else {
+        let step = CONNECT_TIMEOUT / 4;
+        let patience = baton_security::Patience { lookup: step, address: step };
+        let connect = self.config.upstream.resolver.connect(&address, patience);
+        let Ok(Ok(mut other)) = timeout(CONNECT_TIMEOUT, connect).await else {
             return false;
         };
         let _ = other.set_nodelay(true);

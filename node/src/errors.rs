@@ -45,7 +45,8 @@ pub enum StartError {
         "node {node} has an empty data directory, but node {peer} already belongs to a cluster. If \
          the directory of node {node} is lost, replace the node: run `baton node replace {node} \
          HOST:PORT` with the peer address of the new node, which gets a new node id. For an \
-         additional node run `baton node add HOST:PORT`"
+         additional node run `baton node add HOST:PORT`. If this is the new node already, start \
+         it with --join"
     )]
     ClusterExists { node: u64, peer: u64 },
     #[error(

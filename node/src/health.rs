@@ -1,6 +1,7 @@
 //! What a node reports: its status, readiness, clock and feature level.
 
 pub mod clocks;
+mod divergence;
 mod principals;
 pub mod quorum;
 pub mod status;

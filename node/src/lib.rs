@@ -40,7 +40,7 @@ mod wall_clock;
 
 pub use baton_raft::PeerError;
 pub use clock::Clock;
-pub use config::{NodeConfig, history_budget, state_budget};
+pub use config::{NodeConfig, history_budget, state_budget, storage_ident};
 pub use errors::{MetaRequestError, RequestError, StartError};
 pub use health::upgrade::version;
 pub use messages::{

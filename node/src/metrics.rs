@@ -142,6 +142,11 @@ fn add_health(samples: &mut Samples, inner: &Inner) -> Result {
         inner.cluster().nodes.iter().filter(|node| node.stall.is_some()).count(),
     )?;
     samples.gauge(
+        "baton_diverged_replicas",
+        "Raft groups in which this node's data differs from a peer's, and no quorum agrees with it.",
+        inner.diverged_groups(inner.config.node).count(),
+    )?;
+    samples.gauge(
         "baton_clock_offset_seconds",
         "How far this node's wall clock is ahead of the cluster's.",
         inner.clock_offset_ms(inner.config.node).unwrap_or(0) as f64 / 1e3,

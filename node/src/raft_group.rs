@@ -2,6 +2,7 @@
 
 use baton_raft::GroupNo;
 use serde::{Deserialize, Serialize};
+use std::fmt;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -18,5 +19,14 @@ impl RaftGroup {
     /// For [`META`], a number that no shard has.
     pub fn shard(self) -> u16 {
         self.0.wrapping_sub(1)
+    }
+}
+
+impl fmt::Display for RaftGroup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            META => f.write_str("the topics and settings"),
+            no => write!(f, "shard {}", no.shard()),
+        }
     }
 }

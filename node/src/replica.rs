@@ -2,6 +2,7 @@
 
 pub mod budget;
 pub mod changes;
+pub mod checksums;
 pub mod client_load;
 pub mod driver;
 pub mod history;

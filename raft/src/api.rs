@@ -5,7 +5,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use baton_security::{ClusterSecret, NodeTls};
+use baton_security::{ClusterSecret, NodeTls, Resolver};
 
 use crate::checkpoint::{Changes, CheckpointReader};
 use crate::identity::{AcceptAnyPeer, IdentityVerifier};
@@ -59,6 +59,7 @@ pub struct RaftConfig {
     /// Verifies the cluster and data directory of peers.
     pub identity: Arc<dyn IdentityVerifier>,
     pub refusal_store: Arc<dyn RefusalStore>,
+    pub resolver: Resolver,
     pub heartbeat_ms: u64,
     pub election_min_ms: u64,
     pub election_max_ms: u64,
@@ -94,6 +95,7 @@ impl Default for RaftConfig {
             tls: None,
             identity: Arc::new(AcceptAnyPeer),
             refusal_store: Arc::new(ForgetRefusals),
+            resolver: Resolver::default(),
             heartbeat_ms: 100,
             election_min_ms: 300,
             election_max_ms: 600,

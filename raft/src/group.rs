@@ -42,6 +42,8 @@ pub(crate) struct Shared {
     elections_allowed: AtomicBool,
     /// See [`GroupHandle::set_stalled`].
     stalled: AtomicBool,
+    /// See [`GroupHandle::set_outvoted`].
+    outvoted: AtomicBool,
     /// See [`GroupHandle::transfer_count`].
     pub(crate) transfers: AtomicU64,
     /// Held for reading by each proposal until it is applied.
@@ -115,6 +117,7 @@ impl GroupHandle {
                 leader_contact,
                 elections_allowed: AtomicBool::new(true),
                 stalled: AtomicBool::new(false),
+                outvoted: AtomicBool::new(false),
                 transfers: AtomicU64::new(0),
                 proposals: tokio::sync::RwLock::new(()),
             }),
@@ -151,12 +154,14 @@ impl GroupHandle {
     ///
     /// [`ProposeError::outcome_unknown`] states whether the entry may still be committed.
     pub async fn propose(&self, payload: Vec<u8>) -> Result<(u64, Vec<u8>), ProposeError> {
+        let refuse = |reason: &str| {
+            Err(ProposeError { leader: None, reason: reason.into(), outcome_unknown: false })
+        };
         if self.shared.store.is_full() {
-            return Err(ProposeError {
-                leader: None,
-                reason: "the leader's disk is full: free space, then retry".into(),
-                outcome_unknown: false,
-            });
+            return refuse("the leader's disk is full: free space, then retry");
+        }
+        if self.is_outvoted() {
+            return refuse("the leader's data differs from that of the other nodes: retry");
         }
         self.shared.store.wait_for_log_space().await;
         let _proposing = self.shared.proposals.read().await;
@@ -267,6 +272,7 @@ impl GroupHandle {
     fn may_elect(&self) -> bool {
         let may = self.shared.elections_allowed.load(Ordering::SeqCst)
             && !self.shared.stalled.load(Ordering::SeqCst)
+            && !self.is_outvoted()
             && !self.shared.store.lacks_removed_entries();
         self.shared.raft.runtime_config().elect(may);
         may
@@ -319,6 +325,18 @@ impl GroupHandle {
     pub fn set_stalled(&self, stalled: bool) {
         self.shared.stalled.store(stalled, Ordering::SeqCst);
         self.may_elect();
+    }
+
+    /// While its data differs from that of a quorum, this node has no lease, proposes nothing and
+    /// gives its leadership away (`safety.md` 26). It still votes and stores entries.
+    pub fn set_outvoted(&self, outvoted: bool) {
+        if self.shared.outvoted.swap(outvoted, Ordering::SeqCst) != outvoted {
+            self.may_elect();
+        }
+    }
+
+    pub(crate) fn is_outvoted(&self) -> bool {
+        self.shared.outvoted.load(Ordering::SeqCst)
     }
 
     /// Transfers the leadership to the voter that has replied most recently.

@@ -26,6 +26,7 @@ impl GroupHandle {
     /// transfer is in progress. The acknowledgement of a quorum counts for `lease_age_ms`; the rest
     /// of the election timeout is the margin for clock drift (`safety.md` 10).
     pub async fn check_lease(&self) -> Result<u64, NoLease> {
+        self.check_not_outvoted()?;
         let raft = &self.shared.raft;
         let check = || raft.get_read_linearizer(self.shared.lease.clone());
         let first = check().await.map_err(no_lease)?;
@@ -49,10 +50,15 @@ impl GroupHandle {
 
     /// Like [`barrier`](GroupHandle::barrier). Returns a committed entry of this leader.
     pub(crate) async fn applied_in_own_term(&self) -> Result<LogId, NoLease> {
+        self.check_not_outvoted()?;
         let read = self.shared.raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
         // The log id belongs to the term that passed the check. The metrics may already show a later
         // one.
         read.map(|read| *read.log_id()).map_err(no_lease)
+    }
+
+    fn check_not_outvoted(&self) -> Result<(), NoLease> {
+        if self.is_outvoted() { Err(NoLease { leader: None }) } else { Ok(()) }
     }
 
     /// Number of leadership transfers that this node has begun. A lease check from before the last

@@ -196,6 +196,9 @@ pub async fn run(
                 pause = SNAPSHOT_PENDING_INTERVAL;
             }
             group.step_down_if_removed().await;
+            if status.is_leader && group.is_outvoted() {
+                group.transfer_leadership().await;
+            }
             let space = decide_leader(&group, &status, &health, full_since).await;
             // Tests run groups without a node that reports the disks.
             let is_reported = group.leader_contact().disks.peers().is_some();

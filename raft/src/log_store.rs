@@ -26,6 +26,7 @@ use crate::log_writer::{LogWriter, WriteCallback, stopped};
 use crate::restore_guard::DurablePosition;
 use crate::types::{Entry, LogId, TypeConfig, Vote, decode, encode};
 
+mod evidence;
 mod removal;
 
 pub use removal::Removal;
@@ -85,6 +86,8 @@ struct Cache {
     /// The last committed position that was submitted to the writer.
     committed_submitted: Option<LogId>,
     announced: Option<LogId>,
+    /// Includes the stored state, which can be ahead of the stored committed position.
+    committed_at_start: Option<LogId>,
     removal: Option<Removal>,
     /// Total size of all entries that were loaded or appended, in bytes.
     appended: u64,
@@ -222,7 +225,8 @@ impl GroupLogStore {
     /// is beyond the end of the log, the log has lost entries. The only exception is an announced
     /// snapshot of the leader.
     pub fn verify_state(&self, state: Option<LogId>) -> Result<(), RaftStartError> {
-        let cache = self.lock();
+        let mut cache = self.lock();
+        cache.committed_at_start = cache.last_committed().max(state);
         let last = cache.last();
         let refuse =
             |reason: String| Err(RaftStartError::LogBehindState { group: self.group, reason });

@@ -4,7 +4,6 @@
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -22,16 +21,18 @@ use crate::election::LeaderContact;
 use crate::peer::Peers;
 use crate::restore_guard::RestoreGuard;
 use crate::snapshot::SnapshotData;
-use crate::types::{Snapshot, TypeConfig, Vote, decode, encode};
+use crate::types::{LogId, Snapshot, TypeConfig, Vote, decode, encode};
 
 mod copy;
 mod incoming;
 mod parts;
 mod receive;
+mod replica;
 pub mod wire;
 
 use parts::{Content, MAX_WHOLE, Pace};
 pub use receive::{handle, refuse};
+pub use replica::Replica;
 use wire::AppendResponse;
 
 const APPEND: u8 = 0;
@@ -50,6 +51,11 @@ const MESSAGE_END: u8 = 8;
 /// The same for a snapshot, which the receiver keeps in a file.
 const SNAPSHOT_PART: u8 = 9;
 const SNAPSHOT_END: u8 = 10;
+/// The receiver lacks an entry that it has acknowledged. Earlier versions refuse this kind, and
+/// then stay out of the group until its next term.
+const LOST_ENTRY: u8 = 11;
+/// Asks a leader whether it lacks an entry of its own term. Earlier versions refuse this kind.
+const LACKS_ENTRY: u8 = 12;
 
 /// How every version refuses a kind that it does not know. A refusal carries only a text, and
 /// nodes of Baton 0.2 compare it with this one, so it serves as a code and must not change.
@@ -84,6 +90,7 @@ pub struct PeerClient {
     refused_parts: Option<Instant>,
     /// The last logged reason why a copy did not advance.
     reported: Option<(String, Instant)>,
+    has_logged_loss: bool,
 }
 
 impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
@@ -99,6 +106,7 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
             pace: Pace::default(),
             refused_parts: None,
             reported: None,
+            has_logged_loss: false,
         }
     }
 }
@@ -156,6 +164,23 @@ impl PeerClient {
         answer.map_err(Failure::Refused)
     }
 
+    /// Tells a follower that its log was rewound. Its reply counts as lost, so the follower neither
+    /// renews the lease nor appears to be up to date.
+    async fn report_lost_entry(&mut self, leader: Vote, entry: LogId) -> Failure {
+        const REASON: &str = "peer refused: its log has lost acknowledged entries";
+        if !std::mem::replace(&mut self.has_logged_loss, true) {
+            tracing::error!(
+                node = self.to,
+                group = self.group,
+                entry = entry.index + 1,
+                "{REASON}"
+            );
+        }
+        // The next heartbeat repeats a lost report.
+        let _ = self.rpc::<_, ()>(LOST_ENTRY, &(leader, entry), APPEND_TIMEOUT).await;
+        Failure::Refused(REASON.into())
+    }
+
     /// Sends log entries. Heartbeats do not wait for them, however many there are.
     async fn send_entries(&mut self, body: Vec<u8>) -> Result<AppendResponse, Failure> {
         if body.len() <= MAX_WHOLE {
@@ -188,6 +213,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         o: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let mut body = encode(&q).map_err(Failure::local)?;
+        // Before the request: a conflict that precedes the acknowledgement proves nothing.
+        let acknowledged = self.leader_contact.quorum.acknowledged(self.to, q.vote);
         let response = if q.entries.is_empty() {
             body.extend_from_slice(&self.leader_contact.quorum.statement());
             self.call(APPEND, body, false, o.hard_ttl()).await?
@@ -196,6 +223,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             // take longer, and a retry would only send them again.
             self.send_entries(body).await?
         };
+        if response == AppendResponse::Conflict
+            && let Some(entry) = acknowledged.filter(|entry| q.prev_log_id <= Some(*entry))
+        {
+            return Err(self.report_lost_entry(q.vote, entry).await.into());
+        }
         Ok(response.into_openraft(&q).map_err(Failure::local)?)
     }
 
@@ -241,17 +273,19 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     }
 }
 
-/// Sends the durable positions of this node to all peers every second, so that they can detect an
-/// old copy of its data directory.
-pub async fn send_positions(restore_guard: RestoreGuard, peers: Peers, closing: Arc<AtomicBool>) {
+/// Sends the durable positions of this node to its peers every second, so that they can detect an
+/// old copy of its data directory. Runs until `receivers` returns `None`.
+pub async fn send_positions(
+    restore_guard: RestoreGuard,
+    peers: Peers,
+    receivers: impl Fn() -> Option<Vec<NodeId>>,
+) {
     loop {
         tokio::time::sleep(POSITIONS_INTERVAL).await;
-        if closing.load(Ordering::SeqCst) {
-            return;
-        }
+        let Some(receivers) = receivers() else { return };
         // An error means that the log has failed, which is reported elsewhere.
         let Ok(statement) = restore_guard.make_statement().await else { return };
-        for to in peers.known() {
+        for to in receivers {
             let (peers, statement) = (peers.clone(), statement.clone());
             // A lost statement is not repeated: the next one contains all of it.
             tokio::spawn(async move {

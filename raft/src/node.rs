@@ -23,7 +23,7 @@ use crate::histogram::{Histogram, Observations};
 use crate::log_retention;
 use crate::log_store::{GroupLogStore, has_vote, mark_used};
 use crate::log_writer::LogWriter;
-use crate::network::{self, NetworkFactory};
+use crate::network::{self, NetworkFactory, Replica};
 use crate::peer::{self, Handler, LocalIdentity, Peers};
 use crate::restore_guard::RestoreGuard;
 use crate::runtime::{BoxFuture, Executor, RaftThread};
@@ -105,18 +105,14 @@ async fn handle(
         shared.restore_guard.record_statement(from, &body);
         return Vec::new();
     }
-    // Avoids a clone of the whole handle for every message, because each clone creates a watch.
-    let parts = lock(&shared.groups).get(&group).map(|g| {
-        let may_answer = !network::is_election(kind) || !g.store().lacks_removed_entries();
-        (g.raft().clone(), g.leader_contact(), may_answer)
-    });
-    let Some((raft, leader_contact, may_answer)) = parts else {
+    let replica = lock(&shared.groups).get(&group).map(|g| Replica::of(g, &shared.peers));
+    let Some(replica) = replica else {
         return network::refuse("group is not running on this node");
     };
-    if !may_answer {
+    if network::is_election(kind) && replica.store.lacks_removed_entries() {
         return network::refuse("this node does not have all entries yet");
     }
-    network::handle(&raft, &leader_contact, group, kind, &body, shared.writer.health()).await
+    network::handle(&replica, kind, &body, shared.writer.health()).await
 }
 
 impl RaftNode {
@@ -241,10 +237,11 @@ impl RaftNode {
         let longest = Duration::from_millis(self.shared.config.election_max_ms);
         let raft = &self.shared.thread.executor;
         raft.spawn(election::run(groups.clone(), longest));
+        let shared = Arc::downgrade(&self.shared);
         raft.spawn(network::send_positions(
             self.shared.restore_guard.clone(),
             self.shared.peers.clone(),
-            self.shared.closing.clone(),
+            move || shared.upgrade()?.current_peers(),
         ));
         tokio::spawn(log_retention::run(
             groups,
@@ -387,6 +384,11 @@ impl RaftNode {
             return group.is_used();
         }
         lock(&self.shared.logs).get(&no).is_some_and(|log| has_vote(log) || log.last > 0)
+    }
+
+    #[cfg(all(test, not(madsim)))]
+    pub(crate) fn replica(&self, no: GroupNo) -> Option<Replica> {
+        Some(Replica::of(&self.group(no)?, &self.shared.peers))
     }
 
     pub fn group(&self, no: GroupNo) -> Option<GroupHandle> {

@@ -28,6 +28,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
 use crate::api::{GroupNo, NodeId, PeerError};
+use crate::restore_guard::RestoreGuard;
 use crate::runtime::Executor;
 pub use addresses::Addresses;
 pub use handshake::LocalIdentity;
@@ -159,6 +160,10 @@ impl Peers {
         Peers { own, open: Arc::default(), executor }
     }
 
+    pub fn restore_guard(&self) -> &RestoreGuard {
+        &self.own.restore_guard
+    }
+
     /// Where the other nodes are.
     pub fn addresses(&self) -> &Addresses {
         &self.own.addresses
@@ -220,14 +225,15 @@ impl Peers {
 }
 
 /// Maintains one connection while there are requests for it. With `log_reachability`, logs once
-/// when the peer becomes unreachable and once when it is reachable again.
+/// when the peer becomes unreachable, once if its lookups then fail, and once when it is back.
 async fn run(
     own: LocalIdentity,
     to: NodeId,
     log_reachability: bool,
     mut requests: mpsc::Receiver<Request>,
 ) {
-    let mut unreachable = false;
+    // While the peer is unreachable: whether a failing lookup has been logged.
+    let mut unreachable = None;
     while let Some(first) = requests.recv().await {
         // The caller may have given up while the connection was down.
         if first.reply.is_closed() {
@@ -235,7 +241,7 @@ async fn run(
         }
         match connect::connect(&own, to).await {
             Ok(stream) => {
-                if log_reachability && std::mem::take(&mut unreachable) {
+                if log_reachability && unreachable.take().is_some() {
                     tracing::info!(node = to, "peer reachable again");
                 }
                 let heard = || own.addresses.note_answer(to);
@@ -244,7 +250,9 @@ async fn run(
                 }
             }
             Err(e) => {
-                if log_reachability && !std::mem::replace(&mut unreachable, true) {
+                let is_unresolved = connect::unresolved(&own, to).is_some();
+                if log_reachability && unreachable < Some(is_unresolved) {
+                    unreachable = Some(is_unresolved);
                     tracing::warn!(node = to, error = %e, "peer unreachable, retrying");
                 }
                 let mut failed = Some(first);
@@ -395,6 +403,7 @@ async fn answer(
 ) -> io::Result<()> {
     // As in `connect`.
     let _ = stream.set_nodelay(true);
+    let source = stream.peer_addr().ok().map(|address| address.ip());
     let handshake = async {
         let mut stream = own.secure_incoming(stream).await?;
         let (from, secret) = accept_handshake(&mut stream, own).await?;
@@ -411,6 +420,7 @@ async fn answer(
                 return Err(e);
             }
         };
+    own.addresses.note_source(from, source);
     let (mut read, write) = tokio::io::split(stream);
     let (replies, ready) = mpsc::channel(1024);
     tokio::spawn(write_replies(write, ready));

@@ -14,7 +14,7 @@ use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 
 use crate::api::NodeId;
-use crate::types::TypeConfig;
+use crate::types::{LogId, TypeConfig, Vote};
 
 /// A voter that has not answered the leader for this long is not ready.
 const SILENCE: Duration = Duration::from_secs(1);
@@ -77,6 +77,12 @@ impl QuorumContact {
             return Some(Instant::now());
         }
         metrics.last_quorum_acked.map(|at| at.into_inner())
+    }
+
+    /// The last entry that a follower has durably acknowledged to this node as `leader`.
+    pub fn acknowledged(&self, follower: NodeId, leader: Vote) -> Option<LogId> {
+        let metrics = self.metrics.get()?.borrow_watched();
+        *metrics.replication.as_ref().filter(|_| metrics.vote == leader)?.get(&follower)?
     }
 
     /// See [`GroupHandle::ready_voters`](crate::GroupHandle::ready_voters).

@@ -157,9 +157,28 @@ impl RestoreGuard {
             self.mark_refused(by, reason);
         }
         self.failure.report_failure(format!(
-            "node {by} refuses this node: {reason}. It must not vote again: remove it from the \
-             cluster and add it again under a new node id with an empty directory"
+            "node {by} refuses this node: {reason}. It must not vote again: replace it with \
+             `baton node replace`, which starts a new node id on an empty directory"
         ));
+    }
+
+    /// Reports that the log lacks an entry that this node has acknowledged to `leader`.
+    pub fn report_lost_entry(&self, leader: NodeId, group: GroupNo, entry: u64) {
+        let reason = format!(
+            "{OLD_COPY}, or its disk has lost synced writes: the log of group {group} lacks entry \
+             {entry}, which this node has acknowledged"
+        );
+        self.report_refusal(leader, &reason);
+    }
+
+    /// Reports that the log of `leader` contradicts that of this node, which must stop.
+    pub fn report_divergence(&self, leader: NodeId, reason: &str) {
+        let reason = format!(
+            "{reason}. Some node's disk was rewound. Keep this data directory, because it may hold \
+             the only copy of acknowledged writes, and follow BatonReplicaDiverged in the runbook"
+        );
+        self.mark_refused(leader, &reason);
+        self.failure.report_failure(format!("this node cannot follow node {leader}: {reason}"));
     }
 
     /// Keeps every later process from starting on the data directory of this node.

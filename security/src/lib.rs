@@ -9,6 +9,7 @@
 //! | `budget` | the memory that requests in progress may take |
 //! | `text` | text files as editors on any system save them |
 //! | `reload` | files that are read again when they change |
+//! | `resolver` | connections by host name, which survive DNS outages |
 //! | `sasl` | the account of Baton at another system, with SASL PLAIN and SCRAM |
 //! | `authority` | issues certificates (feature `test-ca`) |
 //! | `test_ca` | certificates for tests (feature `test-ca`) |
@@ -21,6 +22,7 @@ mod budget;
 mod certificates;
 mod principals;
 mod reload;
+mod resolver;
 mod sasl;
 mod secret;
 #[cfg(feature = "test-ca")]
@@ -36,6 +38,7 @@ pub use principals::{
     principal_line,
 };
 pub use reload::Reloaded;
+pub use resolver::{Patience, Resolver};
 #[cfg(feature = "test-ca")]
 pub use sasl::scram_server_response;
 pub use sasl::{Credentials, Mechanism, Scram, ServerProof};

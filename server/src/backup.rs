@@ -23,21 +23,22 @@ pub fn run(options: &BackupOptions) -> Result<ExitCode> {
     if image.cluster_id == 0 {
         bail!("the log does not contain the creation of the cluster; add another node's directory");
     }
-    let missing: Vec<String> =
-        nodes.missing_shards(image.shards).iter().map(u16::to_string).collect();
+    let missing = nodes.missing_shards(image.shards);
+    for shard in (0..image.shards).filter(|shard| !missing.contains(shard)) {
+        let state = nodes.take_shard(shard).map_err(Error::msg)?;
+        cover_offsets(Arc::make_mut(&mut image), &state);
+        baton_api::shard_records(shard, state).try_for_each(|record| writer.record(&record))?;
+    }
+    baton_api::metadata_records(image).try_for_each(|record| writer.record(&record))?;
+    // Only now, so that standard output shows what these directories do contain.
     if !missing.is_empty() {
+        let missing: Vec<String> = missing.iter().map(u16::to_string).collect();
         bail!(
             "these shards are in none of the directories: {}. Each shard is on three nodes: add the \
              directories of other nodes to --data, or restore an earlier backup",
             missing.join(", ")
         );
     }
-    for shard in 0..image.shards {
-        let state = nodes.take_shard(shard).map_err(Error::msg)?;
-        cover_offsets(Arc::make_mut(&mut image), &state);
-        baton_api::shard_records(shard, state).try_for_each(|record| writer.record(&record))?;
-    }
-    baton_api::metadata_records(image).try_for_each(|record| writer.record(&record))?;
     options.report(&writer.finish(true)?);
     print_error(
         "warning: the backup may lack the latest writes, which only other nodes had received",

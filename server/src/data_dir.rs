@@ -6,6 +6,11 @@
 use crate::upgrade::{Origin, UpgradeTime};
 use anyhow::{Context, Result, bail};
 use baton_coordinator::types::encoding::FeatureLevel;
+use baton_node::storage_ident;
+use baton_storage::{
+    ReadOnlyDisk,
+    wal::{self, WalOptions},
+};
 use serde::{Deserialize, Serialize};
 use std::{
     fs::{self, File, OpenOptions},
@@ -77,6 +82,31 @@ impl NodeFile {
         write_new(&dir.join("node.json"), serde_json::to_string_pretty(self)?.as_bytes(), 0o644)
     }
 
+    /// Whether the directory has never held a vote or an entry, and so belongs to no node yet.
+    fn is_unused(&self, dir: &Path) -> bool {
+        let has_empty_log = |directory| {
+            let ident = storage_ident(directory, self.node_id);
+            let options = WalOptions::new(self.wal_segment_bytes, ident);
+            let logs = wal::read(&ReadOnlyDisk(dir.join("wal")), &options);
+            logs.is_ok_and(|logs| logs.values().all(|log| log.last == 0 && log.meta.is_empty()))
+        };
+        self.cluster.is_none()
+            && !has_files(&dir.join("snapshots"))
+            && (!has_files(&dir.join("wal")) || self.directory_id().is_ok_and(has_empty_log))
+    }
+
+    /// Gives an unused directory to the node that starts on it. The directory keeps its id, which a
+    /// cluster may have registered.
+    fn reassign(self, dir: &Path, node_id: u64, joined: bool) -> Result<NodeFile> {
+        // The empty log and checkpoints are labeled with the node id.
+        for path in ["state", "wal"].map(|name| dir.join(name)) {
+            clear(&path).with_context(|| format!("cannot empty {}", path.display()))?;
+        }
+        let node = NodeFile { node_id, joined, ..self };
+        node.write(dir)?;
+        Ok(node)
+    }
+
     /// The id of the cluster; 0 if it is not known yet.
     pub fn cluster_id(&self) -> Result<u128> {
         self.cluster.as_ref().map_or(Ok(0), |text| parse_id("cluster", text))
@@ -97,6 +127,20 @@ impl NodeFile {
         }
         Ok(())
     }
+}
+
+fn has_files(dir: &Path) -> bool {
+    dir.read_dir().is_ok_and(|mut files| files.next().is_some())
+}
+
+/// Keeps the directory itself, which may be a mount point.
+fn clear(dir: &Path) -> std::io::Result<()> {
+    fs::create_dir_all(dir)?;
+    for file in dir.read_dir()? {
+        let path = file?.path();
+        if path.is_dir() { fs::remove_dir_all(path)? } else { fs::remove_file(path)? }
+    }
+    File::open(dir)?.sync_all()
 }
 
 fn parse_id(field: &str, text: &str) -> Result<u128> {
@@ -188,26 +232,28 @@ fn changed_ns(file: &File) -> std::io::Result<u64> {
 
 impl DataDir {
     /// Opens or creates the data directory of node `node_id`. An existing directory keeps its
-    /// segment size, which is part of the log's format. `join` is for a new directory.
+    /// segment size, which is part of the log's format. `join` is for an unused directory.
     pub fn open(dir: &Path, node_id: u64, wal_segment_bytes: u64, join: bool) -> Result<DataDir> {
         let lock = lock(dir, "a node")?;
         let (wal, snapshots) = (dir.join("wal"), dir.join("snapshots"));
+        let first_start = if join { Origin::Joining } else { Origin::Forming };
         let (node, origin) = match NodeFile::read(dir)? {
+            Some(node) if (node.node_id, node.joined) != (node_id, join) && node.is_unused(dir) => {
+                (node.reassign(dir, node_id, join)?, first_start)
+            }
             Some(NodeFile { node_id: owner, .. }) if owner != node_id => bail!(
-                "{} belongs to node {owner}, not to node {node_id}; start it with --node-id \
-                 {owner}, or set another directory with --data",
+                "{} belongs to node {owner}, not to node {node_id}. If node {node_id} replaces it, \
+                 move the directory's contents aside, or set an empty one with --data. Otherwise \
+                 start it with --node-id {owner}",
                 dir.display()
             ),
             Some(node) => (node, Origin::Existing),
-            None if wal.read_dir().is_ok_and(|mut d| d.next().is_some()) => bail!(
+            None if has_files(&wal) => bail!(
                 "{} has a log but no node.json; restore the file from a backup, or start with an \
                  empty data directory and a new node id",
                 dir.display()
             ),
-            None => {
-                let origin = if join { Origin::Joining } else { Origin::Forming };
-                (NodeFile::create(dir, node_id, wal_segment_bytes, join)?, origin)
-            }
+            None => (NodeFile::create(dir, node_id, wal_segment_bytes, join)?, first_start),
         };
         for d in [&wal, &snapshots] {
             fs::create_dir_all(d).with_context(|| format!("cannot create {}", d.display()))?;
@@ -296,11 +342,33 @@ mod tests {
                 && again.contains(&std::process::id().to_string()),
             "{again}"
         );
-        let node = first.node.clone();
+        let mut node = first.node.clone();
+        node.update(&dir, 7, FeatureLevel::NEWEST.0).unwrap();
         drop(first);
         let wrong = DataDir::open(&dir, 2, 1 << 20, false).err().unwrap().to_string();
         assert!(wrong.contains("belongs to node 1"), "{wrong}");
         assert_eq!(DataDir::open(&dir, 1, 2 << 20, false).unwrap().node, node);
+        fs::remove_dir_all(&dir).unwrap();
+    }
+
+    #[test]
+    fn a_directory_belongs_to_nobody_until_its_log_has_a_record() {
+        let dir = missing_dir("unused");
+        let start = |node, join| {
+            let data = DataDir::open(&dir, node, 1 << 20, join)?;
+            let options = WalOptions::new(1 << 20, storage_ident(data.node.directory_id()?, node));
+            let (log, _) = wal::Wal::open(baton_storage::RealDisk::open(&data.wal)?, options)?;
+            anyhow::Ok((data.node, log))
+        };
+        let first = start(3, false).unwrap().0;
+        for (node_id, joined) in [(4, false), (4, true), (3, false), (4, true)] {
+            let expected = NodeFile { node_id, joined, ..first.clone() };
+            assert_eq!(start(node_id, joined).unwrap().0, expected);
+        }
+        let vote = wal::WalRecord::Meta { group: 0, slot: 1, body: vec![1] };
+        start(4, true).unwrap().1.commit(&[vote]).unwrap();
+        assert!(start(5, true).err().unwrap().to_string().contains("belongs to node 4"));
+        assert!(start(4, false).unwrap().0.joined);
         fs::remove_dir_all(&dir).unwrap();
     }
 

@@ -103,6 +103,7 @@ impl UpstreamSecurity {
         let has_tls = self.upstream_tls || self.upstream_ca.is_some() || identity.is_some();
         let files = ClientTlsFiles { ca: self.upstream_ca.clone(), identity };
         Ok(UpstreamConfig {
+            resolver: crate::resolver::shared(),
             bootstrap,
             tls: has_tls.then(|| ClientTls::open(files).map(Arc::new)).transpose()?,
             credentials: self.upstream_user.as_deref().map(credentials).transpose()?,

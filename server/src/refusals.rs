@@ -25,7 +25,7 @@ pub fn open(dir: &Path, node_id: u64) -> Result<Arc<dyn RefusalStore>> {
         bail!(
             "{} was refused at an earlier start and must not vote again ({}). Start node {node_id} \
              on its current directory if that still exists; otherwise run `baton node replace \
-             {node_id} HOST:PORT`",
+             {node_id} HOST:PORT`, and start the new node on an empty directory",
             dir.display(),
             String::from_utf8_lossy(&reason).trim()
         );

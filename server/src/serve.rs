@@ -188,6 +188,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
         node: id,
         listen: peer.clone(),
         secret,
+        resolver: crate::resolver::stored_in(dir),
         refusal_store: refusals::open(dir, id)?,
         tls: security.tls.clone().filter(|tls| tls.covers_peers()),
         cached_log_bytes: profile.memory / 16,

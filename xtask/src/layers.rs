@@ -100,7 +100,11 @@ const MODULES: &[(&str, &[&str], Layers)] = &[
         &["requests"],
         &[&["forward"], &["leader"], &["aborted_polls", "gateway_calls", "routing"]],
     ),
-    ("node", &["health"], &[&["clocks", "principals", "quorum", "upgrade"], &["status"]]),
+    (
+        "node",
+        &["health"],
+        &[&["clocks", "divergence", "principals", "quorum", "upgrade"], &["status"]],
+    ),
     ("node", &["cluster"], CLUSTER_LAYERS),
     ("node", &["reads"], &[&["groups", "keys"], &["events", "lag", "routes", "stopped"]]),
     ("clients/rust", &[], CLIENT_LAYERS),
@@ -200,7 +204,7 @@ const NODE_LAYERS: Layers = &[
 ];
 
 const REPLICA_LAYERS: Layers = &[
-    &["changes", "client_load", "history", "latency", "queue", "step_time"],
+    &["changes", "checksums", "client_load", "history", "latency", "queue", "step_time"],
     &["state_machine"],
     &["budget"],
     &["driver"],

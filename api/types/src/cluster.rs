@@ -16,6 +16,9 @@ pub struct ClusterView {
     /// The id for the next new node. Ids of removed nodes are never reused.
     #[serde(default)]
     pub next_node_id: u64,
+    /// New nodes that are running and wait to be added under their own ids; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waiting_nodes: Vec<WaitingNode>,
     /// Revision of topics and settings that the responding node has applied.
     pub meta_revision: u64,
     /// The responding node's `baton serve` options that a new node also needs. `FILE` replaces
@@ -74,6 +77,16 @@ pub struct FinishUpgradeResponse {
     pub feature_level: u16,
 }
 
+/// A node that was started with `--join`, and has not been added yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct WaitingNode {
+    /// Node id.
+    pub node_id: u64,
+    /// Address for the other nodes.
+    pub peer: String,
+}
+
 /// A node of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -97,6 +110,9 @@ pub struct NodeView {
     /// Why the node is stalled; null if it is not.
     #[serde(default)]
     pub stall: Option<String>,
+    /// Which of the node's data differs from that of other nodes; absent if none does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub divergence: Option<String>,
     /// True if the node's principals have differed from those of most nodes for 30 s.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub principals_differ: bool,

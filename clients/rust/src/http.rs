@@ -9,8 +9,6 @@ mod exchange;
 mod failure;
 mod identity;
 mod nodes;
-#[cfg(not(madsim))]
-mod resolver;
 mod retry_after;
 #[cfg(madsim)]
 pub mod sim_intercept;
@@ -74,8 +72,7 @@ pub struct HttpClient {
     idle: Arc<Mutex<BTreeMap<Address, Vec<Sender>>>>,
     selector: Arc<Mutex<NodeSelector>>,
     identity: Arc<Mutex<Identity>>,
-    #[cfg(not(madsim))]
-    resolver: resolver::Resolver,
+    resolver: baton_security::Resolver,
 }
 /// How to treat a request that is dropped before its response.
 #[derive(Clone, Copy, PartialEq)]
@@ -112,8 +109,7 @@ impl HttpClient {
             tls: tls.map(Arc::new),
             token: token.map(Arc::new),
             idle: Arc::default(),
-            #[cfg(not(madsim))]
-            resolver: resolver::Resolver::default(),
+            resolver: baton_security::Resolver::default(),
             identity: Arc::new(Mutex::new(Identity::new(&nodes))),
             selector: Arc::new(Mutex::new(NodeSelector::new(nodes))),
         })

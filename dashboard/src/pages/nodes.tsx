@@ -63,6 +63,7 @@ function spareText(view: ClusterView): { answer: string; text: string } {
 
 function state(n: NodeView): string {
   if (!n.alive) return 'not responding';
+  if (n.divergence) return 'diverged';
   if (n.principals_differ) return 'principals differ';
   return !n.voter ? 'joining' : n.draining ? 'draining' : 'ok';
 }
@@ -73,7 +74,11 @@ function nodeColumns(view: ClusterView): Column<NodeView>[] {
     { head: 'Node', cell: (n) => n.node_id, class: 'number first' },
     {
       head: 'State',
-      cell: (n) => <span class={n.alive && !n.principals_differ ? '' : 'alert'}>{state(n)}</span>,
+      cell: (n) => (
+        <span class={n.alive && !n.principals_differ && !n.divergence ? '' : 'alert'}>
+          {state(n)}
+        </span>
+      ),
     },
     {
       head: 'Address',

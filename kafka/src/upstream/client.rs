@@ -1,7 +1,7 @@
 //! Baton's own requests to the upstream.
 
 use super::{
-    addresses::{Addresses, first_success},
+    addresses::{Addresses, PATIENCE},
     warnings,
 };
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
     frames::{ConnectionError, FRAME_MAX, FrameReader, with_length},
     splice,
 };
-use baton_security::{BoxStream, ClientTls, Credentials, Mechanism, Scram};
+use baton_security::{BoxStream, ClientTls, Credentials, Mechanism, Patience, Resolver, Scram};
 use futures_util::FutureExt;
 use std::{
     io::{self, ErrorKind},
@@ -24,13 +24,16 @@ use std::{
 };
 use tokio::{
     io::{AsyncWriteExt, ReadHalf, WriteHalf},
-    net::{TcpStream, lookup_host},
+    net::TcpStream,
     time::timeout,
 };
 
-/// Time limit for a connection to one address, and for the TLS handshake. As Kafka's default of
+/// Time limit for a connection, and for the TLS handshake. As Kafka's default of
 /// `socket.connection.setup.timeout.ms`.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for a lookup before the last known address is used. Without TLS, nothing would show that
+/// this address belongs to another broker by now.
+const LOOKUP_PATIENCE: Duration = Duration::from_secs(1);
 /// Time limit for authentication.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -48,6 +51,7 @@ pub struct UpstreamConfig {
     pub credentials: Option<Credentials>,
     /// The brokers that were found. Shared by everything that uses the upstream.
     pub addresses: Arc<Addresses>,
+    pub resolver: Resolver,
 }
 
 impl UpstreamConfig {
@@ -55,7 +59,7 @@ impl UpstreamConfig {
     /// must be valid for this host.
     pub async fn connect(&self, address: &str) -> io::Result<BoxStream> {
         let connect = async {
-            let stream = connect_host(address).await?;
+            let stream = self.connect_host(address).await?;
             stream.set_nodelay(true)?;
             let Some(tls) = &self.tls else { return Ok(Box::new(stream) as BoxStream) };
             let connected = timeout(CONNECT_TIMEOUT, tls.connect(stream, address)).await??;
@@ -70,14 +74,12 @@ impl UpstreamConfig {
             io::Error::new(e.kind(), format!("{address}: {e}{remedy}"))
         })
     }
-}
 
-/// Connects to any address of the host.
-async fn connect_host(address: &str) -> io::Result<TcpStream> {
-    let connected = first_success(lookup_host(address).await?, |address| async move {
-        timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await?
-    });
-    connected.await.unwrap_or_else(|| Err(io::Error::other("the host has no address")))
+    async fn connect_host(&self, address: &str) -> io::Result<TcpStream> {
+        let patience = Patience { lookup: LOOKUP_PATIENCE, address: PATIENCE };
+        let connected = timeout(CONNECT_TIMEOUT, self.resolver.connect(address, patience)).await;
+        connected.map_err(|elapsed| self.resolver.explain(address, elapsed.into()))?
+    }
 }
 
 /// A connection that sends one request at a time.

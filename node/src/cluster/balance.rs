@@ -97,7 +97,10 @@ async fn transfer_one(inner: &Inner) -> bool {
         return false;
     }
     let voters = inner.shard_voters().into_iter();
-    let leaders = voters.filter_map(|(no, voters)| Some((no, (inner.leader(no)?, voters))));
+    let leaders = voters.filter_map(|(no, mut voters)| {
+        voters.retain(|node| !inner.is_outvoted(*node, no));
+        Some((no, (inner.leader(no)?, voters)))
+    });
     let available = inner.nodes().into_keys().filter(|node| inner.is_available(*node)).collect();
     let next = placement::next_transfer(&leaders.collect(), &available, inner.config.node);
     let Some((no, to)) = next else { return false };
@@ -155,7 +158,8 @@ pub async fn hand_over(inner: &Inner, targets: &[NodeId]) {
     let led: Vec<RaftGroup> = led_groups(inner).collect();
     for (i, no) in led.into_iter().enumerate() {
         let Some(group) = inner.group(no) else { continue };
-        let voters = group.voters();
+        let mut voters = group.voters();
+        voters.retain(|node| !inner.is_outvoted(*node, no));
         let mut next = targets.iter().cycle().skip(i).take(targets.len());
         if let Some(to) = next.find(|node| voters.contains(node)).copied()
             && let Err(reason) = group.transfer_leadership_to(to).await

@@ -8,7 +8,7 @@ use crate::{
         ShardStatus,
     },
     raft_group::{META, RaftGroup},
-    state::inner::{Inner, PeerStatus},
+    state::inner::{ALIVE_MS, Inner, PeerStatus},
 };
 use baton_coordinator::{
     command::Stalls,
@@ -67,6 +67,7 @@ impl Inner {
                 wall_us: Some(self.config.clock.own().wall_us),
                 free_bytes: Some(self.budget.own_free()),
                 profile: self.profile_of(self.config.node),
+                checksums: self.checksum_reports(),
             },
         }
     }
@@ -85,8 +86,10 @@ impl Inner {
         let silence = self.raft.get().and_then(|raft| raft.time_since_answer(from));
         let silence = silence.map(|time| time.as_millis() as Millis);
         let at = silence.map_or(0, |ms| self.now().saturating_sub(ms).max(1));
-        let peer = PeerStatus { status, at, answers: silence.is_some_and(|ms| ms <= ANSWERS_MS) };
+        let answers = silence.is_some_and(|ms| ms <= ANSWERS_MS);
+        let peer = PeerStatus { status, at, received: self.now(), answers };
         self.follow_moves(from, &peer);
+        self.compare_checksums(from, &peer.status.details.checksums);
         lock(&self.peers).insert(from, peer);
         self.follow_peer_budgets();
         if !self.config.clock.peers.are_compared(self.now()) {
@@ -147,6 +150,7 @@ impl Inner {
                 let alive = peers.get(id).filter(|p| p.is_alive(self.now()));
                 alive.and_then(|p| p.status.details.stall.clone())
             },
+            divergence: self.describe_divergence(*id),
             clock_offset_ms: self.clock_offset_ms(*id),
             profile: self.profile_of(*id),
         });
@@ -169,6 +173,7 @@ impl Inner {
             name: self.cluster_name(),
             node: this,
             next_node,
+            waiting_nodes: self.waiting_nodes(&peers),
             meta_revision: image.revision,
             new_node_options: self.config.new_node_options.clone(),
             feature_level: image.feature_level,
@@ -179,6 +184,17 @@ impl Inner {
             shards: shards.collect(),
             problems: self.known_problems(&peers),
         }
+    }
+
+    /// The running nodes that have registered their directories, but have not been added yet.
+    fn waiting_nodes(&self, peers: &BTreeMap<NodeId, PeerStatus>) -> BTreeMap<NodeId, String> {
+        let (now, members) = (self.now(), self.nodes());
+        let waiting = peers.iter().filter(|(id, p)| {
+            p.status.phase == Phase::Forming
+                && now < p.received + ALIVE_MS
+                && !members.contains_key(id)
+        });
+        waiting.map(|(id, p)| (*id, p.status.details.peer_address.clone())).collect()
     }
 
     /// The problems that this node and the live peers have reported, each of them once.

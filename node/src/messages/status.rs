@@ -1,6 +1,6 @@
 //! The status of nodes, shards and the cluster.
 
-use crate::{placement::Nodes, raft_group::RaftGroup};
+use crate::{placement::Nodes, raft_group::RaftGroup, replica::checksums::ChecksumReport};
 use baton_coordinator::{
     command::Stalls,
     decide::Silence,
@@ -75,6 +75,9 @@ pub struct NodeDetails {
     /// attention. Only the leader knows them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub stalled_groups: BTreeMap<GroupId, Stalls>,
+    /// The Raft groups that the node hosts, from feature level 7.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub checksums: BTreeMap<RaftGroup, ChecksumReport>,
 }
 
 impl NodeDetails {
@@ -157,6 +160,8 @@ pub struct ClusterStatus {
     pub node: u64,
     /// The id for the next new node. Ids of removed nodes are never used again.
     pub next_node: u64,
+    /// The peer addresses of new nodes that were started before they were added.
+    pub waiting_nodes: BTreeMap<NodeId, String>,
     pub meta_revision: u64,
     /// See [`NodeConfig`](crate::NodeConfig::new_node_options).
     pub new_node_options: Vec<String>,
@@ -192,6 +197,8 @@ pub struct ClusterNode {
     pub version: Option<String>,
     /// Why the node makes no progress.
     pub stall: Option<String>,
+    /// Which of its data differs from that of other nodes.
+    pub divergence: Option<String>,
     /// How far its wall clock is ahead of that of the cluster, in ms. None if that is unknown.
     pub clock_offset_ms: Option<i64>,
     pub profile: NodeProfile,

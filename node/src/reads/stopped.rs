@@ -41,7 +41,7 @@ impl StoppedNodes {
         for (no, log) in wal::read(wal_disk, &options).map_err(|e| e.to_string())? {
             let read = StoredGroup::read(node, no, &log, snapshots.clone());
             let no = RaftGroup(no);
-            let Some(group) = read.map_err(|e| format!("{}: {e}", name(no)))? else { continue };
+            let Some(group) = read.map_err(|e| format!("{no}: {e}"))? else { continue };
             let known = self.groups.remove(&no);
             let has_voter = group.is_voter() || known.as_ref().is_some_and(|k| k.has_voter);
             let newest = match known {
@@ -85,15 +85,11 @@ impl StoppedNodes {
         stopped: impl FnOnce() -> Option<String>,
     ) -> Result<(), String> {
         let Some(NewestCopy { node, group, .. }) = self.groups.remove(&no) else {
-            return Err(format!("no directory contains {}", name(no)));
+            return Err(format!("no directory contains {no}"));
         };
         // A backup contains no history, which may be far larger than the state.
         let replayed = group.replay(machine, |key| !is_record_key(key));
         let error = replayed.err().map(|e| e.to_string()).or_else(stopped);
-        error.map_or(Ok(()), |e| Err(format!("cannot read {} of node {node}: {e}", name(no))))
+        error.map_or(Ok(()), |e| Err(format!("cannot read {no} of node {node}: {e}")))
     }
-}
-
-fn name(no: RaftGroup) -> String {
-    if no == META { "the topics and settings".into() } else { format!("shard {}", no.shard()) }
 }

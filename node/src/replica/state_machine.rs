@@ -5,12 +5,16 @@
 //! (`safety.md` 27). It keeps this entry and all later ones, also in checkpoints, until a version
 //! that can apply them has started.
 
+mod metadata;
 mod reported;
+
+pub use metadata::{MetaStateMachine, SharedMetadata, decode_meta_reply, encode_meta};
 
 use crate::{
     locks::lock,
     replica::{
         changes::RecentChanges,
+        checksums::Checksums,
         client_load::ClientLoad,
         history::{History, Sizes},
         latency::ShardLatency,
@@ -29,7 +33,6 @@ use baton_coordinator::{
         encoding::{self, FeatureLevel},
         ids::{GroupId, Millis, Term},
         state::{Group, ShardState},
-        topics::{MetaCommand, MetaError, Metadata},
     },
 };
 use baton_raft::{CheckpointReader, FrozenChanges, StateMachine};
@@ -50,6 +53,7 @@ pub struct SharedShard {
     shard: Mutex<Shard>,
     pub history: Mutex<History>,
     pub changes: Mutex<RecentChanges>,
+    pub checksums: Mutex<Checksums>,
     applied: AtomicU64,
     /// The highest feature level of an applied entry.
     feature_level: AtomicU16,
@@ -91,6 +95,7 @@ impl SharedShard {
             shard: Mutex::new(Shard::new(id, limits)),
             history: Mutex::default(),
             changes: Mutex::default(),
+            checksums: Mutex::default(),
             applied: AtomicU64::new(0),
             feature_level: AtomicU16::new(FeatureLevel::default().0),
             clock_offset_ms: AtomicU64::new(0),
@@ -126,6 +131,7 @@ impl SharedShard {
     pub fn clear(&self) {
         self.replace_state(ShardState::default(), FeatureLevel::default(), Sizes::default());
         self.applied.store(0, Ordering::Release);
+        *lock(&self.checksums) = Checksums::default();
     }
 
     /// Locks the shard. Never hold the lock across an await.
@@ -171,6 +177,11 @@ fn choose_layout(stored: &CheckpointReader, level: FeatureLevel) {
 /// Index, term and payload of a committed entry that this version cannot apply.
 type UnappliedEntry = (u64, Term, Vec<u8>);
 
+/// What a checksum covers of the state itself.
+fn counters(state: &ShardState) -> [u64; 3] {
+    [state.sequence, state.revision, state.last_token]
+}
+
 /// Applies the log of a shard.
 pub struct ShardStateMachine {
     shared: Arc<SharedShard>,
@@ -188,7 +199,11 @@ impl ShardStateMachine {
 
     fn replay(&mut self, index: u64, term: Term, payload: &[u8]) {
         if self.unapplied.is_empty() {
-            let Err(reason) = self.replay_entry(term, payload) else { return };
+            let Err(reason) = self.replay_entry(term, payload) else {
+                let (level, counters) =
+                    (self.shared.feature_level(), counters(self.shared.shard().state()));
+                return lock(&self.shared.checksums).add((index, term, payload), level, &counters);
+            };
             let reason = format!("entry {index}: {reason}");
             let shard = self.shared.shard().id();
             tracing::error!(shard, %reason, "shard stopped on this node: cannot apply a log entry");
@@ -261,8 +276,10 @@ impl StateMachine for ShardStateMachine {
         drop(shard);
         let history = lock(&self.shared.history).freeze(level, raised);
         let unapplied = self.unapplied.clone();
+        let checksum = lock(&self.shared.checksums).freeze();
         Box::new(move || {
             let mut changes = history.changes();
+            changes.extend(checksum);
             changes.push((HEAD.to_vec(), Some(encoding::encode(level, &(head, unapplied)))));
             changes.extend(groups.into_iter().map(|(id, group)| {
                 let key = [GROUP, id.as_str().as_bytes()].concat();
@@ -297,7 +314,9 @@ impl StateMachine for ShardStateMachine {
         read.map_err(|e| e.to_string())?;
         choose_layout(stored, level);
         let history = Sizes::read(stored).map_err(|e| format!("cannot read the history: {e}"))?;
+        let checksums = Checksums::load(stored, level, &counters(&state))?;
         self.shared.replace_state(state, level, history);
+        *lock(&self.shared.checksums) = checksums;
         self.stored_level = level;
         self.unapplied.clear();
         // This version may support entries that the writer of the checkpoint could not apply.
@@ -309,165 +328,9 @@ impl StateMachine for ShardStateMachine {
     }
 
     fn on_applied(&mut self, index: u64, _term: u64) {
+        lock(&self.shared.checksums).note_applied(index, !self.unapplied.is_empty());
         self.shared.applied.store(index, Ordering::Release);
         self.shared.wake.notify_one();
-    }
-}
-
-/// The metadata image of this node.
-pub struct SharedMetadata {
-    image: Mutex<Arc<Metadata>>,
-    stopped: Mutex<Option<String>>,
-    shards: Vec<Arc<SharedShard>>,
-    changed: Notify,
-}
-
-impl SharedMetadata {
-    /// An empty image. Every change wakes the drivers of `shards`.
-    pub fn new(shards: Vec<Arc<SharedShard>>) -> Arc<Self> {
-        Arc::new(Self {
-            image: Mutex::default(),
-            stopped: Mutex::new(None),
-            shards,
-            changed: Notify::new(),
-        })
-    }
-
-    /// The metadata that this node has applied.
-    pub fn image(&self) -> Arc<Metadata> {
-        lock(&self.image).clone()
-    }
-
-    /// Why the meta group has stopped applying entries.
-    pub fn stopped(&self) -> Option<String> {
-        lock(&self.stopped).clone()
-    }
-
-    /// Waits until the image satisfies the condition.
-    pub async fn wait(&self, condition: impl Fn(&Metadata) -> bool) -> Arc<Metadata> {
-        loop {
-            let changed = self.changed.notified();
-            tokio::pin!(changed);
-            // Before the image is read, so that no change is missed.
-            changed.as_mut().enable();
-            let image = self.image();
-            if condition(&image) {
-                return image;
-            }
-            changed.await;
-        }
-    }
-
-    fn publish(&self, image: Arc<Metadata>) {
-        *lock(&self.image) = image;
-        self.changed.notify_waiters();
-        for s in &self.shards {
-            s.wake.notify_one();
-        }
-    }
-}
-
-/// Keys of the stored metadata: at feature level 1 the value has no level, later it starts with one.
-const METADATA_LEVEL_1: &[u8] = b"whole";
-const METADATA: &[u8] = b"metadata";
-
-/// Encodes a command at the current feature level. A command that raises the level has the new one,
-/// so that nodes that do not support it stop here.
-pub fn encode_meta(current: FeatureLevel, command: &MetaCommand) -> Vec<u8> {
-    let level = match command {
-        MetaCommand::RaiseFeatureLevel { level } => *level,
-        _ => current,
-    };
-    encoding::encode(level, command)
-}
-
-/// Decodes the result of a command, as returned by [`MetaStateMachine`].
-pub fn decode_meta_reply(reply: &[u8]) -> Result<Result<u64, MetaError>, String> {
-    bincode::deserialize(reply).map_err(|_| "the meta group has stopped on this node".to_string())
-}
-
-/// Applies the log of the meta group.
-pub struct MetaStateMachine {
-    shared: Arc<SharedMetadata>,
-    stored: Option<CheckpointReader>,
-    unapplied: Vec<UnappliedEntry>,
-}
-
-impl MetaStateMachine {
-    pub fn new(shared: Arc<SharedMetadata>) -> Self {
-        Self { shared, stored: None, unapplied: Vec::new() }
-    }
-
-    /// Returns the encoded result, or nothing if the meta group has stopped.
-    fn replay(&mut self, index: u64, term: Term, payload: &[u8]) -> Vec<u8> {
-        if self.unapplied.is_empty() {
-            match encoding::decode::<MetaCommand>(payload) {
-                Ok((_, command)) => return self.apply_command(&command),
-                Err(reason) => {
-                    let reason = format!("entry {index}: {reason}");
-                    tracing::error!(
-                        %reason,
-                        "meta group stopped on this node: cannot apply a log entry"
-                    );
-                    *lock(&self.shared.stopped) = Some(reason);
-                }
-            }
-        }
-        self.unapplied.push((index, term, payload.to_vec()));
-        Vec::new()
-    }
-
-    fn apply_command(&self, command: &MetaCommand) -> Vec<u8> {
-        let mut image = self.shared.image();
-        let result = Arc::make_mut(&mut image).apply(command);
-        if result.is_ok() {
-            self.shared.publish(image);
-        }
-        bincode::serialize(&result).expect("the result can be serialized")
-    }
-}
-
-impl StateMachine for MetaStateMachine {
-    fn apply(&mut self, index: u64, term: u64, payload: &[u8]) -> Vec<u8> {
-        self.replay(index, term, payload)
-    }
-
-    fn freeze(&mut self) -> FrozenChanges {
-        let (image, unapplied) = (self.shared.image(), self.unapplied.clone());
-        self.stored.iter().for_each(|stored| choose_layout(stored, image.feature_level));
-        Box::new(move || {
-            let (level, state) = (image.feature_level, (&*image, &unapplied));
-            if level == FeatureLevel::OLDEST {
-                return vec![(METADATA_LEVEL_1.to_vec(), Some(level.encode_body(&state)))];
-            }
-            let state = encoding::encode(level, &state);
-            vec![(METADATA_LEVEL_1.to_vec(), None), (METADATA.to_vec(), Some(state))]
-        })
-    }
-
-    fn attach_checkpoint(&mut self, stored: CheckpointReader) {
-        self.stored = Some(stored);
-    }
-
-    fn load(&mut self, stored: &CheckpointReader) -> Result<(), String> {
-        let get = |key| stored.get(key).map_err(|e| e.to_string());
-        let (level, state) = match (get(METADATA)?, get(METADATA_LEVEL_1)?) {
-            (Some(state), _) => encoding::decode(&state),
-            (None, Some(state)) => {
-                FeatureLevel::OLDEST.decode_body(&state).map(|s| (FeatureLevel::OLDEST, s))
-            }
-            (None, None) => Err("it is missing".into()),
-        }
-        .map_err(|e| format!("cannot read the metadata: {e}"))?;
-        let (mut image, unapplied): (Metadata, Vec<UnappliedEntry>) = state;
-        image.feature_level = level;
-        *lock(&self.shared.stopped) = None;
-        self.unapplied.clear();
-        self.shared.publish(Arc::new(image));
-        for (index, term, payload) in unapplied {
-            self.replay(index, term, &payload);
-        }
-        Ok(())
     }
 }
 

@@ -306,6 +306,9 @@ impl Inner {
             let voters = status.voters;
             return Err(format!("node {to} is not a voter of shard {shard}; voters: {voters:?}"));
         }
+        if self.is_outvoted(to, RaftGroup::of(shard)) {
+            return Err(format!("the data of node {to} has diverged: run `baton health`"));
+        }
         if to == self.config.node { Ok(()) } else { group.transfer_leadership_to(to).await }
     }
 }

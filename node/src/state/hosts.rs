@@ -8,6 +8,7 @@ use crate::{
     messages::status::ShardReport,
     placement::Nodes,
     raft_group::{META, RaftGroup},
+    replica::checksums::Standing,
     state::inner::{Inner, Node, PeerStatus},
 };
 use baton_coordinator::types::{
@@ -76,7 +77,9 @@ impl Inner {
             let report = self.report(no);
             let is_ready = |node: &&NodeId| {
                 let ready = report.ready.as_ref();
-                ready.map_or_else(|| answers(node), |r| r.contains(node)) && self.can_store(**node)
+                ready.map_or_else(|| answers(node), |r| r.contains(node))
+                    && self.can_store(**node)
+                    && self.standing(**node, no) == Standing::Sound
             };
             let ready = report.voters.iter().filter(is_ready).count();
             report.quorum.then_some(ready.saturating_sub(report.voters.len() / 2 + 1) as u64)

@@ -7,6 +7,7 @@ use crate::{
     raft_group::{META, RaftGroup},
     replica::{
         budget::NodeBudget,
+        checksums::{Checksums, Standing},
         client_load::ClientLoad,
         driver::{QUEUE_CAPACITY, ShardDriver},
         state_machine::{SharedMetadata, SharedShard},
@@ -26,7 +27,7 @@ use std::{
     collections::BTreeMap,
     future::Future,
     sync::{
-        Arc, Mutex, OnceLock,
+        Arc, Mutex, MutexGuard, OnceLock,
         atomic::{AtomicBool, AtomicU64},
     },
 };
@@ -41,6 +42,8 @@ pub struct PeerStatus {
     pub status: NodeStatus,
     /// When the peer had last answered this node at the arrival, on this node's clock. 0: never.
     pub at: Millis,
+    /// When the status arrived.
+    pub received: Millis,
     /// False if the peer has not answered the last status of this node.
     pub answers: bool,
 }
@@ -185,6 +188,27 @@ impl Inner {
 
     pub fn client_load(&self, shard: u16) -> &Arc<ClientLoad> {
         &self.shards[usize::from(shard)].client_load
+    }
+
+    /// Never waits for a shard's lock.
+    pub fn checksums(&self, no: RaftGroup) -> MutexGuard<'_, Checksums> {
+        let shard = self.shards.get(usize::from(no.shard()));
+        lock(shard.map_or(&self.meta.checksums, |shard| &shard.checksums))
+    }
+
+    /// What a node has last concluded about its replica of Raft group `no`, even if it is dead now.
+    pub fn standing(&self, node: NodeId, no: RaftGroup) -> Standing {
+        if node == self.config.node {
+            return self.checksums(no).standing();
+        }
+        let peers = lock(&self.peers);
+        let report = peers.get(&node).and_then(|peer| peer.status.details.checksums.get(&no));
+        report.map_or(Standing::Sound, |report| report.standing)
+    }
+
+    /// Whether a node must not lead Raft group `no`. Every shard depends on the metadata.
+    pub fn is_outvoted(&self, node: NodeId, no: RaftGroup) -> bool {
+        [META, no].into_iter().any(|no| self.standing(node, no) == Standing::Outvoted)
     }
 
     /// Why this node makes no progress.

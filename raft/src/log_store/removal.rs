@@ -23,7 +23,7 @@ pub struct Removal {
     /// The last removed index of the write-ahead log. The first new entry follows it.
     pub offset: u64,
     /// The newest entry that this node has ever removed.
-    last: Option<LogId>,
+    pub(super) last: Option<LogId>,
     done: bool,
 }
 

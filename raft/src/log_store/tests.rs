@@ -192,3 +192,31 @@ async fn log_continues_after_a_removal() {
     let entries = log.try_get_log_entries(..).await.unwrap();
     assert_eq!(entries, (5..10).map(entry).collect::<Vec<_>>());
 }
+
+/// `safety.md` 26. The log has entries 4 to 9 of term 2, and 7 is committed.
+#[tokio::test]
+async fn only_ids_that_exclude_a_committed_entry_contradict_the_log() {
+    let log = open(&stored(4, &[slot(SLOT_PURGED, id(2, 3)), slot(SLOT_COMMITTED, id(2, 7))]));
+    let log = log.unwrap();
+    assert_eq!(log.first_contradiction([id(1, 1), id(2, 1), id(2, 7), id(3, 8), id(2, 99)]), None);
+    for other in [id(3, 1), id(1, 3), id(1, 5), id(3, 7), id(1, 8)] {
+        assert_eq!(log.first_contradiction([other]), Some(other));
+    }
+    log.verify_state(Some(id(2, 8))).unwrap();
+    assert!(log.first_contradiction([id(3, 8)]).is_some(), "the checkpoint contains entry 8");
+
+    let installing = open(&stored(0, &[slot(SLOT_COMMITTED, id(4, 20))])).unwrap();
+    assert_eq!(installing.first_contradiction([id(3, 9)]), None, "entry 9 was never committed");
+}
+
+#[tokio::test]
+async fn entry_is_not_lost_if_a_later_leader_or_a_removal_may_have_deleted_it() {
+    let mut log = open(&GroupLog::default()).unwrap();
+    let leader = Vote::new_committed(2, 1);
+    log.append([entry(0)], IOFlushed::noop()).await.unwrap();
+    assert!(log.has_lost(id(2, 1), leader) && !log.has_lost(id(2, 0), leader));
+    let removed = open(&log.announce_removal().await.unwrap()).unwrap();
+    assert!(removed.has_lost(id(2, 1), leader) && !removed.has_lost(id(2, 0), leader));
+    log.save_vote(&Vote::new_committed(3, 2)).await.unwrap();
+    assert!(!log.has_lost(id(2, 1), leader));
+}

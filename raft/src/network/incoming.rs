@@ -11,6 +11,7 @@ use openraft::raft::{AppendEntriesRequest, AppendError, SnapshotResponse};
 use tokio::time::Instant;
 
 use super::parts::{Part, Received};
+use super::replica::Replica;
 use crate::runtime::{Rt, blocking};
 use crate::snapshot::{SnapshotData, SnapshotFile, StoredSnapshot};
 use crate::types::{Raft, Snapshot, TypeConfig, Vote};
@@ -175,7 +176,7 @@ impl Incoming {
     /// Installs a snapshot that has arrived completely.
     pub async fn install_received(
         &self,
-        raft: &Raft,
+        replica: &Replica,
         vote: Vote,
         transfer: u128,
     ) -> io::Result<SnapshotResponse<TypeConfig>> {
@@ -192,7 +193,7 @@ impl Incoming {
         };
         let Some(arrival) = arrival else {
             // The reply was lost.
-            return renew_promise(raft, vote).await;
+            return renew_promise(&replica.raft, vote).await;
         };
         let opened = blocking(move || {
             lock(&*arrival.file).sync_data()?;
@@ -203,7 +204,7 @@ impl Incoming {
         });
         let snapshot = opened.await??;
         lock(&self.transfers).installed = Some(transfer);
-        let installed = raft.install_full_snapshot(vote, snapshot).await.map_err(io::Error::other);
+        let installed = replica.install(vote, snapshot).await.map_err(io::Error::other);
         if !matches!(&installed, Ok(response) if response.vote == vote) {
             // The next leader may send the same snapshot.
             lock(&self.transfers).installed = None;

@@ -10,13 +10,13 @@ use tokio::time::Instant;
 
 use super::incoming::Incoming;
 use super::parts::Part;
+use super::replica::Replica;
 use super::wire::{AppendResponse, VoteRequest};
 use super::{
-    APPEND, MESSAGE_END, MESSAGE_PART, PRE_VOTE, SNAPSHOT, SNAPSHOT_END, SNAPSHOT_PART, TRANSFER,
-    UNKNOWN_KIND, VOTE,
+    APPEND, LACKS_ENTRY, LOST_ENTRY, MESSAGE_END, MESSAGE_PART, PRE_VOTE, SNAPSHOT, SNAPSHOT_END,
+    SNAPSHOT_PART, TRANSFER, UNKNOWN_KIND, VOTE,
 };
 use crate::api::GroupNo;
-use crate::election::LeaderContact;
 use crate::log_writer::LogHealth;
 use crate::snapshot::SnapshotData;
 use crate::types::{Payload, Raft, Snapshot, SnapshotMeta, TypeConfig, Vote, decode, encode};
@@ -25,14 +25,8 @@ const DISK_FULL: &str = "the disk is full";
 
 /// Handles one Raft message of a peer and returns the reply. A node with a full disk refuses
 /// entries and snapshots, but still votes and accepts heartbeats.
-pub async fn handle(
-    raft: &Raft,
-    leader: &LeaderContact,
-    group: GroupNo,
-    kind: u8,
-    body: &[u8],
-    health: &LogHealth,
-) -> Vec<u8> {
+pub async fn handle(replica: &Replica, kind: u8, body: &[u8], health: &LogHealth) -> Vec<u8> {
+    let (raft, group) = (&replica.raft, replica.group);
     macro_rules! request {
         () => {
             match decode(body) {
@@ -42,9 +36,9 @@ pub async fn handle(
         };
     }
     match kind {
-        APPEND => append(raft, leader, group, body, health).await,
+        APPEND => append(replica, body, health).await,
         MESSAGE_END => match raft.extension::<Incoming>().take_message(request!()) {
-            Ok(message) => append(raft, leader, group, &message, health).await,
+            Ok(message) => append(replica, &message, health).await,
             Err(e) => refuse(e),
         },
         VOTE => {
@@ -80,12 +74,20 @@ pub async fn handle(
         SNAPSHOT => {
             let (vote, meta, dump): (Vote, SnapshotMeta, Payload) = request!();
             let snapshot = Snapshot { meta, snapshot: SnapshotData::Whole(dump) };
-            installed(raft, group, vote, raft.install_full_snapshot(vote, snapshot)).await
+            installed(raft, group, vote, replica.install(vote, snapshot)).await
         }
         SNAPSHOT_END => {
             let (vote, transfer): (Vote, u128) = request!();
             let incoming = raft.extension::<Incoming>();
-            installed(raft, group, vote, incoming.install_received(raft, vote, transfer)).await
+            installed(raft, group, vote, incoming.install_received(replica, vote, transfer)).await
+        }
+        LOST_ENTRY => {
+            replica.check_acknowledged(request!());
+            reply(Ok::<(), String>(()))
+        }
+        LACKS_ENTRY => {
+            let (leader, entry) = request!();
+            reply(Ok::<_, String>(replica.store.has_lost(entry, leader)))
         }
         _ => refuse(UNKNOWN_KIND),
     }
@@ -122,13 +124,8 @@ async fn installed<E: Display>(
 }
 
 /// Handles log entries or a heartbeat.
-async fn append(
-    raft: &Raft,
-    leader: &LeaderContact,
-    #[cfg_attr(not(madsim), allow(unused_variables))] group: GroupNo,
-    body: &[u8],
-    health: &LogHealth,
-) -> Vec<u8> {
+async fn append(replica: &Replica, body: &[u8], health: &LogHealth) -> Vec<u8> {
+    let Replica { raft, leader, .. } = replica;
     #[cfg(madsim)]
     let heard_at = crate::faults::now_ns();
     let request: AppendEntriesRequest<TypeConfig> = match decode(body) {
@@ -146,6 +143,9 @@ async fn append(
         health.wait_for_log_space().await;
         None
     };
+    if let Err(reason) = replica.check_append(&request).await {
+        return refuse(reason);
+    }
     let answer = raft.append_entries(request).await.map(AppendResponse::from);
     if answer.as_ref().is_ok_and(|a| !matches!(a, AppendResponse::HigherVote(_))) {
         leader.record_contact(Instant::now());
@@ -153,7 +153,7 @@ async fn append(
             leader.quorum.receive(statement);
         }
         #[cfg(madsim)]
-        report_promise(raft, group, term, heard_at);
+        report_promise(raft, replica.group, term, heard_at);
     }
     reply(answer)
 }

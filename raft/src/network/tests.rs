@@ -140,11 +140,8 @@ impl Follower {
 
     /// Handles a message as if it had arrived from a peer.
     fn handle(&self, kind: u8, body: Vec<u8>) -> impl Future<Output = Vec<u8>> + Send + 'static {
-        let group = self.node.group(GROUP).unwrap();
-        async move {
-            let (leader, health) = (group.leader_contact(), LogHealth::default());
-            handle(group.raft(), &leader, GROUP, kind, &body, &health).await
-        }
+        let replica = self.node.replica(GROUP).unwrap();
+        async move { handle(&replica, kind, &body, &LogHealth::default()).await }
     }
 
     /// Handles a message on a task of its own.

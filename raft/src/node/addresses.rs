@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use baton_storage::wal::{GroupLog, WalRecord};
 use tokio::sync::oneshot;
 
-use super::{RaftNode, lock};
+use super::{RaftNode, Shared, lock};
 use crate::api::{GroupNo, NodeId};
 use crate::log_writer::{WriteCallback, stopped};
 
@@ -22,6 +23,16 @@ const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
 fn counted_starts(logs: &BTreeMap<GroupNo, GroupLog>) -> Option<u64> {
     let body = logs.get(&0)?.meta.get(&SLOT_STARTS)?;
     body.first_chunk().map(|bytes| u64::from_be_bytes(*bytes))
+}
+
+impl Shared {
+    /// The known nodes, except those that have left the meta group. None once this node stops.
+    pub(super) fn current_peers(&self) -> Option<Vec<NodeId>> {
+        let members = lock(&self.groups).get(&0).map(|meta| meta.members()).unwrap_or_default();
+        let mut peers = self.peers.known();
+        peers.retain(|node| members.is_empty() || members.contains_key(node));
+        (!self.closing.load(Ordering::SeqCst)).then_some(peers)
+    }
 }
 
 impl RaftNode {

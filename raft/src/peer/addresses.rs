@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -46,6 +46,8 @@ struct Peer {
     start: u64,
     /// Where the last connection to the node was made.
     reached: Option<String>,
+    /// The host from which the node has last connected.
+    source: Option<IpAddr>,
     /// When the node has last answered this one.
     answered: Option<Instant>,
     /// Changes when new connections should go to another address than the open ones.
@@ -168,6 +170,15 @@ impl Addresses {
         peer.reached = Some(address.into());
         peer.announced_fails = peer.announced.as_ref().is_some_and(|a| a != address);
         peer.answered = Some(Instant::now());
+    }
+
+    /// Notes that a connection from this host has passed the handshake.
+    pub fn note_source(&self, node: NodeId, source: Option<IpAddr>) {
+        self.lock().peers.entry(node).or_default().source = source;
+    }
+
+    pub fn source(&self, node: NodeId) -> Option<IpAddr> {
+        self.lock().peers.get(&node)?.source
     }
 
     pub fn note_answer(&self, node: NodeId) {

@@ -9,7 +9,7 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use baton_security::{BoxStream, ClusterSecret, NodeTls, Secret};
+use baton_security::{BoxStream, ClusterSecret, NodeTls, Resolver, Secret};
 use hmac::{Hmac, Mac};
 use openraft::AsyncRuntime;
 use rand_core::Rng;
@@ -67,6 +67,7 @@ pub struct LocalIdentity {
     identity: Arc<dyn IdentityVerifier>,
     pub(super) restore_guard: RestoreGuard,
     pub(super) addresses: Addresses,
+    pub(super) resolver: Resolver,
     /// The last logged refusal and its time.
     logged: Arc<Mutex<Option<(String, Instant)>>>,
 }
@@ -81,6 +82,7 @@ impl LocalIdentity {
             identity: config.identity.clone(),
             restore_guard,
             addresses: Addresses::new(&config.advertise),
+            resolver: config.resolver.clone(),
             logged: Arc::default(),
         }
     }

@@ -239,7 +239,6 @@ impl HttpClient {
         // Behind a balancer a connection stays at one node. A new one may reach another.
         if is_stuck {
             self.idle().remove(address);
-            #[cfg(not(madsim))]
             self.resolver.rotate(&address.host);
             self.selector().refusals = 0;
         }

@@ -2,6 +2,7 @@ use super::*;
 use baton_coordinator::{
     command::HistoryRecord,
     records::{Batch, Record},
+    types::topics::{MetaCommand, MetaError},
 };
 use baton_raft::{Changes, CheckpointStore, internal::GroupCheckpoint};
 use baton_storage::SimKv;
