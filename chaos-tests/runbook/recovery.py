@@ -104,6 +104,48 @@ def refused_directory(operator: Operator) -> None:
         cluster.end()
 
 
+def diverged_replica(operator: Operator) -> None:
+    cluster = start(operator.cluster)
+    witness, rewound, lagging = cluster.nodes
+    try:
+        commit(witness, 1)
+        rewound.end()
+        copy = shutil.copytree(rewound.data, cluster.folder / "copy")
+        rewound.start()
+        cluster.wait_until_ready()
+        lagging.end(signal.SIGKILL)
+        for offset in range(4700, 4712):
+            commit(witness, offset)
+        witness.end(signal.SIGKILL)
+        rewound.end(signal.SIGKILL)
+        rewound.data = copy
+        rewound.start()
+        lagging.start()
+        commit(lagging, 2)
+        wait_until("a quorum", lambda: rewound.is_ready() and lagging.is_ready())
+        witness.start()
+        wait_until("the witness notices", lambda: "have diverged" in witness.log.read_text())
+
+        operator.run("baton health", "NOT healthy")
+        operator.instead_of("systemctl stop baton", witness.end)
+        before = files(witness)
+        operator.run("baton backup - --data DIR > node.jsonl", "may lack", DIR=str(witness.data))
+        operator.run("baton backup cluster.jsonl", "wrote")
+        operator.run("diff <(sort node.jsonl) <(sort cluster.jsonl)", '"offset":4711')
+        assert files(witness) == before
+        assert "is complete" in cluster.run("baton restore node.jsonl --data restored")
+
+        peers = witness.options["peers"].replace("1=", "4=")
+        options = witness.options | {"peers": peers, "join": ""}
+        cluster.nodes[0] = Node(4, cluster.folder / "node-4", options)
+        cluster.nodes[0].start()
+        address = peers.split(",")[0].removeprefix("4=")
+        assert "node 4 has replaced node 1" in cluster.run(f"baton node replace 1 {address}")
+        wait_until("health", lambda: cluster.run("baton health").startswith("healthy: 3 of 3"))
+    finally:
+        cluster.end()
+
+
 def two_clusters(operator: Operator) -> None:
     cluster = start(operator.cluster)
     other = start(Cluster(cluster.folder / "other"))
@@ -132,5 +174,6 @@ def two_clusters(operator: Operator) -> None:
 DRILLS: dict[str, Callable[[Operator], None]] = {
     "Two of three nodes are lost": one_survivor,
     "A data directory is refused": refused_directory,
+    "BatonReplicaDiverged": diverged_replica,
     "Addresses lead to two clusters": two_clusters,
 }

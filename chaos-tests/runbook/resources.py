@@ -10,6 +10,7 @@ from collections.abc import Callable
 
 from cluster import BATON, Node, reserve_port, wait_until
 from page import Operator
+from recovery import start_until_exit
 
 # While the file in HANG exists, no sync returns, as on a detached network volume.
 HANGING_DISK = """
@@ -108,9 +109,13 @@ def lost_volume(operator: Operator) -> None:
     def recreate_pod() -> None:
         lost.end(signal.SIGKILL)
         shutil.rmtree(lost.data)
+        # A kubelet can serve the old ConfigMap for a moment.
+        assert "has an empty data directory" in start_until_exit(lost)
         options = {"http": lost.http, "config": str(config), "wal-segment-mib": "1"}
         cluster.nodes[2] = Node(4, lost.data, options)
         cluster.nodes[2].start()
+        first = cluster.nodes[0]
+        wait_until("the new node waits", lambda: "waiting_nodes" in first.call("/v1/cluster"))
 
     def replace() -> None:
         printed = cluster.run(f"baton node replace 3 {addresses[2]}")

@@ -1,7 +1,7 @@
 //! Collects the results of a run, so that one failure does not hide the others.
 
 use anyhow::{Result, ensure};
-use baton_testkit::{FAULTS_INJECTED, SKIPPED};
+use baton_testkit::{REAL_FAULTS, SIMULATED_FAULTS, SKIPPED, WAIVED_OVERLAPS};
 use std::{
     collections::BTreeSet,
     fmt,
@@ -31,7 +31,9 @@ struct Results {
     passed: usize,
     failed: Vec<String>,
     skipped: BTreeSet<String>,
-    faults: u64,
+    simulated_faults: u64,
+    real_faults: u64,
+    waived_overlaps: u64,
 }
 
 impl Report {
@@ -75,7 +77,10 @@ impl Report {
         let Some(output) = self.check(name, output) else { return };
         let after = |label| output.lines().filter_map(move |l| Some(l.split_once(label)?.1));
         let mut results = self.results();
-        results.faults += after(FAULTS_INJECTED).flat_map(str::parse::<u64>).sum::<u64>();
+        let sum = |label| after(label).flat_map(str::parse::<u64>).sum::<u64>();
+        results.simulated_faults += sum(SIMULATED_FAULTS);
+        results.real_faults += sum(REAL_FAULTS);
+        results.waived_overlaps += sum(WAIVED_OVERLAPS);
         results.skipped.extend(after(SKIPPED).map(|reason| format!("{name}: {reason}")));
         results.passed += usize::from(after(SKIPPED).next().is_none());
     }
@@ -86,7 +91,15 @@ impl Report {
     }
 
     pub fn summary(&self) -> String {
-        let Results { steps, passed, failed, skipped, faults } = &*self.results();
+        let Results {
+            steps,
+            passed,
+            failed,
+            skipped,
+            simulated_faults,
+            real_faults,
+            waived_overlaps,
+        } = &*self.results();
         let mut lines = vec!["\n=== summary (some steps overlap)".to_owned()];
         let total = (self.began.elapsed().as_secs(), "total".into());
         let steps = steps.iter().chain([&total]);
@@ -94,8 +107,12 @@ impl Report {
         lines.push(String::new());
         lines.extend(skipped.iter().map(|what| format!("{SKIPPED}{what}")));
         lines.extend(failed.iter().map(|what| format!("FAILED: {what}")));
-        if *faults > 0 && failed.is_empty() {
-            lines.push(format!("Faults injected: {faults}. No partition had two owners."));
+        if simulated_faults + real_faults > 0 && failed.is_empty() {
+            lines.push(format!(
+                "Faults injected: {simulated_faults} simulated, {real_faults} in real processes.\n\
+                 Overlapping owners: 0 unexpected, {waived_overlaps} waived as documented limits \
+                 (docs/concepts/guarantees.md)."
+            ));
         }
         lines.push(format!("{passed} passed, {} failed, {} skipped", failed.len(), skipped.len()));
         lines.join("\n") + "\n"
@@ -114,10 +131,16 @@ mod tests {
     #[test]
     fn the_summary_lists_every_failure_and_then_claims_nothing_about_owners() {
         let report = Report::new();
-        report.test("a", Ok(format!("test a ... {FAULTS_INJECTED}3\n{FAULTS_INJECTED}4\nok")));
+        let others = format!("{REAL_FAULTS}1\n{WAIVED_OVERLAPS}2");
+        report.test(
+            "a",
+            Ok(format!("test a ... {SIMULATED_FAULTS}3\n{SIMULATED_FAULTS}4\n{others}")),
+        );
         report.test("b", Ok(format!("{SKIPPED}it needs Go\n")));
         let skipped = "SKIPPED: b: it needs Go\n";
-        let end = "Faults injected: 7. No partition had two owners.\n1 passed, 0 failed, 1 skipped";
+        let end = "Faults injected: 7 simulated, 1 in real processes.\nOverlapping owners: \
+                   0 unexpected, 2 waived as documented limits (docs/concepts/guarantees.md).\n\
+                   1 passed, 0 failed, 1 skipped";
         assert!(report.summary().ends_with(&format!("{skipped}{end}\n")), "{}", report.summary());
 
         report.test("c", Err(anyhow!("timed out\nlong output")));

@@ -36,7 +36,7 @@ const LEVEL_6: &str = "e9ab812f";
 const SEED_MINUTES: u32 = 10;
 
 const PARTS: &[Part] = &[
-    Part { name: "clusters", what: "400 simulated clusters, node commands", run: clusters },
+    Part { name: "clusters", what: "simulated clusters, rewinds, node commands", run: clusters },
     Part { name: "core", what: "20,000 runs of the core simulation", run: core },
     Part { name: "work", what: "2,000 runs with failing workers and keys", run: work },
     Part {
@@ -73,6 +73,11 @@ const PARTS: &[Part] = &[
     },
     Part { name: "age", what: "memory and disk level off over a year of use", run: age::run },
     Part { name: "grown", what: "upgrade of a cluster that has outgrown 1 GiB", run: age::upgrade },
+    Part {
+        name: "dns",
+        what: "nodes restart and move without DNS",
+        run: || runbook::script("names"),
+    },
     Part { name: "alerts", what: "every alert in Prometheus", run: || runbook::script("alerts") },
     Part {
         name: "balancers",
@@ -132,6 +137,7 @@ fn clusters() -> Result<()> {
     let command =
         "run --quiet -p baton-cluster-sim --bin cluster-sim -- run --seeds 0..400 --jobs 2";
     run_command(&mut simulated_command(command))?;
+    simulate_cluster(&["rewinds".into(), "0..1000".into()])?;
     let command = "test -p baton-cluster-sim --test simulated node_commands";
     run_command(simulated_command(command).env("BATON_ALL_CASES", "1"))
 }

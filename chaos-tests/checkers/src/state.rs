@@ -8,8 +8,12 @@ mod commits;
 mod group;
 mod history;
 mod incarnations;
+mod inheritance;
 mod keys;
 mod upcoming;
+mod waivers;
+
+pub use waivers::Believer;
 
 pub use group::{
     check_complete, check_history_complete, check_no_refused_batches, check_rejoin,
@@ -19,17 +23,24 @@ pub use group::{
 use crate::{
     CheckResult, GroupPartition, InvariantViolation,
     batches::{BatchChecker, check_deleted_topics_revoked},
-    belief,
     revocations::RevocationChecker,
     sink::SinkChecker,
     violation,
 };
 use baton_coordinator::{
-    command::*, records::ClassicRecord, records::*, replay::HistoryChange, shard::Shard,
-    types::ids::*, types::state::*,
+    command::*,
+    records::ClassicRecord,
+    records::*,
+    replay::{HistoryChange, apply_record},
+    shard::Shard,
+    types::ids::*,
+    types::state::*,
 };
 use group::{check_last_join, check_one_owner, check_stable_members};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// State that this checker keeps from entry to entry.
 #[derive(Default)]
@@ -78,9 +89,10 @@ pub struct StateChecker {
     /// The number of deletions of offsets in each group. A commit response that was on its way
     /// during one proves nothing.
     pub deletions: BTreeMap<GroupId, u64>,
-    /// Grants that are exempt from `one-believer`: their holds were released by force, or their
-    /// member was removed early.
-    pub waived: BTreeSet<(GroupId, Partition, u64)>,
+    /// Each group after its last batch.
+    groups: BTreeMap<GroupId, Option<Arc<Group>>>,
+    waivers: waivers::Waivers,
+    inheritance: inheritance::InheritanceChecker,
     sinks: SinkChecker<GroupPartition>,
     revocations: RevocationChecker,
     batches: BatchChecker,
@@ -222,11 +234,34 @@ impl StateChecker {
         for record in &batch.records {
             self.check_incarnations(&batch.group, record)?;
             self.check_tokens(&batch.group, record)?;
-            self.note_record(&batch.group, record, force);
+            self.note_record(&batch.group, record);
         }
-        self.check_upcoming(batch)?;
+        self.check_steps(batch, force)?;
         self.check_keys(batch, after)?;
         self.history.check_batch(batch, after)
+    }
+
+    /// Replays a batch for the checks that need the group before or after each record.
+    fn check_steps(&mut self, b: &Batch, force: bool) -> CheckResult {
+        let mut slot = self.groups.remove(&b.group).flatten();
+        for r in &b.records {
+            if let Some(g) = &slot {
+                self.waive(b, r, g, force);
+                self.inheritance.check_record(&b.group, r, g)?;
+            }
+            let before = slot.clone().filter(|_| r.is_target());
+            if let Err(broken) = apply_record(&mut slot, r, &mut 0) {
+                return violation("replay", format!("{}: {broken}", b.group));
+            }
+            match (before, slot.as_deref()) {
+                (Some(before), Some(g)) => self.upcoming.check_target(&b.group, &before, g)?,
+                (None, Some(g)) => self.upcoming.check_record(&b.group, r, g)?,
+                (_, None) => {}
+            }
+        }
+        slot.iter().try_for_each(|g| self.inheritance.check_key_offsets(&b.group, g))?;
+        self.groups.insert(b.group.clone(), slot);
+        Ok(())
     }
 
     /// Checks that a record grants partitions only under new tokens.
@@ -246,7 +281,7 @@ impl StateChecker {
         Ok(())
     }
 
-    fn note_record(&mut self, group: &GroupId, record: &Record, force: bool) {
+    fn note_record(&mut self, group: &GroupId, record: &Record) {
         match record {
             // A conversion of an empty group starts a new group.
             Record::Classic(c)
@@ -260,14 +295,6 @@ impl StateChecker {
                 self.epochs.remove(group);
                 self.metadata_revisions.remove(group);
                 self.forget(group, None);
-                if force {
-                    self.waived.extend(
-                        self.granted
-                            .iter()
-                            .filter(|(_, g, _)| g == group)
-                            .map(|(t, g, p)| (g.clone(), p.clone(), *t)),
-                    );
-                }
             }
             Record::Offset(o) => {
                 self.log.insert((group.clone(), o.partition.clone(), o.committed.offset));
@@ -424,30 +451,9 @@ impl StateChecker {
         who: &str,
     ) -> Result<bool, InvariantViolation> {
         let resource = &(partition.0.clone(), self.keys.resource(&partition.1, token).clone());
-        if conforming
-            && (self.waived.is_empty()
-                || !self.waived.contains(&(partition.0.clone(), partition.1.clone(), token)))
-        {
+        if conforming && !self.is_waived(token) {
             return self.sinks.write_of_owner(resource, token, who).map(|()| true);
         }
         self.sinks.register(resource, token, who)
-    }
-
-    /// Checks that no two members believe that they own the same partition. `beliefs` yields
-    /// (group, partition, token, member).
-    pub fn check_believers<'a>(
-        &'a self,
-        now: u64,
-        beliefs: impl Iterator<Item = (&'a GroupId, &'a Partition, u64, &'a str)>,
-    ) -> CheckResult {
-        belief::check_single_believer(
-            now,
-            beliefs
-                .filter(|(g, p, token, _)| {
-                    self.waived.is_empty()
-                        || !self.waived.contains(&((*g).clone(), (*p).clone(), *token))
-                })
-                .map(|(g, p, token, who)| ((g, self.keys.resource(p, token)), token, who)),
-        )
     }
 }

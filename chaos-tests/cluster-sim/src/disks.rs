@@ -16,7 +16,7 @@ pub struct Disks {
 }
 
 impl Disks {
-    fn copy(&self) -> Disks {
+    pub fn copy(&self) -> Disks {
         Disks { wal: self.wal.copy(), snapshots: self.snapshots.copy(), state: self.state.copy() }
     }
     /// Applies the effect of a crash.
@@ -50,10 +50,10 @@ impl Disks {
     }
 }
 
-fn disks(cluster: &Cluster, id: u64) -> Disks {
+pub fn disks(cluster: &Cluster, id: u64) -> Disks {
     cluster.disks.lock().unwrap_or_else(PoisonError::into_inner)[&id].clone()
 }
-fn set_disks(cluster: &Cluster, id: u64, disks: Disks) {
+pub fn set_disks(cluster: &Cluster, id: u64, disks: Disks) {
     cluster.disks.lock().unwrap_or_else(PoisonError::into_inner).insert(id, disks);
 }
 /// Ends all faults of a node's disks.
@@ -269,7 +269,8 @@ fn applied(cluster: &Cluster, node: u64) -> Vec<u64> {
 }
 
 /// Restores an old copy of a node's data directory. Its peers have stayed up and know that it
-/// contained more, so they refuse it, and the node never returns (`safety.md` 22).
+/// contained more, so they refuse it, and the node never returns (`safety.md` 22). `rewinds`
+/// simulates the cases in which they cannot know.
 async fn restore_old_copy(cluster: &Arc<Cluster>, node: u64, age: Ms) -> bool {
     let starts = |w: &Cluster| {
         super::harness::NODES

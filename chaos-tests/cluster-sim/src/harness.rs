@@ -3,9 +3,9 @@
 
 use super::{
     DRIFT_PPM, InvariantViolation, Plan, Report, Work, checkers::Checker, disks::Disks,
-    history::ClientHistory, members::Process, plan::Ms, timers::Timers,
+    history::ClientHistory, leases::check_lease_repeatedly, members::Process, plan::Ms,
+    timers::Timers,
 };
-use baton_checkers::CheckResult;
 use baton_core_sim::{plan::EventCounts, timeline::Timeline};
 use baton_node::{Node, NodeConfig};
 use baton_raft::{RaftConfig, faults};
@@ -20,7 +20,6 @@ use madsim::{
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::pending,
-    rc::Rc,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -53,6 +52,8 @@ pub struct Observed {
     pub deletions: u64,
     /// The number of deletions in progress. Commits acknowledged in the meantime may be lost.
     pub deleting: u64,
+    /// The grants that a member with a stopped clock has used beside their next owner.
+    pub waived_grants: BTreeSet<(String, u64)>,
     pub warm: super::warm::WarmGroup,
 }
 impl Observed {
@@ -424,6 +425,11 @@ async fn run_node(id: u64, cluster: Arc<Cluster>) {
         }
     };
     tokio::spawn(failed);
+    let (watched, w) = (node.clone(), cluster.clone());
+    tokio::spawn(async move {
+        wait_for_mismatch(&watched).await;
+        w.record_violation("replicas-agree", format!("the checksums of node {id} differ"));
+    });
     for shard in 0..cluster.plan.shards {
         tokio::spawn(check_lease_repeatedly(id, shard, node.clone(), cluster.clone()));
     }
@@ -433,6 +439,13 @@ async fn run_node(id: u64, cluster: Arc<Cluster>) {
     };
     let router = baton_api::node_router(node, None, Arc::new(baton_api::Readings::default));
     baton_api::serve(listener, router, pending()).await;
+}
+
+/// Returns when a checksum differs from a peer's, which only a rewound disk may cause.
+pub async fn wait_for_mismatch(node: &Node) {
+    while !node.differs_from_a_peer() {
+        sleep(Duration::from_millis(100)).await;
+    }
 }
 
 /// Stops a process that cannot continue.
@@ -446,53 +459,5 @@ fn stop_node(cluster: &Arc<Cluster>, id: u64, why: String) {
     let w = cluster.clone();
     cluster.spawn_on_admin(async move {
         w.sim.kill(w.host(id));
-    });
-}
-
-/// Checks the leader lease repeatedly: it must not be valid while a later term has a leader.
-async fn check_lease_repeatedly(id: u64, shard: u16, node: Node, cluster: Arc<Cluster>) {
-    loop {
-        let most = if cluster.plan.single_kind { 50 } else { 150 };
-        sleep(Duration::from_millis(thread_rng().gen_range(5..most))).await;
-        let known = faults::term_snapshot(shard + 1);
-        if let Some(term) = node.lease(shard).await {
-            let now = cluster.now();
-            {
-                let mut s = cluster.observed();
-                s.work.leases += 1;
-                s.timers.record_lease(shard, now);
-            }
-            cluster.record_result(check_lease(&cluster, id, shard, term, known));
-        }
-    }
-}
-
-/// Checks a valid lease. `known` is the newest term when the node checked it.
-fn check_lease(
-    cluster: &Cluster,
-    id: u64,
-    shard: u16,
-    term: u64,
-    known: faults::TermSnapshot,
-) -> CheckResult {
-    let until = faults::promised_until(shard + 1, term);
-    let mut s = cluster.observed();
-    s.checker.check_lease(id, shard, term, known.newest)?;
-    s.checker.check_lease_promise(id, shard, term, known.at_ns, until)
-}
-
-/// Checks the lease of every response that a node sends.
-pub fn check_response_leases(cluster: &Arc<Cluster>) {
-    let (asks, sees) = (Arc::downgrade(cluster), Arc::downgrade(cluster));
-    faults::set_response_checker(faults::ResponseChecker {
-        newest: Rc::new(move |group| {
-            asks.upgrade().map_or(0, |w| w.observed().checker.newest_term(group - 1))
-        }),
-        leaves: Rc::new(move |host, group, term, known| {
-            let Some(cluster) = sees.upgrade() else { return };
-            let Some(id) = cluster.node_at(host) else { return };
-            cluster.observed().work.responses += 1;
-            cluster.record_result(check_lease(&cluster, id, group - 1, term, known));
-        }),
     });
 }

@@ -182,7 +182,10 @@ impl KafkaCluster {
         let upstream = UpstreamConfig { bootstrap, ..Default::default() };
         let groups = NodeGroups::new(node.clone(), 1, upstream);
         lock(&self.nodes).insert(id, (node.clone(), Arc::new(groups)));
-        let failure = node.wait_for_failure().await;
+        let failure = tokio::select! { biased;
+            failure = node.wait_for_failure() => failure,
+            () = crate::harness::wait_for_mismatch(&node) => "its checksums differ".into(),
+        };
         panic!("node {id} fails: {failure}");
     }
 

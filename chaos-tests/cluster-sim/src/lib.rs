@@ -7,7 +7,7 @@
 //! the nodes and the observations. `node_faults`, `disks`, `workload` and `scenarios` implement the
 //! steps; `baton_raft::faults` injects faults below the nodes. `kafka` is a simulation of its own:
 //! Kafka members whose offsets an upstream cluster stores. So is `node_commands`: every command of
-//! an operator about nodes.
+//! an operator about nodes, and `rewinds`: disks that lose acknowledged writes.
 #![cfg(madsim)]
 
 mod checkers;
@@ -17,10 +17,12 @@ mod harness;
 mod history;
 mod kafka;
 mod keys;
+mod leases;
 mod members;
 mod node_commands;
 mod node_faults;
 mod plan;
+mod rewinds;
 mod runner;
 mod scenarios;
 mod settled;
@@ -36,6 +38,7 @@ pub use history::ClientHistory;
 pub use kafka::{KafkaRun, run_kafka_seed};
 pub use node_commands::NodeCase;
 pub use plan::{DRIFT_PPM, Plan};
+pub use rewinds::{RewindOutcome, run_rewind};
 pub use step::Step;
 
 use baton_core_sim::{plan::EventCounts, timeline::Timeline};

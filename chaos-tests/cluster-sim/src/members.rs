@@ -299,6 +299,9 @@ fn write(cluster: &Cluster, name: &str, group: &str, guard: &Guard) {
         let stopped = observed.processes.get(name).is_some_and(|p| p.clock_stopped);
         if stopped && observed.checker.sink.highest(&resource) > token {
             observed.event_counts.hit("zombie refused by the sink");
+            if observed.waived_grants.insert((resource, token)) {
+                observed.event_counts.hit(baton_core_sim::plan::OVERLAP_WAIVED);
+            }
             return;
         }
         if let Some(p) = observed.processes.get_mut(name) {

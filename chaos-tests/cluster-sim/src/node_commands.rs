@@ -90,7 +90,8 @@ impl Operator {
         self.check_cluster().await?;
         case.down.inspect(|node| self.cluster.kill_as(*node, Crash::LoseUnsynced));
         self.command(case).await?;
-        self.check_cluster().await
+        self.check_cluster().await?;
+        self.cluster.observed().broken.take().map_or(Ok(()), |(_, why)| Err(why.to_string()))
     }
 
     async fn command(&mut self, case: NodeCase) -> Result<(), String> {

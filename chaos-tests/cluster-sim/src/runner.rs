@@ -3,9 +3,10 @@
 
 use super::{
     disks,
-    harness::{Cluster, Observed, check_response_leases},
+    harness::{Cluster, Observed},
     history::HistoryRecorder,
     keys,
+    leases::check_response_leases,
     members::{self, Process, State},
     node_faults,
     plan::{Ms, Plan},

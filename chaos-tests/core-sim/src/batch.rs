@@ -7,7 +7,7 @@ use crate::{
 };
 use anyhow::{Result, anyhow, bail};
 use baton_checkers::{linear::Report, names::TestLayer};
-use baton_testkit::FAULTS_INJECTED;
+use baton_testkit::{SIMULATED_FAULTS, WAIVED_OVERLAPS};
 use std::{
     ops::Range,
     sync::atomic::{AtomicU64, Ordering},
@@ -122,7 +122,8 @@ pub fn run_batch(seeds: Range<u64>, bug: u8, jobs: usize) -> Result<Report> {
     if !missing.is_empty() && runs >= BATCH && bug == 0 {
         bail!("required events did not occur: {missing:?}");
     }
-    println!("{FAULTS_INJECTED}{}", sum.events.total(FAULTS));
+    println!("{SIMULATED_FAULTS}{}", sum.events.total(FAULTS));
+    println!("{WAIVED_OVERLAPS}{}", sum.events.total(&[crate::plan::OVERLAP_WAIVED]));
     println!("invariants checked: {}", TestLayer::Core.checks().join(", "));
     println!("linearizability: {}", sum.linearizability);
     let simulated = sum.simulated_ms as f64 / 1_000.0;

@@ -13,7 +13,7 @@ use baton_coordinator::{
     command::classic::*, command::*, consumer_protocol::ConsumerProtocolAssignment, records::*,
     types::classic::*, types::ids::*,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Facts from the log that concern clients.
 #[derive(Default)]
@@ -36,6 +36,9 @@ pub struct ClientChecker {
     /// The generation in which static members were last replaced after its assignment, and the new
     /// members.
     replaced: BTreeMap<GroupId, (i32, Vec<MemberId>)>,
+    downgraded: BTreeSet<GroupId>,
+    /// The grants that were not reported within the rebalance timeout, and when that expired.
+    unreported: BTreeMap<(GroupId, MemberId, Partition), Ms>,
     pub upgrades: u64,
     pub downgrades: u64,
 }
@@ -97,25 +100,19 @@ impl ClientChecker {
                     self.removed(now, g, &x.old);
                 }
             }
-            Record::Reconciled(x) => {
-                let user = clients.iter().find(|c| {
-                    c.alive()
-                        && c.group == *g
-                        && c.id == x.member
-                        && x.released.iter().any(|p| c.owned.contains_key(p))
-                });
-                if let Some(c) =
-                    user.filter(|c| !self.was_removed_since(g, &c.id, c.attempt_started))
-                {
-                    return violation(
-                        "one-believer",
-                        format!("{g}: {:?} were released, but {} uses some", x.released, c.name),
-                    );
-                }
-            }
-            // The guarantee ends with the rebalance timeout, as for a member that is removed.
+            Record::Reconciled(x) => self.check_step(g, x, clients)?,
             Record::History(h) if h.kind.as_str() == "unreported" => {
-                h.member.iter().for_each(|member| self.removed(now, g, member));
+                // The record before it has ended the wait, or the one after it frees the partitions.
+                for r in b.records.iter().skip(index.saturating_sub(1)).take(3) {
+                    let (member, partitions) = match r {
+                        Record::Seen { member, partitions } => (member, partitions),
+                        Record::Reconciled(x) => (&x.member, &x.released),
+                        _ => continue,
+                    };
+                    let own = partitions.iter().filter(|_| h.member.as_ref() == Some(member));
+                    self.unreported
+                        .extend(own.map(|p| ((g.clone(), member.clone(), p.clone()), now)));
+                }
             }
             Record::Deleted => {
                 self.groups_deleted.insert(g.clone(), now);
@@ -125,6 +122,30 @@ impl ClientChecker {
             _ => {}
         }
         Ok(())
+    }
+
+    /// A step releases no partition that its member still uses.
+    fn check_step(&mut self, g: &GroupId, x: &Reconciled, clients: &[KafkaClient]) -> CheckResult {
+        for c in clients.iter().filter(|c| c.alive() && c.group == *g && c.id == x.member) {
+            let is_used = |p: &&Partition| c.owned.contains_key(p) && !self.is_waived(c, p);
+            if let Some(p) = x.released.iter().find(is_used)
+                && !self.was_removed_since(g, &c.id, c.attempt_started)
+            {
+                let text = format!("{g}: {p} was released, but {} uses it", c.name);
+                return violation("one-believer", text);
+            }
+            for (p, _) in x.granted.iter().filter(|(p, _)| !c.has_received(p)) {
+                self.unreported.remove(&(g.clone(), c.id.clone(), p.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the client did not report this grant before its rebalance timeout, or before the
+    /// deletion of its topic (`safety.md` 46).
+    pub fn is_waived(&self, c: &KafkaClient, p: &Partition) -> bool {
+        let expired = self.unreported.get(&(c.group.clone(), c.id.clone(), p.clone()));
+        expired.is_some_and(|at| *at >= c.attempt_started) || c.started_deleted(p)
     }
 
     /// A static consumer is replaced only after it has left or was removed.
@@ -213,6 +234,7 @@ impl ClientChecker {
             }
             ClassicRecord::Downgraded(_) => {
                 self.downgrades += 1;
+                self.downgraded.insert(g.clone());
                 self.converted.insert(g.clone(), i32::MAX);
             }
             ClassicRecord::Joined { .. }
@@ -371,7 +393,7 @@ impl ClientChecker {
                     return wrong("which has another one");
                 }
             }
-            None if self.downgrades > 0 => return Ok(()),
+            None if self.downgraded.contains(group) => return Ok(()),
             None => {}
         }
         // The group was never converted, so this generation has no assignment.
@@ -380,7 +402,7 @@ impl ClientChecker {
         {
             return wrong("which was never assigned");
         }
-        if self.downgrades > 0 {
+        if self.downgraded.contains(group) {
             return Ok(());
         }
         // A consumer group answers with the granted partitions.

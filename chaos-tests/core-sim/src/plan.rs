@@ -330,3 +330,6 @@ impl EventCounts {
         }
     }
 }
+
+/// The event for two believers of one partition, where the manual admits them.
+pub const OVERLAP_WAIVED: &str = "overlap waived";

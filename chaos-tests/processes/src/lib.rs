@@ -416,8 +416,14 @@ impl ProcessCluster {
     pub fn ask(&self, method: &str, path: &str, body: &str) -> Value {
         eventually(&format!("{method} {path}"), || self.try_ask(method, path, body))
     }
-    /// The run has passed, so its files are deleted unless `BATON_KEEP` is set.
+    /// The run has passed, so its files are deleted unless `BATON_KEEP` is set. Panics if a node has
+    /// ever reported diverged replicas.
     pub fn delete_files(mut self) {
+        for n in 1..=self.nodes.len() {
+            let log = fs::read(self.dir.join(format!("node-{n}.log"))).expect("its log");
+            let log = String::from_utf8_lossy(&log);
+            assert_eq!(log.lines().find(|line| line.contains("have diverged")), None);
+        }
         self.keep = std::env::var_os("BATON_KEEP").is_some();
     }
 }

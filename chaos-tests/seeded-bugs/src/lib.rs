@@ -51,12 +51,14 @@ pub enum FoundBy {
     Core(&'static [&'static str]),
     /// The simulated cluster, by one of these invariants.
     Cluster(&'static [&'static str]),
+    /// The simulation of rewound disks.
+    Rewinds,
     /// A test target of a package, which fails with `SEEDED_BUG` set. `lib`: the unit tests.
     /// A filter for test names may follow the target, after a space.
     Test { package: &'static str, target: &'static str },
 }
 
-use FoundBy::{Cluster, Core, Test};
+use FoundBy::{Cluster, Core, Rewinds, Test};
 
 /// One bug for each rule that a test layer guards.
 pub const BUGS: &[SeededBug] = &[
@@ -265,6 +267,24 @@ pub const BUGS: &[SeededBug] = &[
         found_by: Core(&["one-believer", "incarnations"]),
     },
     SeededBug {
+        number: 221,
+        what: "a removed member commits its position to a recreated topic",
+        rule: 13,
+        found_by: Test { package: "baton-coordinator", target: "suite topics::" },
+    },
+    SeededBug {
+        number: 222,
+        what: "the checksum of a replica omits the bytes of its entries",
+        rule: 26,
+        found_by: Rewinds,
+    },
+    SeededBug {
+        number: 223,
+        what: "a follower continues without entries that it has acknowledged",
+        rule: 26,
+        found_by: Rewinds,
+    },
+    SeededBug {
         number: 7,
         what: "a leader responds after its lease has ended",
         rule: 3,
@@ -280,7 +300,7 @@ pub const BUGS: &[SeededBug] = &[
         number: 12,
         what: "an entry is acknowledged before it is synced",
         rule: 28,
-        found_by: Cluster(&["durable", "replicas-agree", "epochs", "panic"]),
+        found_by: Cluster(&["durable", "replicas-agree", "epochs", "live"]),
     },
     SeededBug {
         number: 30,

@@ -1,28 +1,35 @@
 //! Checks of planned moves, standbys and the members' maximums, record by record.
 
 use super::StateChecker;
-use crate::{CheckResult, violation};
+use crate::{CheckResult, GroupPartition, violation};
 use baton_coordinator::{
-    records::{Batch, Record},
-    replay::apply_record,
+    records::Record,
     types::{ids::*, shared::Shared, state::*, upcoming::Readiness},
 };
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A partition has recovered once one owner has reported it for this long without giving it up.
+const RECOVERY_MS: Millis = 15_000;
+/// The same for an owner that has given it up before, and may do so again after a back-off.
+const RELAPSE_MS: Millis = 80_000;
 
 #[derive(Default)]
 pub(super) struct UpcomingChecker {
-    /// Each group after its last batch.
-    groups: BTreeMap<GroupId, Option<Arc<Group>>>,
     /// The tokens of the grants that were in use when the epoch of each group was last raised. The
     /// target of that epoch knows them, even if a job computes it.
     in_use: BTreeMap<GroupId, BTreeSet<FencingToken>>,
     /// The preparations that members have really finished.
     finished: BTreeSet<(Partition, AssignmentRevision)>,
-    /// What each member has failed at. If it gets that back, it may still be failing.
-    failed: BTreeSet<(MemberId, Partition)>,
+    failures: BTreeMap<GroupPartition, Failure>,
+}
+
+/// A partition that has been given up, and has not recovered yet.
+#[derive(Default)]
+struct Failure {
+    /// If one of them gets the partition back, it may still be failing.
+    members: BTreeSet<MemberId>,
+    /// The grant under which it works again, and since when.
+    working: Option<(u64, Millis)>,
 }
 
 /// The owner of a partition, if it has no reason to stop.
@@ -40,46 +47,25 @@ impl StateChecker {
     }
 
     /// Records that a member gives a partition up.
-    pub fn note_failed(&mut self, member: &MemberId, p: &Partition) {
-        self.upcoming.failed.insert((member.clone(), p.clone()));
+    pub fn note_failed(&mut self, group: &GroupId, member: &MemberId, p: &Partition) {
+        let failure = self.upcoming.failures.entry((group.clone(), p.clone())).or_default();
+        failure.members.insert(member.clone());
+        failure.working = None;
     }
 
-    pub(super) fn check_upcoming(&mut self, b: &Batch) -> CheckResult {
-        let mut slot = self.upcoming.groups.remove(&b.group).flatten();
-        for r in &b.records {
-            let before =
-                slot.clone().filter(|_| r.is_target() || matches!(r, Record::Removed { .. }));
-            if let Err(broken) = apply_record(&mut slot, r, &mut 0) {
-                return violation("replay", format!("{}: {broken}", b.group));
-            }
-            let Some(g) = slot.as_deref() else { continue };
-            match (r, before) {
-                (Record::Removed { member, .. }, Some(before)) => {
-                    self.waive_if_taken_over(b, member, &before)
-                }
-                (_, Some(before)) => self.upcoming.check_target(&b.group, &before, g)?,
-                _ => self.upcoming.check_record(&b.group, r, g)?,
-            }
-        }
-        self.upcoming.groups.insert(b.group.clone(), slot);
-        Ok(())
-    }
-
-    /// A member that was removed early may believe in its grants until its own deadline.
-    fn waive_if_taken_over(&mut self, b: &Batch, member: &MemberId, before: &Group) {
-        let names_it = |r: &Record| matches!(r, Record::History(h) if h.kind.as_str() == "takeover" && h.member.as_ref() == Some(member));
-        if before.config.takeover_timeout_ms > 0 && b.records.iter().any(names_it) {
-            // It may still use an earlier token of a partition that was given back to it.
-            let own: BTreeSet<&Partition> =
-                before.members[member].grants().map(|(p, ..)| p).collect();
-            let tokens = self.granted.iter().filter(|(_, g, p)| *g == b.group && own.contains(p));
-            self.waived.extend(tokens.map(|(token, g, p)| (g.clone(), p.clone(), *token)));
+    /// Records that the leader has received a heartbeat from a member that works on a partition.
+    pub fn note_working(&mut self, p: GroupPartition, member: &MemberId, token: u64, now: Millis) {
+        let Some(failure) = self.upcoming.failures.get_mut(&p) else { return };
+        failure.working.take_if(|(known, _)| *known != token);
+        let (_, since) = *failure.working.get_or_insert((token, now));
+        if now >= since + if failure.members.contains(member) { RELAPSE_MS } else { RECOVERY_MS } {
+            self.upcoming.failures.remove(&p);
         }
     }
 }
 
 impl UpcomingChecker {
-    fn check_record(&mut self, id: &GroupId, r: &Record, g: &Group) -> CheckResult {
+    pub(super) fn check_record(&mut self, id: &GroupId, r: &Record, g: &Group) -> CheckResult {
         match r {
             Record::Epoch { .. } => {
                 let tokens = g.owners.keys().filter_map(|p| Some(worker(g, p)?.0.token));
@@ -101,7 +87,7 @@ impl UpcomingChecker {
     }
 
     /// `g` has just got a new target.
-    fn check_target(&self, id: &GroupId, before: &Group, g: &Group) -> CheckResult {
+    pub(super) fn check_target(&self, id: &GroupId, before: &Group, g: &Group) -> CheckResult {
         // The members have changed since a job began, and the next target follows.
         if g.epoch != g.target_epoch {
             return Ok(());
@@ -113,9 +99,10 @@ impl UpcomingChecker {
             }
             for p in target.iter().filter(|p| m.profile.prepares && !before.targets(member, p)) {
                 let Some((o, owner)) = worker(before, p) else { continue };
+                let failure = self.failures.get(&(id.clone(), p.clone()));
                 let has_to_wait = self.in_use.get(id).is_some_and(|all| all.contains(&o.token))
                     && owner.profile.max_partitions.is_none()
-                    && !self.failed.contains(&(o.member.clone(), p.clone()))
+                    && !failure.is_some_and(|failure| failure.members.contains(&o.member))
                     && !m.upcoming.get(p).is_some_and(|x| x.has_ended());
                 if has_to_wait {
                     let text = format!("{id}: {p} moves from {}, which works on it", o.member);

@@ -23,11 +23,11 @@ mod cli {
     use anyhow::{Context, Result, bail};
     use baton_cluster_sim::{
         BATCH, ClusterRunResult, FAULTS, Plan, REQUIRED_EVENTS, Report, cpu_seconds, run_plan,
-        run_seed, run_seeds, soak,
+        run_rewind, run_seed, run_seeds, soak,
     };
     use baton_core_sim::{plan::EventCounts, timeline::About};
     use baton_seeded_bugs::{BUGS, FoundBy};
-    use std::{ops::Range, time::Instant};
+    use std::{collections::BTreeMap, ops::Range, time::Instant};
 
     const USAGE: &str = "\
 usage: cluster-sim COMMAND
@@ -36,6 +36,7 @@ usage: cluster-sim COMMAND
                                   run seeds, with --step only those that have this step
   replay SEED [--bug N] [--html FILE]
                                   run one seed, print its events, and reduce it if it fails
+  rewinds A..B [--bug N]          run seeds in which a disk loses acknowledged writes
   bugs [--seeds N] [--jobs N]     check that the simulation finds the seeded bugs
   soak --hours H [--state FILE] [--first SEED] [--jobs N] [--bug N]
                                   run for a long time and reduce what fails";
@@ -62,6 +63,10 @@ usage: cluster-sim COMMAND
             Some("replay") => {
                 let seed = args.get(1).and_then(|s| s.parse().ok()).context(USAGE)?;
                 replay(seed, bug, value("--html"))
+            }
+            Some("rewinds") => {
+                let (a, b) = args.get(1).and_then(|s| s.split_once("..")).context(USAGE)?;
+                rewinds(a.parse()?..b.parse()?, bug)
             }
             Some("bugs") => bugs(value("--seeds").map_or(Ok(BUG_SEEDS), |b| b.parse())?, jobs),
             Some("soak") => soak::soak(
@@ -173,10 +178,33 @@ usage: cluster-sim COMMAND
         bail!("{text}\nof its {} steps these are enough:\n{}", o.plan.steps.len(), steps.join("\n"))
     }
 
+    fn rewinds(seeds: Range<u64>, bug: u8) -> Result<()> {
+        let (mut outcomes, mut failed) = (BTreeMap::<_, u64>::new(), Vec::new());
+        for seed in seeds {
+            match run_rewind(seed, bug) {
+                Ok(outcome) => *outcomes.entry(outcome).or_default() += 1,
+                Err(why) => {
+                    println!("seed {seed}: {why}");
+                    failed.push(seed);
+                }
+            }
+        }
+        println!("{outcomes:?}");
+        if failed.is_empty() { Ok(()) } else { bail!("failing seeds: {failed:?}") }
+    }
+
     /// Runs seeds with each seeded bug until one breaks an invariant that is listed for the bug.
     fn bugs(seeds_max: u64, jobs: usize) -> Result<()> {
         let mut missed = Vec::new();
         for bug in BUGS {
+            if bug.found_by == FoundBy::Rewinds {
+                match (0..seeds_max).find(|seed| run_rewind(*seed, bug.number).is_err()) {
+                    Some(seed) => {
+                        println!("bug {}: {}: found by rewind {seed}", bug.number, bug.what)
+                    }
+                    None => missed.push(bug.number),
+                }
+            }
             let FoundBy::Cluster(invariants) = bug.found_by else { continue };
             let mut found = None;
             // A few seeds at a time, so that the lowest failing seed is reported.

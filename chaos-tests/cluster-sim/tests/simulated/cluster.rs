@@ -1,8 +1,11 @@
 //! The simulated cluster.
 
 use baton_cluster_sim::{self as cluster, ClusterRunResult, DRIFT_PPM, Plan, Report};
-use baton_core_sim::{batch::seeds_of_test, plan::EventCounts};
-use baton_testkit::FAULTS_INJECTED;
+use baton_core_sim::{
+    batch::seeds_of_test,
+    plan::{EventCounts, OVERLAP_WAIVED},
+};
+use baton_testkit::{SIMULATED_FAULTS, WAIVED_OVERLAPS};
 use std::collections::{BTreeMap, BTreeSet};
 
 const RUNS: u64 = 30;
@@ -73,7 +76,8 @@ fn runs_break_no_invariant() {
     for (what, n) in &events.0 {
         println!("  {n:>6}  {what}");
     }
-    println!("{FAULTS_INJECTED}{}", events.total(cluster::FAULTS));
+    println!("{SIMULATED_FAULTS}{}", events.total(cluster::FAULTS));
+    println!("{WAIVED_OVERLAPS}{}", events.total(&[OVERLAP_WAIVED]));
     println!("linearizability: {report}");
     assert!(report.undecided.is_empty() && report.objects > digests.len(), "{report}");
     let missing = missing(&events);
@@ -126,4 +130,19 @@ fn node_commands_end_or_are_refused_and_leave_a_quorum() {
         case.run(seed).err().map(|why| format!("seed {seed}, {case:?}: {why}"))
     });
     assert_eq!(failed.collect::<Vec<_>>().join("\n"), "");
+}
+
+/// Continues until each mechanism has been needed.
+#[test]
+fn rewound_disks_never_leave_replicas_silently_different() {
+    use cluster::RewindOutcome::*;
+    let mut missing = BTreeSet::from([LostEntries, LogsContradict, Outvoted]);
+    for (runs, seed) in (1..=400).zip(seeds_of_test(0).start..) {
+        let outcome = cluster::run_rewind(seed, 0);
+        missing.remove(&outcome.unwrap_or_else(|why| panic!("rewind seed {seed}: {why}")));
+        if runs >= RUNS && missing.is_empty() {
+            return println!("{SIMULATED_FAULTS}{runs}");
+        }
+    }
+    panic!("these outcomes did not occur: {missing:?}");
 }

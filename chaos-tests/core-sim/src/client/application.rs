@@ -28,6 +28,8 @@ pub struct Application {
     pub(super) finished: Assignment,
     /// Partitions that no answered heartbeat has reported.
     starting: BTreeSet<Partition>,
+    /// Those of them whose topic was deleted. The client reads them by name until their revocation.
+    deleted: Assignment,
 }
 
 impl Application {
@@ -60,16 +62,28 @@ impl KafkaClient {
         }
     }
 
-    /// A consumer cannot start a partition whose topic has been deleted.
-    pub fn drop_deleted_topics(&mut self, topics: &ClientTopics) {
+    pub fn note_deleted_topics(&mut self, topics: &ClientTopics) {
         if self.protocol != ClientProtocol::Consumer {
             return;
         }
         for p in &self.application.starting {
-            if self.owned.get(p) != topics.get(&p.topic).map(|(id, _)| id) {
-                self.owned.remove(p);
+            let current = topics.get(&p.topic).map(|(id, _)| id);
+            if let Some(id) = self.owned.get(p).filter(|id| Some(*id) != current) {
+                self.application.deleted.insert(p.clone(), *id);
             }
         }
+    }
+
+    /// Whether the partition's topic was deleted before the client had reported it.
+    pub fn started_deleted(&self, p: &Partition) -> bool {
+        self.application.deleted.get(p).is_some_and(|id| self.owned.get(p) == Some(id))
+    }
+
+    /// Whether the client has received the partition, and has not finished releasing it.
+    pub fn has_received(&self, p: &Partition) -> bool {
+        let next = self.application.next.iter().map(|(next, _)| next);
+        let mut all = next.chain([&self.target, &self.owned, &self.application.finished]);
+        all.any(|assignment| assignment.contains_key(p))
     }
 
     /// Takes the next step towards the newest assignment.

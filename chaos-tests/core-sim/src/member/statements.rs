@@ -41,6 +41,11 @@ impl HttpMember {
         self.next_send = 0;
     }
 
+    /// The grants that the member works on, and is neither giving up nor releasing.
+    pub fn working(&self) -> impl Iterator<Item = (&Partition, &u64)> {
+        self.owned.iter().filter(|(p, _)| !self.statements.ends.contains_key(p))
+    }
+
     /// Says that it leaves, and finishes each partition within this time.
     pub fn leave_within(&mut self, now: Ms, r: &mut Rng, limit_ms: Ms) {
         let local_now = self.clock.at(now);

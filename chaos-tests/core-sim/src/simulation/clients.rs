@@ -174,7 +174,7 @@ impl Simulation {
             }
             self.send_client_commit(i);
         }
-        self.clients.iter_mut().for_each(|c| c.drop_deleted_topics(&topics));
+        self.clients.iter_mut().for_each(|c| c.note_deleted_topics(&topics));
     }
     fn send_client_request(&mut self, i: usize, command: Command) -> usize {
         let call = self.new_call(None, command);

@@ -224,7 +224,7 @@ impl Simulation {
             if m.group == *group && m.makes_statements() && !m.zombie && !m.is_leaving() {
                 let owned: Vec<Partition> = m.owned.keys().cloned().collect();
                 owned.iter().for_each(|p| m.give_up(self.now, p, 0));
-                owned.iter().for_each(|p| self.checker.note_failed(&m.id, p));
+                owned.iter().for_each(|p| self.checker.note_failed(group, &m.id, p));
             }
         }
     }
@@ -242,7 +242,7 @@ impl Simulation {
             if let Some(p) = self.rng.pick(&owned).cloned() {
                 self.log_event(|w| format!("{} gives up {p}", w.processes[i].name));
                 self.processes[i].give_up(now, &p, work_ms);
-                self.checker.note_failed(&self.processes[i].id, &p);
+                self.checker.note_failed(&self.processes[i].group, &self.processes[i].id, &p);
             }
             if self.rng.pct(10) {
                 self.fail_together(&self.processes[i].group.clone());

@@ -30,9 +30,7 @@ impl Simulation {
             self.refuse_request(call);
             return Ok(());
         }
-        if self.is_late_first_join(call) {
-            return Ok(());
-        }
+        self.note_late_first_join(call);
         let clocks = self.replicas.clocks(n, self.now);
         self.record_arrival(call);
         self.note_contact(n, call);
@@ -106,15 +104,16 @@ impl Simulation {
 
     /// The known limit of `safety.md` 6: the late first join of a dead process, which declares its
     /// predecessors dead, looks like the join of a process that has just started.
-    fn is_late_first_join(&self, call: usize) -> bool {
+    fn note_late_first_join(&mut self, call: usize) {
         let c = &self.calls[call];
-        let Command::Heartbeat(h) = &c.command else { return false };
+        let Command::Heartbeat(h) = &c.command else { return };
         let sender = c.process.map(|i| &self.processes[i]);
         // A deleted group has forgotten its processes.
         let is_unknown = !self.checker.has_been_in(&c.group, h.incarnation);
-        c.copy
-            && h.predecessor_dead
-            && sender.is_some_and(|p| !p.alive() && (p.received == 0 || is_unknown))
+        if c.copy && h.predecessor_dead && is_unknown && sender.is_some_and(|p| !p.alive()) {
+            self.checker.note_late_join(&c.group, h.incarnation);
+            self.event_counts.hit("first join of a dead process");
+        }
     }
 
     /// Records the committed state that concerns a request when it arrives.
@@ -126,6 +125,14 @@ impl Simulation {
         if let (Some(i), Command::Heartbeat(h)) = (c.process, &c.command) {
             let is_member = member_at_arrival.is_some();
             self.processes[i].note_request(h, call as u64, c.copy, is_member);
+            for (p, token) in self.processes[i].working().filter(|_| is_member && !c.copy) {
+                self.checker.note_working(
+                    (c.group.clone(), p.clone()),
+                    &h.member,
+                    *token,
+                    self.now,
+                );
+            }
         }
         (c.arrived, c.member_at_arrival, c.commit_context, c.owned_at_arrival) =
             (self.now, member_at_arrival, commit_context, owned_at_arrival);

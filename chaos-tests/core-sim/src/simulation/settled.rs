@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::client::{ClientPhase, KafkaClient};
+use crate::plan::OVERLAP_WAIVED;
+use baton_checkers::state::Believer;
 use baton_coordinator::{
     consumer_protocol::ConsumerProtocolAssignment,
     decide::changed_input,
@@ -10,19 +12,30 @@ use baton_coordinator::{
 };
 
 impl Simulation {
-    pub(super) fn check_believers(&self) -> CheckResult {
-        let beliefs = self
-            .processes
-            .iter()
-            .filter(|p| !p.zombie)
-            .flat_map(|p| p.beliefs(self.now).map(|(q, t)| (&p.group, q, t, p.name.as_str())));
-        let users = self
-            .clients
-            .iter()
-            .filter(|c| !c.owned.is_empty() && self.client_checker.protects(c))
-            .flat_map(|c| c.owned.keys().map(|q| (&c.group, q, 0, c.name.as_str())));
+    pub(super) fn check_believers(&mut self) -> CheckResult {
         self.check_task_roles()?;
-        self.checker.check_believers(self.now, beliefs.chain(users))
+        let (now, client_checker) = (self.now, &self.client_checker);
+        let members = self.processes.iter().flat_map(|p| {
+            let (group, name, is_exempt) = (&p.group, p.name.as_str(), p.zombie);
+            p.beliefs(now).map(move |(partition, token)| Believer {
+                group,
+                partition,
+                token,
+                name,
+                is_exempt,
+            })
+        });
+        let clients =
+            self.clients.iter().filter(|c| c.alive() && !c.owned.is_empty()).flat_map(|c| {
+                let is_protected = client_checker.protects(c);
+                c.owned.keys().map(move |partition| {
+                    let is_exempt = !is_protected || client_checker.is_waived(c, partition);
+                    Believer { group: &c.group, partition, token: 0, name: &c.name, is_exempt }
+                })
+            });
+        self.checker.check_believers(now, members.chain(clients))?;
+        self.event_counts.0.insert(OVERLAP_WAIVED, self.checker.waived_overlaps());
+        Ok(())
     }
 
     /// Every live process is a member and uses exactly the partitions in the state, and all groups

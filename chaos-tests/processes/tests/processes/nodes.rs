@@ -3,7 +3,11 @@
 use baton_checkers::process_run;
 use baton_process_tests::*;
 use baton_testkit::{PATIENCE, eventually};
-use std::{fs, time::Duration};
+use std::{
+    fs,
+    net::TcpListener,
+    time::{Duration, Instant},
+};
 
 const SESSION: Duration = Duration::from_secs(6);
 
@@ -47,6 +51,16 @@ fn nodes_are_replaced_added_and_removed_under_load() {
     w.remove_node(3);
     w.wait_until_assigned(PATIENCE, "nodes 4, 5 and 6 are left");
     w.stop_workers();
+
+    let replaced = TcpListener::bind(&w.peers[1]).expect("node 2 is gone");
+    replaced.set_nonblocking(true).expect("a socket");
+    let mut dialed = Instant::now();
+    eventually("nobody dials the replaced node", || {
+        if replaced.accept().is_ok() {
+            dialed = Instant::now();
+        }
+        dialed.elapsed() > Duration::from_secs(3)
+    });
 
     let report = process_run::check_run(&w.worker_logs(), &w.committed_offsets());
     let sink = w.sink();
