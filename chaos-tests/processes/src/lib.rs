@@ -44,7 +44,7 @@ pub struct ProcessCluster {
     pub dir: PathBuf,
     pub hosts: Vec<Host>,
     pub http: Vec<String>,
-    peers: Vec<String>,
+    pub peers: Vec<String>,
     nodes: Vec<Option<Process>>,
     workers: BTreeMap<String, Worker>,
     sink: Arc<Mutex<Sink>>,
