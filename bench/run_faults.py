@@ -278,7 +278,9 @@ def main() -> int:
     parser.add_argument("baton", type=Path, help="the binary")
     parser.add_argument("--etcd", type=Path, help="the directory with etcd and etcdctl")
     parser.add_argument("--only", nargs="+", choices=stages, default=stages, help="stages to run")
+    parser.add_argument("--stop-scope", choices=["group", "command"], default=Lab.stop_scope)
     arguments = parser.parse_args()
+    Lab.stop_scope = arguments.stop_scope
     if os.geteuid() == 0:
         parser.error("run this as an ordinary user, because `baton run` must not need root")
     os.environ["BATON"] = str(arguments.baton.absolute())

@@ -37,6 +37,8 @@ int main(void) {
 class Lab(ExitStack):
     """A cluster in a temporary directory. Closing it kills everything that it started."""
 
+    stop_scope = "group"
+
     def __init__(self, nodes: int = 1) -> None:
         super().__init__()
         self.folder = Path(self.enter_context(TemporaryDirectory(prefix="baton-run-")))
@@ -52,7 +54,7 @@ class Lab(ExitStack):
 
     def baton_run(self, mode: str, group: str, script: str, address: str = "") -> list[str]:
         servers = address or ",".join(self.server.nodes)
-        options = [mode, group, "--servers", servers]
+        options = [mode, group, "--servers", servers, "--stop-scope", self.stop_scope]
         return [str(baton_path()), "run", *options, "--", "sh", "-c", script]
 
     def start_etcd(self, directory: Path) -> str:

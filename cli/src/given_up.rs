@@ -4,6 +4,7 @@ use crate::{
     clock::now_ms,
     output::{count, duration},
     text::{printable, suggest},
+    warm,
 };
 use baton_api_types::{GroupView, HistoryRecord};
 
@@ -20,6 +21,15 @@ pub fn recent(records: &[HistoryRecord], g: &GroupView) -> Vec<HistoryRecord> {
             && g.members.iter().any(|m| Some(&m.member_id) == r.member_id.as_ref())
     };
     records.iter().filter(is_recent).cloned().collect()
+}
+
+/// The failures of a singleton's former members: `baton run` leaves when its command fails.
+pub fn describe_departed(records: &[HistoryRecord], g: &GroupView, now_ms: u64) -> Option<String> {
+    let mut records = warm::recent(records, &["given_up"], now_ms);
+    let has_left =
+        |r: &HistoryRecord| g.members.iter().all(|m| Some(&m.member_id) != r.member_id.as_ref());
+    records.retain(|r| g.keys == Some(1) && has_left(r));
+    warm::describe_recent("Workers that failed and left", &g.group, &records, now_ms)
 }
 
 /// The newest records of each member. None if there are none.

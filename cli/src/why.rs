@@ -76,6 +76,7 @@ pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
         texts.extend(warm::standbys(&g));
         texts.extend(warm::describe_incidents(group, &incidents, now_ms()));
         texts.extend(given_up::describe(group, &given_up, now_ms()));
+        texts.extend(given_up::describe_departed(&records, &g, now_ms()));
         print(&texts.join("\n"));
     }
     Ok(exit)

@@ -12,6 +12,7 @@
 //! | `children` | reaps the supervisor's children, and kills the orphans of a dead keeper |
 //! | `keeper` | the keeper process and its messages |
 //! | `preflight` | checks the command and the kernel before the supervisor joins |
+//! | `tree` | kills a process and its descendants |
 //! | `sys` | the system calls |
 
 #[cfg(target_os = "linux")]
@@ -26,6 +27,8 @@ mod preflight;
 mod supervisor;
 #[cfg(target_os = "linux")]
 mod sys;
+#[cfg(target_os = "linux")]
+mod tree;
 
 #[cfg(target_os = "linux")]
 pub use supervisor::run;
@@ -53,6 +56,9 @@ pub struct Options {
     /// Time between SIGTERM and SIGKILL when the command must stop, at most 30 minutes
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = stop_timeout)]
     stop_timeout: Duration,
+    /// Which processes get SIGTERM when the command must stop
+    #[arg(long, value_name = "SCOPE", value_enum, default_value = "group")]
+    stop_scope: StopScope,
     /// Maximum number of keys that this worker owns
     #[arg(
         long,
@@ -62,7 +68,7 @@ pub struct Options {
         value_parser = clap::value_parser!(u32).range(1..=baton_api_types::KEYS_MAX as i64)
     )]
     max_keys: u32,
-    /// Zone of this worker, for the rack-aware assignor
+    /// Zone of this worker, for draining a zone and for plans
     #[arg(long, value_name = "NAME")]
     rack: Option<String>,
     /// Run even if the kernel lacks a facility that Baton needs; the command may then keep running
@@ -84,6 +90,15 @@ pub struct Options {
     /// The program and its arguments, executed without a shell
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum, serde::Serialize, serde::Deserialize)]
+enum StopScope {
+    /// The command's whole process group at once
+    Group,
+    /// The command alone, then each process whose parent has exited; for a program that stops its
+    /// own children
+    Command,
 }
 
 /// Requires a unit, because a bare number could mean seconds or milliseconds.

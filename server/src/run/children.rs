@@ -3,7 +3,10 @@
 //! Only the main thread starts, signals and reaps them. So it never mistakes a new keeper for an
 //! orphan, and never signals a process id that may have been reused.
 
-use super::sys::{self, Pid, Signal};
+use super::{
+    sys::{self, Pid, Signal},
+    tree,
+};
 use std::{
     collections::{HashMap, HashSet},
     io,
@@ -61,6 +64,11 @@ impl Children {
         }
     }
 
+    /// Sends a signal to every keeper, which passes it on to its command.
+    pub fn forward(&self, signal: Signal) {
+        self.running.keys().for_each(|keeper| sys::signal(*keeper, signal));
+    }
+
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
@@ -88,7 +96,7 @@ impl Children {
     fn kill_orphans(&self) -> io::Result<usize> {
         let mut orphans = sys::list_children()?;
         orphans.retain(|pid| !self.running.contains_key(pid) && !self.inherited.contains(pid));
-        orphans.iter().for_each(|pid| sys::signal(*pid, Signal::KILL));
+        orphans.iter().for_each(|pid| tree::kill(*pid));
         Ok(orphans.len())
     }
 }

@@ -11,15 +11,15 @@ use baton_client::{
     clock::{self, Nanos},
 };
 use std::{
-    ffi::OsString,
+    ffi::{OsStr, OsString},
     io::{self, BufReader, Write},
     net::Shutdown,
     os::{
         fd::OwnedFd,
-        unix::{net::UnixStream, process::CommandExt},
+        unix::{ffi::OsStrExt, net::UnixStream, process::CommandExt},
     },
     process::Command,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::Duration,
 };
 use tokio::{select, sync::watch, task::yield_now, time::sleep};
@@ -28,6 +28,8 @@ use tokio::{select, sync::watch, task::yield_now, time::sleep};
 const RENEWAL_POLL: Duration = Duration::from_millis(20);
 /// The pause when no change is expected.
 const IDLE_POLL: Duration = Duration::from_secs(3);
+/// The exit code if Ctrl-C has cut work short.
+pub const INTERRUPTED: u8 = 130;
 
 /// Every change wakes all handlers.
 #[derive(Clone, Copy, Default)]
@@ -51,6 +53,8 @@ pub struct Handler {
     pub children: Mutex<Children>,
     /// Held while a keeper starts.
     pub starting: tokio::sync::Mutex<()>,
+    /// Why a singleton's command has failed, to be reported before the supervisor leaves.
+    pub failure: OnceLock<(Guard, String)>,
 }
 
 impl Handler {
@@ -63,6 +67,17 @@ impl Handler {
         self.state.send_modify(|state| state.exit = state.exit.or(Some(code)));
     }
 
+    /// A command that exits with 0 after the first Ctrl-C was not cut short.
+    fn note_success(&self) {
+        self.state.send_if_modified(|state| {
+            let is_interrupted = state.exit == Some(INTERRUPTED) && !state.is_killing;
+            if is_interrupted {
+                state.exit = Some(0);
+            }
+            is_interrupted
+        });
+    }
+
     pub async fn work(self: Arc<Self>, guard: Guard) -> Result<(), ListenerError> {
         let mut grant =
             Grant { guard, state: self.state.subscribe(), deadlines: Deadlines::default() };
@@ -73,13 +88,17 @@ impl Handler {
                 continue;
             }
             let outcome = self.run_keeper(&mut grant).await;
-            match outcome.map_err(|e| format!("cannot start the command: {e}"))? {
-                Outcome::Stopped | Outcome::Killed if grant.is_wanted() => tracing::warn!(
+            let outcome = outcome.map_err(|e| format!("cannot start the command: {e}"))?;
+            if outcome.is_success() {
+                self.note_success();
+            }
+            match outcome {
+                Outcome::Stopped { .. } if grant.is_wanted() => tracing::warn!(
                     "stopped the command for {}, because the lease was about to expire",
                     grant.guard
                 ),
-                Outcome::Stopped => {}
-                Outcome::Killed => tracing::warn!(
+                Outcome::Stopped { is_overdue: false, .. } => {}
+                Outcome::Stopped { is_overdue: true, .. } => tracing::warn!(
                     "killed the command for {}, because it did not exit in time after SIGTERM",
                     grant.guard
                 ),
@@ -87,6 +106,9 @@ impl Handler {
                     match code {
                         0 => tracing::info!("{reason}"),
                         _ => tracing::warn!("{reason}"),
+                    }
+                    if code != 0 && grant.is_wanted() {
+                        let _ = self.failure.set((grant.guard.clone(), reason));
                     }
                     self.stop(code);
                 }
@@ -106,7 +128,7 @@ impl Handler {
         let turn = self.starting.lock().await;
         yield_now().await;
         let Some(mut sent) = grant.read_deadlines().filter(|d| d.terminate > 0) else {
-            return Ok(Outcome::Stopped);
+            return Ok(Outcome::NOT_STARTED);
         };
         let (mut socket, input) = UnixStream::pair()?;
         socket.set_nonblocking(true)?;
@@ -136,7 +158,7 @@ impl Handler {
     fn keeper_command(&self, guard: &Guard, input: UnixStream) -> Command {
         let mut command = Command::new(keeper::PROGRAM);
         command
-            .arg0("baton")
+            .arg0(OsStr::from_bytes(keeper::NAME.to_bytes()))
             .arg(keeper::FLAG)
             .args(&self.arguments)
             .envs(self.variables.iter().cloned())

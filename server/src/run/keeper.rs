@@ -5,13 +5,17 @@
 //! thread and never logs, so a full standard error cannot block it.
 
 use super::{
+    StopScope,
     preflight::{Facilities, NOT_EXECUTABLE, NOT_FOUND},
     sys::{self, HugePages, KillTimer, Pid, Signal, SignalQueue, Tripwire},
+    tree,
 };
 use baton_client::clock::{self, MS, Nanos};
 use serde::{Deserialize, Serialize};
 use std::{
+    collections::HashSet,
     env::{self, ArgsOs},
+    ffi::CStr,
     io::{self, ErrorKind, Read},
     os::{
         fd::{AsFd, AsRawFd},
@@ -23,14 +27,21 @@ use std::{
 /// This binary, even after a package upgrade has replaced its file.
 pub(super) const PROGRAM: &str = "/proc/self/exe";
 pub(super) const FLAG: &str = "--keeper";
+/// Without "baton", so that `pkill -9 baton` leaves the keeper alive to clean up.
+pub(super) const NAME: &CStr = c"lease-keeper";
+/// The signals that are passed on to the command.
+pub(super) const FORWARDED: [Signal; 2] = [Signal::USR1, Signal::USR2];
+/// How long descendants, such as a log filter, may outlive a command that exits by itself.
+const FLUSH_TIMEOUT: Nanos = 1_000 * MS;
 /// SIGKILL comes this long before the lease expires.
 const KILL_MARGIN: Nanos = 250 * MS;
-/// How often to look for new orphans while killing. Adoption causes no signal.
+/// How often to look for new orphans during a stop. Adoption causes no signal.
 pub(super) const SWEEP_INTERVAL: Nanos = 50 * MS;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Settings {
     pub stop_timeout: Nanos,
+    pub stop_scope: StopScope,
     pub facilities: Facilities,
     pub huge_pages: HugePages,
 }
@@ -66,9 +77,12 @@ impl Deadlines {
 #[derive(Serialize, Deserialize)]
 pub(super) enum Outcome {
     /// The keeper stopped the command, or had no time left to start it.
-    Stopped,
-    /// As `Stopped`, but processes were still running when their time after SIGTERM ended.
-    Killed,
+    Stopped {
+        /// The command exited with 0.
+        has_succeeded: bool,
+        /// Processes were still running when their time after SIGTERM ended.
+        is_overdue: bool,
+    },
     /// The command exited by itself or could not be executed. The code is what a shell reports.
     Exited { code: u8, reason: String },
     /// The keeper itself failed.
@@ -76,6 +90,15 @@ pub(super) enum Outcome {
 }
 
 impl Outcome {
+    pub const NOT_STARTED: Outcome = Outcome::Stopped { has_succeeded: false, is_overdue: false };
+
+    pub fn is_success(&self) -> bool {
+        matches!(
+            self,
+            Outcome::Stopped { has_succeeded: true, .. } | Outcome::Exited { code: 0, .. }
+        )
+    }
+
     fn of_exit(status: ExitStatus) -> Outcome {
         let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)) as u8;
         let signal = status.signal().map(|n| format!(" (signal {n})")).unwrap_or_default();
@@ -99,33 +122,70 @@ pub fn run_if_requested() -> Option<ExitCode> {
 }
 
 fn run(socket: &UnixStream, settings: Settings, mut args: ArgsOs) -> io::Result<Outcome> {
-    let Settings { stop_timeout, facilities, huge_pages } = settings;
-    sys::name_keeper();
+    let Settings { stop_timeout, stop_scope, facilities, huge_pages } = settings;
+    sys::set_name(NAME);
     socket.set_nonblocking(true)?;
     if facilities.subreaper {
         sys::become_subreaper()?;
     }
     let mut keeper = Keeper {
         socket,
-        signals: SignalQueue::new(&[])?,
+        signals: SignalQueue::new(&FORWARDED)?,
         timer: facilities.timer.then(KillTimer::new).transpose()?,
         tripwire: facilities.tripwire.then(Tripwire::new).transpose()?,
         deadlines: Deadlines::default(),
     };
     if !keeper.receive() || clock::now() >= keeper.deadlines.terminate {
-        return Ok(Outcome::Stopped);
+        return Ok(Outcome::NOT_STARTED);
     }
     let mut command = Command::new(args.next().ok_or(ErrorKind::InvalidInput)?);
     command.args(args).stdin(Stdio::null());
     match sys::spawn_command(command, keeper.tripwire.clone(), huge_pages) {
         Ok(pid) => {
-            let outcome = keeper.watch(pid, stop_timeout);
+            let outcome = keeper.watch(Processes::new(pid), stop_timeout, stop_scope);
             keeper.kill_all(pid);
             Ok(outcome)
         }
         Err(e) => {
             let code = if e.kind() == ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE };
             Ok(Outcome::Exited { code, reason: format!("the command cannot be executed: {e}") })
+        }
+    }
+}
+
+/// The keeper's children: the command and the adopted orphans.
+struct Processes {
+    command: Pid,
+    /// Set when the command is reaped. Its id can then be reused.
+    status: Option<ExitStatus>,
+    /// The unreaped children that have got their own SIGTERM.
+    terminated: HashSet<Pid>,
+}
+
+impl Processes {
+    fn new(command: Pid) -> Processes {
+        Processes { command, status: None, terminated: HashSet::new() }
+    }
+
+    fn running_command(&self) -> Option<Pid> {
+        self.status.is_none().then_some(self.command)
+    }
+
+    /// Returns whether any children are left.
+    fn reap(&mut self) -> bool {
+        sys::reap(|pid, status| {
+            self.terminated.remove(&pid);
+            self.status = self.status.or((pid == self.command).then_some(status));
+        })
+    }
+
+    /// Signals no child twice, because many programs abort on a second SIGTERM.
+    fn terminate_each(&mut self) {
+        let children = sys::list_children().unwrap_or_default();
+        for child in self.running_command().into_iter().chain(children) {
+            if self.terminated.insert(child) {
+                sys::signal(child, Signal::TERM);
+            }
         }
     }
 }
@@ -154,35 +214,54 @@ impl Keeper<'_> {
     }
 
     /// Returns when whatever is left must be killed.
-    fn watch(&mut self, command: Pid, stop_timeout: Nanos) -> Outcome {
-        // Set by SIGTERM. A later renewal does not cancel the stop.
+    fn watch(
+        &mut self,
+        mut processes: Processes,
+        stop_timeout: Nanos,
+        scope: StopScope,
+    ) -> Outcome {
+        // Set by SIGTERM or by the command's own exit. A later renewal does not cancel the stop.
         let mut stop_by = None;
-        while self.receive() {
-            let mut exit = None;
-            let has_children = sys::reap(|pid, s| exit = exit.or((pid == command).then_some(s)));
-            // A shell dies of SIGTERM at once, but its children still get their time.
-            if let (Some(status), None) = (exit, stop_by) {
-                return Outcome::of_exit(status);
-            }
+        let (mut is_terminating, mut is_overdue) = (false, false);
+        // A shell dies of SIGTERM at once, but its children still get their time.
+        while self.receive() && processes.reap() {
             let now = clock::now();
-            if stop_by.is_none() && now >= self.deadlines.terminate {
-                sys::signal_group(command, Signal::TERM);
-                stop_by = Some(now.saturating_add(stop_timeout));
+            if stop_by.is_none() && processes.status.is_some() {
+                stop_by = Some(now.saturating_add(FLUSH_TIMEOUT.min(stop_timeout)));
+            } else if stop_by.is_none() && now >= self.deadlines.terminate {
+                (stop_by, is_terminating) = (Some(now.saturating_add(stop_timeout)), true);
+                if scope == StopScope::Group {
+                    sys::signal_group(processes.command, Signal::TERM);
+                }
             }
             let kill_at = self.deadlines.lease.saturating_sub(KILL_MARGIN);
             let next = stop_by.unwrap_or(self.deadlines.terminate).min(kill_at);
-            if !has_children {
-                break;
-            } else if now >= next {
-                return Outcome::Killed;
+            let mut pause = next.saturating_sub(now);
+            if is_terminating && scope == StopScope::Command {
+                processes.terminate_each();
+                pause = pause.min(SWEEP_INTERVAL);
             }
-            self.signals.wait(Some(self.socket.as_raw_fd()), next - now);
+            if pause == 0 {
+                is_overdue = true;
+                break;
+            }
+            for signal in self.signals.wait(Some(self.socket.as_raw_fd()), pause) {
+                if let Some(command) = processes.running_command()
+                    && FORWARDED.contains(&signal)
+                {
+                    sys::signal(command, signal);
+                }
+            }
         }
-        Outcome::Stopped
+        match processes.status {
+            Some(status) if !is_terminating => Outcome::of_exit(status),
+            status => {
+                Outcome::Stopped { has_succeeded: status.is_some_and(|s| s.success()), is_overdue }
+            }
+        }
     }
 
-    /// Kills the process group, and then its own children until it has none. Each death makes the
-    /// next generation its children.
+    /// Kills the process group, and then all descendants until none is left.
     fn kill_all(self, command: Pid) {
         match self.tripwire {
             // Unlike an id, the tripwire refers to the right group after the command is reaped.
@@ -192,9 +271,7 @@ impl Keeper<'_> {
         // From here on, the timer could only interrupt the sweep.
         drop(self.timer);
         while sys::reap(|_, _| {}) {
-            for child in sys::list_children().unwrap_or_default() {
-                sys::signal(child, Signal::KILL);
-            }
+            sys::list_children().unwrap_or_default().into_iter().for_each(tree::kill);
             self.signals.wait(None, SWEEP_INTERVAL);
         }
     }

@@ -4,8 +4,8 @@
 use super::{
     Inherited, Options,
     children::Children,
-    handler::{Handler, State},
-    keeper::{self, SWEEP_INTERVAL, Settings},
+    handler::{Handler, INTERRUPTED, State},
+    keeper::{self, FORWARDED, SWEEP_INTERVAL, Settings},
     preflight::{self, Facilities},
     sys::{self, Signal, SignalQueue},
 };
@@ -13,20 +13,10 @@ use crate::{log, serve::LogFormat};
 use anyhow::{Context, Result, bail, ensure};
 use baton_cli::{Failure, servers};
 use baton_client::{
-    Event, LONG_POLL, Member, StopReason,
+    Event, LONG_POLL, Member, StopReason, clock,
     http::{HttpClient, Method, escape},
 };
-use std::{
-    env,
-    ffi::OsString,
-    io,
-    process::ExitCode,
-    sync::{
-        Arc,
-        atomic::{AtomicU32, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use std::{env, ffi::OsString, io, process::ExitCode, sync::Arc, time::Duration};
 use tokio::{
     io::Interest,
     select,
@@ -38,8 +28,8 @@ use tokio::{
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an exit waits for the cluster, and for processes, once everything has got SIGKILL.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The exit code after a second Ctrl-C.
-const INTERRUPTED: u8 = 130;
+/// A worker that has had no key for this long says that it is waiting.
+const STANDBY_DELAY: Duration = Duration::from_secs(1);
 
 pub fn run(options: Options, inherited: Inherited) -> Result<ExitCode> {
     servers::check(&options.servers, options.security.ca.is_some()).map_err(Failure::usage)?;
@@ -51,7 +41,8 @@ pub fn run(options: Options, inherited: Inherited) -> Result<ExitCode> {
         return Ok(code.into());
     }
     ensure!(sys::is_executable(keeper::PROGRAM.as_ref()), "`baton run` needs /proc; mount it");
-    let mut signals = vec![Signal::INT, Signal::TERM];
+    let mut signals = vec![Signal::INT, Signal::TERM, Signal::QUIT];
+    signals.extend(FORWARDED);
     // `nohup` ignores SIGHUP, so that the process survives its terminal.
     signals.extend((!sys::is_ignored(Signal::HUP)).then_some(Signal::HUP));
     let signals = SignalQueue::new(&signals).context("cannot listen for signals")?;
@@ -62,8 +53,12 @@ pub fn run(options: Options, inherited: Inherited) -> Result<ExitCode> {
         Some(missing) => bail!("{missing}. To run the command anyway, add --best-effort"),
         None => {}
     }
-    let stop_timeout = options.stop_timeout.as_nanos() as u64;
-    let settings = Settings { stop_timeout, facilities, huge_pages: inherited.huge_pages };
+    let settings = Settings {
+        stop_timeout: options.stop_timeout.as_nanos() as u64,
+        stop_scope: options.stop_scope,
+        facilities,
+        huge_pages: inherited.huge_pages,
+    };
     let handler = Arc::new(Handler {
         group: options.singleton.clone().or(options.keys.clone()).unwrap_or_default(),
         is_singleton: options.singleton.is_some(),
@@ -72,6 +67,7 @@ pub fn run(options: Options, inherited: Inherited) -> Result<ExitCode> {
         state: watch::Sender::default(),
         children: Children::new(facilities.subreaper)?.into(),
         starting: Default::default(),
+        failure: Default::default(),
     });
     // `Children` relies on a single thread. The library renews the lease on its own thread.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -94,6 +90,10 @@ async fn supervise(options: &Options, handler: &Arc<Handler>) -> Result<ExitCode
         reason = member.ended() => Some(reason),
     };
     if failure.is_none() {
+        if let Some((guard, reason)) = handler.failure.get() {
+            // The reason reaches the cluster, at the latest, with the heartbeat before the leave.
+            member.give_up(guard, reason).await;
+        }
         let interrupted = async {
             drop(state.wait_for(|state| state.is_killing).await);
             sleep(EXIT_TIMEOUT).await;
@@ -127,11 +127,12 @@ async fn join(options: &Options, handler: &Arc<Handler>) -> Result<Member, Failu
     let credentials = security.credentials()?;
     let http = HttpClient::new(servers.clone(), &credentials)?;
     let max_keys = (!handler.is_singleton).then_some(options.max_keys);
+    let (owned, count) = watch::channel(0);
     let mut builder = Member::builder(servers, &handler.group)
         .credentials(credentials)
         .long_poll(LONG_POLL)
         .rebalance_timeout(options.stop_timeout + RELEASE_TIMEOUT)
-        .on_event(follow_events(handler.state.clone(), max_keys));
+        .on_event(follow_events(handler.state.clone(), owned, max_keys));
     builder = match max_keys {
         Some(limit) => builder.keys().max_partitions(limit),
         None => builder.singleton(),
@@ -146,17 +147,22 @@ async fn join(options: &Options, handler: &Arc<Handler>) -> Result<Member, Failu
         builder = builder.rack(rack);
     }
     tokio::spawn(warn_of_quick_takeover(http, handler.clone()));
+    tokio::spawn(announce_waiting(count, handler.clone()));
     let handler = handler.clone();
     builder.work(move |guard| handler.clone().work(guard)).spawn().await.map_err(Failure::of_worker)
 }
 
-/// Wakes the handlers when the lease is renewed or a key is lost.
-fn follow_events(state: watch::Sender<State>, max_keys: Option<u32>) -> impl Fn(&Event) {
-    let owned = AtomicU32::new(0);
+/// Wakes the handlers when the lease is renewed or a key is lost, and counts the owned keys.
+fn follow_events(
+    state: watch::Sender<State>,
+    owned: watch::Sender<u32>,
+    max_keys: Option<u32>,
+) -> impl Fn(&Event) {
     move |event| match event {
         Event::Lease { deadline, .. } => state.send_modify(|state| state.lease = *deadline),
         Event::Granted { .. } => {
-            let count = owned.fetch_add(1, Relaxed) + 1;
+            owned.send_modify(|count| *count += 1);
+            let count = *owned.borrow();
             if Some(count) == max_keys {
                 tracing::warn!(
                     "this worker has reached --max-keys {count}; if keys are left without an \
@@ -165,10 +171,31 @@ fn follow_events(state: watch::Sender<State>, max_keys: Option<u32>) -> impl Fn(
             }
         }
         Event::Stopped { reason, .. } => {
-            owned.fetch_sub(1, Relaxed);
+            owned.send_modify(|count| *count = count.saturating_sub(1));
             state.send_if_modified(|_| *reason != StopReason::Revoked);
         }
         _ => {}
+    }
+}
+
+/// Logs a line whenever the worker becomes a member with nothing to run.
+async fn announce_waiting(mut owned: watch::Receiver<u32>, handler: Arc<Handler>) -> Option<()> {
+    let (group, mut state) = (&handler.group, handler.state.subscribe());
+    loop {
+        owned.wait_for(|count| *count == 0).await.ok()?;
+        state.wait_for(|state| state.lease > clock::now()).await.ok()?;
+        if timeout(STANDBY_DELAY, owned.changed()).await.is_ok() {
+            continue;
+        } else if state.borrow().exit.is_some() {
+            return None;
+        }
+        match handler.is_singleton {
+            true => tracing::info!(
+                "waiting as a standby: the command starts when this worker gets {group}"
+            ),
+            false => tracing::info!("waiting for keys: this worker owns no key of {group}"),
+        }
+        owned.changed().await.ok()?;
     }
 }
 
@@ -186,7 +213,7 @@ async fn warn_of_quick_takeover(http: HttpClient, handler: Arc<Handler>) -> Opti
     })
 }
 
-/// Reaps children and passes stop signals on to the handlers. Returns only after an error.
+/// Reaps children and passes signals on. Returns only after an error.
 async fn handle_signals(signals: SignalQueue, handler: &Handler) -> io::Result<()> {
     let signals = signals.register()?;
     loop {
@@ -196,9 +223,15 @@ async fn handle_signals(signals: SignalQueue, handler: &Handler) -> io::Result<(
             () = sleep(Duration::from_nanos(SWEEP_INTERVAL)), if is_sweeping => continue,
         };
         let is_stopping = handler.state.borrow().exit.is_some();
-        if signal != Signal::CHILD && !is_stopping {
+        if FORWARDED.contains(&signal) {
+            handler.children().forward(signal);
+        } else if signal != Signal::CHILD && !is_stopping {
             tracing::info!("stopping the commands; Ctrl-C kills them immediately");
-            handler.stop(0);
+            handler.stop(if signal == Signal::INT && handler.is_singleton {
+                INTERRUPTED
+            } else {
+                0
+            });
         } else if signal == Signal::INT {
             // Not a second SIGTERM or SIGHUP: `timeout` and terminals send those twice.
             handler.state.send_modify(|s| (s.exit, s.is_killing) = (Some(INTERRUPTED), true));

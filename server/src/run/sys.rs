@@ -9,7 +9,7 @@ use rustix::{
 };
 use serde::{Deserialize, Serialize};
 use std::{
-    ffi::{c_int, c_ulong},
+    ffi::{CStr, c_int, c_ulong},
     fs::{self, File},
     io::{self, Read},
     mem::zeroed,
@@ -53,7 +53,11 @@ pub fn list_children() -> io::Result<Vec<Pid>> {
     if fs::read_link("/proc/self")? != Path::new(&std::process::id().to_string()) {
         return Err(io::Error::other("/proc belongs to another PID namespace"));
     }
-    let list = fs::read_to_string("/proc/thread-self/children")?;
+    read_pids("/proc/thread-self/children".as_ref())
+}
+
+pub fn read_pids(file: &Path) -> io::Result<Vec<Pid>> {
+    let list = fs::read_to_string(file)?;
     Ok(list.split_whitespace().filter_map(|id| Pid::from_raw(id.parse().ok()?)).collect())
 }
 
@@ -102,8 +106,8 @@ pub fn spawn_keeper(mut command: Command) -> io::Result<Pid> {
 }
 
 /// Sets the name that `top` shows, which would be `exe`.
-pub fn name_keeper() {
-    let _ = rustix::thread::set_name(c"baton-keeper");
+pub fn set_name(name: &CStr) {
+    let _ = rustix::thread::set_name(name);
 }
 
 /// Starts the user's command in a new session. The standard library restores SIGPIPE.
@@ -272,15 +276,15 @@ impl SignalQueue {
         Ok(Signal::from_named_raw(number).ok_or(io::ErrorKind::InvalidData)?)
     }
 
-    /// Waits at most `limit` for a signal or for `input`, and empties the queue.
-    pub fn wait(&self, input: Option<c_int>, limit: Nanos) {
+    /// Waits at most `limit` for a signal or for `input`. Returns the queued signals.
+    pub fn wait(&self, input: Option<c_int>, limit: Nanos) -> Vec<Signal> {
         let watch = |fd| libc::pollfd { fd, events: libc::POLLIN, revents: 0 };
         let mut watched = [self.as_raw_fd(), input.unwrap_or(-1)].map(watch);
         // The kernel may oversleep by 0.1 %, so a long wait is split.
         let ms = limit.div_ceil(MS).min(10_000) as c_int;
         // SAFETY: the array has two entries. After an error, the caller only wakes up early.
         unsafe { libc::poll(watched.as_mut_ptr(), 2, ms) };
-        while self.pop().is_ok() {}
+        std::iter::from_fn(|| self.pop().ok()).collect()
     }
 }
 

@@ -2,9 +2,10 @@
 
 mod faults;
 mod kernel;
+mod signals;
 
 use super::*;
-use libc::{SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGSTOP, SIGTERM};
+use libc::{SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGSTOP, SIGTERM, SIGUSR1, SIGUSR2};
 use std::{
     ffi::OsStr,
     os::unix::{ffi::OsStrExt, fs::PermissionsExt},
@@ -82,7 +83,39 @@ fn a_singleton_exits_with_the_status_of_its_command_and_leaves_nothing_behind() 
         assert!(!is_alive(started(&mut worker, "job")));
         let group = Client::plain(&cluster.http).call(Method::GET, "/v1/groups/job").unwrap();
         assert_eq!(group.parse::<Value>().unwrap()["members"], json!([]));
+        let why = cluster.baton("group why job");
+        assert_eq!(why.contains(&format!("exited with status {code}")), code != 0, "{why}");
     }
+}
+
+#[test]
+fn a_standby_says_that_it_waits_and_the_failure_of_its_predecessor_is_reported() {
+    let cluster = Cluster::start();
+    let mut owner = cluster.worker("a", "--singleton job", SLEEPER);
+    let pid = started(&mut owner, "job");
+    let [mut standby, mut interrupted] = ["b", "c"].map(|name| {
+        let mut worker = cluster.worker(name, "--singleton job", SLEEPER);
+        worker.wait_for_line("waiting as a standby", PATIENCE);
+        worker.signal(SIGUSR1);
+        worker
+    });
+    interrupted.signal(SIGINT);
+    assert_eq!(interrupted.wait().code(), Some(130));
+    send(&[pid], SIGKILL);
+    eventually("a failing key", || cluster.baton("keys list job").contains("with status 137"));
+    started(&mut standby, "job");
+}
+
+#[test]
+fn a_descendant_can_flush_after_the_command_has_exited() {
+    let cluster = Cluster::start();
+    let script = "(while kill -0 $$; do sleep 0.05; done; echo flushed) & exit 3";
+    // A busy machine can use up the time of one attempt.
+    eventually("the last line", || {
+        let output = output(cluster.command("run --singleton job -- sh -c").arg(script));
+        assert_eq!(output.status.code(), Some(3));
+        output.stdout == b"flushed\n"
+    });
 }
 
 #[test]
@@ -175,8 +208,13 @@ fn children_of_a_shell_get_the_stop_timeout_unless_ctrl_c_is_repeated() {
     // `seq` runs first, because SIGTERM would kill it and leave the loop empty.
     let script = r#"sh -c 'all=$(seq 200); trap "echo stopping $$" TERM; echo started job $$
                            for i in $all; do sleep 1 & wait; done'; true"#;
-    for (signal, seconds, code) in [(SIGTERM, 1, 0), (SIGHUP, 1, 0), (SIGINT, 600, 130)] {
-        let options = format!("--singleton job --stop-timeout {seconds}s");
+    for (signal, scope, seconds, code) in [
+        (SIGTERM, "group", 1, 0),
+        (SIGHUP, "group", 1, 0),
+        (SIGQUIT, "command", 2, 0),
+        (SIGINT, "group", 600, 130),
+    ] {
+        let options = format!("--singleton job --stop-scope {scope} --stop-timeout {seconds}s");
         // The tests may run under `nohup`.
         let line = format!(r#"exec env --default-signal "$0" run {options} -- sh -c "$1""#);
         let log = cluster.dir.0.join(signal.to_string());

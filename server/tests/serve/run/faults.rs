@@ -19,14 +19,14 @@ fn locking_script() -> String {
 /// The last two leave the command's process group.
 const SHAPES: [&str; 5] = ["program", "script", "stubborn", "setsid", "timeout"];
 
-fn hand_over(cluster: &Cluster, to_supervisor: i32, to_keepers: Option<i32>) {
-    let group = format!("g{to_supervisor}-{}", to_keepers.unwrap_or(0));
+fn hand_over(cluster: &Cluster, scope: &str, to_supervisor: i32, to_keepers: Option<i32>) {
+    let group = format!("{scope}{to_supervisor}-{}", to_keepers.unwrap_or(0));
     let have_both_failed = to_supervisor != SIGTERM && to_keepers.is_some();
     let shapes = if have_both_failed { &SHAPES[..3] } else { &SHAPES };
     cluster.baton(&format!("group config {group} --set consumer.session.timeout.ms=8s"));
     cluster.baton(&format!("keys add {group} {}", shapes.join(" ")));
     let start = |name: &str| {
-        let options = format!("--keys {group} --stop-timeout 500ms");
+        let options = format!("--keys {group} --stop-scope {scope} --stop-timeout 500ms");
         let mut worker = cluster.worker(&format!("{group}-{name}"), &options, &locking_script());
         shapes.iter().for_each(|key| _ = started(&mut worker, key));
         worker
@@ -49,10 +49,36 @@ fn no_signal_to_the_supervisor_or_the_keepers_causes_an_overlap() {
     std::thread::scope(|scope| {
         for to_supervisor in [SIGTERM, SIGKILL, SIGSTOP] {
             for to_keepers in [None, Some(SIGKILL), Some(SIGSTOP)] {
-                scope.spawn(move || hand_over(cluster, to_supervisor, to_keepers));
+                for stop_scope in ["group", "command"] {
+                    scope.spawn(move || hand_over(cluster, stop_scope, to_supervisor, to_keepers));
+                }
             }
         }
     });
+}
+
+/// A traced process stops before it exits. Like one that is stuck in I/O, it keeps its children.
+#[test]
+fn a_parent_that_outlives_sigkill_does_not_shield_its_children() {
+    let cluster = Cluster::start();
+    for victim in ["supervisor", "keeper"] {
+        let script = format!("echo started parent $$; setsid timeout 200 {SLEEPER}; true");
+        let mut worker = cluster.worker(victim, &format!("--singleton {victim}"), &script);
+        let [parent, child] = ["parent", victim].map(|name| started(&mut worker, name));
+        let options = libc::PTRACE_O_TRACEEXIT as usize;
+        // SAFETY: this request accesses no memory. The tracing ends with this thread.
+        if unsafe { libc::ptrace(libc::PTRACE_SEIZE, parent, 0_usize, options) } != 0 {
+            return baton_testkit::skip("a stuck parent is not tested: it needs ptrace").unwrap();
+        }
+        let keeper = children(worker.id())[0];
+        for file in ["comm", "cmdline"] {
+            let name = fs::read_to_string(format!("/proc/{keeper}/{file}")).unwrap();
+            assert!(!name.contains("baton"), "`pkill baton` would match {name}");
+        }
+        send(&[if victim == "keeper" { keeper } else { worker.id() }], SIGKILL);
+        eventually("the child dies", || !is_alive(child));
+        assert!(is_alive(parent));
+    }
 }
 
 #[test]
