@@ -26,7 +26,7 @@ mod service;
 mod share;
 mod streams;
 #[cfg(all(test, not(madsim)))]
-mod tests;
+pub(crate) mod tests;
 mod topic_names;
 mod unused;
 

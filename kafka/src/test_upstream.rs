@@ -208,6 +208,7 @@ impl FakeUpstream {
                 encode(group.delete_offsets(Message::decode(body, version)?), version)
             }
             api::LIST_GROUPS => encode(ListGroupsResponse::default(), version),
+            api::END_TXN => encode(EndTxnResponse::default(), version),
             api::DESCRIBE_GROUPS => {
                 let asked = DescribeGroupsRequest::decode(body, version)?.groups;
                 encode(group.describe(asked.first().map_or("", |name| name)), version)

@@ -7,6 +7,7 @@ mod configs;
 mod names;
 mod rights;
 mod streams;
+mod tokens;
 mod upstream_security;
 mod versions;
 
@@ -130,6 +131,15 @@ async fn setup(credentials: Option<Credentials>) -> Setup {
 /// A gateway whose node has the id 1 and listens on `address`. The broker has the certificate of
 /// `tls`.
 async fn setup_with(
+    upstream: UpstreamConfig,
+    tls: Option<NodeTls>,
+    authenticator: Option<Arc<Authenticator>>,
+) -> Setup {
+    setup_for(Arc::new(FakeGroups), upstream, tls, authenticator).await
+}
+
+async fn setup_for(
+    groups: Arc<dyn GroupService>,
     mut upstream: UpstreamConfig,
     tls: Option<NodeTls>,
     authenticator: Option<Arc<Authenticator>>,
@@ -151,7 +161,7 @@ async fn setup_with(
         tls: None,
         authenticator,
     };
-    let gateway = Gateway::new(config, Arc::new(FakeGroups));
+    let gateway = Gateway::new(config, groups);
     gateway.set_live_nodes(&gateway.config.nodes);
     let mut watcher = Watcher::new(gateway.clone());
     assert!(watcher.ask().await.is_some());

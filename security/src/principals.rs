@@ -106,7 +106,7 @@ pub struct Principal {
     pub name: String,
     pub role: Role,
     pub groups: Groups,
-    /// `groups` limits the role `read` or `admin`. Lines that earlier versions wrote do not.
+    /// `groups` limits every request. Otherwise it limits only what a member may change.
     is_limited: bool,
 }
 
@@ -121,6 +121,18 @@ impl Principal {
         }
         let is_limited = role != Role::Member && groups != Groups::All;
         Ok(Principal { name: name.into(), role, groups, is_limited })
+    }
+
+    /// Limits a member to its groups for reading too. None if it has all groups.
+    pub fn limit_reads(self) -> Option<Principal> {
+        (self.groups != Groups::All).then_some(Principal { is_limited: true, ..self })
+    }
+
+    /// The second meaning of a member's line with [`ONLY`]. Up to Baton 0.4, that text is part of
+    /// the first prefix, and it stays so for those tokens. The token's hash selects the meaning.
+    fn as_limited_member(&self) -> Option<Principal> {
+        let groups = self.groups.to_string().strip_prefix(ONLY)?.parse().ok()?;
+        Principal { groups, ..self.clone() }.limit_reads().filter(|p| p.role == Role::Member)
     }
 
     /// The groups that the principal may read.
@@ -308,8 +320,8 @@ fn half_hash(bytes: &[u8]) -> u64 {
     u64::from_be_bytes(*hash.first_chunk().expect("a hash has 32 bytes"))
 }
 
-/// Baton 0.3 ignores the limit of a token, so it must not recognize the token either. It hashes
-/// only text, which cannot start with the byte 0xff.
+/// A version that ignores a token's limit must not recognize the token either: Baton 0.3, and 0.4
+/// for a member. It hashes only text, which cannot start with the byte 0xff.
 fn token_hash(token: &str, is_limited: bool) -> [u8; 32] {
     let marker: &[u8] = if is_limited { &[0xff] } else { &[] };
     Sha256::new_with_prefix(marker).chain_update(token).finalize().into()
@@ -355,9 +367,18 @@ fn ignored_prefixes(principals: &Principals) -> impl Iterator<Item = String> {
 }
 
 fn parse(text: &str) -> Result<Principals, String> {
-    content_lines(text)
-        .map(|(number, line)| parse_line(line).map_err(|e| format!("line {number}: {e}")))
-        .collect()
+    let mut principals = Vec::new();
+    for (number, line) in content_lines(text) {
+        let (principal, credential) =
+            parse_line(line).map_err(|e| format!("line {number}: {e}"))?;
+        if let (Some(limited), Credential::Token(hash)) =
+            (principal.as_limited_member(), &credential)
+        {
+            principals.push((Arc::new(limited), Credential::Token(*hash)));
+        }
+        principals.push((principal, credential));
+    }
+    Ok(principals)
 }
 
 fn parse_line(line: &str) -> Result<(Arc<Principal>, Credential), String> {

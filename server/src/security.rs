@@ -167,9 +167,13 @@ pub struct NewToken {
     /// read, member or admin; each role includes the previous ones
     #[arg(long)]
     role: Role,
-    /// Limit the token to groups with these prefixes; a member can still read all groups
+    /// Limit the token to groups with these prefixes; without --limit-reads, a member can still
+    /// read all groups
     #[arg(long, value_name = "PREFIX,...", default_value = "*")]
     groups: Groups,
+    /// Limit a member to --groups for reading too; nodes before 0.5 reject such a token
+    #[arg(long)]
+    limit_reads: bool,
     /// The file that the nodes read with --principals
     #[arg(long, env = "BATON_PRINCIPALS", value_name = "FILE")]
     file: PathBuf,
@@ -178,15 +182,27 @@ pub struct NewToken {
 }
 
 pub fn token(TokenCommand::Create(new): TokenCommand) -> Result<ExitCode> {
-    let principal = Principal::new(&new.name, new.role, new.groups).map_err(anyhow::Error::msg)?;
+    let mut principal =
+        Principal::new(&new.name, new.role, new.groups).map_err(anyhow::Error::msg)?;
+    if new.limit_reads {
+        let usage = || baton_cli::Failure::usage("--limit-reads needs --groups with a prefix");
+        principal = principal.limit_reads().ok_or_else(usage)?;
+    }
     let token = create_token(&principal, &new.file)?;
     let limit = match &principal.groups {
         Groups::All => String::new(),
         prefixes => format!(" for groups that start with {prefixes}"),
     };
+    let visible = match (principal.visible_groups(), &principal.groups) {
+        (Groups::Prefixes(_), _) => "only these groups, as well as topics and the cluster's health",
+        (Groups::All, Groups::All) => "all groups, including their keys and errors",
+        (Groups::All, Groups::Prefixes(_)) => {
+            "all groups, including other teams' keys and errors; --limit-reads prevents that"
+        }
+    };
     baton_cli::print_note(&format!(
-        "{} has the role {}{limit}. The nodes accept this token within {} s of a change to {}. It will \
-         not be shown again.",
+        "{} has the role {}{limit}. It can read {visible}.\nThe nodes accept this token within {} s \
+         of a change to {}. It will not be shown again.",
         principal.name,
         principal.role,
         RELOAD_INTERVAL.as_secs(),

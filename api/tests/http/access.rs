@@ -142,7 +142,11 @@ async fn a_role_that_is_too_small_is_refused() {
 }
 
 async fn start_as(fake: &Fake, role: Role, groups: &str) -> (SocketAddr, &'static str) {
-    let line = principal_line(&Principal::new("ann", role, groups.parse().unwrap()).unwrap(), "t");
+    start_for(fake, Principal::new("ann", role, groups.parse().unwrap()).unwrap()).await
+}
+
+async fn start_for(fake: &Fake, principal: Principal) -> (SocketAddr, &'static str) {
+    let line = principal_line(&principal, "t");
     let router = authenticated_router(fake.clone(), Some(authenticator(&line)));
     (start_router(router).await, "authorization: Bearer t\r\n")
 }
@@ -168,9 +172,14 @@ async fn a_limited_role_has_all_its_rights_for_its_groups_and_none_for_others() 
     let fake = Fake::default();
     fake.0.lock().unwrap().shown = &["shop-1", "payroll"];
     let (open, mut lists) = (start(&fake).await, 0);
-    for role in Role::ALL {
+    for (role, reads_all) in Role::ALL.map(|r| (r, false)).into_iter().chain([(Role::Member, true)])
+    {
         let (unlimited, token) = start_as(&fake, role, "*").await;
-        let (limited, _) = start_as(&fake, role, "cart,shop-").await;
+        let mut ann = Principal::new("ann", role, "cart,shop-".parse().unwrap()).unwrap();
+        if role == Role::Member && !reads_all {
+            ann = ann.limit_reads().unwrap();
+        }
+        let (limited, _) = start_for(&fake, ann).await;
         for (method, path, body) in all_requests() {
             call(open, "PUT", "/v1/topics/1", r#"{"partitions":1}"#).await;
             let send = async |at, group| {
@@ -183,9 +192,9 @@ async fn a_limited_role_has_all_its_rights_for_its_groups_and_none_for_others() 
                 assert_eq!(own.status, full.status, "{what}");
                 for other in ["payroll", "shop", "Shop-1", "x%2Fshop-1", "shop-%FF"] {
                     let is_refused = send(limited, other).await.status == 403;
-                    assert_eq!(is_refused, role != Role::Member || !is_read, "{what} {other}");
+                    assert_eq!(is_refused, !reads_all || !is_read, "{what} {other}");
                 }
-            } else if role == Role::Member {
+            } else if reads_all {
                 assert_eq!(own.status, full.status, "{what}");
                 assert_eq!(own.body.contains("payroll"), full.body.contains("payroll"), "{what}");
             } else if !is_read || ["/v1/backup", "/metrics"].contains(&&*path) {
@@ -198,7 +207,7 @@ async fn a_limited_role_has_all_its_rights_for_its_groups_and_none_for_others() 
             }
         }
     }
-    assert_eq!(lists, 2 * 6, "groups, keys, lag, events, cluster and a topic's status");
+    assert_eq!(lists, 3 * 6, "groups, keys, lag, events, cluster and a topic's status");
     let (at, token) = start_as(&fake, Role::Admin, "shop-").await;
     call_with(at, "GET", "/v1/events?group=payroll", token, "").await.problem(code::FORBIDDEN);
     assert_eq!(

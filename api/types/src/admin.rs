@@ -424,7 +424,7 @@ pub struct Whoami {
     pub principal: String,
     /// `read`, `member` or `admin`.
     pub role: String,
-    /// The group prefixes to which the role `read` or `admin` is limited; absent without a limit.
+    /// The prefixes of the groups that the caller can read; absent if it can read all groups.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
 }

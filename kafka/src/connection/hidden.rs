@@ -7,8 +7,8 @@ use crate::{
         messages::{
             ConsumerGroupDescribeResponse, ConsumerGroupDescribeResponseDescribedGroup as Group,
             ConsumerGroupHeartbeatResponse, DescribeShareGroupOffsetsResponse,
-            FindCoordinatorRequest, ListGroupsResponse, MetadataRequest, OffsetFetchRequest,
-            OffsetFetchResponse, ShareGroupDescribeResponse,
+            FindCoordinatorRequest, ListConfigResourcesResponse, ListGroupsResponse,
+            MetadataRequest, OffsetFetchRequest, OffsetFetchResponse, ShareGroupDescribeResponse,
             ShareGroupDescribeResponseDescribedGroup as ShareGroup, StreamsGroupDescribeResponse,
             StreamsGroupDescribeResponseDescribedGroup as StreamsGroup,
         },
@@ -55,6 +55,13 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         }
         match header.key {
             api::LIST_GROUPS => self.hide_groups(version, response).await,
+            api::LIST_CONFIG_RESOURCES => {
+                let mut list = ListConfigResourcesResponse::decode(&response, version)?;
+                list.config_resources.retain(|group| {
+                    self.session.role_includes(Right::Describe, &group.resource_name)
+                });
+                Ok(encode(&list, version))
+            }
             api::OFFSET_FETCH => self.hide_offsets(version, request, response).await,
             api::CONSUMER_GROUP_HEARTBEAT => self.hide_assigned(version, response).await,
             api::CONSUMER_GROUP_DESCRIBE => hide_described!(ConsumerGroupDescribeResponse, topics),

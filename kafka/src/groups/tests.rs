@@ -32,7 +32,7 @@ use std::{
 };
 use tokio::time::timeout;
 
-async fn start() -> (NodeGroups, Arc<FakeUpstream>) {
+pub async fn start() -> (NodeGroups, Arc<FakeUpstream>) {
     start_behind(&[]).await
 }
 
@@ -120,7 +120,7 @@ async fn call_on<R: Request>(
     R::Response::decode(&response, version).expect("a valid response")
 }
 
-fn heartbeat(member_epoch: i32) -> ConsumerGroupHeartbeatRequest {
+pub fn heartbeat(member_epoch: i32) -> ConsumerGroupHeartbeatRequest {
     let joins = member_epoch == 0;
     ConsumerGroupHeartbeatRequest {
         group_id: "g".into(),

@@ -38,7 +38,7 @@ async fn denied(client: &mut Client, group: &str, topics: &[&str]) -> Vec<(Strin
     response.topics.into_iter().map(|t| (t.name, t.partitions[0].error_code)).collect()
 }
 
-async fn login(s: &Setup, user: &str) -> Client {
+pub async fn login(s: &Setup, user: &str) -> Client {
     connect(s, Some(plain(user, PASSWORD))).await.expect("accepted")
 }
 
@@ -106,7 +106,7 @@ async fn only_clients_that_may_describe_a_group_find_its_coordinator() {
 }
 
 /// The roles of these lines of the principals file.
-fn authenticator(lines: &str) -> Arc<Authenticator> {
+pub fn authenticator(lines: &str) -> Arc<Authenticator> {
     let name = format!("baton-kafka-roles-{}-{}", std::process::id(), lines.len());
     let file = std::env::temp_dir().join(name);
     std::fs::write(&file, lines).expect("written");

@@ -25,10 +25,12 @@ fn open(text: &str) -> Authenticator {
 
 #[test]
 fn a_limited_token_is_invalid_without_its_limit() {
-    for role in [Role::Read, Role::Admin] {
-        let line = principal_line(&principal(role, "shop-"), "secret");
+    for role in Role::ALL {
+        let line =
+            principal_line(&principal(role, "shop-").limit_reads().expect("a prefix"), "secret");
         let ann = open(&line).authenticate(Some("secret"), &[]).expect("a valid token");
-        let allowed = [Some("shop-1"), Some("shop"), None].map(|g| ann.check(role, g).is_ok());
+        let allowed =
+            [Some("shop-1"), Some("shop"), None].map(|g| ann.check(Role::Read, g).is_ok());
         assert_eq!((allowed, open(&line).warnings().len()), ([true, false, false], 0));
         // This is how Baton 0.3 reads the line.
         let unlimited = open(&line.replace(ONLY, ""));
@@ -44,6 +46,16 @@ fn lines_of_earlier_versions_keep_their_access_and_get_a_warning() {
     let ann = file.authenticate(Some("secret"), &[]).expect("a valid token");
     assert_eq!(ann.check(Role::Admin, None), Ok(()));
     assert_eq!(file.warnings().len(), 3, "{:?}", file.warnings());
+}
+
+#[test]
+fn the_prefix_of_an_ordinary_member_may_look_like_a_limit() {
+    for prefix in ["only:shop-", "only:"] {
+        let member = principal(Role::Member, prefix);
+        let line = principal_line(&member, "secret");
+        assert_eq!(open(&line).authenticate(Some("secret"), &[]), Ok(member.into()));
+        assert_eq!(open(&line).digest(), half_hash(line.as_bytes()), "as in Baton 0.4");
+    }
 }
 
 #[test]

@@ -70,3 +70,31 @@ fn a_team_administers_only_its_own_groups_and_every_deletion_is_audited() {
         }
     }
 }
+
+#[test]
+fn a_worker_reads_what_token_create_says() {
+    let (dir, [http, peer]) = (Dir::new("reads"), addresses());
+    let [payroll, shop] = [
+        ("pay --groups=payroll", "can read all groups"),
+        ("shop --groups=shop- --limit-reads", "can read only these groups"),
+    ]
+    .map(|(options, note)| {
+        let line = format!("token create --role=member --file=principals {options}");
+        let output = output(&mut dir.baton(&Vec::from_iter(line.split(' ')), &[]));
+        assert!(String::from_utf8_lossy(&output.stderr).contains(note), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    });
+    let options =
+        format!("--node-id 1 --data d --http {http} --peers 1={peer} --principals principals");
+    let _node = Node::with_options(&dir, &options);
+    let run = |token: &str, line: &str| {
+        dir.run(
+            &Vec::from_iter(line.split(' ')),
+            &[("BATON_SERVERS", &http), ("BATON_TOKEN", token)],
+        )
+    };
+    eventually("readiness", || run(&payroll, "keys add payroll acme").0);
+    assert!(run(&shop, "run --singleton shop-1 -- true").0);
+    assert!(run(&shop, "keys list shop-1").0 && run(&payroll, "keys list shop-1").0);
+    assert!(run(&shop, "keys list payroll").1.contains("limited to groups"));
+}
