@@ -3,7 +3,7 @@
 use crate::{
     servers,
     text::{printable, printable_json},
-    words,
+    unreachable, words,
 };
 use baton_api_types::{ClusterView, Page, Problem, code, parse_hex128};
 use baton_client::{
@@ -12,7 +12,7 @@ use baton_client::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
-use std::{path::PathBuf, time::Duration};
+use std::{io::IsTerminal, path::PathBuf, sync::Once, time::Duration};
 
 /// Time for a request, including retries on other nodes.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -210,6 +210,7 @@ pub struct Api {
     runtime: tokio::runtime::Runtime,
     pub servers: Vec<String>,
     pub json: bool,
+    notice: Once,
 }
 
 impl Api {
@@ -222,7 +223,14 @@ impl Api {
             .map_err(|e| Failure::new(format!("cannot start the async runtime: {e}")))?;
         let credentials = c.security.credentials()?;
         let http = http_client(servers.clone(), &credentials, c.security.cluster.as_deref())?;
-        Ok(Api { http, credentials, runtime, servers, json: c.output == Format::Json })
+        Ok(Api {
+            http,
+            credentials,
+            runtime,
+            servers,
+            json: c.output == Format::Json,
+            notice: Once::new(),
+        })
     }
 
     /// Sends a request. Retries it, also on the other nodes, if that does no harm.
@@ -248,11 +256,25 @@ impl Api {
 
     /// Runs a request, and warns of addresses that lead to another cluster.
     fn run<T>(&self, request: impl Future<Output = T>) -> T {
-        let result = self.runtime.block_on(request);
+        let result = self.runtime.block_on(async {
+            let mut request = std::pin::pin!(request);
+            tokio::select! { biased;
+                result = &mut request => result,
+                () = self.report_if_unreachable() => request.await,
+            }
+        });
         for warning in self.http.take_warnings() {
             crate::output::print_error(&format!("warning: {warning}"));
         }
         result
+    }
+
+    /// Says once that no node can be reached, unless a script may parse standard error as JSON.
+    async fn report_if_unreachable(&self) {
+        if !self.notice.is_completed() && (!self.json || std::io::stderr().is_terminal()) {
+            let text = unreachable::wait_for_notice(&self.servers, &self.credentials).await;
+            self.notice.call_once(|| crate::output::print_error(&text));
+        }
     }
 
     /// The response to a GET request.

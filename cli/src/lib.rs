@@ -32,6 +32,7 @@ pub mod servers;
 mod stalls;
 pub mod text;
 mod topic;
+pub mod unreachable;
 mod upgrade;
 mod warm;
 mod why;

@@ -5,7 +5,7 @@
 
 use crate::signals;
 use anyhow::{Context, Result};
-use baton_cli::{Failure, Output, servers, text::printable};
+use baton_cli::{Failure, Output, servers, text::printable, unreachable::wait_for_notice};
 use baton_client::{Builder, Event, Guard, Listener, Member, Partition, prepare::PreparedWork};
 use serde_json::json;
 use std::{process::ExitCode, time::Duration};
@@ -104,6 +104,13 @@ pub fn run(options: Options) -> Result<ExitCode> {
         .build()
         .context("cannot start the async runtime")?;
     runtime.block_on(async {
+        let cluster = (servers.clone(), credentials.clone());
+        let until_joined = tokio::spawn(async move {
+            baton_cli::print_note(&format!(
+                "baton: {}",
+                wait_for_notice(&cluster.0, &cluster.1).await
+            ));
+        });
         let mut builder = Member::builder(servers, group);
         if let Some(id) = security.cluster {
             builder = builder.cluster(id);
@@ -116,6 +123,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
             .on_event(move |event| match event {
                 Event::Notice { text, .. } => print_event(output, "notice", text),
                 Event::Refused { code, .. } => print_event(output, "refused", code),
+                Event::Joined { .. } => until_joined.abort(),
                 _ => {}
             });
         let member = match prepare_ms.map(Duration::from_millis) {

@@ -236,7 +236,7 @@ const CLIENT_LAYERS: Layers = &[
 
 const CLI_LAYERS: Layers = &[
     &["backup_file", "clock", "servers", "text"],
-    &["key_list", "output"],
+    &["key_list", "output", "unreachable"],
     &["words"],
     &["api", "rebalances", "warm"],
     &["history", "lag"],

@@ -162,6 +162,7 @@ const COMMANDS: &[(&str, i32)] = &[
     ("topic delete t --yes", 0),
     ("upgrade finish", 0),
     ("token create ann --role read --file principals", 0),
+    ("token create ann --role member --limit-reads --file principals", 2),
     ("token create ann --role read --file missing/principals", 1),
     ("certificate node localhost", 1),
     ("certificate client ann", 1),
@@ -229,6 +230,22 @@ fn every_subcommand_prints_json_and_has_the_documented_exit_codes() {
     s.run("node drain 3", 0);
     s.run("node remove 3 --yes", 0);
     assert_eq!(s.left, WITHOUT_RESULT.map(String::from).into(), "add these to the test");
+}
+
+#[test]
+fn a_command_says_that_it_cannot_reach_a_cluster_and_keeps_trying() {
+    let (dir, [http, peer]) = (Dir::new("unreachable"), addresses());
+    let [mut adding, mut worker] = ["keys add g acme", "worker --group w --topic t"].map(|line| {
+        let mut command = dir.baton(&Vec::from_iter(line.split(' ')), &[("BATON_SERVERS", &http)]);
+        Process::start(&mut command, &dir.0.join(line))
+    });
+    for process in [&mut adding, &mut worker] {
+        let notice = process.wait_for_line("cannot reach a cluster", PATIENCE);
+        assert!(notice.contains(&http) && notice.contains("baton dev"), "{notice}");
+    }
+    let _node =
+        Node::with_options(&dir, &format!("--node-id 1 --data d --http {http} --peers 1={peer}"));
+    adding.wait_for_success();
 }
 
 #[test]
