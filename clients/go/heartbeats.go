@@ -90,8 +90,22 @@ func (l *lease) receive(ticket int, joins bool, r *machine.Response, f *transpor
 		l.logFailure(f)
 	}
 	l.machine.HandleOutcome(ticket, outcome, clock.Now())
+	if f != nil && l.machine.Epoch() > 0 {
+		l.stopIfReplaced()
+	}
 	l.applyEffects()
 	l.stepAt = 0
+}
+
+// stopIfReplaced ends a lease that a new cluster does not know: it grants the partitions to others.
+func (l *lease) stopIfReplaced() {
+	if l.client.IsReplaced() {
+		l.log.write(slog.LevelError, "the cluster has been replaced, so this member ends its lease")
+		l.client.StayUntil(l.Deadline())
+		l.machine.Expire(clock.Now())
+	} else if l.client.SuspectsReplacement() {
+		l.machine.HurryRetry(clock.Now())
+	}
 }
 
 // logFailure logs each cause once.

@@ -2,6 +2,7 @@
 
 import http.client
 import http.server
+import json
 import threading
 
 CLUSTER = "x-baton-cluster"
@@ -15,6 +16,8 @@ class Ingress(http.server.ThreadingHTTPServer):
         self.node, self.prefix, self.status = node, prefix, None
         self.url = f"http://localhost:{self.server_port}{prefix}"
         self.forwarded = self.accepted = self.refused = 0
+        # The bodies of the forwarded heartbeats.
+        self.heartbeats = []
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def __exit__(self, *_):
@@ -34,6 +37,8 @@ class Forward(http.server.BaseHTTPRequestHandler):
             ingress.refused += 1
             self.answer(ingress.status or 404, "text/html", b"<h1>A page of the ingress</h1>")
             return
+        if self.path.endswith("/heartbeat"):
+            ingress.heartbeats.append(json.loads(body))
         node = http.client.HTTPConnection(ingress.node, timeout=20)
         path = self.path.removeprefix(ingress.prefix)
         headers = {name: self.headers[name] for name in [CLUSTER] if name in self.headers}

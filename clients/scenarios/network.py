@@ -64,6 +64,8 @@ class Node(Listener):
 
     def __init__(self, upstream, host, port):
         self.upstream, self.fault, self.leader = upstream, None, ""
+        # The cluster that its problem documents name.
+        self.cluster = None
         self.asked_at, self.accepted = [0], 0
         super().__init__(NodeHandler, host, port)
 
@@ -84,7 +86,8 @@ class NodeHandler(Responder):
             status, code = PROBLEMS[fault]
             problem = dict.fromkeys(["type", "title", "detail", "action"], fault)
             problem |= {"status": status, "code": code, "retriable": status == 503}
-            self.respond(status, json.dumps(problem).encode(), [leader] if status == 401 else [])
+            headers = [leader] * (status == 401) + [(CLUSTER, node.cluster)] * bool(node.cluster)
+            self.respond(status, json.dumps(problem).encode(), headers)
         elif fault:
             self.close_connection = True
             if fault == "silent":
@@ -102,6 +105,10 @@ class Balancer(Listener):
     def __init__(self, addresses, is_ready=bool):
         self.turns, self.connections = filter(is_ready, itertools.cycle(addresses)), []
         super().__init__(Relay)
+
+    def redirect(self, *addresses: str) -> None:
+        self.turns = itertools.cycle(addresses)
+        self.cut()
 
     def cut(self):
         for connection in self.connections:

@@ -1,9 +1,15 @@
 """A worker stays with one cluster, wherever its addresses lead (safety.md 38)."""
 
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
 import pytest
 
-from cluster import Server
+from cluster import Server, server_binary
 from ingress import Ingress
+from network import Balancer, Node
+from processes import Process
 from testkit import reserve_port, wait_until
 
 
@@ -11,6 +17,13 @@ from testkit import reserve_port, wait_until
 def other(tmp_path_factory):
     with Server(tmp_path_factory.mktemp("other")) as server:
         yield server
+
+
+@pytest.fixture
+def own(server: Server) -> Iterator[Node]:
+    """It hides the leader's address, through which the Rust library would bypass a balancer."""
+    with Node(server.address, "127.0.0.1", 0) as node:
+        yield node
 
 
 def cluster_id(server):
@@ -53,3 +66,65 @@ def test_a_pinned_worker_uses_no_other_cluster(server, other, worker, name):
         process.wait_for("use")
         wait_until(lambda: f"leads to cluster {cluster_id(other)}" in process.log)
         assert other.call("GET", f"/v1/groups/{name}") is None
+
+
+def test_a_worker_stops_when_its_cluster_is_replaced(
+    server: Server, own: Node, other: Server, worker: Callable[..., Process], name: str
+) -> None:
+    for cluster in (server, other):
+        cluster.declare(name, 1)
+    with Balancer([own.address]) as a, Balancer([own.address]) as b:
+        servers = f"{a.address},{b.address},localhost:{reserve_port()}"
+        process = worker("monthly", BATON_SERVERS=servers)
+        process.wait_for("start")
+        replaced_at = time.monotonic()
+        for balancer in (a, b):
+            balancer.redirect(other.address)
+        process.wait_for("end")
+        assert time.monotonic() - replaced_at >= 1.5 and server.owners(name)
+        wait_until(lambda: "cluster has been replaced" in process.log)
+
+        # Until the deadline of its lease, it joins only its own cluster.
+        asked = len(a.connections + b.connections)
+        wait_until(lambda: len(a.connections + b.connections) >= asked + 2 or other.owners(name))
+        for balancer in (a, b):
+            balancer.redirect(own.address)
+        process.wait_for("start", 2)
+        assert other.call("GET", f"/v1/groups/{name}") is None
+
+
+def test_a_stray_node_behind_a_balancer_stops_no_worker(
+    server: Server, own: Node, other: Server, worker: Callable[..., Process], name: str
+) -> None:
+    server.declare(name, 1)
+    with Balancer([own.address]) as balancer:
+        process = worker("monthly", BATON_SERVERS=balancer.address)
+        process.wait_for("start")
+        # Its own cluster responds only with 503, and only on every fourth connection.
+        own.cluster, own.fault = cluster_id(server), "isolated"
+        asked = len(balancer.connections)
+        balancer.redirect(*[other.address] * 3, own.address)
+        wait_until(lambda: len(balancer.connections) >= asked + 10)
+        own.fault, accepted = None, own.accepted
+        wait_until(lambda: own.accepted > accepted)
+        assert f"leads to cluster {cluster_id(other)}" in process.log
+        assert len(process.events("start")) == 1 and not process.events("end")
+
+
+def test_baton_run_kills_its_command_when_the_cluster_is_replaced(
+    server: Server, own: Node, other: Server, name: str, tmp_path: Path
+) -> None:
+    server.set_session(name, 60_000)
+    server.set_keys(name, ["acme"])
+    script = "trap '' TERM; echo start $$; exec sleep 600"
+    with Balancer([own.address]) as balancer:
+        command = [server_binary(), "run", "--keys", name, "--", "sh", "-c", script]
+        settings = {"BATON_SERVERS": balancer.address, "BATON_CLUSTER": cluster_id(server)}
+        process = Process(command, tmp_path / "run", settings)
+        try:
+            ((pid,),) = process.wait_for("start")
+            balancer.redirect(other.address)
+            wait_until(lambda: not Path("/proc", pid).exists(), 40)
+            wait_until(lambda: "cluster has been replaced" in process.log)
+        finally:
+            process.kill()

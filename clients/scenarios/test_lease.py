@@ -1,9 +1,12 @@
 """Lease renewal does not depend on the program, and the program never outlives its lease."""
 
 import signal
+from collections.abc import Callable
 
+from cluster import Server
 from ingress import Ingress
 from libraries import for_soak
+from processes import Process
 from testkit import wait_until
 
 
@@ -66,3 +69,32 @@ def test_a_health_probe_sees_whether_the_worker_is_connected(server, worker, nam
             ingress.status = status
             wait_until(lambda wanted=connected: process.events("connected")[-1] == [wanted])
         process.wait_for("owns")
+
+
+def test_a_process_rejoins_with_its_last_revision(
+    server: Server, worker: Callable[..., Process], name: str
+) -> None:
+    """With revision 0, a group that was deleted would take it for a new process (safety.md 6)."""
+
+    def remove() -> None:
+        member = wait_until(lambda: server.owners(name))[0]
+        server.call("DELETE", f"/v1/groups/{name}/members/{member}?force=true")
+
+    def lapse_and_delete() -> None:
+        ingress.status = 502
+        wait_until(lambda: server.call("DELETE", f"/v1/groups/{name}?force=true"))
+        ingress.status = None
+
+    server.declare(name, 1)
+    server.shorten_sessions(name)
+    with Ingress(server.address) as ingress:
+        process = worker("monthly", BATON_SERVERS=ingress.url)
+        for end_membership in (remove, lapse_and_delete):
+            wait_until(lambda: process.working() and ingress.heartbeats[-1]["member_epoch"])
+            last, starts = ingress.heartbeats[-1], len(process.events("start"))
+            ingress.heartbeats = [last]
+            end_membership()
+            process.wait_for("start", starts + 1)
+            joins = [h for h in ingress.heartbeats if h["member_epoch"] == 0]
+            assert {join["incarnation"] for join in joins} == {last["incarnation"]}
+            assert min(j["assignment_revision"] for j in joins) >= last["assignment_revision"] > 0

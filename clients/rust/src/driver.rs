@@ -13,7 +13,7 @@ use crate::{
     context::{GiveUp, MemberContext},
     error::Error,
     event::{EndReason, Event},
-    heartbeat::send,
+    heartbeat::{send, stop_if_replaced},
     join_options::JoinOptions,
     keys::KeyNames,
     load::Reporter,
@@ -235,6 +235,7 @@ impl MemberDriver {
         };
         let seen = self.machine.seen();
         self.machine.handle_response(ticket, outcome, clock::now());
+        stop_if_replaced(&self.context, &mut self.machine);
         if self.machine.seen() != seen {
             self.key_names = names;
         }

@@ -2,9 +2,10 @@
 
 use crate::{
     admin::read,
+    clock,
     context::MemberContext,
-    http::{Failure, Outgoing, Reply, RequestKind},
-    machine::{HeartbeatOutcome, OutgoingHeartbeat},
+    http::{Failure, Outgoing, Replacement, Reply, RequestKind},
+    machine::{HeartbeatOutcome, MemberStateMachine, OutgoingHeartbeat},
 };
 use baton_api_types::{Problem, code};
 use hyper::Method;
@@ -59,6 +60,19 @@ pub(crate) async fn send(
                 HeartbeatOutcome::Refused(problem.after(pause.as_millis() as u64))
             })
         }
+    }
+}
+
+/// A new cluster does not know this lease, and grants the partitions to others.
+pub(crate) fn stop_if_replaced(context: &MemberContext, machine: &mut MemberStateMachine) {
+    match (machine.deadline(), context.http.replacement()) {
+        (Some(deadline), Some(Replacement::Confirmed)) => {
+            context.notice("the cluster has been replaced, so this member ends its lease".into());
+            context.http.stay_until(deadline);
+            machine.lapse(clock::now());
+        }
+        (Some(_), Some(Replacement::Suspected)) => machine.hurry_retry(clock::now()),
+        _ => {}
     }
 }
 

@@ -9,6 +9,7 @@ mod exchange;
 mod failure;
 mod identity;
 mod nodes;
+mod replacement;
 #[cfg(not(madsim))]
 mod resolver;
 mod retry_after;
@@ -20,6 +21,7 @@ pub use download::Download;
 pub(crate) use exchange::Outgoing;
 pub(crate) use failure::Failure;
 pub use hyper::Method;
+pub(crate) use replacement::Replacement;
 
 use crate::{credentials::Credentials, error::Error};
 use baton_security::{ClientTls, ClientTlsFiles};

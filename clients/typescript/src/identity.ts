@@ -3,6 +3,8 @@
 // An address can lead to another cluster, for example after it was reused. So a member chooses one
 // cluster and names it in every request, and nodes of other clusters refuse these requests. Nodes
 // of version 0.2 name no cluster, and are accepted.
+import { now } from './clock.js';
+import { Replacement } from './replacement.js';
 
 export const CLUSTER_HEADER = 'x-baton-cluster';
 
@@ -10,6 +12,9 @@ export const CLUSTER_HEADER = 'x-baton-cluster';
 export class Identity {
   /** Whether to ask all servers for their cluster before the next request. */
   needsSurvey: boolean;
+  readonly replacement: Replacement;
+  /** The deadline of a lease that has ended early. The member does not move before it. */
+  staysUntil = 0;
   readonly #size: number;
   readonly #isPinned: boolean;
   /** The servers that have named another cluster since this one last served a request. */
@@ -23,6 +28,7 @@ export class Identity {
     public cluster: string | undefined,
   ) {
     this.#size = new Set(servers).size;
+    this.replacement = new Replacement(this.#size);
     this.#isPinned = cluster !== undefined;
     this.needsSurvey = !this.#isPinned && this.#size > 1;
   }
@@ -41,12 +47,14 @@ export class Identity {
   /** Throws for a response of another cluster, which has executed nothing. */
   check(server: string, named: string | undefined, isSuccess: boolean): void {
     if (named || isSuccess) this.needsSurvey = false;
-    if (!named) return;
     this.cluster ??= named;
-    if (named !== this.cluster) {
+    if (named && named !== this.cluster) {
+      this.replacement.record(server, named, now());
       this.#recordForeign(server, named);
       throw new Error(`it ${this.#describe(named)}`);
     }
+    this.replacement.clear();
+    if (!named) return;
     this.#foreign.delete(server);
     this.#votes.delete(server);
     if (isSuccess) this.#votes.clear();
@@ -54,6 +62,7 @@ export class Identity {
 
   /** Moves to a cluster that more than half of the servers name. Only without a lease. */
   followMajority(): void {
+    if (now() < this.staysUntil) return;
     const [cluster, count] = mostCommon(this.#votes);
     if (cluster === undefined || 2 * count <= this.#size || this.#isPinned) return;
     this.cluster = cluster;

@@ -8,6 +8,7 @@ import type { Preparation, PreparationId, UpcomingTopic } from './machine/upcomi
 
 const RETRY_MIN = 50;
 const RETRY_MAX = 1_000;
+const HURRIED_RETRY = 200;
 /** The longest pause that the coordinator can ask a member without a lease to make. */
 const RETRY_AFTER_MAX = 15_000;
 const REPLACED_RETRY = 1_000;
@@ -335,6 +336,16 @@ export class Machine {
   hasGrant([topic, partition, token]: Granted): boolean {
     const name = key(topic, partition);
     return this.#assignment.get(name)?.[2] === token || this.#owned.get(name)?.token === token;
+  }
+
+  /** Ends the lease early. The member joins again when it has stopped all partitions. */
+  expire(now: number): void {
+    this.#loseAll('lapsed', now, now, 0);
+  }
+
+  /** Shortens the pause after a failed heartbeat. */
+  hurryRetry(now: number): void {
+    this.#due = Math.min(this.#due, now + HURRIED_RETRY);
   }
 
   /** Makes a heartbeat due now, unless the member is backing off. */

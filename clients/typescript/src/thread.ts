@@ -124,7 +124,19 @@ async function send(next: Heartbeat): Promise<void> {
   machine.handleResponse(next.ticket, outcome(answer, joins), now());
   // The machine can ignore a response, and then still grants from the assignment before it.
   if (answer.body && machine.seen !== seen) assignedKeys = keysOf(answer.body);
+  if (answer.failure && machine.epoch > 0) stopIfReplaced();
   step();
+}
+
+/** A new cluster does not know this lease, and grants the partitions to others. */
+function stopIfReplaced(): void {
+  const { identity } = client;
+  if (identity.replacement.isConfirmed()) {
+    const text = 'the cluster has been replaced, so this member ends its lease';
+    post({ kind: 'log', level: 'error', text });
+    identity.staysUntil = times.deadline;
+    machine.expire(now());
+  } else if (identity.replacement.isSuspected()) machine.hurryRetry(now());
 }
 
 function keysOf(body: Record<string, unknown>): typeof assignedKeys {

@@ -3,8 +3,9 @@ package machine
 import "time"
 
 const (
-	retryMinMs = 50
-	retryMaxMs = 1_000
+	retryMinMs     = 50
+	retryMaxMs     = 1_000
+	hurriedRetryMs = 200
 	// retryAfterMaxMs is the longest pause that the coordinator can ask of a member without a lease.
 	retryAfterMaxMs = 15_000
 	// A long poll takes at most a fifth of the lease, and a request an eighth. So several failed

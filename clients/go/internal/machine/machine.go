@@ -142,6 +142,12 @@ func (m *Machine) HurryHeartbeat(now time.Duration) {
 	}
 }
 
+// HurryRetry shortens the pause after a failed heartbeat.
+func (m *Machine) HurryRetry(now time.Duration) { m.due = min(m.due, now+millis(hurriedRetryMs)) }
+
+// Expire ends the lease early. The member joins again when it has stopped all partitions.
+func (m *Machine) Expire(now time.Duration) { m.loseAll("lapsed", now, now, 0) }
+
 // TakeEffects returns what the driver has to carry out, in order.
 func (m *Machine) TakeEffects() []Effect {
 	effects := m.effects

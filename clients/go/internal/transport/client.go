@@ -221,6 +221,8 @@ func (c *Client) ask(ctx context.Context, index int, r Request, content []byte) 
 	}
 	if a.err == nil {
 		c.turn.Store(int32(c.chooseNext(index, response)))
+	} else {
+		c.endpoints[server].http.CloseIdleConnections()
 	}
 	return a
 }

@@ -3,6 +3,9 @@ package transport
 import (
 	"fmt"
 	"sync"
+	"time"
+
+	"baton/internal/clock"
 )
 
 const clusterHeader = "X-Baton-Cluster"
@@ -24,6 +27,9 @@ type Identity struct {
 	votes map[Server]string
 	// foreign has the other cluster that each server has named last.
 	foreign map[Server]string
+	// sightings has what the servers have named since the last response of this cluster.
+	sightings  map[Server]*sighting
+	staysUntil time.Duration
 }
 
 func newIdentity(s Settings) *Identity {
@@ -39,6 +45,7 @@ func newIdentity(s Settings) *Identity {
 		needsSurvey: s.Cluster == "" && len(distinct) > 1,
 		votes:       map[Server]string{},
 		foreign:     map[Server]string{},
+		sightings:   map[Server]*sighting{},
 	}
 }
 
@@ -47,9 +54,12 @@ func newIdentity(s Settings) *Identity {
 func (i *Identity) FollowMajority() bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
+	if i.isPinned || clock.Now() < i.staysUntil {
+		return false
+	}
 	counts := map[string]int{}
 	for _, cluster := range i.votes {
-		if counts[cluster]++; 2*counts[cluster] > i.size && !i.isPinned {
+		if counts[cluster]++; 2*counts[cluster] > i.size {
 			i.cluster = cluster
 			clear(i.votes)
 			clear(i.foreign)
@@ -100,11 +110,13 @@ func (i *Identity) check(server Server, named string, isSuccess bool) error {
 	if i.cluster == "" {
 		i.cluster = named
 	}
+	if named != "" && named != i.cluster {
+		i.recordSighting(server, named)
+		return i.recordForeign(server, named)
+	}
+	clear(i.sightings)
 	if named == "" {
 		return nil
-	}
-	if named != i.cluster {
-		return i.recordForeign(server, named)
 	}
 	delete(i.foreign, server)
 	delete(i.votes, server)

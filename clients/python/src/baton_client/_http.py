@@ -167,7 +167,11 @@ class Client:
             body = {} if status == 204 else _json_object(text)
             if body is None or (status not in (200, 204) and "code" not in body):
                 raise OSError(f"status {status} from a proxy or another server, not from Baton")
-            self.identity.check(server, headers.get(HEADER), status < 300)
+            try:
+                self.identity.check(server, headers.get(HEADER), status < 300)
+            except OSError:
+                self._close_kept(server)
+                raise
             if status == 401:
                 self._avoid(server)
             elif status >= 500:
@@ -200,6 +204,9 @@ class Client:
     def _disconnect(self, server: Server) -> None:
         """Behind a load balancer or a shared name, only a new connection reaches another node."""
         self._resolvers[server].rotate()
+        self._close_kept(server)
+
+    def _close_kept(self, server: Server) -> None:
         while self._kept[server]:
             self._kept[server].pop().close()
 

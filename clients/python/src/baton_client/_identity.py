@@ -10,7 +10,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
+from . import _clock
 from ._access import Server
+from ._replacement import Replacement
 
 HEADER = "x-baton-cluster"
 
@@ -21,6 +23,9 @@ class Identity:
         self.servers = list(dict.fromkeys(servers))
         # Whether to ask all servers for their cluster before the next request.
         self.needs_survey = pinned is None and len(self.servers) > 1
+        self.replacement = Replacement(len(self.servers))
+        # The deadline of a lease that has ended early. The member does not move before it.
+        self.stays_until = 0
         self._is_pinned = pinned is not None
         # The servers that have named another cluster since this one last served a request.
         self._votes: dict[Server, str] = {}
@@ -42,12 +47,14 @@ class Identity:
         """Raises `OSError` for a response of another cluster, which has executed nothing."""
         if named or is_success:
             self.needs_survey = False
-        if not named:
-            return
-        self.cluster = self.cluster or named
-        if named != self.cluster:
+        self.cluster = self.cluster or named or None
+        if named and named != self.cluster:
+            self.replacement.record(server, named, _clock.now())
             self._record_foreign(server, named)
             raise OSError(f"it {self._describe(named)}")
+        self.replacement.clear()
+        if not named:
+            return
         self._foreign.pop(server, None)
         self._votes.pop(server, None)
         if is_success:
@@ -55,8 +62,10 @@ class Identity:
 
     def follow_majority(self) -> None:
         """Moves to a cluster that more than half of the servers name. Only without a lease."""
+        if self._is_pinned or _clock.now() < self.stays_until:
+            return
         for cluster, count in Counter(self._votes.values()).most_common(1):
-            if 2 * count > len(self.servers) and not self._is_pinned:
+            if 2 * count > len(self.servers):
                 self.cluster, self._votes, self._foreign = cluster, {}, {}
                 self._warnings.append(
                     f"most addresses lead to cluster {cluster} now, so this member joins it"

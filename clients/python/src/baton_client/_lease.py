@@ -17,7 +17,8 @@ from . import _clock, _native
 from ._access import Access
 from ._errors import Lost, NoAnswer, Refused
 from ._guard import KEYS_TOPIC, Guard
-from ._http import Client, Response
+from ._heartbeat_log import HeartbeatLog
+from ._http import Client
 from ._log import names, printable
 from ._machine import (
     Cap,
@@ -52,8 +53,6 @@ CATCH_UP_SECONDS = 0.01
 CONFIRM_SECONDS_PER_PARTITION = 50e-6
 # Partitions that one heartbeat gives up. With their reasons, more could exceed the limit of a body.
 GIVE_UP_MAX = 400
-# A failure of a member that has a lease is a warning from this many in a row.
-FAILURES_TO_WARN = 3
 _RESPONSE_FIELDS = ("lease_ms", "member_epoch", "assignment_revision", "heartbeat_interval_ms")
 
 
@@ -123,10 +122,7 @@ class LeaseKeeper:
         self._finished: list[Granted] = []
         self._given_up: dict[Guard, str] = {}
         self._confirm_at = 0
-        # What has been logged and is still true.
-        self._notices: list[str] = []
-        self._causes: set[str] = set()
-        self._failures = 0
+        self._log = HeartbeatLog(self._say, lambda: self.connected)
         self._has_ended = False
 
     def start(self) -> None:
@@ -257,7 +253,7 @@ class LeaseKeeper:
         """A program that cannot run its handlers must not keep their partitions."""
         if now - self._listener.responded <= self._stall_timeout * _clock.SECOND:
             return False
-        self._report_cause(
+        self._log.report_cause(
             logging.ERROR,
             f"the program has been blocked for {self._stall_timeout:g} s (`stall_timeout`), so the "
             "lease is not renewed",
@@ -333,8 +329,9 @@ class LeaseKeeper:
                 raise NoAnswer("a server that is not Baton: check the addresses")
         except NoAnswer as error:
             if heartbeat is self._awaited:
-                self._report_failure(f"no answer from {error}")
+                self._log.report_failure(f"no answer from {error}")
                 self._machine.handle_silence(number, _clock.now())
+                self._stop_if_replaced()
             return
         finally:
             for warning in self._http.identity.take_warnings():
@@ -342,7 +339,7 @@ class LeaseKeeper:
         if heartbeat is not self._awaited:
             return
         if response.status == 200:
-            self._report_success(response)
+            self._log.report_success(response)
             self._machine.handle_response(number, response.body, _clock.now())
             self._note_key_names(response.body)
             accepts = response.body.get("accepts") or ()
@@ -355,11 +352,23 @@ class LeaseKeeper:
             raise Refused(response.body.get("detail"), code="INVALID_FIELD")
         elif response.status == 401 and not joins:
             # Another node may accept the token before the lease expires.
-            self._report_problem(response)
+            self._log.report_problem(response)
             self._machine.handle_silence(number, _clock.now())
         else:
-            self._report_problem(response)
+            self._log.report_problem(response)
             self._machine.handle_problem(number, response.body, _clock.now())
+
+    def _stop_if_replaced(self) -> None:
+        """A new cluster does not know this lease, and grants the partitions to others."""
+        identity, deadline = self._http.identity, self._machine.deadline
+        if deadline is None:
+            return
+        if identity.replacement.is_confirmed():
+            self._say(logging.ERROR, "the cluster has been replaced, so this member ends its lease")
+            identity.stays_until = deadline
+            self._machine.expire(_clock.now())
+        elif identity.replacement.is_suspected():
+            self._machine.hurry_retry(_clock.now())
 
     def _load_field(self) -> Json:
         report = self._meter.report(self.guards.values(), self.has_own_load, _clock.now())
@@ -449,44 +458,6 @@ class LeaseKeeper:
 
     def _say(self, level: int, message: str) -> None:
         self._listener.post(partial(self._listener.say, level, message))
-
-    def _report_cause(self, level: int, cause: str, detail: str = "") -> None:
-        """Logs each cause once, until a heartbeat succeeds."""
-        if cause not in self._causes:
-            self._causes.add(cause)
-            self._say(level, printable(cause + detail))
-
-    def _report_failure(self, cause: str, detail: str = "") -> None:
-        # One failed node is routine while the others answer.
-        self._failures += 1
-        if self._failures >= FAILURES_TO_WARN or not self.connected:
-            self._report_cause(logging.WARNING, f"retrying after {cause}", detail)
-        else:
-            self._say(logging.DEBUG, printable(cause + detail))
-
-    def _report_problem(self, response: Response) -> None:
-        problem = response.body
-        code, detail = str(problem.get("code")), f": {problem.get('detail')}"
-        if problem.get("retriable"):
-            self._report_failure(code, detail)
-        else:
-            cause = f"the cluster rejected this member, retrying: {code}"
-            self._report_cause(logging.ERROR, cause, detail)
-
-    def _report_success(self, response: Response) -> None:
-        if self._causes:
-            self._say(logging.INFO, "connected")
-        self._causes, self._failures = set(), 0
-        # A revocation that is not confirmed yet is usual while a handler finishes.
-        notices = [
-            str(notice.get("detail"))
-            for notice in response.body.get("notices", [])
-            if notice.get("code") != "REVOCATION_UNCONFIRMED"
-        ]
-        for notice in notices:
-            if notice not in self._notices:
-                self._say(logging.WARNING, printable(notice))
-        self._notices = notices
 
 
 def _milliseconds(seconds: float) -> int:

@@ -15,6 +15,7 @@ from ._upcoming import PreparationId, Preparations, UpcomingEffect
 
 RETRY_MIN_MS = 50
 RETRY_MAX_MS = 1_000
+HURRIED_RETRY_MS = 200
 # The longest pause that the coordinator can ask a member without a lease to make.
 RETRY_AFTER_MAX_MS = 15_000
 REPLACED_RETRY_MS = 1_000
@@ -248,6 +249,10 @@ class Machine:
         """Makes a heartbeat due now, unless the member is backing off."""
         if self._phase == "joined" and self._failures == 0:
             self._report_news(now)
+
+    def hurry_retry(self, now: int) -> None:
+        """Shortens the pause after a failed heartbeat."""
+        self._due = min(self._due, now + HURRIED_RETRY_MS * MS)
 
     def take_effects(self) -> list[Effect]:
         """What the driver has to carry out, in order."""

@@ -92,6 +92,7 @@ impl HttpClient {
         let work = async {
             let (sender, head, body) = self.request(address, request, &is_sent).await?;
             let reply = read_reply(address, &request.path, &head, body).await?;
+            self.clear_sightings();
             let mut idle = self.idle();
             let kept = idle.entry(address.clone()).or_default();
             if kept.len() < IDLE_MAX {

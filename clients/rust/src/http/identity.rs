@@ -4,8 +4,16 @@
 //! cluster and names it in every request, and nodes of other clusters refuse these requests. Nodes
 //! of version 0.2 name no cluster, and are accepted.
 
-use super::{HttpClient, Method, Outgoing, failure::Failure, nodes::Address};
-use crate::error::Error;
+use super::{
+    HttpClient, Method, Outgoing,
+    failure::Failure,
+    nodes::Address,
+    replacement::{Replacement, Sightings},
+};
+use crate::{
+    clock::{self, Nanos},
+    error::Error,
+};
 use baton_api_types::{CLUSTER_HEADER, Problem, code, hex128, parse_hex128};
 use futures_util::future::join_all;
 use hyper::{header::HeaderValue, http::response::Parts};
@@ -33,6 +41,8 @@ pub(super) struct Identity {
     votes: BTreeMap<Address, u128>,
     /// The other cluster that each address has named last, and whether the user has been told.
     foreign: BTreeMap<Address, (u128, bool)>,
+    sightings: Sightings,
+    stays_until: Nanos,
 }
 
 impl Identity {
@@ -71,7 +81,7 @@ impl Identity {
     fn follow_majority(&mut self) -> Option<u128> {
         let count = |id: &u128| self.votes.values().filter(|named| *named == id).count();
         let majority = self.votes.values().copied().find(|id| 2 * count(id) > self.given.len());
-        let new = majority.filter(|_| !self.is_pinned)?;
+        let new = majority.filter(|_| !self.is_pinned && clock::now() >= self.stays_until)?;
         self.cluster = Some(new);
         self.votes.clear();
         self.foreign.clear();
@@ -154,6 +164,21 @@ impl HttpClient {
         Some(format!("most addresses lead to cluster {new} now, so this member joins it"))
     }
 
+    pub(crate) fn replacement(&self) -> Option<Replacement> {
+        let identity = self.identity();
+        identity.sightings.replacement(identity.given.len())
+    }
+
+    /// Keeps the member from moving before the deadline of a lease that has ended early.
+    pub(crate) fn stay_until(&self, deadline: Nanos) {
+        self.identity().stays_until = deadline;
+    }
+
+    /// A node has responded, with any status, and has not named another cluster.
+    pub(super) fn clear_sightings(&self) {
+        self.identity().sightings = Sightings::default();
+    }
+
     /// The header that names the cluster in a request.
     pub(super) fn cluster_header(&self) -> Option<HeaderValue> {
         HeaderValue::try_from(hex128(self.identity().cluster?)).ok()
@@ -174,6 +199,9 @@ impl HttpClient {
             return Ok(());
         }
         identity.record_foreign(address, named);
+        if identity.given.contains(address) {
+            identity.sightings.record(address, named, clock::now());
+        }
         let problem = Problem::new(code::WRONG_CLUSTER, identity.describe(address, named));
         if !identity.stays {
             identity.follow_majority();

@@ -14,7 +14,7 @@ impl MemberStateMachine {
         self.deadline
     }
 
-    /// Treats the lease as expired: the program has seen it expire just before a renewal.
+    /// Treats the lease as expired, for example if the program saw it expire just before a renewal.
     pub fn lapse(&mut self, now: Nanos) {
         self.lose_all(StopReason::Lapsed, now, now, 0);
     }

@@ -7,6 +7,7 @@ use baton_api_types::HeartbeatRequest;
 /// Limits of the pause between two attempts.
 pub(super) const RETRY_MIN_MS: u64 = 50;
 pub(super) const RETRY_MAX_MS: u64 = 1_000;
+const HURRIED_RETRY_MS: u64 = 200;
 /// The longest pause that the coordinator can ask a member without a lease to make.
 const RETRY_AFTER_MAX_MS: u64 = 15_000;
 
@@ -159,6 +160,11 @@ impl MemberStateMachine {
     pub(super) fn schedule_heartbeat(&mut self, ticket: HeartbeatTicket, now: Nanos) {
         let interval_ms = self.interval_ms - self.random(self.interval_ms / 10 + 1);
         self.due = (ticket.sent_at + interval_ms * MS).max(now);
+    }
+
+    /// Shortens the pause after a failed heartbeat.
+    pub(crate) fn hurry_retry(&mut self, now: Nanos) {
+        self.due = self.due.min(now + HURRIED_RETRY_MS * MS);
     }
 
     pub(super) fn schedule_join(&mut self, now: Nanos) {

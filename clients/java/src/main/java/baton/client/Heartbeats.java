@@ -23,6 +23,8 @@ final class Heartbeats {
   private Set<String> notices = Set.of();
   /** The ticket of the heartbeat whose response counts. */
   private long awaited;
+  /** The deadline of a lease that has ended early. The member does not move before it. */
+  private long staysUntil;
 
   Heartbeats(Lease lease) {
     this.lease = lease;
@@ -32,10 +34,10 @@ final class Heartbeats {
   void send(Machine.Heartbeat h) {
     awaited = h.ticket();
     boolean joins = lease.machine.epoch() == 0;
-    if (joins) {
+    if (joins && Clock.now() >= staysUntil) {
       // A member joins only without a lease, and after it has stopped all partitions.
       lease.client.followMajority();
-    } else {
+    } else if (!joins) {
       meter.report(lease.handlers.all.values()).ifPresent(load -> h.body().put("load", load));
     }
     var stalled = lease.stalls.report(lease.machine::hasGrant, Clock.now());
@@ -112,8 +114,22 @@ final class Heartbeats {
     boolean isRefused = failure != null && (joins || !failure.is("UNAUTHENTICATED"));
     Json problem = isRefused ? failure.problem() : null;
     lease.machine.handleOutcome(ticket, response, problem, Clock.now());
+    if (failure != null && lease.machine.epoch() > 0) {
+      stopIfReplaced();
+    }
     lease.applyEffects();
     lease.scheduleStep();
+  }
+
+  /** A new cluster does not know this lease, and grants the partitions to others. */
+  private void stopIfReplaced() {
+    if (lease.client.replacement().isConfirmed()) {
+      lease.log.write(Level.ERROR, "the cluster has been replaced, so this member ends its lease");
+      staysUntil = lease.deadline();
+      lease.machine.expire(Clock.now());
+    } else if (lease.client.replacement().isSuspected()) {
+      lease.machine.hurryRetry(Clock.now());
+    }
   }
 
   private void logSuccess(Json response) {

@@ -79,6 +79,10 @@ public final class Client {
     return identity.followMajority();
   }
 
+  public Replacement replacement() {
+    return identity.replacement;
+  }
+
   /** Retries a request that may be carried out twice, until the lease clock reaches the end. */
   public Json persist(Request r, long end) throws Failure, InterruptedException {
     while (true) {
@@ -175,7 +179,12 @@ public final class Client {
       throw new Failure("no answer from " + server + ": HTTP " + reply.status()
           + " from a proxy or another server, not from Baton");
     }
-    identity.check(server, reply.header(CLUSTER), isSuccess);
+    try {
+      identity.check(server, reply.header(CLUSTER), isSuccess);
+    } catch (Failure foreign) {
+      endpoints.get(index).closeIdle();
+      throw foreign;
+    }
     turn.set(chooseNext(index, reply));
     if (!isSuccess) {
       throw new Failure(json);

@@ -73,6 +73,10 @@ final class Endpoint {
   /** Lets the next request reach another node behind a load balancer or a shared name. */
   void disconnect() {
     dialer.rotate();
+    closeIdle();
+  }
+
+  void closeIdle() {
     for (Connection kept; (kept = idle.poll()) != null; ) {
       close(kept.channel);
     }

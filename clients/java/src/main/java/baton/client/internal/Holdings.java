@@ -13,6 +13,8 @@ import java.util.function.Predicate;
 
 /** The part of the {@link Machine} that knows what is assigned, used and given up. */
 final class Holdings {
+  private static final int REASON_MAX = 200;
+
   private enum Use { ACTIVE, REVOKING, LOST }
 
   private static final class Owned {
@@ -206,5 +208,17 @@ final class Holdings {
   private boolean isAssigned(Partition partition, long token) {
     Grant grant = assignment.get(partition);
     return grant != null && grant.token() == token;
+  }
+
+  List<Object> listGivenUp() {
+    List<Object> entries = new ArrayList<>();
+    givenUp.forEach((p, g) -> entries.add(
+        Json.object("topic", p.topic(), "partition", p.number(), "reason", g.reason())));
+    return entries;
+  }
+
+  static String shorten(String reason) {
+    int[] characters = reason.codePoints().limit(REASON_MAX).toArray();
+    return new String(characters, 0, characters.length);
   }
 }

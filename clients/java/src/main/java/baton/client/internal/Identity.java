@@ -15,6 +15,7 @@ import java.util.function.Consumer;
  * Nodes of version 0.2 name no cluster, which is the empty string here, and are accepted.
  */
 final class Identity {
+  final Replacement replacement;
   private final int size;
   private final boolean isPinned;
   private final Consumer<String> warn;
@@ -28,6 +29,7 @@ final class Identity {
   Identity(int size, String pinned, Consumer<String> warn) {
     this.size = size;
     this.warn = warn;
+    replacement = new Replacement(size);
     cluster = pinned;
     isPinned = !pinned.isEmpty();
     needsSurvey = !isPinned && size > 1;
@@ -69,14 +71,16 @@ final class Identity {
   /** Fails for a response of another cluster, which has executed nothing. */
   synchronized void check(Server server, String named, boolean isSuccess) throws Failure {
     needsSurvey &= named.isEmpty() && !isSuccess;
-    if (named.isEmpty()) {
-      return;
-    }
     if (cluster.isEmpty()) {
       cluster = named;
     }
-    if (!named.equals(cluster)) {
+    if (!named.isEmpty() && !named.equals(cluster)) {
+      replacement.record(server, named, Clock.now());
       throw new Failure(recordForeign(server, named));
+    }
+    replacement.clear();
+    if (named.isEmpty()) {
+      return;
     }
     foreign.remove(server);
     votes.remove(server);

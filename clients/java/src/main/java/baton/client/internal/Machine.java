@@ -1,5 +1,7 @@
 package baton.client.internal;
 
+import static baton.client.internal.Holdings.shorten;
+import static baton.client.internal.MemberIds.hex;
 import static java.lang.Math.max;
 import static java.lang.Math.min;
 
@@ -20,6 +22,7 @@ public final class Machine {
   private static final long MS = 1_000_000;
   private static final long RETRY_MIN_MS = 50;
   private static final long RETRY_MAX_MS = 1_000;
+  private static final long HURRIED_RETRY_MS = 200;
   private static final long RETRY_AFTER_MAX_MS = 15_000;
   private static final long REFUSED_RETRY_MS = 5_000;
   // Several failed nodes in a row and the election of a leader must fit into one lease.
@@ -28,7 +31,6 @@ public final class Machine {
   private static final int FAILED_POLLS_MAX = 2;
   private static final int LONG_POLL_MIN_MS = 50;
   private static final int FAILURES_BEFORE_LEAVE = 3;
-  private static final int REASON_MAX = 200;
   /** The fields in which a member speaks about single partitions. Older servers refuse them. */
   private static final List<String> STATEMENTS = List.of("obeys_taken", "leaving_ms", "give_up");
 
@@ -71,10 +73,6 @@ public final class Machine {
     this.entropy = entropy;
     memberId = config.memberId;
     incarnation = hex(entropy.get());
-  }
-
-  public static String hex(BigInteger random) {
-    return String.format("%032x", random);
   }
 
   public String memberId() {
@@ -154,13 +152,10 @@ public final class Machine {
       body.putAll(config.join);
     }
     if (t.states) {
-      List<Object> givenUp = new ArrayList<>();
-      holdings.givenUp.forEach((p, g) -> givenUp.add(
-          Json.object("topic", p.topic(), "partition", p.number(), "reason", g.reason())));
       body.putAll(Json.object(
           "obeys_taken", true,
           "handing_over", waitsUntil != NEVER ? true : null,
-          "give_up", givenUp.isEmpty() ? null : givenUp,
+          "give_up", givenUp() == 0 ? null : holdings.listGivenUp(),
           "leaving_ms", t.leaves ? max(worksUntil - t.sentAt, 0) / MS : null));
     }
     return body;
@@ -300,8 +295,7 @@ public final class Machine {
   private void resetIncarnation() {
     incarnation = hex(entropy.get());
     if (config.isRandomId) {
-      String prefix = memberId.substring(0, memberId.lastIndexOf('-') + 1);
-      memberId = prefix + hex(entropy.get()).substring(0, prefix.isEmpty() ? 32 : 12);
+      memberId = MemberIds.renew(memberId, entropy.get());
     }
     config.join.remove("predecessor_dead");
     seen = applied = 0;
@@ -345,6 +339,16 @@ public final class Machine {
     if (phase == Phase.JOINED && failures == 0) {
       reportNews(now);
     }
+  }
+
+  /** Shortens the pause after a failed heartbeat. */
+  public void hurryRetry(long now) {
+    due = min(due, now + HURRIED_RETRY_MS * MS);
+  }
+
+  /** Ends the lease early. The member joins again when it has stopped all partitions. */
+  public void expire(long now) {
+    loseAll("lapsed", now, now, 0);
   }
 
   /** Starts to leave. The lease is renewed until the program has stopped all partitions. */
@@ -487,10 +491,5 @@ public final class Machine {
 
   private long random(long limit) {
     return entropy.get().mod(BigInteger.valueOf(max(limit, 1))).longValue();
-  }
-
-  private static String shorten(String reason) {
-    int[] characters = reason.codePoints().limit(REASON_MAX).toArray();
-    return new String(characters, 0, characters.length);
   }
 }

@@ -1,6 +1,7 @@
 package baton.client.internal;
 
 import java.io.IOException;
+import java.math.BigInteger;
 import java.net.InetAddress;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -15,6 +16,16 @@ public final class MemberIds {
     String host = hostName().strip().split("\\.", 2)[0].replaceAll("[^\\w-]", "_");
     String digits = HexFormat.of().toHexDigits(random.nextLong(), 12);
     return String.format("%.63s-%s-%s", host, ProcessHandle.current().pid(), digits);
+  }
+
+  /** Replaces the random part of an id. */
+  static String renew(String id, BigInteger random) {
+    String prefix = id.substring(0, id.lastIndexOf('-') + 1);
+    return prefix + hex(random).substring(0, prefix.isEmpty() ? 32 : 12);
+  }
+
+  static String hex(BigInteger random) {
+    return String.format("%032x", random);
   }
 
   private static String hostName() {
