@@ -5,7 +5,7 @@
 
 use crate::types::{ids::*, keys::*, state::*};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Which routes of a group a caller wants.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -55,14 +55,27 @@ impl Routes {
 
     /// What has changed from `old` to `new`. Reads only what the two do not share.
     pub fn changed(old: &Group, new: &Group, selection: &Selection) -> Routes {
+        Routes::since(&former_routes(old, new), new, selection)
+    }
+
+    /// What has changed over several revisions, given their former routes, oldest first.
+    pub fn since<'a>(
+        former: impl IntoIterator<Item = &'a FormerRoute>,
+        new: &Group,
+        selection: &Selection,
+    ) -> Routes {
+        let mut oldest = BTreeMap::new();
+        for (p, before) in former {
+            oldest.entry(p).or_insert(before);
+        }
         let mut changes = Routes { revision: new.revision, ..Routes::default() };
-        for p in candidates(old, new).chain(candidates(new, old)).collect::<BTreeSet<_>>() {
+        for (p, before) in oldest {
             let is_selected = |r: &Route| match selection {
                 Selection::Topic(topic) => p.topic == *topic,
                 Selection::Key(name) => r.key.as_ref() == Some(name),
-                Selection::Partition(only) => p == *only,
+                Selection::Partition(only) => p == only,
             };
-            let (before, now) = (route(old, &p).filter(is_selected), route(new, &p));
+            let (before, now) = (before.clone().filter(is_selected), route(new, p));
             changes.routes.extend(now.filter(|r| is_selected(r) && before.as_ref() != Some(r)));
             changes
                 .removed
@@ -74,6 +87,16 @@ impl Routes {
     pub fn is_empty(&self) -> bool {
         self.routes.is_empty() && self.removed.is_empty()
     }
+}
+
+/// The route that a partition had before a change. None for a key that did not exist.
+pub type FormerRoute = (Partition, Option<Route>);
+
+/// The routes of `old` that differ in `new`.
+pub fn former_routes(old: &Group, new: &Group) -> Vec<FormerRoute> {
+    let partitions: BTreeSet<_> = candidates(old, new).chain(candidates(new, old)).collect();
+    let former = partitions.into_iter().map(|p| (p.clone(), route(old, &p)));
+    former.filter(|(p, before)| *before != route(new, p)).collect()
 }
 
 /// None for a key that does not exist.

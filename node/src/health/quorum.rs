@@ -264,7 +264,7 @@ pub async fn log_changes(inner: Arc<Inner>) {
         let now = inner.now();
         disks.update(&inner);
         inner.note_outages();
-        lock(&inner.served_routes).expire(inner.now());
+        inner.served_routes.expire(inner.now());
         inner.shard_groups().for_each(|no| _ = inner.has_caught_up(no));
         match (inner.missing_quorum(), &mut loss) {
             (None, _) => {

@@ -75,17 +75,18 @@ impl Inner {
     pub async fn hosted_routes(&self, query: &RoutesQuery) -> Result<Routes, GroupError> {
         let RoutesQuery { group, selection, since, wait_ms } = query;
         let end = self.now() + wait_ms;
-        let mut known = since.and_then(|since| lock(&self.served_routes).find(group, since));
+        let mut known: Option<Arc<Group>> = None;
         loop {
             let (g, mut changed) = self.watch_group(group)?;
+            let g = self.served_routes.record(group, g, self.now());
             let routes = match known {
                 Some(old) => Routes::changed(&old, &g, selection),
-                None if *since == Some(g.revision) => Routes::changed(&g, &g, selection),
-                None => Routes::of(&g, selection),
+                None => since
+                    .and_then(|since| self.served_routes.changes(group, since, &g, selection))
+                    .unwrap_or_else(|| Routes::of(&g, selection)),
             };
             let left = end.saturating_sub(self.now());
             if routes.is_complete || !routes.is_empty() || left == 0 {
-                lock(&self.served_routes).add(group, g, self.now());
                 return Ok(routes);
             }
             known = Some(g);

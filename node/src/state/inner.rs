@@ -11,7 +11,7 @@ use crate::{
         driver::{QUEUE_CAPACITY, ShardDriver},
         state_machine::{SharedMetadata, SharedShard},
     },
-    state::{lag_cache::LagCache, outages::Outages, pauses::Pauses, served_routes::ServedVersions},
+    state::{lag_cache::LagCache, outages::Outages, pauses::Pauses, served_routes::ServedRoutes},
 };
 use baton_coordinator::{
     shard::shard_of,
@@ -81,7 +81,7 @@ pub struct Inner {
     pub problems: Mutex<Vec<ClusterProblem>>,
     pub profile: Mutex<NodeProfile>,
     pub lag: LagCache,
-    pub served_routes: Mutex<ServedVersions>,
+    pub served_routes: ServedRoutes,
     /// The number of long polls that were given an id.
     pub watched_polls: AtomicU64,
     pub pauses: Mutex<Pauses>,
@@ -117,7 +117,7 @@ impl Inner {
             problems: Mutex::default(),
             profile: Mutex::default(),
             lag: LagCache::default(),
-            served_routes: Mutex::default(),
+            served_routes: ServedRoutes::default(),
             watched_polls: AtomicU64::new(0),
             pauses: Mutex::new(Pauses::new(config.clock.mono_ms())),
             config,
