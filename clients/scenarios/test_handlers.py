@@ -1,11 +1,16 @@
 """A partition is never held silently without work, nor released while its work runs."""
 
 import signal
+import subprocess
+import time
 from collections import Counter
+from collections.abc import Callable
 
 import pytest
 
+from cluster import Server
 from libraries import for_soak
+from processes import Process
 from testkit import wait_until
 
 
@@ -80,16 +85,35 @@ def test_a_move_lets_the_current_step_finish(server, worker, name):
     assert [second.wait_for("start")[0][0]] in first.events("saved")
 
 
+def test_a_program_drains_after_run_within_its_shutdown_timeout(
+    server: Server, worker: Callable[..., Process], name: str
+) -> None:
+    server.declare(name, 1)
+    process = worker("monthly", DRAIN=1, SHUTDOWN_TIMEOUT_MS=100_000)
+    process.wait_for("start")
+    process.signal(signal.SIGTERM)
+    process.wait_for("returned")
+    # Longer than the 5 s that other threads get in any case.
+    with pytest.raises(subprocess.TimeoutExpired):
+        process.process.wait(5.5)
+    process.create("finish")
+    assert process.process.wait(60) == 0 and process.events("drained")
+
+
 @for_soak
-def test_other_threads_do_not_outlive_the_caller_of_run(server, worker, library, name):
+@pytest.mark.parametrize("seconds", [3, 8])
+def test_other_threads_do_not_outlive_the_caller_of_run(server, worker, library, name, seconds):
     if library == "node":
         pytest.skip("a program in Node.js has no calling thread that could end")
     server.declare(name, 1)
-    process = worker("loop", LINGER=1)
+    process = worker("loop", LINGER=1, SHUTDOWN_TIMEOUT_MS=seconds * 1_000)
     process.wait_for("use")
+    signalled_at = time.monotonic()
     process.signal(signal.SIGTERM)
     assert process.process.wait(60) == (0 if library in ("go", "rust") else 143)
     assert process.events("returned") and server.owners(name) == {}
+    if process.process.returncode:
+        assert time.monotonic() - signalled_at >= max(seconds, 5) and "lingerer" in process.log
 
 
 def test_a_sleep_of_a_month_lasts_until_the_partition_is_released(server, worker, name):

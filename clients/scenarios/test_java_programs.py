@@ -75,6 +75,33 @@ def test_the_end_of_the_grace_period_interrupts_and_is_logged(server, start, nam
 
 
 @on_each_java
+def test_only_a_wait_for_the_next_job_is_interrupted_at_once(
+    server: Server, start: Callable[..., Process], name: str, java: str
+) -> None:
+    server.set_keys(name, ["idle", "busy", "pooled"])
+    process = start(java, ["Grace.jar"], GROUP=name, GRACE_MS=600_000)
+    process.wait_for("start", 3)
+    process.signal(signal.SIGTERM)
+    wait_until(lambda: ["busy"] in process.events("interrupted"))
+    assert sorted(process.wait_for("interrupted", 2)) == [["busy"], ["idle"]]
+    assert process.events("saved") == [["busy"]] and "lost" not in process.log
+
+
+@for_soak
+@pytest.mark.packages("java-virtual")
+def test_a_computing_prepare_starves_no_handler(
+    server: Server, start: Callable[..., Process], name: str
+) -> None:
+    server.declare(name, 1)
+    process = start("java-virtual", ["Worker.jar"], "warm", GROUP=name, TOPIC=name)
+    process.wait_for("use")
+    process.create("compute")
+    server.declare(name, 4)
+    process.wait_for("prepare", 4)
+    process.wait_for("use", len(process.events("use")) + 10)
+
+
+@on_each_java
 def test_a_loss_has_no_grace_period(server, start, name, java):
     server.set_session(name, 6_000)
     server.set_keys(name, ["blocked"])

@@ -22,6 +22,11 @@ fn main() -> std::io::Result<ExitCode> {
         if lingering.is_some() {
             println!("returned 0");
         }
+        if variable::<u8>("DRAIN").is_some() {
+            println!("returned 0");
+            wait_for_finish();
+            println!("drained 0");
+        }
         return Ok(ExitCode::SUCCESS);
     };
     println!("fatal {} {error}", error.code().unwrap_or("other"));

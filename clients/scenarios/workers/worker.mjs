@@ -256,6 +256,10 @@ try {
   else if (name === 'warm') await run(handler, { ...options, prepare, discard });
   else if (name !== 'kafka') await run(handler, options);
   else await (env.DRIVER === 'kafkajs' ? readWithKafkaJs() : readWithLibrdkafka());
+  if (env.DRAIN) {
+    print('returned', 0);
+    void untilFile('finish').then(() => print('drained', 0));
+  }
 } catch (error) {
   print('fatal', codeOf(error), error.message);
   process.exit(1);

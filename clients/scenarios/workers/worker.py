@@ -352,16 +352,23 @@ def work(guard):
     HANDLERS[sys.argv[1]](guard)
 
 
+def drain() -> None:
+    wait_for_finish()
+    say("drained", 0)
+
+
 @contextmanager
 def exiting_on_error():
     if lingers := "LINGER" in os.environ:
-        threading.Thread(target=time.sleep, args=[MONTH]).start()
+        threading.Thread(target=time.sleep, args=[MONTH], name="lingerer").start()
+    if drains := "DRAIN" in os.environ:
+        threading.Thread(target=drain).start()
     try:
         yield
     except Exception as error:
         say("fatal", code_of(error), error)
         sys.exit(1)
-    if lingers:
+    if lingers or drains:
         say("returned", 0)
 
 

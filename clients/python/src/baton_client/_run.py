@@ -127,6 +127,7 @@ def join_with(signals: Signals, create: Callable[[], Member]) -> Member:
         supervisor.post(partial(supervisor.say, logging.INFO, message))
         member._begin_leave()
 
+    signals.shutdown_timeout = member._shutdown_timeout
     signals.on_signal = begin_leave
     return member
 

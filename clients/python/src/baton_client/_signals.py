@@ -17,7 +17,7 @@ from ._log import log, names
 
 # Wrappers such as `timeout` and `uv run` pass on a Ctrl-C that the process has also got itself.
 DUPLICATE_SECONDS = 0.2
-# How long other threads may outlive the main thread after a signal.
+# After a signal, other threads may outlive the main thread for at least this long.
 LINGER_SECONDS = 5.0
 
 # The handlers that the program had before.
@@ -39,11 +39,17 @@ class Signals:
     def __init__(self) -> None:
         self._asked_at: float | None = None
         self.number = 0
+        self.shutdown_timeout = 0.0
         # Called in the signal handler.
         self.on_signal: Callable[[], None] = lambda: None
 
     def is_set(self) -> bool:
         return self._asked_at is not None
+
+    def seconds_left(self) -> float:
+        """The rest of the shutdown timeout."""
+        elapsed = 0 if self._asked_at is None else time.monotonic() - self._asked_at
+        return self.shutdown_timeout - elapsed
 
     def handle(self, number: int, _frame: FrameType | None) -> None:
         if self._asked_at is None:
@@ -72,7 +78,7 @@ def stop_signals(wanted: bool) -> Iterator[Signals]:
         if is_outermost:
             _former.clear()
         if signals.is_set() and _lingering_threads():
-            threading.Thread(target=_exit_after_main, args=[signals.number], daemon=True).start()
+            threading.Thread(target=_exit_after_main, args=[signals], daemon=True).start()
 
 
 def _lingering_threads() -> list[str]:
@@ -80,17 +86,20 @@ def _lingering_threads() -> list[str]:
     return [t.name for t in threading.enumerate() if not t.daemon and t is not main]
 
 
-def _exit_after_main(number: int) -> None:
+def _exit_after_main(signals: Signals) -> None:
     """Without the library's handler, the signal would have ended these threads too."""
     threading.main_thread().join()
     time.sleep(LINGER_SECONDS)
+    # In steps, because the timeout may be infinite.
+    while (left := signals.seconds_left()) > 0:
+        time.sleep(min(left, LINGER_SECONDS))
     if threads := _lingering_threads():
         try:
             log.warning("exiting after a signal, with threads still running: %s", names(threads))
             atexit._run_exitfuncs()
             sys.stdout.flush()
         finally:
-            os._exit(128 + number)
+            os._exit(128 + signals.number)
 
 
 def _restore(handlers: dict[signal.Signals, Any]) -> None:

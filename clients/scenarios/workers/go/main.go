@@ -275,4 +275,9 @@ func main() {
 		fmt.Println("fatal", codeOf(err), err)
 		os.Exit(1)
 	}
+	if number("DRAIN") > 0 {
+		fmt.Println("returned", 0)
+		waitWhile(isUnfinished)
+		fmt.Println("drained", 0)
+	}
 }

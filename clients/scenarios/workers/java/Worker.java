@@ -31,7 +31,8 @@ public final class Worker {
       print("start", guard.partition(), guard.token());
       handle(name, guard);
     };
-    variable("LINGER").ifPresent(on -> new Thread(() -> waitWhile("never", false)).start());
+    variable("LINGER")
+        .ifPresent(on -> new Thread(() -> waitWhile("never", false), "lingerer").start());
     try {
       switch (name) {
         case "ending" -> {
@@ -45,10 +46,17 @@ public final class Worker {
         default -> Member.run(options(), handler);
       }
       variable("LINGER").ifPresent(on -> print("returned", 0));
+      variable("DRAIN").ifPresent(on -> new Thread(Worker::drain).start());
     } catch (BatonException e) {
       print("fatal", e.code(), e.getMessage());
       System.exit(1);
     }
+  }
+
+  private static void drain() {
+    print("returned", 0);
+    waitWhile("finish", false);
+    print("drained", 0);
   }
 
   static void print(Object... words) {
@@ -223,6 +231,9 @@ public final class Worker {
         throw new IOException("the snapshot is missing");
       }
       waitWhile("hold", true);
+      if (new File("compute").exists()) {
+        spin(MONTH);
+      }
       print("prepared", state.partition, state.size);
       return state;
     }

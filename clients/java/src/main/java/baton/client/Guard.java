@@ -43,6 +43,8 @@ public final class Guard {
   volatile long progressed = Clock.now();
   /** The handler asks this guard whether to continue, so it may stop without an interrupt. */
   volatile boolean isConsulted;
+  /** Set before {@link #isConsulted}. */
+  volatile HandlerCode code;
   /** When the handler's current sleep ends. */
   volatile long wakesAt = Machine.NEVER;
   private final TimeSlices slices = new TimeSlices();
@@ -214,7 +216,10 @@ public final class Guard {
 
   private void noteCall() {
     if (isInHandler()) {
-      isConsulted = true;
+      if (!isConsulted) {
+        code = HandlerCode.ofCaller();
+        isConsulted = true;
+      }
       slices.yieldIfDue(stopped);
     }
   }

@@ -19,6 +19,9 @@ final class Handlers {
   /** So long after a loss the member joins again, even if a handler with an ended guard runs. */
   private static final long LOST_HANDLER_TIMEOUT = 10_000_000_000L;
 
+  private static final long IDLE_CHECK_MIN = 50_000_000;
+  private static final long IDLE_CHECK_PER_HANDLER = 1_000_000;
+
   /** An owned partition that waits longer for its state is named in the log. */
   private static final long LOADING_WARNING = 30_000_000_000L;
   /** So many partitions are given up at a time. With their reasons they fit into a heartbeat. */
@@ -77,7 +80,19 @@ final class Handlers {
     if (!finishing.isEmpty()) {
       Duration grace = lease.options.gracePeriod(lease.program.prepares());
       lease.after(grace.toNanos(), () -> interrupt(finishing, grace));
+      interruptIdle(new ArrayList<>(finishing));
     }
+  }
+
+  /** Interrupts each handler once it only waits for its next job. Reading stacks is slow. */
+  private void interruptIdle(List<Work> finishing) {
+    lease.io.execute(() -> {
+      finishing.removeIf(w -> !w.guard.interruption.enforceIf(w.guard.code::isIdle));
+      if (!finishing.isEmpty()) {
+        long pause = Math.max(IDLE_CHECK_MIN, finishing.size() * IDLE_CHECK_PER_HANDLER);
+        lease.post(() -> lease.after(pause, () -> interruptIdle(finishing)));
+      }
+    });
   }
 
   private void interrupt(List<Work> finishing, Duration grace) {

@@ -2,6 +2,7 @@ package baton.client;
 
 import baton.client.internal.Threads;
 import java.util.concurrent.Executor;
+import java.util.function.Predicate;
 
 /** Interrupts a thread while it runs the user's code, and not after that. */
 final class Interruption {
@@ -45,6 +46,15 @@ final class Interruption {
       INTERRUPTER.execute(this::deliver);
     }
     return isNeeded;
+  }
+
+  /** Delivers a postponed interrupt if the condition holds. Returns whether it is still pending. */
+  boolean enforceIf(Predicate<Thread> condition) {
+    Thread target = thread;
+    if (isPending && target != null && condition.test(target)) {
+      deliver();
+    }
+    return isPending && thread != null;
   }
 
   /** The thread has learned in another way that it has to stop. */

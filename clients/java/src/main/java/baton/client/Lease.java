@@ -37,6 +37,9 @@ final class Lease implements Guard.Owner {
   /** A report causes a heartbeat that lists all partitions, so it waits in proportion to them. */
   static final long REPORT_DELAY_PER_PARTITION = 25_000;
 
+  /** Cold starts are not limited by the prepare concurrency, but platform threads are scarce. */
+  private static final int PREPARE_THREADS = 512;
+
   private record Timer(long at, Runnable task) {}
 
   final MemberOptions options;
@@ -59,6 +62,7 @@ final class Lease implements Guard.Owner {
   private final BlockingQueue<Runnable> posted = new LinkedTransferQueue<>();
   private final Queue<Timer> timers = new PriorityQueue<>(Comparator.comparingLong(Timer::at));
   private final Executor starter = Threads.serial("baton-starter");
+  private final Executor preparers;
   private volatile long deadline;
   private volatile boolean hasVirtualThreads;
   private volatile Error fault;
@@ -71,6 +75,8 @@ final class Lease implements Guard.Owner {
   Lease(MemberOptions options, Program<?> program) {
     this.options = options;
     this.program = program;
+    int threads = Math.max(PREPARE_THREADS, options.prepareConcurrency);
+    preparers = Threads.pool("baton-prepare", threads);
     SecureRandom random = new SecureRandom();
     boolean isRandomId = options.memberId == null;
     String id = isRandomId ? MemberIds.generate(random) : options.memberId;
@@ -124,6 +130,25 @@ final class Lease implements Guard.Owner {
         thread.start();
       } catch (OutOfMemoryError | RuntimeException e) {
         ifNoThread.accept(e);
+      }
+    }));
+  }
+
+  /** For code without a guard at which to yield. As a virtual thread, it could starve handlers. */
+  void spawnPreemptible(String name, Runnable task, Consumer<Throwable> ifNoThread) {
+    if (options.threadFactory != Threads.HANDLERS || !Threads.ARE_HANDLERS_VIRTUAL) {
+      spawn(name, task, ifNoThread);
+      return;
+    }
+    starter.execute(watched(() -> {
+      try {
+        preparers.execute(watched(() -> {
+          CALLER.set(this);
+          Thread.currentThread().setName(name);
+          task.run();
+        }));
+      } catch (OutOfMemoryError noPlatformThread) {
+        spawn(name, task, ifNoThread);
       }
     }));
   }

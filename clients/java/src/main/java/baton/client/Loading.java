@@ -23,7 +23,8 @@ final class Loading {
 
   /** The loop runs {@code finished} when the call has returned. */
   void start(Runnable finished) {
-    lease.spawn("baton-prepare " + upcoming, () -> run(finished), e -> finish(null, e, finished));
+    lease.spawnPreemptible(
+        "baton-prepare " + upcoming, () -> run(finished), e -> finish(null, e, finished));
   }
 
   /** Ends the call, and discards its state as soon as there is one. */

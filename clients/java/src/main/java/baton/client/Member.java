@@ -24,8 +24,8 @@ public final class Member implements AutoCloseable {
 
   /**
    * Works until SIGTERM, Ctrl-C or an interruption, leaves the group and returns. A second Ctrl-C
-   * ends the process at once. After a signal, the process exits at most 5 s after the calling
-   * thread has ended.
+   * ends the process at once. After a signal, other threads are cut off once the shutdown timeout
+   * has passed and the calling thread has been gone for 5 s.
    *
    * @throws BatonException with SHUTDOWN_TIMEOUT if a handler has not returned in time
    */

@@ -222,7 +222,8 @@ public final class MemberOptions {
 
     /**
      * Creates the threads for handlers, prepare and discard. Default: virtual threads if the
-     * runtime has them. These are not time-sliced, so long computations need platform threads.
+     * runtime has them, except for prepare. These are not time-sliced, so long computations need
+     * platform threads.
      */
     public Builder setThreadFactory(ThreadFactory value) {
       threadFactory = Objects.requireNonNull(value);

@@ -6,19 +6,23 @@ import baton.client.internal.Threads;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.TimeUnit;
 import java.util.function.Supplier;
 
 /** The calls of {@link Member#run} in this process, which share the signal handlers. */
 final class Runs {
   /** A terminal and a wrapper such as Maven may both pass on one Ctrl-C. */
   private static final long DUPLICATE_SIGNAL = 500_000_000;
-  /** How long other threads may outlive the callers after a signal. */
+  /** After a signal, other threads may outlive the callers for at least this long. */
   private static final long LINGER_MS = 5_000;
+  private static final int NAMES_MAX = 20;
 
   private static final Map<Thread, Member> MEMBERS = new HashMap<>();
   private static final Signals SIGNALS = new Signals();
   private static boolean isInstalled;
   private static long signalledAt;
+  /** When the longest shutdown timeout after the signal ends. */
+  private static volatile long timeoutAt;
 
   private Runs() {}
 
@@ -45,7 +49,7 @@ final class Runs {
     if (!isInstalled) {
       Runtime.getRuntime().addShutdownHook(new Thread(member::close, "baton-shutdown"));
     } else if (signalledAt != 0) {
-      member.supervisor.requestStop();
+      requestStop(member);
     }
     return member;
   }
@@ -61,13 +65,18 @@ final class Runs {
     boolean isCtrlC = signal.equals("INT");
     if (signalledAt == 0) {
       signalledAt = Clock.now();
-      MEMBERS.values().forEach(member -> member.supervisor.requestStop());
+      MEMBERS.values().forEach(Runs::requestStop);
       List<Thread> callers = List.copyOf(MEMBERS.keySet());
       int status = isCtrlC ? 130 : 143;
       Threads.daemons("baton-exit").newThread(() -> exitAfter(callers, status)).start();
     } else if (isCtrlC && Clock.now() - signalledAt > DUPLICATE_SIGNAL) {
       Runtime.getRuntime().halt(130);
     }
+  }
+
+  private static void requestStop(Member member) {
+    timeoutAt = Math.max(timeoutAt, Clock.after(member.supervisor.lease.options.shutdownTimeout));
+    member.supervisor.requestStop();
   }
 
   /** Without the library's handler, the signal would have ended the other threads too. */
@@ -77,13 +86,25 @@ final class Runs {
         caller.join();
       }
       Thread.sleep(LINGER_MS);
+      TimeUnit.NANOSECONDS.sleep(timeoutAt - Clock.now());
       // This throws if the JVM is exiting already.
       Runtime.getRuntime().removeShutdownHook(Thread.currentThread());
     } catch (InterruptedException | IllegalStateException e) {
       return;
     }
-    System.getLogger("baton.client")
-        .log(System.Logger.Level.WARNING, "exiting after a signal, with threads still running");
+    String message = "exiting after a signal, with threads still running: " + nameThreads();
+    System.getLogger("baton.client").log(System.Logger.Level.WARNING, message);
     System.exit(status);
+  }
+
+  /** The threads that keep the JVM alive. DestroyJavaVM only waits for them. */
+  private static String nameThreads() {
+    List<String> names = Thread.getAllStackTraces().keySet().stream()
+        .filter(thread -> !thread.isDaemon() && !thread.getName().equals("DestroyJavaVM"))
+        .map(thread -> Checks.printable(thread.getName()))
+        .sorted()
+        .toList();
+    String listed = String.join(", ", names.subList(0, Math.min(names.size(), NAMES_MAX)));
+    return names.size() > NAMES_MAX ? listed + ", ... (" + names.size() + " threads)" : listed;
   }
 }

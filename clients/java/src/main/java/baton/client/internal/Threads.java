@@ -16,6 +16,8 @@ public final class Threads {
   /** For the user's code: virtual threads if the runtime has them. */
   public static final ThreadFactory HANDLERS = virtualOrPlatform();
 
+  public static final boolean ARE_HANDLERS_VIRTUAL = isVirtual(HANDLERS.newThread(() -> {}));
+
   private Threads() {}
 
   public static ThreadFactory daemons(String name) {
@@ -35,6 +37,14 @@ public final class Threads {
   public static Executor serial(String name) {
     return new ThreadPoolExecutor(
         0, 1, 5, TimeUnit.SECONDS, new LinkedBlockingQueue<>(), daemons(name));
+  }
+
+  /** Runs up to {@code size} tasks at a time, on platform threads that end when they are idle. */
+  public static Executor pool(String name, int size) {
+    var pool = new ThreadPoolExecutor(
+        size, size, 100, TimeUnit.MILLISECONDS, new LinkedBlockingQueue<>(), daemons(name));
+    pool.allowCoreThreadTimeOut(true);
+    return pool;
   }
 
   /** Waits despite interruptions, and leaves them set. False if the lease clock reaches the end. */
