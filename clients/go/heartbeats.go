@@ -39,11 +39,10 @@ func (l *lease) send(h *machine.Heartbeat) {
 	wait := time.Duration(h.Body.WaitMs) * time.Millisecond
 	l.due.CompareAndSwap(int64(machine.Never), int64(clock.Now()+wait+lateAfter))
 	joins := h.Body.Join != nil
-	if joins {
-		// A member joins only without a lease, and after it has stopped all partitions.
-		l.client.FollowMajority()
-	} else if report := l.meter.report(l.handlers.all, clock.Now()); report != nil {
-		h.Body.Load = report
+	if !joins {
+		if report := l.meter.report(l.handlers.all, clock.Now()); report != nil {
+			h.Body.Load = report
+		}
 	}
 	if entries := l.stalls.report(l.machine.HasGrant, clock.Now()); entries != nil && h.Body.ObeysTaken {
 		h.Body.Stalled = entries
@@ -90,11 +89,25 @@ func (l *lease) receive(ticket int, joins bool, r *machine.Response, f *transpor
 		l.logFailure(f)
 	}
 	l.machine.HandleOutcome(ticket, outcome, clock.Now())
-	if f != nil && l.machine.Epoch() > 0 {
+	if f != nil && joins {
+		l.followMajority()
+	} else if f != nil && l.machine.Epoch() > 0 {
 		l.stopIfReplaced()
 	}
 	l.applyEffects()
 	l.stepAt = 0
+}
+
+// followMajority is for a failed join, when the member has no lease and has stopped all partitions.
+func (l *lease) followMajority() {
+	if !l.client.FollowMajority() {
+		return
+	}
+	// Revisions belong to one cluster.
+	if l.machine.Seen() > 0 {
+		l.machine.ResetIncarnation(true)
+	}
+	l.machine.HurryRetry(clock.Now())
 }
 
 // stopIfReplaced ends a lease that a new cluster does not know: it grants the partitions to others.

@@ -18,6 +18,10 @@ class Ingress(http.server.ThreadingHTTPServer):
         self.forwarded = self.accepted = self.refused = 0
         # The bodies of the forwarded heartbeats.
         self.heartbeats = []
+        # The paths of the requests that a node has answered with a whole routing table.
+        self.reloads = []
+        # By method: the statuses and JSON bodies with which it answers the next requests itself.
+        self.pages = {}
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def __exit__(self, *_):
@@ -37,6 +41,10 @@ class Forward(http.server.BaseHTTPRequestHandler):
             ingress.refused += 1
             self.answer(ingress.status or 404, "text/html", b"<h1>A page of the ingress</h1>")
             return
+        if pages := ingress.pages.get(self.command):
+            status, page = pages.pop()
+            self.answer(status, "application/json", page.encode())
+            return
         if self.path.endswith("/heartbeat"):
             ingress.heartbeats.append(json.loads(body))
         node = http.client.HTTPConnection(ingress.node, timeout=20)
@@ -45,7 +53,10 @@ class Forward(http.server.BaseHTTPRequestHandler):
         node.request(self.command, path, body, {"content-type": "application/json"} | headers)
         response = node.getresponse()
         kind, cluster = response.getheader("content-type", ""), response.getheader(CLUSTER)
-        self.answer(response.status, kind, response.read(), cluster)
+        content = response.read()
+        if b'"complete":true' in content and "key=" not in path:
+            ingress.reloads.append(path)
+        self.answer(response.status, kind, content, cluster)
         node.close()
         ingress.forwarded += 1
         ingress.accepted += response.status == 200

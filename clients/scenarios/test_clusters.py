@@ -55,6 +55,22 @@ def test_a_worker_follows_only_most_addresses_and_only_without_a_lease(server, o
         wait_until(lambda: other.owners(name) and "joins it" in process.log)
         assert process.log.rpartition("joins it")[0].count("lost") > losses
 
+        # Revisions belong to one cluster.
+        joins = [h for i in (a, b, c) for h in i.heartbeats if h["assignment_revision"] == 0]
+        assert len({join["incarnation"] for join in joins}) == 2
+
+
+def test_a_router_takes_no_revision_to_another_cluster(
+    server: Server, other: Server, counters: Callable[..., Process], name: str
+) -> None:
+    for cluster in (server, other):
+        cluster.set_keys(name, ["acme"])
+    with Ingress(server.address) as ingress:
+        counters("call", "acme", BATON_SERVERS=ingress.url)
+        wait_until(lambda: ingress.reloads)
+        ingress.node, ingress.reloads = other.address, []
+        assert "since" not in wait_until(lambda: ingress.reloads)[0]
+
 
 def test_a_pinned_worker_uses_no_other_cluster(server, other, worker, name):
     server.declare(name, 1)

@@ -1,17 +1,29 @@
 """A worker that can reach one healthy node keeps its keys."""
 
+import json
 import shutil
 import socket
 import ssl
+from collections.abc import Callable
 from contextlib import suppress
 
 import pytest
 
-from cluster import SecureServer, server_binary
+from cluster import SecureServer, Server, server_binary
 from ingress import Ingress
 from libraries import IS_SOAK, for_soak, run
 from network import NAME, Balancer, fail_current, own_hosts, two_nodes
+from processes import Process
 from testkit import wait_until
+
+GATEWAY_PAGES = [
+    (403, json.dumps({"code": "FORBIDDEN", "detail": "blocked", "retriable": False})),
+    (503, json.dumps({"code": 503, "message": "try again"})),
+    (200, json.dumps({"code": 0})),
+    (401, json.dumps({"code": "UNAUTHENTICATED"})),
+    (204, ""),
+    (502, "[" * 100_000),
+]
 
 
 def wait_for_heartbeats(node, count):
@@ -39,6 +51,44 @@ def test_one_faulty_node_costs_no_partition(server, worker, name, tmp_path, topo
             wait_for_heartbeats(healthy, 2 if IS_SOAK else 1)
             assert has_kept_its_partition(process), fault
             faulty.leader = healthy.leader = ""
+
+
+def test_no_response_of_a_proxy_ends_a_lease_or_a_member(
+    server: Server, worker: Callable[..., Process], name: str
+) -> None:
+    server.declare(name, 1)
+    with Ingress(server.address) as ingress:
+        ingress.pages = {method: [(200, '{"code":0}')] for method in ("GET", "PUT", "POST")}
+        process = worker("offsets", BATON_SERVERS=ingress.url)
+        process.wait_for("error")
+        ingress.pages["POST"] = list(GATEWAY_PAGES)
+        wait_until(lambda: not ingress.pages["POST"])
+        wait_for_heartbeats(ingress, 1)
+        assert server.offsets(name) == {0: 1}
+        assert len({token for _, token in process.events("start")}) == 1
+        assert not process.events("end")
+
+
+@for_soak
+def test_a_proxy_that_answers_everything_with_200_is_passed(
+    server: Server, worker: Callable[..., Process], name: str
+) -> None:
+    server.declare(name, 1)
+    with Ingress(server.address) as ingress:
+        ingress.pages["POST"] = [(200, "{}")] * 10_000
+        worker("monthly", BATON_SERVERS=f"{ingress.url},{server.addresses}").wait_for("start")
+
+
+@for_soak
+def test_a_host_name_without_a_dot_is_sent_in_the_handshake(worker: Callable[..., Process]) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        worker("monthly", BATON_SERVERS=f"https://localhost:{listener.getsockname()[1]}")
+
+        def read_hello() -> bytes:
+            with listener.accept()[0] as connection:
+                return connection.recv(65_536)
+
+        assert b"localhost" in wait_until(read_hello)
 
 
 @for_soak

@@ -6,11 +6,16 @@ import struct
 import time
 import urllib.request
 from collections import Counter
+from collections.abc import Callable
+from itertools import pairwise
 
 import pytest
 
+from cluster import Server
+from ingress import Ingress
 from libraries import IS_SOAK, for_soak, java_with_virtual_threads
-from network import Listener, Responder, fail_current, two_nodes
+from network import Listener, Node, Responder, fail_current, two_nodes
+from processes import Process
 from testkit import reserve_port, wait_until
 
 CLIENTS = {
@@ -53,6 +58,44 @@ def test_a_router_leaves_a_faulty_node(server, start, counters, name, tmp_path, 
             wait_until(reaches_the_owner)
             # Two seconds, and some room for scheduling.
             assert not IS_SOAK or healthy.asked_at[asked] - failed_at < 2.5, fault
+
+
+def test_a_router_that_falls_behind_gets_only_the_changes(
+    server: Server, counters: Callable[..., Process], name: str
+) -> None:
+    server.set_keys(name, ["acme"])
+    with Ingress(server.address) as ingress:
+        counters("call", "acme", BATON_SERVERS=ingress.url)
+        wait_until(lambda: ingress.reloads)
+        ingress.status, began = 502, time.monotonic()
+        wait_until(lambda: ingress.refused)
+        for number in range(20):
+            server.set_keys(name, ["acme", str(number)])
+            server.call("GET", f"/v1/groups/{name}/routes")
+        accepted, ingress.status = ingress.accepted, None
+        wait_until(lambda: ingress.accepted > accepted)
+        # A node keeps the changes for 10 s.
+        assert not any("since" in path for path in ingress.reloads) or time.monotonic() > began + 9
+
+
+@pytest.mark.packages("python")
+def test_a_router_with_a_rejected_token_backs_off(
+    server: Server, start: Callable[..., Process], counters: Callable[..., Process], name: str
+) -> None:
+    def attempts_before_pauses() -> list[int]:
+        gaps = (b - a for a, b in pairwise(node.asked_at[asked:]))
+        return [count for count, gap in enumerate(gaps, 1) if gap > 0.35]
+
+    server.set_keys(name, ["acme"])
+    start("python", ["counters.py"], "serve", str(reserve_port()), GROUP=name)
+    with Node(server.address, "127.0.0.1", 0) as node:
+        caller = counters("call", "acme", BATON_SERVERS=node.address)
+        wait_until(lambda: caller.output and node.accepted >= 3)
+        node.fault, asked = "no-token", len(node.asked_at)
+        # One round of eight, and then one for each of the four shorter pauses.
+        assert wait_until(attempts_before_pauses)[0] <= 12
+        node.fault, accepted = None, node.accepted
+        wait_until(lambda: node.accepted > accepted)
 
 
 @for_soak

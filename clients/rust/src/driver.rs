@@ -13,7 +13,7 @@ use crate::{
     context::{GiveUp, MemberContext},
     error::Error,
     event::{EndReason, Event},
-    heartbeat::{send, stop_if_replaced},
+    heartbeat::{follow_majority, send, stop_if_replaced},
     join_options::JoinOptions,
     keys::KeyNames,
     load::Reporter,
@@ -233,8 +233,11 @@ impl MemberDriver {
             }
             _ => KeyNames::default(),
         };
-        let seen = self.machine.seen();
+        let (seen, joins) = (self.machine.seen(), self.machine.deadline().is_none());
         self.machine.handle_response(ticket, outcome, clock::now());
+        if joins && self.machine.deadline().is_none() {
+            follow_majority(&self.context, &mut self.machine);
+        }
         stop_if_replaced(&self.context, &mut self.machine);
         if self.machine.seen() != seen {
             self.key_names = names;

@@ -23,9 +23,7 @@ pub(crate) async fn send(
     let request = Outgoing::new(Method::POST, &path, Some(body));
     let limit = Duration::from_millis(heartbeat.timeout_ms.saturating_add(heartbeat.body.wait_ms));
     http.choose_cluster().await;
-    // A member joins only without a lease, and after it has stopped all partitions.
-    let moved = if heartbeat.body.member_epoch == 0 { http.follow_majority() } else { None };
-    moved.into_iter().chain(http.take_warnings()).for_each(|text| context.notice(text));
+    http.take_warnings().into_iter().for_each(|text| context.notice(text));
     let token = http.authorization();
     let response = if heartbeat.hedged {
         http.try_hedged(&request, limit).await
@@ -61,6 +59,17 @@ pub(crate) async fn send(
             })
         }
     }
+}
+
+/// After a failed join, when the member has no lease and has stopped all partitions.
+pub(crate) fn follow_majority(context: &MemberContext, machine: &mut MemberStateMachine) {
+    let Some(text) = context.http.follow_majority() else { return };
+    context.notice(text);
+    // Revisions belong to one cluster.
+    if machine.seen() > 0 {
+        machine.reset_incarnation(true);
+    }
+    machine.hurry_retry(clock::now());
 }
 
 /// A new cluster does not know this lease, and grants the partitions to others.

@@ -245,10 +245,16 @@ impl HttpClient {
         self.choose_cluster().await;
         let mut attempts = Attempts::new(self.selector().in_turn(), &request, limit);
         attempts.attempt_timeout = attempt_timeout;
+        if self.selector().is_rejected {
+            attempts.token_retries = 0;
+        }
         loop {
             let address = self.target();
             let result = self.send(&address, &request, attempts.time_limit()).await;
             self.record_result(&address, &result);
+            if attempts.token_retries == 0 && result.as_ref().is_ok_and(|r| r.status == 401) {
+                self.selector().is_rejected = true;
+            }
             match attempts.next(&address, result)? {
                 Next::Done(reply) => return Ok(reply),
                 Next::RetryAfter(pause) => tokio::time::sleep(pause).await,

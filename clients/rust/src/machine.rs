@@ -381,7 +381,7 @@ impl MemberStateMachine {
             }
             code::FENCED_INCARNATION => {
                 self.lose_all(StopReason::Replaced, now, now, REPLACED_RETRY_MS);
-                self.reset_incarnation();
+                self.reset_incarnation(false);
             }
             // The other process may end before its session does.
             code::MEMBER_ID_IN_USE if self.epoch == 0 => {
@@ -399,7 +399,7 @@ impl MemberStateMachine {
                 let has_seen_assignment = self.seen > 0;
                 self.lose_all(StopReason::Refused, now, now, REFUSED_RETRY_MS);
                 if has_seen_assignment {
-                    self.reset_incarnation();
+                    self.reset_incarnation(false);
                 }
             }
         }
@@ -434,9 +434,9 @@ impl MemberStateMachine {
     }
 
     /// Starts a new incarnation. For the coordinator it is a new process without an assignment.
-    fn reset_incarnation(&mut self) {
+    pub(crate) fn reset_incarnation(&mut self, keeps_id: bool) {
         self.incarnation = (self.entropy)();
-        if self.config.member_id_is_random {
+        if self.config.member_id_is_random && !keeps_id {
             self.config.member_id =
                 crate::member_id::renew(&self.config.member_id, (self.entropy)());
         }

@@ -17,6 +17,14 @@ const SURVEY_MS = 500;
 const AVOID_MS = 10_000;
 /** One address can lead to several nodes, so a rejected token gets at least this many attempts. */
 const TOKEN_ATTEMPTS = 8;
+/** What tells Baton's results from a proxy's JSON. */
+const RESULT_FIELDS: [RegExp, string][] = [
+  [/^POST \/v1\/groups\/[^/]+\/members\/[^/]+\/heartbeat/, 'lease_ms'],
+  [/^GET \/v1\/groups\/[^/]+\/routes/, 'routes'],
+  [/^GET \/v1\/groups\/[^/]+\/offsets/, 'offsets'],
+  [/^PUT \/v1\/groups\/[^/]+\/offsets/, 'results'],
+  [/^GET \/v1\/topics\//, 'partitions'],
+];
 /** The time limit of one attempt of a request that is retried, and the pause before the next. */
 export const ATTEMPT_MS = 1_500;
 export const RETRY_MS = 200;
@@ -126,6 +134,8 @@ export class Client {
   #ca: string | undefined;
   #token: string | undefined;
   #turn = 0;
+  /** All attempts of a request were rejected, and none has succeeded since. */
+  #isRejected = false;
   /** Why the token file could not be read the last time. */
   tokenProblem: string | undefined;
 
@@ -150,9 +160,13 @@ export class Client {
     options: { hedged?: boolean; signal?: AbortSignal } = {},
   ): Promise<Answer> {
     if (this.identity.needsSurvey) await this.#survey();
-    for (let left = Math.max(this.#servers.length, TOKEN_ATTEMPTS); ; left -= 1) {
+    const attempts = this.#isRejected ? 1 : Math.max(this.#servers.length, TOKEN_ATTEMPTS);
+    for (let left = attempts; ; left -= 1) {
       const answer = await this.#attempt(method, path, body, timeout, options);
-      if (answer.failure?.code !== 'UNAUTHENTICATED' || left === 1) return answer;
+      if (answer.failure?.code !== 'UNAUTHENTICATED') return answer;
+      if (left > 1) continue;
+      this.#isRejected = true;
+      return answer;
     }
   }
 
@@ -269,7 +283,7 @@ export class Client {
       },
     );
     const status = response.statusCode ?? 0;
-    const answer = interpret(status, text);
+    const answer = interpret(request, status, text);
     const hasFailed = status === 401 || status >= 500;
     if (!answer || hasFailed) disconnect();
     if (!answer) {
@@ -284,6 +298,7 @@ export class Client {
     }
     if (status === 401) this.#avoid(index);
     else if (hasFailed) this.#disconnect(index);
+    else this.#isRejected = false;
     const leader = this.#servers.findIndex(
       ({ host, tls }) => host === response.headers['x-baton-leader'] && tls === server.tls,
     );
@@ -345,14 +360,17 @@ function clusterOf(response: http.IncomingMessage): string | undefined {
 }
 
 /** Undefined if the response did not come from Baton, for example the error page of a proxy. */
-function interpret(status: number, text: string): Answer | undefined {
+function interpret({ method, path }: Request, status: number, text: string): Answer | undefined {
   const body = status === 204 ? {} : jsonObject(text);
   if (!body) return undefined;
-  if (status >= 200 && status < 300) return { body };
+  if (status >= 200 && status < 300) {
+    const field = RESULT_FIELDS.find(([pattern]) => pattern.test(`${method} ${path}`))?.[1];
+    return field === undefined || field in body ? { body } : undefined;
+  }
   const { code, detail, action, retriable } = body;
   if (typeof code !== 'string' || typeof retriable !== 'boolean') return undefined;
-  const advice = [detail, action].filter((part) => typeof part === 'string').join('. ');
-  return { failure: { code, message: `${code}: ${advice}`, retriable, problem: body } };
+  if (typeof detail !== 'string' || typeof action !== 'string') return undefined;
+  return { failure: { code, message: `${code}: ${detail}. ${action}`, retriable, problem: body } };
 }
 
 function jsonObject(text: string): Record<string, unknown> | undefined {

@@ -61,14 +61,15 @@ export class Identity {
   }
 
   /** Moves to a cluster that more than half of the servers name. Only without a lease. */
-  followMajority(): void {
-    if (now() < this.staysUntil) return;
+  followMajority(): boolean {
+    if (now() < this.staysUntil) return false;
     const [cluster, count] = mostCommon(this.#votes);
-    if (cluster === undefined || 2 * count <= this.#size || this.#isPinned) return;
+    if (cluster === undefined || 2 * count <= this.#size || this.#isPinned) return false;
     this.cluster = cluster;
     this.#votes.clear();
     this.#foreign.clear();
     this.#warnings.push(`most addresses lead to cluster ${cluster} now, so this member joins it`);
+    return true;
   }
 
   takeWarnings(): string[] {

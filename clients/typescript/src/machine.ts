@@ -508,7 +508,7 @@ export class Machine {
         return;
       case 'FENCED_INCARNATION':
         this.#loseAll('replaced', now, now, REPLACED_RETRY);
-        this.#resetIncarnation();
+        this.resetIncarnation();
         return;
       case 'MEMBER_ID_IN_USE':
         // The other process may end before its session does.
@@ -528,7 +528,7 @@ export class Machine {
     // incarnation claims none.
     const hasSeenAssignment = this.seen > 0;
     this.#loseAll('refused', now, now, REFUSED_RETRY);
-    if (hasSeenAssignment) this.#resetIncarnation();
+    if (hasSeenAssignment) this.resetIncarnation();
   }
 
   #loseAll(reason: string, at: number, now: number, rejoinAfter: number): void {
@@ -548,9 +548,9 @@ export class Machine {
     }
   }
 
-  #resetIncarnation(): void {
+  resetIncarnation(keepsId = false): void {
     this.incarnation = this.entropy();
-    if (this.config.member_id_is_random) {
+    if (this.config.member_id_is_random && !keepsId) {
       const [prefix, digits] = [/^.*-/.exec(this.config.member_id)?.[0], hex128(this.entropy())];
       this.config.member_id = prefix ? prefix + digits.slice(0, 12) : digits;
     }

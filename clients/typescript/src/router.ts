@@ -191,10 +191,8 @@ export class Router {
     let since: number | undefined;
     let pause = PAUSE_MIN;
     while (!this.#isClosed) {
-      const { cluster } = identity;
-      identity.followMajority();
       // The revisions of another cluster mean something else.
-      if (identity.cluster !== cluster) since = undefined;
+      if (identity.followMajority()) since = undefined;
       const query = new URLSearchParams(this.#topic ? { topic: this.#topic } : {});
       if (since !== undefined) query.set('since', String(since));
       if (since !== undefined) query.set('wait_ms', String(POLL_MS));

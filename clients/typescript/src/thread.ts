@@ -102,9 +102,7 @@ async function send(next: Heartbeat): Promise<void> {
   awaited = next.ticket;
   const limit = next.timeout_ms + Number(next.body['wait_ms']);
   const options = { hedged: next.hedged };
-  // A member joins only without a lease, and after it has stopped all partitions.
   const joins = next.body['member_epoch'] === 0;
-  if (joins) client.identity.followMajority();
   const report = stalls.report((granted) => machine.hasGrant(withoutKey(granted)), now());
   const stalled = next.body['obeys_taken'] ? report : undefined;
   const answer = await client.request(
@@ -124,8 +122,17 @@ async function send(next: Heartbeat): Promise<void> {
   machine.handleResponse(next.ticket, outcome(answer, joins), now());
   // The machine can ignore a response, and then still grants from the assignment before it.
   if (answer.body && machine.seen !== seen) assignedKeys = keysOf(answer.body);
+  if (answer.failure && joins) followMajority();
   if (answer.failure && machine.epoch > 0) stopIfReplaced();
   step();
+}
+
+/** After a failed join, when the member has no lease and has stopped all partitions. */
+function followMajority(): void {
+  if (!client.identity.followMajority()) return;
+  // Revisions belong to one cluster.
+  if (machine.seen > 0) machine.resetIncarnation(true);
+  machine.hurryRetry(now());
 }
 
 /** A new cluster does not know this lease, and grants the partitions to others. */

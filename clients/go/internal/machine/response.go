@@ -134,7 +134,7 @@ func (m *Machine) refused(t *ticket, p *Problem, now time.Duration) {
 		m.loseAll("unknownmember", now, now, 0)
 	case p.Code == "FENCED_INCARNATION":
 		m.loseAll("replaced", now, now, replacedRetryMs)
-		m.resetIncarnation()
+		m.ResetIncarnation(false)
 	case p.Code == "MEMBER_ID_IN_USE" && m.epoch == 0:
 		// The other process may exit before its session expires.
 		m.scheduleRetry(now, min(p.RetryAfterMs, retryMaxMs))
@@ -149,14 +149,15 @@ func (m *Machine) refused(t *ticket, p *Problem, now time.Duration) {
 		// The coordinator may have rejected the revision that the member claims to have seen. A
 		// new incarnation claims none.
 		if m.seen > 0 {
-			m.resetIncarnation()
+			m.ResetIncarnation(false)
 		}
 	}
 }
 
-func (m *Machine) resetIncarnation() {
+// ResetIncarnation makes the member a new process, which has seen no revision.
+func (m *Machine) ResetIncarnation(keepsID bool) {
 	m.incarnation = m.entropy()
-	if m.config.RandomID {
+	if m.config.RandomID && !keepsID {
 		id := m.entropy().String()
 		if end := strings.LastIndex(m.config.MemberID, "-"); end >= 0 {
 			id = m.config.MemberID[:end+1] + id[:12]

@@ -91,6 +91,8 @@ type Client struct {
 	settings  Settings
 	endpoints map[Server]*endpoint
 	turn      atomic.Int32
+	// isRejected: all attempts of a request were rejected, and none has succeeded since.
+	isRejected atomic.Bool
 
 	tokenMu      sync.Mutex
 	token        string
@@ -147,11 +149,18 @@ func (c *Client) Do(ctx context.Context, r Request, result any) *Failure {
 	}
 	var first int
 	var a answer
-	for range max(len(c.settings.Servers), tokenAttempts) {
+	left := max(len(c.settings.Servers), tokenAttempts)
+	if c.isRejected.Load() {
+		left = 1
+	}
+	for ; left > 0; left-- {
 		first = int(c.turn.Load())
 		if a = c.firstAnswer(ctx, r, content, first); a.failure == nil || a.failure.Code != "UNAUTHENTICATED" {
 			break
 		}
+	}
+	if left == 0 {
+		c.isRejected.Store(true)
 	}
 	if a.err == nil && a.failure == nil && result != nil {
 		a.err = json.Unmarshal(a.body, result)
@@ -215,7 +224,7 @@ func (c *Client) ask(ctx context.Context, index int, r Request, content []byte) 
 	if err != nil {
 		return answer{err: err}
 	}
-	a := interpret(response.StatusCode, body)
+	a := interpret(r, response.StatusCode, body)
 	if a.err == nil {
 		a.err = c.check(server, response.Header.Get(clusterHeader), a.failure == nil)
 	}
@@ -238,6 +247,8 @@ func (c *Client) chooseNext(index int, response *http.Response) int {
 	if response.StatusCode >= 500 {
 		c.endpoints[server].disconnect()
 		next = (index + 1) % len(servers)
+	} else {
+		c.isRejected.Store(false)
 	}
 	leader := slices.IndexFunc(servers, func(s Server) bool {
 		return s.host == response.Header.Get("X-Baton-Leader") && s.scheme == server.scheme
@@ -267,26 +278,6 @@ func (c *Client) exchange(
 		err = errors.New("the response is larger than 64 MiB")
 	}
 	return response, body, err
-}
-
-// interpret has an error for a response that is not Baton's, such as the error page of a proxy.
-func interpret(status int, body []byte) answer {
-	if status == http.StatusNoContent {
-		return answer{body: []byte("{}")}
-	}
-	if status/100 == 2 && bytes.HasPrefix(body, []byte("{")) {
-		return answer{body: body}
-	}
-	var problem struct {
-		Failure
-		Retriable *bool `json:"retriable"`
-	}
-	if json.Unmarshal(body, &problem) == nil && problem.Code != "" && problem.Retriable != nil {
-		problem.Failure.Retriable = *problem.Retriable
-		return answer{failure: &problem.Failure}
-	}
-	const text = "HTTP %d %s from a proxy or another server, not from Baton"
-	return answer{err: fmt.Errorf(text, status, http.StatusText(status))}
 }
 
 // survey asks all servers for their cluster at the same time.

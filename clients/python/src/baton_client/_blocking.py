@@ -61,7 +61,7 @@ async def request_once(
     if response.status == 200:
         return response.body
     detail = response.body.get("detail") or f"status {response.status}"
-    if response.body.get("retriable", response.status in (429, 502, 503, 504)):
+    if response.body.get("retriable"):
         raise NoAnswer(detail)
     raise Refused(detail, code=response.body.get("code"))
 

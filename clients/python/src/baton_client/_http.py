@@ -7,6 +7,7 @@ blocking client of the standard library does not fit.
 from __future__ import annotations
 
 import json
+import re
 import ssl
 from contextlib import suppress
 from dataclasses import dataclass
@@ -31,6 +32,15 @@ SURVEY_SECONDS = 0.5
 AVOID_SECONDS = 10.0
 # One address can lead to several nodes, so a rejected token gets at least this many attempts.
 TOKEN_ATTEMPTS = 8
+# What tells Baton's responses from a proxy's JSON.
+_PROBLEM_FIELDS = {"code": str, "detail": str, "action": str, "retriable": bool}
+_RESULT_FIELDS = {
+    re.compile(r"POST /v1/groups/[^/]+/members/[^/]+/heartbeat"): "lease_ms",
+    re.compile(r"GET /v1/groups/[^/]+/routes"): "routes",
+    re.compile(r"GET /v1/groups/[^/]+/offsets"): "offsets",
+    re.compile(r"PUT /v1/groups/[^/]+/offsets"): "results",
+    re.compile(r"GET /v1/topics/"): "partitions",
+}
 
 
 @dataclass(frozen=True)
@@ -54,6 +64,8 @@ class Client:
         self._resolvers = {s: Resolver(s.host, s.port) for s in set(self._servers)}
         self.identity = Identity(self._servers, access.cluster)
         self._turn = 0
+        # All attempts of a request were rejected, and none has succeeded since.
+        self._is_rejected = False
         self._avoided_until = dict.fromkeys(self._servers, 0)
         self._kept: dict[Server, list[Connection]] = {server: [] for server in self._servers}
         self._sockets: WeakSet[Socket] = WeakSet()
@@ -67,11 +79,13 @@ class Client:
         """
         if self.identity.needs_survey:
             await self._survey()
-        for _ in range(max(len(self._servers), TOKEN_ATTEMPTS)):
+        for _ in range(1 if self._is_rejected else max(len(self._servers), TOKEN_ATTEMPTS)):
             response = await self._attempt(method, path, body, seconds, hedged)
             if response.status != 401:
-                break
+                self._is_rejected &= response.status >= 500
+                return response
             self._access.reload_token()
+        self._is_rejected = True
         return response
 
     async def _attempt(
@@ -143,29 +157,32 @@ class Client:
             lines.append(f"{HEADER}: {self.identity.cluster}")
         request = "\r\n".join([*lines, "", ""]).encode("latin-1") + content
         kept = self._kept[server]
+        field = next((f for p, f in _RESULT_FIELDS.items() if p.match(f"{method} {path}")), None)
         try:
             while kept:
                 try:
-                    return await self._exchange(server, kept.pop(), request)
+                    return await self._exchange(server, kept.pop(), request, field)
                 except (ConnectionError, ssl.SSLError):
                     # The server has closed an idle connection. All requests of a member can be
                     # sent twice: the first copy decides.
                     continue
-            return await self._exchange(server, await self._connect(server), request)
+            return await self._exchange(server, await self._connect(server), request, field)
         except ssl.SSLCertVerificationError as error:
             self._access.reload_ca()
             raise NoAnswer(f"{server.netloc}: {error}. Check `ca` or BATON_CA") from error
         except OSError as error:
             raise NoAnswer(f"{server.netloc}: {error}") from error
 
-    async def _exchange(self, server: Server, connection: Connection, request: bytes) -> Response:
+    async def _exchange(
+        self, server: Server, connection: Connection, request: bytes, field: str | None
+    ) -> Response:
         reusable = False
         try:
             await connection.write(request)
             status, headers = await _read_head(connection)
             text = await _read_body(connection, status, headers)
             body = {} if status == 204 else _json_object(text)
-            if body is None or (status not in (200, 204) and "code" not in body):
+            if body is None or not _is_from_baton(status, body, field):
                 raise OSError(f"status {status} from a proxy or another server, not from Baton")
             try:
                 self.identity.check(server, headers.get(HEADER), status < 300)
@@ -249,9 +266,15 @@ def _check_size(size: int) -> None:
         raise OSError(f"the response is larger than {BODY_MAX} bytes")
 
 
+def _is_from_baton(status: int, body: dict[str, Any], field: str | None) -> bool:
+    if status in (200, 204):
+        return field is None or field in body
+    return all(isinstance(body.get(name), kind) for name, kind in _PROBLEM_FIELDS.items())
+
+
 def _json_object(text: bytes) -> dict[str, Any] | None:
     try:
         value = json.loads(text)
-    except ValueError:
+    except (ValueError, RecursionError):
         return None
     return value if isinstance(value, dict) else None

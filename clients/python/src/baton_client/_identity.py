@@ -60,16 +60,18 @@ class Identity:
         if is_success:
             self._votes.clear()
 
-    def follow_majority(self) -> None:
+    def follow_majority(self) -> bool:
         """Moves to a cluster that more than half of the servers name. Only without a lease."""
         if self._is_pinned or _clock.now() < self.stays_until:
-            return
+            return False
         for cluster, count in Counter(self._votes.values()).most_common(1):
             if 2 * count > len(self.servers):
                 self.cluster, self._votes, self._foreign = cluster, {}, {}
                 self._warnings.append(
                     f"most addresses lead to cluster {cluster} now, so this member joins it"
                 )
+                return True
+        return False
 
     def take_warnings(self) -> list[str]:
         warnings, self._warnings = self._warnings, []

@@ -314,24 +314,23 @@ class LeaseKeeper:
         number = heartbeat.ticket.number
         path = self._member_path(heartbeat.member_id) + "/heartbeat"
         seconds = (heartbeat.timeout_ms + heartbeat.ticket.wait_ms) / 1_000
-        # A member joins only without a lease, and after it has stopped all partitions.
-        if joins := heartbeat.body["member_epoch"] == 0:
-            self._http.identity.follow_majority()
+        joins = heartbeat.body["member_epoch"] == 0
         body = heartbeat.body | (self._join_fields if joins else self._load_field())
         stalled = self._stalls.report(self._machine.has_grant, _clock.now())
         if stalled and heartbeat.ticket.states:
             body["stalled"] = stalled
         try:
             response = await self._http.request("POST", path, body, seconds, heartbeat.hedged)
-            if "code" not in response.body and not all(
-                f in response.body for f in _RESPONSE_FIELDS
-            ):
+            if response.status == 200 and not all(f in response.body for f in _RESPONSE_FIELDS):
                 raise NoAnswer("a server that is not Baton: check the addresses")
         except NoAnswer as error:
             if heartbeat is self._awaited:
                 self._log.report_failure(f"no answer from {error}")
                 self._machine.handle_silence(number, _clock.now())
-                self._stop_if_replaced()
+                if joins:
+                    self._follow_majority()
+                else:
+                    self._stop_if_replaced()
             return
         finally:
             for warning in self._http.identity.take_warnings():
@@ -357,6 +356,16 @@ class LeaseKeeper:
         else:
             self._log.report_problem(response)
             self._machine.handle_problem(number, response.body, _clock.now())
+            if joins:
+                self._follow_majority()
+
+    def _follow_majority(self) -> None:
+        """After a failed join, when the member has no lease and has stopped all partitions."""
+        if self._http.identity.follow_majority():
+            if self._machine.seen:
+                # Revisions belong to one cluster.
+                self._machine.reset_incarnation(keeps_id=True)
+            self._machine.hurry_retry(_clock.now())
 
     def _stop_if_replaced(self) -> None:
         """A new cluster does not know this lease, and grants the partitions to others."""

@@ -533,7 +533,7 @@ class Machine:
             self._lose_all("unknown_member", now, now, 0)
         elif code == "FENCED_INCARNATION":
             self._lose_all("replaced", now, now, REPLACED_RETRY_MS)
-            self._reset_incarnation()
+            self.reset_incarnation()
         elif code == "MEMBER_ID_IN_USE" and self._epoch == 0:
             # The other process may end before its session does.
             asked = None if retry_after is None else min(retry_after, RETRY_MAX_MS)
@@ -550,7 +550,7 @@ class Machine:
             has_seen_assignment = self.seen > 0
             self._lose_all("refused", now, now, REFUSED_RETRY_MS)
             if has_seen_assignment:
-                self._reset_incarnation()
+                self.reset_incarnation()
 
     def _lose_all(self, reason: str, at: int, now: int, rejoin_after_ms: int) -> None:
         self.in_flight = None
@@ -569,9 +569,9 @@ class Machine:
             if not self._owned:
                 self._schedule_join(now)
 
-    def _reset_incarnation(self) -> None:
+    def reset_incarnation(self, keeps_id: bool = False) -> None:
         self.incarnation = self.entropy()
-        if self.config.member_id_is_random:
+        if self.config.member_id_is_random and not keeps_id:
             process, digits = self.config.member_id.rpartition("-")[0], f"{self.entropy():032x}"
             self.config.member_id = f"{process}-{digits[:12]}" if process else digits
         # The process that replaced this one is alive.

@@ -170,7 +170,7 @@ class Requests:
                 return response.body
             code = response.body.get("code")
             cause = response.body.get("detail") or f"status {response.status}"
-            if not response.body.get("retriable", response.status in (429, 502, 503, 504)):
+            if not response.body.get("retriable"):
                 for request in requests:
                     request.answer(Refused(cause, code=code))
                 return None

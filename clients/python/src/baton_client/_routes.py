@@ -88,10 +88,12 @@ class Table:
             await sleep(random.uniform(pause / 2, pause))
 
     async def _poll(self, failures: int) -> Json:
+        if self._client.identity.follow_majority():
+            # The revisions of another cluster mean something else.
+            self._revision = None
         query: Json = {} if self._topic is None else {"topic": self._topic}
         if self._revision is not None:
             query |= {"since": self._revision, "wait_ms": WAIT_MS}
-        self._client.identity.follow_majority()
         allowance = min(RESPONSE_MIN_SECONDS * 2 ** min(failures, 8), RESPONSE_MAX_SECONDS)
         path, seconds = f"{self._path}?{urlencode(query)}", WAIT_MS / 1_000 + allowance
         found = await request_once(self._client, "GET", path, None, seconds)

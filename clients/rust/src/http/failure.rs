@@ -6,7 +6,7 @@ use crate::{
     error::Error,
     random::entropy,
 };
-use baton_api_types::{Problem, code};
+use baton_api_types::{CLUSTER_HEADER, Problem, code};
 use bytes::Bytes;
 use hyper::{
     HeaderMap, StatusCode,
@@ -107,7 +107,11 @@ impl Failure {
             if is_page && (path.starts_with("/v1/") || path == "/readyz") {
                 return Some(Failure::lasting(not_baton(address, "a web page", "")));
             }
-            return is_cut(body).then(|| Failure::lost(address, "the response breaks off"));
+            if is_cut(body) {
+                return Some(Failure::lost(address, "the response breaks off"));
+            }
+            let is_foreign = !head.headers.contains_key(CLUSTER_HEADER) && lacks_result(path, body);
+            return is_foreign.then(|| Failure::lasting(not_baton(address, "unexpected data", "")));
         }
         if serde_json::from_slice::<Problem>(body).is_ok() {
             return None;
@@ -144,6 +148,17 @@ fn is_cut(body: &[u8]) -> bool {
     matches!(body.first(), Some(b'{' | b'[')) && !matches!(body.last(), Some(b'}' | b']'))
 }
 
+/// Whether a poll has got something other than its result. The next one must go elsewhere.
+fn lacks_result(path: &str, body: &[u8]) -> bool {
+    let path = path.split_once('?').map_or(path, |(path, _)| path);
+    let field = match path.split('/').collect::<Vec<_>>()[..] {
+        ["", "v1", "groups", _, "members", _, "heartbeat"] => "lease_ms",
+        ["", "v1", "groups", _, "routes"] => "routes",
+        _ => return false,
+    };
+    !serde_json::from_slice::<serde_json::Value>(body).is_ok_and(|json| json.get(field).is_some())
+}
+
 fn not_baton(address: &Address, found: &str, advice: &str) -> Error {
     let host = &address.host;
     Error::Unreadable(format!(
@@ -175,7 +190,7 @@ pub(super) struct Attempts {
     /// The user's addresses without those at which every attempt fails.
     useful: BTreeSet<Address>,
     /// How often a rejected token is still tried at another node.
-    token_retries: usize,
+    pub token_retries: usize,
 }
 
 impl Attempts {

@@ -97,6 +97,8 @@ pub(super) struct NodeSelector {
     next: usize,
     /// The responses with status 503 in a row.
     refusals: u32,
+    /// All attempts of a call were rejected for their token, and none has succeeded since.
+    pub is_rejected: bool,
     leader: Option<Address>,
     /// The leader's address that is to be checked.
     hint: Option<Hint>,
@@ -106,7 +108,15 @@ pub(super) struct NodeSelector {
 impl NodeSelector {
     pub fn new(given: Vec<Address>) -> NodeSelector {
         let records = BTreeMap::new();
-        NodeSelector { given, next: 0, refusals: 0, leader: None, hint: None, records }
+        NodeSelector {
+            given,
+            next: 0,
+            refusals: 0,
+            is_rejected: false,
+            leader: None,
+            hint: None,
+            records,
+        }
     }
     fn current(&self) -> &Address {
         &self.given[self.next % self.given.len()]
@@ -142,6 +152,7 @@ impl NodeSelector {
     /// has responded.
     fn record_reply(&mut self, from: &Address, reply: &Reply) {
         self.refusals = if reply.status == 503 { self.refusals + 1 } else { 0 };
+        self.is_rejected &= reply.status >= 500;
         let named = self.named_leader(from, reply);
         match named {
             Some(leader) if leader != *from => self.leader = Some(leader),

@@ -34,10 +34,7 @@ final class Heartbeats {
   void send(Machine.Heartbeat h) {
     awaited = h.ticket();
     boolean joins = lease.machine.epoch() == 0;
-    if (joins && Clock.now() >= staysUntil) {
-      // A member joins only without a lease, and after it has stopped all partitions.
-      lease.client.followMajority();
-    } else if (!joins) {
+    if (!joins) {
       meter.report(lease.handlers.all.values()).ifPresent(load -> h.body().put("load", load));
     }
     var stalled = lease.stalls.report(lease.machine::hasGrant, Clock.now());
@@ -114,11 +111,25 @@ final class Heartbeats {
     boolean isRefused = failure != null && (joins || !failure.is("UNAUTHENTICATED"));
     Json problem = isRefused ? failure.problem() : null;
     lease.machine.handleOutcome(ticket, response, problem, Clock.now());
-    if (failure != null && lease.machine.epoch() > 0) {
+    if (failure != null && joins) {
+      followMajority();
+    } else if (failure != null && lease.machine.epoch() > 0) {
       stopIfReplaced();
     }
     lease.applyEffects();
     lease.scheduleStep();
+  }
+
+  /** After a failed join, when the member has no lease and has stopped all partitions. */
+  private void followMajority() {
+    if (Clock.now() < staysUntil || !lease.client.followMajority()) {
+      return;
+    }
+    // Revisions belong to one cluster.
+    if (lease.machine.seen() > 0) {
+      lease.machine.resetIncarnation(true);
+    }
+    lease.machine.hurryRetry(Clock.now());
   }
 
   /** A new cluster does not know this lease, and grants the partitions to others. */

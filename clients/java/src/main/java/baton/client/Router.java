@@ -106,7 +106,7 @@ public final class Router implements AutoCloseable {
       try {
         return sender.send(address);
       } catch (IOException | RuntimeException e) {
-        if (!(e instanceof NotOwnerException) && !Retries.isRetriable(e)) {
+        if (!(e instanceof NotOwnerException) && !Retries.isRetriable(e, sender.getClass())) {
           throw e;
         }
         await(pause, end, () -> !address.equals(Objects.toString(route(key).address, address)));

@@ -48,6 +48,8 @@ public final class Client {
   private final Identity identity;
   private final List<Endpoint> endpoints;
   private final AtomicInteger turn = new AtomicInteger();
+  /** All attempts of a request were rejected, and none has succeeded since. */
+  private volatile boolean isRejected;
 
   /** {@code cluster} is empty unless it is pinned. {@code warn} must not block. */
   public Client(
@@ -104,7 +106,7 @@ public final class Client {
     if (identity.needsSurvey()) {
       survey();
     }
-    for (int left = Math.max(servers.size(), TOKEN_ATTEMPTS); ; left--) {
+    for (int left = isRejected ? 1 : Math.max(servers.size(), TOKEN_ATTEMPTS); ; left--) {
       int first = turn.get();
       try {
         return firstAnswer(request, first, hedged ? servers.size() : 1);
@@ -113,7 +115,10 @@ public final class Client {
           endpoints.get(first).avoid();
           turn.compareAndSet(first, (first + 1) % servers.size());
         }
-        if (!failure.is("UNAUTHENTICATED") || left == 1) {
+        if (!failure.is("UNAUTHENTICATED")) {
+          throw failure;
+        } else if (left == 1) {
+          isRejected = true;
           throw failure;
         }
       }
@@ -200,6 +205,8 @@ public final class Client {
       return next;
     } else if (reply.status() >= 500) {
       endpoints.get(index).disconnect();
+    } else {
+      isRejected = false;
     }
     for (int i = 0; i < servers.size(); i++) {
       if (servers.get(i).host().equals(reply.header("X-Baton-Leader"))

@@ -11,7 +11,9 @@ import java.security.GeneralSecurityException;
 import java.security.KeyStore;
 import java.security.cert.Certificate;
 import java.security.cert.CertificateFactory;
+import java.util.List;
 import java.util.function.Consumer;
+import javax.net.ssl.SNIHostName;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLException;
 import javax.net.ssl.SSLParameters;
@@ -62,6 +64,10 @@ public final class Credentials {
     SSLSocket socket = (SSLSocket) factory.createSocket(plain, host, plain.getPort(), true);
     SSLParameters parameters = socket.getSSLParameters();
     parameters.setEndpointIdentificationAlgorithm("HTTPS");
+    // By itself, SSLSocket sends only names that contain a dot. An IP address must not be sent.
+    if (!host.matches("[0-9.]+|.*:.*")) {
+      parameters.setServerNames(List.of(new SNIHostName(host.replaceFirst("\\.$", ""))));
+    }
     socket.setSSLParameters(parameters);
     try {
       socket.startHandshake();

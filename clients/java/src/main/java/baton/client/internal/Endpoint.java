@@ -6,6 +6,7 @@ import static java.util.concurrent.TimeUnit.SECONDS;
 
 import java.io.BufferedInputStream;
 import java.io.IOException;
+import java.io.InputStream;
 import java.net.Socket;
 import java.net.URI;
 import java.nio.channels.SocketChannel;
@@ -56,13 +57,16 @@ final class Endpoint {
     headers.forEach((name, value) -> text.append("\r\n").append(name).append(": ").append(value));
     byte[] request = text.append("\r\n\r\n").append(body).toString().getBytes(UTF_8);
     long began = Clock.now();
-    for (Connection kept; (kept = idle.pollLast()) != null; close(kept.channel)) {
+    for (Connection kept; (kept = idle.pollLast()) != null; closeInOrder(kept)) {
       try {
-        if (began - kept.idleSince < IDLE_TIMEOUT) {
+        // What has arrived on an idle connection, such as a proxy's 408, answers no request.
+        if (began - kept.idleSince < IDLE_TIMEOUT
+            && kept.channel.socket().getInputStream().available() == 0) {
           return exchange(kept.channel, kept.socket, request);
         }
       } catch (IOException e) {
         if (Thread.currentThread().isInterrupted() || Clock.now() - began > STALE_WITHIN) {
+          close(kept.channel);
           throw e;
         }
       }
@@ -78,7 +82,7 @@ final class Endpoint {
 
   void closeIdle() {
     for (Connection kept; (kept = idle.poll()) != null; ) {
-      close(kept.channel);
+      closeInOrder(kept);
     }
   }
 
@@ -99,9 +103,19 @@ final class Endpoint {
       if (kept == null && isSecure()) {
         socket = credentials.startTls(socket, uri.getHost());
       }
-      socket.getOutputStream().write(request);
-      Reply reply = new Reply(new BufferedInputStream(socket.getInputStream()));
-      isIdle = !reply.isLast() && idle.offerLast(new Connection(channel, socket, Clock.now()));
+      InputStream in = new BufferedInputStream(socket.getInputStream());
+      try {
+        socket.getOutputStream().write(request);
+      } catch (IOException e) {
+        // A server can refuse a large request, and close before it has read the body.
+        return new Reply(in);
+      }
+      Reply reply = new Reply(in);
+      var connection = new Connection(channel, socket, Clock.now());
+      isIdle = !reply.isLast() && in.available() == 0 && idle.offerLast(connection);
+      if (!isIdle) {
+        closeInOrder(connection);
+      }
       return reply;
     } finally {
       if (!isIdle) {
@@ -112,6 +126,16 @@ final class Endpoint {
 
   private boolean isSecure() {
     return server.scheme().equals("https");
+  }
+
+  /** TLS requires a closure alert. It cannot block, because the last request has been read. */
+  private static void closeInOrder(Connection connection) {
+    try {
+      connection.socket.shutdownOutput();
+    } catch (IOException | UnsupportedOperationException e) {
+      // The peer has closed first, or the TLS provider cannot close one direction.
+    }
+    close(connection.channel);
   }
 
   private static void close(SocketChannel channel) {

@@ -267,7 +267,7 @@ public final class Machine {
       case "UNKNOWN_MEMBER", "UNKNOWN_GROUP" -> loseAll("unknownmember", now, now, 0);
       case "FENCED_INCARNATION" -> {
         loseAll("replaced", now, now, RETRY_MAX_MS);
-        resetIncarnation();
+        resetIncarnation(false);
       }
       case "MEMBER_ID_IN_USE" -> {
         if (epoch == 0) {
@@ -286,15 +286,16 @@ public final class Machine {
         loseAll("refused", now, now, REFUSED_RETRY_MS);
         // The coordinator may have rejected the claimed revision. A new incarnation claims none.
         if (seen > 0) {
-          resetIncarnation();
+          resetIncarnation(false);
         }
       }
     }
   }
 
-  private void resetIncarnation() {
+  /** Makes the member a new process, which has seen no revision. */
+  public void resetIncarnation(boolean keepsId) {
     incarnation = hex(entropy.get());
-    if (config.isRandomId) {
+    if (config.isRandomId && !keepsId) {
       memberId = MemberIds.renew(memberId, entropy.get());
     }
     config.join.remove("predecessor_dead");

@@ -20,7 +20,8 @@ class ClientTest {
   void theConnectionToAFailingNodeIsClosed() throws Exception {
     try (ServerSocket node = listen()) {
       Future<Json> result = send(node);
-      try (Socket connection = respond(node, 503, "{\"code\":\"NO_LEADER\",\"retriable\":true}")) {
+      var problem = Json.object("code", "NO_LEADER", "detail", "", "action", "", "retriable", true);
+      try (Socket connection = respond(node, 503, new Json(problem).toString())) {
         Throwable failure = assertThrows(ExecutionException.class, result::get).getCause();
         assertEquals("NO_LEADER", ((Failure) failure).code());
         // This returns at the end of the stream.
