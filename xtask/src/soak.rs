@@ -2,6 +2,7 @@
 //! or a second version of Kafka.
 
 mod age;
+mod compatibility;
 mod runbook;
 
 use crate::{
@@ -47,6 +48,11 @@ const PARTS: &[Part] = &[
     Part { name: "clippy", what: "clippy on the code that needs the simulator", run: clippy },
     Part { name: "bugs", what: "every seeded bug is found", run: bugs::detect },
     Part { name: "upgrade", what: "upgrades from earlier versions under load", run: upgrades },
+    Part {
+        name: "compatibility",
+        what: "the tests of released libraries pass with today's",
+        run: compatibility::run,
+    },
     Part { name: "nemesis", what: "100 killed nodes", run: nemesis },
     Part { name: "steps", what: "no shard step exceeds a tenth of the leader lease", run: steps },
     Part { name: "members", what: "an hour of faults in Python and Node.js", run: members },
@@ -105,7 +111,7 @@ pub fn command() -> Command {
 pub fn run(arguments: &ArgMatches) -> Result<()> {
     let names = values(arguments);
     if names.iter().any(|name| name == "list") {
-        PARTS.iter().for_each(|part| println!("{:<10}{}", part.name, part.what));
+        PARTS.iter().for_each(|part| println!("{:<15}{}", part.name, part.what));
         return Ok(());
     }
     let find = |name: &String| PARTS.iter().find(|part| part.name == name);

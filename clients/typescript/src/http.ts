@@ -287,6 +287,7 @@ export class Client {
     const hasFailed = status === 401 || status >= 500;
     if (!answer || hasFailed) disconnect();
     if (!answer) {
+      if (status < 300 && jsonObject(text)) throw new Error('the response did not come from Baton');
       const name = `${status} ${http.STATUS_CODES[status] ?? ''}`.trim();
       throw new Error(`HTTP ${name} from a proxy or another server, not from Baton`);
     }
