@@ -2,9 +2,10 @@
 
 use crate::{
     admin::read,
+    clock,
     context::MemberContext,
-    http::{Failure, Outgoing, Reply, RequestKind},
-    machine::{HeartbeatOutcome, OutgoingHeartbeat},
+    http::{Failure, Outgoing, Replacement, Reply, RequestKind},
+    machine::{HeartbeatOutcome, MemberStateMachine, OutgoingHeartbeat},
 };
 use baton_api_types::{Problem, code};
 use hyper::Method;
@@ -22,9 +23,7 @@ pub(crate) async fn send(
     let request = Outgoing::new(Method::POST, &path, Some(body));
     let limit = Duration::from_millis(heartbeat.timeout_ms.saturating_add(heartbeat.body.wait_ms));
     http.choose_cluster().await;
-    // A member joins only without a lease, and after it has stopped all partitions.
-    let moved = if heartbeat.body.member_epoch == 0 { http.follow_majority() } else { None };
-    moved.into_iter().chain(http.take_warnings()).for_each(|text| context.notice(text));
+    http.take_warnings().into_iter().for_each(|text| context.notice(text));
     let token = http.authorization();
     let response = if heartbeat.hedged {
         http.try_hedged(&request, limit).await
@@ -59,6 +58,30 @@ pub(crate) async fn send(
                 HeartbeatOutcome::Refused(problem.after(pause.as_millis() as u64))
             })
         }
+    }
+}
+
+/// After a failed join, when the member has no lease and has stopped all partitions.
+pub(crate) fn follow_majority(context: &MemberContext, machine: &mut MemberStateMachine) {
+    let Some(text) = context.http.follow_majority() else { return };
+    context.notice(text);
+    // Revisions belong to one cluster.
+    if machine.seen() > 0 {
+        machine.reset_incarnation(true);
+    }
+    machine.hurry_retry(clock::now());
+}
+
+/// A new cluster does not know this lease, and grants the partitions to others.
+pub(crate) fn stop_if_replaced(context: &MemberContext, machine: &mut MemberStateMachine) {
+    match (machine.deadline(), context.http.replacement()) {
+        (Some(deadline), Some(Replacement::Confirmed)) => {
+            context.notice("the cluster has been replaced, so this member ends its lease".into());
+            context.http.stay_until(deadline);
+            machine.lapse(clock::now());
+        }
+        (Some(_), Some(Replacement::Suspected)) => machine.hurry_retry(clock::now()),
+        _ => {}
     }
 }
 

@@ -8,6 +8,7 @@ import type { Preparation, PreparationId, UpcomingTopic } from './machine/upcomi
 
 const RETRY_MIN = 50;
 const RETRY_MAX = 1_000;
+const HURRIED_RETRY = 200;
 /** The longest pause that the coordinator can ask a member without a lease to make. */
 const RETRY_AFTER_MAX = 15_000;
 const REPLACED_RETRY = 1_000;
@@ -337,6 +338,16 @@ export class Machine {
     return this.#assignment.get(name)?.[2] === token || this.#owned.get(name)?.token === token;
   }
 
+  /** Ends the lease early. The member joins again when it has stopped all partitions. */
+  expire(now: number): void {
+    this.#loseAll('lapsed', now, now, 0);
+  }
+
+  /** Shortens the pause after a failed heartbeat. */
+  hurryRetry(now: number): void {
+    this.#due = Math.min(this.#due, now + HURRIED_RETRY);
+  }
+
   /** Makes a heartbeat due now, unless the member is backing off. */
   hurryHeartbeat(now: number): void {
     if (this.#phase === 'joined' && this.#failures === 0) this.#reportNews(now);
@@ -497,7 +508,7 @@ export class Machine {
         return;
       case 'FENCED_INCARNATION':
         this.#loseAll('replaced', now, now, REPLACED_RETRY);
-        this.#resetIncarnation();
+        this.resetIncarnation();
         return;
       case 'MEMBER_ID_IN_USE':
         // The other process may end before its session does.
@@ -517,7 +528,7 @@ export class Machine {
     // incarnation claims none.
     const hasSeenAssignment = this.seen > 0;
     this.#loseAll('refused', now, now, REFUSED_RETRY);
-    if (hasSeenAssignment) this.#resetIncarnation();
+    if (hasSeenAssignment) this.resetIncarnation();
   }
 
   #loseAll(reason: string, at: number, now: number, rejoinAfter: number): void {
@@ -537,9 +548,9 @@ export class Machine {
     }
   }
 
-  #resetIncarnation(): void {
+  resetIncarnation(keepsId = false): void {
     this.incarnation = this.entropy();
-    if (this.config.member_id_is_random) {
+    if (this.config.member_id_is_random && !keepsId) {
       const [prefix, digits] = [/^.*-/.exec(this.config.member_id)?.[0], hex128(this.entropy())];
       this.config.member_id = prefix ? prefix + digits.slice(0, 12) : digits;
     }
