@@ -5,19 +5,22 @@
 //! ([`Owners`]), so it cannot assign a partition twice. Only `id_mapping` converts between names
 //! and numbers.
 //!
+//! A target takes four steps: `constraints` says which member may take which partition, the assignor
+//! proposes owners, `repair` resolves violations, and `staging` holds back what members have to
+//! prepare. A plan takes the first three.
+//!
 //! All assignors are deterministic. They visit members and partitions in ascending order, and
 //! topics in the order of their ids. Stickiness refers to the previous target, not to the
 //! partitions that members own now (KIP-848).
 
 pub mod client;
-mod doubts;
-mod given_up;
+mod constraints;
 mod id_mapping;
 pub mod load;
-mod maximum;
 pub mod preferences;
 pub mod rack_aware;
 pub mod range;
+mod repair;
 pub mod spec;
 mod staging;
 mod standbys;
@@ -27,10 +30,11 @@ pub mod uniform;
 pub mod weighted;
 
 pub use crate::types::config::ASSIGNOR_NAMES;
-pub use doubts::working_owner;
+pub use constraints::working_owner;
 pub use staging::{Planned, can_wait, is_postponed};
 
 use crate::{
+    health::Findings,
     types::ids::*,
     types::keys::key_partition,
     types::load::LOAD_ASSIGNOR,
@@ -38,7 +42,10 @@ use crate::{
     types::state::{Group, Member, TargetInputs},
     types::topics::{Metadata, TopicMetadata},
 };
+use constraints::Constraints;
 use load::{Explanation, Measurements, Weighed};
+use preferences::Loads;
+use repair::Proposal;
 use spec::{GroupSpec, Owners};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,7 +74,12 @@ pub trait Assignor: Sync {
     fn uses_loads(&self) -> bool {
         false
     }
-    /// Whether members rely on having the same partition numbers of all topics.
+    /// What it balances: the weights of a member's partitions, relative to the member's capacity.
+    fn costs(&self, group: &GroupSpec) -> Loads {
+        let stated = group.loads().filter(|_| self.uses_loads()).cloned();
+        stated.unwrap_or_else(|| Loads::equal(group.members(), group.partitions()))
+    }
+    /// Whether its unit is one partition number across topics, and not a single partition.
     fn keeps_numbers_together(&self) -> bool {
         false
     }
@@ -163,15 +175,6 @@ impl AssignmentInput {
         staging::anticipate(g, &mut input);
         input
     }
-
-    /// Whether a member with `count` partitions may get another one.
-    fn has_room(&self, m: &MemberId, count: usize) -> bool {
-        self.maximums.get(m).is_none_or(|max| count < *max)
-    }
-
-    fn has_given_up(&self, m: &MemberId, p: &Partition) -> bool {
-        self.given_up.get(m).is_some_and(|partitions| partitions.contains(p))
-    }
 }
 
 /// A value for each member that has one.
@@ -225,64 +228,53 @@ pub fn run_assignor(name: &str, input: &AssignmentInput) -> Assignment {
 
 /// Runs the assignor with this name. Also returns what a later change is compared with.
 pub fn compute_target(name: &str, input: &AssignmentInput) -> (Assignment, TargetInputs) {
-    let (assignment, inputs, _) = balance(name, input, None);
+    let (assignment, inputs, ..) =
+        balance(name, &Group::default(), input, &Measurements::default());
     (assignment, inputs)
 }
 
 /// The same with the group's health, and with its load if the assignor uses it and any is known.
-fn balance(
+fn balance<'a>(
     name: &str,
-    input: &AssignmentInput,
-    load: Option<(&Group, &Measurements)>,
-) -> (Assignment, TargetInputs, Explanation) {
-    let assignor = assignor_named(name);
+    g: &'a Group,
+    input: &'a AssignmentInput,
+    load: &'a Measurements,
+) -> (Assignment, TargetInputs, Explanation, Constraints<'a>) {
+    let (assignor, checkup) = (assignor_named(name), load.checkup.as_ref());
+    let mut constraints = Constraints {
+        input,
+        g,
+        checkup,
+        findings: checkup.map(|c| c.findings(g)).unwrap_or_default(),
+        probe: None,
+        keeps_numbers_together: assignor.keeps_numbers_together(),
+    };
     let uses_layouts = assignor.uses_zones() || assignor.uses_loads();
     let metadata_revision = if uses_layouts { input.metadata_revision } else { 0 };
     let mut inputs =
         TargetInputs { assignor: name.into(), metadata_revision, ..Default::default() };
     // All members leave.
     if input.subscriptions.is_empty() {
-        return (Assignment::new(), inputs, Explanation::default());
+        return (Assignment::new(), inputs, Explanation::default(), constraints);
     }
     let spec = id_mapping::spec(input);
-    let health = load.and_then(|(g, measurements)| Some((g, measurements.checkup.as_ref()?)));
-    let load = load.filter(|_| name == LOAD_ASSIGNOR);
-    let weighed = load.and_then(|(g, measurements)| Weighed::of(g, input, measurements));
-    let (owners, explanation) = match &weighed {
-        Some(weighed) => weighed.assign(&spec),
-        None => (assignor.assign(&spec), Explanation::default()),
+    let weighed = (name == LOAD_ASSIGNOR).then(|| Weighed::of(g, input, load)).flatten();
+    let (owners, costs, mut explanation) = match &weighed {
+        Some(weighed) => weighed.assign(&spec, &constraints.findings),
+        None => (assignor.assign(&spec), assignor.costs(&spec), Explanation::default()),
     };
     inputs.load = weighed.as_ref().map(|weighed| weighed.recorded().into());
     // With measurements, the next slot continues and evens out.
-    let counts = weighed.is_none();
+    let is_priced = weighed.is_some();
     inputs.moves_left =
-        counts && input.moves_max.is_some() && assignor.has_moves_left(&spec, &owners);
-    let mut target = id_mapping::named(input, &owners);
-    let exchanges = counts && input.moves_max.is_none() && !assignor.keeps_numbers_together();
-    let short = given_up::correct(input, &mut target, exchanges);
-    let unplaced = maximum::correct(input, &mut target);
-    inputs.unplaced = unplaced.unwrap_or(0);
-    if let Some((g, checkup)) = health {
-        if inputs.unplaced > 0 {
-            inputs.unplaced =
-                inputs.unplaced.saturating_sub(doubts::keep_drained(g, input, &mut target));
-        }
-        let together = assignor.keeps_numbers_together();
-        inputs.passed_over = doubts::correct(g, input, checkup, together, &mut target);
-        if inputs.unplaced > 0 && !inputs.passed_over.is_empty() {
-            let all = id_mapping::named(input, &owners).into_values().flatten();
-            let placed = maximum::use_room(input, &mut target, all.collect());
-            inputs.unplaced = inputs.unplaced.saturating_sub(placed);
-        }
-        let stated = short.iter().flatten().filter_map(|id| g.members.get(id)?.statements());
-        inputs.uneven_until_ms =
-            stated.filter_map(|s| s.given_up.values().map(|x| x.until_ms).max()).min();
-    }
-    if short.is_some() || unplaced.is_some() || !inputs.passed_over.is_empty() {
-        // The assignor would move them back again and again.
-        inputs.moves_left = false;
-    }
-    (target, inputs, explanation)
+        !is_priced && input.moves_max.is_some() && assignor.has_moves_left(&spec, &owners);
+    let zones = spec.zones().filter(|_| assignor.uses_zones());
+    let proposal = Proposal { spec: &spec, owners, costs, zones, is_priced };
+    let target = repair::repair(&mut constraints, &proposal, &mut inputs);
+    explanation
+        .moves
+        .retain(|x| x.moved.to.as_ref().is_some_and(|to| target[to].contains(&x.moved.partition)));
+    (target, inputs, explanation, constraints)
 }
 
 /// Runs an assignor. A panic becomes an error, so that it does not stop the shard.
@@ -303,6 +295,9 @@ pub struct NextTarget {
     pub inputs: TargetInputs,
     pub planned: Planned,
     pub explanation: Explanation,
+    pub findings: Findings,
+    /// The working partition that moves although starts fail, and its current token.
+    pub probe: Option<(Partition, FencingToken)>,
     /// The static members when it was computed. One may return under another id.
     pub instances: BTreeMap<MemberId, InstanceId>,
 }
@@ -318,18 +313,13 @@ pub fn next_target(
 }
 
 /// The same for an input that the caller has.
-pub fn target_of(
-    name: &str,
-    g: &Group,
-    mut input: AssignmentInput,
-    load: &Measurements,
-) -> NextTarget {
-    let unproven = load.checkup.as_ref().map(|c| doubts::leave_out_unproven(g, &mut input, c));
-    let (mut assignment, mut inputs, explanation) = balance(name, &input, Some((g, load)));
-    inputs.passed_over.extend(unproven.into_iter().flatten());
-    let planned = staging::stage(g, &input, load.checkup.as_ref(), &mut assignment);
+pub fn target_of(name: &str, g: &Group, input: AssignmentInput, load: &Measurements) -> NextTarget {
+    let (mut assignment, inputs, explanation, mut constraints) = balance(name, g, &input, load);
+    let planned = staging::stage(&mut constraints, &mut assignment);
+    let Constraints { findings, probe, .. } = constraints;
+    let probe = probe.map(|p| (p.clone(), g.owners[&p].token));
     let (assignment, instances) = (shared(assignment), input.instances);
-    NextTarget { assignment, inputs, planned, explanation, instances }
+    NextTarget { assignment, inputs, planned, explanation, findings, probe, instances }
 }
 
 /// Where the partitions of a group would end up when all moves are done.
@@ -341,7 +331,7 @@ pub fn final_target(
 ) -> Result<(Targets, TargetInputs, Explanation), String> {
     catch(assignor, || {
         let input = AssignmentInput::of(g, &g.topics, image);
-        let (assignment, inputs, explanation) = balance(assignor, &input, Some((g, load)));
+        let (assignment, inputs, explanation, _) = balance(assignor, g, &input, load);
         (shared(assignment), inputs, explanation)
     })
 }

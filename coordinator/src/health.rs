@@ -4,14 +4,18 @@
 //! None of it is replicated, so a new leader learns it again from heartbeats. It influences targets
 //! and descriptions, never the owner map. All times are on the leader's clock.
 
+mod checkup;
 mod crashes;
+mod starts;
 
-pub use crashes::{Blame, Crashes};
+pub use checkup::{Checkup, Doubt, Findings};
+pub use crashes::{Blame, Cohort, Crashes};
 
 use crate::{
     command::{Heartbeat, StallView, error_line},
     types::{ids::*, shared_map::SharedMap, state::*, statements::GIVEN_UP_MS, upcoming::Upcoming},
 };
+use starts::{START_MS, Starts, age_ms};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -22,11 +26,8 @@ pub const ABANDONED_MS: u64 = 86_400_000;
 /// A failure needs attention after this time. A single error is forgotten sooner.
 pub const FAILING_MS: Millis = 10_000;
 /// A failing partition that gets a new grant has recovered if its owner reports nothing for this long.
-const RECOVERY_MS: Millis = 10_000;
-/// The same for a library that reports only by giving up, which it does at least once a minute.
-const UNREPORTED_RECOVERY_MS: Millis = 75_000;
-/// A member is failing for this long for each partition that it has given up.
-const DOUBT_MS: Millis = 60_000;
+/// A failure can take a minute, and so can the next report of a library that only gives up.
+const RECOVERY_MS: Millis = 75_000;
 /// A member is proven when its heartbeats span this time.
 const PROBATION_MS: Millis = 5_000;
 
@@ -44,6 +45,11 @@ pub struct Health {
     /// After a crash: what each member was preparing when it was last heard from. A later target
     /// may withdraw the request that has killed it.
     pub preparing: SharedMap<MemberId, Upcoming>,
+    starts: Starts,
+    /// What the last provisional target of this leader has respected, and when.
+    pub respected: Option<(Arc<Findings>, Millis)>,
+    /// From this time on, a new leader has heard from every member.
+    pub complete_at: Millis,
 }
 
 /// A partition that is loading or failing. A failure outlasts a change of the owner.
@@ -53,9 +59,12 @@ pub struct Stall {
     /// None: it is loading.
     pub error: Option<Arc<str>>,
     pub since: Millis,
+    /// It has failed on several members, without a recovery in between.
+    pub is_widespread: bool,
     /// The grant under which it has stalled, if its member also reports when that ends.
     token: Option<FencingToken>,
     seen_at: Millis,
+    recovery_ms: Millis,
 }
 
 /// What a decision adds to [`Health`].
@@ -66,6 +75,10 @@ pub enum HealthChange {
     Crashes(Arc<Crashes>),
     /// These keys were removed or resumed.
     Forget(BTreeSet<i32>),
+    Respected(Arc<Findings>),
+    Probed(Partition, FencingToken),
+    /// An operator has asked for a rebalance, so members count as repaired.
+    Repaired,
 }
 
 impl Health {
@@ -76,6 +89,14 @@ impl Health {
                 _ = self.postponed.insert(id, (reason, attempts))
             }
             HealthChange::Crashes(crashes) => self.crashes = crashes,
+            HealthChange::Respected(findings) => self.respected = Some((findings, now)),
+            HealthChange::Probed(p, token) => {
+                self.starts.probe = self.starts.are_failing().then_some((p, token))
+            }
+            HealthChange::Repaired => {
+                self.starts = Starts::default();
+                self.stalls.retain(|_, stall| stall.token.is_some() || stall.is_widespread);
+            }
             HealthChange::Forget(numbers) => {
                 self.stalls.retain(|p, _| !(p.topic.is_keys() && numbers.contains(&p.partition)));
                 Arc::make_mut(&mut self.crashes).forget(|number| numbers.contains(&number));
@@ -91,8 +112,12 @@ impl Health {
             && !self.crashes.has_recent(1, now)
     }
 
-    /// Notes a heartbeat of the current process of `m`. Returns whether a partition has just stalled.
-    pub fn note_heartbeat(&mut self, m: &Member, h: &Heartbeat, now: Millis) -> bool {
+    /// Notes a heartbeat of a member's current process. Returns whether a partition has just stalled.
+    pub fn note_heartbeat(&mut self, g: &Group, h: &Heartbeat, now: Millis, wall_ms: u64) -> bool {
+        let m = &g.members[&h.member];
+        if self.starts.are_failing() && self.failures(g).next().is_none() {
+            self.starts = Starts::default();
+        }
         if self.newcomers.get(&h.member).is_some_and(|joined| now >= joined + PROBATION_MS) {
             self.newcomers.remove(&h.member);
         }
@@ -101,9 +126,9 @@ impl Health {
             false => self.preparing.remove(&h.member),
         };
         // A heartbeat says nothing about a grant that its sender did not know.
-        let token = |p: &Partition| {
-            m.assigned.get(p).filter(|x| x.granted_at <= h.assignment_revision).map(|x| x.token)
-        };
+        let is_known = |x: &&Grant| x.granted_at <= h.assignment_revision;
+        let grant = |p: &Partition| m.assigned.get(p).filter(is_known);
+        let token = |p: &Partition| grant(p).map(|x| x.token);
         let mut named = BTreeMap::new();
         for (p, reason) in h.give_up.iter().filter(|(p, _)| token(p).is_some()) {
             named.insert(p.clone(), (Some(error_line(reason).into()), None));
@@ -115,8 +140,8 @@ impl Health {
             }
         }
         let has_recovered = |p: &&Partition| {
-            let found = self.stalls.get(p).zip(token(p)).filter(|_| !named.contains_key(*p));
-            found.is_some_and(|(stall, token)| stall.has_ended(&h.member, m, p, token, now))
+            let found = self.stalls.get(p).zip(grant(p)).filter(|_| !named.contains_key(*p));
+            found.is_some_and(|(stall, grant)| stall.has_ended(grant, now, wall_ms))
         };
         let recovered: Vec<Partition> = match self.stalls.len() < m.assigned.len() {
             true => self.stalls.keys().filter(has_recovered).cloned().collect(),
@@ -135,19 +160,53 @@ impl Health {
             |(p, (_, token)): (_, &(_, _))| self.stalls.get(p).is_none_or(|x| x.token != *token);
         let has_stalled = named.iter().any(is_new);
         for (p, (error, token)) in named {
-            let since = match self.stalls.get_mut(&p) {
-                // A failing partition has not recovered while its next owner loads it.
-                Some(stall) if stall.error.is_some() && error.is_none() => {
-                    stall.seen_at = now;
-                    continue;
-                }
-                Some(stall) if stall.error.is_some() == error.is_some() => stall.since,
-                _ => now,
+            let stall = Stall {
+                member: h.member.clone(),
+                error,
+                since: now,
+                is_widespread: false,
+                token,
+                seen_at: now,
+                recovery_ms: RECOVERY_MS,
             };
-            self.stalls
-                .insert(p, Stall { member: h.member.clone(), error, since, token, seen_at: now });
+            self.note_stall(g, p, stall, wall_ms);
         }
+        let working =
+            m.assigned.iter().filter(|(p, x)| is_known(x) && !self.stalls.contains_key(p));
+        self.starts.note_working(&h.member, working, now, wall_ms);
         has_stalled
+    }
+
+    /// Merges a report with what is known of the partition.
+    fn note_stall(&mut self, g: &Group, p: Partition, mut new: Stall, wall_ms: u64) {
+        let grant = &g.members[&new.member].assigned[&p];
+        // Once two members have failed at a partition, further failures say nothing about starts.
+        let mut is_news = new.error.is_some();
+        match self.stalls.get_mut(&p) {
+            // A failing partition has not recovered while its next owner loads it.
+            Some(old) if old.error.is_some() && new.error.is_none() => {
+                old.seen_at = new.seen_at;
+                return;
+            }
+            Some(old) if old.error.is_some() == new.error.is_some() => {
+                is_news &= !old.is_widespread && old.member != new.member;
+                (new.since, new.is_widespread) = (old.since, old.is_widespread || is_news);
+            }
+            _ => {}
+        }
+        if is_news {
+            self.starts.note_failure(grant, wall_ms);
+        }
+        // A handler that hangs again and again is reported only after each progress timeout.
+        let hung_ms = age_ms(grant, wall_ms).filter(|ms| (START_MS..GIVEN_UP_MS).contains(ms));
+        let mut stated = g.members.values().filter_map(|m| m.statements());
+        if new.token.is_none()
+            && let Some(ms) = hung_ms
+            && stated.any(|s| s.given_up.contains_key(&p))
+        {
+            new.recovery_ms += ms;
+        }
+        self.stalls.insert(p, new);
     }
 
     /// Forgets what the group has outlived. `changed` are the members that a batch has named.
@@ -155,6 +214,7 @@ impl Health {
         for id in changed.iter().filter(|id| !g.members.contains_key(id)) {
             self.newcomers.remove(id);
             self.preparing.remove(id);
+            self.starts.forget(id);
         }
         self.stalls.retain(|p, _| g.topics.contains_key(&p.topic) && !g.members.is_empty());
         self.postponed
@@ -168,6 +228,15 @@ impl Health {
 
     pub fn stalls<'a>(&'a self, g: &'a Group) -> impl Iterator<Item = (&'a Partition, &'a Stall)> {
         self.stalls.iter().filter(|(p, stall)| stall.applies(g, p))
+    }
+
+    /// Whether the member has a partition that is neither loading nor failing.
+    pub fn works(&self, g: &Group, m: &Member) -> bool {
+        m.assigned.keys().any(|p| self.stall(g, p).is_none())
+    }
+
+    fn failures<'a>(&'a self, g: &'a Group) -> impl Iterator<Item = (&'a Partition, &'a Stall)> {
+        self.stalls.iter().filter(|(p, stall)| stall.error.is_some() && stall.applies(g, p))
     }
 }
 
@@ -183,21 +252,10 @@ impl Stall {
     }
 
     /// Whether the stall is over, given that the owner does not report it.
-    fn has_ended(
-        &self,
-        id: &MemberId,
-        m: &Member,
-        p: &Partition,
-        token: FencingToken,
-        now: Millis,
-    ) -> bool {
-        let has_failed_here =
-            self.member == *id || m.statements().is_some_and(|s| s.given_up.contains_key(p));
-        match self.token {
-            Some(reported) if reported == token || self.error.is_none() => true,
-            None if has_failed_here => now >= self.seen_at + UNREPORTED_RECOVERY_MS,
-            _ => now >= self.seen_at + RECOVERY_MS,
-        }
+    fn has_ended(&self, grant: &Grant, now: Millis, wall_ms: u64) -> bool {
+        let quiet_ms =
+            now.saturating_sub(self.seen_at).min(age_ms(grant, wall_ms).unwrap_or(Millis::MAX));
+        self.token == Some(grant.token) || self.error.is_none() || quiet_ms >= self.recovery_ms
     }
 
     pub fn view(&self, p: &Partition, now: Millis) -> StallView {
@@ -207,62 +265,5 @@ impl Stall {
             error: self.error.as_deref().map(String::from),
             for_ms: now.saturating_sub(self.since),
         }
-    }
-}
-
-/// Why a member is not trusted with more partitions.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Doubt {
-    /// One partition has failed there, which may be that partition's fault.
-    Failed,
-    /// Several have, or the member works on none.
-    Broken,
-    /// Members have crashed lately, and this one has just joined.
-    Probation,
-}
-
-/// The health of a group at one moment. It exists from feature level 6 on.
-#[derive(Clone, Debug)]
-pub struct Checkup {
-    pub health: Health,
-    pub now: Millis,
-    /// The shard's time.
-    pub time_ms: u64,
-}
-
-impl Checkup {
-    /// Whether the current owner is loading the partition, or is failing at it.
-    pub fn is_stalled(&self, g: &Group, p: &Partition) -> bool {
-        let owner = || g.owners.get(p).map(|o| &o.member);
-        self.health.stall(g, p).is_some_and(|stall| owner() == Some(&stall.member))
-    }
-
-    pub fn doubt(&self, g: &Group, id: &MemberId, m: &Member) -> Option<Doubt> {
-        let health = &self.health;
-        if health.newcomers.contains_key(id) && health.crashes.are_recent(self.now) {
-            return Some(Doubt::Probation);
-        }
-        let given_up = m.statements().map(|s| &s.given_up).filter(|all| !all.is_empty());
-        if given_up.is_none() && health.stalls.is_empty() {
-            return None;
-        }
-        let works = m.assigned.keys().any(|p| !self.is_stalled(g, p));
-        let failure = |p| health.stall(g, p).filter(|stall| stall.error.is_some());
-        // Otherwise one tenant that fails permanently would keep the group from balancing.
-        let counts = |stall: &Stall| !works || self.now < stall.since + GIVEN_UP_MS;
-        let own =
-            m.assigned.keys().filter(|p| failure(p).is_some_and(|x| x.member == *id && counts(x)));
-        let doubt_ms = (DOUBT_MS * given_up.map_or(0, BTreeMap::len) as u64).min(GIVEN_UP_MS);
-        let former = given_up.into_iter().flatten().filter(|(p, x)| match failure(p) {
-            Some(stall) => counts(stall),
-            None => !x.is_excused() && self.time_ms + GIVEN_UP_MS < x.until_ms + doubt_ms,
-        });
-        let mut failed = own.chain(former.map(|(p, _)| p));
-        let first = failed.next()?;
-        Some(if works && failed.all(|p| p == first) { Doubt::Failed } else { Doubt::Broken })
-    }
-
-    pub fn doubts(&self, g: &Group) -> BTreeMap<MemberId, Doubt> {
-        g.members.iter().filter_map(|(id, m)| Some((id.clone(), self.doubt(g, id, m)?))).collect()
     }
 }

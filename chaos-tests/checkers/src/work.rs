@@ -20,7 +20,7 @@ pub struct KeySample {
 #[derive(Clone, Copy, Default)]
 struct Times {
     idle_ms: u64,
-    unreported_ms: u64,
+    failing_ms: u64,
     suspended_ms: u64,
 }
 
@@ -36,14 +36,19 @@ impl WorkChecker {
         Self { keys: vec![Times::default(); keys], idle_max_ms, healthy_ms: 0 }
     }
 
-    /// Accounts for `ms` in this state. `is_reported`: the group is shown as needing attention.
-    pub fn check(&mut self, samples: &[KeySample], is_reported: bool, ms: u64) -> CheckResult {
+    /// Accounts for `ms` in this state. `reported` is the number of keys that are shown as failing,
+    /// if the group needs attention.
+    pub fn check(
+        &mut self,
+        samples: &[KeySample],
+        reported: Option<usize>,
+        ms: u64,
+    ) -> CheckResult {
         let lasting = |so_far: u64, holds: bool| if holds { so_far + ms } else { 0 };
         for (n, (key, s)) in self.keys.iter_mut().zip(samples).enumerate() {
             self.healthy_ms += ms * u64::from(s.is_healthy);
             key.idle_ms += ms * u64::from(s.is_healthy && !s.is_worked_on);
-            key.unreported_ms =
-                lasting(key.unreported_ms, s.is_failing && !s.is_suspended && !is_reported);
+            key.failing_ms = lasting(key.failing_ms, s.is_failing && !s.is_suspended);
             key.suspended_ms = lasting(key.suspended_ms, s.is_suspended && s.is_worked_on);
             if key.idle_ms > self.idle_max_ms {
                 return violation("worked-on", format!("key {n} was idle for {} ms", key.idle_ms));
@@ -51,16 +56,30 @@ impl WorkChecker {
             if key.suspended_ms > STOP_MS {
                 return violation("worked-on", format!("key {n} runs although it is suspended"));
             }
-            if key.unreported_ms > REPORT_MS {
-                return violation("reported", format!("key {n} fails, and nobody is told"));
-            }
+        }
+        let (failing, shown) = (
+            self.keys.iter().filter(|key| key.failing_ms > REPORT_MS).count(),
+            reported.unwrap_or(0),
+        );
+        if shown < failing {
+            return violation("reported", format!("{failing} keys fail, but {shown} are shown"));
+        }
+        Ok(())
+    }
+
+    /// Checks the mean idle time of `count` healthy keys.
+    pub fn check_mean(&self, count: usize, mean_max_ms: u64) -> CheckResult {
+        let mean_ms = self.keys.iter().map(|key| key.idle_ms).sum::<u64>() / count.max(1) as u64;
+        eprintln!("STAT {mean_ms} {}", self.keys.iter().map(|key| key.idle_ms).max().unwrap());
+        if mean_ms > mean_max_ms {
+            return violation("worked-on", format!("keys were idle for {mean_ms} ms on average"));
         }
         Ok(())
     }
 
     /// A new leader needs its own time to notice failures.
     pub fn note_new_leader(&mut self) {
-        self.keys.iter_mut().for_each(|key| key.unreported_ms = 0);
+        self.keys.iter_mut().for_each(|key| key.failing_ms = 0);
     }
 
     /// The share of time for which healthy keys were idle.

@@ -1,8 +1,9 @@
 //! Runs in which workers and their keys fail, and a checker asks whether keys are worked on.
 //!
-//! The network and the log are reliable here, so that the coordinator's decisions account for all
-//! idle time.
+//! The log is reliable here, and a lost message is retried soon, so that the coordinator's decisions
+//! account for nearly all idle time.
 
+mod checks;
 pub mod crashes;
 mod plan;
 mod process;
@@ -18,8 +19,8 @@ use baton_coordinator::{
     types::{config::Setting, encoding::FeatureLevel, ids::*, topics::MetaCommand},
 };
 use baton_shard_harness::ShardHarness;
-use plan::{Event, LOAD_MS, Library, Plan, Trouble};
-use process::{Process, State};
+use plan::{Event, Plan, RESTART_MS, TOPIC, Trouble};
+use process::Process;
 use std::collections::BTreeSet;
 
 const TICK_MS: u64 = 100;
@@ -32,7 +33,8 @@ const SUSPENDED: usize = 0;
 /// Runs one seed. With `is_verbose`, prints its plan and the group's history.
 pub fn run(seed: u64, is_verbose: bool) -> CheckResult {
     let mut run = Run::new(Plan::draw(seed));
-    let result = run.until(run.plan.during.end).and_then(|()| run.recover());
+    eprint!("\nSEED {seed} ");
+    let result = run.complete();
     if is_verbose {
         println!("seed {seed}: {:?}", run.plan);
         run.log.iter().for_each(|line| println!("{line}"));
@@ -59,6 +61,11 @@ struct Run {
     isolated: BTreeSet<usize>,
     /// Healthy keys that Baton has suspended.
     innocent: BTreeSet<usize>,
+    /// While nothing can start: the keys of the restarted worker, and other units that have stopped.
+    orphans: BTreeSet<usize>,
+    risked: BTreeSet<usize>,
+    leaders: usize,
+    is_draining: bool,
     log: Vec<String>,
 }
 
@@ -68,24 +75,29 @@ fn key_name(n: usize) -> KeyName {
 
 impl Run {
     fn new(plan: Plan) -> Run {
-        let mut w = ShardHarness::new(&[]);
+        let topic = plan.has_topic.then_some((TOPIC, plan.keys as i32));
+        let mut w = ShardHarness::new(topic.as_slice());
         w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
         w.set_config(Setting::Assignor, Some(plan.assignor));
         w.set_config(Setting::StandbyReplicas, Some(plan.has_standbys.into()));
         w.set_config(Setting::TakeoverTimeout, plan.has_takeover.then_some(250));
         w.set_config(Setting::SuspendAfter, Some(plan.suspend_after));
-        let add = (0..plan.keys).map(|n| (key_name(n), None)).collect();
+        let add = (0..plan.keys).map(|n| (key_name(n), plan.weights.get(n).copied())).collect();
         w.send(Command::Keys(KeysCommand::Change(KeysChange { add, ..KeysChange::default() })));
         let machine =
             |n| Machine { starts_at: w.now.mono_ms + n as u64 * 2 * TICK_MS, ..Machine::default() };
         Run {
             machines: (0..plan.workers).map(machine).collect(),
-            checker: WorkChecker::new(plan.keys, plan.idle_max_ms),
-            samples: vec![KeySample::default(); plan.keys],
+            checker: WorkChecker::new(plan.size(), plan.idle_max_ms),
+            samples: vec![KeySample::default(); plan.size()],
             crashes: 0,
             isolated_after: None,
             isolated: BTreeSet::new(),
             innocent: BTreeSet::new(),
+            orphans: BTreeSet::new(),
+            risked: BTreeSet::new(),
+            leaders: 1,
+            is_draining: false,
             log: Vec::new(),
             plan,
             w,
@@ -99,28 +111,29 @@ impl Run {
         check_no_refused_batches(1, &self.w.shard)
     }
 
+    /// The group recovers from the trouble, and again when the keys of the background are repaired.
+    fn complete(&mut self) -> CheckResult {
+        self.until(self.plan.during.end)?;
+        self.recover()?;
+        let healthy = self.samples.iter().filter(|s| s.is_healthy).count();
+        self.checker.check_mean(healthy, self.plan.mean_idle_max_ms)?;
+        self.plan.background_during.end = self.w.now.mono_ms;
+        self.recover()
+    }
+
     fn recover(&mut self) -> CheckResult {
-        while self.w.now.mono_ms < self.plan.during.end + RECOVERY_MS {
+        let now = self.w.now.mono_ms;
+        let failing = (0..self.plan.size()).filter(|n| self.plan.fails(*n, now)).count();
+        let is_shown = |run: &Run| run.reported() == (failing > 0).then_some(failing);
+        while self.w.now.mono_ms < now + RECOVERY_MS {
             self.until(self.w.now.mono_ms + 10_000)?;
-            if self.is_even() && self.samples.iter().all(|s| s.is_worked_on) && !self.is_reported()
-            {
+            let idle = self.samples.iter().filter(|s| !s.is_worked_on).count();
+            if self.is_even() && self.has_whole_units() && idle == failing && is_shown(self) {
                 return Ok(());
             }
         }
-        let invariant = if self.is_reported() { "reported" } else { "worked-on" };
-        violation(invariant, format!("the group has not recovered: {:?}", self.counts()))
-    }
-
-    fn counts(&self) -> Vec<usize> {
-        self.machines.iter().map(|m| m.process.as_ref().map_or(0, |p| p.keys.len())).collect()
-    }
-
-    fn is_even(&self) -> bool {
-        self.counts().iter().all(|n| n.abs_diff(self.plan.keys / self.machines.len()) <= 1)
-    }
-
-    fn is_reported(&self) -> bool {
-        self.w.shard.stalled_groups(None, self.w.now).values().any(|x| x.problem.is_some())
+        let invariant = if is_shown(self) { "worked-on" } else { "reported" };
+        violation(invariant, format!("the group has not recovered: {:?}", self.shares()))
     }
 
     fn tick(&mut self) -> CheckResult {
@@ -135,7 +148,9 @@ impl Run {
             self.log.push(format!("{now}: {event:?}"));
             self.apply(event);
         }
-        self.machines.iter_mut().flat_map(|m| &mut m.process).for_each(|p| p.receive(&mut self.w));
+        for p in self.machines.iter_mut().flat_map(|m| &mut m.process) {
+            p.receive(&mut self.w, &self.plan);
+        }
         self.w.responses.clear();
         (0..self.machines.len()).for_each(|n| self.run_machine(n, now));
         self.w.run();
@@ -152,7 +167,10 @@ impl Run {
         w.run();
         w.move_to(w.now.mono_ms + after_ms);
         w.shard.lead(1, term + 1, w.now);
+        self.leaders += 1;
         self.checker.note_new_leader();
+        // It cannot know of a slow failure before the next attempt has failed.
+        self.samples.iter_mut().for_each(|s| s.is_failing = false);
     }
 
     fn apply(&mut self, event: Event) {
@@ -161,6 +179,7 @@ impl Run {
             Event::NewLeader => return self.change_leader(0),
             Event::Pause => Command::Pause { for_ms: 30_000 },
             Event::Drain(draining) => {
+                self.is_draining = draining;
                 let members = self.machines[DRAINED].process.iter().map(|p| p.member.id.clone());
                 Command::Drain(Drain {
                     members: members.collect(),
@@ -183,7 +202,7 @@ impl Run {
         if now < machine.starts_at {
             return;
         }
-        let mut p = machine.process.take().unwrap_or_else(|| Process::start(n, now));
+        let mut p = machine.process.take().unwrap_or_else(|| Process::start(n, plan, now));
         let is_turn = now == plan.during.start + 30_000 * n as u64;
         p.hands_over |= is_turn && plan.trouble == Trouble::Deployment { kills: false };
         let is_killed = match plan.trouble {
@@ -204,49 +223,15 @@ impl Run {
             self.crashes += 1;
             self.log.push(format!("{now}: {} crashes with {:?}", p.member.id, p.keys.keys()));
             p.crash(&mut self.w);
+        } else if n == 0 && is_turn && matches!(plan.trouble, Trouble::NoStarts { .. }) {
+            self.orphans.extend(p.keys.keys());
+            machine.starts_at = now + RESTART_MS;
+            self.w.send(p.member.leave_request());
         } else if p.hands_over && p.keys.is_empty() {
             self.w.send(p.member.leave_request());
         } else {
             p.send(&mut self.w, plan);
             machine.process = Some(p);
         }
-    }
-
-    fn check(&mut self, now: u64) -> CheckResult {
-        let (plan, g) = (&self.plan, self.w.group());
-        // The first worker has got all keys, and has not loaded any yet.
-        if now == 1_000 + LOAD_MS && plan.library != Library::Old && !self.is_even() {
-            return violation("worked-on", format!("after a cold start: {:?}", self.counts()));
-        }
-        for (n, s) in self.samples.iter_mut().enumerate() {
-            s.is_healthy = now >= plan.during.start && !plan.is_bad(n) && g.pause.is_none();
-            (s.is_worked_on, s.is_suspended) = (false, false);
-        }
-        for (n, key) in self.machines.iter().flat_map(|m| &m.process).flat_map(|p| &p.keys) {
-            let s = &mut self.samples[*n as usize];
-            if key.state == State::Working && std::mem::replace(&mut s.is_worked_on, true) {
-                return violation("one-believer", format!("two processes work on key {n}"));
-            }
-            if key.state != State::Loading {
-                s.is_failing = !s.is_worked_on;
-            }
-            // Such a worker has chosen to keep the key.
-            let is_kept = plan.library == Library::RetriesForever
-                && matches!(plan.trouble, Trouble::FailingWorker(_));
-            s.is_healthy &= !(is_kept && s.is_failing);
-        }
-        for (n, suspension) in g.suspensions().map(|(n, s)| (n as usize, s)) {
-            (self.samples[n].is_suspended, self.samples[n].is_failing) = (true, false);
-            match suspension.until_ms {
-                None => self.samples[n].is_healthy = false,
-                Some(_) if !plan.is_bad(n) => _ = self.innocent.insert(n),
-                Some(_) if !suspension.is_trial => _ = self.isolated.insert(n),
-                Some(_) => {}
-            }
-        }
-        if plan.trouble == Trouble::Poison(self.isolated.len()) {
-            self.isolated_after.get_or_insert(self.crashes);
-        }
-        self.checker.check(&self.samples, self.is_reported(), TICK_MS)
     }
 }

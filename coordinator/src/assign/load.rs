@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     command::{LoadMove, Moved},
-    health::Checkup,
+    health::{Checkup, Findings},
     load::{Measured, Row, Shares},
     types::{ids::*, load::*, state::Group},
 };
@@ -145,19 +145,29 @@ impl<'a> Weighed<'a> {
         RecordedLoad::new(self.shares.unit, loads.collect())
     }
 
-    pub(super) fn assign(&self, spec: &GroupSpec) -> (Owners, Explanation) {
+    /// Also returns the measured costs.
+    pub(super) fn assign(
+        &self,
+        spec: &GroupSpec,
+        findings: &Findings,
+    ) -> (Owners, Loads, Explanation) {
         let sizes: Vec<f32> = self.shares.rows.iter().map(|row| self.shares.mean(row)).collect();
         let mean_size = sizes.iter().sum::<f32>() / sizes.len() as f32;
-        let mut owners = self.place_free(spec, &sizes, mean_size);
+        let costs = Loads {
+            weights: sizes.iter().map(|s| ((s / mean_size * SCALE) as u32).max(1)).collect(),
+            capacities: self.capacities.iter().map(|c| (c * SCALE).ceil() as u32).collect(),
+            moves_max: 0,
+        };
+        let mut owners = self.place_free(spec, costs.clone());
         if !self.shares.is_measured {
-            return (owners, Explanation::default());
+            return (owners, costs, Explanation::default());
         }
         let numbers: BTreeMap<&MemberId, u32> = self.members.iter().copied().zip(0..).collect();
         let price = self.g.config.move_price.0 as f32 / 100.0;
         let candidates = self.candidates(spec, &numbers, &sizes, mean_size, price);
         let present: Vec<_> =
             owners.0.iter().map(|m| (*m != UNASSIGNED).then_some(*m as usize)).collect();
-        let mut receivers = self.receivers();
+        let mut receivers = self.receivers(findings);
         let stalled = self.stalled(&present, &self.shares.newest);
         receivers.iter_mut().zip(stalled).for_each(|(r, is_stalled)| r.takes &= !is_stalled);
         let rows = self.member_rows(present.into_iter());
@@ -166,20 +176,15 @@ impl<'a> Weighed<'a> {
         moves.iter().for_each(|x| owners.0[x.partition] = x.to);
         let named =
             |all: Vec<Move>| all.iter().map(|x| self.named(x, sizes[x.partition])).collect();
-        (owners, Explanation { moves: named(moves), unpaid: named(rule.unpaid()) })
+        (owners, costs, Explanation { moves: named(moves), unpaid: named(rule.unpaid()) })
     }
 
-    fn place_free(&self, spec: &GroupSpec, sizes: &[f32], mean_size: f32) -> Owners {
+    fn place_free(&self, spec: &GroupSpec, loads: Loads) -> Owners {
         let keeps = |(p, m): (&Partition, &u32)| {
-            let can = |id| self.capacities[*m as usize] > 0.0 && !self.input.has_given_up(id, p);
+            let can = |id| self.capacities[*m as usize] > 0.0 && self.input.accepts(id, p);
             if self.members.get(*m as usize).is_some_and(|id| can(id)) { *m } else { UNASSIGNED }
         };
         let previous = self.partitions.iter().zip(spec.previous()).map(keeps).collect();
-        let loads = Loads {
-            weights: sizes.iter().map(|s| ((s / mean_size * SCALE) as u32).max(1)).collect(),
-            capacities: self.capacities.iter().map(|c| (c * SCALE).ceil() as u32).collect(),
-            moves_max: 0,
-        };
         let spec = spec.clone().with_previous(previous).and_then(|s| s.with_loads(loads));
         Weighted.assign(&spec.expect("the lists have the lengths of this group"))
     }
@@ -215,7 +220,7 @@ impl<'a> Weighed<'a> {
         topics.map(candidate).collect()
     }
 
-    fn receivers(&self) -> Vec<Receiver> {
+    fn receivers(&self, findings: &Findings) -> Vec<Receiver> {
         // After a restore, revisions are ahead of the clock. Such members count as old.
         let age = |m: &MemberId| {
             let joined_ms = self.g.members[m].joined_at.0 / 1_000;
@@ -225,11 +230,11 @@ impl<'a> Weighed<'a> {
         };
         let newcomers = self.members.iter().filter(|m| age(m) < WAIT_MS).count();
         let may_wait = 4 * newcomers <= self.members.len();
-        let doubts =
-            self.measurements.checkup.as_ref().map(|c| c.doubts(self.g)).unwrap_or_default();
         let receiver = |(m, capacity): (&&MemberId, &f32)| Receiver {
             capacity: *capacity,
-            takes: *capacity > 0.0 && !(may_wait && age(m) < WAIT_MS) && !doubts.contains_key(*m),
+            takes: *capacity > 0.0
+                && !(may_wait && age(m) < WAIT_MS)
+                && !findings.doubts.contains_key(*m),
             rate: if age(m) < FILL_MS { CHEAP } else { 1.0 },
             max: self.input.maximums.get(*m).copied().unwrap_or(usize::MAX),
         };

@@ -5,7 +5,7 @@
 
 use super::{
     Assignment, AssignmentInput,
-    doubts::{staying_owner, working_owner},
+    constraints::{Constraints, staying_owner, working_owner},
     standbys,
 };
 use crate::{
@@ -29,48 +29,41 @@ pub struct Planned {
 /// Lets the previous target look as if all planned moves were done, and as if standbys had taken
 /// over from members that are gone. A sticky assignor then keeps to both.
 pub(super) fn anticipate(g: &Group, input: &mut AssignmentInput) {
-    let AssignmentInput { previous, subscriptions, given_up, .. } = input;
     let preparing = || g.members.iter().filter(|(_, m)| !m.upcoming.is_empty());
     if preparing().next().is_none() {
         return;
     }
-    let can_have = |m: &MemberId, p: &Partition| {
-        subscriptions.get(m).is_some_and(|topics| topics.contains(&p.topic))
-            && given_up.get(m).is_none_or(|partitions| !partitions.contains(p))
-    };
     let mut holders: BTreeMap<Partition, MemberId> = BTreeMap::new();
-    for (m, partitions) in std::mem::take(previous) {
+    for (m, partitions) in std::mem::take(&mut input.previous) {
         holders.extend(partitions.into_iter().map(|p| (p, m.clone())));
     }
     // Standbys first, so that a planned move wins.
     for is_standby in [true, false] {
         for (id, m) in preparing() {
             let entries = if is_standby { &m.upcoming.standbys } else { &m.upcoming.moves };
-            for p in entries.keys().filter(|p| g.preparation(m, p).is_some() && can_have(id, p)) {
-                if !is_standby || holders.get(p).is_none_or(|holder| !can_have(holder, p)) {
+            for p in
+                entries.keys().filter(|p| g.preparation(m, p).is_some() && input.accepts(id, p))
+            {
+                if !is_standby || holders.get(p).is_none_or(|holder| !input.accepts(holder, p)) {
                     holders.insert(p.clone(), id.clone());
                 }
             }
         }
     }
     for (p, m) in holders {
-        previous.entry(m).or_default().insert(p);
+        input.previous.entry(m).or_default().insert(p);
     }
 }
 
 /// Changes `target` from what the assignor wants to what members get now. Returns the rest.
-pub(super) fn stage(
-    g: &Group,
-    input: &AssignmentInput,
-    checkup: Option<&Checkup>,
-    target: &mut Assignment,
-) -> Planned {
+pub(super) fn stage(c: &mut Constraints, target: &mut Assignment) -> Planned {
+    let Constraints { g, input, checkup, .. } = *c;
     let mut planned = Planned::default();
     if !g.members.values().any(|m| m.profile.prepares) {
         return planned;
     }
     if g.config.standby_replicas > 0 {
-        planned.standbys = standbys::choose(g, input, target);
+        planned.standbys = standbys::choose(c, target);
     }
     let prepared = prepared_members(g, input);
     // A partition counts at both members until it has moved, so no move exceeds a maximum.
@@ -85,7 +78,9 @@ pub(super) fn stage(
                 .preparation(m, p)
                 .is_some_and(|x| x.state == Readiness::Prepared || (is_move && x.has_ended()));
             let meanwhile = working_owner(g, checkup, p).or_else(|| prepared.get(p).copied());
-            let waits = !is_ready || is_postponed(g, checkup, m, p);
+            let waits = !is_ready
+                || is_postponed(g, checkup, m, p)
+                || can_wait(g, checkup, p) && !c.try_stop(m, p);
             let Some(holder) = meanwhile.filter(|_| waits) else { continue };
             let count = counts.entry(holder).or_default();
             if input.has_room(holder, *count) {
@@ -119,12 +114,11 @@ fn prepared_members<'a>(
 ) -> BTreeMap<&'a Partition, &'a MemberId> {
     let mut prepared = BTreeMap::new();
     for (id, m) in &g.members {
-        let Some(topics) = input.subscriptions.get(id) else { continue };
-        for (p, ..) in m.upcoming.iter().filter(|(p, ..)| topics.contains(&p.topic)) {
+        for (p, ..) in m.upcoming.iter().filter(|(p, ..)| input.accepts(id, p)) {
             let is_prepared = g.preparation(m, p).is_some_and(|x| x.state == Readiness::Prepared);
             // The one that is about to get it goes first.
             let is_first = !prepared.contains_key(p) || g.targets(id, p);
-            if is_prepared && is_first && !input.has_given_up(id, p) {
+            if is_prepared && is_first {
                 prepared.insert(p, id);
             }
         }

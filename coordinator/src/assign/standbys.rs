@@ -3,8 +3,11 @@
 //! A standby is in another rack than the partition's member if such a rack exists. Members have
 //! about the same number of standbys, and a standby stays where it is unless that prevents it.
 
-use super::{Assignment, AssignmentInput};
-use crate::types::{ids::*, state::Group, upcoming::Readiness};
+use super::{Assignment, AssignmentInput, constraints::Constraints};
+use crate::{
+    health::Doubt,
+    types::{ids::*, upcoming::Readiness},
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 type Rack<'a> = Option<&'a String>;
@@ -12,7 +15,8 @@ type Rack<'a> = Option<&'a String>;
 type Ranked<'a> = (usize, &'a MemberId);
 
 /// The standbys of each member for the balanced assignment `desired`.
-pub(super) fn choose(g: &Group, input: &AssignmentInput, desired: &Assignment) -> Assignment {
+pub(super) fn choose(c: &Constraints, desired: &Assignment) -> Assignment {
+    let Constraints { g, input, .. } = *c;
     let mut present: BTreeMap<&Partition, &MemberId> = BTreeMap::new();
     for (id, m) in &g.members {
         let valid = m.upcoming.standbys.iter().filter(|(_, x)| x.state != Readiness::Void);
@@ -30,6 +34,8 @@ pub(super) fn choose(g: &Group, input: &AssignmentInput, desired: &Assignment) -
             g.members.get(id).is_some_and(|m| m.profile.prepares && !m.draining)
                 && input.subscriptions.get(*id).is_some_and(|topics| topics.contains(topic))
                 && input.has_room(id, own.len())
+// In a crash loop, the keys that it prepares would get strikes.
+&& !(own.is_empty() && c.findings.doubts.get(*id) == Some(&Doubt::Probation))
         };
         let mut pool = Pool::new(input, &mut counts);
         desired.iter().filter(can_stand_by).for_each(|(m, _)| pool.add(m));
@@ -126,7 +132,7 @@ impl<'a, 'b> Pool<'a, 'b> {
 
     /// The member with the fewest standbys, in another rack than `owner` if there is one.
     fn best(&self, owner: &MemberId, p: &Partition) -> Option<Ranked<'a>> {
-        let fits = |(_, m): &&Ranked| *m != owner && !self.input.has_given_up(m, p);
+        let fits = |(_, m): &&Ranked| *m != owner && self.input.accepts(m, p);
         let own = self.rack(owner);
         let others = self.firsts.iter().map(|(_, m)| self.rack(m)).filter(|rack| *rack != own);
         others.chain([own]).find_map(|rack| self.racks.get(&rack)?.iter().find(fits)).copied()
@@ -136,7 +142,7 @@ impl<'a, 'b> Pool<'a, 'b> {
         let is_apart = |m: &MemberId| self.rack(m) != self.rack(owner);
         standby != owner
             && self.contains(standby)
-            && !self.input.has_given_up(standby, p)
+            && self.input.accepts(standby, p)
             && (is_apart(standby) || self.best(owner, p).is_none_or(|(_, m)| !is_apart(m)))
     }
 }

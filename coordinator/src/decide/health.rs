@@ -5,24 +5,37 @@ use crate::{
     draft::{Draft, Effect},
     health::Checkup,
     timer::Timer,
-    types::{history_kind::HistoryKind, ids::*, state::*},
+    types::{history_kind::HistoryKind, ids::*, state::*, upcoming::Readiness},
 };
 
 /// The time between two reviews while a target passes members over.
 pub const REVIEW_MS: Millis = 1_000;
+/// The least time between two targets for partitions that fail or recover one after another.
+const SETTLE_MS: Millis = 30_000;
 
 pub fn review(draft: &mut Draft) {
     let (Some(g), Some(checkup)) = (draft.group(), draft.checkup()) else { return };
     let can_assign = g.pause.is_none() && g.epoch == g.target_epoch;
-    match needless_wait(g, &checkup).or_else(|| ended_doubt(g, &checkup)) {
+    match needless_wait(g, &checkup).or_else(|| changed_findings(g, &checkup)) {
         Some(cause) if can_assign => draft.bump_epoch(HistoryKind::Balancing, cause, None),
-        None if !g.target_inputs.is_provisional() => {}
+        None if !g.target_inputs.is_provisional() && held_back(g).is_none() => {}
         _ => draft.effects.push(Effect::Arm(Timer::ReviewHealth, REVIEW_MS)),
     }
 }
 
+/// A prepared move that has not happened, because starts were failing.
+fn held_back(g: &Group) -> Option<&Partition> {
+    g.members.iter().find_map(|(id, m)| {
+        let prepared = m.upcoming.moves.iter().filter(|(_, x)| x.state == Readiness::Prepared);
+        prepared.map(|(p, _)| p).find(|p| !g.targets(id, p))
+    })
+}
+
 /// A planned move need not wait while its owner is loading or failing.
 fn needless_wait(g: &Group, checkup: &Checkup) -> Option<String> {
+    if let Some(p) = held_back(g).filter(|_| checkup.probes(g) != Some(0)) {
+        return Some(format!("{} is prepared, and can move", g.label(p)));
+    }
     let mut planned = g.members.values().flat_map(|m| m.upcoming.moves.keys());
     let is_idle = |p: &&Partition| g.working_member(p) != working_owner(g, Some(checkup), p);
     planned
@@ -30,7 +43,7 @@ fn needless_wait(g: &Group, checkup: &Checkup) -> Option<String> {
         .map(|p| format!("nobody is working on {}, so it moves at once", g.label(p)))
 }
 
-fn ended_doubt(g: &Group, checkup: &Checkup) -> Option<String> {
+fn changed_findings(g: &Group, checkup: &Checkup) -> Option<String> {
     // A new target could restart preparations that a stopping process waits for.
     if g.members.values().any(|m| m.hands_over() && !m.assigned.is_empty()) {
         return None;
@@ -38,8 +51,21 @@ fn ended_doubt(g: &Group, checkup: &Checkup) -> Option<String> {
     if g.target_inputs.uneven_until_ms.is_some_and(|until_ms| until_ms <= checkup.time_ms) {
         return Some("members can try again what they have given up".into());
     }
-    let is_trusted =
-        |id: &&MemberId| g.members.get(id).is_none_or(|m| checkup.doubt(g, id, m).is_none());
-    let id = g.target_inputs.passed_over.iter().find(is_trusted)?;
-    Some(format!("{id} is no longer failing or on probation"))
+    if g.target_inputs.passed_over.is_empty() || checkup.now < checkup.health.complete_at {
+        return None;
+    }
+    let Some((before, at)) = &checkup.health.respected else {
+        return Some("a new leader has checked the health of the members".into());
+    };
+    let now = checkup.findings(g);
+    if let Some((id, _)) =
+        before.doubts.iter().find(|(id, doubt)| now.doubts.get(*id) < Some(doubt))
+    {
+        return Some(format!("{id} is no longer failing or on probation"));
+    }
+    if before.probes == Some(0) && now.probes != Some(0) {
+        return Some("working partitions can move again".into());
+    }
+    (now.failing != before.failing && checkup.now >= at + SETTLE_MS)
+        .then(|| "the number of failing partitions has changed".into())
 }

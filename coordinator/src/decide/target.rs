@@ -11,6 +11,7 @@ use crate::{
         Assignor, NextTarget, assignor_named, load::Measurements, next_target, tasks::next_tasks,
     },
     draft::{Draft, Effect},
+    health::HealthChange,
     records::{Record, TargetChanged},
     timer::Timer,
     types::{
@@ -149,6 +150,15 @@ pub fn measurements(draft: &Draft) -> Measurements {
 fn record_target(draft: &mut Draft, record: Record, target: &NextTarget) {
     let Some(outdated) = draft.group().map(OutdatedTopics::of) else { return };
     draft.add_record(record);
+    let respected = target
+        .inputs
+        .is_provisional()
+        .then(|| HealthChange::Respected(target.findings.clone().into()));
+    let probed = target.probe.clone().map(|(p, token)| HealthChange::Probed(p, token));
+    draft.effects.extend(respected.into_iter().chain(probed).map(Effect::NoteHealth));
+    if target.findings.probes == Some(0) {
+        draft.effects.push(Effect::ArmIfAbsent(Timer::ReviewHealth, 0));
+    }
     record_moves(draft, &target.explanation.moves);
     record_planned(draft, &target.planned, &outdated);
     explain_withheld(draft);

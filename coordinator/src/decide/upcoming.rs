@@ -115,11 +115,18 @@ pub fn move_prepared(draft: &mut Draft, member: Option<&MemberId>) {
         None => g.members.iter().collect(),
     };
     let checkup = draft.checkup();
+    // While starts fail, a new target chooses the one working partition that may move.
+    let (is_limited, mut needs_review) =
+        (checkup.as_ref().is_some_and(|c| c.probes(g).is_some()), false);
     let mut toggled: BTreeMap<MemberId, Vec<Partition>> = BTreeMap::new();
     let (mut moving, mut has_all_holders) = (Vec::new(), true);
     for (id, m) in members {
         let ended = m.upcoming.moves.iter().filter(|(p, x)| x.has_ended() && !g.targets(id, p));
         for (p, _) in ended.filter(|(p, _)| !is_postponed(g, checkup.as_ref(), m, p)) {
+            if is_limited && can_wait(g, checkup.as_ref(), p) {
+                needs_review = true;
+                continue;
+            }
             let owner = g.owners.get(p).filter(|o| o.state == OwnerState::Assigned);
             let holder = owner.map(|o| &o.member).filter(|h| g.targets(h, p));
             has_all_holders &= holder.is_some();
@@ -129,11 +136,12 @@ pub fn move_prepared(draft: &mut Draft, member: Option<&MemberId>) {
             moving.push(p.clone());
         }
     }
+    let inputs = g.target_inputs.clone();
+    let cause = format!("the preparation of {} has finished: the move follows", g.labels(&moving));
+    draft.effects.extend(needs_review.then_some(Effect::Arm(Timer::ReviewHealth, 0)));
     if moving.is_empty() {
         return;
     }
-    let inputs = g.target_inputs.clone();
-    let cause = format!("the preparation of {} has finished: the move follows", g.labels(&moving));
     draft.bump_epoch(HistoryKind::Prepared, cause, member);
     // A partition on its way to a standby is not assigned yet. The next target finds its place, and
     // ends the standby's preparation.

@@ -16,6 +16,12 @@ const SUSPENSIONS_MS: [Millis; 3] = [60_000, 240_000, 960_000];
 const CRASHES_MAX: usize = 1_000;
 /// A key is named as a suspect from this many strikes on.
 const SUSPECT_FROM: u64 = 3;
+/// Tied keys are separated from this many strikes on. A single crash casts no suspicion.
+const SEPARATED_FROM: u64 = 2;
+
+/// Keys that no crash has told apart: they have the same number of strikes, and the same last one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Cohort(u64, AssignmentRevision);
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Crashes {
@@ -32,6 +38,8 @@ struct Strikes {
     /// Each counts as half a strike, so the key leads unless the others crash without it.
     trials: u64,
     suspensions: usize,
+    /// The revision at which the last member that crashed with it had joined.
+    last: AssignmentRevision,
     first_at: Millis,
     forget_at: Millis,
 }
@@ -64,17 +72,30 @@ impl Crashes {
         }
         self.times.push_back((now, joined_at));
         self.keys.retain(|key| now < key.forget_at);
-        let first =
-            Strikes { count: 1, first_at: now, forget_at: now + MEMORY_MS, ..Strikes::default() };
+        let first = Strikes {
+            count: 1,
+            last: joined_at,
+            first_at: now,
+            forget_at: now + MEMORY_MS,
+            ..Strikes::default()
+        };
         self.keys.extend(numbers.iter().map(|number| Strikes { number: *number, ..first }));
         self.keys.sort_by_key(|key| key.number);
         self.keys.dedup_by(|new, known| {
             let is_same = new.number == known.number;
             if is_same {
                 (known.count, known.forget_at) = (known.count + 1, new.forget_at);
+                known.last = joined_at;
             }
             is_same
         });
+    }
+
+    pub fn cohort(&self, p: &Partition, now: Millis) -> Option<Cohort> {
+        let key =
+            &self.keys[self.keys.binary_search_by_key(&p.partition, |key| key.number).ok()?];
+        (p.topic.is_keys() && key.count >= SEPARATED_FROM && now < key.forget_at)
+            .then_some(Cohort(key.count, key.last))
     }
 
     pub fn forget(&mut self, is_forgotten: impl Fn(i32) -> bool) {

@@ -5,7 +5,7 @@ use crate::{
     command::*,
     decide::{REVIEW_MS, group_stalls},
     timer::Timer,
-    types::{ids::*, state::*, upcoming::Readiness},
+    types::{ids::*, state::*},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,9 +17,14 @@ pub(super) fn note_report(l: &mut LeaderState, state: &ShardState, r: &Request, 
     if is_quiet && h.stalled.is_empty() && h.give_up.is_empty() {
         return;
     }
-    let m = state.groups.get(&r.group).and_then(|g| g.members.get(&h.member));
-    if let Some(m) = m.filter(|m| m.incarnation == h.incarnation)
-        && l.group_mut(&r.group).health.get_or_insert_default().note_heartbeat(m, h, now.mono_ms)
+    if let Some(g) = state.groups.get(&r.group)
+        && g.members.get(&h.member).is_some_and(|m| m.incarnation == h.incarnation)
+        && l.group_mut(&r.group).health.get_or_insert_default().note_heartbeat(
+            g,
+            h,
+            now.mono_ms,
+            now.wall_us / 1_000,
+        )
     {
         l.timers.arm(&r.group, Timer::ReviewHealth, now.mono_ms);
     }
@@ -43,10 +48,12 @@ pub(super) fn follow_batch(
 /// Starts the timers of a new leader. It hears from every member before it trusts any more of them.
 pub(super) fn arm_timers(l: &mut LeaderState, id: &GroupId, g: &Group, now: Now) {
     if g.target_inputs.is_provisional() {
-        l.timers.arm(id, Timer::ReviewHealth, now.mono_ms + g.config.session_timeout_ms);
+        let complete_at = now.mono_ms + g.config.session_timeout_ms;
+        l.group_mut(id).health.get_or_insert_default().complete_at = complete_at;
+        l.timers.arm(id, Timer::ReviewHealth, complete_at);
     }
     for (member, m) in &g.members {
-        if m.upcoming.moves.values().any(|x| x.state == Readiness::Failed) {
+        if m.upcoming.moves.values().any(|x| x.has_ended()) {
             let timer = Timer::RetryPreparation { member: member.clone() };
             l.timers.arm(id, timer, now.mono_ms + REVIEW_MS);
         }

@@ -29,7 +29,7 @@ pub struct TargetInputs {
     /// The measured loads, if the assignor has used any.
     #[serde(default, with = "since_v0_3", skip_serializing_if = "Option::is_none")]
     pub load: Option<Shared<RecordedLoad>>,
-    /// The members that get less than their share because they are failing or on probation.
+    /// The members that may get more once failures and probations have ended.
     #[serde(default, with = "since_v0_4", skip_serializing_if = "BTreeSet::is_empty")]
     pub passed_over: BTreeSet<MemberId>,
     /// Set if a member gets less than its share because of what it has given up: when that is

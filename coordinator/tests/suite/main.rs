@@ -3,12 +3,14 @@
 mod assignor_choice;
 mod assignor_digests;
 mod assignors;
+mod blame;
 mod budget;
 mod bursts;
 mod classic;
 mod client_assignors;
 mod common;
 mod connections;
+mod constraints;
 mod consumer_protocol;
 mod conversion;
 mod copies;

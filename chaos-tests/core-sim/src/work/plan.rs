@@ -1,16 +1,22 @@
 //! What goes wrong in a run, and how its group is set up.
 
+use baton_coordinator::types::{config::ASSIGNOR_NAMES, ids::Partition, keys::key_partition};
 use baton_testkit::Rng;
-use std::ops::Range;
+use std::{collections::BTreeSet, ops::Range};
 
 /// The time to load or prepare a key.
 pub const LOAD_MS: u64 = 3_000;
 const SESSION_MS: u64 = 15_000;
+/// How long the worker stays away in [`Trouble::NoStarts`]. By then every library has reported.
+pub const RESTART_MS: u64 = 15_000;
+pub const TOPIC: &str = "t";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Trouble {
     /// No key can be loaded or prepared. Those that are loaded keep working.
     StoreDown,
+    /// No handler can start, and a worker restarts. Running handlers keep working.
+    NoStarts { fails_to_prepare: bool },
     /// Every handler of this worker fails.
     FailingWorker(usize),
     /// The handlers of this many keys fail on every worker.
@@ -53,6 +59,17 @@ pub struct Plan {
     pub events: Vec<(u64, Event)>,
     pub workers: usize,
     pub keys: usize,
+    /// A topic with one partition per key. A run numbers these partitions after the keys.
+    pub has_topic: bool,
+    pub weights: Vec<u32>,
+    /// Keys that fail on every worker, whatever the trouble.
+    pub background: BTreeSet<usize>,
+    pub background_during: Range<u64>,
+    /// How long a key that fails everywhere hangs on a new worker before its first error.
+    pub hang_ms: u64,
+    /// The share of requests, and of responses, that are lost.
+    pub loss_percent: u64,
+    pub seed: u64,
     /// As the setting `consumer.assignor` counts them.
     pub assignor: u64,
     pub library: Library,
@@ -64,8 +81,9 @@ pub struct Plan {
     pub suspend_after: u64,
     /// Restarts are delayed as in Kubernetes. Otherwise they take a second.
     pub backs_off: bool,
-    /// How long one healthy key may be idle in total.
+    /// How long one healthy key may be idle in total, and all of them on average.
     pub idle_max_ms: u64,
+    pub mean_idle_max_ms: u64,
 }
 
 impl Plan {
@@ -77,6 +95,13 @@ impl Plan {
             events: Vec::new(),
             workers,
             keys: 200,
+            has_topic: false,
+            weights: Vec::new(),
+            background: BTreeSet::new(),
+            background_during: 10_000..u64::MAX,
+            hang_ms: 0,
+            loss_percent: 0,
+            seed: 0,
             assignor: 1,
             library: Library::GivesUp,
             prepares: false,
@@ -87,27 +112,31 @@ impl Plan {
             suspend_after: 4,
             backs_off: true,
             idle_max_ms: u64::MAX,
+            mean_idle_max_ms: u64::MAX,
         }
     }
 
-    /// Any 35 consecutive seeds combine each trouble with each assignor.
+    /// Any 40 consecutive seeds combine each trouble with each assignor.
     pub fn draw(seed: u64) -> Plan {
         let mut r = Rng(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ 0x776b);
-        let (workers, keys) = (r.range(4, 6) as usize, r.range(16, 30) as usize);
-        let trouble = match seed % 7 {
+        let (workers, has_topic, prepares) = (r.range(4, 6) as usize, r.pct(40), r.pct(50));
+        let topics = 1 + usize::from(has_topic);
+        let keys = r.range(16, 30) as usize / topics;
+        let trouble = match seed % 8 {
             0 => Trouble::StoreDown,
             1 => Trouble::FailingWorker(0),
             2 => Trouble::FailingWorker(workers),
-            3 => Trouble::FailingKeys(r.range(1, 2) as usize),
+            3 => Trouble::FailingKeys(r.range(1, keys as u64 / 2) as usize),
             4 => Trouble::FailingKeys(keys),
             5 => Trouble::Poison(1),
-            _ => Trouble::CrashLoop(1),
+            6 => Trouble::CrashLoop(1),
+            _ => Trouble::NoStarts { fails_to_prepare: prepares && r.pct(50) },
         };
-        let prepares = trouble == Trouble::StoreDown || r.pct(50);
+        let prepares = trouble == Trouble::StoreDown || prepares;
         let libraries = [Library::GivesUp, Library::GivesUp, Library::RetriesForever, Library::Old];
-        let during = 30_000..630_000;
-        let mut events =
-            vec![(during.end, Event::Drain(false)), (during.end, Event::Suspend(false))];
+        let during = 60_000..660_000;
+        let quiet_ms = if matches!(trouble, Trouble::NoStarts { .. }) { RESTART_MS } else { 0 };
+        let mut events = vec![(during.end, Event::Drain(false))];
         for event in [
             Event::AddWorker,
             Event::NewLeader,
@@ -116,41 +145,87 @@ impl Plan {
             Event::Suspend(true),
         ] {
             if event == Event::AddWorker || r.pct(30) {
-                events.push((during.start + 1_000 * r.range(1, 200), event));
+                events.push((during.start + quiet_ms + 1_000 * r.range(1, 200), event));
+                events.extend(
+                    (event == Event::Suspend(true)).then_some((during.end, Event::Suspend(false))),
+                );
             }
         }
-        // `range` shifts keys through all members, and one at its maximum has to make room by a cold
-        // move (`safety.md` 43).
-        let assignor = 1 + seed % 5;
-        let allows_maximum = trouble != Trouble::StoreDown || assignor != 2;
         let plan = Plan {
             during,
             events,
             keys,
-            assignor,
+            has_topic,
+            weights: (0..keys).map(|_| if r.pct(25) { r.range(2, 5) as u32 } else { 1 }).collect(),
+            background: (0..3).map(|_| r.below((topics * keys) as u64) as usize).collect(),
+            hang_ms: if r.pct(30) { 16_000 } else { 0 },
+            loss_percent: if r.pct(50) { 3 } else { 0 },
+            seed,
+            assignor: 1 + seed % 5,
             library: libraries[r.below(4) as usize],
             prepares,
             has_standbys: prepares && r.pct(40),
             is_static: r.pct(25),
             has_takeover: r.pct(40),
-            maximum: (r.pct(30) && allows_maximum).then_some(keys.div_ceil(workers - 2) as u32),
+            maximum: r.pct(30).then_some((topics * keys.div_ceil(workers - 2)) as u32),
             backs_off: false,
             ..Plan::plain(trouble, workers)
         };
-        Plan { idle_max_ms: plan.unavoidable_idle_ms(), ..plan }
+        let idle_max_ms = plan.unavoidable_idle_ms();
+        Plan { idle_max_ms, mean_idle_max_ms: idle_max_ms / 2, ..plan }
     }
 
     /// The cold moves and expired sessions that ten minutes of this trouble may cost a healthy key.
     fn unavoidable_idle_ms(&self) -> u64 {
         let (moves, sessions) = match self.trouble {
             Trouble::StoreDown => (2, 0),
-            Trouble::FailingKeys(_) => (10, 0),
+            Trouble::FailingKeys(_) | Trouble::NoStarts { .. } => (10, 0),
             Trouble::FailingWorker(_) => (20, 0),
             // This includes a minute of suspension for a key that is wrongly blamed.
             Trouble::CrashLoop(_) => (10, 9),
             _ => (20, 20),
         };
         moves * LOAD_MS + sessions * SESSION_MS
+    }
+
+    /// The number of keys and partitions.
+    pub fn size(&self) -> usize {
+        self.keys * (1 + usize::from(self.has_topic))
+    }
+
+    pub fn partition(&self, n: usize) -> Partition {
+        n.checked_sub(self.keys)
+            .map_or(key_partition(n as i32), |n| Partition::new(TOPIC, n as i32))
+    }
+
+    pub fn number(&self, p: &Partition) -> usize {
+        p.partition as usize + if p.topic.is_keys() { 0 } else { self.keys }
+    }
+
+    fn assignor_name(&self) -> &str {
+        ASSIGNOR_NAMES[self.assignor as usize - 1]
+    }
+
+    /// What a key counts for the assignor.
+    pub fn cost(&self, n: usize) -> u32 {
+        let uses_weights = matches!(self.assignor_name(), "weighted" | "load");
+        self.weights.get(n).copied().filter(|_| uses_weights).unwrap_or(1)
+    }
+
+    /// How many keys the assignor keeps together.
+    pub fn unit_size(&self) -> u32 {
+        1 + u32::from(self.has_topic && self.assignor_name() == "range")
+    }
+
+    /// The first key of a unit.
+    pub fn unit_of(&self, n: usize) -> usize {
+        if self.unit_size() > 1 { n % self.keys } else { n }
+    }
+
+    /// Whether the key fails on every worker at this time.
+    pub fn fails(&self, n: usize, now: u64) -> bool {
+        self.background_during.contains(&now) && self.background.contains(&n)
+            || self.during.contains(&now) && self.is_bad(n)
     }
 
     /// Whether the key is one of those that fail or kill. They start in the middle.

@@ -1,30 +1,31 @@
 //! A worker process as the libraries run it: it loads, prepares, retries, reports and gives up.
 
-use super::plan::{LOAD_MS, Library, Plan, Trouble};
+use super::plan::{LOAD_MS, Library, Plan, TOPIC, Trouble};
 use baton_coordinator::{
     command::*,
-    types::{
-        ids::*,
-        keys::{KEYS_TOPIC, key_partition, keys_topic},
-        upcoming::Profile,
-    },
+    types::{ids::*, keys::KEYS_TOPIC, upcoming::Profile},
 };
 use baton_shard_harness::{GROUP, HttpMember, ShardHarness};
+use baton_testkit::Rng;
 use std::collections::BTreeMap;
 
 const POLL_MS: u64 = 2_000;
 const GIVE_UP_AFTER_MS: u64 = 5_000;
+/// The time until a process notices that a message is lost, and retries.
+const RETRY_MS: u64 = 500;
 
 pub struct Process {
     pub member: HttpMember,
     pub started_at: u64,
-    pub keys: BTreeMap<i32, Key>,
+    pub keys: BTreeMap<usize, Key>,
     pub hands_over: bool,
     machine: usize,
-    upcoming: BTreeMap<i32, Preparation>,
+    upcoming: BTreeMap<usize, Preparation>,
     /// The open request, and when it was sent.
     open: Option<(Ticket, u64)>,
     has_news: bool,
+    network: Rng,
+    retries_at: u64,
 }
 
 pub struct Key {
@@ -37,6 +38,8 @@ pub struct Key {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum State {
     Loading,
+    /// The handler is going to fail, which its library does not know yet.
+    Hanging,
     Working,
     FailingSince(u64),
     GivenUp,
@@ -50,9 +53,10 @@ struct Preparation {
 }
 
 impl Process {
-    pub fn start(machine: usize, now: u64) -> Process {
+    pub fn start(machine: usize, plan: &Plan, now: u64) -> Process {
+        let topics: &[&str] = if plan.has_topic { &[KEYS_TOPIC, TOPIC] } else { &[KEYS_TOPIC] };
         Process {
-            member: HttpMember::new(&format!("w{machine}-{now}"), &[KEYS_TOPIC]),
+            member: HttpMember::new(&format!("w{machine}-{now}"), topics),
             started_at: now,
             keys: BTreeMap::new(),
             hands_over: false,
@@ -60,14 +64,22 @@ impl Process {
             upcoming: BTreeMap::new(),
             open: None,
             has_news: false,
+            network: Rng(plan.seed << 32 | (now + machine as u64)),
+            retries_at: 0,
         }
     }
 
     /// Runs the handlers. Returns false if a key kills the process.
     pub fn work(&mut self, plan: &Plan, now: u64) -> bool {
         let trouble = plan.during.contains(&now).then_some(plan.trouble);
-        let can_load = trouble != Some(Trouble::StoreDown);
-        let is_bad = |n: i32| trouble.is_some() && plan.is_bad(n as usize);
+        let (can_load, can_start) = match trouble {
+            Some(Trouble::StoreDown | Trouble::NoStarts { fails_to_prepare: true }) => {
+                (false, true)
+            }
+            Some(Trouble::NoStarts { .. }) => (true, false),
+            _ => (true, true),
+        };
+        let is_bad = |n: usize| trouble.is_some() && plan.is_bad(n);
         let mut has_bad_key = false;
         for (n, x) in self.upcoming.iter_mut().filter(|(_, x)| x.ends_at == now) {
             (x.has_succeeded, self.has_news) = (Some(can_load), true);
@@ -77,12 +89,18 @@ impl Process {
             key.is_loaded |= can_load;
             has_bad_key |= is_bad(*n);
             let fails = !key.is_loaded
-                || is_bad(*n)
+                || !can_start && key.state != State::Working
+                || plan.fails(*n, now)
                 || trouble == Some(Trouble::FailingWorker(self.machine));
             let gives_up = plan.library != Library::RetriesForever;
             let next = match key.state {
                 State::GivenUp => State::GivenUp,
                 _ if !fails => State::Working,
+                State::Loading | State::Hanging
+                    if plan.fails(*n, now) && now < key.loaded_at + plan.hang_ms =>
+                {
+                    State::Hanging
+                }
                 State::FailingSince(at) if gives_up && now >= at + GIVE_UP_AFTER_MS => {
                     State::GivenUp
                 }
@@ -94,34 +112,50 @@ impl Process {
         !(has_bad_key && matches!(trouble, Some(Trouble::Poison(_))))
     }
 
+    /// Whether the network loses the next message. The reports are then repeated.
+    fn loses_message(&mut self, plan: &Plan, now: u64) -> bool {
+        let is_lost = self.network.pct(plan.loss_percent);
+        if is_lost {
+            (self.open, self.retries_at) = (None, now + RETRY_MS);
+            self.upcoming.values_mut().for_each(|x| x.is_reported = false);
+        }
+        is_lost
+    }
+
     /// Takes the response to the open request, if it has arrived.
-    pub fn receive(&mut self, w: &mut ShardHarness) {
+    pub fn receive(&mut self, w: &mut ShardHarness, plan: &Plan) {
         let Some(response) = self.open.and_then(|(ticket, _)| w.response(ticket)) else { return };
         self.open = None;
+        if self.loses_message(plan, w.now.mono_ms) {
+            return;
+        }
         let Ok(Response::Heartbeat(v)) = response else { return };
         self.member.apply(&v);
         let (Some(assignment), now) = (&v.assignment, w.now.mono_ms) else { return };
-        self.keys.retain(|n, key| assignment.get(&key_partition(*n)) == Some(&key.token));
+        self.keys.retain(|n, key| assignment.get(&plan.partition(*n)) == Some(&key.token));
         for (p, &token) in assignment {
-            let (loaded_at, is_loaded) = match self.upcoming.get(&p.partition) {
+            let (loaded_at, is_loaded) = match self.upcoming.get(&plan.number(p)) {
                 Some(x) if x.has_succeeded != Some(false) => (x.ends_at, x.has_succeeded.is_some()),
                 _ => (now + LOAD_MS, false),
             };
             let key = Key { token, loaded_at, is_loaded, state: State::Loading };
-            self.keys.entry(p.partition).or_insert(key);
+            self.keys.entry(plan.number(p)).or_insert(key);
         }
         self.upcoming
-            .retain(|n, x| v.upcoming.get(&key_partition(*n)).is_some_and(|u| u.id == x.id));
+            .retain(|n, x| v.upcoming.get(&plan.partition(*n)).is_some_and(|u| u.id == x.id));
         for (p, &UpcomingView { id, .. }) in &v.upcoming {
             let new =
                 Preparation { id, ends_at: now + LOAD_MS, has_succeeded: None, is_reported: false };
-            self.upcoming.entry(p.partition).or_insert(new);
+            self.upcoming.entry(plan.number(p)).or_insert(new);
         }
     }
 
     /// Keeps a long poll open, and replaces it when there is something to report.
     pub fn send(&mut self, w: &mut ShardHarness, plan: &Plan) {
         if !std::mem::take(&mut self.has_news) && self.open.is_some() {
+            return;
+        }
+        if w.now.mono_ms < self.retries_at || self.loses_message(plan, w.now.mono_ms) {
             return;
         }
         let ticket = Ticket(w.now.mono_ms * 100 + self.machine as u64);
@@ -143,23 +177,21 @@ impl Process {
     fn heartbeat(&mut self, plan: &Plan) -> Heartbeat {
         let mut h = self.member.heartbeat_request();
         (h.wait_ms, h.obeys_taken, h.hands_over) = (POLL_MS, true, self.hands_over);
-        for (&n, key) in self.keys.iter().filter(|(_, key)| key.state != State::Working) {
+        let is_stalled = |key: &Key| !matches!(key.state, State::Working | State::Hanging);
+        for (&n, key) in self.keys.iter().filter(|(_, key)| is_stalled(key)) {
             let error = (key.state != State::Loading).then(|| "it has failed".to_string());
             if key.state == State::GivenUp {
-                h.owned.get_or_insert_default().remove(&key_partition(n));
-                h.give_up.insert(key_partition(n), error.unwrap_or_default());
+                h.owned.get_or_insert_default().remove(&plan.partition(n));
+                h.give_up.insert(plan.partition(n), error.unwrap_or_default());
             } else if plan.library != Library::Old && (plan.prepares || error.is_some()) {
-                h.stalled.push(StallReport {
-                    topic: keys_topic().clone(),
-                    partitions: vec![n],
-                    error,
-                });
+                let Partition { topic, partition } = plan.partition(n);
+                h.stalled.push(StallReport { topic, partitions: vec![partition], error });
             }
         }
         for (n, x) in self.upcoming.iter_mut().filter(|(_, x)| !x.is_reported) {
             let Some(has_succeeded) = x.has_succeeded else { continue };
             let error = (!has_succeeded).then(|| "the store is down".into());
-            h.prepared.insert(key_partition(*n), PreparationReport { id: x.id, error });
+            h.prepared.insert(plan.partition(*n), PreparationReport { id: x.id, error });
             x.is_reported = true;
         }
         h

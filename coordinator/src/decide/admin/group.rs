@@ -10,7 +10,8 @@ use crate::{
         removal::{Removal, remove_member},
         target::update_target,
     },
-    draft::Draft,
+    draft::{Draft, Effect},
+    health::HealthChange,
     invariants,
     records::Record,
     types::{history_kind::HistoryKind, ids::*, state::STATIC_LEAVE_EPOCH},
@@ -82,6 +83,7 @@ pub fn rebalance(draft: &mut Draft, group: &GroupId) -> Result<Response, GroupEr
     require_current_metadata(draft)?;
     // An operator asks for it after a repair, so every member gets its share again.
     forget_given_up(draft, u64::MAX);
+    draft.effects.push(Effect::NoteHealth(HealthChange::Repaired));
     start_rebalance(draft, group, HistoryKind::Rebalance, draft.rebalance_request(), None);
     update_target(draft);
     Ok(Response::RebalanceStarted { epoch: require_group(draft, group)?.epoch })

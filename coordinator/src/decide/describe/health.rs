@@ -2,7 +2,7 @@
 
 use crate::{
     command::*,
-    health::{Checkup, Doubt, FAILING_MS, Health, Stall},
+    health::{Checkup, Doubt, FAILING_MS, Findings, Health, Stall},
     types::{ids::*, keys::key_partition, state::Group},
 };
 use std::collections::BTreeMap;
@@ -35,7 +35,11 @@ pub fn health_view(g: &Group, checkup: &Checkup, retries: &BTreeMap<MemberId, u6
     let mut stalls: Vec<_> = health.stalls(g).collect();
     stalls.sort_by_key(|(_, x)| (x.error.is_none(), x.since));
     let failing = stalls.partition_point(|(_, x)| x.error.is_some());
-    let doubts = checkup.doubts(g);
+    let Findings { mut doubts, probes, .. } = checkup.findings(g);
+    // No member gets a working partition until the probe, or another partition, has started.
+    for id in g.members.keys().filter(|_| probes == Some(0)) {
+        doubts.entry(id.clone()).or_insert(Doubt::Failed);
+    }
     let members = |on_probation| {
         let chosen =
             doubts.iter().filter(|(_, doubt)| (**doubt == Doubt::Probation) == on_probation);

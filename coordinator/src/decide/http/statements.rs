@@ -12,6 +12,7 @@ use crate::{
         metadata::{Bump, refresh_metadata, revoke},
     },
     draft::Draft,
+    health::Checkup,
     reconcile::unchanged_step,
     records::*,
     types::{history_kind::HistoryKind, ids::*, state::*, statements::*},
@@ -118,7 +119,7 @@ fn describe(g: &Group, h: &Heartbeat, partitions: &[Partition]) -> String {
 /// have given up then has no effect on targets, so the group is balanced when the cause is gone.
 fn excuse_common_failure(draft: &mut Draft, topic: &TopicName) {
     let Some(g) = draft.group() else { return };
-    for id in failing_together(g, topic, draft.context.time_ms) {
+    for id in failing_together(g, topic, draft.context.time_ms, draft.checkup()) {
         let m = draft.member(&id);
         let stated = m.and_then(|m| m.statements());
         if stated.is_some_and(|s| s.given_up.values().any(|x| !x.is_excused())) {
@@ -131,16 +132,29 @@ fn excuse_common_failure(draft: &mut Draft, topic: &TopicName) {
 
 /// The members that have recently given up half an even share. Empty if another member works on the
 /// topic. Two of them must have given up several partitions: one partition may fail wherever it
-/// runs, and one member may be broken.
-fn failing_together(g: &Group, topic: &TopicName, time_ms: u64) -> Vec<MemberId> {
+/// runs, and one member may be broken. Old failures do not count at a member that works on other
+/// partitions.
+fn failing_together(
+    g: &Group,
+    topic: &TopicName,
+    time_ms: u64,
+    checkup: Option<Checkup>,
+) -> Vec<MemberId> {
     let subscribers = || g.members.iter().filter(|(_, m)| m.stays() && g.subscribes(m, topic));
     let target = |id: &MemberId| g.target.get(id).map_or(0, |partitions| partitions.len());
     let total: usize = subscribers().map(|(id, _)| target(id)).sum();
     let enough = (total / subscribers().count().max(1)).div_ceil(2).max(1);
-    let is_recent = |x: &&GivenUp| x.until_ms + TOGETHER_MS > time_ms + GIVEN_UP_MS;
+    let is_recent = |x: &GivenUp| x.until_ms + TOGETHER_MS > time_ms + GIVEN_UP_MS;
     let (mut failing, mut with_several) = (Vec::new(), 0);
     for (id, m) in subscribers() {
-        let recent = m.statements().map_or(0, |s| s.given_up.values().filter(is_recent).count());
+        let checkup = checkup.as_ref().filter(|c| c.health.works(g, m));
+        let is_old = |p: &Partition| {
+            checkup.is_some_and(|c| {
+                c.health.stall(g, p).is_some_and(|x| c.now >= x.since + TOGETHER_MS)
+            })
+        };
+        let given_up = m.statements().into_iter().flat_map(|s| &s.given_up);
+        let recent = given_up.filter(|(p, x)| is_recent(x) && !is_old(p)).count();
         if recent >= enough {
             failing.push(id.clone());
             with_several += usize::from(recent > 1);

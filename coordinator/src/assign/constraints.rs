@@ -1,0 +1,153 @@
+//! Whether a member may take a partition (`safety.md` 47). `docs/workers/assignors.md` has the order
+//! of precedence.
+
+use super::AssignmentInput;
+use crate::{
+    health::{Checkup, Doubt, Findings, Stall},
+    types::{ids::*, state::*},
+};
+
+/// How well a member suits a partition, the best first. Each is a last resort for those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Access {
+    Yes,
+    /// The member is broken or on probation, but nobody works on the partition.
+    Doubted,
+    NoCapacity,
+    GivenUp,
+    /// The member is draining, and still has the partition.
+    Draining,
+    /// The move would stop work that may not start again.
+    Unsafe,
+    Never,
+}
+
+/// The constraints of one target.
+#[derive(Clone)]
+pub(super) struct Constraints<'a> {
+    pub input: &'a AssignmentInput,
+    pub g: &'a Group,
+    pub checkup: Option<&'a Checkup>,
+    pub findings: Findings,
+    /// The working partition that this target moves although starts fail.
+    pub probe: Option<Partition>,
+    pub keeps_numbers_together: bool,
+}
+
+impl AssignmentInput {
+    /// Whether a member with `count` partitions may get another one.
+    pub(super) fn has_room(&self, m: &MemberId, count: usize) -> bool {
+        self.maximums.get(m).is_none_or(|max| count < *max)
+    }
+
+    pub(super) fn subscribes(&self, m: &MemberId, p: &Partition) -> bool {
+        self.subscriptions.get(m).is_some_and(|topics| topics.contains(&p.topic))
+    }
+
+    /// Whether the member asks for the partition. That is enough to prepare it.
+    pub(super) fn accepts(&self, m: &MemberId, p: &Partition) -> bool {
+        self.subscribes(m, p) && self.given_up.get(m).is_none_or(|all| !all.contains(p))
+    }
+}
+
+impl<'a> Constraints<'a> {
+    /// Whether every result of an assignor satisfies them.
+    pub fn are_absent(&self) -> bool {
+        self.input.maximums.is_empty()
+            && self.input.given_up.is_empty()
+            && self.findings == Findings::default()
+            && !self.checkup.is_some_and(|c| c.health.crashes.are_recent(c.now))
+    }
+
+    /// Whether the member may take the partition, if it has room.
+    pub fn access(&self, id: &MemberId, p: &Partition, has_capacity: bool) -> Access {
+        let (g, m) = (self.g, self.g.members.get(id));
+        if !self.input.subscribes(id, p) {
+            let has_it =
+                g.serving_member(p).is_some_and(|(o, m)| o == id && g.subscribes(m, &p.topic));
+            return if has_it { Access::Draining } else { Access::Never };
+        }
+        let owner = self.owner(p);
+        let doubt = self.findings.doubts.get(id).filter(|_| !is_promised(g, id, p));
+        let is_distrusted = doubt.is_some_and(|doubt| *doubt != Doubt::Failed);
+        let is_unsafe = owner.filter(|owner| *owner != id).is_some_and(|owner| {
+            is_distrusted
+                || doubt.is_some() && !g.members[owner].draining
+                // Staging holds back the moves to members that prepare.
+                || m.is_some_and(|m| !m.profile.prepares && !self.may_stop(m, p))
+        });
+        if is_unsafe {
+            Access::Unsafe
+        } else if !self.input.accepts(id, p) && owner != Some(id) {
+            Access::GivenUp
+        } else if !has_capacity {
+            Access::NoCapacity
+        } else if is_distrusted {
+            Access::Doubted
+        } else {
+            Access::Yes
+        }
+    }
+
+    /// The member whose work on the partition is protected.
+    pub fn owner(&self, p: &Partition) -> Option<&'a MemberId> {
+        staying_owner(self.g, self.checkup, p)
+    }
+
+    pub fn failure(&self, p: &Partition) -> Option<&'a Stall> {
+        self.checkup?.health.stall(self.g, p).filter(|stall| stall.error.is_some())
+    }
+
+    /// A Kafka member would never report how the start went.
+    fn needs_probe(&self, to: &Member, p: &Partition) -> bool {
+        let is_part = |probe: &Partition| {
+            probe.partition == p.partition && (self.keeps_numbers_together || probe == p)
+        };
+        self.findings.probes.is_some()
+            && !to.is_kafka()
+            && !to.assigned.contains_key(p)
+            && self.owner(p).is_some()
+            && self.failure(p).is_none()
+            && !self.probe.as_ref().is_some_and(is_part)
+    }
+
+    fn may_stop(&self, to: &Member, p: &Partition) -> bool {
+        self.findings.probes != Some(0) || !self.needs_probe(to, p)
+    }
+
+    /// Whether the work on `p` may stop for a move to this member. If so, the move counts.
+    pub fn try_stop(&mut self, to: &Member, p: &Partition) -> bool {
+        let may_stop = self.may_stop(to, p);
+        if may_stop && self.needs_probe(to, p) {
+            (self.findings.probes, self.probe) = (Some(0), Some(p.clone()));
+        }
+        may_stop
+    }
+}
+
+/// The member that works on the partition, and can continue to do so.
+pub fn staying_owner<'a>(
+    g: &'a Group,
+    checkup: Option<&Checkup>,
+    p: &Partition,
+) -> Option<&'a MemberId> {
+    working_owner(g, checkup, p).filter(|id| g.members[*id].stays())
+}
+
+/// An owner that is loading or failing has no work to protect.
+pub fn working_owner<'a>(
+    g: &'a Group,
+    checkup: Option<&Checkup>,
+    p: &Partition,
+) -> Option<&'a MemberId> {
+    g.working_member(p).filter(|_| checkup.is_none_or(|c| !c.is_stalled(g, p)))
+}
+
+/// Whether the member has the partition, returns to it as a static member, or prepares it for an
+/// owner that is shutting down and has no time for a second preparation.
+fn is_promised(g: &Group, id: &MemberId, p: &Partition) -> bool {
+    let m = &g.members[id];
+    m.assigned.contains_key(p)
+        || m.instance_id.is_some() && g.targets(id, p) && !g.owners.contains_key(p)
+        || m.upcoming.moves.contains_key(p) && g.serving_member(p).is_none_or(|(_, o)| !o.stays())
+}

@@ -1,0 +1,327 @@
+//! Repairs an assignor's result that violates a constraint, by the assignor's own cost and unit.
+//!
+//! Units stay where they are if they may, and the others go to the most suitable member. Then units
+//! move as long as that lowers the higher of two costs. The assignor's own moves for balance are
+//! only a preference: they assume a result that the group cannot have, so following them would move
+//! working partitions with every target.
+
+mod board;
+
+use super::{
+    Assignment,
+    constraints::{Access, Constraints},
+    id_mapping,
+    preferences::{Loads, Zones},
+    spec::{GroupSpec, Owners},
+};
+use crate::{
+    health::{Doubt, Findings},
+    types::state::TargetInputs,
+};
+use board::{Board, Part, Scale, Unit};
+use std::{cmp::Reverse, collections::BTreeSet};
+
+/// Every move lowers the higher of two costs, so the passes end in any case; this limits the time.
+const PASSES_MAX: usize = 64;
+
+/// An assignor's result, and what it optimizes.
+pub(super) struct Proposal<'a> {
+    pub spec: &'a GroupSpec,
+    pub owners: Owners,
+    pub costs: Loads,
+    pub zones: Option<&'a Zones>,
+    /// The assignor has weighed each move against its price, so the repair adds none for balance.
+    pub is_priced: bool,
+}
+
+/// Returns the target, and notes in `inputs` what it leaves undone.
+pub(super) fn repair(
+    c: &mut Constraints,
+    proposal: &Proposal,
+    inputs: &mut TargetInputs,
+) -> Assignment {
+    if c.are_absent() {
+        return id_mapping::named(c.input, &proposal.owners);
+    }
+    inputs.passed_over = c.findings.doubts.keys().cloned().collect();
+    let (board, mut parts) = Board::new(c, proposal);
+    // Only topics with equal partition counts are co-partitioned.
+    let unit_of = |x: &Part| match c.keeps_numbers_together {
+        true => (x.p.partition as usize, c.input.topics[&x.p.topic], x.wanted),
+        false => (x.index, 0, 0),
+    };
+    parts.sort_by_cached_key(unit_of);
+    let units: Vec<Unit> = parts.chunk_by(|a, b| unit_of(a) == unit_of(b)).collect();
+    let start = |keeps_plans| Repair {
+        c: c.clone(),
+        proposal,
+        placed: vec![Vec::new(); board.seats.len()],
+        board: board.clone(),
+        unplaced: Vec::new(),
+        keeps_plans,
+        moves: 0,
+        has_moves_left: false,
+    };
+    if start(true).is_needless(&units) {
+        return id_mapping::named(c.input, &proposal.owners);
+    }
+    let mut repair = start(true).run(&units);
+    if !repair.unplaced.is_empty()
+        && repair.parts().any(|(m, x)| x.reserved.is_some_and(|o| o != m))
+    {
+        repair = start(false).run(&units);
+    }
+    repair.note_undone(inputs);
+    let named = repair.board.seats.iter().zip(&repair.placed).filter_map(|(seat, units)| {
+        let own = units.iter().copied().flatten().map(|x| x.p.clone()).collect();
+        (!units.is_empty() || c.input.subscriptions.contains_key(seat.id))
+            .then(|| (seat.id.clone(), own))
+    });
+    let target = named.collect();
+    *c = repair.c;
+    target
+}
+
+struct Repair<'a, 'b> {
+    c: Constraints<'a>,
+    proposal: &'b Proposal<'b>,
+    board: Board<'a>,
+    /// The units of each member.
+    placed: Vec<Vec<Unit<'b>>>,
+    unplaced: Vec<Unit<'b>>,
+    /// A planned move takes room at two members. If room is short, idle units get it first.
+    keeps_plans: bool,
+    /// The units that have left their holders for balance.
+    moves: usize,
+    has_moves_left: bool,
+}
+
+fn is_held(m: usize, unit: Unit) -> bool {
+    unit.iter().any(|x| x.holder == Some(m))
+}
+
+fn is_owned(m: usize, unit: Unit) -> bool {
+    unit.iter().any(|x| x.owner == Some(m))
+}
+
+impl<'b> Repair<'_, 'b> {
+    fn is_needless(mut self, units: &[Unit]) -> bool {
+        units.iter().all(|unit| {
+            let m = unit[0].wanted;
+            let fits = self.board.has_room(m, unit) && self.access(m, unit) == Access::Yes;
+            self.board.change(m, unit, 1);
+            fits && unit.iter().all(|x| !x.is_failing && x.cohort.is_none())
+        })
+    }
+
+    fn run(mut self, units: &[Unit<'b>]) -> Self {
+        let mut units: Vec<_> = units.iter().map(|unit| (*unit, self.home(unit))).collect();
+        units.sort_by_cached_key(|(unit, home)| self.turn(unit, *home));
+        for (unit, home) in units {
+            match home
+                .filter(|m| self.board.has_room(*m, unit) && self.access(*m, unit) == Access::Yes)
+            {
+                Some(m) => self.put(m, unit),
+                None => self.place(unit),
+            }
+        }
+        for _ in 0..PASSES_MAX {
+            if Scale::BOTH.map(|scale| self.even_out(scale)) == [false; 2] {
+                break;
+            }
+        }
+        self.make_room();
+        self
+    }
+
+    /// A partition that fails everywhere does not drag the rest of its unit along.
+    fn access(&self, m: usize, unit: Unit) -> Access {
+        let seat = &self.board.seats[m];
+        // Such a member loses its units by evening out, which respects the limit on moves.
+        let has_capacity = seat.kind.capacity > 0 || is_held(m, unit) && !self.proposal.is_priced;
+        let is_hopeless = |x: &Part| x.is_widespread && !unit.iter().all(|x| x.is_widespread);
+        let of_part = |x: &Part| match self.c.access(seat.id, &x.p, has_capacity) {
+            access if access != Access::Never && is_hopeless(x) => Access::Yes,
+            access => access,
+        };
+        unit.iter().map(of_part).max().unwrap_or(Access::Never)
+    }
+
+    fn is_far(&self, m: usize, unit: Unit) -> bool {
+        let zones = self.proposal.zones.filter(|zones| m < zones.of_member.len());
+        zones.is_some_and(|zones| !zones.near(m as u32, unit[0].index))
+    }
+
+    /// Where the unit goes regardless of costs. The assignor's move stands if its reason is a zone or
+    /// a price.
+    fn home(&self, unit: Unit) -> Option<usize> {
+        let (wanted, holder) = (unit[0].wanted, unit.iter().find_map(|x| x.holder));
+        let owner = unit.iter().find_map(|x| x.owner);
+        let is_nearer = !self.is_far(wanted, unit) && holder.is_some_and(|m| self.is_far(m, unit));
+        let stands = is_nearer || self.proposal.is_priced && holder.is_some();
+        let moves = [stands.then_some(wanted), holder].into_iter();
+        let homes = moves.filter(|_| self.keeps_plans || owner.is_none()).chain([owner]);
+        homes.flatten().find(|m| self.access(*m, unit) == Access::Yes)
+    }
+
+    /// The order in which units get room. One that has a member does not lose its place to one that
+    /// has none, and one of a draining member can stay there.
+    fn turn(&self, unit: Unit, home: Option<usize>) -> impl Ord + use<> {
+        let places = || unit.iter().map(|x| x.owner.or(x.holder));
+        let class = match places().flatten().next() {
+            Some(_) if places().all(|m| m == home) => 0,
+            Some(m) if self.access(m, unit) == Access::Draining && home.is_none() => 3,
+            Some(_) => 1,
+            None => 2,
+        };
+        let is_cleared = unit.iter().all(|x| x.cohort.is_none());
+        (class, home.is_none(), is_cleared, Reverse(Scale::BOTH.map(|scale| scale.weigh(unit))))
+    }
+
+    fn put(&mut self, m: usize, unit: Unit<'b>) {
+        let to = self.c.g.members.get(self.board.seats[m].id);
+        if let Some(to) = to.filter(|to| !to.profile.prepares) {
+            unit.iter().for_each(|x| _ = self.c.try_stop(to, &x.p));
+        }
+        self.board.change(m, unit, 1);
+        self.placed[m].push(unit);
+    }
+
+    /// Orders members that suit the unit equally well.
+    fn preference(&self, m: usize, unit: Unit) -> impl Ord + use<> {
+        let cost = self.board.cost(m, Scale::of(unit), unit);
+        (self.is_far(m, unit), cost, !is_held(m, unit), !is_owned(m, unit), m != unit[0].wanted, m)
+    }
+
+    /// A unit that fits nowhere is split, so that its partitions have owners.
+    fn place(&mut self, unit: Unit<'b>) {
+        let ranked = self.board.candidates(&self.c, unit).into_iter().map(|m| {
+            let (suspects, moves) = (self.board.suspects(m, unit), !is_held(m, unit));
+            let is_distrusted = self.board.seats[m].kind.doubt > Some(Doubt::Failed);
+            (
+                self.access(m, unit),
+                !is_owned(m, unit),
+                is_distrusted,
+                moves,
+                suspects,
+                self.preference(m, unit),
+                m,
+            )
+        });
+        match ranked.min().filter(|(access, ..)| *access != Access::Never) {
+            Some((.., m)) => self.put(m, unit),
+            None if unit.len() > 1 => unit.chunks(1).for_each(|part| self.place(part)),
+            None => self.unplaced.push(unit),
+        }
+    }
+
+    /// The best other member that suits the unit no worse, and whose cost stays below `limit`.
+    fn receiver(&self, from: usize, unit: Unit, limit: u128) -> Option<usize> {
+        let suits = |m: &usize| {
+            *m != from
+                && self.board.cost(*m, Scale::of(unit), unit) < limit
+                && self.board.suspects(*m, unit) < self.board.suspects(from, unit).max(1)
+                && self.access(*m, unit) <= self.access(from, unit).min(Access::GivenUp)
+        };
+        let candidates = self.board.candidates(&self.c, unit).into_iter();
+        candidates.filter(suits).min_by_key(|m| self.preference(*m, unit))
+    }
+
+    /// Offers each unit once, always one of the member with the highest cost. Returns whether any has
+    /// moved.
+    fn even_out(&mut self, scale: Scale) -> bool {
+        let mut offers: Vec<Vec<Unit>> = Vec::new();
+        for m in 0..self.placed.len() {
+            // A failing unit stays with an owner that has not failed at it: it may have recovered.
+            let is_offered = |u: &mut Unit| {
+                Scale::of(u) == scale && (scale == Scale::Healthy || !is_owned(m, u))
+            };
+            let mut own: Vec<_> = self.placed[m].extract_if(.., is_offered).collect();
+            // The last is offered first.
+            own.sort_by_cached_key(|u| {
+                let is_loose = (!is_held(m, u), !is_owned(m, u), self.board.suspects(m, u) > 1);
+                (self.is_far(m, u), is_loose, scale.weigh(u), u[0].wanted != m)
+            });
+            offers.push(own);
+        }
+        let rank = |board: &Board, m: usize, own: &[Unit]| {
+            own.last().map(|u| (board.cost(m, scale, &[]), !is_held(m, u), !is_owned(m, u), m))
+        };
+        let mut senders: BTreeSet<_> =
+            offers.iter().enumerate().filter_map(|(m, own)| rank(&self.board, m, own)).collect();
+        let mut has_moved = false;
+        while let Some((.., from)) = senders.pop_last()
+            && let Some(unit) = offers[from].pop()
+        {
+            let to = self.receiver(from, unit, self.board.cost(from, scale, &[]));
+            let is_limited = is_held(from, unit) && self.moves >= self.proposal.costs.moves_max;
+            self.has_moves_left |= to.is_some() && is_limited && !self.proposal.is_priced;
+            match to.filter(|_| !is_limited && !self.proposal.is_priced) {
+                Some(to) => {
+                    self.moves += usize::from(is_held(from, unit));
+                    self.board.change(from, unit, -1);
+                    self.put(to, unit);
+                    has_moved = true;
+                }
+                None => self.placed[from].push(unit),
+            }
+            senders.extend(rank(&self.board, from, &offers[from]));
+        }
+        has_moved
+    }
+
+    /// With differing subscriptions, a full member can pass a unit on to take one that is left over.
+    fn make_room(&mut self) {
+        let mut exhausted = BTreeSet::new();
+        for unit in std::mem::take(&mut self.unplaced) {
+            let from = unit[0].wanted;
+            if self.board.candidates(&self.c, unit).is_empty() && !exhausted.contains(&from) {
+                let mut own = self.placed[from].iter().enumerate().rev();
+                match own.find_map(|(at, u)| Some((at, self.receiver(from, u, u128::MAX)?))) {
+                    Some((at, to)) => {
+                        let passed = self.placed[from].swap_remove(at);
+                        self.board.change(from, passed, -1);
+                        self.put(to, passed);
+                    }
+                    None => _ = exhausted.insert(from),
+                }
+            }
+            self.place(unit);
+        }
+        std::mem::take(&mut self.unplaced).into_iter().for_each(|unit| self.place(unit));
+    }
+
+    fn parts(&self) -> impl Iterator<Item = (usize, &Part)> {
+        let members = self.placed.iter().enumerate();
+        members.flat_map(|(m, units)| units.iter().copied().flatten().map(move |x| (m, x)))
+    }
+
+    /// Whether a full member has room again when its planned moves are done.
+    fn has_reserved_room(&self) -> bool {
+        let is_full = |m: usize| self.board.seats[m].room == 0;
+        self.parts().any(|(m, x)| x.reserved.is_some_and(|owner| owner != m && is_full(owner)))
+    }
+
+    fn note_undone(&self, inputs: &mut TargetInputs) {
+        let (seats, findings) = (&self.board.seats, &self.c.findings);
+        inputs.unplaced = self.unplaced.len() as u64;
+        inputs.moves_left = self.has_moves_left || self.has_reserved_room();
+        if self.c.checkup.is_none() {
+            return;
+        }
+        let cost = |m: usize| self.board.cost(m, Scale::Healthy, &[]);
+        let highest = (0..seats.len()).map(cost).max();
+        let denied = self.parts().filter(|(m, x)| *m != x.wanted).map(|(_, x)| x.wanted);
+        let short: BTreeSet<usize> =
+            (0..seats.len()).filter(|m| Some(cost(*m)) < highest).chain(denied).collect();
+        let short = || short.iter().map(|m| seats[*m].id);
+        if *findings != Findings::default() {
+            inputs.passed_over.extend(short().cloned());
+        }
+        let stated = short().filter_map(|id| self.c.g.members.get(id)?.statements());
+        let ends = stated.filter_map(|s| {
+            s.given_up.values().filter(|x| !x.is_excused()).map(|x| x.until_ms).max()
+        });
+        inputs.uneven_until_ms = ends.min();
+    }
+}

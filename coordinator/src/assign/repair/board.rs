@@ -1,0 +1,189 @@
+//! The units that the repair places, and what each member has so far. Members are numbered as in the
+//! [`GroupSpec`](crate::assign::spec::GroupSpec), followed by the draining ones.
+
+use super::Proposal;
+use crate::{
+    assign::{constraints::Constraints, id_mapping, spec::UNASSIGNED},
+    health::{Cohort, Doubt},
+    types::ids::*,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The most members of one kind that are examined for a unit.
+const EXAMINED_MAX: usize = 64;
+
+/// A partition.
+pub struct Part {
+    pub p: Partition,
+    pub index: usize,
+    pub weight: u64,
+    /// The assignor's choice.
+    pub wanted: usize,
+    /// Its member in the previous target, with planned moves done.
+    pub holder: Option<usize>,
+    /// The member that works on it.
+    pub owner: Option<usize>,
+    /// The owner, if it needs room to keep the partition while a successor prepares.
+    pub reserved: Option<usize>,
+    pub is_failing: bool,
+    /// It is failing, and has failed on several members.
+    pub is_widespread: bool,
+    pub cohort: Option<Cohort>,
+}
+
+/// Partitions that move together.
+pub type Unit<'a> = &'a [Part];
+
+/// The partitions that count towards a cost. Healthy units are balanced among themselves, and failing
+/// units fill the gaps, so that the group is even when they recover.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Scale {
+    Healthy,
+    All,
+}
+
+impl Scale {
+    pub const BOTH: [Scale; 2] = [Scale::Healthy, Scale::All];
+
+    pub fn of(unit: Unit) -> Scale {
+        if unit.iter().all(|x| x.is_failing) { Scale::All } else { Scale::Healthy }
+    }
+
+    pub fn weigh(self, unit: Unit) -> u64 {
+        unit.iter().filter(|x| self == Scale::All || !x.is_failing).map(|x| x.weight).sum()
+    }
+}
+
+/// A member.
+#[derive(Clone)]
+pub struct Seat<'a> {
+    pub id: &'a MemberId,
+    pub kind: Kind,
+    pub room: usize,
+    /// By [`Scale`].
+    loads: [u64; 2],
+}
+
+/// What decides, besides its load, whether a member gets a unit.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Kind {
+    pub capacity: u32,
+    pub prepares: bool,
+    pub doubt: Option<Doubt>,
+}
+
+/// The members with room, each after its load.
+type Ranking = BTreeMap<Kind, BTreeSet<(u64, usize)>>;
+
+#[derive(Clone, Default)]
+pub struct Board<'a> {
+    pub seats: Vec<Seat<'a>>,
+    /// By [`Scale`].
+    open: [Ranking; 2],
+    suspects: BTreeMap<(Cohort, usize), usize>,
+}
+
+impl<'a> Board<'a> {
+    /// An empty board, and the partitions that have subscribers.
+    pub fn new(c: &Constraints<'a>, proposal: &Proposal) -> (Self, Vec<Part>) {
+        let (g, input, mut board) = (c.g, c.input, Board::default());
+        let draining =
+            g.members.iter().filter(|(id, m)| m.stays() && !input.subscriptions.contains_key(id));
+        for (m, id) in input.subscriptions.keys().chain(draining.map(|(id, _)| id)).enumerate() {
+            let kind = Kind {
+                capacity: proposal.costs.capacities.get(m).copied().unwrap_or(0),
+                prepares: g.members.get(id).is_some_and(|m| m.profile.prepares),
+                doubt: c.findings.doubts.get(id).copied(),
+            };
+            let room = input.maximums.get(id).copied().unwrap_or(usize::MAX);
+            board.seats.push(Seat { id, kind, room, loads: [0; 2] });
+        }
+        let numbers: BTreeMap<&MemberId, usize> =
+            board.seats.iter().map(|s| s.id).zip(0..).collect();
+        let is_staged = board.seats.iter().any(|s| s.kind.prepares);
+        let member = |m: u32| (m != UNASSIGNED).then_some(m as usize);
+        let mut parts = Vec::new();
+        for (index, p) in id_mapping::partitions(input).enumerate() {
+            let Some(wanted) = member(proposal.owners.0[index]) else { continue };
+            let owner = c.owner(&p).map(|id| numbers[id]);
+            let reserved = owner.filter(|m| is_staged && board.seats[*m].room > 0);
+            reserved.into_iter().for_each(|m| board.seats[m].room -= 1);
+            let drained = g.serving_member(&p).filter(|(_, m)| m.draining);
+            parts.push(Part {
+                holder: member(proposal.spec.previous()[index])
+                    .or_else(|| numbers.get(drained?.0).copied()),
+                weight: proposal.costs.weights[index].into(),
+                is_failing: c.failure(&p).is_some(),
+                is_widespread: c.failure(&p).is_some_and(|stall| stall.is_widespread),
+                cohort: c.checkup.and_then(|c| c.health.crashes.cohort(&p, c.now)),
+                p,
+                index,
+                wanted,
+                owner,
+                reserved,
+            });
+        }
+        (0..board.seats.len()).for_each(|m| board.change(m, &[], 0));
+        (board, parts)
+    }
+
+    pub fn has_room(&self, m: usize, unit: Unit) -> bool {
+        room_needed(m, unit) <= self.seats[m].room
+    }
+
+    /// The member's load with `extra`, relative to its capacity. Without capacity, any load is above
+    /// all others.
+    pub fn cost(&self, m: usize, scale: Scale, extra: Unit) -> u128 {
+        let load = u128::from(self.seats[m].loads[scale as usize] + scale.weigh(extra));
+        (load << 44)
+            .checked_div(self.seats[m].kind.capacity.into())
+            .unwrap_or(load.min(1) << 120 | load)
+    }
+
+    /// How many of the member's keys are suspected together with the unit.
+    pub fn suspects(&self, m: usize, unit: Unit) -> usize {
+        unit.iter().filter_map(|x| self.suspects.get(&(x.cohort?, m))).sum()
+    }
+
+    /// Adds the unit to the member with `sign` 1, and removes it with -1.
+    pub fn change(&mut self, m: usize, unit: Unit, sign: isize) {
+        let seat = &mut self.seats[m];
+        seat.room = seat.room.saturating_add_signed(-sign * room_needed(m, unit) as isize);
+        for scale in Scale::BOTH {
+            let open = self.open[scale as usize].entry(seat.kind).or_default();
+            let load = &mut seat.loads[scale as usize];
+            open.remove(&(*load, m));
+            *load = load.saturating_add_signed(sign as i64 * scale.weigh(unit) as i64);
+            open.extend((seat.room > 0).then_some((*load, m)));
+        }
+        for cohort in unit.iter().filter_map(|x| x.cohort) {
+            let count = self.suspects.entry((cohort, m)).or_default();
+            *count = count.saturating_add_signed(sign);
+        }
+    }
+
+    /// The members with room that may be the best for a unit: those that it has a tie to, and of each
+    /// kind the least loaded, up to the first that has no objection.
+    pub fn candidates(&self, c: &Constraints, unit: Unit) -> Vec<usize> {
+        let tied = unit.iter().flat_map(|x| [x.holder, x.owner, Some(x.wanted)]).flatten();
+        let mut found: Vec<usize> = tied.filter(|m| self.has_room(*m, unit)).collect();
+        let fits = |m: &usize| {
+            self.has_room(*m, unit)
+                && unit.iter().all(|x| c.input.subscribes(self.seats[*m].id, &x.p))
+        };
+        for open in self.open[Scale::of(unit) as usize].values() {
+            for m in open.iter().map(|(_, m)| *m).filter(fits).take(EXAMINED_MAX) {
+                found.push(m);
+                let accepts = unit.iter().all(|x| c.input.accepts(self.seats[m].id, &x.p));
+                if accepts && self.suspects(m, unit) == 0 {
+                    break;
+                }
+            }
+        }
+        found
+    }
+}
+
+fn room_needed(m: usize, unit: Unit) -> usize {
+    unit.iter().filter(|x| x.reserved != Some(m)).count()
+}

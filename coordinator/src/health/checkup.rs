@@ -1,0 +1,105 @@
+//! What follows from a group's [`Health`]: whether a partition or its member is to blame.
+
+use super::Health;
+use crate::types::{ids::*, state::*, statements::GIVEN_UP_MS};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A member is in doubt for this long for each failure that counts against it.
+const DOUBT_MS: Millis = 60_000;
+
+/// Why a member is not trusted with more partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Doubt {
+    /// A partition has failed there, which may be that partition's fault.
+    Failed,
+    /// It has given up several partitions that fail nowhere else, or it works on none.
+    Broken,
+    /// Members have crashed lately, and this one has just joined.
+    Probation,
+}
+
+/// The health of a group at one moment. It exists from feature level 6 on.
+#[derive(Clone, Debug)]
+pub struct Checkup {
+    pub health: Health,
+    pub now: Millis,
+    /// The shard's time.
+    pub time_ms: u64,
+}
+
+/// What a target has to respect. A provisional target is replaced when this changes.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Findings {
+    pub doubts: BTreeMap<MemberId, Doubt>,
+    /// The number of failing partitions.
+    pub failing: usize,
+    /// How many more working partitions may move while starts fail: 1 or 0. None: any number.
+    pub probes: Option<usize>,
+}
+
+impl Checkup {
+    /// Whether the current owner is loading the partition, or is failing at it.
+    pub fn is_stalled(&self, g: &Group, p: &Partition) -> bool {
+        let owner = || g.owners.get(p).map(|o| &o.member);
+        self.health.stall(g, p).is_some_and(|stall| owner() == Some(&stall.member))
+    }
+
+    pub fn findings(&self, g: &Group) -> Findings {
+        let failing = self.health.failures(g).count();
+        Findings { doubts: self.doubts(g), failing, probes: self.probes(g) }
+    }
+
+    /// See [`Findings::probes`].
+    pub fn probes(&self, g: &Group) -> Option<usize> {
+        let starts = &self.health.starts;
+        (starts.are_failing() && self.health.failures(g).next().is_some())
+            .then(|| usize::from(!starts.has_probe(g)))
+    }
+
+    /// A partition that has also failed on another member counts against neither.
+    fn doubts(&self, g: &Group) -> BTreeMap<MemberId, Doubt> {
+        let health = &self.health;
+        let works = |m: &Member| health.works(g, m);
+        let mut doubts = BTreeMap::new();
+        let (mut recent, mut failing) = (BTreeSet::new(), BTreeMap::new());
+        for (p, stall) in health.failures(g).filter(|(_, stall)| !stall.is_widespread) {
+            if let Some(m) = g.members.get(&stall.member).filter(|_| g.targets(&stall.member, p)) {
+                failing.insert(&stall.member, m);
+                recent.extend((self.now < stall.since + DOUBT_MS).then_some(&stall.member));
+            }
+        }
+        doubts.extend(recent.into_iter().map(|id| (id.clone(), Doubt::Failed)));
+        failing.retain(|_, m| !works(m));
+        doubts.extend(failing.into_keys().map(|id| (id.clone(), Doubt::Broken)));
+
+        // Unlike stalls, what members have given up outlasts a recovery and a change of the leader.
+        let stated = g.members.iter().filter_map(|(id, m)| {
+            Some((id, &m.statements().filter(|s| !s.given_up.is_empty())?.given_up, works(m)))
+        });
+        let stated: Vec<_> = stated.collect();
+        let mut witnesses: BTreeMap<&Partition, usize> = BTreeMap::new();
+        for (_, given_up, _) in stated.iter().filter(|(.., works)| *works) {
+            given_up.keys().for_each(|p| *witnesses.entry(p).or_default() += 1);
+        }
+        for (id, given_up, works) in stated {
+            let counted = given_up.iter().filter(|(p, x)| {
+                let fails_elsewhere = witnesses.get(p).is_some_and(|n| *n > usize::from(works))
+                    || health.stall(g, p).is_some_and(|stall| stall.is_widespread);
+                let has_moved = g.is_assignable(p) && !g.targets(id, p);
+                has_moved && !fails_elsewhere && !(works && x.is_excused())
+            });
+            let mut ends: Vec<u64> = counted.map(|(_, x)| x.until_ms).collect();
+            let doubt_ms = (DOUBT_MS * ends.len() as u64).min(GIVEN_UP_MS);
+            ends.retain(|until_ms| self.time_ms + GIVEN_UP_MS < until_ms + doubt_ms);
+            if !ends.is_empty() {
+                let doubt = if works && ends.len() == 1 { Doubt::Failed } else { Doubt::Broken };
+                doubts.insert(id.clone(), doubt);
+            }
+        }
+        if health.crashes.are_recent(self.now) {
+            let newcomers = health.newcomers.keys().filter(|id| g.members.contains_key(id));
+            doubts.extend(newcomers.map(|id| (id.clone(), Doubt::Probation)));
+        }
+        doubts
+    }
+}

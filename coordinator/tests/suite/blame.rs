@@ -1,0 +1,136 @@
+//! Whether a key or its worker is blamed, and what moves as a result (rule 47).
+
+use crate::{common::*, statements::states};
+use baton_coordinator::types::keys::*;
+
+/// Workers that give a key up as soon as it fails.
+struct Workers {
+    w: ShardHarness,
+    all: Vec<HttpMember>,
+}
+
+impl Workers {
+    fn new(assignor: u64, workers: usize, keys: i32) -> Workers {
+        let mut g = Workers { w: ShardHarness::new(&[]), all: Vec::new() };
+        g.w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
+        g.w.set_config(Setting::Assignor, Some(assignor));
+        (0..keys).for_each(|n| g.add_key(n));
+        (0..workers).for_each(|_| g.join());
+        g.run(4, |_, _| false);
+        g
+    }
+
+    fn add_key(&mut self, n: i32) {
+        let add = [(format!("k{n}").into(), None)].into();
+        let change = KeysChange { add, ..KeysChange::default() };
+        self.w.request(Command::Keys(KeysCommand::Change(change))).unwrap();
+    }
+
+    fn join(&mut self) {
+        self.w.advance(200);
+        let mut m = HttpMember::new(&format!("w{}", self.w.now.mono_ms), &[KEYS_TOPIC]);
+        self.w.join(&mut m);
+        self.all.push(m);
+    }
+
+    fn run(&mut self, seconds: u64, fails: impl Fn(i32, FencingToken) -> bool) {
+        for _ in 0..seconds {
+            self.w.advance(1_000);
+            for m in &mut self.all {
+                let owners = &self.w.group().owners;
+                let failed = m.owned.extract_if(.., |p| fails(p.partition, owners[p].token));
+                let give_up = failed.map(|p| (p, "it fails".into())).collect();
+                m.apply(&self.w.heartbeat(Heartbeat { give_up, ..states(m) }).unwrap());
+            }
+        }
+    }
+
+    fn tokens(&self) -> BTreeSet<FencingToken> {
+        self.w.group().owners.values().map(|o| o.token).collect()
+    }
+
+    fn shares(&self, counts: impl Fn(i32) -> bool) -> Vec<usize> {
+        self.all.iter().map(|m| m.owned.iter().filter(|p| counts(p.partition)).count()).collect()
+    }
+
+    fn is_failing(&self) -> bool {
+        !self.w.shard.stalled_groups(None, self.w.now).is_empty()
+    }
+}
+
+fn assignors() -> impl Iterator<Item = u64> {
+    1..=ASSIGNOR_NAMES.len() as u64
+}
+
+#[test]
+fn a_new_worker_gets_its_share_of_the_healthy_keys() {
+    for assignor in assignors() {
+        let mut g = Workers::new(assignor, 3, 15);
+        g.run(10, |n, _| n < 3);
+        g.join();
+        g.run(25, |n, _| n < 3);
+        assert_eq!(g.shares(|n| n >= 3), [3; 4], "{assignor}");
+    }
+}
+
+#[test]
+fn the_failure_of_a_new_key_moves_no_working_key() {
+    for (assignor, keys) in assignors().flat_map(|a| [(a, 6), (a, 7), (a, 8)]) {
+        let mut g = Workers::new(assignor, 3, keys);
+        g.add_key(keys);
+        g.run(3, |_, _| false);
+        let before = g.tokens();
+        g.run(20, |n, _| n == keys);
+        assert_eq!(before.difference(&g.tokens()).count(), 1, "{assignor}, {keys} keys");
+    }
+}
+
+#[test]
+fn one_working_key_is_risked_until_a_start_succeeds_or_an_operator_rebalances() {
+    for (assignor, is_repaired) in assignors().flat_map(|a| [(a, true), (a, false)]) {
+        let mut g = Workers::new(assignor, 4, 16);
+        g.w.request(g.all.remove(0).leave_request()).unwrap();
+        let old = g.tokens();
+        g.run(5, |_, token| !old.contains(&token));
+        let running = &old & &g.tokens();
+        g.join();
+        g.run(30, |_, token| !old.contains(&token));
+        assert!(running.difference(&g.tokens()).count() <= 1, "{assignor}");
+        if is_repaired {
+            g.run(120, |_, _| false);
+            assert_eq!(g.shares(|_| true), [4; 4], "{assignor}");
+        } else if running.len() == 12 {
+            g.w.request(Command::Rebalance).unwrap();
+            g.run(3, |_, _| false);
+            assert!(running.difference(&g.tokens()).count() > 1, "{assignor}");
+        }
+    }
+}
+
+#[test]
+fn keys_that_are_suspected_together_are_separated() {
+    for assignor in assignors() {
+        let mut g = Workers::new(assignor, 4, 32);
+        let mut suspects: BTreeSet<Partition> = (0..32).map(key_partition).collect();
+        for _ in 0..2 {
+            let victim = g.all.iter().position(|m| m.owned.contains(&key_partition(0))).unwrap();
+            suspects = &suspects & &g.all.remove(victim).owned;
+            g.join();
+            g.run(25, |_, _| false);
+        }
+        let shares = g.shares(|n| suspects.contains(&key_partition(n)));
+        assert!(shares.iter().all(|n| *n <= suspects.len().div_ceil(4)), "{assignor}: {shares:?}");
+    }
+}
+
+#[test]
+fn a_move_is_no_recovery_even_if_the_handler_hangs_for_minutes() {
+    let mut g = Workers::new(1, 3, 3);
+    for shown_for in [70, 200] {
+        let tokens = g.tokens();
+        g.run(shown_for, |n, token| n == 0 && tokens.contains(&token));
+        assert!(g.is_failing());
+        g.run(130, |_, _| false);
+        assert!(!g.is_failing());
+    }
+}
