@@ -99,6 +99,25 @@ tests:
               action: "Run `baton group why billing` for the reason."
               runbook_url: "docs/operations/runbook.md#batonpartitionsunowned"
 
+  - name: a repeating outage fires, unlike one crash, a deployment, a cured key or scattered errors
+    interval: 15s
+    input_series:
+      - {series: 'baton_group_unowned_partitions{group="loop"}', values: 4x2 stale 4x2 stale 4x2 stale 4x2 stale}
+      - {series: 'baton_group_failing_partitions{group="flaps"}', values: 1x4 stale 1x4 stale 1x4 stale}
+      - {series: 'baton_group_stalled_seconds{group="flaps"}', values: 15+15x4 stale 15+15x4 stale 15+15x4 stale}
+      - {series: 'baton_group_unowned_partitions{group="crash"}', values: 4x2 stale}
+      - {series: 'baton_group_unowned_partitions{group="deploys"}', values: 4 stale _ 4 stale _ 4 stale _ 4 stale _ 4 stale}
+      - {series: 'baton_group_failing_partitions{group="cured"}', values: 1x6 stale}
+      - {series: 'baton_group_stalled_seconds{group="cured"}', values: 15+15x6 stale}
+      - {series: 'baton_group_failing_partitions{group="errors"}', values: 1x2 stale 1x2 stale 1x2 stale 1x2 stale}
+    promql_expr_test:
+      - expr: count by (alertname, group) (max_over_time(ALERTS{alertstate="firing", group!=""}[6m]))
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="BatonPartitionsUnowned", group="loop"}', value: 1}
+          - {labels: '{alertname="BatonPartitionsFailing", group="flaps"}', value: 1}
+      - {expr: 'ALERTS{group!=""}', eval_time: 6m, exp_samples: []}
+
   - name: a healthy cluster hides neither a crash loop nor targets that have vanished
     interval: 15s
     input_series:

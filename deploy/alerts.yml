@@ -101,8 +101,10 @@ groups:
           action: "`baton group list` names them. Report the bug, then run `baton group repair`."
           runbook_url: "docs/operations/runbook.md#batongroupquarantined"
       - alert: BatonPartitionsUnowned
-        expr: max by (cluster, namespace, group) (baton_group_unowned_partitions) > 0
-        for: 2m
+        # Two minutes out of four: in a crash loop, each restart would reset a `for`.
+        expr: >-
+          max by (cluster, namespace, group) (max_over_time(baton_group_unowned_partitions[1m])) > 0
+          and count_over_time((max by (cluster, namespace, group) (baton_group_unowned_partitions) > 0)[4m:5s]) >= 24
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions in group {{ $labels.group }} have no working owner"
@@ -111,10 +113,12 @@ groups:
             Run `baton group why {{ $g }}` for the reason.
           runbook_url: "docs/operations/runbook.md#batonpartitionsunowned"
       - alert: BatonPartitionsFailing
+        # Any failures for two minutes, or stalls that need attention for two minutes out of four.
         expr: >-
-          max by (cluster, namespace, group) (baton_group_failing_partitions
+          max by (cluster, namespace, group) (max_over_time(baton_group_failing_partitions[1m])
           or (baton_group_loading_partitions and baton_group_stalled_seconds)) > 0
-        for: 2m
+          and (count_over_time((max by (cluster, namespace, group) (baton_group_failing_partitions) > 0)[2m:5s]) >= 24
+          or count_over_time((max by (cluster, namespace, group) (baton_group_stalled_seconds))[4m:5s]) >= 24)
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions in group {{ $labels.group }} are failing or do not finish loading"

@@ -1,6 +1,6 @@
 """Loads deploy/alerts.yml into a real Prometheus, with static targets and with service discovery.
 
-Every `for` is shortened. deploy/alerts.test.yml tests the real durations.
+Every wait is shortened. deploy/alerts.test.yml tests the real durations.
 """
 
 import json
@@ -66,10 +66,15 @@ def start_exporter() -> str:
     return f"127.0.0.1:{server.server_port}"
 
 
+def shortened_rules() -> str:
+    rules = re.sub(r"(?m)^( +for:) \w+", r"\1 2s", RULES)
+    return re.sub(r"\[\dm:5s\]\) >= 24", "[4s:1s]) >= 3", rules)
+
+
 class Prometheus:
     def __init__(self, cluster: Cluster, static: list[object]) -> None:
         self.folder, self.address = cluster.folder, f"127.0.0.1:{reserve_port()}"
-        (self.folder / "rules").write_text(re.sub(r"(?m)^( +for:) \w+", r"\1 2s", RULES))
+        (self.folder / "rules").write_text(shortened_rules())
         discovery = [{"files": ["targets.json"], "refresh_interval": "1s"}]
         job = {"job_name": "baton", "static_configs": static, "file_sd_configs": discovery}
         intervals = {"scrape_interval": "2s", "evaluation_interval": "1s"}
