@@ -70,7 +70,6 @@ impl WorkChecker {
     /// Checks the mean idle time of `count` healthy keys.
     pub fn check_mean(&self, count: usize, mean_max_ms: u64) -> CheckResult {
         let mean_ms = self.keys.iter().map(|key| key.idle_ms).sum::<u64>() / count.max(1) as u64;
-        eprintln!("STAT {mean_ms} {}", self.keys.iter().map(|key| key.idle_ms).max().unwrap());
         if mean_ms > mean_max_ms {
             return violation("worked-on", format!("keys were idle for {mean_ms} ms on average"));
         }

@@ -33,7 +33,6 @@ const SUSPENDED: usize = 0;
 /// Runs one seed. With `is_verbose`, prints its plan and the group's history.
 pub fn run(seed: u64, is_verbose: bool) -> CheckResult {
     let mut run = Run::new(Plan::draw(seed));
-    eprint!("\nSEED {seed} ");
     let result = run.complete();
     if is_verbose {
         println!("seed {seed}: {:?}", run.plan);

@@ -17,7 +17,7 @@ pub(super) enum Access {
     GivenUp,
     /// The member is draining, and still has the partition.
     Draining,
-    /// The move would stop work that may not start again.
+    /// The move would stop work that may not start again, or put a failing key in a crash loop.
     Unsafe,
     Never,
 }
@@ -76,7 +76,9 @@ impl<'a> Constraints<'a> {
                 // Staging holds back the moves to members that prepare.
                 || m.is_some_and(|m| !m.profile.prepares && !self.may_stop(m, p))
         });
-        if is_unsafe {
+        let would_get_strikes =
+            doubt == Some(&Doubt::Probation) && self.failure(p).is_some_and(|x| x.is_widespread);
+        if is_unsafe || would_get_strikes {
             Access::Unsafe
         } else if !self.input.accepts(id, p) && owner != Some(id) {
             Access::GivenUp

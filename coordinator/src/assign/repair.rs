@@ -43,7 +43,8 @@ pub(super) fn repair(
     if c.are_absent() {
         return id_mapping::named(c.input, &proposal.owners);
     }
-    inputs.passed_over = c.findings.doubts.keys().cloned().collect();
+    let is_held_back = |id: &&_| c.findings.probes.is_some() || c.findings.doubts.contains_key(*id);
+    inputs.passed_over = c.input.subscriptions.keys().filter(is_held_back).cloned().collect();
     let (board, mut parts) = Board::new(c, proposal);
     // Only topics with equal partition counts are co-partitioned.
     let unit_of = |x: &Part| match c.keeps_numbers_together {
@@ -126,7 +127,9 @@ impl<'b> Repair<'_, 'b> {
             }
         }
         for _ in 0..PASSES_MAX {
-            if Scale::BOTH.map(|scale| self.even_out(scale)) == [false; 2] {
+            if self.proposal.is_priced
+                || Scale::BOTH.map(|scale| self.even_out(scale)) == [false; 2]
+            {
                 break;
             }
         }
@@ -165,14 +168,15 @@ impl<'b> Repair<'_, 'b> {
     }
 
     /// The order in which units get room. One that has a member does not lose its place to one that
-    /// has none, and one of a draining member can stay there.
+    /// has none or is split, and one of a draining member can stay there.
     fn turn(&self, unit: Unit, home: Option<usize>) -> impl Ord + use<> {
         let places = || unit.iter().map(|x| x.owner.or(x.holder));
         let class = match places().flatten().next() {
             Some(_) if places().all(|m| m == home) => 0,
-            Some(m) if self.access(m, unit) == Access::Draining && home.is_none() => 3,
-            Some(_) => 1,
-            None => 2,
+            Some(m) if self.access(m, unit) == Access::Draining && home.is_none() => 4,
+            Some(m) if places().all(|place| place == Some(m)) => 1,
+            Some(_) => 2,
+            None => 3,
         };
         let is_cleared = unit.iter().all(|x| x.cohort.is_none());
         (class, home.is_none(), is_cleared, Reverse(Scale::BOTH.map(|scale| scale.weigh(unit))))
@@ -215,16 +219,18 @@ impl<'b> Repair<'_, 'b> {
         }
     }
 
-    /// The best other member that suits the unit no worse, and whose cost stays below `limit`.
+    /// The best other member that suits the unit better, or equally well at a cost below `limit`.
     fn receiver(&self, from: usize, unit: Unit, limit: u128) -> Option<usize> {
+        let access = self.access(from, unit);
+        let is_better = |m: usize| access != Access::Yes && self.access(m, unit) < access;
         let suits = |m: &usize| {
             *m != from
                 && self.board.cost(*m, Scale::of(unit), unit) < limit
                 && self.board.suspects(*m, unit) < self.board.suspects(from, unit).max(1)
-                && self.access(*m, unit) <= self.access(from, unit).min(Access::GivenUp)
+                && self.access(*m, unit) <= access.min(Access::GivenUp)
         };
         let candidates = self.board.candidates(&self.c, unit).into_iter();
-        candidates.filter(suits).min_by_key(|m| self.preference(*m, unit))
+        candidates.filter(|m| suits(m) || is_better(*m)).min_by_key(|m| self.preference(*m, unit))
     }
 
     /// Offers each unit once, always one of the member with the highest cost. Returns whether any has
@@ -255,8 +261,8 @@ impl<'b> Repair<'_, 'b> {
         {
             let to = self.receiver(from, unit, self.board.cost(from, scale, &[]));
             let is_limited = is_held(from, unit) && self.moves >= self.proposal.costs.moves_max;
-            self.has_moves_left |= to.is_some() && is_limited && !self.proposal.is_priced;
-            match to.filter(|_| !is_limited && !self.proposal.is_priced) {
+            self.has_moves_left |= to.is_some() && is_limited;
+            match to.filter(|_| !is_limited) {
                 Some(to) => {
                     self.moves += usize::from(is_held(from, unit));
                     self.board.change(from, unit, -1);

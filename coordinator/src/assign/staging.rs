@@ -82,14 +82,17 @@ pub(super) fn stage(c: &mut Constraints, target: &mut Assignment) -> Planned {
                 || is_postponed(g, checkup, m, p)
                 || can_wait(g, checkup, p) && !c.try_stop(m, p);
             let Some(holder) = meanwhile.filter(|_| waits) else { continue };
-            let count = counts.entry(holder).or_default();
-            if input.has_room(holder, *count) {
-                *count += 1;
-                waiting.push((p.clone(), holder, next));
-            }
+            waiting.push((p.clone(), holder, next));
         }
     }
+    // Owners get their room before standbys do.
+    waiting.sort_by_key(|(p, holder, _)| g.working_member(p) != Some(holder));
     for (p, holder, next) in waiting {
+        let count = counts.entry(holder).or_default();
+        if !input.has_room(holder, *count) {
+            continue;
+        }
+        *count += 1;
         target.entry(next.clone()).or_default().remove(&p);
         target.entry(holder.clone()).or_default().insert(p.clone());
         planned.moves.entry(next.clone()).or_default().insert(p);

@@ -35,7 +35,7 @@ pub(super) fn choose(c: &Constraints, desired: &Assignment) -> Assignment {
                 && input.subscriptions.get(*id).is_some_and(|topics| topics.contains(topic))
                 && input.has_room(id, own.len())
 // In a crash loop, the keys that it prepares would get strikes.
-&& !(own.is_empty() && c.findings.doubts.get(*id) == Some(&Doubt::Probation))
+&& c.findings.doubts.get(*id) != Some(&Doubt::Probation)
         };
         let mut pool = Pool::new(input, &mut counts);
         desired.iter().filter(can_stand_by).for_each(|(m, _)| pool.add(m));

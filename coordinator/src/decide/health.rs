@@ -3,7 +3,7 @@
 use crate::{
     assign::working_owner,
     draft::{Draft, Effect},
-    health::Checkup,
+    health::{Checkup, Doubt},
     timer::Timer,
     types::{history_kind::HistoryKind, ids::*, state::*, upcoming::Readiness},
 };
@@ -58,14 +58,15 @@ fn changed_findings(g: &Group, checkup: &Checkup) -> Option<String> {
         return Some("a new leader has checked the health of the members".into());
     };
     let now = checkup.findings(g);
-    if let Some((id, _)) =
-        before.doubts.iter().find(|(id, doubt)| now.doubts.get(*id) < Some(doubt))
-    {
+    let is_settled = checkup.now >= at + SETTLE_MS;
+    let mut doubts =
+        before.doubts.iter().filter(|(_, doubt)| is_settled || **doubt != Doubt::Failed);
+    if let Some((id, _)) = doubts.find(|(id, doubt)| now.doubts.get(*id) < Some(doubt)) {
         return Some(format!("{id} is no longer failing or on probation"));
     }
     if before.probes == Some(0) && now.probes != Some(0) {
         return Some("working partitions can move again".into());
     }
-    (now.failing != before.failing && checkup.now >= at + SETTLE_MS)
+    (now.failing != before.failing && is_settled)
         .then(|| "the number of failing partitions has changed".into())
 }

@@ -51,6 +51,10 @@ impl Checkup {
 
     /// See [`Findings::probes`].
     pub fn probes(&self, g: &Group) -> Option<usize> {
+        // A new leader does not know yet whether handlers start.
+        if self.now < self.health.complete_at {
+            return Some(0);
+        }
         let starts = &self.health.starts;
         (starts.are_failing() && self.health.failures(g).next().is_some())
             .then(|| usize::from(!starts.has_probe(g)))

@@ -49,7 +49,9 @@ pub(super) fn follow_batch(
 pub(super) fn arm_timers(l: &mut LeaderState, id: &GroupId, g: &Group, now: Now) {
     if g.target_inputs.is_provisional() {
         let complete_at = now.mono_ms + g.config.session_timeout_ms;
-        l.group_mut(id).health.get_or_insert_default().complete_at = complete_at;
+        if !g.target_inputs.passed_over.is_empty() {
+            l.group_mut(id).health.get_or_insert_default().complete_at = complete_at;
+        }
         l.timers.arm(id, Timer::ReviewHealth, complete_at);
     }
     for (member, m) in &g.members {

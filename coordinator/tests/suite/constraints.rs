@@ -87,8 +87,10 @@ fn targets_respect_constraints_are_balanced_and_stay() {
         let mut input = draw(seed);
         let target = settle(name, &mut input);
         let mut result = check(name, &input, &target);
-        // Later targets may bring further partitions into their zones.
-        let rounds = if name == "rack-aware" && !input.zones.is_empty() { 4 } else { 0 };
+        // The assignor may improve on a repaired target by exchanges, but these must end.
+        let exchanges = name == "rack-aware" && !input.zones.is_empty()
+            || assignor_named(name).uses_loads() && !input.maximums.is_empty();
+        let rounds = if exchanges { 3 } else { 0 };
         let last = (0..rounds).fold(target.clone(), |_, _| settle(name, &mut input));
         if settle(name, &mut input) != last {
             result = Err(format!("the next target is {:?}", input.previous));

@@ -47,9 +47,13 @@ impl Run {
             if key.state == State::Working && std::mem::replace(&mut s.is_worked_on, true) {
                 return violation("one-believer", format!("two processes work on key {n}"));
             }
-            if !matches!(key.state, State::Loading | State::Hanging) {
-                s.is_failing = !s.is_worked_on;
-            }
+            s.is_failing = match key.state {
+                State::Working => false,
+                // An old library says nothing until it gives up, and may crash before that.
+                State::FailingSince(_) if plan.library == Library::Old => s.is_failing,
+                State::Loading | State::Hanging => s.is_failing,
+                State::FailingSince(_) | State::GivenUp => true,
+            };
             // Such a worker has chosen to keep the key.
             let is_kept = plan.library == Library::RetriesForever
                 && matches!(plan.trouble, Trouble::FailingWorker(_));

@@ -172,7 +172,7 @@ impl Plan {
             ..Plan::plain(trouble, workers)
         };
         let idle_max_ms = plan.unavoidable_idle_ms();
-        Plan { idle_max_ms, mean_idle_max_ms: idle_max_ms / 2, ..plan }
+        Plan { idle_max_ms, mean_idle_max_ms: idle_max_ms / 3, ..plan }
     }
 
     /// The cold moves and expired sessions that ten minutes of this trouble may cost a healthy key.

@@ -37,7 +37,7 @@ pub fn health_view(g: &Group, checkup: &Checkup, retries: &BTreeMap<MemberId, u6
     let failing = stalls.partition_point(|(_, x)| x.error.is_some());
     let Findings { mut doubts, probes, .. } = checkup.findings(g);
     // No member gets a working partition until the probe, or another partition, has started.
-    for id in g.members.keys().filter(|_| probes == Some(0)) {
+    for id in g.members.keys().filter(|_| probes == Some(0) && failing > 0) {
         doubts.entry(id.clone()).or_insert(Doubt::Failed);
     }
     let members = |on_probation| {
