@@ -45,7 +45,7 @@ pub struct Health {
     /// After a crash: what each member was preparing when it was last heard from. A later target
     /// may withdraw the request that has killed it.
     pub preparing: SharedMap<MemberId, Upcoming>,
-    starts: Starts,
+    starts: Box<Starts>,
     /// What the last provisional target of this leader has respected, and when.
     pub respected: Option<(Arc<Findings>, Millis)>,
     /// From this time on, a new leader has heard from every member.
@@ -94,7 +94,7 @@ impl Health {
                 self.starts.probe = self.starts.are_failing().then_some((p, token))
             }
             HealthChange::Repaired => {
-                self.starts = Starts::default();
+                *self.starts = Starts::default();
                 self.stalls.retain(|_, stall| stall.token.is_some() || stall.is_widespread);
             }
             HealthChange::Forget(numbers) => {
@@ -116,7 +116,7 @@ impl Health {
     pub fn note_heartbeat(&mut self, g: &Group, h: &Heartbeat, now: Millis, wall_ms: u64) -> bool {
         let m = &g.members[&h.member];
         if self.starts.are_failing() && self.failures(g).next().is_none() {
-            self.starts = Starts::default();
+            *self.starts = Starts::default();
         }
         if self.newcomers.get(&h.member).is_some_and(|joined| now >= joined + PROBATION_MS) {
             self.newcomers.remove(&h.member);

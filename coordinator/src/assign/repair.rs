@@ -106,7 +106,7 @@ fn is_owned(m: usize, unit: Unit) -> bool {
 }
 
 impl<'b> Repair<'_, 'b> {
-    fn is_needless(mut self, units: &[Unit]) -> bool {
+    fn is_needless(&mut self, units: &[Unit]) -> bool {
         units.iter().all(|unit| {
             let m = unit[0].wanted;
             let fits = self.board.has_room(m, unit) && self.access(m, unit) == Access::Yes;
@@ -214,7 +214,16 @@ impl<'b> Repair<'_, 'b> {
         });
         match ranked.min().filter(|(access, ..)| *access != Access::Never) {
             Some((.., m)) => self.put(m, unit),
-            None if unit.len() > 1 => unit.chunks(1).for_each(|part| self.place(part)),
+            None if unit.len() > 1 => {
+                let had_room = unit.iter().any(|x| x.holder.is_some());
+                for part in unit.chunks(1) {
+                    // What was left over before waits until the other split units have their room.
+                    match had_room && part[0].holder.is_none() {
+                        true => self.unplaced.push(part),
+                        false => self.place(part),
+                    }
+                }
+            }
             None => self.unplaced.push(unit),
         }
     }
