@@ -216,7 +216,10 @@ impl Health {
             self.preparing.remove(id);
             self.starts.forget(id);
         }
-        self.stalls.retain(|p, _| g.topics.contains_key(&p.topic) && !g.members.is_empty());
+        // A failing singleton leaves its group between two starts.
+        let has_left_last = |x: &Stall| changed.is_empty() || changed.contains(&x.member);
+        let lasts = |x: &Stall| !g.members.is_empty() || is_singleton(g) && has_left_last(x);
+        self.stalls.retain(|p, x| g.topics.contains_key(&p.topic) && lasts(x));
         self.postponed
             .retain(|id, _| g.members.get(id).is_some_and(|m| !m.upcoming.moves.is_empty()));
     }
@@ -240,13 +243,17 @@ impl Health {
     }
 }
 
+fn is_singleton(g: &Group) -> bool {
+    g.keys.as_ref().is_some_and(|keys| keys.is_singleton)
+}
+
 impl Stall {
     fn applies(&self, g: &Group, p: &Partition) -> bool {
         // A Kafka member would never report the recovery.
         let is_current = match g.serving_member(p) {
             _ if self.error.is_none() => g.owners.get(p).map(|o| o.token) == self.token,
             Some((_, m)) => !m.is_kafka(),
-            None => !g.members.is_empty(),
+            None => !g.members.is_empty() || is_singleton(g),
         };
         is_current && g.is_assignable(p)
     }

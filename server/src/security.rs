@@ -191,10 +191,6 @@ pub fn token(TokenCommand::Create(new): TokenCommand) -> Result<ExitCode> {
     let token = create_token(&principal, &new.file)?;
     let limit = match &principal.groups {
         Groups::All => String::new(),
-        prefixes if *principal.visible_groups() == Groups::All => format!(
-            " for groups that start with {prefixes}, and can read all groups, including their keys \
-             and errors"
-        ),
         prefixes => format!(" for groups that start with {prefixes}"),
     };
     let visible = match (principal.visible_groups(), &principal.groups) {

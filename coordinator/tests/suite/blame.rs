@@ -141,3 +141,18 @@ fn a_move_is_no_recovery_even_if_the_handler_hangs_for_minutes() {
         assert!(!g.is_failing());
     }
 }
+
+#[test]
+fn a_lone_singleton_is_failing_between_its_starts_until_one_succeeds() {
+    let mut g = Workers::new(1, 0, 0);
+    for (start, fails) in [true, true, true, false].into_iter().enumerate() {
+        let mut m = HttpMember::new(&format!("w{start}"), &[KEYS_TOPIC]);
+        m.apply(&g.w.heartbeat(Heartbeat { singleton: true, ..m.join_request() }).unwrap());
+        g.all.push(m);
+        g.run(1, |_, _| fails);
+        g.w.request(g.all.remove(0).leave_request()).unwrap();
+        g.w.advance(12_000);
+        let stalls = g.w.shard.stalled_groups(None, g.w.now);
+        assert_eq!(stalls.values().any(|s| s.problem.is_some()), fails, "start {start}");
+    }
+}
