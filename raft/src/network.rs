@@ -54,8 +54,9 @@ const SNAPSHOT_END: u8 = 10;
 /// The receiver lacks an entry that it has acknowledged. Earlier versions refuse this kind, and
 /// then stay out of the group until its next term.
 const LOST_ENTRY: u8 = 11;
-/// Asks a leader whether it lacks an entry of its own term. Earlier versions refuse this kind.
-const LACKS_ENTRY: u8 = 12;
+/// Asks whether the receiver's log excludes the sender's last committed entries. Earlier versions
+/// refuse this kind.
+const COMPARE_LOG: u8 = 12;
 
 /// How every version refuses a kind that it does not know. A refusal carries only a text, and
 /// nodes of Baton 0.2 compare it with this one, so it serves as a code and must not change.

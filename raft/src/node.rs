@@ -386,9 +386,8 @@ impl RaftNode {
         lock(&self.shared.logs).get(&no).is_some_and(|log| has_vote(log) || log.last > 0)
     }
 
-    #[cfg(all(test, not(madsim)))]
     pub(crate) fn replica(&self, no: GroupNo) -> Option<Replica> {
-        Some(Replica::of(&self.group(no)?, &self.shared.peers))
+        lock(&self.shared.groups).get(&no).map(|group| Replica::of(group, &self.shared.peers))
     }
 
     pub fn group(&self, no: GroupNo) -> Option<GroupHandle> {

@@ -18,6 +18,9 @@ use std::sync::Arc;
 
 /// Time to notice a rewind, after the last node has started.
 const NOTICE_MS: u64 = 5_000;
+/// In some runs, the shard moves to this node before the witness returns.
+const SPARE: u64 = 4;
+const MOVE_MS: u64 = 15_000;
 
 /// How the cluster has dealt with a rewind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,7 +42,12 @@ pub fn run_rewind(seed: u64, bug: u8) -> Result<RewindOutcome, String> {
         runtime.block_on(async move {
             baton_client::clock::set_source(faults::now_ns);
             // A snapshot would overwrite the difference, as the manual admits.
-            let plan = Plan { shards: 1, snapshot_every: 10_000, ..Plan::draw(seed) };
+            let plan = Plan {
+                nodes_change: seed % 6 == 5,
+                shards: 1,
+                snapshot_every: 10_000,
+                ..Plan::draw(seed)
+            };
             let cluster = Cluster::new(plan, Arc::default());
             let result = as_admin(&cluster, Rewind(cluster.clone()).run(seed)).await?;
             Some(result.map_err(|why| format!("{why}\n{}", cluster.observed().log.join("\n"))))
@@ -58,7 +66,12 @@ impl Rewind {
         self.put("/v1/topics/t", json!({"partitions": 1})).await?;
         // Until the cluster has raised its feature level.
         pause(thread_rng().gen_range(3_000..4_000)).await;
-        let in_metadata = thread_rng().gen_bool(0.3);
+        let has_spare = self.0.plan.nodes_change;
+        if has_spare {
+            let body = json!({"peer": self.0.peer(self.0.start_new_node())});
+            self.put(&format!("/v1/nodes/{SPARE}"), body).await?;
+        }
+        let in_metadata = !has_spare && thread_rng().gen_bool(0.3);
         self.write(1, in_metadata).await?;
         let is_fork = !seed.is_multiple_of(3);
         if is_fork {
@@ -92,10 +105,17 @@ impl Rewind {
         self.write(random(3..8), in_metadata).await?;
         self.0.kill(witness, true);
         self.rewind(rewound, copy);
+        if self.0.plan.nodes_change {
+            self.0.kill(SPARE, true);
+            self.start(&[SPARE]);
+        }
         self.start(&[rewound, lagging]);
         self.write(random(1..16), in_metadata).await?;
         for _ in 0..random(0..2) {
             self.restart(&[rewound, lagging], in_metadata).await?;
+        }
+        if self.0.plan.nodes_change {
+            pause(MOVE_MS).await;
         }
         self.start(&[witness]);
         Ok(())
@@ -202,7 +222,11 @@ impl Rewind {
 
     async fn put(&self, path: &str, body: serde_json::Value) -> Result<(), String> {
         for _ in 0..20 {
-            if let Ok((..300, _)) = admin().put(path, &body).await {
+            if admin()
+                .put(path, &body)
+                .await
+                .is_ok_and(|(status, r)| status < 300 && r["done"] != false)
+            {
                 return Ok(());
             }
             pause(250).await;

@@ -3,11 +3,17 @@
 use crate::{
     messages::peer::{PeerRequest, PeerResponse},
     raft_group::RaftGroup,
-    replica::state_machine::{ShardStateMachine, SharedShard},
+    replica::{
+        checksums::Standing,
+        state_machine::{ShardStateMachine, SharedShard},
+    },
     requests::forward,
     state::inner::Inner,
 };
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 const REMOVAL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -37,7 +43,8 @@ async fn remove_if_moved(
     shared: &Arc<SharedShard>,
 ) -> Result<(), baton_raft::RaftStartError> {
     let no = RaftGroup::of(shared.id);
-    if inner.hosts(no) || inner.group(no).is_none_or(|group| !group.has_data()) {
+    let may_have_moved = !inner.hosts(no) || shared.moved_in.load(Ordering::Acquire) > 0;
+    if !may_have_moved || inner.group(no).is_none_or(|group| !group.has_data()) {
         return Ok(());
     }
     let (Some(report), Some(raft)) = (inner.peer_report(no), inner.raft.get()) else {
@@ -45,6 +52,11 @@ async fn remove_if_moved(
     };
     let Some(leader) = report.leader else { return Ok(()) };
     if !report.settled || report.members.contains(&inner.config.node) {
+        return Ok(());
+    }
+    // A diverged replica may hold the only copy of a write. Its term can even be the higher one.
+    let is_sound = inner.standing(inner.config.node, no) == Standing::Sound;
+    if !is_sound || !raft.agrees_with(no.0, leader).await || inner.hosts(no) {
         return Ok(());
     }
     let (asker, shard) = (inner.clone(), shared.id);

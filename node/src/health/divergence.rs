@@ -14,7 +14,9 @@ use std::collections::BTreeMap;
 
 impl Inner {
     pub fn checksum_reports(&self) -> BTreeMap<RaftGroup, ChecksumReport> {
-        let hosted = self.raft_groups().filter(|no| self.hosts(*no));
+        // A diverged replica is kept after its shard has moved.
+        let is_kept = |no| self.standing(self.config.node, no) != Standing::Sound;
+        let hosted = self.raft_groups().filter(|no| self.hosts(*no) || is_kept(*no));
         hosted.filter_map(|no| Some((no, self.checksums(no).report()?))).collect()
     }
 

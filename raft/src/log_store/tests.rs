@@ -220,3 +220,15 @@ async fn entry_is_not_lost_if_a_later_leader_or_a_removal_may_have_deleted_it() 
     log.save_vote(&Vote::new_committed(3, 2)).await.unwrap();
     assert!(!log.has_lost(id(2, 1), leader));
 }
+
+#[tokio::test]
+async fn sample_reveals_other_payloads_and_a_leader_that_repeats_its_term() {
+    let mut log = open(&stored(0, &[slot(SLOT_COMMITTED, id(2, 8))])).unwrap();
+    let mut sample = log.sample();
+    assert_eq!((sample.len(), log.first_excluded(1, sample.clone())), (8, None));
+    sample[3].1 = Some(7);
+    assert_eq!(log.first_excluded(1, sample), Some(id(2, 5)));
+    log.save_vote(&Vote::new_committed(2, 1)).await.unwrap();
+    let ahead = |node| log.first_excluded(node, vec![(id(2, 10), None)]);
+    assert_eq!([ahead(1), ahead(2)], [Some(id(2, 10)), None], "a follower may lag");
+}

@@ -13,7 +13,7 @@ use super::parts::Part;
 use super::replica::Replica;
 use super::wire::{AppendResponse, VoteRequest};
 use super::{
-    APPEND, LACKS_ENTRY, LOST_ENTRY, MESSAGE_END, MESSAGE_PART, PRE_VOTE, SNAPSHOT, SNAPSHOT_END,
+    APPEND, COMPARE_LOG, LOST_ENTRY, MESSAGE_END, MESSAGE_PART, PRE_VOTE, SNAPSHOT, SNAPSHOT_END,
     SNAPSHOT_PART, TRANSFER, UNKNOWN_KIND, VOTE,
 };
 use crate::api::GroupNo;
@@ -85,9 +85,8 @@ pub async fn handle(replica: &Replica, kind: u8, body: &[u8], health: &LogHealth
             replica.check_acknowledged(request!());
             reply(Ok::<(), String>(()))
         }
-        LACKS_ENTRY => {
-            let (leader, entry) = request!();
-            reply(Ok::<_, String>(replica.store.has_lost(entry, leader)))
+        COMPARE_LOG => {
+            reply(Ok::<_, String>(replica.store.first_excluded(*raft.node_id(), request!())))
         }
         _ => refuse(UNKNOWN_KIND),
     }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use openraft::raft::{AppendEntriesRequest, SnapshotResponse};
 
-use super::{APPEND_TIMEOUT, LACKS_ENTRY};
-use crate::api::GroupNo;
+use super::{APPEND_TIMEOUT, COMPARE_LOG, UNKNOWN_KIND};
+use crate::api::{GroupNo, NodeId};
 use crate::election::LeaderContact;
 use crate::group::GroupHandle;
 use crate::log_store::GroupLogStore;
@@ -47,16 +47,17 @@ impl Replica {
         if let Some(id) = self.store.first_contradiction(ids)
             && self.would_follow(request.vote).await
         {
-            return Err(self.report_divergence(request.vote, &describe(id)));
+            return Err(self.report_divergence(request.vote.leader_id.voted_for, &describe(id)));
         }
         // A term that is led twice reuses its log ids. The request may also just be late.
         if let Some(own) = self.store.committed_at_start()
             && own.leader_id.term == request.vote.leader_id.term
             && request.leader_commit < Some(own)
-            && Box::pin(self.leader_lacks(request.vote, own)).await == Some(true)
         {
-            let evidence = format!("the leader lacks committed entry {}", own.index + 1);
-            return Err(self.report_divergence(request.vote, &evidence));
+            // Without a reply, the next request raises the question again.
+            Box::pin(self.compare_with(request.vote.leader_id.voted_for))
+                .await
+                .unwrap_or(Ok(()))?;
         }
         self.check_committed(request.vote, request.leader_commit).await
     }
@@ -96,14 +97,22 @@ impl Replica {
         if has_quorum && !self.would_follow(leader).await {
             return Ok(());
         }
-        Err(self.report_divergence(leader, &evidence))
+        Err(self.report_divergence(leader.leader_id.voted_for, &evidence))
     }
 
-    /// None if the leader does not say. Its next request then raises the question again.
-    async fn leader_lacks(&self, leader: Vote, entry: LogId) -> Option<bool> {
-        let (to, body) = (leader.leader_id.voted_for, encode(&(leader, entry)).ok()?);
-        let reply = self.peers.call(to, self.group, LACKS_ENTRY, body, false, APPEND_TIMEOUT).await;
-        decode::<Result<bool, String>>(&reply.ok()?).ok()?.ok()
+    /// Fails if the leader's log excludes an entry that this node has committed. The node then exits.
+    /// None: the leader has not replied.
+    pub async fn compare_with(&self, leader: NodeId) -> Option<Result<(), String>> {
+        let sample = encode(&self.store.sample()).ok()?;
+        let reply = self.peers.call(leader, self.group, COMPARE_LOG, sample, false, APPEND_TIMEOUT);
+        match decode::<Result<Option<LogId>, String>>(&reply.await.ok()?).ok()? {
+            Ok(Some(id)) => {
+                let evidence = format!("the leader lacks committed entry {}", id.index + 1);
+                Some(Err(self.report_divergence(leader, &evidence)))
+            }
+            Ok(None) => Some(Ok(())),
+            Err(reason) => (reason == UNKNOWN_KIND).then_some(Ok(())),
+        }
     }
 
     /// Asks the core, whose vote is never older than the committed position in the store.
@@ -111,9 +120,11 @@ impl Replica {
         self.raft.with_raft_state(move |state| leader >= *state.vote_ref()).await.unwrap_or(false)
     }
 
-    fn report_divergence(&self, leader: Vote, evidence: &str) -> String {
-        let reason = format!("the logs of Raft group {} have diverged: {evidence}", self.group);
-        self.peers.restore_guard().report_divergence(leader.leader_id.voted_for, &reason);
+    fn report_divergence(&self, leader: NodeId, evidence: &str) -> String {
+        let shard = self.group.checked_sub(1).map(|shard| format!("shard {shard}"));
+        let name = shard.unwrap_or("the topics and settings".into());
+        let reason = format!("the logs of {name} have diverged: {evidence}");
+        self.peers.restore_guard().report_divergence(leader, &reason);
         reason
     }
 }

@@ -10,13 +10,20 @@ use baton_storage::wal::GroupLog;
 use openraft::AsyncRuntime;
 
 use super::{RaftNode, lock};
-use crate::api::{GroupNo, RaftStartError, StateMachine};
+use crate::api::{GroupNo, NodeId, RaftStartError, StateMachine};
 use crate::checkpoint::{AppliedPosition, GroupCheckpoint};
 use crate::log_store::{Removal, SLOT_VOTE};
 use crate::runtime::Rt;
 use crate::snapshot::SnapshotFile;
 
 impl RaftNode {
+    /// Whether the leader confirms that its log fits this node's committed entries. If it does not
+    /// fit, this node may have their only copy, and exits (`safety.md` 26).
+    pub async fn agrees_with(&self, no: GroupNo, leader: NodeId) -> bool {
+        let Some(replica) = self.replica(no) else { return false };
+        replica.compare_with(leader).await == Some(Ok(()))
+    }
+
     /// Removes the data of a group from this node, which has left the group, and starts the group
     /// without data (`safety.md` 33). Returns whether `has_left` has confirmed this.
     ///

@@ -33,7 +33,8 @@ impl Refusals {
         (!reasons.is_empty()).then(|| {
             format!(
                 "connections to other nodes are refused ({}): check that all nodes share a secret \
-                 in --secret-file and accept each other's certificates",
+                 in --secret-file and accept each other's certificates, and that no address leads \
+                 to another node",
                 reasons.join("; ")
             )
         })
