@@ -9,8 +9,10 @@ use baton_checkers::{CheckResult, violation};
 
 impl Run {
     pub(super) fn check(&mut self, now: u64) -> CheckResult {
-        // The first worker has got all keys, and has not loaded any yet.
-        if now == 1_000 + LOAD_MS && self.plan.library != Library::Old && !self.is_even() {
+        // The first worker has got all keys, and has not loaded any yet. Lost messages can
+        // delay the moves until it has.
+        let is_prompt = self.plan.library != Library::Old && self.plan.loss_percent == 0;
+        if now == 1_000 + LOAD_MS && is_prompt && !self.is_even() {
             return violation("worked-on", format!("after a cold start: {:?}", self.shares()));
         }
         self.sample(now)?;
