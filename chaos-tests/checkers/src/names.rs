@@ -191,15 +191,17 @@ pub const ALL: [Invariant; 25] = [
         "I23",
         "worked-on",
         &[Work],
-        "While members or other keys fail, a healthy key is idle only for a limited time, and \
-         the group evens out afterwards. Nobody works on a suspended key.",
+        "While members or other keys fail, the longest and the mean idle time of healthy keys are \
+         limited, and healthy keys even out in the assignor's measure. While nothing can start, \
+         each leader stops at most one working unit, and none if `prepare` fails. Nobody works on \
+         a suspended key.",
     ),
     i(
         "I24",
         "reported",
         &[Work],
-        "A group needs attention if one of its keys has been failing for 20 s under one leader, \
-         and no longer once all keys have recovered.",
+        "A group needs attention, and shows at least as many failing keys as have been failing \
+         for 20 s under one leader, until all keys have recovered.",
     ),
     i(
         "I25",
