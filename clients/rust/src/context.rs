@@ -67,6 +67,12 @@ impl MemberContext {
             self.emit(Event::Stopped { partition: partition.clone(), token: *token, at, reason });
         }
     }
+    /// After an expired lease the guards are invalid since its deadline, `at`. Otherwise they are
+    /// invalid since now, even if the lease has ended early.
+    pub fn emit_lost(&self, granted: &[Granted], at: Nanos, reason: StopReason) {
+        let has_expired = reason == StopReason::Lapsed && at >= self.connected_until.load(SeqCst);
+        self.emit_stopped(granted, if has_expired { at } else { clock::now() }, reason);
+    }
     /// Invalidates all guards, as at a crash.
     pub fn stop_all_guards(&self) {
         self.connected_until.store(0, SeqCst);

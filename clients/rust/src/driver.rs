@@ -411,10 +411,7 @@ impl MemberDriver {
                 Effect::Lose { granted, reason, at } => {
                     let names = s.table.names(&granted);
                     s.table.stop(&granted);
-                    // After an expired lease the guards are invalid since the deadline, otherwise
-                    // since now.
-                    let at = if reason == StopReason::Lapsed { at } else { clock::now() };
-                    s.emit_stopped(&granted, at, reason);
+                    s.emit_lost(&granted, at, reason);
                     s.log.warn(&format!("lost {}: {reason:?}", list(&names)));
                     let _ = self.calls.send(ListenerCall::Lost(granted));
                 }
