@@ -118,7 +118,7 @@ def run_pytest(suite: str, tree: Path) -> Results:
 
 def run_node(tree: Path) -> Results:
     folder, report = tree / "clients/typescript", tree / "typescript.xml"
-    options = ["--test", "--test-force-exit", "--test-timeout=600000", "--test-concurrency=3"]
+    options = ["--test", "--test-timeout=600000", "--test-concurrency=3"]
     for reporter, destination in (("junit", report), ("spec", "stdout")):
         options += [f"--test-reporter={reporter}", f"--test-reporter-destination={destination}"]
     execute(tree, folder, "node", *options, *sorted(folder.glob("test/*.test.js")))
