@@ -21,6 +21,7 @@ pub struct GroupHealth {
     /// Moves that wait because their next owners have failed to prepare them.
     pub postponed: Vec<PostponedMoves>,
     /// Members with recent failures. They get no partition that another member is working on.
+    /// While one working partition tests whether handlers start, this lists every member.
     pub failing_members: Vec<String>,
     /// New members after recent crashes. They get only partitions that no other member can take.
     pub on_probation: Vec<String>,
