@@ -253,7 +253,11 @@ fn raised_feature_level_writes_the_whole_shard_again() {
     let first = apply(&mut machine, "a", 0, FeatureLevel::OLDEST);
     assert_eq!(written_keys(&first), ["h", "a", "g"]);
     let raised = apply(&mut machine, "b", 1, FeatureLevel::NEWEST);
-    assert_eq!(written_keys(&raised), ["r", "r", "a", "g", "g"], "both groups and both histories");
+    assert_eq!(
+        written_keys(&raised),
+        ["r", "r", "c", "a", "g", "g"],
+        "both groups and both histories"
+    );
     let next = apply(&mut machine, "c", 2, FeatureLevel::NEWEST);
     assert_eq!(written_keys(&next), ["r", "a", "g"]);
 
