@@ -30,6 +30,8 @@ const RENEWAL_POLL: Duration = Duration::from_millis(20);
 const IDLE_POLL: Duration = Duration::from_secs(3);
 /// The exit code if Ctrl-C has cut work short.
 pub const INTERRUPTED: u8 = 130;
+/// The status of a command that has no handler for SIGTERM.
+const TERMINATED: u8 = 143;
 
 /// Every change wakes all handlers.
 #[derive(Clone, Copy, Default)]
@@ -92,17 +94,24 @@ impl Handler {
             if outcome.is_success() {
                 self.note_success();
             }
+            if let Outcome::Exited { has_killed_descendants: true, .. } = outcome {
+                tracing::warn!("killed processes that outlived the command for {}", grant.guard);
+            }
             match outcome {
                 Outcome::Stopped { .. } if grant.is_wanted() => tracing::warn!(
                     "stopped the command for {}, because the lease was about to expire",
                     grant.guard
                 ),
-                Outcome::Stopped { is_overdue: false, .. } => {}
+                Outcome::Stopped { is_overdue: false, code: None | Some(0 | TERMINATED) } => {}
+                Outcome::Stopped { is_overdue: false, code: Some(code) } => tracing::warn!(
+                    "the command for {} exited with status {code} while it was stopping",
+                    grant.guard
+                ),
                 Outcome::Stopped { is_overdue: true, .. } => tracing::warn!(
                     "killed the command for {}, because it did not exit in time after SIGTERM",
                     grant.guard
                 ),
-                Outcome::Exited { code, reason } if self.is_singleton => {
+                Outcome::Exited { code, reason, .. } if self.is_singleton => {
                     match code {
                         0 => tracing::info!("{reason}"),
                         _ => tracing::warn!("{reason}"),

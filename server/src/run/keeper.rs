@@ -78,31 +78,36 @@ impl Deadlines {
 pub(super) enum Outcome {
     /// The keeper stopped the command, or had no time left to start it.
     Stopped {
-        /// The command exited with 0.
-        has_succeeded: bool,
+        /// What a shell would report, if the command has exited.
+        code: Option<u8>,
         /// Processes were still running when their time after SIGTERM ended.
         is_overdue: bool,
     },
     /// The command exited by itself or could not be executed. The code is what a shell reports.
-    Exited { code: u8, reason: String },
+    Exited { code: u8, reason: String, has_killed_descendants: bool },
     /// The keeper itself failed.
     Failed(String),
 }
 
+fn shell_code(status: ExitStatus) -> u8 {
+    status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)) as u8
+}
+
 impl Outcome {
-    pub const NOT_STARTED: Outcome = Outcome::Stopped { has_succeeded: false, is_overdue: false };
+    pub const NOT_STARTED: Outcome = Outcome::Stopped { code: None, is_overdue: false };
 
     pub fn is_success(&self) -> bool {
-        matches!(
-            self,
-            Outcome::Stopped { has_succeeded: true, .. } | Outcome::Exited { code: 0, .. }
-        )
+        matches!(self, Outcome::Stopped { code: Some(0), .. } | Outcome::Exited { code: 0, .. })
     }
 
-    fn of_exit(status: ExitStatus) -> Outcome {
-        let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)) as u8;
+    fn of_exit(status: ExitStatus, has_killed_descendants: bool) -> Outcome {
+        let code = shell_code(status);
         let signal = status.signal().map(|n| format!(" (signal {n})")).unwrap_or_default();
-        Outcome::Exited { code, reason: format!("the command exited with status {code}{signal}") }
+        Outcome::Exited {
+            code,
+            reason: format!("the command exited with status {code}{signal}"),
+            has_killed_descendants,
+        }
     }
 }
 
@@ -148,7 +153,11 @@ fn run(socket: &UnixStream, settings: Settings, mut args: ArgsOs) -> io::Result<
         }
         Err(e) => {
             let code = if e.kind() == ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE };
-            Ok(Outcome::Exited { code, reason: format!("the command cannot be executed: {e}") })
+            Ok(Outcome::Exited {
+                code,
+                reason: format!("the command cannot be executed: {e}"),
+                has_killed_descendants: false,
+            })
         }
     }
 }
@@ -254,10 +263,8 @@ impl Keeper<'_> {
             }
         }
         match processes.status {
-            Some(status) if !is_terminating => Outcome::of_exit(status),
-            status => {
-                Outcome::Stopped { has_succeeded: status.is_some_and(|s| s.success()), is_overdue }
-            }
+            Some(status) if !is_terminating => Outcome::of_exit(status, is_overdue),
+            status => Outcome::Stopped { code: status.map(shell_code), is_overdue },
         }
     }
 

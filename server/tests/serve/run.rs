@@ -81,6 +81,7 @@ fn a_singleton_exits_with_the_status_of_its_command_and_leaves_nothing_behind() 
         let mut worker = cluster.worker(&code.to_string(), "--singleton job", &script);
         assert_eq!(worker.wait().code(), Some(code), "{}", worker.printed());
         assert!(!is_alive(started(&mut worker, "job")));
+        assert!(worker.printed().contains("killed processes that outlived the command"));
         let group = Client::plain(&cluster.http).call(Method::GET, "/v1/groups/job").unwrap();
         assert_eq!(group.parse::<Value>().unwrap()["members"], json!([]));
         let why = cluster.baton("group why job");

@@ -90,7 +90,7 @@ class Work:
             self.is_calling = False
             self._close_loading()
         if seconds > 0 and self.guard._has_waited_async:
-            self._supervisor.later(seconds, self._cancel)
+            self._supervisor.later(seconds, self._cancel_overdue)
         else:
             self._cancel()
         self._end_if_idle()
@@ -147,6 +147,11 @@ class Work:
         if self._loading is not None:
             self._loading.close()
         self._loading, self._is_loading = None, False
+
+    def _cancel_overdue(self) -> None:
+        if self._task is not None:
+            log.warning("%s: cancelling the handler, which exceeded cancel_timeout", self.guard)
+        self._cancel()
 
     def _cancel(self) -> None:
         if self._task is not None:

@@ -53,6 +53,7 @@ fn only_an_interrupted_singleton_reports_that_its_command_did_not_succeed() {
             started(&mut worker, if mode == "keys" { "acme" } else { mode });
             worker.signal(signal);
             assert_eq!(worker.wait().code(), Some(code), "{name}: {}", worker.printed());
+            assert_eq!(worker.printed().contains("while it was stopping"), trap == "exit 3");
         }
     }
     assert!(!cluster.baton("group why singleton").contains("exited"), "a stop is not a failure");
