@@ -144,7 +144,9 @@ impl Rewind {
             }
             None => return Err(format!("node {suspect} differs, but the alarm names {named:?}")),
         };
-        if view.spare_nodes != Some(u64::from(outcome == RewindOutcome::CaughtUp)) {
+        // After a move, the shard has three sound replicas, and the suspect votes only on metadata.
+        let is_unneeded = self.0.is_up(suspect) && !view.shards[0].voters.contains(&suspect);
+        if view.spare_nodes != Some(u64::from(outcome == RewindOutcome::CaughtUp || is_unneeded)) {
             return Err(format!("{outcome:?}, and {:?} nodes are spare", view.spare_nodes));
         }
         if outcome == RewindOutcome::Outvoted {
