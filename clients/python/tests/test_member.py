@@ -364,3 +364,18 @@ def test_run_ends_at_its_stop_event(server):
 
     baton.run(work, group="stop", topic="tenants", servers=server.address, stop=stop)
     assert seen[0] and not baton.connected() and server.owners("stop") == {}
+
+
+def test_a_flush_that_exceeds_the_cancel_timeout_is_logged(server, caplog):
+    started = set()
+
+    async def work(guard):
+        while await guard.wait_async(0.05):
+            started.add(guard.partition)
+        if guard.partition == 0:
+            await asyncio.Event().wait()
+
+    options = {"group": "slow-flush", "topic": "tenants", "servers": server.address}
+    with baton.Member(work, cancel_timeout=0.2, **options):
+        wait_until(lambda: started == ALL)
+    wait_until(lambda: "tenants:0: cancelling the handler" in caplog.text)
