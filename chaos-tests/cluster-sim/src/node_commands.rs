@@ -91,7 +91,10 @@ impl Operator {
         case.down.inspect(|node| self.cluster.kill_as(*node, Crash::LoseUnsynced));
         self.command(case).await?;
         self.check_cluster().await?;
-        self.cluster.observed().broken.take().map_or(Ok(()), |(_, why)| Err(why.to_string()))
+        let broken = self.cluster.observed().broken.take().map(|(_, why)| why.to_string());
+        // A sole voter is its own majority, so its lease needs no promise.
+        let applies = |why: &String| case.nodes > 1 || !why.contains("promise of another voter");
+        broken.filter(applies).map_or(Ok(()), Err)
     }
 
     async fn command(&mut self, case: NodeCase) -> Result<(), String> {
