@@ -259,7 +259,7 @@ fn raised_feature_level_writes_the_whole_shard_again() {
         "both groups and both histories"
     );
     let next = apply(&mut machine, "c", 2, FeatureLevel::NEWEST);
-    assert_eq!(written_keys(&next), ["r", "a", "g"]);
+    assert_eq!(written_keys(&next), ["r", "c", "a", "g"]);
 
     let (loaded, mut other) = shard();
     other.attach_checkpoint(store.stored());
