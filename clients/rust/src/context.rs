@@ -67,8 +67,8 @@ impl MemberContext {
             self.emit(Event::Stopped { partition: partition.clone(), token: *token, at, reason });
         }
     }
-    /// After an expired lease the guards are invalid since its deadline, `at`. Otherwise they are
-    /// invalid since now, even if the lease has ended early.
+    /// If the lease has expired, the guards became invalid at its deadline, `at`. Otherwise, and
+    /// if the lease was cut short, the event carries the current time.
     pub fn emit_lost(&self, granted: &[Granted], at: Nanos, reason: StopReason) {
         let has_expired = reason == StopReason::Lapsed && at >= self.connected_until.load(SeqCst);
         self.emit_stopped(granted, if has_expired { at } else { clock::now() }, reason);
