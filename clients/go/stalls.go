@@ -86,8 +86,13 @@ func (s *stalls) noteSuccess(g machine.Grant) {
 }
 
 func (s *stalls) noteFailure(g machine.Grant, text string, ran time.Duration) {
-	if x := s.current[idOfGrant(g)]; x != nil && x.grant != g {
+	x := s.current[idOfGrant(g)]
+	if x != nil && x.grant != g {
 		return
+	}
+	// Baton must learn of a new failure before it moves more partitions.
+	if (x == nil || x.failure == "") && s.isAccepted {
+		s.due = s.nextHurry
 	}
 	recovery := recoveryMin
 	if ran < recoveryMax {

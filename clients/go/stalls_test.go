@@ -45,3 +45,14 @@ func TestAFailureOutlastsItsGrantUntilACallHasRunLongEnough(t *testing.T) {
 		t.Error("the failure does not clear after 40 s")
 	}
 }
+
+func TestOnlyTheFirstFailureCausesAHeartbeat(t *testing.T) {
+	s := newStalls()
+	s.isAccepted = true
+	for _, now := range []time.Duration{time.Second, 2 * time.Second} {
+		s.noteFailure(testGrant(0, 1), "down", 0)
+		if isDue := s.takeDue(now); isDue != (now == time.Second) {
+			t.Errorf("a heartbeat is due after %v: %v", now, isDue)
+		}
+	}
+}

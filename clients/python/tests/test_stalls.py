@@ -53,3 +53,9 @@ def test_a_thousand_loads_in_a_second_cause_four_heartbeats(stalls: Stalls) -> N
         stalls.note_start(guard(number), number * MS)
         heartbeats += stalls.take_due(number * MS)
     assert heartbeats == 4
+
+
+def test_only_the_first_failure_causes_a_heartbeat(stalls: Stalls) -> None:
+    for second in (1, 2):
+        stalls.note_failure(guard(0), "down", 0)
+        assert stalls.take_due(second * SECOND) == (second == 1)

@@ -215,8 +215,8 @@ impl MemberDriver {
                     in_flight = None;
                     self.handle_response(ticket, outcome);
                 }
-                () = self.context.table.loaded(), if self.stalls.due.is_none() => {
-                    self.stalls.note_loaded();
+                () = self.context.table.stalls_changed(), if self.stalls.due.is_none() => {
+                    self.stalls.note_change();
                 }
                 _ = sleep(pause) => {}
             }

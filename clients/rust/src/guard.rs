@@ -133,8 +133,8 @@ struct Lease {
     has_lapsed: AtomicBool,
     metering: Metering,
     stalls: Mutex<Stalls>,
-    /// Tells the driver that a partition has finished loading.
-    loaded_notify: Notify,
+    /// Tells the driver that a partition has finished loading, or has begun to fail.
+    stall_notify: Notify,
     /// The wrapper lets programs use a guard inside `catch_unwind`.
     offsets: AssertUnwindSafe<Arc<Offsets>>,
 }
@@ -275,7 +275,7 @@ impl Guard {
         self.cell.progressed.store(now, SeqCst);
         self.cell.called_at.store(now, SeqCst);
         if self.lease.stalls().note_start(&self.resource(), self.token(), now) {
-            self.lease.loaded_notify.notify_one();
+            self.lease.stall_notify.notify_one();
         }
     }
     pub(crate) fn stop_progress_timeout(&self) {
@@ -289,7 +289,10 @@ impl Guard {
     }
     pub(crate) fn note_failure(&self, error: &str) {
         let ran = clock::now().saturating_sub(self.cell.called_at.swap(Nanos::MAX, SeqCst));
-        self.lease.stalls().note_failure(self.resource(), self.granted(), error, ran);
+        // Baton must learn of a new failure before it moves more partitions.
+        if self.lease.stalls().note_failure(self.resource(), self.granted(), error, ran) {
+            self.lease.stall_notify.notify_one();
+        }
     }
     /// Commits an offset under the token of this grant, and retries until `limit`. If the server
     /// rejects it, [`Error::code`] says why.

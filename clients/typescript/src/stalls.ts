@@ -83,6 +83,8 @@ export class Stalls {
       const twice = ran < RECOVERY_MAX ? 2 * ran : 0;
       const recovery = Math.min(Math.max(twice, RECOVERY_MIN), RECOVERY_MAX);
       this.#current.set(idOfGrant(granted), { granted, error, recovery, expiresAt: Infinity });
+      // Baton must learn of a new failure before it moves more partitions.
+      if (stall?.error === undefined && this.isAccepted) this.due = Math.max(now, this.#nextHurry);
     } else if (stall) {
       stall.expiresAt = event.kind === 'start' ? now + stall.recovery : now;
       if (stall.error === undefined && this.isAccepted) {

@@ -37,3 +37,11 @@ test('a warm grant is not loading', () => {
   for (const n of [0, 1]) stalls.endPreparations([['t', n, 7]], true);
   assert.deepEqual([stalls.noteGrant(['t', 0, 1]), stalls.noteGrant(['t', 1, 1])], [false, true]);
 });
+
+test('only the first failure causes a heartbeat', () => {
+  const stalls = accepted();
+  for (const now of [1_000, 2_000]) {
+    stalls.noteCall({ kind: 'failure', granted: ['t', 0, 1], error: 'down', ran: 0 }, now);
+    assert.equal(stalls.takeDue(now), now === 1_000);
+  }
+});

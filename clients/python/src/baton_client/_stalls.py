@@ -83,6 +83,9 @@ class Stalls:
     def note_failure(self, guard: Guard, error: str, ran: int) -> None:
         stall = self._current.setdefault(guard._subject, _Stall(guard._granted))
         if stall.granted == guard._granted:
+            # Baton must learn of a new failure before it moves more partitions.
+            if stall.error is None and self.is_accepted:
+                self.due = self._next_hurry
             stall.error = error.encode(errors="replace")[:ERROR_BYTES_MAX].decode(errors="ignore")
             stall.recovery, stall.expires_at = RECOVERY_MIN, NEVER
             if ran < RECOVERY_MAX:

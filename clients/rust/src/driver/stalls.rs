@@ -10,8 +10,8 @@ use crate::{
 use baton_api_types::HeartbeatRequest;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The end of loading causes a heartbeat. The delay batches partitions, and keeps the long poll open
-/// while the handler starts, so that quick takeover notices a crash.
+/// The end of loading and a new failure cause a heartbeat. The delay batches partitions, and keeps
+/// the long poll open while the handler starts, so that quick takeover notices a crash.
 const HURRY_DELAY: Nanos = 50 * MS;
 const HURRY_INTERVAL: Nanos = 250 * MS;
 
@@ -46,7 +46,7 @@ impl StallReporter {
         }
     }
 
-    pub fn note_loaded(&mut self) {
+    pub fn note_change(&mut self) {
         let at = clock::now().saturating_add(HURRY_DELAY).max(self.next_hurry);
         self.due = self.is_accepted.then_some(at);
     }

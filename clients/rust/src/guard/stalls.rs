@@ -59,14 +59,22 @@ impl Stalls {
         }
     }
 
-    pub fn note_failure(&mut self, resource: String, granted: Granted, error: &str, ran: Nanos) {
-        if self.current.get(&resource).is_none_or(|stall| stall.granted == granted) {
-            let error = Some(error[..error.floor_char_boundary(ERROR_BYTES_MAX)].into());
-            let twice = if ran < RECOVERY_MAX { 2 * ran } else { 0 };
-            let recovery = twice.clamp(RECOVERY_MIN, RECOVERY_MAX);
-            self.current
-                .insert(resource, Stall { granted, error, recovery, expires_at: Nanos::MAX });
+    /// Returns whether the partition has just begun to fail.
+    pub fn note_failure(
+        &mut self,
+        resource: String,
+        granted: Granted,
+        error: &str,
+        ran: Nanos,
+    ) -> bool {
+        if self.current.get(&resource).is_some_and(|stall| stall.granted != granted) {
+            return false;
         }
+        let error = Some(error[..error.floor_char_boundary(ERROR_BYTES_MAX)].into());
+        let twice = if ran < RECOVERY_MAX { 2 * ran } else { 0 };
+        let recovery = twice.clamp(RECOVERY_MIN, RECOVERY_MAX);
+        let stall = Stall { granted, error, recovery, expires_at: Nanos::MAX };
+        self.current.insert(resource, stall).is_none_or(|old| old.error.is_none())
     }
 
     /// The entries for a heartbeat that is sent now.
@@ -142,6 +150,13 @@ mod tests {
         assert_eq!(sizes[97..], [1, 102, 9_800]);
         assert_eq!(report[0].error.as_ref().map(String::len), Some(255));
         assert_eq!((report[98].error.as_deref(), &report[99].error), (Some(OTHER_ERRORS), &None));
+    }
+
+    #[test]
+    fn only_the_first_failure_causes_a_heartbeat() {
+        let mut stalls = Stalls::default();
+        assert!(stalls.note_failure("a".into(), granted(0, 1), "down", 0));
+        assert!(!stalls.note_failure("a".into(), granted(0, 1), "down", 0));
     }
 
     #[test]

@@ -37,7 +37,7 @@ impl Table {
             has_lapsed: AtomicBool::new(false),
             metering: Metering::default(),
             stalls: Mutex::default(),
-            loaded_notify: Notify::new(),
+            stall_notify: Notify::new(),
             offsets: AssertUnwindSafe(offsets),
         };
         Table {
@@ -85,9 +85,9 @@ impl Table {
     pub fn stalls(&self) -> MutexGuard<'_, Stalls> {
         self.lease.stalls()
     }
-    /// Returns once a partition has finished loading since the last call returned.
-    pub async fn loaded(&self) {
-        self.lease.loaded_notify.notified().await;
+    /// Returns once a partition has finished loading or begun to fail since the last call returned.
+    pub async fn stalls_changed(&self) {
+        self.lease.stall_notify.notified().await;
     }
     /// The load since the last call, for each partition that is worked on.
     pub fn take_loads(&self, now: Nanos) -> Vec<(Partition, Rates)> {

@@ -94,6 +94,10 @@ final class Stalls {
   void noteFailure(Grant grant, String error, long ran) {
     Stall stall = current.get(id(grant));
     if (stall == null || stall.grant.token() == grant.token()) {
+      // Baton must learn of a new failure before it moves more partitions.
+      if ((stall == null || stall.error == null) && isAccepted) {
+        due = nextHurry;
+      }
       long recovery = min(max(ran < RECOVERY_MAX ? 2 * ran : 0, RECOVERY_MIN), RECOVERY_MAX);
       current.put(id(grant), new Stall(grant, shorten(error), recovery, Machine.NEVER));
     }

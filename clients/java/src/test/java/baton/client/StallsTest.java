@@ -40,6 +40,15 @@ class StallsTest {
     assertEquals(List.of(), report(40 * SECOND, true));
   }
 
+  @Test
+  void onlyTheFirstFailureCausesAHeartbeat() {
+    stalls.isAccepted = true;
+    for (int second = 1; second <= 2; second++) {
+      stalls.noteFailure(grant(0, 1), "down", 0);
+      assertEquals(second == 1, stalls.takeDue(second * SECOND));
+    }
+  }
+
   private List<Json> report(long now, boolean hasGrant) {
     stalls.isAccepted = true;
     return new Json(stalls.report(grant -> hasGrant, now)).list();
