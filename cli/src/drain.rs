@@ -19,12 +19,6 @@ use std::time::{Duration, Instant};
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// How long `--wait` waits for members on probation. In a crash loop, some always are.
 const PROBATION_WAIT: Duration = Duration::from_secs(15);
-/// How long `--wait` waits while failures hold moves back. A slow start takes a minute to prove itself.
-const FAILURE_WAIT: Duration = Duration::from_secs(75);
-/// A new target follows within this time when they no longer do.
-const REVIEW_WAIT: Duration = Duration::from_secs(3);
-/// The most members in a list of a group's health.
-const LISTED_MAX: usize = 1_000;
 
 pub fn member(api: &Api, group: &str, member: &str, wait: bool) -> Result<Exit, Failure> {
     let path = path(group, &format!("/members/{}/drain", escape(member)));
@@ -52,7 +46,6 @@ fn report(api: &Api, group: &str, members: &[String], wait: bool) -> Result<Exit
         return done(api, &json, &text);
     }
     let (mut last, mut probation_seen) = (String::new(), None);
-    let mut held_back: Option<(Instant, Instant)> = None;
     loop {
         let g: GroupView = api.get(&path(group, ""))?;
         let owners = owners(&g, members);
@@ -70,15 +63,8 @@ fn report(api: &Api, group: &str, members: &[String], wait: bool) -> Result<Exit
         if g.health.as_ref().is_some_and(|h| !h.on_probation.is_empty()) {
             probation_seen.get_or_insert_with(Instant::now);
         }
-        if awaits_start(&g) {
-            held_back.get_or_insert((Instant::now(), Instant::now())).1 = Instant::now();
-        }
-        held_back.take_if(|(_, last)| last.elapsed() >= REVIEW_WAIT);
-        let is_overdue = held_back.is_some_and(|(first, _)| first.elapsed() >= FAILURE_WAIT);
         let successors = successors(&g, members);
-        if held_back.is_some() && !is_overdue {
-            owned += "\nwaiting for a handler to start successfully";
-        } else if !successors.is_empty() && !is_overdue {
+        if !successors.is_empty() {
             owned += &format!("\nwaiting for {} to prepare", successors.join(", "));
         } else if probation_seen.is_some_and(|at| at.elapsed() < PROBATION_WAIT) {
             owned += "\nwaiting for new members to pass their probation";
@@ -94,15 +80,6 @@ fn report(api: &Api, group: &str, members: &[String], wait: bool) -> Result<Exit
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-}
-
-/// While handlers fail to start, every member counts as failing.
-fn awaits_start(g: &GroupView) -> bool {
-    g.health.as_ref().is_some_and(|h| {
-        h.postponed.is_empty()
-            && h.failing > 0
-            && h.failing_members.len() + h.on_probation.len() >= g.members.len().min(LISTED_MAX)
-    })
 }
 
 /// Why a stable group leaves partitions with draining members.
@@ -134,7 +111,9 @@ fn describe_obstacle(g: &GroupView) -> String {
 fn successors<'a>(g: &'a GroupView, members: &[String]) -> Vec<&'a str> {
     let owners = warm::owners(g);
     let succeeds = |m: &&MemberView| {
+        let is_failing = g.health.iter().any(|h| h.failing_members.contains(&m.member_id));
         let mut from = warm::upcoming(m, false)
+            .filter(|x| !is_failing || x.state != PreparationState::Prepared)
             .filter(|x| x.state != PreparationState::Failed)
             .filter_map(|x| owners.get(&(&*x.topic, x.partition)));
         let mut postponed = g.health.iter().flat_map(|health| &health.postponed);

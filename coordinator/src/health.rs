@@ -61,6 +61,8 @@ pub struct Stall {
     pub since: Millis,
     /// It has failed on several members, without a recovery in between.
     pub is_widespread: bool,
+    /// Another member has run it since, so the failure says nothing about `member`'s next attempt.
+    has_run_elsewhere: bool,
     /// The grant under which it has stalled, if its member also reports when that ends.
     token: Option<FencingToken>,
     seen_at: Millis,
@@ -139,21 +141,21 @@ impl Health {
                 named.extend(token(&p).map(|token| (p, (error.clone(), Some(token)))));
             }
         }
-        let has_recovered = |p: &&Partition| {
-            let found = self.stalls.get(p).zip(grant(p)).filter(|_| !named.contains_key(*p));
-            found.is_some_and(|(stall, grant)| stall.has_ended(grant, now, wall_ms))
+        let is_unreported = |p: &&Partition| {
+            self.stalls.contains_key(p) && grant(p).is_some() && !named.contains_key(*p)
         };
-        let recovered: Vec<Partition> = match self.stalls.len() < m.assigned.len() {
-            true => self.stalls.keys().filter(has_recovered).cloned().collect(),
-            false => m.assigned.keys().filter(has_recovered).cloned().collect(),
+        let unreported: Vec<Partition> = match self.stalls.len() < m.assigned.len() {
+            true => self.stalls.keys().filter(is_unreported).cloned().collect(),
+            false => m.assigned.keys().filter(is_unreported).cloned().collect(),
         };
-        for p in recovered {
-            if self
-                .stalls
-                .remove(&p)
-                .is_some_and(|x| x.error.is_some() && now >= x.since + FAILING_MS)
-            {
-                self.recovered_at = Some(now);
+        for p in unreported {
+            let Some(stall) = self.stalls.get_mut(&p) else { continue };
+            stall.has_run_elsewhere |= stall.member != h.member;
+            if stall.has_ended(&m.assigned[&p], now, wall_ms) {
+                if stall.error.is_some() && now >= stall.since + FAILING_MS {
+                    self.recovered_at = Some(now);
+                }
+                self.stalls.remove(&p);
             }
         }
         let is_new =
@@ -165,6 +167,7 @@ impl Health {
                 error,
                 since: now,
                 is_widespread: false,
+                has_run_elsewhere: false,
                 token,
                 seen_at: now,
                 recovery_ms: RECOVERY_MS,

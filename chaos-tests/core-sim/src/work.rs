@@ -65,6 +65,8 @@ struct Run {
     risked: BTreeSet<usize>,
     leaders: usize,
     is_draining: bool,
+    /// The cold start is over.
+    was_even: bool,
     log: Vec<String>,
 }
 
@@ -97,6 +99,7 @@ impl Run {
             risked: BTreeSet::new(),
             leaders: 1,
             is_draining: false,
+            was_even: false,
             log: Vec::new(),
             plan,
             w,

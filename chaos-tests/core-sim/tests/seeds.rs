@@ -28,7 +28,7 @@ fn runs_of_one_seed_are_equal() {
 
 #[test]
 fn healthy_keys_are_worked_on_while_others_fail() {
-    for seed in batch::seeds_of_test(RUNS.min(80)) {
+    for seed in batch::seeds_of_test(RUNS.min(140)) {
         if let Err(why) = work::run(seed, false) {
             panic!("{why}\nreplay: cargo xtask sim work --seeds {seed}..{}", seed + 1);
         }

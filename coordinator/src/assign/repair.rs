@@ -168,10 +168,11 @@ impl<'b> Repair<'_, 'b> {
     }
 
     /// The order in which units get room. One that has a member does not lose its place to one that
-    /// has none or is split, and one of a draining member can stay there.
+    /// has none or is split, unless it fails everywhere. One of a draining member can stay there.
     fn turn(&self, unit: Unit, home: Option<usize>) -> impl Ord + use<> {
         let places = || unit.iter().map(|x| x.owner.or(x.holder));
         let class = match places().flatten().next() {
+            _ if unit.iter().all(|x| x.is_widespread && x.owner.is_none()) => 5,
             Some(_) if places().all(|m| m == home) => 0,
             Some(m) if self.access(m, unit) == Access::Draining && home.is_none() => 4,
             Some(m) if places().all(|place| place == Some(m)) => 1,
@@ -254,7 +255,9 @@ impl<'b> Repair<'_, 'b> {
             let mut own: Vec<_> = self.placed[m].extract_if(.., is_offered).collect();
             // The last is offered first.
             own.sort_by_cached_key(|u| {
-                let is_loose = (!is_held(m, u), !is_owned(m, u), self.board.suspects(m, u) > 1);
+                // Otherwise a deployment that kills one member after another piles strikes on a key.
+                let suspicion = u.iter().filter_map(|x| x.cohort).max();
+                let is_loose = (!is_held(m, u), !is_owned(m, u), suspicion);
                 (self.is_far(m, u), is_loose, scale.weigh(u), u[0].wanted != m)
             });
             offers.push(own);

@@ -41,7 +41,7 @@ impl Checkup {
     /// Whether the current owner is loading the partition, or is failing at it.
     pub fn is_stalled(&self, g: &Group, p: &Partition) -> bool {
         let owner = || g.owners.get(p).map(|o| &o.member);
-        self.health.stall(g, p).is_some_and(|stall| owner() == Some(&stall.member))
+        self.health.stall(g, p).is_some_and(|x| !x.has_run_elsewhere && owner() == Some(&x.member))
     }
 
     pub fn findings(&self, g: &Group) -> Findings {
@@ -58,6 +58,15 @@ impl Checkup {
         let starts = &self.health.starts;
         (starts.are_failing() && self.health.failures(g).next().is_some())
             .then(|| usize::from(!starts.has_probe(g)))
+    }
+
+    /// Whether the target holds moves back for a start that may still succeed, or for a new leader.
+    pub fn awaits_start(&self, g: &Group) -> bool {
+        let Health { respected, starts, .. } = &self.health;
+        let probe = starts.probe.as_ref().and_then(|(p, _)| self.health.stall(g, p));
+        !g.target_inputs.passed_over.is_empty()
+            && respected.as_ref().is_none_or(|(findings, _)| findings.probes == Some(0))
+            && probe.is_none_or(|stall| stall.error.is_none())
     }
 
     /// A partition that has also failed on another member counts against neither.

@@ -1,17 +1,20 @@
 //! Whether a key or its worker is blamed, and what moves as a result (rule 47).
 
 use crate::{common::*, statements::states};
-use baton_coordinator::types::keys::*;
+use baton_coordinator::types::{keys::*, upcoming::Profile};
 
 /// Workers that give a key up as soon as it fails.
 struct Workers {
     w: ShardHarness,
     all: Vec<HttpMember>,
+    /// For the workers that join next.
+    profile: Profile,
 }
 
 impl Workers {
     fn new(assignor: u64, workers: usize, keys: i32) -> Workers {
-        let mut g = Workers { w: ShardHarness::new(&[]), all: Vec::new() };
+        let mut g =
+            Workers { w: ShardHarness::new(&[]), all: Vec::new(), profile: Profile::default() };
         g.w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
         g.w.set_config(Setting::Assignor, Some(assignor));
         (0..keys).for_each(|n| g.add_key(n));
@@ -29,7 +32,9 @@ impl Workers {
     fn join(&mut self) {
         self.w.advance(200);
         let mut m = HttpMember::new(&format!("w{}", self.w.now.mono_ms), &[KEYS_TOPIC]);
-        self.w.join(&mut m);
+        m.apply(
+            &self.w.heartbeat(Heartbeat { profile: self.profile, ..m.join_request() }).unwrap(),
+        );
         self.all.push(m);
     }
 
@@ -43,6 +48,11 @@ impl Workers {
                 m.apply(&self.w.heartbeat(Heartbeat { give_up, ..states(m) }).unwrap());
             }
         }
+    }
+
+    fn drain_first(&mut self) {
+        let (members, racks) = ([self.all[0].id.clone()].into(), BTreeSet::new());
+        self.w.request(Command::Drain(Drain { members, racks, draining: true })).unwrap();
     }
 
     fn tokens(&self) -> BTreeSet<FencingToken> {
@@ -112,6 +122,49 @@ fn one_working_key_is_risked_until_a_start_succeeds_or_an_operator_rebalances() 
             assert!(running.difference(&g.tokens()).count() > 1, "{assignor}");
         }
     }
+}
+
+#[test]
+fn a_group_is_not_stable_while_a_drain_waits_for_a_start() {
+    let mut g = Workers::new(1, 3, 18);
+    g.run(14, |n, _| n < 2);
+    g.drain_first();
+    // From now on, the failing keys hang and start no rebalance.
+    let seconds = (1..30).find(|_| {
+        g.run(1, |_, _| false);
+        g.w.describe().state == GroupState::Stable
+    });
+    assert!(seconds > Some(5), "{seconds:?}");
+    assert_eq!(g.shares(|_| true)[0], 0);
+}
+
+#[test]
+fn a_key_that_fails_everywhere_yields_its_room_to_a_healthy_one() {
+    for assignor in assignors() {
+        let mut g = Workers::new(assignor, 0, 7);
+        g.profile.max_partitions = Some(2);
+        (0..3).for_each(|_| g.join());
+        g.run(4, |_, _| false);
+        let bad = g.all[0].owned.first().unwrap().partition;
+        g.run(30, |n, _| n == bad);
+        assert_eq!(g.shares(|n| n != bad), [2; 3], "{assignor}");
+    }
+}
+
+#[test]
+fn a_key_that_has_worked_elsewhere_moves_warm_from_the_member_that_gave_it_up() {
+    let mut g = Workers::new(1, 2, 1);
+    let old = g.tokens();
+    g.run(20, |_, token| old.contains(&token));
+    assert_eq!(g.shares(|_| true), [0, 1]);
+    g.w.request(g.all.remove(1).leave_request()).unwrap();
+    g.run(3, |_, _| false);
+    g.profile.prepares = true;
+    g.join();
+    g.drain_first();
+    g.run(3, |_, _| false);
+    assert_eq!(g.shares(|_| true), [1, 0]);
+    assert!(g.w.group().has_planned_moves());
 }
 
 #[test]

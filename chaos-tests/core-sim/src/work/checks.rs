@@ -9,10 +9,10 @@ use baton_checkers::{CheckResult, violation};
 
 impl Run {
     pub(super) fn check(&mut self, now: u64) -> CheckResult {
-        // The first worker has got all keys, and has not loaded any yet. Lost messages can
-        // delay the moves until it has.
-        let is_prompt = self.plan.library != Library::Old && self.plan.loss_percent == 0;
-        if now == 1_000 + LOAD_MS && is_prompt && !self.is_even() {
+        // The first worker has got all keys, and hands them on before it has loaded any.
+        let lost_ms: u64 = self.machines.iter().flat_map(|m| &m.process).map(|p| p.lost_ms).sum();
+        self.was_even = self.was_even || now >= 1_000 + LOAD_MS && self.is_even();
+        if !self.was_even && now >= 1_000 + LOAD_MS + lost_ms && self.plan.library != Library::Old {
             return violation("worked-on", format!("after a cold start: {:?}", self.shares()));
         }
         self.sample(now)?;

@@ -19,6 +19,8 @@ pub struct Process {
     pub started_at: u64,
     pub keys: BTreeMap<usize, Key>,
     pub hands_over: bool,
+    /// The time that it has spent waiting to retry lost messages.
+    pub lost_ms: u64,
     machine: usize,
     upcoming: BTreeMap<usize, Preparation>,
     /// The open request, and when it was sent.
@@ -60,6 +62,7 @@ impl Process {
             started_at: now,
             keys: BTreeMap::new(),
             hands_over: false,
+            lost_ms: 0,
             machine,
             upcoming: BTreeMap::new(),
             open: None,
@@ -117,6 +120,7 @@ impl Process {
         let is_lost = self.network.pct(plan.loss_percent);
         if is_lost {
             (self.open, self.retries_at) = (None, now + RETRY_MS);
+            self.lost_ms += RETRY_MS;
             self.upcoming.values_mut().for_each(|x| x.is_reported = false);
         }
         is_lost

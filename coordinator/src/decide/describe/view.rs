@@ -197,7 +197,7 @@ pub fn group_view(
     let keys = g.keys.iter().flat_map(|table| table.all());
     GroupView {
         group: group.clone(),
-        state: g.state(),
+        state: state(g, times),
         group_epoch: g.epoch,
         target_epoch: g.target_epoch,
         assignor: assignor.into(),
@@ -219,6 +219,17 @@ pub fn group_view(
         keys: keys.map(|(number, key)| (*number, key.name.clone())).collect(),
         unplaced: g.target_inputs.unplaced,
         health: health(g, times, image),
+    }
+}
+
+/// Programs that wait for a drain give up once the group is stable, so it is not while more moves
+/// are expected.
+fn state(g: &Group, times: &LeaderTimes) -> GroupState {
+    let is_draining = times.checkup.as_ref().is_some_and(|c| c.awaits_start(g))
+        && g.members.values().any(|m| m.draining && !m.assigned.is_empty());
+    match g.state() {
+        GroupState::Stable if is_draining => GroupState::Reconciling,
+        state => state,
     }
 }
 
