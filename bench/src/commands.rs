@@ -5,7 +5,6 @@ pub mod balance;
 pub mod commits;
 pub mod compare;
 pub mod core;
-pub mod held;
 pub mod kafka;
 pub mod many_topics;
 pub mod serving;

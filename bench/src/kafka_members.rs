@@ -20,8 +20,6 @@ use std::{
 };
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 
-/// After this time held members have their longest interval, and those that have ended are removed.
-pub const CALM: Duration = Duration::from_secs(80);
 /// The defaults of `retry.backoff.ms` and `retry.backoff.max.ms`.
 const BACKOFF: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
@@ -67,7 +65,6 @@ struct State {
     /// When the coordinator accepted the last join.
     last_join: Option<Instant>,
     killed_at: Option<Instant>,
-    longest_heartbeat: Duration,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -136,11 +133,6 @@ impl KafkaMembers {
         let accepted = self.group.accepted.load(Relaxed) - before;
         self.group.saturated.send_replace(false);
         accepted
-    }
-
-    /// The longest time for a response since the last call.
-    pub fn take_longest_heartbeat(&self) -> Duration {
-        std::mem::take(&mut self.group.state().longest_heartbeat)
     }
 
     /// Kafka's id of the broker that coordinates the group.
@@ -287,7 +279,7 @@ impl Member {
         };
         let joined = self.epoch == 0;
         self.apply(response);
-        self.report(sent, joined);
+        self.report(joined);
         Ok(interval.saturating_sub(sent.elapsed()))
     }
 
@@ -317,11 +309,10 @@ impl Member {
         }
     }
 
-    fn report(&self, sent: Instant, joined: bool) {
+    fn report(&self, joined: bool) {
         let now = Instant::now();
         self.group.accepted.fetch_add(1, Relaxed);
         let mut state = self.group.state();
-        state.longest_heartbeat = state.longest_heartbeat.max(now - sent);
         if joined {
             state.last_join = Some(now);
         }

@@ -5,13 +5,13 @@ mod commands;
 mod groups;
 mod handover;
 mod http;
-mod impatient;
 mod kafka_members;
 mod kafka_servers;
 mod load_members;
 mod memory;
 mod shard;
 mod shutdown;
+mod warm_up;
 mod workers;
 
 use anyhow::Result;
@@ -40,9 +40,9 @@ enum Command {
     Assignors(commands::assignors::Options),
     /// How even the assignor `load` keeps a group, and with how many moves, in virtual time
     Balance(commands::balance::Options),
-    /// Cost of groups in the core, without network and disk
+    /// Memory of a member in the core
     Core(commands::core::Options),
-    /// Throughput and cost of a serving cluster
+    /// Offset commits and hand-overs over HTTP
     Serving(commands::serving::Options),
     /// Workers that send what the client libraries send: idle, joining at once, with keys
     Workers(commands::workers::Options),
@@ -54,8 +54,6 @@ enum Command {
     Kafka(commands::kafka::Options),
     /// Offset commits at a real Kafka and through Baton
     Commits(commands::commits::Options),
-    /// A large group of Kafka clients with and without long polls, in front of a real Kafka
-    Held(commands::held::Options),
     /// Baton in front of a Kafka cluster with many topics
     #[command(alias = "many_topics")]
     ManyTopics(commands::many_topics::Options),
@@ -74,7 +72,6 @@ pub fn main() -> Result<()> {
         Command::State(options) => commands::state::run(options)?,
         Command::Kafka(options) => commands::kafka::run(options)?,
         Command::Commits(options) => commands::commits::run(options)?,
-        Command::Held(options) => commands::held::run(options)?,
         Command::ManyTopics(options) => commands::many_topics::run(options)?,
     }
     Ok(())

@@ -1,5 +1,5 @@
 //! One shard with a log that commits immediately and HTTP members that follow the protocol.
-//! Measures a group without network, disk and JSON, and what the time is spent on.
+//! Measures a group without network, disk and JSON.
 
 use baton_coordinator::{
     command::{
@@ -20,7 +20,7 @@ use baton_coordinator::{
 use baton_shard_harness::ShardHarness;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 const TOPIC: &str = "work";
@@ -28,14 +28,10 @@ const TOPIC: &str = "work";
 /// The time and log volume of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TimeBreakdown {
-    pub decide: Duration,
-    pub replay: Duration,
-    pub target: Duration,
     /// The longest call of the shard, encoding or decoding of an entry.
     pub longest: Duration,
     /// The CPU time of the longest job, which a node runs beside the shard.
     pub longest_job: Duration,
-    pub entries: u64,
     pub entry_bytes: u64,
 }
 
@@ -48,12 +44,11 @@ fn cpu_time() -> Duration {
 }
 
 impl TimeBreakdown {
-    fn step<T>(&mut self, run: impl FnOnce() -> T) -> (T, Duration) {
+    fn step<T>(&mut self, run: impl FnOnce() -> T) -> T {
         let start = cpu_time();
         let result = run();
-        let took = cpu_time() - start;
-        self.longest = self.longest.max(took);
-        (result, took)
+        self.longest = self.longest.max(cpu_time() - start);
+        result
     }
 }
 
@@ -67,12 +62,10 @@ struct Member {
     behind: bool,
 }
 
-/// A leading shard with its members. `joined` is the time in which the last `grow` got responses to
-/// all joins.
+/// A leading shard with its members.
 pub struct BenchShard {
     pub harness: ShardHarness,
     pub spent: TimeBreakdown,
-    pub joined: Duration,
     topic: &'static str,
     members: Vec<Member>,
     /// The number of members that have joined so far.
@@ -106,7 +99,6 @@ impl BenchShard {
             harness: ShardHarness::starting_at(now, Limits::default()),
             topic,
             spent: TimeBreakdown::default(),
-            joined: Duration::ZERO,
             members: Vec::new(),
             started: 0,
             waiting: BTreeMap::new(),
@@ -134,11 +126,9 @@ impl BenchShard {
             behind: true,
         }));
         let all: Vec<usize> = (first..first + count).collect();
-        let start = Instant::now();
         for some in all.chunks(at_once) {
             self.beat(some, at_once);
         }
-        self.joined = start.elapsed();
         self.settle(at_once);
     }
     /// Drops the members, to measure the memory of the shard.
@@ -162,25 +152,15 @@ impl BenchShard {
             }
         }
     }
-    /// The last member leaves by itself, or an administrator removes it.
-    pub fn lose_last(&mut self, by_itself: bool) {
-        if let Some(last) = self.members.len().checked_sub(1) {
-            self.lose(last, by_itself);
-        }
-    }
-    /// The same for any member. Those after it move up.
-    pub fn lose(&mut self, n: usize, by_itself: bool) {
+    /// A member leaves. Those after it move up.
+    pub fn lose(&mut self, n: usize) {
         let m = self.members.remove(n);
-        let command = if by_itself {
-            Command::Leave(Leave {
-                incarnation: m.incarnation,
-                assignment_revision: m.revision,
-                member: m.id,
-                is_static: false,
-            })
-        } else {
-            Command::RemoveMember { member: m.id }
-        };
+        let command = Command::Leave(Leave {
+            incarnation: m.incarnation,
+            assignment_revision: m.revision,
+            member: m.id,
+            is_static: false,
+        });
         self.harness.submit(command, 0);
         self.run();
     }
@@ -199,31 +179,6 @@ impl BenchShard {
             self.run();
         }
     }
-    /// Sends `count` unchanged heartbeats one after another, in a scattered order of members.
-    /// Returns the average time of one.
-    pub fn steady(&mut self, count: usize) -> Duration {
-        let n = self.members.len();
-        // The requests are built first, so that only the shard is measured.
-        let requests: Vec<(usize, Heartbeat)> = (0..count)
-            .map(|i| {
-                let m = i.wrapping_mul(7_919) % n;
-                (m, Heartbeat { owned: None, ..self.heartbeat(m) }) // there is nothing to confirm
-            })
-            .collect();
-        let (before, entries) = (self.harness.shard.stats().heartbeats, self.spent.entries);
-        let start = Instant::now();
-        for (m, request) in requests {
-            self.send(m, request);
-            self.run();
-        }
-        let took = start.elapsed();
-        assert_eq!(
-            (self.harness.shard.stats().heartbeats - before, self.spent.entries),
-            (count as u64, entries),
-            "every heartbeat was accepted without an entry"
-        );
-        took / count as u32
-    }
     /// Sends a heartbeat with a load report. The member has nothing to confirm.
     pub fn report(&mut self, n: usize, load: LoadReport) {
         self.send(n, Heartbeat { owned: None, load: Some(load.into()), ..self.heartbeat(n) });
@@ -232,8 +187,7 @@ impl BenchShard {
     /// Advances the clock and fires the timers.
     pub fn pass(&mut self, ms: u64) {
         self.harness.move_to(self.harness.now.mono_ms + ms);
-        let (_, took) = self.spent.step(|| self.harness.shard.handle_timeout(self.harness.now));
-        self.spent.decide += took;
+        self.spent.step(|| self.harness.shard.handle_timeout(self.harness.now));
         self.run();
     }
 
@@ -257,12 +211,11 @@ impl BenchShard {
     }
     fn run(&mut self) {
         loop {
-            let (entry, took) = self.spent.step(|| self.harness.next_entry());
-            self.spent.decide += took;
+            let entry = self.spent.step(|| self.harness.next_entry());
             while let Some((ticket, result)) = self.harness.responses.pop() {
                 match result {
                     Ok(Response::Heartbeat(v)) => self.take(ticket, &v),
-                    Ok(Response::Left | Response::Removed) => {}
+                    Ok(Response::Left) => {}
                     other => panic!("unexpected response to a heartbeat: {other:?}"),
                 }
             }
@@ -273,23 +226,20 @@ impl BenchShard {
             if self.harness.jobs.is_empty() {
                 return;
             }
-            let (start, cpu_start) = (Instant::now(), cpu_time());
+            let cpu_start = cpu_time();
             let result = self.harness.jobs.remove(0).run();
             self.spent.longest_job = self.spent.longest_job.max(cpu_time() - cpu_start);
             self.spent.step(|| self.harness.shard.complete_job(result, self.harness.now));
-            self.spent.target += start.elapsed();
         }
     }
     /// Does with an entry what a node does, without the checks of the harness.
     fn commit(&mut self, entry: &LogEntry) {
         let shard = &mut self.harness.shard;
-        let (bytes, _) = self.spent.step(|| entry.encode(FeatureLevel::NEWEST));
-        self.spent.entries += 1;
+        let bytes = self.spent.step(|| entry.encode(FeatureLevel::NEWEST));
         self.spent.entry_bytes += bytes.len() as u64;
         let decode = || LogEntry::decode(&bytes).expect("an entry is read as written").1;
-        let (entry, _) = self.spent.step(decode);
-        let (_, took) = self.spent.step(|| shard.replay(&entry));
-        self.spent.replay += took;
+        let entry = self.spent.step(decode);
+        self.spent.step(|| shard.replay(&entry));
         shard.take_history();
         shard.take_changes();
     }

@@ -7,6 +7,7 @@
 use crate::{
     cluster::{ask, cpu_ms},
     kafka_servers::{Servers, TOPIC},
+    warm_up::WarmUp,
 };
 use anyhow::{Context, Result, bail};
 use baton_kafka::{
@@ -25,8 +26,7 @@ const PARTITIONS: i32 = 10;
 const CLIENTS: usize = 32;
 const ROUNDS: usize = 5;
 const ROUND: Duration = Duration::from_secs(3);
-/// The compiler of Java needs some time under load.
-const WARM_UP: Duration = Duration::from_secs(20);
+const WARM_UP_ROUND: Duration = Duration::from_secs(6);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The only member of a group, and its connection to the coordinator.
@@ -220,8 +220,12 @@ pub fn run(Options { brokers }: Options) -> Result<()> {
             Side::new("kafka", &upstream, brokers.iter().map(Kafka::pid).collect()).await?,
             Side::new("baton", &addresses[0], pids).await?,
         ];
-        for side in &mut sides {
-            side.commit_together(WARM_UP).await?;
+        let mut warm_up = WarmUp::default();
+        while !warm_up.is_done() {
+            let commits = sides[0].commit_together(WARM_UP_ROUND).await?;
+            warm_up.note_rate(commits as f64 / WARM_UP_ROUND.as_secs_f64());
+            // This also keeps Baton's members from expiring.
+            sides[1].commit_together(Duration::from_secs(1)).await?;
         }
         for _ in 0..ROUNDS {
             for side in &mut sides {

@@ -5,8 +5,9 @@
 
 use crate::{
     cluster::cpu_ms,
-    kafka_members::{CALM, KafkaMembers, Pace, Recovery, Settled},
+    kafka_members::{KafkaMembers, Pace, Recovery, Settled},
     kafka_servers::{Servers, TOPIC, create_topic, output, tool},
+    warm_up::WarmUp,
 };
 use anyhow::{Context, Result};
 use baton_kafka_clients::kafka::Kafka;
@@ -20,21 +21,14 @@ const PARTITIONS: usize = 1_000;
 const FAILOVER_MEMBERS: usize = 300;
 const ROUNDS: usize = 3;
 const ROUND: Duration = Duration::from_secs(3);
-const REST: Duration = Duration::from_secs(40);
-/// The compiler of Java needs some time under load.
-const WARM_UP: Duration = Duration::from_secs(6);
+const WARM_UP_ROUND: Duration = Duration::from_secs(6);
 const RECORDS: usize = 1_000_000;
 const RECORD_SIZE: usize = 1_000;
 
 type Measure = fn(&Runtime, &mut Servers) -> Result<()>;
-const ALL: [(&str, Measure); 6] = [
-    ("rest", rest),
-    ("crowd", crowd),
-    ("join", join),
-    ("heartbeats", heartbeats),
-    ("reading", reading),
-    ("failover", failover),
-];
+/// `heartbeats` comes first, because it warms up Kafka.
+const ALL: [(&str, Measure); 4] =
+    [("heartbeats", heartbeats), ("crowd", crowd), ("reading", reading), ("failover", failover)];
 
 #[derive(clap::Args)]
 pub struct Options {
@@ -58,7 +52,7 @@ pub fn run(Options { wanted }: Options) -> Result<()> {
 
 /// Prints a line of the table. The ratio says how many times better Baton is.
 fn print_row(what: &str, unit: &str, digits: usize, kafka: f64, baton: f64) {
-    let ratio = if matches!(unit, "s" | "% of a core") { kafka / baton } else { baton / kafka };
+    let ratio = if unit == "s" { kafka / baton } else { baton / kafka };
     println!("| {what} | {kafka:.digits$} {unit} | {baton:.digits$} {unit} | {ratio:.2} |");
 }
 
@@ -122,24 +116,6 @@ fn crowd(rt: &Runtime, servers: &mut Servers) -> Result<()> {
     Ok(())
 }
 
-/// One member joins a stable group.
-fn join(rt: &Runtime, servers: &mut Servers) -> Result<()> {
-    let [kafka, baton] = sides(servers).map(|side| {
-        let mut members = side.group("join");
-        rt.block_on(async {
-            members.join(100, PARTITIONS).await?;
-            let mut times = Vec::new();
-            for _ in 0..ROUNDS {
-                tokio::time::sleep(Duration::from_secs(1)).await;
-                times.push(members.join(1, PARTITIONS).await?.since_start.as_secs_f64());
-            }
-            anyhow::Ok(percentile(times, 100))
-        })
-    });
-    print_row("one member joins 100", "s", 2, kafka?, baton?);
-    Ok(())
-}
-
 /// Heartbeats that change nothing, for each second of CPU time of all servers. They are
 /// not held, so that they come as fast as they can.
 fn heartbeats(rt: &Runtime, servers: &mut Servers) -> Result<()> {
@@ -147,49 +123,23 @@ fn heartbeats(rt: &Runtime, servers: &mut Servers) -> Result<()> {
     let mut groups = Vec::new();
     for side in &sides {
         let mut members = side.group_with("heartbeats", Pace::NotHeld);
-        rt.block_on(async {
-            members.join(100, PARTITIONS).await?;
-            members.saturate(WARM_UP).await;
-            anyhow::Ok(())
-        })?;
+        rt.block_on(members.join(100, PARTITIONS))?;
         groups.push(members);
+    }
+    let measure = |n: usize, time| {
+        let before = sides[n].cpu_ms();
+        rt.block_on(groups[n].saturate(time)) as f64 * 1_000.0 / (sides[n].cpu_ms() - before)
+    };
+    let mut warm_up = WarmUp::default();
+    while !warm_up.is_done() {
+        warm_up.note_rate(measure(0, WARM_UP_ROUND));
     }
     let mut rates = [Vec::new(), Vec::new()];
     for _ in 0..ROUNDS {
-        for ((side, members), rates) in sides.iter().zip(&groups).zip(&mut rates) {
-            let before = side.cpu_ms();
-            let accepted = rt.block_on(members.saturate(ROUND)) as f64;
-            rates.push(accepted * 1_000.0 / (side.cpu_ms() - before));
-        }
+        rates.iter_mut().enumerate().for_each(|(n, rates)| rates.push(measure(n, ROUND)));
     }
     let [kafka, baton] = rates.map(|r| percentile(r, 50));
     print_row("heartbeats for each CPU second", "", 0, kafka, baton);
-    Ok(())
-}
-
-/// Stable members, with the heartbeats that the coordinator asks for. It comes first, because the
-/// members of other measurements would expire meanwhile.
-fn rest(rt: &Runtime, servers: &mut Servers) -> Result<()> {
-    let sides = sides(servers);
-    let percent = || {
-        std::thread::sleep(CALM);
-        let before = sides.each_ref().map(Side::cpu_ms);
-        std::thread::sleep(REST);
-        [0, 1].map(|n| (sides[n].cpu_ms() - before[n]) / REST.as_secs_f64() / 10.0)
-    };
-    let mut groups = sides.each_ref().map(|side| side.group("rest"));
-    for members in &mut groups {
-        rt.block_on(members.join(PARTITIONS, PARTITIONS))?;
-        rt.block_on(members.saturate(WARM_UP));
-    }
-    let with = percent();
-    drop(groups);
-    let without = percent();
-    let print =
-        |what: &str, [kafka, baton]: [f64; 2]| print_row(what, "% of a core", 1, kafka, baton);
-    print(&format!("{PARTITIONS} stable members"), with);
-    print("without members", without);
-    print("what the members cost", [0, 1].map(|n| with[n] - without[n]));
     Ok(())
 }
 

@@ -45,7 +45,7 @@ impl Group {
     pub fn set_members(&mut self, alive: &[bool]) {
         while let Some(n) = self.members.iter().position(|m| alive.get(*m) != Some(&true)) {
             self.members.remove(n);
-            self.shard.lose(n, true);
+            self.shard.lose(n);
         }
         let is_new = |m: &usize| alive[*m] && !self.members.contains(m);
         let new: Vec<usize> = (0..alive.len()).filter(is_new).collect();
