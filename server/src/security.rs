@@ -202,7 +202,8 @@ pub fn token(TokenCommand::Create(new): TokenCommand) -> Result<ExitCode> {
     };
     baton_cli::print_note(&format!(
         "{} has the role {}{limit}. It can read {visible}.\nThe nodes accept this token within {} s \
-         of a change to {}. It will not be shown again.",
+         of a change to {}; a Kubernetes Secret can take over a minute to reach them. The token \
+         will not be shown again.",
         principal.name,
         principal.role,
         RELOAD_INTERVAL.as_secs(),

@@ -224,8 +224,7 @@ impl<B: Backend> Operation<B> {
             path: "/readyz",
             role: None,
             handler: |method, _| on(method, ops::readyz::<B>),
-            summary: "Readiness probe: check that the node can serve requests and every shard has \
-                      a quorum",
+            summary: "Readiness probe: check that the node can serve requests",
             body: None,
             response: Text,
             query: &[],

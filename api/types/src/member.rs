@@ -210,7 +210,7 @@ pub struct HeartbeatResponse {
     #[serde(default)]
     pub notices: Vec<Notice>,
     /// The newer fields that the next heartbeat may contain: `obeys_taken`, `leaving_ms`,
-    /// `give_up`, `load`.
+    /// `give_up`, `load`, `stalled`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub accepts: Vec<RequestField>,

@@ -18,8 +18,8 @@ pub struct GroupConfig {
     /// Shorter heartbeat interval for members with a pending change; 0 disables it.
     #[serde(rename = "consumer.heartbeat.interval.pending.ms")]
     pub pending_interval_ms: u64,
-    /// Minimum time between target assignments. Unless it is 0, a large group waits at least 1 ms
-    /// for every 10 members, and a burst of joins delays the next target by up to 10 s.
+    /// Minimum time between target assignments. Unless it is 0, a burst of joins delays the next
+    /// target by up to 10 s.
     #[serde(rename = "consumer.assignment.interval.ms")]
     pub assignment_interval_ms: u64,
     /// How long an offset is kept after its commit if no member subscribes to its topic, and an
