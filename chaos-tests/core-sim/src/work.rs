@@ -67,6 +67,8 @@ struct Run {
     is_draining: bool,
     /// The cold start is over.
     was_even: bool,
+    /// The group's epoch, and the number of consecutive ticks that have raised it.
+    epoch: (Epoch, u64),
     log: Vec<String>,
 }
 
@@ -100,6 +102,7 @@ impl Run {
             leaders: 1,
             is_draining: false,
             was_even: false,
+            epoch: (0, 0),
             log: Vec::new(),
             plan,
             w,

@@ -168,11 +168,15 @@ impl<'b> Repair<'_, 'b> {
     }
 
     /// The order in which units get room. One that has a member does not lose its place to one that
-    /// has none or is split, unless it fails everywhere. One of a draining member can stay there.
+    /// has none or is split, unless it is given up. One of a draining member can stay there.
     fn turn(&self, unit: Unit, home: Option<usize>) -> impl Ord + use<> {
         let places = || unit.iter().map(|x| x.owner.or(x.holder));
+        let is_given_up = |x: &Part| {
+            let is_wanted = |m: usize| self.c.input.accepts(self.board.seats[m].id, &x.p);
+            x.is_failing && x.owner.is_none() && !x.holder.is_some_and(is_wanted)
+        };
         let class = match places().flatten().next() {
-            _ if unit.iter().all(|x| x.is_widespread && x.owner.is_none()) => 5,
+            _ if unit.iter().all(is_given_up) => 5,
             Some(_) if places().all(|m| m == home) => 0,
             Some(m) if self.access(m, unit) == Access::Draining && home.is_none() => 4,
             Some(m) if places().all(|place| place == Some(m)) => 1,

@@ -1,6 +1,6 @@
 //! Whether a key or its worker is blamed, and what moves as a result (rule 47).
 
-use crate::{common::*, statements::states};
+use crate::{common::*, diagnostics::describe, statements::states};
 use baton_coordinator::types::{keys::*, upcoming::Profile};
 
 /// Workers that give a key up as soon as it fails.
@@ -127,19 +127,19 @@ fn one_working_key_is_risked_until_a_start_succeeds_or_an_operator_rebalances() 
 #[test]
 fn a_group_is_not_stable_while_a_drain_waits_for_a_start() {
     let mut g = Workers::new(1, 3, 18);
-    g.run(14, |n, _| n < 2);
+    g.run(14, |n, _| n == 0);
     g.drain_first();
-    // From now on, the failing keys hang and start no rebalance.
+    // From now on, the failing key hangs and starts no rebalance.
     let seconds = (1..30).find(|_| {
         g.run(1, |_, _| false);
-        g.w.describe().state == GroupState::Stable
+        describe(&mut g.w).state == GroupState::Stable
     });
     assert!(seconds > Some(5), "{seconds:?}");
     assert_eq!(g.shares(|_| true)[0], 0);
 }
 
 #[test]
-fn a_key_that_fails_everywhere_yields_its_room_to_a_healthy_one() {
+fn a_key_that_is_given_up_yields_its_room_to_a_healthy_one() {
     for assignor in assignors() {
         let mut g = Workers::new(assignor, 0, 7);
         g.profile.max_partitions = Some(2);

@@ -3,7 +3,7 @@
 
 use crate::common::*;
 
-fn describe(w: &mut ShardHarness) -> GroupView {
+pub fn describe(w: &mut ShardHarness) -> GroupView {
     match w.request(Command::Describe) {
         Ok(Response::Group(v)) => *v,
         other => panic!("{other:?}"),

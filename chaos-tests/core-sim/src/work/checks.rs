@@ -7,6 +7,9 @@ use super::{
 };
 use baton_checkers::{CheckResult, violation};
 
+/// How long a group may start a rebalance in every tick.
+const REBALANCING_MAX_MS: u64 = 2_500;
+
 impl Run {
     pub(super) fn check(&mut self, now: u64) -> CheckResult {
         // The first worker has got all keys, and hands them on before it has loaded any.
@@ -14,6 +17,11 @@ impl Run {
         self.was_even = self.was_even || now >= 1_000 + LOAD_MS && self.is_even();
         if !self.was_even && now >= 1_000 + LOAD_MS + lost_ms && self.plan.library != Library::Old {
             return violation("worked-on", format!("after a cold start: {:?}", self.shares()));
+        }
+        let epoch = self.w.group().epoch;
+        self.epoch = (epoch, if epoch == self.epoch.0 { 0 } else { self.epoch.1 + 1 });
+        if self.epoch.1 * TICK_MS >= REBALANCING_MAX_MS {
+            return violation("live", "each target starts another rebalance".to_string());
         }
         self.sample(now)?;
         if self.plan.trouble == Trouble::Poison(self.isolated.len()) {
