@@ -9,7 +9,7 @@ mod crashes;
 mod starts;
 
 pub use checkup::{Checkup, Doubt, Findings};
-pub use crashes::{Blame, Cohort, Crashes};
+pub use crashes::{Blame, Cohort, Crashes, MEMORY_MS};
 
 use crate::{
     command::{Heartbeat, StallView, error_line},
@@ -61,12 +61,21 @@ pub struct Stall {
     pub since: Millis,
     /// It has failed on several members, without a recovery in between.
     pub is_widespread: bool,
-    /// Another member has run it since, so the failure says nothing about `member`'s next attempt.
-    has_run_elsewhere: bool,
+    evidence: Evidence,
     /// The grant under which it has stalled, if its member also reports when that ends.
     token: Option<FencingToken>,
     seen_at: Millis,
     recovery_ms: Millis,
+}
+
+/// How a stall is known. Only a report says anything about its member's current attempt.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Evidence {
+    Reported,
+    /// Another member has run the partition since the report.
+    Outdated,
+    /// The partition was given up under an earlier leader.
+    Inherited,
 }
 
 /// What a decision adds to [`Health`].
@@ -102,6 +111,26 @@ impl Health {
             HealthChange::Forget(numbers) => {
                 self.stalls.retain(|p, _| !(p.topic.is_keys() && numbers.contains(&p.partition)));
                 Arc::make_mut(&mut self.crashes).forget(|number| numbers.contains(&number));
+            }
+        }
+    }
+
+    /// What a new leader starts with: partitions that were just given up have not recovered yet.
+    /// Otherwise a handler that is about to fail again would count as a successful start.
+    pub fn inherit_failures(&mut self, g: &Group, now: Millis, time_ms: u64, wall_ms: u64) {
+        let error: Arc<str> = "it was given up; the group's history has the reason".into();
+        for (id, stated) in g.members.iter().filter_map(|(id, m)| Some((id, m.statements()?))) {
+            for (p, x) in &stated.given_up {
+                // The shard's time may have stood still since, unlike the age of the next grant.
+                let grant = g.serving_member(p).and_then(|(_, m)| m.assigned.get(p));
+                let ran_ms = grant.and_then(|grant| age_ms(grant, wall_ms)).unwrap_or(0);
+                let ago_ms = (time_ms + GIVEN_UP_MS).saturating_sub(x.until_ms).max(ran_ms);
+                let recovery_ms = RECOVERY_MS.saturating_sub(ago_ms);
+                if recovery_ms > self.stalls.get(p).map_or(0, |known| known.recovery_ms) {
+                    let (stall, evidence) =
+                        (Stall::new(id, Some(error.clone()), now), Evidence::Inherited);
+                    self.stalls.insert(p.clone(), Stall { evidence, recovery_ms, ..stall });
+                }
             }
         }
     }
@@ -150,7 +179,9 @@ impl Health {
         };
         for p in unreported {
             let Some(stall) = self.stalls.get_mut(&p) else { continue };
-            stall.has_run_elsewhere |= stall.member != h.member;
+            if stall.evidence == Evidence::Reported && stall.member != h.member {
+                stall.evidence = Evidence::Outdated;
+            }
             if stall.has_ended(&m.assigned[&p], now, wall_ms) {
                 if stall.error.is_some() && now >= stall.since + FAILING_MS {
                     self.recovered_at = Some(now);
@@ -162,16 +193,7 @@ impl Health {
             |(p, (_, token)): (_, &(_, _))| self.stalls.get(p).is_none_or(|x| x.token != *token);
         let has_stalled = named.iter().any(is_new);
         for (p, (error, token)) in named {
-            let stall = Stall {
-                member: h.member.clone(),
-                error,
-                since: now,
-                is_widespread: false,
-                has_run_elsewhere: false,
-                token,
-                seen_at: now,
-                recovery_ms: RECOVERY_MS,
-            };
+            let stall = Stall { token, ..Stall::new(&h.member, error, now) };
             self.note_stall(g, p, stall, wall_ms);
         }
         let working =
@@ -191,6 +213,7 @@ impl Health {
                 old.seen_at = new.seen_at;
                 return;
             }
+            Some(old) if old.evidence == Evidence::Inherited => new.since = old.since,
             Some(old) if old.error.is_some() == new.error.is_some() => {
                 is_news &= !old.is_widespread && old.member != new.member;
                 (new.since, new.is_widespread) = (old.since, old.is_widespread || is_news);
@@ -251,6 +274,19 @@ fn is_singleton(g: &Group) -> bool {
 }
 
 impl Stall {
+    fn new(member: &MemberId, error: Option<Arc<str>>, now: Millis) -> Stall {
+        Stall {
+            member: member.clone(),
+            error,
+            since: now,
+            is_widespread: false,
+            evidence: Evidence::Reported,
+            token: None,
+            seen_at: now,
+            recovery_ms: RECOVERY_MS,
+        }
+    }
+
     fn applies(&self, g: &Group, p: &Partition) -> bool {
         // A Kafka member would never report the recovery.
         let is_current = match g.serving_member(p) {

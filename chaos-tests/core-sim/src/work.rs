@@ -183,6 +183,7 @@ impl Run {
             Event::AddWorker => return self.machines.push(Machine::default()),
             Event::NewLeader => return self.change_leader(0),
             Event::Pause => Command::Pause { for_ms: 30_000 },
+            Event::Rebalance => Command::Rebalance,
             Event::Drain(draining) => {
                 self.is_draining = draining;
                 let members = self.machines[DRAINED].process.iter().map(|p| p.member.id.clone());

@@ -28,7 +28,9 @@ fn runs_of_one_seed_are_equal() {
 
 #[test]
 fn healthy_keys_are_worked_on_while_others_fail() {
-    for seed in batch::seeds_of_test(RUNS.min(140)) {
+    // These add a new leader beside hanging handlers, standbys for failing keys, and tied suspects.
+    let rare = [348, 700, 983, 1199, 1254, 1311, 1425, 1516];
+    for seed in batch::seeds_of_test(RUNS.min(140)).chain(rare) {
         if let Err(why) = work::run(seed, false) {
             panic!("{why}\nreplay: cargo xtask sim work --seeds {seed}..{}", seed + 1);
         }

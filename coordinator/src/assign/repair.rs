@@ -15,7 +15,7 @@ use super::{
     spec::{GroupSpec, Owners},
 };
 use crate::{
-    health::{Doubt, Findings},
+    health::{Doubt, Findings, MEMORY_MS},
     types::state::TargetInputs,
 };
 use board::{Board, Part, Scale, Unit};
@@ -158,8 +158,10 @@ impl<'b> Repair<'_, 'b> {
     /// Where the unit goes regardless of costs. The assignor's move stands if its reason is a zone or
     /// a price.
     fn home(&self, unit: Unit) -> Option<usize> {
-        let (wanted, holder) = (unit[0].wanted, unit.iter().find_map(|x| x.holder));
-        let owner = unit.iter().find_map(|x| x.owner);
+        // A failing partition may have gone to its standby, and the others do not follow.
+        let parts = || unit.iter().filter(|x| !x.is_failing).chain(unit);
+        let (wanted, holder) = (unit[0].wanted, parts().find_map(|x| x.holder));
+        let owner = parts().find_map(|x| x.owner);
         let is_nearer = !self.is_far(wanted, unit) && holder.is_some_and(|m| self.is_far(m, unit));
         let stands = is_nearer || self.proposal.is_priced && holder.is_some();
         let moves = [stands.then_some(wanted), holder].into_iter();
@@ -324,13 +326,22 @@ impl<'b> Repair<'_, 'b> {
         self.parts().any(|(m, x)| x.reserved.is_some_and(|owner| owner != m && is_full(owner)))
     }
 
+    /// Whether a move for balance was left out because it would bring suspects together.
+    fn is_uneven_for_suspects(&self) -> bool {
+        let cost = |m: usize, extra: Unit| self.board.cost(m, Scale::Healthy, extra);
+        self.placed.iter().enumerate().any(|(from, units)| {
+            units.iter().filter(|unit| self.board.suspects(from, unit) > 0).any(|unit| {
+                let mut others = self.board.candidates(&self.c, unit).into_iter();
+                others.any(|m| self.board.suspects(m, unit) > 0 && cost(m, unit) < cost(from, &[]))
+            })
+        })
+    }
+
     fn note_undone(&self, inputs: &mut TargetInputs) {
         let (seats, findings) = (&self.board.seats, &self.c.findings);
         inputs.unplaced = self.unplaced.len() as u64;
         inputs.moves_left = self.has_moves_left || self.has_reserved_room();
-        if self.c.checkup.is_none() {
-            return;
-        }
+        let Some(checkup) = self.c.checkup else { return };
         let cost = |m: usize| self.board.cost(m, Scale::Healthy, &[]);
         let highest = (0..seats.len()).map(cost).max();
         let denied = self.parts().filter(|(m, x)| *m != x.wanted).map(|(_, x)| x.wanted);
@@ -338,12 +349,16 @@ impl<'b> Repair<'_, 'b> {
             (0..seats.len()).filter(|m| Some(cost(*m)) < highest).chain(denied).collect();
         let short = || short.iter().map(|m| seats[*m].id);
         if *findings != Findings::default() {
-            inputs.passed_over.extend(short().cloned());
+            // An even group may not stay even when its failing partitions recover.
+            let with_failures =
+                self.parts().filter(|(_, x)| x.is_failing).map(|(m, _)| seats[m].id);
+            inputs.passed_over.extend(short().chain(with_failures).cloned());
         }
         let stated = short().filter_map(|id| self.c.g.members.get(id)?.statements());
         let ends = stated.filter_map(|s| {
             s.given_up.values().filter(|x| !x.is_excused()).map(|x| x.until_ms).max()
         });
-        inputs.uneven_until_ms = ends.min();
+        let strikes_end = self.is_uneven_for_suspects().then_some(checkup.time_ms + MEMORY_MS);
+        inputs.uneven_until_ms = ends.chain(strikes_end).min();
     }
 }

@@ -1,6 +1,6 @@
 //! What follows from a group's [`Health`]: whether a partition or its member is to blame.
 
-use super::Health;
+use super::{Evidence, Health};
 use crate::types::{ids::*, state::*, statements::GIVEN_UP_MS};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,7 +41,9 @@ impl Checkup {
     /// Whether the current owner is loading the partition, or is failing at it.
     pub fn is_stalled(&self, g: &Group, p: &Partition) -> bool {
         let owner = || g.owners.get(p).map(|o| &o.member);
-        self.health.stall(g, p).is_some_and(|x| !x.has_run_elsewhere && owner() == Some(&x.member))
+        self.health
+            .stall(g, p)
+            .is_some_and(|x| x.evidence == Evidence::Reported && owner() == Some(&x.member))
     }
 
     pub fn findings(&self, g: &Group) -> Findings {
@@ -75,7 +77,9 @@ impl Checkup {
         let works = |m: &Member| health.works(g, m);
         let mut doubts = BTreeMap::new();
         let (mut recent, mut failing) = (BTreeSet::new(), BTreeMap::new());
-        for (p, stall) in health.failures(g).filter(|(_, stall)| !stall.is_widespread) {
+        for (p, stall) in
+            health.failures(g).filter(|(_, x)| !x.is_widespread && x.evidence == Evidence::Reported)
+        {
             if let Some(m) = g.members.get(&stall.member).filter(|_| g.targets(&stall.member, p)) {
                 failing.insert(&stall.member, m);
                 recent.extend((self.now < stall.since + DOUBT_MS).then_some(&stall.member));

@@ -10,7 +10,7 @@ use crate::{
 use std::collections::VecDeque;
 
 /// Strikes are forgotten this long after the key's last strike or suspension.
-const MEMORY_MS: Millis = 600_000;
+pub const MEMORY_MS: Millis = 600_000;
 /// The length of a key's first, second and later automatic suspensions.
 const SUSPENSIONS_MS: [Millis; 3] = [60_000, 240_000, 960_000];
 const CRASHES_MAX: usize = 1_000;

@@ -50,7 +50,10 @@ pub(super) fn arm_timers(l: &mut LeaderState, id: &GroupId, g: &Group, now: Now)
     if g.target_inputs.is_provisional() {
         let complete_at = now.mono_ms + g.config.session_timeout_ms;
         if !g.target_inputs.passed_over.is_empty() {
-            l.group_mut(id).health.get_or_insert_default().complete_at = complete_at;
+            let time_ms = l.shard_time(now);
+            let health = l.group_mut(id).health.get_or_insert_default();
+            health.complete_at = complete_at;
+            health.inherit_failures(g, now.mono_ms, time_ms, now.wall_us / 1_000);
         }
         l.timers.arm(id, Timer::ReviewHealth, complete_at);
     }

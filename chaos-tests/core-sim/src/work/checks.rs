@@ -2,13 +2,15 @@
 
 use super::{
     DRAINED, Run, TICK_MS,
-    plan::{LOAD_MS, Library, Trouble},
+    plan::{Event, LOAD_MS, Library, Trouble},
     process::{Process, State},
 };
 use baton_checkers::{CheckResult, violation};
 
 /// How long a group may start a rebalance in every tick.
 const REBALANCING_MAX_MS: u64 = 2_500;
+/// How much longer than a failed start a probe must run, including a heartbeat interval.
+const PROOF_MS: u64 = 7_000;
 
 impl Run {
     pub(super) fn check(&mut self, now: u64) -> CheckResult {
@@ -38,11 +40,26 @@ impl Run {
                 self.check_risked(if fails_to_prepare { 0 } else { self.leaders })?;
             }
         }
+        if now == self.plan.during.start && self.breaks_probe() {
+            self.plan.events.push((now + 120_000, Event::Rebalance));
+        }
         let is_last_tick = now + TICK_MS == self.plan.during.end;
         if is_last_tick && matches!(self.plan.trouble, Trouble::FailingKeys(_)) && !self.is_even() {
             return violation("worked-on", format!("healthy keys are uneven: {:?}", self.shares()));
         }
         self.checker.check(&self.samples, self.reported(), TICK_MS)
+    }
+
+    /// Whether a key turns bad so soon after its move that it seems unable to start. Nothing tells
+    /// that from an outage, so no other key may be risked until an operator lifts the limit.
+    fn breaks_probe(&self) -> bool {
+        let plan = &self.plan;
+        let is_unproven = |at: u64| at + LOAD_MS + plan.hang_ms + PROOF_MS > plan.during.start;
+        let mut keys = self.machines.iter().flat_map(|m| &m.process).flat_map(|p| &p.keys);
+        matches!(plan.trouble, Trouble::FailingKeys(_))
+            && keys.any(|(n, key)| {
+                plan.is_bad(*n) && !plan.background.contains(n) && is_unproven(key.granted_at)
+            })
     }
 
     fn sample(&mut self, now: u64) -> CheckResult {
@@ -89,6 +106,8 @@ impl Run {
             }
             s.is_healthy &= !s.is_failing;
         }
+        // Suspending the probe is how an operator asks for another one.
+        self.risked.retain(|n| !self.samples[*n].is_suspended);
         if self.risked.len() > units_max {
             return violation("worked-on", format!("working keys were stopped: {:?}", self.risked));
         }

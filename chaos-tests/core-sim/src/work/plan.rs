@@ -39,6 +39,7 @@ pub enum Event {
     AddWorker,
     NewLeader,
     Pause,
+    Rebalance,
     Drain(bool),
     Suspend(bool),
 }

@@ -32,6 +32,7 @@ pub struct Process {
 
 pub struct Key {
     token: FencingToken,
+    pub granted_at: u64,
     loaded_at: u64,
     is_loaded: bool,
     pub state: State,
@@ -142,7 +143,7 @@ impl Process {
                 Some(x) if x.has_succeeded != Some(false) => (x.ends_at, x.has_succeeded.is_some()),
                 _ => (now + LOAD_MS, false),
             };
-            let key = Key { token, loaded_at, is_loaded, state: State::Loading };
+            let key = Key { token, granted_at: now, loaded_at, is_loaded, state: State::Loading };
             self.keys.entry(plan.number(p)).or_insert(key);
         }
         self.upcoming
