@@ -76,6 +76,8 @@ enum Evidence {
     Outdated,
     /// The partition was given up under an earlier leader.
     Inherited,
+    /// An operator has since declared its member repaired. The failure is only shown.
+    Pardoned,
 }
 
 /// What a decision adds to [`Health`].
@@ -106,7 +108,12 @@ impl Health {
             }
             HealthChange::Repaired => {
                 *self.starts = Starts::default();
-                self.stalls.retain(|_, stall| stall.token.is_some() || stall.is_widespread);
+                for (p, stall) in self.stalls.clone().iter() {
+                    if stall.token.is_none() && !stall.is_widespread {
+                        let evidence = Evidence::Pardoned;
+                        self.stalls.insert(p.clone(), Stall { evidence, ..stall.clone() });
+                    }
+                }
             }
             HealthChange::Forget(numbers) => {
                 self.stalls.retain(|p, _| !(p.topic.is_keys() && numbers.contains(&p.partition)));
@@ -213,7 +220,9 @@ impl Health {
                 old.seen_at = new.seen_at;
                 return;
             }
-            Some(old) if old.evidence == Evidence::Inherited => new.since = old.since,
+            Some(old) if matches!(old.evidence, Evidence::Inherited | Evidence::Pardoned) => {
+                new.since = old.since
+            }
             Some(old) if old.error.is_some() == new.error.is_some() => {
                 is_news &= !old.is_widespread && old.member != new.member;
                 (new.since, new.is_widespread) = (old.since, old.is_widespread || is_news);
@@ -265,7 +274,7 @@ impl Health {
     }
 
     fn failures<'a>(&'a self, g: &'a Group) -> impl Iterator<Item = (&'a Partition, &'a Stall)> {
-        self.stalls.iter().filter(|(p, stall)| stall.error.is_some() && stall.applies(g, p))
+        self.stalls.iter().filter(|(p, stall)| stall.counts_as_failure() && stall.applies(g, p))
     }
 }
 
@@ -285,6 +294,11 @@ impl Stall {
             seen_at: now,
             recovery_ms: RECOVERY_MS,
         }
+    }
+
+    /// Whether targets treat the partition as failing.
+    pub fn counts_as_failure(&self) -> bool {
+        self.error.is_some() && self.evidence != Evidence::Pardoned
     }
 
     fn applies(&self, g: &Group, p: &Partition) -> bool {

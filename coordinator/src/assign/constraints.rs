@@ -97,7 +97,7 @@ impl<'a> Constraints<'a> {
     }
 
     pub fn failure(&self, p: &Partition) -> Option<&'a Stall> {
-        self.checkup?.health.stall(self.g, p).filter(|stall| stall.error.is_some())
+        self.checkup?.health.stall(self.g, p).filter(|stall| stall.counts_as_failure())
     }
 
     /// A Kafka member would never report how the start went.
