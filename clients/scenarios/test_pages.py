@@ -27,7 +27,11 @@ def snippets(page):
 
 
 FILES, COMMANDS = {}, []
-PAGES = [ROOT / "README.md", ROOT / "docs/getting-started/first-worker.md"]
+PAGES = [
+    ROOT / "README.md",
+    ROOT / "docs/getting-started/first-worker.md",
+    ROOT / "docs/reference/protocol.md",
+]
 for page in (*PAGES, *sorted(ROOT.glob("docs/workers/*.md"))):
     files, commands = snippets(page)
     # Only one program of each name is run, so a page that repeats it must not change it.
