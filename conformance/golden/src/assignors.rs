@@ -30,7 +30,6 @@ pub fn run(folder: &Path) -> Result<Vec<FileReport>> {
 pub fn compare(case: &Case) -> Result<Comparison> {
     match run_assignor(case)? {
         AssignorResult::Assignment(given) => comparison::compare_assignment(case, &given),
-        AssignorResult::NotSupported => Ok(Comparison::Skipped),
         AssignorResult::Unknown => Ok(Comparison::Unexplained(format!(
             "Baton has no {:?} assignor {:?}",
             case.side, case.assignor
@@ -41,15 +40,12 @@ pub fn compare(case: &Case) -> Result<Comparison> {
 /// The result of Baton's assignor.
 pub enum AssignorResult {
     Assignment(RecordedAssignment),
-    /// Not supported: Kafka's share groups, in which several members own one partition.
-    NotSupported,
     Unknown,
 }
 
 fn run_assignor(case: &Case) -> Result<AssignorResult> {
-    match (case.side, case.assignor.as_str()) {
-        (Side::Server, "simple") => Ok(AssignorResult::NotSupported),
-        (Side::Server, _) => server::run(case),
-        (Side::Client, _) => client::run(case),
+    match case.side {
+        Side::Server => server::run(case),
+        Side::Client => client::run(case),
     }
 }
