@@ -1,70 +1,110 @@
-//! Runs every command of the README, as a new user would.
+//! Follows the README as a new user would, and compares the output that it shows.
 
 use baton_process_tests::launcher::{DevCluster, Process, TempDir, command, try_output};
-use baton_testkit::{PATIENCE, eventually, without_package, workspace_root};
+use baton_testkit::{PATIENCE, eventually, skip, without_package, workspace_root};
+use serde_json::Value;
 use std::{fs, process::Command, time::Duration};
-
-/// Each command line of the README, and what it must print.
-const COMMANDS: [(&str, &str); 5] = [
-    ("cargo run -- dev", "ready http="),
-    ("cargo run -- keys add billing", "cato"),
-    ("cargo run -- run --keys billing", "working on cato"),
-    ("cargo run -- keys list billing", "cato"),
-    ("cargo run -- status", "billing"),
-];
-const WORKER: &str = COMMANDS[2].0;
 
 /// A first build can be slow.
 const LIMIT: Duration = Duration::from_secs(600);
 
-fn commands() -> Vec<String> {
+/// The code blocks of one language, up to the end of "Try it".
+fn blocks(language: &str) -> Vec<String> {
     let text =
         fs::read_to_string(workspace_root().join("README.md")).expect("the README can be read");
-    let blocks = text.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
-    // These commands run tests.
-    let lines = blocks.flat_map(str::lines).filter(|line| !line.starts_with("cargo xtask"));
-    lines.map(str::to_owned).collect()
+    let (text, _) = text.split_once("\n## Tests").expect("this section follows \"Try it\"");
+    let start = format!("```{language}\n");
+    text.split(&start).skip(1).filter_map(|rest| rest.split("```").next()).map(Into::into).collect()
+}
+
+fn commands() -> Vec<String> {
+    // `cargo xtask` runs tests.
+    let text = blocks("sh").concat();
+    text.lines().filter(|line| !line.starts_with("cargo xtask")).map(Into::into).collect()
 }
 
 /// The shell and then cargo replace themselves with the program, so that signals reach it.
 fn shell(line: &str) -> Command {
     println!("$ {line}");
-    let mut shell = command("sh");
-    without_package(&mut shell).args(["-c", &format!("exec {line}")]).current_dir(workspace_root());
+    let (mut shell, line) = (command("sh"), line.replacen("cargo run", "exec cargo run", 1));
+    without_package(&mut shell).args(["-c", &line]).current_dir(workspace_root());
     shell
+}
+
+/// Runs a command once, with `node` in place of the README's address. Returns its output.
+fn run(line: &str, node: &str) -> String {
+    let line = line.replace("127.0.0.1:7600/", "NODE/").replace("127.0.0.1:7602/", "NODE/");
+    let mut command = shell(&line.replace("NODE", node));
+    command.env("BATON_SERVERS", node).env("no_proxy", "*");
+    let output = try_output(&mut command, LIMIT).expect("the command exits");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// Numbers may differ, and `…` stands for any text.
+fn assert_shown(shown: &str, printed: &str) {
+    let without_digits = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
+    for part in without_digits(shown).split(['\n', '…']) {
+        assert!(without_digits(printed).contains(part), "README:\n{shown}\nprinted:\n{printed}");
+    }
+}
+
+/// The entries of an assignment, with their owners and tokens.
+fn partitions(response: &str) -> Vec<Value> {
+    let body = response.rsplit("\r\n\r\n").next().unwrap_or_default();
+    let body: Value = serde_json::from_str(body).expect(response);
+    body["partitions"].as_array().expect(response).clone()
+}
+
+fn word_after<'a>(text: &'a str, start: &str) -> &'a str {
+    text.split_once(start).and_then(|(_, rest)| rest.split_whitespace().next()).expect(text)
 }
 
 #[test]
 fn every_command_of_the_readme_works() {
-    let lines = commands();
-    let tested: Vec<&str> = COMMANDS.iter().map(|(start, _)| *start).collect();
-    let known = lines.iter().zip(&tested).all(|(line, start)| line.starts_with(start));
-    assert!(known && lines.len() == tested.len(), "README: {lines:#?}\ntested: {tested:#?}");
+    if command("curl").arg("--version").output().is_err() {
+        return skip("the README's commands need curl").expect("skips are allowed");
+    }
+    let [dev, add_keys, work, query, kill, add_key, query_again] =
+        commands().try_into().expect("every command is tested");
+    let [shown_nodes, shown_work, shown_before, shown_after] =
+        blocks("text").try_into().expect("every output is compared");
 
     // The user's own cluster may be running with the default directory and ports.
-    let (dir, mut dev) = (TempDir::new("readme"), shell(&lines[0]));
-    dev.env("BATON_DATA", dir.join("data")).env("BATON_HTTP_PORT", "0");
+    let (dir, mut dev) = (TempDir::new("readme"), shell(&dev));
+    dev.env("BATON_DATA", dir.join("baton-data")).env("BATON_HTTP_PORT", "0");
     let mut cluster = DevCluster::wait_ready(Process::start(&mut dev, &dir.join("dev.log")), LIMIT);
-    let mut worker = None;
-    for (line, (start, expected)) in lines.iter().zip(COMMANDS).skip(1) {
-        let mut command = shell(line);
-        command.env("BATON_SERVERS", cluster.http.join(","));
-        if start == WORKER {
-            let started = Process::start(&mut command, &dir.join("worker.log"));
-            worker.insert(started).wait_for_line(expected, LIMIT);
-            continue;
-        }
-        // The worker may still be joining.
-        eventually(line, || {
-            let output = try_output(&mut command, LIMIT).expect("the command exits");
-            let is_printed = [&output.stdout, &output.stderr]
-                .iter()
-                .any(|text| String::from_utf8_lossy(text).contains(expected));
-            (output.status.success() && is_printed).then_some(()).ok_or(output)
-        });
+    let nodes = cluster.process.printed().replace(&*dir.to_string_lossy(), ".");
+    assert_shown(&shown_nodes, &nodes);
+
+    // By default, a command knows only the first node.
+    let first = &cluster.http[0];
+    run(&add_keys, first);
+    let mut worker =
+        Process::start(shell(&work).env("BATON_SERVERS", first), &dir.join("worker.log"));
+    for line in shown_work.lines() {
+        worker.wait_for_line(line, LIMIT);
     }
+    let before = run(&query, first);
+    assert_shown(&shown_before, &before);
+
+    let leader = word_after(&before, "x-baton-leader:");
+    let pid = word_after(&nodes, &format!("{leader}  pid"));
+    run(&kill.replace("PID", pid), first);
+    run(&add_key, first);
+    let other = cluster.http.iter().rfind(|node| *node != leader).expect("three nodes");
+    let after = run(&query_again, other);
+    assert_shown(&shown_after, &after);
+    assert!(partitions(&after).starts_with(&partitions(&before)), "{before}\n{after}");
+    cluster.process.wait_for_line(&format!("(pid {pid}) was killed"), PATIENCE);
+    cluster.process.wait_for_line("restarted with pid", PATIENCE);
+    eventually("the worker continues with all four tenants", || {
+        let printed = worker.printed();
+        let (_, since) = printed.split_once("working on dune")?;
+        shown_work.lines().all(|line| since.contains(line)).then_some(())
+    });
+
     // Ctrl-C stops the worker, which releases its tenants, and then the cluster.
-    let mut worker = worker.expect("the worker runs");
     worker.signal(libc::SIGINT);
     worker.wait_for_line("released", PATIENCE);
     worker.wait_for_success();
