@@ -1,0 +1,34 @@
+# Checked with actionlint, but not yet run on GitHub.
+name: CI
+on:
+  push:
+    branches: [main]
+  pull_request:
+permissions:
+  contents: read
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: true
+jobs:
+  verify:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    # .ci/run expects to be root on Debian. Some tests create namespaces and mounts.
+    container:
+      image: rust:1.94-bookworm
+      options: --init --privileged --shm-size 2g
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the tests use earlier releases
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
+      - uses: actions/setup-go@v6
+        with:
+          go-version: stable
+          cache: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: rustup component add clippy rustfmt
+      - run: .ci/run

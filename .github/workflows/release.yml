@@ -1,0 +1,34 @@
+# Checked with actionlint, but not yet run on GitHub.
+name: Release
+on:
+  push:
+    tags: ["v*"]
+permissions:
+  contents: write
+  packages: write
+jobs:
+  release:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Check that the tag matches the version
+        run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - run: sudo apt-get update && sudo apt-get install -y buildah gcc-aarch64-linux-gnu qemu-user-static
+      - run: rustup default 1.94 && rustup target add aarch64-unknown-linux-gnu
+      - run: cargo xtask release
+      - name: Push the image and draft the release
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          image="ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}"
+          buildah login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$GH_TOKEN"
+          buildah manifest create baton
+          for archive in target/packages/*-image-*.tar; do
+            buildah manifest add baton "docker-archive:$archive"
+          done
+          buildah manifest push --all baton "docker://$image"
+          gh release create "$GITHUB_REF_NAME" --draft --verify-tag \
+            --notes "Image: $image. CHANGELOG.md lists the changes." target/packages/*

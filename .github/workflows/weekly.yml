@@ -1,0 +1,33 @@
+# Checked with actionlint, but not yet run on GitHub.
+name: Weekly
+on:
+  schedule:
+    - cron: "17 3 * * 1"
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  soak:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    # The upgrade test creates network namespaces.
+    container:
+      image: rust:1.94-bookworm
+      options: --init --privileged --shm-size 2g
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the upgrade test builds earlier releases
+          persist-credentials: false
+      - run: git config --global --add safe.directory '*'
+      - run: apt-get update && apt-get install -y iproute2 libfaketime
+      - run: cargo xtask soak seeds bugs upgrade
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: cargo install --locked cargo-deny
+      - run: cargo deny --locked check advisories
