@@ -15,10 +15,10 @@ from functools import partial
 from pathlib import Path
 from xml.etree import ElementTree
 
-from libraries import run
+from libraries import COMMITS, run
 from testkit import ROOT, WITH_PARENT, baton_path
 
-RELEASES = {"0.3.0": "5ec827b8", "0.4.0": "e9ab812f"}
+RELEASES = [version for version in COMMITS if not version.startswith(("0.1.", "0.2."))]
 # The files that come from today. Tests, workers, examples and documents come from the release.
 LIBRARY = re.compile(
     r"clients/(python/src/|java/src/main/|typescript/(src/|build\.js|tsconfig\.json)"
@@ -50,7 +50,7 @@ def check_out(release: str) -> Path:
     tree = BASE / release
     shutil.rmtree(tree, ignore_errors=True)
     run("git", "clone", "--shared", "--no-checkout", ROOT, tree)
-    run("git", "checkout", "--detach", RELEASES[release], cwd=tree)
+    run("git", "checkout", "--detach", COMMITS[release], cwd=tree)
     for name in filter(LIBRARY.match, run("git", "ls-files", cwd=tree).splitlines()):
         (tree / name).unlink()
     copy_today(tree, LIBRARY.match)

@@ -16,7 +16,8 @@ from testkit import ROOT, baton_path
 
 CLIENTS = ROOT / "clients"
 WORKERS = Path(__file__).parent / "workers"
-RELEASE_0_2_0 = "ae72b757"
+# The commit of each released version.
+COMMITS = dict(re.findall(r"^(\d\S*) (\w+)$", (ROOT / "xtask/releases.txt").read_text(), re.M))
 IS_SOAK = bool(os.environ.get("BATON_SOAK"))
 for_soak = pytest.mark.skipif(not IS_SOAK, reason="a part of the soak")
 # They need a native build, which `npm run soak` in clients/typescript makes.
@@ -111,7 +112,7 @@ def install_python_types(folder: Path) -> Installation:
 
 def install_released_python(folder: Path) -> Installation:
     """The library of Baton 0.2.0, from the repository's history."""
-    archive = ["git", "archive", "-o", folder / "src.tar", f"{RELEASE_0_2_0}:clients/python/src"]
+    archive = ["git", "archive", "-o", folder / "src.tar", COMMITS["0.2.0"] + ":clients/python/src"]
     if subprocess.run(archive, cwd=ROOT, capture_output=True).returncode:
         raise Unavailable(
             "the library of 0.2.0 is not tested: it needs the whole history of the repository"

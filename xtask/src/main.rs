@@ -18,6 +18,7 @@ mod platforms;
 #[cfg(test)]
 mod reference;
 mod release;
+mod releases;
 mod report;
 mod soak;
 mod style;

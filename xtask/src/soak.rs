@@ -12,7 +12,7 @@ use crate::{
         BINARIES, cargo, cargo_command, run as run_command, run_package, simulated_command,
         target_dir,
     },
-    install, kubernetes, platforms, simulate_cluster,
+    install, kubernetes, platforms, releases, simulate_cluster,
     test::{
         SIMULATED,
         clients::{LIBRARIES, build_typescript},
@@ -28,11 +28,6 @@ struct Part {
     what: &'static str,
     run: fn() -> Result<()>,
 }
-
-/// Commits whose data every later version reads: feature levels 1, 3, 4, 5 and 6.
-const EARLIER: [&str; 5] = ["8b2d472", "2f46709", "ae72b757", "5ec827b8", LEVEL_6];
-/// The last release without a history budget.
-const LEVEL_6: &str = "e9ab812f";
 
 const SEED_MINUTES: u32 = 10;
 
@@ -182,7 +177,7 @@ pub fn members() -> Result<()> {
 }
 
 fn upgrades() -> Result<()> {
-    EARLIER.into_iter().try_for_each(upgrade)
+    releases::all().try_for_each(|(_, commit)| upgrade(commit))
 }
 
 fn nemesis() -> Result<()> {

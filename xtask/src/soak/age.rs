@@ -1,9 +1,10 @@
 //! `cargo xtask soak age grown`: memory and disk use of old clusters, with release builds.
 
-use super::{LEVEL_6, runbook::python};
+use super::runbook::python;
 use crate::{
     build_commit,
     cargo::{cargo, target_dir},
+    releases,
     test::{
         clients::{RUNBOOK, install_python_packages},
         services::Service,
@@ -20,7 +21,8 @@ pub fn run() -> Result<()> {
 }
 
 pub fn upgrade() -> Result<()> {
-    let old = build_commit(LEVEL_6, "release")?.join("release/baton");
+    // The last release without a history budget.
+    let old = build_commit(releases::commit("0.4.0")?, "release")?.join("release/baton");
     python(prepare_script("grown")?.arg("--old").arg(old))
 }
 
