@@ -18,6 +18,7 @@ Version: {version}
 Summary: Group coordinator that runs as a replicated cluster
 License-Expression: Apache-2.0
 License-File: LICENSE
+License-File: NOTICE
 License-File: THIRD-PARTY-LICENSES.txt
 Requires-Python: >=3.8
 """
@@ -36,7 +37,7 @@ def make_wheel(folder: Path, version: str, processor: str, out: Path) -> Path:
         f"{info}/WHEEL": wheel.encode(),
         f"{info}/sboms/components.cdx.json": (folder / "components.cdx.json").read_bytes(),
     }
-    for name in ("LICENSE", "THIRD-PARTY-LICENSES.txt"):
+    for name in ("LICENSE", "NOTICE", "THIRD-PARTY-LICENSES.txt"):
         files[f"{info}/licenses/{name}"] = (folder / name).read_bytes()
     record = "".join(f"{path},{digest(data)},{len(data)}\n" for path, data in files.items())
     files[f"{info}/RECORD"] = f"{record}{info}/RECORD,,\n".encode()

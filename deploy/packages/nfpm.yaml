@@ -25,6 +25,7 @@ contents:
   - {src: "${STAGE}/completion/baton.fish", dst: /usr/share/fish/vendor_completions.d/baton.fish, expand: true}
   - {src: "${STAGE}/man/*.1", dst: /usr/share/man/man1/, expand: true}
   - {src: "${STAGE}/LICENSE", dst: /usr/share/doc/baton/copyright, expand: true}
+  - {src: "${STAGE}/NOTICE", dst: /usr/share/doc/baton/NOTICE, expand: true}
   - {src: "${STAGE}/THIRD-PARTY-LICENSES.txt", dst: /usr/share/doc/baton/THIRD-PARTY-LICENSES.txt, expand: true}
   - {src: "${STAGE}/components.cdx.json", dst: /usr/share/doc/baton/components.cdx.json, expand: true}
 scripts:

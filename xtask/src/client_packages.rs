@@ -21,7 +21,11 @@ const BUILDS: [(&str, &str); 4] = [
     (
         "java",
         r#"mvn --batch-mode --quiet -Dmaven.test.skip package &&
-        cp "target/baton-client-$VERSION.jar" "target/baton-client-$VERSION-javadoc.jar" "$OUT""#,
+        mkdir META-INF && mv LICENSE META-INF &&
+        for file in target/*.jar; do
+            jar --update --date 2026-01-01T00:00:00Z --file "$file" META-INF/LICENSE &&
+            cp "$file" "$OUT" || exit
+        done"#,
     ),
 ];
 
@@ -30,6 +34,7 @@ pub fn make() -> Result<()> {
     fs::create_dir_all(SOURCES)?;
     shell("clients", &format!("git ls-files -z | tar -c --null -T - | tar -x -C ../{SOURCES}"))?;
     for (folder, commands) in BUILDS {
+        fs::copy("LICENSE", format!("{SOURCES}/{folder}/LICENSE"))?;
         shell(&format!("{SOURCES}/{folder}"), commands)?;
     }
     package_crates()

@@ -30,6 +30,7 @@ impl Components {
     fn write(&self, folder: &Path) -> Result<()> {
         fs::create_dir_all(folder)?;
         fs::copy("LICENSE", folder.join("LICENSE"))?;
+        fs::copy("NOTICE", folder.join("NOTICE"))?;
         fs::write(folder.join(Self::LICENSES), &self.licenses)?;
         Ok(fs::write(folder.join(Self::LIST), &self.list)?)
     }
@@ -116,6 +117,7 @@ fn make_image(target: &Target, stage: &Path) -> Result<()> {
         (stage.join("baton"), "usr/bin/baton"),
         ("/etc/ssl/certs/ca-certificates.crt".into(), "etc/ssl/certs/ca-certificates.crt"),
         (stage.join("LICENSE"), "usr/share/doc/baton/LICENSE"),
+        (stage.join("NOTICE"), "usr/share/doc/baton/NOTICE"),
         (stage.join(Components::LICENSES), "usr/share/doc/baton/THIRD-PARTY-LICENSES.txt"),
         (stage.join(Components::LIST), "usr/share/doc/baton/components.cdx.json"),
     ] {

@@ -125,15 +125,23 @@ pub fn run(options: &Options) -> Result<()> {
         let components = components::of(target)?;
         packages::make(target, &binary, &components)?;
     }
+    // The worker libraries contain nothing that NOTICE names.
+    check_packages_contain("NOTICE")?;
     println!("\n=== worker libraries");
     client_packages::make()?;
+    check_packages_contain("LICENSE")?;
     write_checksums()
+}
+
+fn check_packages_contain(file: &str) -> Result<()> {
+    packages::run(Command::new("python3").args(["deploy/packages/check_licenses.py", FOLDER, file]))
 }
 
 /// Names everything that is missing at once, before a build of minutes.
 fn check_tools(options: &Options) -> Result<()> {
     let needed = [("go", "golang"), ("python3", "python3"), ("npm", "npm"), ("mvn", "maven")];
     let mut tools: Vec<(String, &str)> = needed.map(|(tool, from)| (tool.into(), from)).into();
+    tools.push(("jar".into(), "a JDK"));
     tools.extend((!options.binaries.is_empty()).then(|| ("buildah".into(), "buildah")));
     for (target, binary) in options.binaries.iter().filter(|(target, _)| !target.is_native()) {
         tools.push((target.emulator(), "qemu-user-static"));
