@@ -1,7 +1,7 @@
 // Requests to a node: the one that serves this page, or another one after that has stopped.
 import { signal } from '@preact/signals';
 import { plain } from './format.ts';
-import type { Page, Principal, Problem } from './types.ts';
+import type { Whoami, Problem } from './types.ts';
 
 const TOKEN_KEY = 'baton-token';
 const TIMEOUT_MS = 8_000;
@@ -10,7 +10,7 @@ const TIMEOUT_MS = 8_000;
 export const token = signal<string | null>(sessionStorage.getItem(TOKEN_KEY));
 /** Why the node wants a login; null if it does not. */
 export const loginNeeded = signal<string | null>(null);
-export const principal = signal<Principal | null>(null);
+export const principal = signal<Whoami | null>(null);
 /** Where requests go, a URL that ends with `/`. */
 export const server = signal(new URL('.', document.baseURI).href);
 /** The clock of the node minus the clock of this browser, in ms. */
@@ -72,7 +72,7 @@ export async function getAll<T>(path: string): Promise<T[]> {
   const all: T[] = [];
   let next: string | null = null;
   do {
-    const page: Page<T> = await get(
+    const page: { items: T[]; next: string | null } = await get(
       next === null ? path : `${path}?page=${encodeURIComponent(next)}`,
     );
     all.push(...page.items);

@@ -1,7 +1,7 @@
 // The state of a key, and the changes that concern it.
 import type { Lane } from './ownership.ts';
 import { REMOVALS, mayOmitKeys, mayOmitMoves } from './replay.ts';
-import type { HistoryRecord, Moved, Stall, Suspension } from './types.ts';
+import type { HistoryRecord, Moved, StallView, Suspension } from './types.ts';
 
 /** The most urgent comes first. */
 export const KEY_STATES = [
@@ -20,7 +20,11 @@ export type KeyState = (typeof KEY_STATES)[number];
 export const needsAttention = (state: KeyState) =>
   KEY_STATES.indexOf(state) <= KEY_STATES.indexOf('no owner');
 
-export function stateOf(lane: Lane | undefined, stall?: Stall, suspension?: Suspension): KeyState {
+export function stateOf(
+  lane: Lane | undefined,
+  stall?: StallView,
+  suspension?: Suspension,
+): KeyState {
   const last = lane?.segments.at(-1);
   if (suspension) return last?.member ? 'suspending' : 'suspended';
   if (stall?.error != null) return 'failing';

@@ -2,7 +2,7 @@
 import { formatNumber } from './format.ts';
 import type { Lag, LagNote, LagReason } from './types.ts';
 
-const REASONS: Record<LagReason, string> = {
+const REASONS: Record<Exclude<LagReason, 'other'>, string> & { other?: never } = {
   no_commit: 'no commit',
   beyond_end: 'beyond the end',
   unknown_topic: 'no such topic',

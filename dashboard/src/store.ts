@@ -50,8 +50,11 @@ const COLLECT_MS = 150;
 /** As many records as a node keeps. */
 const RECORDS_MAX = 1_000;
 
+/** `problemBegan` is in the node's time. */
+export type ListedGroup = GroupSummary & { problemBegan?: number };
+
 export const cluster = signal<ClusterView | null>(null);
-export const groups = signal<Map<string, GroupSummary> | null>(null);
+export const groups = signal<Map<string, ListedGroup> | null>(null);
 export const detail = signal<GroupDetail | null>(null);
 /** Why the last request failed, and since when requests fail; null if they succeed. */
 export const failure = signal<{ text: string; since: number; unreachable: boolean } | null>(null);
@@ -92,7 +95,7 @@ export const keyLink = (group: string, key: string) =>
 export const topicLink = (topic: string) => `#/topics/${encodeURIComponent(topic)}`;
 
 /** Adds the time at which the problem of a group began. */
-const withBegin = (g: GroupSummary): GroupSummary =>
+const withBegin = (g: GroupSummary): ListedGroup =>
   g.problem_since_ms ? { ...g, problemBegan: nodeTime() - g.problem_since_ms } : g;
 
 async function loadGroups() {

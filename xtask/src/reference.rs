@@ -1,5 +1,5 @@
-//! Generates the reference pages from the built server, and fails if a page is stale. To rewrite
-//! the pages: `cargo build && BLESS=1 cargo test -p baton-xtask reference`.
+//! Generates the reference pages and the dashboard's types from the built server, and fails if one
+//! is stale. To rewrite them: `cargo build && BLESS=1 cargo test -p baton-xtask reference`.
 
 mod commands;
 mod errors;
@@ -9,6 +9,7 @@ mod http;
 mod metrics;
 mod program;
 mod settings;
+mod typescript;
 
 use crate::skip;
 use anyhow::{Result, bail};
@@ -21,8 +22,13 @@ fn compare(name: &str, generate: fn() -> Result<String>) -> Result<()> {
     if let Err(missing) = baton_process_tests::launcher::find_baton() {
         return skip(&format!("{name} is not compared: {missing}"));
     }
-    let page = format!("<!-- Generated. Do not edit: run `{BLESS}`. -->\n\n{}", generate()?);
-    let path = baton_testkit::workspace_root().join("docs/reference").join(name);
+    let warning = format!("Generated. Do not edit: run `{BLESS}`.");
+    let (folder, header) = match name.ends_with(".ts") {
+        true => ("dashboard/src", format!("// {warning}\n")),
+        false => ("docs/reference", format!("<!-- {warning} -->\n\n")),
+    };
+    let page = header + &generate()?;
+    let path = baton_testkit::workspace_root().join(folder).join(name);
     if env::var_os("BLESS").is_some() {
         fs::write(&path, &page)?;
     }
@@ -64,6 +70,11 @@ fn table(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
 #[test]
 fn commands_are_current() -> Result<()> {
     compare("commands.md", commands::page)
+}
+
+#[test]
+fn dashboard_types_are_current() -> Result<()> {
+    compare("types.ts", typescript::module)
 }
 
 #[test]

@@ -15,7 +15,7 @@ import {
 import { partitionName, shareText } from '../load.ts';
 import { Command, Dialog } from '../parts.tsx';
 import { detail as shownGroup, refresh, type GroupDetail } from '../store.ts';
-import type { GroupView, LoadMove, MemberView, Plan } from '../types.ts';
+import type { GroupView, LoadMove, MemberView, PlanResponse } from '../types.ts';
 import type { GroupOffsets } from './offsets.tsx';
 
 export type Action =
@@ -57,7 +57,7 @@ function MovesByLoad({ moves }: { moves: LoadMove[] }) {
 }
 
 /** Who would give and get how many partitions. */
-export function Moves({ plan }: { plan: Plan }) {
+export function Moves({ plan }: { plan: PlanResponse }) {
   const keys = listPartitions(byTopic(plan.moves.filter(isKeys)));
   const changes = new Map<string, number>();
   for (const m of plan.moves) {
@@ -94,10 +94,10 @@ export function Moves({ plan }: { plan: Plan }) {
 
 /** Asks the node what would move. Shows nothing if the node cannot tell. */
 function Preview({ group, request }: { group: string; request: PlanRequest }) {
-  const [plan, setPlan] = useState<Plan | string | null>(null);
+  const [plan, setPlan] = useState<PlanResponse | string | null>(null);
   useEffect(() => {
     if (!has('post', '/v1/groups/{}/plan')) return;
-    call<Plan>('POST', groupPath(group, '/plan'), request).then(setPlan, (e: Error) =>
+    call<PlanResponse>('POST', groupPath(group, '/plan'), request).then(setPlan, (e: Error) =>
       setPlan(e.message),
     );
   }, []);

@@ -7,7 +7,7 @@ import { byName, count, duration, formatNumber, plain, stateText } from '../form
 import { LagCell, lagOrder } from '../lag.tsx';
 import { Announce, LimitNote, Source, useTitle } from '../parts.tsx';
 import { useResource } from '../resource.ts';
-import { cluster, groupLink, groups, now } from '../store.ts';
+import { cluster, groupLink, groups, now, type ListedGroup } from '../store.ts';
 import { Table, type Column } from '../table.tsx';
 import type { GroupSummary, LagList } from '../types.ts';
 import { KeySearch, findBestLink, searchPath } from './key-search.tsx';
@@ -23,7 +23,7 @@ function problemOf(g: GroupSummary): string | null {
   return ['stable', 'empty'].includes(g.state) ? null : stateText(g.state);
 }
 
-function groupProblems(all: GroupSummary[]): Attention[] {
+function groupProblems(all: ListedGroup[]): Attention[] {
   return all
     .filter((g) => problemOf(g) !== null)
     .sort((a, b) => (a.problemBegan ?? Number.MAX_VALUE) - (b.problemBegan ?? Number.MAX_VALUE))

@@ -5,7 +5,7 @@ import { KeyLink } from '../parts.tsx';
 import { useResource } from '../resource.ts';
 import { groupLink, keyLink } from '../store.ts';
 import { Table, type Column } from '../table.tsx';
-import type { FoundKey, FoundKeys, GroupSummary } from '../types.ts';
+import type { FoundKey, KeySearchResponse, GroupSummary } from '../types.ts';
 
 const LIMIT = 20;
 const TYPING_MS = 200;
@@ -23,7 +23,7 @@ export async function findBestLink(text: string, groups: GroupSummary[]) {
   const exact = groups.find((g) => isExact(g.group));
   if (exact) return groupLink(exact.group);
   const path = searchPath(text);
-  const first = path && (await get<FoundKeys>(path).catch(() => null))?.items[0];
+  const first = path && (await get<KeySearchResponse>(path).catch(() => null))?.items[0];
   if (first && (isExact(first.key) || !groups[0])) return keyLink(first.group, first.key);
   return groups[0] && groupLink(groups[0].group);
 }
@@ -39,7 +39,7 @@ export function KeySearch({ path }: { path: string }) {
     const timer = setTimeout(() => setSettled(path), TYPING_MS);
     return () => clearTimeout(timer);
   }, [path]);
-  const { data, error } = useResource<FoundKeys>(settled, POLL_MS);
+  const { data, error } = useResource<KeySearchResponse>(settled, POLL_MS);
   return (
     <section class="keys compact" aria-labelledby="keys">
       <h2 id="keys">Keys{data && ` (${data.more ? 'first ' : ''}${data.items.length})`}</h2>

@@ -10,7 +10,7 @@ import { Announce, Command, Dialog, Pending, Source, useTitle } from '../parts.t
 import { useResource } from '../resource.ts';
 import { detail, groupLink, now, refresh, shownTime, type GroupDetail } from '../store.ts';
 import { Timeline } from '../timeline.tsx';
-import type { CommittedOffset, GroupLoad, GroupView, KeyView, Page } from '../types.ts';
+import type { CommittedOffset, GroupLoad, GroupView, KeyPage, KeyView } from '../types.ts';
 import { HISTORY_TRUNCATED } from './history.tsx';
 import { showsLoad } from './load.tsx';
 
@@ -198,7 +198,7 @@ export function KeyPage({ group, name }: { group: string; name: string }) {
   useTitle(`${name} – ${group}`);
   // The name is not in the path, where browsers and proxies rewrite dots and slashes.
   const path = groupPath(group, `/keys?limit=1&prefix=${encodeURIComponent(name)}`);
-  const { data, error, reload } = useResource<Page<KeyView>>(path, POLL_MS);
+  const { data, error, reload } = useResource<KeyPage>(path, POLL_MS);
   const d = detail.value;
   useEffect(() => void (data && reload()), [d?.next]);
   const lanes = useMemo(

@@ -8,7 +8,7 @@ import { TopicLink } from '../parts.tsx';
 import { useResource } from '../resource.ts';
 import { now } from '../store.ts';
 import { Table, type Column } from '../table.tsx';
-import type { CommittedOffset, GroupLag, Lag, PartitionLag } from '../types.ts';
+import type { CommittedOffset, GroupLagView, Lag, PartitionLagView } from '../types.ts';
 
 const POLL_MS = 3_000;
 const SHOWN = 12;
@@ -16,7 +16,7 @@ const EMPTY = 'The group has not committed an offset.';
 
 export interface GroupOffsets {
   /** Set if the offsets are in Kafka. */
-  kafka: (GroupLag & { total: Lag }) | null;
+  kafka: (GroupLagView & { total: Lag }) | null;
   /** Set if Baton stores them. */
   stored: CommittedOffset[] | null;
   error: string | null;
@@ -24,7 +24,7 @@ export interface GroupOffsets {
 
 export function useOffsets(group: string): GroupOffsets {
   const hasLag = has('get', '/v1/groups/{}/lag');
-  const lag = useResource<GroupLag>(hasLag ? groupPath(group, '/lag') : null, POLL_MS);
+  const lag = useResource<GroupLagView>(hasLag ? groupPath(group, '/lag') : null, POLL_MS);
   const isStored = lag.data?.total === null || lacks('get', '/v1/groups/{}/lag');
   const path = isStored ? groupPath(group, '/offsets') : null;
   const stored = useResource<{ offsets: CommittedOffset[] }>(path, POLL_MS);
@@ -50,9 +50,9 @@ const PARTITION: Column<Row> = {
   sort: nameOfRow,
 };
 
-function lagColumns(partitions: PartitionLag[]): Column<PartitionLag>[] {
+function lagColumns(partitions: PartitionLagView[]): Column<PartitionLagView>[] {
   const max = partitions.reduce((max, p) => Math.max(max, p.lag ?? 0), 0);
-  const columns: (Column<PartitionLag> | false)[] = [
+  const columns: (Column<PartitionLagView> | false)[] = [
     PARTITION,
     partitions.some((p) => p.owner) && {
       head: 'Member',

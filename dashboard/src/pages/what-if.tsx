@@ -4,7 +4,7 @@ import { call, curl, groupPath } from '../api.ts';
 import { isKeys } from '../format.ts';
 import { Command } from '../parts.tsx';
 import type { GroupDetail } from '../store.ts';
-import type { Plan } from '../types.ts';
+import type { PlanResponse } from '../types.ts';
 import { Moves, type PlanRequest } from './actions.tsx';
 
 const ASSIGNORS = ['uniform', 'range', 'rack-aware', 'weighted', 'load'];
@@ -12,7 +12,7 @@ const ASSIGNORS = ['uniform', 'range', 'rack-aware', 'weighted', 'load'];
 export function WhatIf({ detail }: { detail: GroupDetail }) {
   const [result, setResult] = useState<{
     request: PlanRequest;
-    plan?: Plan;
+    plan?: PlanResponse;
     error?: string;
   } | null>(null);
   const path = groupPath(detail.view.group, '/plan');
@@ -31,7 +31,7 @@ export function WhatIf({ detail }: { detail: GroupDetail }) {
       ...(text('assignor') && { assignor: text('assignor') }),
     };
     try {
-      setResult({ request, plan: await call<Plan>('POST', path, request) });
+      setResult({ request, plan: await call<PlanResponse>('POST', path, request) });
     } catch (e) {
       setResult({ request, error: (e as Error).message });
     }
