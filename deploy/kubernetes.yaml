@@ -3,7 +3,8 @@
 #   (umask 077; head -c 32 /dev/urandom | od -An -tx1 | tr -d ' \n' > secret)
 #   kubectl create secret generic baton-cluster --from-file=secret
 #   kubectl apply -f deploy/kubernetes.yaml
-# After any change, reapply the file and run deploy/rollout.sh. Pods do not restart automatically.
+# Pods do not restart automatically. After any change, reapply the file and run:
+#   kubectl rollout restart statefulset baton && deploy/rollout.sh
 # Requires Kubernetes 1.27 or later. kubernetes-kafka.yaml adds a port for Kafka clients.
 apiVersion: v1
 kind: ConfigMap
@@ -90,6 +91,7 @@ spec:
         fsGroup: 7600
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+      # For a trial with fewer machines than nodes, as in kind or minikube, delete `affinity`.
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:

@@ -93,8 +93,8 @@ const PARTS: &[Part] = &[
     Part { name: "packages", what: "each package starts in a fresh root", run: install::check },
     Part {
         name: "kubernetes",
-        what: "upgrade, rollout, TLS and restore with the manifests",
-        run: kubernetes::check,
+        what: "the manual's procedures on the cluster in BATON_KUBECONFIG",
+        run: || kubernetes::check(LEVEL_6),
     },
     Part { name: "platforms", what: "macOS and Windows pass the compiler", run: platforms::check },
 ];
