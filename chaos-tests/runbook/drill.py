@@ -41,8 +41,8 @@ Drill = Callable[[Operator], None]
 DRILLS: dict[str, tuple[str, Drill]] = credentials.DRILLS | process.DRILLS | resources.DRILLS
 DRILLS |= tenants.DRILLS
 DRILLS |= {section: ("new", function) for section, function in recovery.DRILLS.items()}
-# No correct version causes the first two. `cargo xtask soak upgrade` covers rollbacks.
-LEFT_OUT = {"BatonShardStopped", "BatonGroupQuarantined", "Roll back an upgrade"}
+# No correct version causes these.
+LEFT_OUT = {"BatonShardStopped", "BatonGroupQuarantined"}
 FAKETIME = sorted(Path("/usr/lib").glob("*/faketime/libfaketime.so.1"))
 # A part of the response to a successful commit.
 STORED = '"results"'
@@ -216,7 +216,9 @@ def restore(operator: Operator) -> None:
     data = str(new.nodes[0].data)
     cluster.end()
     try:
-        operator.run("baton restore FILE --data DIR", "is complete", FILE="saved", DIR=data)
+        steps = Operator("Two of three nodes are lost", cluster)
+        command = "baton restore FILE --data NEW --token-floor TOKEN"
+        steps.run(command, "is complete", FILE="saved", NEW=data, TOKEN="1")
         new.start()
         assert "orders" in new.run("baton topic list")
         wait_until("the offsets", lambda: "42" in new.nodes[0].call("/v1/groups/offsets/offsets"))
