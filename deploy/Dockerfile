@@ -8,7 +8,8 @@ ARG BATON_COMMIT
 RUN cargo rustc --profile dist --locked -p baton-server --bin baton -- -C target-feature=+crt-static
 RUN install -D target/dist/baton /image/root/usr/bin/baton \
     && install -D -m 644 /etc/ssl/certs/ca-certificates.crt -t /image/root/etc/ssl/certs \
-    && install -D -m 644 LICENSE -t /image/root/usr/share/doc/baton \
+    && install -D -m 644 LICENSE NOTICE deploy/packages/other-licenses.txt \
+        -t /image/root/usr/share/doc/baton \
     && mkdir /image/data
 
 FROM scratch

@@ -33,7 +33,7 @@ class Journal:
             if work:
                 self.record(work[0], int(work[1]), work[2])
         if self.longest_stall > limit:
-            raise Stall(f"a key stalled for {self.longest_stall:.1f} s; the limit is {limit} s")
+            raise Stall(f"a key stalled for {self.longest_stall:.2f} s; the limit is {limit} s")
 
     def record(self, key: str, token: int, pod: str) -> None:
         owner = self.owners.get(key, (token, pod))
