@@ -28,7 +28,7 @@ explain() {
         $4 != "" {
             print "  " $1 " cannot be scheduled: " $4
             if ($4 ~ /anti-affinity/)
-                print "  Each pod needs its own machine. For a trial, delete `affinity` in kubernetes.yaml."
+                print "  Each pod needs its own machine. For a trial, see docs/operations/kubernetes.md."
             next
         }
         $3 == "" { print "  " $1 " is not ready: see `kubectl logs " $1 "`"; next }
