@@ -19,16 +19,21 @@ jobs:
       - run: sudo apt-get update && sudo apt-get install -y buildah gcc-aarch64-linux-gnu qemu-user-static
       - run: rustup default 1.94 && rustup target add aarch64-unknown-linux-gnu
       - run: cargo xtask release
-      - name: Push the image and draft the release
+      - name: Draft the release, with the packages and the image archives
         env:
           GH_TOKEN: ${{ github.token }}
         run: |
-          image="ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}"
-          buildah login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$GH_TOKEN"
+          gh release create "$GITHUB_REF_NAME" --draft --verify-tag \
+            --notes "CHANGELOG.md lists the changes." target/packages/*
+      - name: Push the image to GitHub's container registry
+        if: vars.IMAGE != ''
+        env:
+          GH_TOKEN: ${{ github.token }}
+          IMAGE: ${{ vars.IMAGE }}
+        run: |
+          buildah login --username "$GITHUB_ACTOR" --password-stdin "${IMAGE%%/*}" <<<"$GH_TOKEN"
           buildah manifest create baton
           for archive in target/packages/*-image-*.tar; do
             buildah manifest add baton "docker-archive:$archive"
           done
-          buildah manifest push --all baton "docker://$image"
-          gh release create "$GITHUB_REF_NAME" --draft --verify-tag \
-            --notes "Image: $image. CHANGELOG.md lists the changes." target/packages/*
+          buildah manifest push --all baton "docker://$IMAGE:${GITHUB_REF_NAME#v}"

@@ -89,7 +89,7 @@ const PARTS: &[Part] = &[
     Part {
         name: "kubernetes",
         what: "the manual's procedures on the cluster in BATON_KUBECONFIG",
-        run: || kubernetes::check(LEVEL_6),
+        run: || kubernetes::check(releases::commit("0.4.0")?),
     },
     Part { name: "platforms", what: "macOS and Windows pass the compiler", run: platforms::check },
 ];
