@@ -76,8 +76,8 @@ impl<B: Backend> Operation<B> {
             path: "/v1/topics/{topic}/layout",
             role: Some(Admin),
             handler: |method, _| on(method, topics::put_layout::<B>),
-            summary: "Replace a topic's partition zones and weights. They apply from a group's \
-                      next target assignment",
+            summary: "Replace a topic's partition zones and weights. Groups whose assignor uses \
+                      them rebalance",
             body: Some("TopicLayout"),
             response: Json("TopicLayout"),
             query: &[],
