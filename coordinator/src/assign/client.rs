@@ -2,7 +2,7 @@
 //!
 //! In a classic group the assigning member computes the assignment, and the coordinator only
 //! distributes it, so the coordinator never calls this module. The tests' model clients do, and
-//! `docs/workers/assignors.md` offers it to programs that play the assigning member.
+//! `docs/internals/assignors.md` offers it to programs that play the assigning member.
 //!
 //! These assignors resemble the server's, but members report what they own in their subscriptions
 //! and user data.
