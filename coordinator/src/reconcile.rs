@@ -78,8 +78,7 @@ pub fn reconcile(draft: &mut Draft, id: &MemberId, released: Vec<Partition>) {
     let Some(g) = draft.group() else { return };
     let Some(m) = g.members.get(id) else { return };
     if released.is_empty() && has_reached_target(g, m) {
-        #[cfg(any(debug_assertions, madsim))]
-        assert_eq!(next_step(g, id, m, Vec::new(), draft), None, "{id} has its target");
+        debug_assert_eq!(next_step(g, id, m, Vec::new(), draft), None, "{id} has its target");
         return;
     }
     let Some(step) = next_step(g, id, m, released, draft) else { return };
