@@ -25,7 +25,6 @@ const BACKOFF: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// The default of `max.poll.interval.ms`.
 const REBALANCE_TIMEOUT_MS: i32 = 300_000;
-const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 const BALANCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 const UNKNOWN_MEMBER_ID: i16 = 25;
@@ -44,8 +43,6 @@ pub enum Pace {
     Held,
     /// With a name that Baton does not know.
     NotHeld,
-    /// The same every few milliseconds, to notice each delay.
-    Probe,
 }
 
 struct Group {
@@ -273,10 +270,7 @@ impl Member {
             }
             code => bail!("the coordinator answers with code {code}"),
         }
-        let interval = match self.group.pace {
-            Pace::Probe => PROBE_INTERVAL,
-            _ => Duration::from_millis(response.heartbeat_interval_ms as u64),
-        };
+        let interval = Duration::from_millis(response.heartbeat_interval_ms as u64);
         let joined = self.epoch == 0;
         self.apply(response);
         self.report(joined);
