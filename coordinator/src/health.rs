@@ -1,7 +1,7 @@
 //! What a leader knows about the work of a group's members: which partitions are stalled, and who has
 //! crashed (`safety.md` 47).
 //!
-//! None of it is replicated, so a new leader learns it again from heartbeats. It influences targets
+//! None of it is replicated: a new leader relies on give-ups and heartbeats. It influences targets
 //! and descriptions, never the owner map. All times are on the leader's clock.
 
 mod checkup;
@@ -128,7 +128,7 @@ impl Health {
         let error: Arc<str> = "it was given up; the group's history has the reason".into();
         for (id, stated) in g.members.iter().filter_map(|(id, m)| Some((id, m.statements()?))) {
             for (p, x) in &stated.given_up {
-                // The shard's time may have stood still since, unlike the age of the next grant.
+                // The shard's time can lag behind the wall clock, so the grant's age counts too.
                 let grant = g.serving_member(p).and_then(|(_, m)| m.assigned.get(p));
                 let ran_ms = grant.and_then(|grant| age_ms(grant, wall_ms)).unwrap_or(0);
                 let ago_ms = (time_ms + GIVEN_UP_MS).saturating_sub(x.until_ms).max(ran_ms);
