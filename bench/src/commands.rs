@@ -1,9 +1,7 @@
 //! One module for each subcommand.
 
-pub mod assignors;
 pub mod balance;
 pub mod commits;
-pub mod compare;
 pub mod core;
 pub mod kafka;
 pub mod many_topics;

@@ -2,52 +2,34 @@
 
 mod cluster;
 mod commands;
-mod groups;
 mod handover;
 mod http;
 mod kafka_members;
 mod kafka_servers;
-mod load_members;
 mod memory;
 mod shard;
-mod shutdown;
 mod warm_up;
 mod workers;
 
 use anyhow::Result;
-use clap::{Parser, Subcommand};
+use clap::Parser;
 
-/// Benchmarks of Baton. Without a command, it runs `assignors`.
+/// The benchmarks behind docs/reference/performance.md.
 ///
-/// All commands except `assignors`, `balance` and `core` need the release build of `baton` in the
-/// folder of this program: cargo build --release -p baton-server. A real Kafka needs Java 17 and
+/// All commands except `balance` and `core` run the server that BATON names, or else the build in
+/// this program's folder: cargo build --release -p baton-server. A real Kafka needs Java 17 and
 /// Maven.
 #[derive(Parser)]
-#[command(name = "baton-bench", args_conflicts_with_subcommands = true)]
-struct Arguments {
-    #[command(subcommand)]
-    command: Option<Command>,
-    #[command(flatten)]
-    assignors: commands::assignors::Options,
-    /// `cargo bench` passes it.
-    #[arg(long, hide = true)]
-    bench: bool,
-}
-
-#[derive(Subcommand)]
+#[command(name = "baton-bench")]
 enum Command {
-    /// Time and memory of every assignor
-    Assignors(commands::assignors::Options),
     /// How even the assignor `load` keeps a group, and with how many moves, in virtual time
     Balance(commands::balance::Options),
     /// Memory of a member in the core
     Core(commands::core::Options),
     /// Offset commits and hand-overs over HTTP
     Serving(commands::serving::Options),
-    /// Workers that send what the client libraries send: idle, joining at once, with keys
+    /// Workers that send what the client libraries send: joining at once, or with keys
     Workers(commands::workers::Options),
-    /// Two builds of the server on the same machine
-    Compare(commands::compare::Options),
     /// Size of state/ and CPU time under continuous commits
     State(commands::state::Options),
     /// The same clients with a real Kafka alone and with Baton in front of it
@@ -61,14 +43,11 @@ enum Command {
 
 /// Runs the benchmark that the arguments of the process name.
 pub fn main() -> Result<()> {
-    let arguments = Arguments::parse();
-    match arguments.command.unwrap_or(Command::Assignors(arguments.assignors)) {
-        Command::Assignors(options) => commands::assignors::run(options),
+    match Command::parse() {
         Command::Balance(options) => commands::balance::run(options)?,
         Command::Core(options) => commands::core::run(options),
         Command::Serving(options) => commands::serving::run(options)?,
         Command::Workers(options) => commands::workers::run(options)?,
-        Command::Compare(options) => commands::compare::run(options)?,
         Command::State(options) => commands::state::run(options)?,
         Command::Kafka(options) => commands::kafka::run(options)?,
         Command::Commits(options) => commands::commits::run(options)?,
@@ -81,8 +60,8 @@ pub fn main() -> Result<()> {
 mod tests {
     use super::*;
 
-    fn parse_line(line: &str) -> Result<Arguments, clap::Error> {
-        Arguments::try_parse_from(line.split_whitespace())
+    fn parse_line(line: &str) -> Result<Command, clap::Error> {
+        Command::try_parse_from(line.split_whitespace())
     }
 
     #[test]
@@ -97,16 +76,13 @@ mod tests {
         assert!(found.len() > 10, "{found:?}");
         for line in found.iter().filter(|line| !line.contains("--help")) {
             let parsed = parse_line(&line.replacen(" -- ", " ", 1));
-            assert!(parsed.is_ok_and(|a| a.command.is_some()), "{line}");
+            assert!(parsed.is_ok(), "{line}");
         }
     }
 
     #[test]
-    fn assignors_are_the_default_and_typos_are_refused() {
-        for line in ["baton-bench", "baton-bench 3", "baton_bench-0123 --bench"] {
-            assert!(parse_line(line).is_ok_and(|a| a.command.is_none()), "{line}");
-        }
-        for line in ["baton-bench 0", "baton-bench servng", "baton-bench serving typo"] {
+    fn typos_are_refused() {
+        for line in ["baton-bench servng", "baton-bench serving typo"] {
             assert!(parse_line(line).is_err(), "{line}");
         }
     }

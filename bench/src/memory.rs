@@ -13,15 +13,12 @@ static ALLOCATOR: Counting = Counting;
 static IS_COUNTING: AtomicBool = AtomicBool::new(false);
 /// Relative to the start of counting, so it can be negative.
 static NOW: AtomicIsize = AtomicIsize::new(0);
-static PEAK: AtomicIsize = AtomicIsize::new(0);
 
 struct Counting;
 
-/// Counts an allocation, and then a release.
 fn count(allocated: usize, freed: usize) {
     if IS_COUNTING.load(Relaxed) {
-        let (allocated, freed) = (allocated.cast_signed(), freed.cast_signed());
-        PEAK.fetch_max(NOW.fetch_add(allocated - freed, Relaxed) + allocated, Relaxed);
+        NOW.fetch_add(allocated.cast_signed() - freed.cast_signed(), Relaxed);
     }
 }
 
@@ -46,17 +43,9 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// Call this before [`peak_of`] and [`growth_of`]. No other thread may run from then on.
+/// Call this before [`growth_of`]. No other thread may run from then on.
 pub fn start_counting() {
     IS_COUNTING.store(true, Relaxed);
-}
-
-/// Runs `run` and returns the peak of its memory, in bytes.
-pub fn peak_of<T>(run: impl FnOnce() -> T) -> (T, usize) {
-    let before = NOW.load(Relaxed);
-    PEAK.store(before, Relaxed);
-    let out = run();
-    (out, PEAK.load(Relaxed).abs_diff(before))
 }
 
 /// Runs `run` and returns how many more bytes are in use afterwards.

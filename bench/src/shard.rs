@@ -18,39 +18,9 @@ use baton_coordinator::{
     },
 };
 use baton_shard_harness::ShardHarness;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 const TOPIC: &str = "work";
-
-/// The time and log volume of a run.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct TimeBreakdown {
-    /// The longest call of the shard, encoding or decoding of an entry.
-    pub longest: Duration,
-    /// The CPU time of the longest job, which a node runs beside the shard.
-    pub longest_job: Duration,
-    pub entry_bytes: u64,
-}
-
-/// The CPU time of this thread. Other programs do not disturb it.
-fn cpu_time() -> Duration {
-    let mut t = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: `t` is a valid place for the result.
-    unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &mut t) };
-    Duration::new(t.tv_sec as u64, t.tv_nsec as u32)
-}
-
-impl TimeBreakdown {
-    fn step<T>(&mut self, run: impl FnOnce() -> T) -> T {
-        let start = cpu_time();
-        let result = run();
-        self.longest = self.longest.max(cpu_time() - start);
-        result
-    }
-}
 
 /// The state of a member.
 struct Member {
@@ -65,7 +35,6 @@ struct Member {
 /// A leading shard with its members.
 pub struct BenchShard {
     pub harness: ShardHarness,
-    pub spent: TimeBreakdown,
     topic: &'static str,
     members: Vec<Member>,
     /// The number of members that have joined so far.
@@ -98,7 +67,6 @@ impl BenchShard {
         BenchShard {
             harness: ShardHarness::starting_at(now, Limits::default()),
             topic,
-            spent: TimeBreakdown::default(),
             members: Vec::new(),
             started: 0,
             waiting: BTreeMap::new(),
@@ -187,7 +155,7 @@ impl BenchShard {
     /// Advances the clock and fires the timers.
     pub fn pass(&mut self, ms: u64) {
         self.harness.move_to(self.harness.now.mono_ms + ms);
-        self.spent.step(|| self.harness.shard.handle_timeout(self.harness.now));
+        self.harness.shard.handle_timeout(self.harness.now);
         self.run();
     }
 
@@ -211,7 +179,7 @@ impl BenchShard {
     }
     fn run(&mut self) {
         loop {
-            let entry = self.spent.step(|| self.harness.next_entry());
+            let entry = self.harness.next_entry();
             while let Some((ticket, result)) = self.harness.responses.pop() {
                 match result {
                     Ok(Response::Heartbeat(v)) => self.take(ticket, &v),
@@ -226,20 +194,15 @@ impl BenchShard {
             if self.harness.jobs.is_empty() {
                 return;
             }
-            let cpu_start = cpu_time();
             let result = self.harness.jobs.remove(0).run();
-            self.spent.longest_job = self.spent.longest_job.max(cpu_time() - cpu_start);
-            self.spent.step(|| self.harness.shard.complete_job(result, self.harness.now));
+            self.harness.shard.complete_job(result, self.harness.now);
         }
     }
     /// Does with an entry what a node does, without the checks of the harness.
     fn commit(&mut self, entry: &LogEntry) {
         let shard = &mut self.harness.shard;
-        let bytes = self.spent.step(|| entry.encode(FeatureLevel::NEWEST));
-        self.spent.entry_bytes += bytes.len() as u64;
-        let decode = || LogEntry::decode(&bytes).expect("an entry is read as written").1;
-        let entry = self.spent.step(decode);
-        self.spent.step(|| shard.replay(&entry));
+        let bytes = entry.encode(FeatureLevel::NEWEST);
+        shard.replay(&LogEntry::decode(&bytes).expect("an entry is read as written").1);
         shard.take_history();
         shard.take_changes();
     }

@@ -3,7 +3,7 @@
 
 use crate::http::Connection;
 use anyhow::Result;
-use baton_api_types::{HeartbeatRequest, KEYS_TOPIC, Owned};
+use baton_api_types::{HeartbeatRequest, KEYS_TOPIC};
 use baton_client::{
     clock::{self, MS},
     machine::{Callback, Config, Effect, HeartbeatOutcome, MemberStateMachine, OutgoingHeartbeat},
@@ -31,8 +31,6 @@ pub struct Behaviour {
     pub long_poll_ms: u64,
     /// Otherwise all requests go to `address`, as behind a load balancer.
     pub follows_leader: bool,
-    /// Every heartbeat names all partitions, as in the libraries of Baton 0.2.
-    pub always_sends_owned: bool,
 }
 
 /// What all workers have seen together.
@@ -43,7 +41,6 @@ pub struct Counts {
     pub failed: AtomicU64,
     /// The failed requests that got a response.
     pub refused: AtomicU64,
-    pub request_bytes: AtomicU64,
     /// Partitions that the workers have received.
     pub grants: AtomicU64,
     /// Workers that have exactly their share.
@@ -112,10 +109,6 @@ impl Worker {
         if self.behaviour.topic == KEYS_TOPIC && body.subscribed_topics.is_some() {
             body.keys = true;
         }
-        if self.behaviour.always_sends_owned {
-            let (topic, partitions) = (self.behaviour.topic.clone(), self.owned.iter().copied());
-            body.owned = Some(vec![Owned { topic, partitions: partitions.collect() }]);
-        }
         let (began, limit) = (Instant::now(), Duration::from_millis(timeout_ms + body.wait_ms));
         let outcome = tokio::time::timeout(limit, self.exchange(&member_id, &body)).await;
         let outcome = outcome.ok().and_then(Result::ok).unwrap_or(HeartbeatOutcome::NoAnswer);
@@ -143,7 +136,6 @@ impl Worker {
         };
         let path = format!("/v1/groups/{}/members/{member}/heartbeat", self.group);
         let body = serde_json::to_vec(body)?;
-        self.counts.request_bytes.fetch_add(body.len() as u64, Relaxed);
         let (status, response) = connection.send("POST", &path, body.into()).await?;
         match connection.leader.take() {
             Some(leader) if self.behaviour.follows_leader && leader != self.address => {

@@ -2,7 +2,6 @@
 //! in virtual time, with `uniform` for comparison.
 
 mod group;
-mod large;
 mod measure;
 mod workloads;
 
@@ -32,16 +31,9 @@ pub struct Options {
     /// Members for the recorded workload, which is scaled so that they are half busy
     #[arg(long, default_value = "12", requires = "trace")]
     members: NonZeroUsize,
-    /// Time and memory for a group with 100,000 keys instead
-    #[arg(long, conflicts_with_all = ["name", "trace"])]
-    large: bool,
 }
 
 pub fn run(options: Options) -> Result<()> {
-    if options.large {
-        large::run();
-        return Ok(());
-    }
     let seeds = 1..=options.seeds.get();
     if let Some(path) = &options.trace {
         let name = path.display().to_string();

@@ -1,7 +1,6 @@
 //! Three Baton nodes in front of a large Kafka cluster.
 //!
-//! By default the upstream is simulated. It answers only what Baton asks to follow brokers and
-//! topics.
+//! The upstream is simulated. It answers only what Baton asks to follow brokers and topics.
 
 use crate::cluster::{ask, cpu_ms, rss_kib};
 use anyhow::{Context, Result, bail};
@@ -10,16 +9,13 @@ use baton_kafka::{
         Message, RequestHeader, api, encode,
         messages::{
             ApiVersionsRequest, ApiVersionsResponse, ApiVersionsResponseApiVersion as ApiVersion,
-            CreateTopicsRequest, CreateTopicsRequestCreatableTopic, MetadataRequest,
-            MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
+            MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
             MetadataResponseTopic,
         },
         write_response_header,
     },
     frames::{FRAME_MAX, FrameReader, with_length},
-    upstream::{Client, UpstreamConfig},
 };
-use baton_kafka_clients::kafka::{DEFAULT_VERSION, Kafka};
 use baton_process_tests::{Host, ProcessCluster};
 use baton_testkit::{reserve_ports, try_eventually};
 use std::{
@@ -30,14 +26,10 @@ use std::{
 };
 use tokio::{io::AsyncWriteExt, net::TcpListener, runtime::Runtime};
 
-const SIMULATED_TOPICS: i32 = 50_000;
-const REAL_TOPICS: i32 = 12_000;
 /// Brokers of the simulated upstream.
 const BROKERS: i32 = 200;
 const PARTITIONS: i32 = 3;
 const METADATA_VERSION: i16 = 12;
-/// Options of Java for a broker with thousands of topics.
-const JVM: &[&str] = &["-Xmx2g", "-XX:+UseG1GC"];
 const TIMEOUT: Duration = Duration::from_secs(900);
 const IDLE: Duration = Duration::from_secs(60);
 
@@ -134,41 +126,6 @@ fn simulate(runtime: &Runtime, topics: i32, port: u16) -> Result<()> {
     Ok(())
 }
 
-/// Starts a broker and creates the topics in it.
-fn start_kafka(runtime: &Runtime, topics: i32) -> Result<Kafka> {
-    let mut brokers = Kafka::start_cluster(DEFAULT_VERSION, reserve_ports(1).start, 1, JVM, &[])?;
-    let kafka = brokers.pop().context("one broker was started")?;
-    let address = kafka.address.to_string();
-    runtime.block_on(async {
-        let mut client = Client::connect(&address, &UpstreamConfig::default()).await?;
-        let topic = |n: i32| CreateTopicsRequestCreatableTopic {
-            name: name(n),
-            num_partitions: 1,
-            replication_factor: 1,
-            ..Default::default()
-        };
-        for first in (0..topics).step_by(500) {
-            let topics = (first..topics.min(first + 500)).map(topic).collect();
-            let create = CreateTopicsRequest { topics, ..Default::default() };
-            let created = client.request(&create, 7).await?;
-            if let Some(failed) = created.topics.iter().find(|t| t.error_code != 0) {
-                bail!("{} was not created: code {}", failed.name, failed.error_code);
-            }
-        }
-        // The broker lists a topic only when it has created the files of all earlier ones.
-        let (all, began) = (MetadataRequest { topics: None, ..Default::default() }, Instant::now());
-        while client.request(&all, METADATA_VERSION).await?.topics.len() < topics as usize {
-            if began.elapsed() > TIMEOUT {
-                bail!("the broker does not list all topics after {TIMEOUT:?}");
-            }
-            tokio::time::sleep(Duration::from_secs(1)).await;
-        }
-        println!("The broker lists all topics {:.0?} after their creation.", began.elapsed());
-        anyhow::Ok(())
-    })?;
-    Ok(kafka)
-}
-
 /// Waits for the listener of a node and for that of a broker. Returns the time since `began`.
 fn watch_listener(address: String, slot: i32, began: Instant) -> JoinHandle<Result<Duration>> {
     thread::spawn(move || {
@@ -199,44 +156,17 @@ fn hosts(upstream: &str) -> (Vec<Host>, Vec<String>) {
 
 #[derive(clap::Args)]
 pub struct Options {
-    /// `kafka` for a real broker instead of a simulated cluster; a number of topics
-    #[arg(value_name = "kafka|TOPICS", value_parser = argument)]
-    arguments: Vec<Argument>,
+    /// Number of topics
+    #[arg(default_value_t = 50_000)]
+    topics: i32,
 }
 
-#[derive(Clone)]
-enum Argument {
-    Kafka,
-    Topics(i32),
-}
-
-fn argument(text: &str) -> Result<Argument, &'static str> {
-    match text {
-        "kafka" => Ok(Argument::Kafka),
-        _ => text.parse().map(Argument::Topics).map_err(|_| "expected `kafka` or a number"),
-    }
-}
-
-pub fn run(options: Options) -> Result<()> {
-    let (mut is_real, mut topics) = (false, None);
-    for argument in options.arguments {
-        match argument {
-            Argument::Kafka => is_real = true,
-            Argument::Topics(number) => topics = Some(number),
-        }
-    }
-    let topics = topics.unwrap_or(if is_real { REAL_TOPICS } else { SIMULATED_TOPICS });
+pub fn run(Options { topics }: Options) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let kafka = is_real.then(|| start_kafka(&runtime, topics)).transpose()?;
-    let (upstream, slot) = match &kafka {
-        Some(kafka) => (kafka.address.to_string(), 1),
-        None => {
-            let port = reserve_ports(1).start;
-            simulate(&runtime, topics, port)?;
-            // Broker 100 has the slot 0, so broker 200 has the slot 100.
-            (format!("127.0.1.1:{port}"), BROKERS - 100)
-        }
-    };
+    let port = reserve_ports(1).start;
+    simulate(&runtime, topics, port)?;
+    // Broker 100 has the slot 0, so broker 200 has the slot 100.
+    let (upstream, slot) = (format!("127.0.1.1:{port}"), BROKERS - 100);
     let (hosts, addresses) = hosts(&upstream);
     let began = Instant::now();
     let listeners: Vec<_> =

@@ -1,6 +1,6 @@
 //! Offset commits and hand-overs over HTTP, on one node and on three.
 
-use crate::{cluster::CONNECTIONS, handover, http::LoadGenerator};
+use crate::{handover, http::LoadGenerator};
 use anyhow::Result;
 use baton_process_tests::{Host, ProcessCluster};
 use clap::builder::PossibleValuesParser;
@@ -73,7 +73,7 @@ fn commits(rt: &Runtime, _: Option<usize>) -> Result<()> {
             })
             .collect();
         let mut rates = Vec::new();
-        for connections in [1, CONNECTIONS, 128] {
+        for connections in [1, 32, 128] {
             let done = rt.block_on(LoadGenerator::run(
                 "PUT",
                 &address,

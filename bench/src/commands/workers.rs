@@ -1,4 +1,4 @@
-//! What workers cost a cluster of three nodes: when they are idle, and when many join at once.
+//! What workers cost a cluster of three nodes: when many join at once, and when keys change.
 
 mod keys;
 
@@ -27,15 +27,12 @@ pub struct Options {
     /// What to measure
     #[arg(value_enum, default_value = "all")]
     measurement: Measurement,
-    /// Members in all [default: 1000 (idle), 100 (partitions, keys), 1000, 3000 and 10000 (storm)]
+    /// Members in all [default: 100 (keys), 1000, 3000 and 10000 (storm)]
     members: Option<usize>,
     /// Where the workers send their requests [default: one run for each]
     #[arg(long, value_enum)]
     route: Option<Route>,
-    /// Name all partitions in every heartbeat, as the libraries of Baton 0.2 do
-    #[arg(long)]
-    always_owned: bool,
-    /// How long idle workers and changes of keys are measured
+    /// How long key changes are measured
     #[arg(long, default_value = "15")]
     seconds: u64,
 }
@@ -43,10 +40,6 @@ pub struct Options {
 #[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
 enum Measurement {
     All,
-    /// CPU time of idle members in groups of ten
-    Idle,
-    /// CPU time and memory of idle members with 1,000 partitions each, in one group
-    Partitions,
     /// The time in which a group forms, and the longest heartbeat of other groups meanwhile
     Storm,
     /// The time until a new key is owned, and the cost of changing 200 or 100,000 keys
@@ -67,15 +60,9 @@ pub fn run(options: Options) -> Result<()> {
     for route in options.route.map_or(vec![Route::OneNode, Route::Leader], |route| vec![route]) {
         let name = if route == Route::Leader { "follow the leader" } else { "send to one node" };
         println!("== workers {name}");
-        if is_wanted(Measurement::Idle) {
-            idle(&options, route, options.members.unwrap_or(1_000).div_ceil(10), 10, 10)?;
-        }
-        if is_wanted(Measurement::Partitions) {
-            idle(&options, route, 1, options.members.unwrap_or(100), 1_000)?;
-        }
         if is_wanted(Measurement::Storm) {
             for members in options.members.map_or(vec![1_000, 3_000, 10_000], |n| vec![n]) {
-                storm(&options, route, members)?;
+                storm(route, members)?;
             }
         }
         if is_wanted(Measurement::Keys) {
@@ -153,14 +140,13 @@ impl Fleet {
     }
 }
 
-fn behaviour(options: &Options, route: Route, address: &str, share: usize) -> Behaviour {
+fn behaviour(route: Route, address: &str, share: usize) -> Behaviour {
     Behaviour {
         address: address.into(),
         topic: "work".into(),
         share,
         long_poll_ms: baton_client::LONG_POLL.as_millis() as u64,
         follows_leader: route == Route::Leader,
-        always_sends_owned: options.always_owned,
     }
 }
 
@@ -179,37 +165,6 @@ fn largest_node_mib(w: &ProcessCluster) -> Result<u64> {
     (1..=3).map(|n| rss_kib(w.pid(n)) >> 10).max().context("no node")
 }
 
-fn idle(o: &Options, route: Route, groups: usize, members: usize, share: usize) -> Result<()> {
-    let (w, time) = (cluster(members * share)?, Duration::from_secs(o.seconds));
-    let empty = load(&w, time);
-    let names = (0..groups * members).map(|n| format!("group-{}", n / members)).collect();
-    let follower = w.leader_of("group-0") % 3;
-    let fleet = Fleet::start(names, behaviour(o, route, &w.http[follower], share))?;
-    fleet.wait_for_shares()?;
-    // Until the checkpoints are written.
-    sleep(Duration::from_secs(8));
-    let c = &fleet.counts;
-    for count in [&c.accepted, &c.request_bytes, &c.failed] {
-        count.store(0, Relaxed);
-    }
-    let added = load(&w, time) - empty;
-    let heartbeats = c.accepted.load(Relaxed).max(1);
-    println!(
-        "{groups} group(s) of {members} idle members with {share} partitions each: {:.1} % of a \
-         core added to {:.1} %; {:.0} us and {} bytes for each of {heartbeats} heartbeats, {} \
-         failed; largest node {} MiB",
-        added * 100.0,
-        empty * 100.0,
-        added * time.as_micros() as f64 / heartbeats as f64,
-        c.request_bytes.load(Relaxed) / heartbeats,
-        c.failed.load(Relaxed),
-        largest_node_mib(&w)?,
-    );
-    drop(fleet);
-    w.delete_files();
-    Ok(())
-}
-
 /// Members of small groups that send a heartbeat every 100 ms, without long polls.
 fn other_groups(w: &ProcessCluster, like: &Behaviour) -> Result<Fleet> {
     let names: Vec<String> = (0..OTHER_GROUPS).map(|n| format!("other-{n}")).collect();
@@ -226,9 +181,9 @@ fn other_groups(w: &ProcessCluster, like: &Behaviour) -> Result<Fleet> {
     Ok(fleet)
 }
 
-fn storm(o: &Options, route: Route, members: usize) -> Result<()> {
+fn storm(route: Route, members: usize) -> Result<()> {
     let w = cluster(members)?;
-    let behaviour = behaviour(o, route, &w.http[w.leader_of("crew") % 3], 1);
+    let behaviour = behaviour(route, &w.http[w.leader_of("crew") % 3], 1);
     let others = other_groups(&w, &behaviour)?;
     let own = std::process::id();
     let (began, nodes_ms, own_ms) = (Instant::now(), cluster_cpu_ms(&w), cpu_ms(own));

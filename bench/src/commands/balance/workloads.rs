@@ -62,7 +62,7 @@ pub const TUNING: &[Named] = &[
     ("sums only", |r| flat(r, 200, 12, 0.6).noisy(r).sums_only()),
 ];
 
-/// Like `bench/load.py`. With few members, a hot key also raises the mean, and hides its own excess.
+/// With few members, a hot key also raises the mean, and hides its own excess.
 pub const SMALL: &[Named] =
     &[("4 members, hot key", |r| flat(r, 68, 4, 0.6).heat(r, 0.8, 30 * MINUTE).noisy(r))];
 

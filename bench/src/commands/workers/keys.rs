@@ -72,7 +72,7 @@ fn times_to_own(fleet: &Fleet, address: &str) -> Result<Vec<Duration>> {
 pub(super) fn run(o: &Options, route: Route, members: usize, share: usize) -> Result<()> {
     let (w, size) = (cluster(1)?, members * share);
     let address = &w.http[w.leader_of("crew") % 3];
-    let behaviour = Behaviour { topic: KEYS_TOPIC.into(), ..behaviour(o, route, address, share) };
+    let behaviour = Behaviour { topic: KEYS_TOPIC.into(), ..behaviour(route, address, share) };
     let others = other_groups(&w, &behaviour)?;
     let longest_ms = || others.counts.longest_us.swap(0, Relaxed) / 1_000;
     replace(address, 0..size)?;
