@@ -67,6 +67,11 @@ impl Process {
     pub fn is_running(&self) -> bool {
         matches!(self.state, State::Working | State::Leaving)
     }
+    /// Whether the member may have sent its leave, which it does once it has stopped all partitions.
+    /// The leave still counts if the process is killed afterwards.
+    pub fn may_have_left(&self) -> bool {
+        self.leave.load(SeqCst) && (self.state != State::Dead || self.owned.is_empty())
+    }
     /// The records for the checkers. All times are of the clock without drift.
     pub fn worker_log(&self) -> Option<WorkerLog> {
         (!self.clock_stopped)

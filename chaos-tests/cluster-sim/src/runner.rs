@@ -165,8 +165,7 @@ fn departure(processes: &BTreeMap<String, Process>, g: &GroupId, m: &MemberId) -
         processes.values().filter(|p| p.member_id == m.as_str() && p.group == g.as_str()).collect();
     // The member left, was removed, or shares its id with another process, so its session is not
     // the only reason to leave the group.
-    let other_reason = all.is_empty()
-        || all.iter().any(|p| p.removed || matches!(p.state, State::Leaving | State::Left));
+    let other_reason = all.is_empty() || all.iter().any(|p| p.removed || p.may_have_left());
     // With a stopped clock the lease never expires.
     let leases = all.iter().filter(|p| !p.clock_stopped).map(|p| faults::true_ms(p.deadline));
     Departure { other_reason, deadline: leases.max().unwrap_or(0) }

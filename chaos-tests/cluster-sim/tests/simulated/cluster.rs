@@ -1,6 +1,6 @@
 //! The simulated cluster.
 
-use baton_cluster_sim::{self as cluster, ClusterRunResult, DRIFT_PPM, Plan, Report};
+use baton_cluster_sim::{self as cluster, ClusterRunResult, DRIFT_PPM, Plan, Report, Step};
 use baton_core_sim::{
     batch::seeds_of_test,
     plan::{EventCounts, OVERLAP_WAIVED},
@@ -103,6 +103,23 @@ fn clock_drift_beyond_the_margins_is_detected() {
             || why.details.contains("before its lease ended")
     };
     assert!(found.as_ref().is_some_and(|(_, why)| is_expected(why)), "{found:?}");
+}
+
+/// Its successor replaces it at once, which is no early expiry.
+#[test]
+fn a_static_member_leaves_and_is_then_killed() {
+    let steps = vec![
+        (6_000, Step::ReplaceStaticMember { group: 0, how: 1, ms: 2_000 }),
+        (8_000, Step::Leave { member: 1 }),
+    ];
+    let plan = Plan { groups: 1, members: 1, session_ms: 6_000, slow_pct: 0, ..Plan::draw(0) };
+    let plan = Plan { has_keys: false, has_warm_group: false, steps, faults_end: 12_000, ..plan };
+    let run = cluster::run_plan(0, plan, 0);
+    check(&run);
+    let mut log = run.log.iter();
+    for event in ["w1 left: Ok", "w1 is killed", "w2 joins"] {
+        assert!(log.any(|line| line.contains(event)), "`{event}` is missing: {:#?}", run.log);
+    }
 }
 
 #[test]
