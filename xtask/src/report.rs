@@ -66,8 +66,13 @@ impl Report {
     pub fn check<T>(&self, name: &str, result: Result<T>) -> Option<T> {
         let fail = |error: anyhow::Error| {
             println!("FAILED: {name}: {error:#}");
-            let reason = error.to_string().lines().next().unwrap_or_default().to_owned();
-            self.results().failed.push(format!("{name}: {reason}"));
+            let text = error.to_string();
+            let mut lines = text.lines();
+            let reason = lines.next().unwrap_or_default();
+            // A suite's output names the case that failed.
+            let case = lines.find(|line| line.contains("FAILED"));
+            let case = case.map(|line| format!("\n  {line}")).unwrap_or_default();
+            self.results().failed.push(format!("{name}: {reason}{case}"));
         };
         result.map_err(fail).ok()
     }
@@ -143,9 +148,9 @@ mod tests {
                    1 passed, 0 failed, 1 skipped";
         assert!(report.summary().ends_with(&format!("{skipped}{end}\n")), "{}", report.summary());
 
-        report.test("c", Err(anyhow!("timed out\nlong output")));
+        report.test("c", Err(anyhow!("timed out\nlong output\nx FAILED")));
         assert_eq!(report.step("d", || Err::<(), _>(anyhow!("no compiler"))), None);
-        let end = "FAILED: c: timed out\nFAILED: d: no compiler\n1 passed, 2 failed, 1 skipped";
+        let end = "FAILED: c: timed out\n  x FAILED\nFAILED: d: no compiler\n1 passed, 2 failed, 1 skipped";
         assert!(report.summary().ends_with(&format!("{skipped}{end}\n")), "{}", report.summary());
     }
 
