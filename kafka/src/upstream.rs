@@ -126,7 +126,9 @@ impl Upstream {
     /// Not for each request: with 200 brokers it takes a millisecond.
     fn find_common_versions(&mut self) {
         let mut all = self.versions.values();
-        let mut common = all.next().cloned().unwrap_or_default();
+        // Metadata omits fenced brokers, so none may be left. The last versions then stay, because
+        // a client asks only once per connection.
+        let Some(mut common) = all.next().cloned() else { return };
         for other in all {
             common.api_keys.retain_mut(|key| {
                 let Some(k) = other.api_keys.iter().find(|k| k.api_key == key.api_key) else {
@@ -201,5 +203,7 @@ mod tests {
         let brokers = vec![MetadataResponseBroker { node_id: 1, ..Default::default() }];
         upstream.update(MetadataResponse { brokers, ..Default::default() });
         assert_eq!(newest(&upstream, None), 9, "the older broker is gone");
+        upstream.update(MetadataResponse::default());
+        assert_eq!(newest(&upstream, None), 9, "all brokers are fenced");
     }
 }

@@ -165,6 +165,8 @@ def read(address, group, user, protocol, topic="orders", count=6, password="secr
     """Reads and commits some records, and copies them if the group has such a name."""
     errors = []
     settings = {"group_id": group, "group_protocol": protocol, "auto_offset_reset": "earliest"}
+    # librdkafka can lose the Metadata request before its join: see docs/kafka/clients.md.
+    settings["topic_metadata_refresh_interval_ms"] = 10_000
     settings = config(address, user, password, enable_auto_commit=False, **settings)
 
     def note(error):

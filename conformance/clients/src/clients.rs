@@ -240,6 +240,9 @@ const NOTES: &str = "\
 - **librdkafka**, consumer protocol: a member that unsubscribes and subscribes again while it still
   commits a revocation never rejoins. One that closes while it joins may not leave, so its
   partitions wait for its session. Both also happen without Baton.
+- **librdkafka**, classic protocol: a joining member does not retry its Metadata request if the
+  broker that it asked leaves the broker list at that moment, as a drained node does. It joins after
+  `topic.metadata.refresh.interval.ms`, 5 minutes by default, so consider lowering that.
 - **librdkafka:** the admin client crashes when it fetches the offsets of a group whose coordinator
   has changed. Users [report this](https://github.com/confluentinc/librdkafka/issues/5040) with
   Kafka too. With Baton it can happen after any node restart, so restart such programs on failure.

@@ -32,6 +32,9 @@ use tokio::{
 
 /// Interval between two checks of the nodes of Baton, and minimum time between two requests.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// A node that has just started has not heard from its peers yet, so it assumes for this many checks
+/// that they are alive. Otherwise its clients would close their connections to them.
+const STARTUP_CHECKS: u64 = 3;
 /// After this time another broker is asked.
 const ASK_SAME_BROKER: Duration = Duration::from_secs(3);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -66,10 +69,11 @@ async fn run(gateway: Arc<Gateway>, node: Node) {
 /// Tells clients which nodes of Baton they can use, and the node what keeps groups from working.
 /// This has a task of its own, because each broker that hangs keeps the watcher waiting.
 async fn follow_nodes(gateway: Arc<Gateway>, node: Node) {
-    loop {
+    for check in 0.. {
         let cluster = node.cluster();
         gateway.relay.follow(&cluster, gateway.config.listen.port());
-        let alive = cluster.nodes.iter().filter(|n| n.alive && !n.draining);
+        let is_starting = check < STARTUP_CHECKS;
+        let alive = cluster.nodes.iter().filter(|n| (n.alive || is_starting) && !n.draining);
         gateway.set_live_nodes(&gateway.config.addresses_of(alive.map(|n| n.id)));
         node.set_problems(warnings::shown());
         sleep(INTERVAL).await;

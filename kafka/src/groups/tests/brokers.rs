@@ -1,6 +1,6 @@
 //! Brokers that are dead, that connect and never answer, or that have other settings.
 
-use super::{call, classic_join, commit, join, start, start_behind};
+use super::{call, classic_join, commit, join, start, start_behind, start_nodes};
 use crate::{
     Gateway, GatewayConfig,
     codec::messages::*,
@@ -85,12 +85,33 @@ async fn the_live_nodes_are_followed_while_brokers_hang() {
     let (groups, upstream) = start().await;
     upstream.is_hung.store(true, Relaxed);
     let bootstrap = vec![format!("127.0.0.1:{}", upstream.port); BROKERS];
+    let gateway = start_gateway(groups, bootstrap);
+    for _ in 0..2 {
+        gateway.set_live_nodes(&[].into());
+        eventually_async("a live node", async || !gateway.upstream().nodes().is_empty()).await;
+    }
+    assert!(upstream.connections.load(Relaxed) < BROKERS, "the watcher still waits");
+}
+
+#[tokio::test]
+async fn a_starting_node_gives_its_peers_time_to_answer() {
+    let (mut nodes, _upstream) = start_nodes(3, &[]).await;
+    nodes[2].node.shutdown().await;
+    eventually_async("node 3 is silent", async || !nodes[0].node.cluster().nodes[2].alive).await;
+    let gateway = start_gateway(nodes.remove(0), vec![reserve_address()]);
+    let listed = || Vec::from_iter(gateway.upstream().nodes().keys().copied());
+    eventually_async("the first list", async || !listed().is_empty()).await;
+    assert_eq!(listed(), [1, 2, 3]);
+    eventually_async("node 3 is left out", async || listed() == [1, 2]).await;
+}
+
+fn start_gateway(groups: NodeGroups, bootstrap: Vec<String>) -> Arc<Gateway> {
     let config = GatewayConfig {
         connections_max: crate::CONNECTIONS_MAX,
         budget: Default::default(),
         node: 1,
         listen: "127.0.0.1:0".parse().expect("an address"),
-        nodes: [(1, NodeAddress { host: "baton".into(), port: 9000 })].into(),
+        nodes: [1, 2, 3].map(|n| (n, NodeAddress { host: format!("n{n}"), port: 9000 })).into(),
         entry: EntryConfig::default(),
         upstream: UpstreamConfig { bootstrap, ..Default::default() },
         brokers_file: None,
@@ -100,9 +121,5 @@ async fn the_live_nodes_are_followed_while_brokers_hang() {
     let node = groups.node.clone();
     let gateway = Gateway::new(config, Arc::new(groups));
     tokio::spawn(watch(gateway.clone(), node));
-    for _ in 0..2 {
-        gateway.set_live_nodes(&[].into());
-        eventually_async("a live node", async || !gateway.upstream().nodes().is_empty()).await;
-    }
-    assert!(upstream.connections.load(Relaxed) < BROKERS, "the watcher still waits");
+    gateway
 }
