@@ -17,7 +17,7 @@ use std::{
 };
 
 /// Time limit for each step of a scenario.
-const TIMEOUT: Duration = Duration::from_secs(90);
+pub const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// When a member had a partition, in milliseconds since 1970.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -271,13 +271,6 @@ pub fn wait_for_partitions(members: &mut [Member], partitions: u64) -> Result<()
         let all: BTreeSet<u64> = members.iter().flat_map(|m| m.assigned.keys()).copied().collect();
         let is_balanced = members.iter().all(|m| m.assigned.len() == count / members.len());
         count == partitions as usize && all.len() == count && is_balanced
-    })
-}
-
-/// Waits until each member has received more assignments than its number in `before`.
-pub fn wait_for_assignments(members: &mut [Member], before: &[u64]) -> Result<()> {
-    wait_until(members, "the group is taken over", |members| {
-        members.iter().zip(before).all(|(m, before)| m.assignments != *before)
     })
 }
 

@@ -3,10 +3,11 @@
 use crate::{
     admin::Admin,
     languages::{Client, Lack},
-    member::{Member, Owners, read_records, wait_for_assignments, wait_for_partitions},
+    member::{Member, Owners, TIMEOUT, read_records, wait_for_partitions},
     tools,
 };
 use anyhow::{Context, Result, ensure};
+use baton_testkit::try_eventually;
 use std::{
     ops::Range,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
@@ -299,17 +300,16 @@ fn move_from_kafka(case: &mut Case<'_>) -> Result<()> {
     let mut members = vec![join_kafka(case)?, join_kafka(case)?];
     wait_for_partitions(&mut members, PARTITIONS)?;
     case.process_records(&mut members, 60)?;
-    let mut assignments = Vec::new();
     for _ in 0..2 {
+        wait_for_partitions(&mut members, PARTITIONS)?;
         members.push(case.join()?);
         wait_for_partitions(&mut members, PARTITIONS)?;
-        members.remove(0).close()?;
-        wait_for_partitions(&mut members, PARTITIONS)?;
-        // On a busy machine, the takeover happens while the records are processed.
-        assignments = members.iter().map(|m| m.assignments).collect();
         case.process_records(&mut members, 60)?;
+        members.remove(0).close()?;
     }
-    wait_for_assignments(&mut members, &assignments)?;
+    // After the takeover, Kafka's only member is Baton's lock.
+    let is_locked = || upstream.admin.execute(&format!("check {} 1 {}", case.group, case.sent));
+    try_eventually("the group is taken over", TIMEOUT, is_locked)?;
     wait_for_partitions(&mut members, PARTITIONS)?;
     case.process_records(&mut members, 60)?;
     let bypassing = case.bypass_baton()?;
