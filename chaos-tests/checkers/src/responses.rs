@@ -1,47 +1,37 @@
 //! Checks of responses: they reveal committed state only, and errors agree with that state.
 
 use crate::{CheckResult, violation};
-use baton_coordinator::{
-    command::classic::ClassicResponse, command::*, types::ids::*, types::state::Member,
-};
+use baton_coordinator::{command::classic::ClassicResponse, command::*, types::ids::*};
 
 /// Checks an error response to a heartbeat.
 ///
-/// `committed` is the member with this incarnation on the most advanced replica when the response
-/// is sent. `member_all_along` says whether it was a member under the same join since the request
-/// arrived, and `epoch_at_arrival` is its epoch at that time. The epoch is needed because a group
-/// that was deleted and created again may reach the same epoch while the response is on its way.
+/// `member_all_along` says whether the sender was a member under the same join since the request
+/// arrived. `had_epoch` says whether an epoch was its committed one at some point since then. The
+/// first and last epochs are not enough: they start over when a deleted group is created again.
 pub fn check_refused_heartbeat(
     group: &GroupId,
-    h: &Heartbeat,
+    member: &MemberId,
     why: &GroupError,
-    committed: Option<&Member>,
     member_all_along: bool,
-    epoch_at_arrival: Option<Epoch>,
+    had_epoch: impl Fn(Epoch) -> bool,
 ) -> CheckResult {
     match why {
         GroupError::FencedMemberEpoch { received, stored } if received <= stored => violation(
             "epochs",
             format!(
-                "{group}: {} is fenced for epoch {received}, which is not above the stored {stored}",
-                h.member
+                "{group}: {member} is fenced for epoch {received}, which is not above the stored \
+                 {stored}"
             ),
         ),
-        GroupError::FencedMemberEpoch { received, .. }
-            if committed.is_some_and(|m| m.epoch >= *received)
-                && epoch_at_arrival.is_some_and(|e| e >= *received) =>
-        {
-            violation(
-                "answers-committed",
-                format!("{group}: {} is fenced for epoch {received}, which is committed", h.member),
-            )
-        }
+        GroupError::FencedMemberEpoch { stored, .. } if !had_epoch(*stored) => violation(
+            "answers-committed",
+            format!("{group}: {member} is fenced by epoch {stored}, which it did not have"),
+        ),
         GroupError::UnknownMember { .. } | GroupError::UnknownGroup { .. } if member_all_along => {
             violation(
                 "answers-committed",
                 format!(
-                    "{group}: {} received \"unknown member\", but was a member all the time",
-                    h.member
+                    "{group}: {member} received \"unknown member\", but was a member all the time"
                 ),
             )
         }
@@ -149,6 +139,19 @@ pub fn check_no_stale_sync(group: &GroupId, ago_ms: u64, left: Option<&str>) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn fencing_must_name_an_epoch_that_was_committed_during_the_request() {
+        let why = GroupError::FencedMemberEpoch { received: 3, stored: 1 };
+        let reported = |epochs: &[Epoch]| {
+            check_refused_heartbeat(&"g".into(), &"m".into(), &why, false, |e| epochs.contains(&e))
+                .is_err_and(|b| b.invariant == "answers-committed")
+        };
+        assert!(reported(&[3]));
+        assert!(reported(&[2, 3]));
+        assert!(!reported(&[1, 3]));
+        assert!(!reported(&[3, 1, 3]), "the group was deleted and created again");
+    }
 
     #[test]
     fn refused_commit_without_a_reason_is_reported() {

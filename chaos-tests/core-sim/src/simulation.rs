@@ -138,6 +138,8 @@ pub struct Simulation {
     digest: u64,
     /// The arrival time of the last successful heartbeat of each process.
     last_heartbeats: BTreeMap<(GroupId, MemberId, Incarnation), Ms>,
+    /// When each member was last given each epoch.
+    member_epochs: BTreeMap<(GroupId, MemberId, Epoch), Ms>,
     /// By process.
     contacts: BTreeMap<(usize, usize), aborted_polls::Contact>,
     /// The last batch that each node proposed: term, base sequence, groups.
@@ -239,6 +241,7 @@ impl Simulation {
             timeline: Timeline::default(),
             digest: 0,
             last_heartbeats: BTreeMap::new(),
+            member_epochs: BTreeMap::new(),
             contacts: BTreeMap::new(),
             proposed: BTreeMap::new(),
             offsets: BTreeMap::new(),

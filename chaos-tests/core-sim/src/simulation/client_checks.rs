@@ -2,6 +2,7 @@
 
 use super::*;
 use baton_coordinator::command::classic::*;
+use baton_coordinator::records::Record;
 
 /// A response that takes longer, ms, was held, or its entry is slow.
 const HELD_MIN: Ms = 500;
@@ -161,6 +162,12 @@ impl Simulation {
             for b in &entry.batches {
                 if let Some((e, _)) = self.checker.epochs_of(&b.group) {
                     self.client_checker.note_epoch(&b.group, e);
+                }
+                for record in &b.records {
+                    if let Record::Reconciled(x) = record {
+                        let key = (b.group.clone(), x.member.clone(), x.epoch);
+                        self.member_epochs.insert(key, self.now);
+                    }
                 }
             }
         }

@@ -243,18 +243,19 @@ impl Simulation {
                 Ok(())
             }
             (Command::Heartbeat(h), Err(why)) => {
-                let group = self.replicas.newest().shard.group(&c.group);
-                let committed = group
-                    .and_then(|g| g.members.get(&h.member))
-                    .filter(|m| m.incarnation == h.incarnation);
                 let (then, now) = (c.member_at_arrival, self.membership(call));
+                let had_epoch = |epoch: Epoch| {
+                    let set_at =
+                        self.member_epochs.get(&(c.group.clone(), h.member.clone(), epoch));
+                    [then, now].iter().flatten().any(|(_, e)| *e == epoch)
+                        || set_at.is_some_and(|at| *at >= c.arrived)
+                };
                 responses::check_refused_heartbeat(
                     &c.group,
-                    h,
+                    &h.member,
                     why,
-                    committed.map(|m| &**m),
                     then.is_some_and(|(join, _)| now.is_some_and(|(j, _)| j == join)),
-                    then.map(|(_, e)| e),
+                    had_epoch,
                 )
             }
             (
