@@ -6,8 +6,8 @@ use baton_coordinator::{command::classic::ClassicResponse, command::*, types::id
 /// Checks an error response to a heartbeat.
 ///
 /// `member_all_along` says whether the sender was a member under the same join since the request
-/// arrived. `had_epoch` says whether an epoch was its committed one at some point since then. The
-/// first and last epochs are not enough: they start over when a deleted group is created again.
+/// arrived. `had_epoch` says whether it has had a given epoch in the committed state since then.
+/// That epoch may be lower than the one at arrival, because a recreated group starts over.
 pub fn check_refused_heartbeat(
     group: &GroupId,
     member: &MemberId,

@@ -147,7 +147,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// Checks newly applied entries for the guarantees to clients.
+    /// Checks newly applied entries for the guarantees to clients, and records member epochs.
     pub(super) fn check_applied_entries(&mut self) -> CheckResult {
         for index in std::mem::take(&mut self.checker.newly_applied) {
             let Some(entry) = &self.replicas.log[index - 1] else { continue };
