@@ -3,7 +3,8 @@
 use baton_api::*;
 use baton_api_types::{ClusterProblem, ClusterView, NodeView, Problem, hex128};
 use baton_coordinator::{
-    command::*, routes::Routes, types::ids::*, types::state::*, types::topics::*,
+    command::*, routes::Routes, types::encoding::FeatureLevel, types::ids::*, types::state::*,
+    types::topics::*,
 };
 use baton_node::{
     FoundKeys, GroupLag, GroupTotal, GroupTotals, KeySearch, NodeChange, NodeChangeStatus,
@@ -41,8 +42,15 @@ pub fn allow_many_connections() {
 }
 
 /// Records each request and returns the prepared responses in order.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct Fake(pub Arc<Mutex<Inner>>);
+
+impl Default for Fake {
+    fn default() -> Fake {
+        Fake::at_level(FeatureLevel::NEWEST)
+    }
+}
+
 #[derive(Default)]
 pub struct Inner {
     pub requests: Vec<(Request, Duration)>,
@@ -62,6 +70,11 @@ pub struct Inner {
     pub routes_queries: Vec<RoutesQuery>,
 }
 impl Fake {
+    /// Only a test of an old feature level or of an upgrade needs this.
+    pub fn at_level(feature_level: FeatureLevel) -> Fake {
+        let metadata = Metadata { feature_level, ..Metadata::default() };
+        Fake(Arc::new(Mutex::new(Inner { metadata, ..Inner::default() })))
+    }
     /// Adds a response.
     pub fn respond(self, response: Result<Response, BackendError>) -> Fake {
         self.0.lock().unwrap().responses.push_back(response);

@@ -103,7 +103,7 @@ async fn a_key_selects_the_partition_of_a_topic_by_its_hash() {
 
 #[tokio::test]
 async fn suspensions_are_refused_until_every_node_can_read_them() {
-    let fake = Fake::default();
+    let fake = Fake::at_level(FeatureLevel::V0_3);
     let at = start(&fake).await;
     let requests = [
         ("PATCH", "/v1/groups/g/keys", r#"{"resume":["a"]}"#),

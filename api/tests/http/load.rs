@@ -1,26 +1,20 @@
 //! Load reports, the load of a group, and the setting that selects the assignor.
 
 use crate::fake::*;
-use baton_api::{Backend, BackendError};
+use baton_api::BackendError;
 use baton_api_types::code;
 use baton_coordinator::{
     command::*,
-    types::{encoding::FeatureLevel, ids::*, load::*, topics::MetaCommand},
+    types::{encoding::FeatureLevel, ids::*, load::*},
 };
 use serde_json::{Value, json};
 
 const LOAD: &str = "/v1/groups/g/load";
 
-async fn upgraded() -> Fake {
-    let (fake, level) = (Fake::default(), FeatureLevel::V0_3);
-    fake.change_metadata(MetaCommand::RaiseFeatureLevel { level }).await.unwrap();
-    fake
-}
-
 /// The response to a request for the load, and what the node was asked.
 async fn get(query: &str, response: Result<LoadView, GroupError>) -> (Reply, Command) {
     let response = response.map(|view| Response::Load(view.into())).map_err(BackendError::Group);
-    let fake = upgraded().await.respond(response);
+    let fake = Fake::default().respond(response);
     let reply = call(start(&fake).await, "GET", &format!("{LOAD}{query}"), "").await;
     (reply, fake.last_request().0.command)
 }
@@ -76,12 +70,13 @@ async fn autoscaler_gets_an_error_and_no_number_while_the_load_is_unknown() {
     );
     let (reply, _) = get("", Ok(LoadView::default())).await;
     assert_eq!((reply.status, reply.json().get("members_needed")), (200, None));
-    call(start(&Fake::default()).await, "GET", LOAD, "").await.problem(code::UPGRADE_INCOMPLETE);
+    let old = Fake::at_level(FeatureLevel::V0_2);
+    call(start(&old).await, "GET", LOAD, "").await.problem(code::UPGRADE_INCOMPLETE);
 }
 
 #[tokio::test]
 async fn wrong_load_per_member_is_refused() {
-    let at = start(&upgraded().await).await;
+    let at = start(&Fake::default()).await;
     for wrong in ["", "much", "1,5"] {
         let reply = call(at, "GET", &format!("{LOAD}?per_member={wrong}"), "").await;
         assert!(reply.status == 400 && reply.body.contains("per_member"), "{}", reply.body);
@@ -132,7 +127,7 @@ async fn invalid_report_is_marked_and_never_fails_the_heartbeat() {
 #[tokio::test]
 async fn assignor_is_a_name_in_the_config_and_a_choice_in_the_settings() {
     const NAME: &str = "consumer.assignor";
-    let at = start(&upgraded().await).await;
+    let at = start(&Fake::default()).await;
     let set = async |value: Value| {
         call(at, "PATCH", "/v1/groups/g/config", &json!({NAME: value}).to_string()).await
     };

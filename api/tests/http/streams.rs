@@ -1,13 +1,9 @@
 //! Groups of Kafka Streams applications, and their settings.
 
 use crate::{admin::group_view, fake::*};
-use baton_api::*;
 use baton_coordinator::{
     command::*,
-    types::{
-        config::Setting, encoding::FeatureLevel, ids::*, state::MemberState, streams::*,
-        topics::MetaCommand,
-    },
+    types::{config::Setting, ids::*, state::MemberState, streams::*},
 };
 use serde_json::json;
 
@@ -78,8 +74,6 @@ fn topology() -> StreamsGroupView {
 #[tokio::test]
 async fn every_setting_can_be_read_changed_and_reset() {
     let fake = Fake::default();
-    let level = MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST };
-    fake.change_metadata(level).await.expect("a new cluster");
     let (at, path) = (start(&fake).await, "/v1/groups/g/config");
     let defaults = call(at, "GET", path, "").await.json();
     for setting in Setting::all() {
