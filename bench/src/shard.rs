@@ -14,7 +14,6 @@ use baton_coordinator::{
         keys::KEYS_TOPIC,
         load::LoadReport,
         state::Group,
-        topics::MetaCommand,
     },
 };
 use baton_shard_harness::ShardHarness;
@@ -53,7 +52,6 @@ impl BenchShard {
     pub fn with_keys(keys: usize, assignor: &str) -> BenchShard {
         let mut shard = BenchShard::empty(KEYS_TOPIC);
         let w = &mut shard.harness;
-        w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
         let assignor = Setting::Assignor.parse(assignor).expect("the assignor exists");
         w.set_config(Setting::Assignor, Some(assignor));
         let add = (0..keys).map(|n| (format!("tenant-{n:07}").as_str().into(), None)).collect();

@@ -59,13 +59,13 @@ impl ShardHarness {
         }
         w
     }
-    /// A shard without topics that node 1 leads in term 1.
+    /// A shard without topics that node 1 leads in term 1, at the newest feature level.
     pub fn starting_at(now: Now, limits: Limits) -> Self {
         let mut shard = Shard::new(1, limits);
         shard.lead(1, 1, now);
-        ShardHarness {
+        let mut w = ShardHarness {
             shard,
-            metadata: Metadata::default(),
+            metadata: Metadata { feature_level: FeatureLevel::NEWEST, ..Metadata::default() },
             now,
             last_ticket: 0,
             log: Vec::new(),
@@ -76,7 +76,16 @@ impl ShardHarness {
             budget: u64::MAX,
             responses: Vec::new(),
             history: BTreeMap::new(),
-        }
+        };
+        w.pass_metadata();
+        w
+    }
+    /// Starts at another feature level. Only a test of an old level or of an upgrade needs this.
+    pub fn at_level(mut self, level: FeatureLevel) -> Self {
+        assert!(self.shard.state().groups.is_empty(), "a cluster never lowers its feature level");
+        self.metadata.feature_level = level;
+        self.pass_metadata();
+        self
     }
 
     pub fn change_metadata(&mut self, c: MetaCommand) {

@@ -1,12 +1,15 @@
 //! The rule `first-seen`: Baton revokes no partition that its member has yet to report (`safety.md`
 //! 46), and Kafka does.
 //!
-//! The groups differ from then on. So each trace is replayed in full at a feature level without the
-//! rule, and again at the newest level until the rule applies.
+//! The groups differ from then on. So each trace is replayed in full at the last feature level without
+//! the rule, and again at the newest level until the rule applies.
 
-use baton_coordinator::types::{state::Group, topics::Metadata};
+use baton_coordinator::types::{encoding::FeatureLevel, state::Group, topics::Metadata};
 
 pub const FIRST_SEEN: &str = "first-seen";
+
+/// The feature levels at which every trace is replayed.
+pub const LEVELS: [FeatureLevel; 2] = [FeatureLevel::V0_3, FeatureLevel::NEWEST];
 
 /// Whether a rebalance is waiting for a member that has not reported all its grants.
 pub fn applies(group: Option<&Group>) -> bool {

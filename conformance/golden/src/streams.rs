@@ -12,7 +12,6 @@ use crate::{
     traces::trace::Trace,
 };
 use anyhow::{Context, Result};
-use baton_coordinator::types::encoding::FeatureLevel;
 use replay::StreamsReplay;
 use rules::Explained;
 use std::path::Path;
@@ -42,7 +41,7 @@ pub fn run(folder: &Path) -> Result<Vec<FileReport>> {
 fn replay_trace(trace: &Trace, report: &mut FileReport) {
     let until = trace.exact_until.unwrap_or(trace.steps.len());
     let mut used = std::collections::BTreeSet::new();
-    for level in [FeatureLevel::V0_2, FeatureLevel::NEWEST] {
+    for level in first_seen::LEVELS {
         let mut replay = StreamsReplay::new(trace, level);
         for (i, step) in trace.steps.iter().enumerate().take(until) {
             match replay.step(step) {

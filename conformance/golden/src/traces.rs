@@ -22,7 +22,6 @@ use crate::{
     report::{Comparison, FileReport},
 };
 use anyhow::{Context, Result};
-use baton_coordinator::types::encoding::FeatureLevel;
 use std::{
     collections::BTreeSet,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -57,7 +56,7 @@ fn replay_trace(trace: &Trace, report: &mut FileReport) {
     // After this step Kafka's result depended on the order of a hash map.
     let until = trace.exact_until.unwrap_or(trace.steps.len());
     let mut used = BTreeSet::new();
-    for level in [FeatureLevel::OLDEST, FeatureLevel::NEWEST] {
+    for level in first_seen::LEVELS {
         let mut world = TraceReplay::new(trace, level);
         for (i, step) in trace.steps.iter().enumerate().take(until) {
             let before = world.group().unwrap_or_default();

@@ -15,7 +15,6 @@ impl Workers {
     fn new(assignor: u64, workers: usize, keys: i32) -> Workers {
         let mut g =
             Workers { w: ShardHarness::new(&[]), all: Vec::new(), profile: Profile::default() };
-        g.w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
         g.w.set_config(Setting::Assignor, Some(assignor));
         (0..keys).for_each(|n| g.add_key(n));
         (0..workers).for_each(|_| g.join());

@@ -4,7 +4,6 @@ use crate::common::*;
 
 fn harness() -> (ShardHarness, KafkaMember) {
     let mut w = ShardHarness::new(&[("t", 4)]);
-    w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
     w.set_config(Setting::DisconnectTimeout, Some(15_000));
     let mut a = KafkaMember::new("a", &["t"]);
     w.join_kafka(&mut a);
@@ -117,7 +116,6 @@ fn static_members_and_http_members_need_no_connection() {
 fn a_classic_member_keeps_its_session_unless_the_group_sets_the_timeout() {
     for (setting, ends_after_ms) in [(None, 40_000), (Some(2_000), 2_000)] {
         let mut w = ShardHarness::new(&[("t", 4)]);
-        w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
         let mut c = ClassicClient { session_ms: 40_000, ..ClassicClient::new("c") };
         let joins = w.start_join(&mut c);
         w.advance(3_000);

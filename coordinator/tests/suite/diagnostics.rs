@@ -64,7 +64,7 @@ fn refusal_names_members_of_both_kafka_protocols() {
     w.advance(5_000);
     for error in refused_requests(&mut w) {
         let text = error.to_string();
-        assert!(text.contains("1 member (k), whose session expires in 10000 ms"), "{text}");
+        assert!(text.contains("1 member (k), whose session expires in 40000 ms"), "{text}");
     }
 
     let mut w = ShardHarness::new(&[("t", 1)]);

@@ -16,7 +16,6 @@ fn members(ids: &[&str]) -> Drain {
 
 fn three_members() -> (ShardHarness, [HttpMember; 3]) {
     let mut w = ShardHarness::new(&[("t", 6), ("u", 2)]);
-    w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
     let mut all = [("a", "north"), ("b", "south"), ("c", "south")].map(|(id, rack)| {
         let mut m = HttpMember::new(id, &["t"]);
         let rack = Some(rack.to_string());
@@ -84,7 +83,6 @@ fn partitions_that_no_other_member_can_have_stay() {
 #[test]
 fn a_kafka_member_is_drained_too() {
     let mut w = ShardHarness::new(&[("t", 4)]);
-    w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
     let (mut a, mut b) = (KafkaMember::new("a", &["t"]), KafkaMember::new("b", &["t"]));
     w.join_kafka(&mut a);
     w.join_kafka(&mut b);

@@ -149,10 +149,9 @@ fn kafka_heartbeat_takes_the_fast_path_if_it_changes_nothing() {
         assert_eq!(w.shard.due_timers(u64::MAX), due, "{what}: no timer changes");
     }
 
-    let session = w.group().config.session_timeout_ms;
-    w.advance(session - 1);
+    w.advance(KAFKA_SESSION_MS - 1);
     assert!(fast_path(&mut w, &unchanged).is_some());
-    w.advance(session - 1);
+    w.advance(KAFKA_SESSION_MS - 1);
     assert_eq!(w.group().members.keys().collect::<Vec<_>>(), [&a.id], "b expired");
 }
 

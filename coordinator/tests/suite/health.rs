@@ -7,9 +7,7 @@ use crate::{
 use baton_coordinator::types::keys::*;
 
 fn harness() -> ShardHarness {
-    let mut w = ShardHarness::new(&[("t", 4)]);
-    w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::V0_4 });
-    w
+    ShardHarness::new(&[("t", 4)])
 }
 
 fn change_keys(w: &mut ShardHarness, change: KeysChange) -> Result<Response, GroupError> {
@@ -92,7 +90,7 @@ fn suspended_key_can_be_rewound_only_once_its_owner_has_released_it() {
 
 #[test]
 fn suspending_works_during_a_pause_and_needs_level_6() {
-    for (mut w, left) in [(harness(), 1), (crate::upcoming::harness(1), 2)] {
+    for (mut w, left) in [(harness(), 1), (harness().at_level(FeatureLevel::V0_3), 2)] {
         let mut a = owner_of_keys(&mut w, "a");
         w.request(Command::Pause { for_ms: 60_000 }).unwrap();
         assert_eq!(change_keys(&mut w, suspend("acme")).is_ok(), left == 1);

@@ -121,7 +121,6 @@ fn history_has_the_duration_of_each_rebalance() {
 #[test]
 fn history_names_the_administrator() {
     let (mut w, _, b) = two_stable_members(2);
-    w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
     let drain = Drain { members: [b.id.clone()].into(), draining: true, ..Drain::default() };
     for (ticket, command, action) in [
         (901, Command::Rebalance, "requested a rebalance"),

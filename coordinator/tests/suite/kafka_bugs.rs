@@ -28,7 +28,7 @@ fn target_epoch_follows_the_group_epoch_when_the_last_member_expires() {
     let mut w = ShardHarness::new(&[("t", 2)]);
     let mut a = KafkaMember::new("a", &["t"]);
     w.join_kafka(&mut a);
-    w.advance(15_001);
+    w.advance(KAFKA_SESSION_MS + 1);
     assert!(w.group().members.is_empty(), "{:?}", w.group());
     assert_eq!((w.group().state(), w.group().target_epoch), (GroupState::Empty, w.group().epoch));
 }
@@ -110,6 +110,7 @@ fn repeated_heartbeat_at_the_previous_epoch_is_not_fenced() {
     let mut w = ShardHarness::new(&[("t", 4)]);
     let (mut a, mut b) = (KafkaMember::new("a", &["t"]), KafkaMember::new("b", &["t"]));
     w.join_kafka(&mut a);
+    w.renew_kafka(&mut a);
     w.advance(200);
     w.join_kafka(&mut b);
     let v = w.kafka_heartbeat(a.heartbeat()).expect("accepted");
@@ -139,6 +140,7 @@ fn leave_during_a_revocation_frees_all_partitions() {
     let mut w = ShardHarness::new(&[("t", 4)]);
     let (mut a, mut b) = (KafkaMember::new("a", &["t"]), KafkaMember::new("b", &["t"]));
     w.join_kafka(&mut a);
+    w.renew_kafka(&mut a);
     w.advance(200);
     w.join_kafka(&mut b);
     w.kafka_heartbeat(a.heartbeat()).expect("accepted");

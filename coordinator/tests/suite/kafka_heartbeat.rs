@@ -8,6 +8,8 @@ fn kafka_members_revoke_before_assign() {
     let (mut a, mut b) = (KafkaMember::new("a", &["t"]), KafkaMember::new("b", &["t"]));
     w.join_kafka(&mut a);
     assert_eq!((a.epoch, a.partitions().len()), (2, 4), "the first target has epoch 2");
+    // Only a partition that its member has reported is revoked (`safety.md` 46).
+    w.renew_kafka(&mut a);
     w.advance(200);
     w.join_kafka(&mut b);
     assert_eq!(
@@ -23,6 +25,8 @@ fn kafka_members_revoke_before_assign() {
     assert_eq!((a.epoch, w.member("a").state), (3, MemberState::Stable));
     w.renew_kafka(&mut b);
     assert_eq!((a.partitions().len(), b.partitions().len()), (2, 2));
+    // The first report of b's grants is recorded.
+    w.renew_kafka(&mut b);
     let entries = w.log.len();
     for _ in 0..20 {
         w.advance(1_000);
@@ -33,10 +37,21 @@ fn kafka_members_revoke_before_assign() {
 }
 
 #[test]
+fn below_feature_level_4_the_default_session_is_that_of_http_members() {
+    let mut w = ShardHarness::new(&[("t", 1)]).at_level(FeatureLevel::DATA_ON_MEMBERS);
+    w.join_kafka(&mut KafkaMember::new("a", &["t"]));
+    w.advance(14_999);
+    assert_eq!(w.group().members.len(), 1);
+    w.advance(1);
+    assert!(w.group().members.is_empty());
+}
+
+#[test]
 fn a_member_gets_its_assignment_again_after_a_lost_response() {
     let mut w = ShardHarness::new(&[("t", 4)]);
     let (mut a, mut b) = (KafkaMember::new("a", &["t"]), KafkaMember::new("b", &["t"]));
     w.join_kafka(&mut a);
+    w.renew_kafka(&mut a);
     w.advance(200);
     w.join_kafka(&mut b);
     let lost = w.kafka_heartbeat(a.heartbeat()).expect("accepted");
@@ -181,8 +196,10 @@ fn new_leader_continues_with_kafka_members() {
     w.join_kafka(&mut a);
     w.advance(200);
     w.renew_kafka(&mut a);
+    w.advance(200);
     w.join_kafka(&mut b);
-    w.kafka_heartbeat(a.heartbeat()).expect("accepted, with a revocation");
+    w.renew_kafka(&mut a);
+    assert_eq!(w.member("a").pending.len(), 2, "the new leader inherits a revocation");
     w.kafka_heartbeat(ConsumerHeartbeat { epoch: -2, ..b.heartbeat() }).expect("a static leave");
     let restored =
         Shard::restore(1, Limits::default(), &w.shard.snapshot()).expect("a valid snapshot");
@@ -201,6 +218,6 @@ fn new_leader_continues_with_kafka_members() {
     a.apply(&v);
     w.settle_kafka(&mut [&mut a, &mut again]);
     assert_eq!((a.partitions().len(), again.partitions().len()), (2, 2), "b subscribes to t1 only");
-    w.advance(15_001);
+    w.advance(KAFKA_SESSION_MS + 1);
     assert!(w.group().members.is_empty(), "sessions expire under the new leader");
 }

@@ -59,6 +59,8 @@ fn settle(w: &mut ShardHarness, member: &mut KafkaMember) {
 fn a_change_reaches_waiting_members_at_once() {
     let mut w = ShardHarness::new(&[("t", 4)]);
     let mut a = join(&mut w, "a");
+    // No heartbeat waits until the member has reported its grants (`safety.md` 46).
+    w.renew_kafka(&mut a);
     w.advance(50);
     let waits = wait(&mut w, &a);
     assert!(is_waiting(&w, waits));
@@ -113,10 +115,10 @@ fn a_response_waits_until_its_limit_or_another_request() {
     assert_eq!((view(&w, waits).epoch, &view(&w, waits).assignment), (a.epoch, &None));
 
     let long = send(&mut w, heartbeat(&a, None), 60_000);
-    w.advance(4_249);
+    w.advance(12_749);
     assert!(is_waiting(&w, long));
     w.advance(1);
-    assert!(!is_waiting(&w, long), "a third of the lease of 12,750 ms");
+    assert!(!is_waiting(&w, long), "a third of the lease of 38,250 ms");
 
     let waits = wait(&mut w, &a);
     w.shard.release(&"g".into(), &"a".into(), w.now);
@@ -169,7 +171,6 @@ fn changes_of_the_group_do_not_extend_the_session_of_a_silent_member() {
     let mut w = ShardHarness::new(&[("t", 4)]);
     let mut a = join(&mut w, "a");
     settle(&mut w, &mut a);
-    let session_ms = GroupConfig::default().session_timeout_ms;
     let waits = send(&mut w, heartbeat(&a, None), 60_000);
     for interval in 1..40 {
         w.advance(100);
@@ -179,7 +180,7 @@ fn changes_of_the_group_do_not_extend_the_session_of_a_silent_member() {
         });
         assert!(is_waiting(&w, waits), "no news for the member");
     }
-    w.advance(session_ms - 39 * 100 - 1);
+    w.advance(KAFKA_SESSION_MS - 39 * 100 - 1);
     assert!(w.group().members.contains_key(&"a".into()));
     w.advance(1);
     assert!(!w.group().members.contains_key(&"a".into()));
@@ -200,7 +201,6 @@ fn waiting_members_learn_of_changed_topics() {
 fn a_member_in_a_long_poll_has_a_connection() {
     for waits_long in [true, false] {
         let mut w = ShardHarness::new(&[("t", 2)]);
-        w.metadata.feature_level = FeatureLevel::V0_2;
         w.change_metadata(MetaCommand::SetGroupConfig {
             group: "g".into(),
             settings: [(Setting::DisconnectTimeout, Some(3_000))].into(),

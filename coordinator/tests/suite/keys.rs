@@ -7,9 +7,7 @@ use baton_coordinator::{
 };
 
 fn harness() -> ShardHarness {
-    let mut h = ShardHarness::new(&[("t", 2)]);
-    h.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::V0_3 });
-    h
+    ShardHarness::new(&[("t", 2)])
 }
 
 pub fn change(add: &[&str], remove: &[&str]) -> KeysChange {
@@ -205,8 +203,8 @@ fn keys_and_kafka_members_exclude_each_other() {
 
 #[test]
 fn keys_wait_for_feature_level_5() {
-    let (mut h, a) = (ShardHarness::new(&[]), HttpMember::new("a", &[KEYS_TOPIC]));
-    h.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::V0_2 });
+    let mut h = ShardHarness::new(&[]).at_level(FeatureLevel::V0_2);
+    let a = HttpMember::new("a", &[KEYS_TOPIC]);
     assert_eq!(send(&mut h, change(&["acme"], &[])), Err(GroupError::UpgradeIncomplete));
     assert_eq!(h.heartbeat(a.join_request()), Err(GroupError::UpgradeIncomplete));
 }

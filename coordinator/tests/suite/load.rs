@@ -289,7 +289,7 @@ fn what_keeps_a_group_from_being_balanced_is_named() {
 
 #[test]
 fn before_the_upgrade_is_finished_nothing_is_measured() {
-    let mut w = ShardHarness::new(&[("t", 2)]);
+    let mut w = ShardHarness::new(&[("t", 2)]).at_level(FeatureLevel::V0_2);
     let m = HttpMember::new("a", &["t"]);
     let v = w.heartbeat(Heartbeat { assignor: Some("load".into()), ..m.join_request() }).unwrap();
     assert_eq!((v.accepts_load, v.assignment.unwrap().len()), (false, 2));

@@ -58,7 +58,6 @@ fn no_partition_stays_unowned_while_a_subscriber_has_room() {
     for seed in 0..30 {
         let mut r = Rng(seed);
         let mut w = ShardHarness::new(&[("t", r.range(1, 3) as i32), ("u", 4), ("v", 4)]);
-        w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
         let mut all = [("a", "t", r.range(1, 4)), ("b", "t", r.range(1, 2)), ("c", "v", 99)]
             .map(|(id, topic, max)| (HttpMember::new(id, &[topic, "u"]), max as u32));
         for round in 0..12 {

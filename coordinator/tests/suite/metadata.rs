@@ -6,13 +6,17 @@ fn invalid_field(r: Result<u64, MetaError>) -> Option<String> {
     if let Err(MetaError::Invalid { field, .. }) = r { Some(field) } else { None }
 }
 
+fn empty_metadata() -> Metadata {
+    Metadata { feature_level: FeatureLevel::NEWEST, ..Metadata::default() }
+}
+
 fn declare(m: &mut Metadata, name: &str, partitions: i32) -> Result<u64, MetaError> {
     m.apply(&MetaCommand::DeclareTopic { name: name.into(), partitions, id_if_new: 7 })
 }
 
 #[test]
 fn node_keeps_its_registered_directory() {
-    let mut m = Metadata::default();
+    let mut m = empty_metadata();
     let register = |directory| MetaCommand::RegisterDirectory { node: 1, directory };
     let revision = m.apply(&register(5)).expect("the first");
     assert_eq!(m.apply(&register(5)).expect("again"), revision, "nothing changed");
@@ -21,7 +25,7 @@ fn node_keeps_its_registered_directory() {
 
 #[test]
 fn cluster_is_created_once_and_topics_only_grow() {
-    let mut m = Metadata::default();
+    let mut m = empty_metadata();
     let create = |cluster_id| MetaCommand::CreateCluster {
         cluster_id,
         shards: 8,
@@ -54,12 +58,12 @@ fn cluster_is_created_once_and_topics_only_grow() {
 fn topic_names_follow_the_rules_of_kafka() {
     let long = "a".repeat(249);
     for name in ["a", "a.b_c-9", "...", long.as_str()] {
-        assert!(declare(&mut Metadata::default(), name, 1).is_ok(), "{name:?}");
+        assert!(declare(&mut empty_metadata(), name, 1).is_ok(), "{name:?}");
     }
     let too_long = "a".repeat(250);
     for name in ["", ".", "..", "a b", "ä", "a/b", too_long.as_str()] {
         assert_eq!(
-            invalid_field(declare(&mut Metadata::default(), name, 1)).as_deref(),
+            invalid_field(declare(&mut empty_metadata(), name, 1)).as_deref(),
             Some("topic"),
             "{name:?}"
         );
@@ -74,7 +78,7 @@ fn limits_apply_to_new_topics_and_settings_only() {
                 (format!("t{i}").as_str().into(), TopicMetadata { id: i as u128, partitions: 1 })
             })
             .collect(),
-        ..Metadata::default()
+        ..empty_metadata()
     };
     assert!(matches!(declare(&mut m, "one-more", 1), Err(MetaError::LimitReached { .. })));
     assert!(declare(&mut m, "t0", 2).is_ok(), "existing topics can grow");
@@ -94,7 +98,7 @@ fn limits_apply_to_new_topics_and_settings_only() {
 
 #[test]
 fn layouts_have_limits_and_an_empty_layout_is_removed() {
-    let mut m = Metadata::default();
+    let mut m = empty_metadata();
     declare(&mut m, "t", 1).expect("declared");
     let mut set = |zones: Vec<Vec<String>>| {
         m.apply(&MetaCommand::SetLayout {
@@ -166,7 +170,7 @@ fn layout_is_deleted_with_its_topic() {
 
 #[test]
 fn concurrent_changes_of_two_settings_are_both_kept() {
-    let mut m = Metadata::default();
+    let mut m = empty_metadata();
     let set = |s: Setting, v: Option<u64>| MetaCommand::SetGroupConfig {
         group: "g".into(),
         settings: [(s, v)].into(),
@@ -195,7 +199,7 @@ fn setting_out_of_range_is_rejected_with_its_name() {
             .into_iter()
             .chain(lo.checked_sub(1).map(|v| (v, false)))
         {
-            let mut m = Metadata::default();
+            let mut m = empty_metadata();
             // A long session, so that three heartbeat intervals always fit into it.
             let mut settings: std::collections::BTreeMap<Setting, Option<u64>> =
                 [(Setting::SessionTimeout, Some(60_000)), (Setting::HeartbeatInterval, Some(200))]
@@ -215,7 +219,7 @@ fn setting_out_of_range_is_rejected_with_its_name() {
             }
         }
     }
-    let mut m = Metadata::default();
+    let mut m = empty_metadata();
     let short = MetaCommand::SetGroupConfig {
         group: "g".into(),
         settings: [(Setting::HeartbeatInterval, Some(5_001))].into(),

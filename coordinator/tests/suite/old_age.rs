@@ -6,9 +6,7 @@ use baton_coordinator::{footprint, types::encoding::FeatureLevel};
 const MINUTE: u64 = 60_000;
 
 fn start(level: FeatureLevel) -> ShardHarness {
-    let mut w = ShardHarness::new(&[("t", 4)]);
-    w.change_metadata(MetaCommand::RaiseFeatureLevel { level });
-    w
+    ShardHarness::new(&[("t", 4)]).at_level(level)
 }
 
 /// Each worker joins, gets all partitions and leaves.
@@ -24,7 +22,7 @@ fn deploy(w: &mut ShardHarness, workers: std::ops::Range<u32>) {
 
 #[test]
 fn tombstones_expire_after_an_hour_if_the_budget_needs_room() {
-    let mut w = start(FeatureLevel::V0_5);
+    let mut w = ShardHarness::new(&[("t", 4)]);
     deploy(&mut w, 0..200);
     w.advance(180 * MINUTE);
     assert_eq!(w.group().fenced.len(), 200, "there is room");
@@ -43,7 +41,7 @@ fn tombstones_expire_after_an_hour_if_the_budget_needs_room() {
 
 #[test]
 fn restarts_do_not_use_up_the_reserve() {
-    for level in [FeatureLevel::V0_4, FeatureLevel::V0_5] {
+    for level in [FeatureLevel::V0_4, FeatureLevel::NEWEST] {
         let mut w = start(level);
         w.budget = 16 << 10;
         deploy(&mut w, 0..300);
@@ -52,7 +50,7 @@ fn restarts_do_not_use_up_the_reserve() {
 
 #[test]
 fn forgotten_join_evicts_nobody() {
-    for level in [FeatureLevel::V0_4, FeatureLevel::V0_5] {
+    for level in [FeatureLevel::V0_4, FeatureLevel::NEWEST] {
         for (leaves, successor) in
             [(true, "a"), (false, "a"), (true, "b"), (false, "b"), (true, "c")]
         {
@@ -77,7 +75,7 @@ fn forgotten_join_evicts_nobody() {
             w.budget = 1_000;
             w.advance(120 * MINUTE);
             assert_eq!(tombstones(&w), usize::from(level < FeatureLevel::V0_5));
-            w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::V0_5 });
+            w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
             w.advance(120 * MINUTE);
             assert_eq!(tombstones(&w), 0);
 
@@ -95,7 +93,7 @@ fn forgotten_join_evicts_nobody() {
 
 #[test]
 fn trimming_changes_nothing_but_the_history_and_needs_level_7() {
-    for (level, first) in [(FeatureLevel::V0_4, 0), (FeatureLevel::V0_5, 5)] {
+    for (level, first) in [(FeatureLevel::V0_4, 0), (FeatureLevel::NEWEST, 5)] {
         for quarantined in [None, Some("a bug".to_string())] {
             let mut w = start(level);
             deploy(&mut w, 0..5);

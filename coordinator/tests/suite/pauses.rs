@@ -7,7 +7,6 @@ const MINUTE: u64 = 60_000;
 /// Members a and b own three partitions each, and rebalancing is paused for ten minutes.
 fn paused() -> (ShardHarness, HttpMember, HttpMember) {
     let (mut w, a, b) = two_stable_members(6);
-    w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
     assert_eq!(pause(&mut w, 10 * MINUTE), Ok(10 * MINUTE));
     (w, a, b)
 }
@@ -147,7 +146,6 @@ fn the_next_leader_continues_the_pause() {
 #[test]
 fn kafka_members_take_free_places_too() {
     let mut w = ShardHarness::new(&[("t", 6)]);
-    w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
     let [mut a, mut b, mut c, mut d] = ["a", "b", "c", "d"].map(|id| KafkaMember::new(id, &["t"]));
     w.join_kafka(&mut a);
     w.join_kafka(&mut b);
@@ -170,10 +168,17 @@ fn kafka_members_take_free_places_too() {
 }
 
 #[test]
+fn a_pause_waits_for_feature_level_2() {
+    let mut w = ShardHarness::new(&[("t", 6)]).at_level(FeatureLevel::OLDEST);
+    w.join(&mut HttpMember::new("a", &["t"]));
+    assert_eq!(pause(&mut w, MINUTE), Err(GroupError::UpgradeIncomplete));
+    w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel(2) });
+    assert_eq!(pause(&mut w, MINUTE), Ok(MINUTE));
+}
+
+#[test]
 fn requests_that_a_pause_excludes_are_refused() {
     let (mut w, a, b) = two_stable_members(6);
-    assert_eq!(pause(&mut w, MINUTE), Err(GroupError::UpgradeIncomplete));
-    w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
     for for_ms in [0, 86_400_001] {
         assert_eq!(invalid_field(pause(&mut w, for_ms)).as_deref(), Some("for_ms"));
     }

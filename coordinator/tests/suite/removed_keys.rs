@@ -7,9 +7,12 @@ use crate::{
 use baton_coordinator::types::keys::*;
 
 /// One member owns acme, which has the weight 3.
-fn start(level: FeatureLevel) -> (ShardHarness, HttpMember) {
-    let (mut h, mut a) = (ShardHarness::new(&[]), HttpMember::new("a", &[KEYS_TOPIC]));
-    h.change_metadata(MetaCommand::RaiseFeatureLevel { level });
+fn start() -> (ShardHarness, HttpMember) {
+    start_in(ShardHarness::new(&[]))
+}
+
+fn start_in(mut h: ShardHarness) -> (ShardHarness, HttpMember) {
+    let mut a = HttpMember::new("a", &[KEYS_TOPIC]);
     send(&mut h, KeysChange { add: [("acme".into(), Some(3))].into(), ..change(&[], &[]) })
         .unwrap();
     let join = Heartbeat { instance_id: Some("i".into()), ..a.join_request() };
@@ -27,7 +30,7 @@ fn removed(h: &mut ShardHarness) -> Vec<(u32, Option<i64>)> {
 #[test]
 fn only_a_restored_key_gets_its_weight_and_its_last_commit_back() {
     for (release, restores) in RELEASES.into_iter().flat_map(|r| [(r, true), (r, false)]) {
-        let (mut h, mut a) = start(FeatureLevel::V0_4);
+        let (mut h, mut a) = start();
         assert!(send(&mut h, change(&[], &["acme"])).unwrap().keeps_removed);
         commit(&mut h, &a, "acme").unwrap();
         assert_eq!(removed(&mut h), [(3, Some(7))], "while it has an owner");
@@ -50,7 +53,7 @@ fn only_a_restored_key_gets_its_weight_and_its_last_commit_back() {
 #[test]
 fn a_suspended_key_is_restored_as_suspended() {
     for is_released in [false, true] {
-        let (mut h, mut a) = start(FeatureLevel::V0_4);
+        let (mut h, mut a) = start();
         send(&mut h, KeysChange { suspend: ["acme".into()].into(), ..change(&[], &[]) }).unwrap();
         send(&mut h, change(&[], &["acme"])).unwrap();
         if is_released {
@@ -64,7 +67,7 @@ fn a_suspended_key_is_restored_as_suspended() {
 
 #[test]
 fn a_removed_key_is_kept_for_a_day_even_if_its_group_would_expire() {
-    let (mut h, _) = start(FeatureLevel::V0_4);
+    let (mut h, _) = start();
     h.set_config(Setting::OffsetsRetention, Some(1));
     send(&mut h, change(&[], &["acme"])).unwrap();
     h.advance(REMOVED_KEY_MS - 1_000);
@@ -75,7 +78,7 @@ fn a_removed_key_is_kept_for_a_day_even_if_its_group_would_expire() {
 
 #[test]
 fn removed_keys_give_way_to_other_state() {
-    let (mut h, _) = start(FeatureLevel::V0_4);
+    let (mut h, _) = start();
     send(&mut h, change(&["ace"], &["acme"])).unwrap();
     h.budget = 1_024;
     h.advance(601_000);
@@ -86,7 +89,7 @@ fn removed_keys_give_way_to_other_state() {
 
 #[test]
 fn the_oldest_removals_are_forgotten_beyond_the_limit() {
-    let (mut h, a) = start(FeatureLevel::V0_4);
+    let (mut h, a) = start();
     h.request(a.leave_request()).unwrap();
     let none = KeysChange { replaces: true, force: true, ..KeysChange::default() };
     let add = (0..KEYS_MAX).map(|n| (n.to_string().into(), None)).collect();
@@ -98,14 +101,14 @@ fn the_oldest_removals_are_forgotten_beyond_the_limit() {
 
 #[test]
 fn nothing_is_kept_while_a_rollback_is_possible() {
-    let (mut h, _) = start(FeatureLevel::V0_3);
+    let (mut h, _) = start_in(ShardHarness::new(&[]).at_level(FeatureLevel::V0_3));
     assert!(!send(&mut h, change(&[], &["acme"])).unwrap().keeps_removed);
     assert!(h.group().removed_keys.is_empty());
 }
 
 #[test]
 fn deleting_a_group_with_its_keys_waits_for_leases() {
-    let (mut h, a) = start(FeatureLevel::V0_4);
+    let (mut h, a) = start();
     let delete = Command::Keys(KeysCommand::DeleteGroup);
     assert!(h.request(delete.clone()).is_err(), "it has a member");
     h.request(Command::RemoveMember { member: a.id }).unwrap();

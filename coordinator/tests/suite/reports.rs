@@ -4,17 +4,19 @@ use crate::{common::*, streams};
 
 const REBALANCE_MS: u64 = 60_000;
 
-fn harness(level: FeatureLevel) -> ShardHarness {
+fn harness() -> ShardHarness {
     let mut w = ShardHarness::new(&[("t", 4), ("u", 1)]);
-    w.change_metadata(MetaCommand::RaiseFeatureLevel { level });
     w.set_config(Setting::AssignmentInterval, Some(0));
     w.set_config(Setting::SessionTimeout, Some(300_000));
     w
 }
 
 /// `a` was granted all of `t` and has not reported it. `b` waits for half.
-fn slow_start(level: FeatureLevel) -> (ShardHarness, KafkaMember, KafkaMember) {
-    let mut w = harness(level);
+fn slow_start() -> (ShardHarness, KafkaMember, KafkaMember) {
+    slow_start_in(harness())
+}
+
+fn slow_start_in(mut w: ShardHarness) -> (ShardHarness, KafkaMember, KafkaMember) {
     let [mut a, mut b] = ["a", "b"].map(|id| KafkaMember::with_instance(id, id, &["t"]));
     w.join_kafka(&mut a);
     w.join_kafka(&mut b);
@@ -34,7 +36,7 @@ fn after(w: &mut ShardHarness, h: ConsumerHeartbeat) -> (usize, usize) {
 
 #[test]
 fn a_grant_is_repeated_until_it_is_reported_also_under_a_new_leader() {
-    let (mut w, mut a, mut b) = slow_start(FeatureLevel::V0_4);
+    let (mut w, mut a, mut b) = slow_start();
     for term in [2, 3] {
         for h in [empty_report(&a), a.heartbeat()] {
             assert_eq!(w.kafka_heartbeat(h).unwrap().assignment.as_ref(), Some(&a.owned));
@@ -50,8 +52,8 @@ fn a_grant_is_repeated_until_it_is_reported_also_under_a_new_leader() {
 
 #[test]
 fn grants_from_before_the_upgrade_count_as_seen() {
-    for level in [FeatureLevel::V0_3, FeatureLevel::V0_4] {
-        let (mut w, a, _) = slow_start(FeatureLevel::V0_3);
+    for level in [FeatureLevel::V0_3, FeatureLevel::NEWEST] {
+        let (mut w, a, _) = slow_start_in(harness().at_level(FeatureLevel::V0_3));
         w.change_metadata(MetaCommand::RaiseFeatureLevel { level });
         assert_eq!(after(&mut w, a.heartbeat()), (2, 2));
         assert!(!w.records(0).any(|r| matches!(r, Record::Unseen { .. } | Record::Seen { .. })));
@@ -60,7 +62,7 @@ fn grants_from_before_the_upgrade_count_as_seen() {
 
 #[test]
 fn the_wait_lasts_one_rebalance_timeout_and_removes_nobody() {
-    let (mut w, a, _) = slow_start(FeatureLevel::V0_4);
+    let (mut w, a, _) = slow_start();
     for wait_ms in [10_000, REBALANCE_MS - 1] {
         w.advance(wait_ms);
         let records = w.records(0).count();
@@ -77,7 +79,7 @@ fn the_wait_lasts_one_rebalance_timeout_and_removes_nobody() {
 
 #[test]
 fn a_report_that_equals_an_earlier_assignment_releases_nothing() {
-    let (mut w, mut a, mut b) = slow_start(FeatureLevel::V0_4);
+    let (mut w, mut a, mut b) = slow_start();
     w.settle_kafka(&mut [&mut a, &mut b]);
     w.kafka_heartbeat(ConsumerHeartbeat { epoch: -1, ..b.heartbeat() }).unwrap();
     a.epoch = w.kafka_heartbeat(a.heartbeat()).unwrap().epoch;
@@ -88,7 +90,7 @@ fn a_report_that_equals_an_earlier_assignment_releases_nothing() {
 #[test]
 fn a_join_frees_unseen_grants_and_the_rest_are_unseen_again() {
     for restarts in [false, true] {
-        let (mut w, a, _) = slow_start(FeatureLevel::V0_4);
+        let (mut w, a, _) = slow_start();
         if restarts {
             after(&mut w, ConsumerHeartbeat { epoch: STATIC_LEAVE_EPOCH, ..a.heartbeat() });
         }
@@ -99,14 +101,14 @@ fn a_join_frees_unseen_grants_and_the_rest_are_unseen_again() {
 
 #[test]
 fn unseen_partitions_of_a_deleted_topic_are_free_without_a_report() {
-    let (mut w, a, _) = slow_start(FeatureLevel::V0_4);
+    let (mut w, a, _) = slow_start();
     w.delete_topic("t");
     assert_eq!(after(&mut w, a.heartbeat()), (0, 0));
 }
 
 #[test]
 fn unseen_topic_is_revoked_before_its_successor_is_granted() {
-    let (mut w, a, _) = slow_start(FeatureLevel::V0_4);
+    let (mut w, a, _) = slow_start();
     w.delete_topic("t");
     w.declare("t", 4);
     w.advance(1_000);
@@ -117,7 +119,6 @@ fn unseen_topic_is_revoked_before_its_successor_is_granted() {
 #[test]
 fn heartbeat_is_held_only_after_the_grants_are_reported() {
     let mut w = ShardHarness::new(&[("t", 4)]);
-    w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::V0_4 });
     let mut a = KafkaMember::new("a", &["t"]);
     a.apply(&w.kafka_heartbeat(a.join()).unwrap());
     for (h, is_held) in [(a.heartbeat(), false), (a.heartbeat_with_owned(), true)] {
@@ -130,7 +131,7 @@ fn heartbeat_is_held_only_after_the_grants_are_reported() {
 #[test]
 fn an_unsubscribed_topic_is_revoked_at_once_and_costs_no_membership() {
     for acknowledges in [true, false] {
-        let (mut w, a, _) = slow_start(FeatureLevel::V0_4);
+        let (mut w, a, _) = slow_start();
         let change =
             ConsumerHeartbeat { subscribed_topics: Some(topics(&["u"])), ..empty_report(&a) };
         assert_eq!(after(&mut w, change), (0, 4));
@@ -146,7 +147,7 @@ fn an_unsubscribed_topic_is_revoked_at_once_and_costs_no_membership() {
 
 #[test]
 fn a_member_that_has_lost_responses_is_not_fenced() {
-    let (mut w, mut a, mut b) = slow_start(FeatureLevel::V0_4);
+    let (mut w, mut a, mut b) = slow_start();
     let repeated = a.heartbeat();
     w.settle_kafka(&mut [&mut a, &mut b]);
     assert_eq!(kafka_code(w.kafka_heartbeat(repeated.clone())), "FENCED_MEMBER_EPOCH");
@@ -157,7 +158,7 @@ fn a_member_that_has_lost_responses_is_not_fenced() {
 #[test]
 fn a_streams_task_is_revoked_after_its_report_or_the_rebalance_timeout() {
     for reports in [true, false] {
-        let mut w = harness(FeatureLevel::V0_4);
+        let mut w = harness();
         w.declare("g-count-changelog", 4);
         w.set_config(Setting::StreamsInitialDelay, Some(0));
         w.set_config(Setting::StreamsAssignmentInterval, Some(0));

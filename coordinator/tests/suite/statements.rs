@@ -8,7 +8,6 @@ const SESSION_MS: u64 = 15_000;
 /// Stable members that share the partitions of topic t. Their clients make statements.
 pub fn members<const N: usize>(ids: [&str; N], partitions: i32) -> (ShardHarness, [HttpMember; N]) {
     let mut w = ShardHarness::new(&[("t", partitions)]);
-    w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
     let mut all = ids.map(|id| HttpMember::new(id, &["t"]));
     all.iter_mut().for_each(|m| drop(w.join(m)));
     w.settle(&mut all.iter_mut().collect::<Vec<_>>());
@@ -103,10 +102,10 @@ fn a_group_whose_members_all_leave_keeps_its_offsets_and_gives_nothing() {
 
 #[test]
 fn below_feature_level_4_nothing_is_stated() {
-    let (mut w, a, _) = two_stable_members(4);
-    w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::DATA_ON_MEMBERS });
-    w.advance(200);
-    w.renew(&mut a.clone());
+    let mut w = ShardHarness::new(&[("t", 4)]).at_level(FeatureLevel::DATA_ON_MEMBERS);
+    let mut a = HttpMember::new("a", &["t"]);
+    w.join(&mut a);
+    w.settle(&mut [&mut a]);
     let log = w.log.len();
     let v = w.heartbeat(leaves(&a)).expect("accepted");
     assert_eq!((v.accepts_statements, w.log.len()), (false, log));

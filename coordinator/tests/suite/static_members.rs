@@ -38,7 +38,7 @@ fn static_kafka_member_is_replaced_only_after_it_has_left() {
     assert_eq!(kafka_code(w.kafka_heartbeat(a.heartbeat())), "FENCED_INSTANCE_ID");
     // The place expires after one session.
     w.kafka_heartbeat(ConsumerHeartbeat { epoch: -2, ..b.heartbeat() }).expect("a static leave");
-    w.advance(15_001);
+    w.advance(KAFKA_SESSION_MS + 1);
     assert!(
         w.group().members.is_empty()
             && w.group().owners.is_empty()

@@ -67,7 +67,6 @@ impl StreamsClient {
 /// A group without delays and with one standby task for each task.
 fn harness() -> ShardHarness {
     let mut w = ShardHarness::new(&[("t", 4)]);
-    w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::V0_2 });
     w.set_config(Setting::StreamsInitialDelay, Some(0));
     w.set_config(Setting::StreamsAssignmentInterval, Some(0));
     w.set_config(Setting::StreamsStandbys, Some(1));

@@ -72,7 +72,6 @@ struct Run {
 impl Run {
     fn new(seed: u64) -> Self {
         let mut w = ShardHarness::new(&[("t", PARTITIONS), (CHANGELOG, PARTITIONS)]);
-        w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::V0_2 });
         w.set_config(Setting::StreamsStandbys, Some(1));
         Self { w, r: Rng(seed), threads: Vec::new(), started: 0 }
     }

@@ -29,7 +29,6 @@ fn hold_accepts_commits_only_for_the_topic_of_its_grant() {
     let orders = ["R", "RD", "DR", "RDC", "DRC", "DCR"];
     for (steps, is_shared) in orders.into_iter().flat_map(|steps| [(steps, false), (steps, true)]) {
         let mut w = ShardHarness::new(&[("t", 1)]);
-        w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::V0_5 });
         let (mut a, mut b) = (HttpMember::new("a", &["t"]), HttpMember::new("b", &["t"]));
         w.join(&mut a);
         let token = w.member("a").assigned[&Partition::new("t", 0)].token;
@@ -62,6 +61,7 @@ fn recreated_topic_is_assigned_after_the_old_one_is_released() {
     let mut w = ShardHarness::new(&[("t", 2)]);
     let (mut a, mut b) = (KafkaMember::new("a", &["t"]), KafkaMember::new("b", &["t"]));
     w.join_kafka(&mut a);
+    w.renew_kafka(&mut a);
     w.delete_topic("t");
     w.declare("t", 2);
     w.advance(200);
@@ -73,6 +73,8 @@ fn recreated_topic_is_assigned_after_the_old_one_is_released() {
         Some(PartitionsById::new()),
         "all partitions of the old topic are revoked"
     );
+    w.renew_kafka(&mut b);
+    assert!(b.partitions().is_empty(), "a has not released them");
     assert_eq!(
         w.commit_kafka(&a, a.epoch, 0, 3).map(|r| r.is_ok()),
         Ok(true),

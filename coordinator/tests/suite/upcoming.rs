@@ -11,9 +11,7 @@ pub struct Worker {
 }
 
 pub fn harness(partitions: i32) -> ShardHarness {
-    let mut w = ShardHarness::new(&[("t", partitions)]);
-    w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::V0_3 });
-    w
+    ShardHarness::new(&[("t", partitions)])
 }
 
 impl Worker {
@@ -92,8 +90,7 @@ pub fn planned(mut w: ShardHarness) -> (ShardHarness, Worker, Worker) {
 #[test]
 fn owner_works_until_the_next_one_is_prepared_also_if_a_job_plans_it() {
     for limits in [Limits::default(), offload_all()] {
-        let mut w = ShardHarness::with_limits(&[("t", 4)], limits);
-        w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::V0_3 });
+        let w = ShardHarness::with_limits(&[("t", 4)], limits);
         let (mut w, mut a, mut b) = planned(w);
         assert_eq!(w.group().state(), GroupState::Stable);
         assert!(b.upcoming.values().all(|x| !x.is_standby && x.from.as_deref() == Some("a:80")));
@@ -121,26 +118,58 @@ fn report_of_an_earlier_preparation_moves_nothing() {
     assert_eq!((a.count(), b.count()), (4, 0));
 }
 
+/// Groups in which a partition moves although its preparation has failed: one that opts out of
+/// postponing it (rule 47), and any group below feature level 6.
+fn groups_with_cold_moves() -> [ShardHarness; 2] {
+    let mut opted_out = harness(4);
+    opted_out.set_config(Setting::ColdMoves, Some(1));
+    [opted_out, harness(4).at_level(FeatureLevel::V0_3)]
+}
+
 #[test]
-fn failure_moves_cold_and_is_explained_in_one_line() {
+fn failure_postpones_the_move_and_is_explained_in_one_line() {
     let (mut w, mut a, mut b) = planned(harness(4));
     b.send(&mut w, b.reports(Some("no\ndisk")));
     renew(&mut w, &mut [&mut a, &mut b]);
-    assert_eq!(causes(&w, "cold"), ["b gets a cold move of t:2, t:3: prepare failed: no disk"]);
-    assert_eq!(b.count(), 2);
+    assert_eq!(causes(&w, "postponed"), ["b has to wait for t:2, t:3: prepare failed: no disk"]);
+    assert_eq!((a.count(), b.count()), (4, 0));
+}
+
+#[test]
+fn failure_moves_cold_and_is_explained_in_one_line() {
+    for w in groups_with_cold_moves() {
+        let (mut w, mut a, mut b) = planned(w);
+        b.send(&mut w, b.reports(Some("no\ndisk")));
+        renew(&mut w, &mut [&mut a, &mut b]);
+        assert_eq!(causes(&w, "cold"), ["b gets a cold move of t:2, t:3: prepare failed: no disk"]);
+        assert_eq!(b.count(), 2);
+    }
+}
+
+#[test]
+fn timeout_postpones_the_move_until_the_preparation_succeeds() {
+    let mut w = harness(4);
+    w.set_config(Setting::PrepareTimeout, Some(5_000));
+    let (mut w, mut a, mut b) = planned(w);
+    (0..16).for_each(|_| renew(&mut w, &mut [&mut a, &mut b]));
+    assert_eq!((a.count(), b.count(), b.upcoming.len()), (4, 0, 2));
+    prepare(&mut w, &mut [&mut a, &mut b]);
+    assert_eq!((a.count(), b.count()), (2, 2));
 }
 
 #[test]
 fn timeout_moves_cold_also_under_a_new_leader() {
-    let mut w = harness(4);
-    w.set_config(Setting::PrepareTimeout, Some(5_000));
-    let (mut w, mut a, mut b) = planned(w);
-    w.shard.lead(1, 9, w.now);
-    (0..6).for_each(|_| renew(&mut w, &mut [&mut a, &mut b]));
-    assert_eq!(b.count(), 0, "the time has begun again");
-    (0..2).for_each(|_| renew(&mut w, &mut [&mut a, &mut b]));
-    assert_eq!(causes(&w, "cold"), ["b gets a cold move of t:2, t:3: not prepared within 5000 ms"]);
-    assert_eq!(b.count(), 2);
+    for mut w in groups_with_cold_moves() {
+        w.set_config(Setting::PrepareTimeout, Some(5_000));
+        let (mut w, mut a, mut b) = planned(w);
+        w.shard.lead(1, 9, w.now);
+        (0..6).for_each(|_| renew(&mut w, &mut [&mut a, &mut b]));
+        assert_eq!(b.count(), 0, "the time has begun again");
+        (0..2).for_each(|_| renew(&mut w, &mut [&mut a, &mut b]));
+        let cause = "b gets a cold move of t:2, t:3: not prepared within 5000 ms";
+        assert_eq!(causes(&w, "cold"), [cause]);
+        assert_eq!(b.count(), 2);
+    }
 }
 
 #[test]
@@ -294,7 +323,7 @@ fn preparation_does_not_pass_to_the_next_key_with_its_number() {
 
 #[test]
 fn new_fields_are_refused_where_they_cannot_work() {
-    let mut old = ShardHarness::new(&[("t", 1)]);
+    let mut old = harness(1).at_level(FeatureLevel::V0_2);
     let m = HttpMember::new("a", &["t"]);
     let join = |prepares, max_partitions| Heartbeat {
         profile: Profile { prepares, max_partitions },

@@ -50,7 +50,7 @@ impl StreamsReplay {
             Some((Setting::named(name.strip_prefix("group.")?)?, value.as_u64()?))
         };
         let mut replay = StreamsReplay {
-            harness: ShardHarness::starting_at(START, limits),
+            harness: ShardHarness::starting_at(START, limits).at_level(level),
             term: 1,
             fired: Vec::new(),
             topologies: trace.topologies.clone(),
@@ -61,7 +61,6 @@ impl StreamsReplay {
             expected: Value::Null,
             target: json!({}),
         };
-        replay.change(&MetaCommand::RaiseFeatureLevel { level });
         replay.configure(&Map::new());
         for t in &trace.topics {
             replay.declare(&t.name, t.parts);

@@ -101,7 +101,7 @@ impl TraceReplay {
             follows_unused_id: false,
             returns_to_unassigned: false,
             join_timed_out: false,
-            harness: ShardHarness::starting_at(START, limits),
+            harness: ShardHarness::starting_at(START, limits).at_level(level),
             waiting: BTreeMap::new(),
             fired: Vec::new(),
             names: MemberSymbols::default(),
@@ -124,7 +124,6 @@ impl TraceReplay {
             former_instance: None,
             rule_error: Ok(()),
         };
-        w.change(&MetaCommand::RaiseFeatureLevel { level });
         // Kafka's defaults apply to settings that the trace does not contain. The short heartbeat
         // interval is disabled.
         let settings = [

@@ -27,6 +27,9 @@ pub use std::{
 
 pub use baton_testkit::Rng;
 
+/// The default session timeout of members that use Kafka's consumer protocol.
+pub const KAFKA_SESSION_MS: u64 = 45_000;
+
 pub fn partition_set(parts: &[(&str, i32)]) -> BTreeSet<Partition> {
     parts.iter().map(|(t, p)| Partition::new(*t, *p)).collect()
 }

@@ -16,7 +16,7 @@ fn group_becomes_classic_when_the_last_consumer_member_leaves_or_expires() {
         if leaves {
             w.request(consumer_request("m", -1, None)).unwrap();
         } else {
-            for _ in 0..3 {
+            for _ in 0..KAFKA_SESSION_MS / 5_000 {
                 w.advance(5_000);
                 let _ = w.request(a.heartbeat()); // it lives
             }
