@@ -204,6 +204,31 @@ fn a_taken_partition_is_free_as_soon_as_the_member_confirms() {
     assert!(b.owned.contains(&p));
 }
 
+/// The member is alone, so its target keeps the partition. Its function hangs, and a new grant would
+/// let it start a second one beside it (`safety.md` 14).
+#[test]
+fn a_taken_partition_does_not_return_to_its_member_until_it_is_free() {
+    for confirms in [true, false] {
+        let (mut w, [a]) = members(["a"], 2);
+        let p = Partition::new("t", 0);
+        let token = w.group().owners[&p].token;
+        let mut v = w.heartbeat(gives_up(&a, &p)).expect("accepted");
+        for _ in 1..SESSION_MS / 1_000 {
+            w.advance(1_000);
+            v = w.heartbeat(uses(states(&a), &a.owned, &v)).expect("still a member");
+            assert!(w.group().target[&a.id].contains(&p));
+            assert_eq!(v.taken, [p.clone()].into());
+            assert!(!w.member("a").assigned.contains_key(&p));
+            assert_eq!(w.group().owners[&p].token, token);
+        }
+        let owned = if confirms { without(&a.owned, &p) } else { a.owned.clone() };
+        w.advance(if confirms { 0 } else { 1_000 });
+        v = w.heartbeat(uses(states(&a), &owned, &v)).expect("still a member");
+        assert!(v.taken.is_empty());
+        assert!(v.assignment.expect("it returns")[&p] > token);
+    }
+}
+
 /// A member that is alone, or whose others have given the partition up too.
 #[test]
 fn a_partition_that_nobody_else_can_have_returns_under_a_new_token() {
