@@ -221,7 +221,8 @@ fn disarm(l: &mut LeaderState, id: &GroupId) {
 }
 
 /// The time limits for joining and syncing in a consumer group continue if the group is converted
-/// to a classic one and back, as in Kafka. A classic group ignores them.
+/// to a classic one and back, as in Kafka. A classic group removes no member for them, but cancels
+/// those that a member meets.
 fn outlives_conversion(t: &Timer) -> bool {
     matches!(t, Timer::ExpireMemberJoin { .. } | Timer::ExpireMemberSync { .. })
 }

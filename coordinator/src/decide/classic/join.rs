@@ -131,7 +131,11 @@ fn rejoin_member(t: &mut Transition, ticket: Ticket, j: &JoinGroup) {
     let (assigning, id) = (c.is_assigning(&j.member), j.member.clone());
     let returned = t.volatile.returned.as_ref().filter(|r| r.member == id);
     let has_learned_topics = returned.is_some_and(|r| r.has_learned_topics(c, &j.protocols));
-    match c.phase {
+    let phase = c.phase;
+    // These may date from before a conversion, and would remove the member after the next one.
+    t.cancel(Timer::ExpireMemberJoin { member: id.clone() });
+    t.cancel(Timer::ExpireMemberSync { member: id.clone() });
+    match phase {
         ClassicPhase::Empty => t.refuse(ticket, ClassicCode::UnknownMemberId, Some(&id)),
         ClassicPhase::Preparing => update(t, ticket, j, format!("{id} joined again")),
         // The member may have missed the response.

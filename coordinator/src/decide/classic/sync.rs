@@ -102,6 +102,8 @@ pub fn has_to_join_again(c: &ClassicGroup, m: &ClassicMember) -> bool {
 }
 
 fn synced(t: &mut Transition, id: &MemberId) {
+    // The member may have joined while the group was a consumer group.
+    t.cancel(Timer::ExpireMemberSync { member: id.clone() });
     t.volatile.pending_sync.remove(id);
     if t.volatile.all_synced() {
         t.cancel(Timer::EndSyncPhase);

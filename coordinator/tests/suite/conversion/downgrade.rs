@@ -48,6 +48,39 @@ fn group_becomes_classic_when_the_last_consumer_member_leaves_or_expires() {
     }
 }
 
+/// The member was asked to sync or to join in the consumer group, and does so in the classic group.
+#[test]
+fn a_time_limit_that_a_member_has_met_does_not_remove_it_after_the_next_conversion() {
+    for must_join in [false, true] {
+        let (mut w, mut a) = (harness(|_| {}), ClassicClient::consumer(1));
+        let keep_alive = |w: &mut ShardHarness, a: &ClassicClient, ms: u64| {
+            for _ in 0..ms / 1_000 {
+                let _ = w.request(a.heartbeat());
+                w.advance(1_000);
+            }
+        };
+        consumer_heartbeat(&mut w, "m", 0, Some(&[]));
+        w.request_member_id(&mut a);
+        a.joined(w.request(a.join()));
+        if must_join {
+            synced_partitions(&mut w, &a);
+            consumer_heartbeat(&mut w, "n", 0, Some(&[]));
+            assert_eq!(error_code(&mut w, a.heartbeat()), "REBALANCE_IN_PROGRESS");
+            w.request(consumer_request("n", -1, None)).unwrap();
+        }
+        w.request(consumer_request("m", -1, None)).unwrap();
+        a.joined(w.request(a.join()));
+        w.request(a.sync_partitions(&[(&a, &[0, 1, 2, 3])])).unwrap();
+        keep_alive(&mut w, &a, a.rebalance_ms - 1_000);
+
+        consumer_heartbeat(&mut w, "late", 0, Some(&[]));
+        keep_alive(&mut w, &a, a.rebalance_ms - 1_000);
+        assert!(w.group().members.contains_key(&a.id), "removed early, must join: {must_join}");
+        keep_alive(&mut w, &a, 2_000);
+        assert!(!w.group().members.contains_key(&a.id), "it has ignored the new rebalance");
+    }
+}
+
 #[test]
 fn migration_policy_applies_to_both_directions() {
     for (migration, classic_again) in [
