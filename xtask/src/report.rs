@@ -1,7 +1,7 @@
 //! Collects the results of a run, so that one failure does not hide the others.
 
 use anyhow::{Result, ensure};
-use baton_testkit::{REAL_FAULTS, SIMULATED_FAULTS, SKIPPED, WAIVED_OVERLAPS};
+use baton_testkit::{Counts, SKIPPED};
 use std::{
     collections::BTreeSet,
     fmt,
@@ -31,9 +31,7 @@ struct Results {
     passed: usize,
     failed: Vec<String>,
     skipped: BTreeSet<String>,
-    simulated_faults: u64,
-    real_faults: u64,
-    waived_overlaps: u64,
+    counts: Counts,
 }
 
 impl Report {
@@ -62,6 +60,11 @@ impl Report {
         self.check(name, result)
     }
 
+    /// Shows how far a step has come.
+    pub fn progress(&self, text: &str) {
+        println!("    [{}] {text}", minutes(self.began.elapsed().as_secs()));
+    }
+
     /// Records an error as a failure.
     pub fn check<T>(&self, name: &str, result: Result<T>) -> Option<T> {
         let fail = |error: anyhow::Error| {
@@ -77,15 +80,16 @@ impl Report {
         result.map_err(fail).ok()
     }
 
-    /// Records a test, with the skips and faults that its output reports.
+    /// Records a test, with the skips and counts that its output reports.
     pub fn test(&self, name: &str, output: Result<String>) {
+        if let Err(error) = &output {
+            // The error contains the output. A second owner must appear in the summary.
+            self.results().counts.read(&error.to_string());
+        }
         let Some(output) = self.check(name, output) else { return };
         let after = |label| output.lines().filter_map(move |l| Some(l.split_once(label)?.1));
         let mut results = self.results();
-        let sum = |label| after(label).flat_map(str::parse::<u64>).sum::<u64>();
-        results.simulated_faults += sum(SIMULATED_FAULTS);
-        results.real_faults += sum(REAL_FAULTS);
-        results.waived_overlaps += sum(WAIVED_OVERLAPS);
+        results.counts.read(&output);
         results.skipped.extend(after(SKIPPED).map(|reason| format!("{name}: {reason}")));
         results.passed += usize::from(after(SKIPPED).next().is_none());
     }
@@ -96,29 +100,15 @@ impl Report {
     }
 
     pub fn summary(&self) -> String {
-        let Results {
-            steps,
-            passed,
-            failed,
-            skipped,
-            simulated_faults,
-            real_faults,
-            waived_overlaps,
-        } = &*self.results();
+        let Results { steps, passed, failed, skipped, counts } = &*self.results();
         let mut lines = vec!["\n=== summary (some steps overlap)".to_owned()];
         let total = (self.began.elapsed().as_secs(), "total".into());
         let steps = steps.iter().chain([&total]);
         lines.extend(steps.map(|(seconds, name)| format!("{:>6}  {name}", minutes(*seconds))));
         lines.push(String::new());
+        lines.extend(counts.to_string().lines().map(String::from));
         lines.extend(skipped.iter().map(|what| format!("{SKIPPED}{what}")));
         lines.extend(failed.iter().map(|what| format!("FAILED: {what}")));
-        if simulated_faults + real_faults > 0 && failed.is_empty() {
-            lines.push(format!(
-                "Faults injected: {simulated_faults} simulated, {real_faults} in real processes.\n\
-                 Overlapping owners: 0 unexpected, {waived_overlaps} waived as documented limits \
-                 (docs/concepts/guarantees.md)."
-            ));
-        }
         lines.push(format!("{passed} passed, {} failed, {} skipped", failed.len(), skipped.len()));
         lines.join("\n") + "\n"
     }
@@ -134,24 +124,28 @@ mod tests {
     use anyhow::anyhow;
 
     #[test]
-    fn the_summary_lists_every_failure_and_then_claims_nothing_about_owners() {
+    fn the_summary_lists_every_skip_and_failure() {
         let report = Report::new();
-        let others = format!("{REAL_FAULTS}1\n{WAIVED_OVERLAPS}2");
-        report.test(
-            "a",
-            Ok(format!("test a ... {SIMULATED_FAULTS}3\n{SIMULATED_FAULTS}4\n{others}")),
-        );
+        report.test("a", Ok(String::new()));
         report.test("b", Ok(format!("{SKIPPED}it needs Go\n")));
-        let skipped = "SKIPPED: b: it needs Go\n";
-        let end = "Faults injected: 7 simulated, 1 in real processes.\nOverlapping owners: \
-                   0 unexpected, 2 waived as documented limits (docs/concepts/guarantees.md).\n\
-                   1 passed, 0 failed, 1 skipped";
-        assert!(report.summary().ends_with(&format!("{skipped}{end}\n")), "{}", report.summary());
-
         report.test("c", Err(anyhow!("timed out\nlong output\nx FAILED")));
         assert_eq!(report.step("d", || Err::<(), _>(anyhow!("no compiler"))), None);
-        let end = "FAILED: c: timed out\n  x FAILED\nFAILED: d: no compiler\n1 passed, 2 failed, 1 skipped";
-        assert!(report.summary().ends_with(&format!("{skipped}{end}\n")), "{}", report.summary());
+        let end = "total\n\nSKIPPED: b: it needs Go\nFAILED: c: timed out\n  x FAILED\n\
+                   FAILED: d: no compiler\n1 passed, 2 failed, 1 skipped\n";
+        assert!(report.summary().ends_with(end), "{}", report.summary());
+    }
+
+    #[test]
+    fn the_summary_adds_up_what_tests_have_counted_even_if_they_fail() {
+        let report = Report::new();
+        report.test("a", Ok("test a ... counted: StrictGrants 3\ncounted: StrictGrants 4".into()));
+        let summary = report.summary();
+        assert!(summary.contains(" 7  grants") && summary.contains(" 0  times a"), "{summary}");
+
+        report
+            .test("b", Err(anyhow!("failed\ncounted: StrictGrants 1\ncounted: StrictOverlaps 2")));
+        let summary = report.summary();
+        assert!(summary.contains(" 8  grants") && summary.contains(" 2  times a"), "{summary}");
     }
 
     #[test]

@@ -99,8 +99,9 @@ pub const ALL: [Invariant; 25] = [
         "timers",
         &[Core, Cluster],
         "After a change of leader each member has exactly one session timer with the full \
-         enforced session. A timer ends every phase of a classic group, and a revocation is \
-         confirmed within the rebalance timeout (both checked in the core simulation).",
+         enforced session. A timer ends every phase of a classic group, a revocation is \
+         confirmed within the rebalance timeout, and that timeout never expires early (all three \
+         checked in the core simulation).",
     ),
     i(
         "I10",

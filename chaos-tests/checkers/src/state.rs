@@ -13,7 +13,7 @@ mod keys;
 mod upcoming;
 mod waivers;
 
-pub use waivers::Believer;
+pub use waivers::{Believer, Waiver};
 
 pub use group::{
     check_complete, check_history_complete, check_no_refused_batches, check_rejoin,
@@ -441,19 +441,40 @@ impl StateChecker {
         }
     }
 
-    /// Checks a write at the sink. Returns whether the sink accepts it; it must accept writes of
-    /// conforming members.
+    /// Checks a write that reaches the sink at once, and returns whether the sink accepts it. Only a
+    /// write under a waiver may be rejected.
     pub fn check_write(
         &mut self,
         partition: &GroupPartition,
         token: u64,
-        conforming: bool,
+        waiver: Option<Waiver>,
         who: &str,
     ) -> Result<bool, InvariantViolation> {
-        let resource = &(partition.0.clone(), self.keys.resource(&partition.1, token).clone());
-        if conforming && !self.is_waived(token) {
-            return self.sinks.write_of_owner(resource, token, who).map(|()| true);
+        if self.waiver(token, waiver).is_some() {
+            return self.deliver_write(partition, token, who);
         }
-        self.sinks.register(resource, token, who)
+        let resource = self.resource(partition, token);
+        self.sinks.write_of_owner(&resource, token, who).map(|()| true)
+    }
+
+    /// Passes a write to the sink, however old it is. Returns whether the sink accepts it.
+    pub fn deliver_write(
+        &mut self,
+        partition: &GroupPartition,
+        token: u64,
+        who: &str,
+    ) -> Result<bool, InvariantViolation> {
+        let resource = self.resource(partition, token);
+        self.sinks.register(&resource, token, who)
+    }
+
+    /// What the sink fences: a partition, or the name of a key.
+    fn resource(&self, (group, p): &GroupPartition, token: u64) -> GroupPartition {
+        (group.clone(), self.keys.resource(p, token).clone())
+    }
+
+    /// The number of committed grants.
+    pub fn grant_count(&self) -> u64 {
+        self.granted.len() as u64
     }
 }

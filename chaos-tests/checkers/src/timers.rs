@@ -87,6 +87,27 @@ pub fn check_fencing_cause(group: &GroupId, m: &MemberId, member: Option<&Member
     Ok(())
 }
 
+/// A rebalance timeout expires only after its full length under one leader. The checkers excuse a
+/// Kafka client from then on, so an early timeout would hide a second owner. `passed_ms` is
+/// measured on the leader's clock.
+pub fn check_rebalance_expiry(
+    group: &GroupId,
+    m: &MemberId,
+    timeout_ms: u64,
+    passed_ms: u64,
+) -> CheckResult {
+    if passed_ms < timeout_ms {
+        return violation(
+            "timers",
+            format!(
+                "{group}: the rebalance timeout of {m} expired after {passed_ms} ms, although it \
+                 is {timeout_ms} ms"
+            ),
+        );
+    }
+    Ok(())
+}
+
 /// A timer ends every phase of a classic group, and every member that does not wait for a response
 /// has a session timer.
 pub fn check_phase_timer(
@@ -165,6 +186,8 @@ mod tests {
             ],
             [true, false]
         );
+        assert!(reported(check_rebalance_expiry(&g, &m, 10, 9)));
+        assert!(!reported(check_rebalance_expiry(&g, &m, 10, 10)));
         assert_eq!(
             [
                 reported(check_queued_heartbeat(&g, &m, true)),

@@ -1,5 +1,7 @@
 //! Names of failpoints and of events.
 
+use baton_core_sim::totals::{LATE_WRITE, STALE_WRITE};
+
 /// The failpoints of the crates (`failpoint!`).
 pub const POINTS: [&str; 17] = [
     "records durable, nobody told",
@@ -132,7 +134,8 @@ pub const REQUIRED_EVENTS: &[&str] = &[
     "message of a peer twice",
     "timer late",
     "sync on a slow disk",
-    "zombie refused by the sink",
+    STALE_WRITE,
+    LATE_WRITE,
     "snapshot installed",
     "snapshot installed during a rebalance",
     "log purged",
@@ -142,4 +145,4 @@ pub const REQUIRED_EVENTS: &[&str] = &[
     "member removed early",
 ];
 /// The number of runs after which all required events must have occurred.
-pub const BATCH: u64 = 200;
+pub const BATCH: u64 = 400;

@@ -6,6 +6,7 @@ use super::{
     history::ClientHistory, leases::check_lease_repeatedly, members::Process, plan::Ms,
     timers::Timers,
 };
+use baton_checkers::state::Waiver;
 use baton_core_sim::{plan::EventCounts, timeline::Timeline};
 use baton_node::{Node, NodeConfig};
 use baton_raft::{RaftConfig, faults};
@@ -52,8 +53,8 @@ pub struct Observed {
     pub deletions: u64,
     /// The number of deletions in progress. Commits acknowledged in the meantime may be lost.
     pub deleting: u64,
-    /// The grants that a member with a stopped clock has used beside their next owner.
-    pub waived_grants: BTreeSet<(String, u64)>,
+    /// The grants that a member has used beside their next owner, and why that is waived.
+    pub waived_grants: BTreeMap<(String, u64), Waiver>,
     pub warm: super::warm::WarmGroup,
 }
 impl Observed {

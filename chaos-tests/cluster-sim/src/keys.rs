@@ -5,7 +5,7 @@ use super::{
     harness::Cluster,
     members::{self, group},
     runner::{as_admin, pause},
-    workload::{admin, session},
+    workload::{admin, set_up_group},
 };
 use madsim::rand::{Rng, thread_rng};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub fn has_keys(cluster: &Cluster, name: &str) -> bool {
 /// Changes the keys and replaces members until the faults end.
 pub async fn change_keys(cluster: Arc<Cluster>) {
     let g = cluster.plan.groups;
-    session(&cluster, g, cluster.plan.session_ms).await;
+    set_up_group(&cluster, g).await;
     while cluster.now() < cluster.plan.faults_end {
         let running = |p: &&members::Process| p.is_running() && p.group == group(g);
         if cluster.observed().processes.values().filter(running).count() < MEMBERS {

@@ -37,9 +37,16 @@ fn check_lease(
     known: faults::TermSnapshot,
 ) -> CheckResult {
     let until = faults::promised_until(shard + 1, term);
-    let mut s = cluster.observed();
-    s.checker.check_lease(id, shard, term, known.newest)?;
-    s.checker.check_lease_promise(id, shard, term, known.at_ns, until)
+    cluster.observed().checker.check_lease(id, shard, term, known.newest)?;
+    let promise =
+        cluster.observed().checker.check_lease_promise(id, shard, term, known.at_ns, until);
+    if promise.is_err() && is_sole_voter(cluster, id, shard) { Ok(()) } else { promise }
+}
+
+/// A sole voter is its own majority, so its lease needs no promise.
+fn is_sole_voter(cluster: &Cluster, id: u64, shard: u16) -> bool {
+    let node = cluster.observed().nodes.get(&id).cloned();
+    node.is_some_and(|node| node.cluster().shards[usize::from(shard)].voters.iter().eq([&id]))
 }
 
 /// Checks the lease of every response that a node sends.

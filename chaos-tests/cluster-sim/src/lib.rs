@@ -31,6 +31,7 @@ mod step;
 mod timers;
 mod warm;
 mod workload;
+mod writes;
 
 pub use baton_checkers::{InvariantViolation, linear::Report};
 pub use events::{BATCH, FAULTS, REQUIRED_EVENTS};
@@ -41,7 +42,8 @@ pub use plan::{DRIFT_PPM, Plan};
 pub use rewinds::{RewindOutcome, run_rewind};
 pub use step::Step;
 
-use baton_core_sim::{plan::EventCounts, timeline::Timeline};
+use baton_checkers::state::Waiver;
+use baton_core_sim::{plan::EventCounts, timeline::Timeline, totals::RunCounts};
 use baton_raft::faults;
 use harness::Observed;
 use madsim::runtime::Runtime;
@@ -61,6 +63,8 @@ pub struct ClusterRunResult {
     /// The simulated time in ms and the description of the broken invariant.
     pub broken: Option<(u64, InvariantViolation)>,
     pub event_counts: EventCounts,
+    /// The cause of each overlap that was waived.
+    pub waived: Vec<Waiver>,
     /// Equal for two runs of the same seed.
     pub digest: u64,
     pub events: u64,
@@ -72,6 +76,18 @@ pub struct ClusterRunResult {
     pub linearizability: Report,
     /// Owners and steps over time.
     pub timeline: Timeline,
+}
+
+impl ClusterRunResult {
+    pub fn counts(&self) -> RunCounts<'_> {
+        RunCounts {
+            strict: self.plan.strict,
+            events: &self.event_counts,
+            grants: self.work.grants,
+            waived: &self.waived,
+            broken: self.broken.as_ref().map(|(_, why)| why),
+        }
+    }
 }
 
 /// The amount of work in a run. A run without work tests nothing.
@@ -165,6 +181,7 @@ pub fn run_plan(seed: u64, plan: Plan, bug: u8) -> ClusterRunResult {
         timeline,
         broken: observed.broken.take(),
         event_counts: std::mem::take(&mut observed.event_counts),
+        waived: observed.waived_grants.values().copied().collect(),
         digest: observed.digest,
         events: observed.events,
         log: std::mem::take(&mut observed.log),

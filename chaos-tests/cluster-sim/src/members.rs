@@ -6,6 +6,7 @@ use super::{
     harness::{Cluster, NODES, http},
     keys::has_keys,
     plan::Ms,
+    writes::{write, write_as_zombie},
 };
 use baton_checkers::{
     CheckResult, belief,
@@ -45,8 +46,8 @@ pub struct Process {
     /// An administrator removed the member, or another process uses its id, so it may leave the
     /// group before its session ends.
     pub removed: bool,
-    /// The clock of the process has stopped, so its lease never expires. Only the sink can refuse
-    /// it.
+    /// The clock of the process has stopped, so it does not notice when its lease expires.
+    /// `deadline` stays that of the last lease before the stop.
     pub clock_stopped: bool,
     leave: Arc<AtomicBool>,
 }
@@ -61,8 +62,17 @@ pub enum State {
 impl Process {
     /// The partitions that the member may use at `now` (ns).
     pub fn beliefs(&self, now: u64) -> impl Iterator<Item = (&str, u64)> {
-        let may = now < self.deadline && self.state != State::Dead && !self.clock_stopped;
+        let may = now < self.deadline && self.state != State::Dead;
         self.owned.iter().filter(move |_| may).map(|(p, t)| (p.as_str(), *t))
+    }
+    /// Whether only the sink can stop the member. Until its lease expires, it has every guarantee.
+    pub fn is_exempt(&self) -> bool {
+        self.clock_stopped && faults::true_now_ns() >= self.deadline
+    }
+    pub fn record(&mut self, record: WorkerRecord) {
+        if !self.is_exempt() {
+            self.records.push(record);
+        }
     }
     pub fn is_running(&self) -> bool {
         matches!(self.state, State::Working | State::Leaving)
@@ -73,9 +83,8 @@ impl Process {
         self.leave.load(SeqCst) && (self.state != State::Dead || self.owned.is_empty())
     }
     /// The records for the checkers. All times are of the clock without drift.
-    pub fn worker_log(&self) -> Option<WorkerLog> {
-        (!self.clock_stopped)
-            .then(|| WorkerLog { records: self.records.clone(), killed_at: self.killed_at })
+    pub fn worker_log(&self) -> WorkerLog {
+        WorkerLog { records: self.records.clone(), killed_at: self.killed_at }
     }
 }
 
@@ -191,27 +200,19 @@ fn record_event(cluster: &Arc<Cluster>, name: &str, event: &Event) {
                 let partition = format!("{}/{partition}", p.group);
                 let at = faults::true_now_ns();
                 let (member, token) = (name.to_string(), *token);
-                p.records.push(WorkerRecord::Grant {
-                    at,
-                    member,
-                    partition: partition.clone(),
-                    token,
-                });
+                p.record(WorkerRecord::Grant { at, member, partition: partition.clone(), token });
                 p.owned.insert(partition.clone(), token);
                 observed.work.grants += 1;
-                result = check_grant(&observed.processes, name, &partition, token, at);
+                if !p.is_exempt() {
+                    result = check_grant(&observed.processes, name, &partition, token, at);
+                }
                 Some(format!("{name} receives {partition} (token {token})"))
             }
             Event::Stopped { partition, token, at, reason } => {
                 let partition = format!("{}/{partition}", p.group);
                 let (member, token) = (name.to_string(), *token);
-                let at = true_ns(*at);
-                p.records.push(WorkerRecord::Stop {
-                    at,
-                    member,
-                    partition: partition.clone(),
-                    token,
-                });
+                let at = if p.clock_stopped { faults::true_now_ns() } else { true_ns(*at) };
+                p.record(WorkerRecord::Stop { at, member, partition: partition.clone(), token });
                 if p.owned.get(&partition) == Some(&token) {
                     p.owned.remove(&partition);
                 }
@@ -223,13 +224,20 @@ fn record_event(cluster: &Arc<Cluster>, name: &str, event: &Event) {
                 }
                 Some(line)
             }
+            Event::Lease { .. } if p.clock_stopped => None,
             Event::Lease { deadline, .. } => {
                 let (at, deadline) = (faults::true_now_ns(), true_ns(*deadline));
-                p.records.push(WorkerRecord::Lease { at, member: name.into(), deadline });
+                p.record(WorkerRecord::Lease { at, member: name.into(), deadline });
                 p.deadline = p.deadline.max(deadline);
                 None
             }
-            Event::Joined { member_id, .. } => Some(format!("{name} joins as {member_id}")),
+            Event::Joined { member_id, .. } => {
+                if p.clock_stopped {
+                    // That lease belonged to the earlier membership.
+                    p.deadline = 0;
+                }
+                Some(format!("{name} joins as {member_id}"))
+            }
             Event::Refused { code, .. } => Some(format!("{name} is refused: {code}")),
             Event::Notice { text, .. } => Some(format!("{name} gets a notice: {text}")),
         }
@@ -279,49 +287,6 @@ impl Listener for Worker {
     }
 }
 
-/// A zombie keeps writing under a token that it has lost. The sink refuses it as soon as the next
-/// owner has registered.
-async fn write_as_zombie(cluster: Arc<Cluster>, name: String, place: String, token: u64) {
-    for _ in 0..20 {
-        sleep(Duration::from_millis(thread_rng().gen_range(50..600))).await;
-        if cluster.observed().checker.sink.highest(&place) > token {
-            cluster.count_event("zombie refused by the sink");
-            return cluster.event(format!(
-                "the sink refuses {name}, which writes to {place} with the old token {token}"
-            ));
-        }
-    }
-}
-
-/// A write after a lease check. The sink must accept it.
-fn write(cluster: &Cluster, name: &str, group: &str, guard: &Guard) {
-    let Ok(token) = guard.check() else { return };
-    let place = format!("{group}/{}", guard.partition());
-    let resource = guard.key().map_or(place.clone(), |key| format!("{group}/@{key}"));
-    let verdict = {
-        let mut observed = cluster.observed();
-        observed.work.uses += 1;
-        let stopped = observed.processes.get(name).is_some_and(|p| p.clock_stopped);
-        if stopped && observed.checker.sink.highest(&resource) > token {
-            observed.event_counts.hit("zombie refused by the sink");
-            if observed.waived_grants.insert((resource, token)) {
-                observed.event_counts.hit(baton_core_sim::plan::OVERLAP_WAIVED);
-            }
-            return;
-        }
-        if let Some(p) = observed.processes.get_mut(name) {
-            p.records.push(WorkerRecord::Use {
-                at: faults::true_now_ns(),
-                member: name.into(),
-                partition: place.clone(),
-                token,
-            });
-        }
-        observed.checker.sink.write_of_owner(&resource, token, name)
-    };
-    cluster.record_result(verdict);
-}
-
 async fn run_member(
     cluster: Arc<Cluster>,
     name: String,
@@ -337,10 +302,12 @@ async fn run_member(
     if let Some((instance, dead)) = instance {
         builder = builder.instance_id(instance).predecessor_dead(dead);
     }
+    if !cluster.plan.strict {
+        builder = builder.rebalance_timeout(Duration::from_secs(8));
+    }
     let has_keys = has_keys(&cluster, &group(g));
     let member = if has_keys { builder.keys() } else { builder.topics([topic(g)]) }
         .member_id(&member_id)
-        .rebalance_timeout(Duration::from_secs(8))
         .long_poll(Duration::from_millis(cluster.plan.long_poll_ms))
         .listener(listener)
         .on_event(move |e| record_event(&w, &n, e))

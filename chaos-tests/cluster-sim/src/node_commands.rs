@@ -61,7 +61,7 @@ impl NodeCase {
             let runtime = madsim::runtime::Runtime::with_seed_and_config(seed, Default::default());
             runtime.block_on(async move {
                 baton_client::clock::set_source(faults::now_ns);
-                let mut plan = Plan { shards: 3, nodes_change: true, ..Plan::draw(seed) };
+                let mut plan = Plan { shards: 3, nodes_change: true, ..Plan::draw_as(seed, false) };
                 (plan.late_timers, plan.peer_copies) = Default::default();
                 let cluster = Cluster::new(plan, Arc::default());
                 let operator = Operator { cluster: cluster.clone(), nodes: NODES.collect() };
@@ -91,10 +91,8 @@ impl Operator {
         case.down.inspect(|node| self.cluster.kill_as(*node, Crash::LoseUnsynced));
         self.command(case).await?;
         self.check_cluster().await?;
-        let broken = self.cluster.observed().broken.take().map(|(_, why)| why.to_string());
-        // A sole voter is its own majority, so its lease needs no promise.
-        let applies = |why: &String| case.nodes > 1 || !why.contains("promise of another voter");
-        broken.filter(applies).map_or(Ok(()), Err)
+        let broken = self.cluster.observed().broken.take();
+        broken.map_or(Ok(()), |(_, why)| Err(why.to_string()))
     }
 
     async fn command(&mut self, case: NodeCase) -> Result<(), String> {

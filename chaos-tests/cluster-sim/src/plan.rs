@@ -5,7 +5,8 @@ use super::{
     events::{INSTALL, OFTEN, POINTS},
     step::Step,
 };
-use baton_coordinator::types::config::Limits;
+use baton_coordinator::types::config::{GroupConfig, Limits};
+use baton_core_sim::plan::is_strict;
 use baton_testkit::Rng;
 
 /// Simulated time in ms.
@@ -14,6 +15,8 @@ pub type Ms = u64;
 /// The plan of one run.
 #[derive(Clone, Debug)]
 pub struct Plan {
+    /// See [`is_strict`].
+    pub strict: bool,
     pub shards: u16,
     pub groups: u64,
     pub members: u64,
@@ -122,11 +125,17 @@ pub fn limits_of(node: u64) -> Limits {
 impl Plan {
     /// Draws the plan of a seed.
     pub fn draw(seed: u64) -> Plan {
+        Plan::draw_as(seed, is_strict(seed))
+    }
+
+    /// Draws a strict plan, or one with short sessions and risky members, whatever the seed.
+    pub fn draw_as(seed: u64, strict: bool) -> Plan {
         let mut r = Rng(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ 0xc1u64);
         let rate =
             |r: &mut Rng, often: u64, most: u64| if r.pct(often) { r.range(1, most) } else { 0 };
         let many_members = r.pct(6);
         let mut plan = Plan {
+            strict,
             shards: if r.pct(4) { 8 } else { r.range(1, 2) as u16 },
             groups: r.range(1, 2),
             members: if many_members { r.range(12, 15) } else { r.range(2, 5) },
@@ -158,23 +167,33 @@ impl Plan {
         if plan.copies.1 == 120_000 && plan.copies.0 > 0 && r.pct(25) {
             plan.wait_for_copies_ms = 100_000;
         }
+        if strict {
+            plan.session_ms = GroupConfig::default().session_timeout_ms;
+            plan.zombie_pct = 0;
+            // A fault must be able to outlast the longer session.
+            plan.faults_end += plan.session_ms;
+        }
+        plan.draw_schedule(&mut r);
+        plan.has_warm_group = r.pct(35) && !strict;
+        plan
+    }
+
+    fn draw_schedule(&mut self, r: &mut Rng) {
         let further_kind = FURTHER_KINDS.iter().find_map(|(salt, pct, kinds)| {
             let mut kind_rng = Rng(r.0 ^ salt);
             kind_rng.pct(*pct).then(|| kind_rng.pick(kinds).copied())?
         });
-        if (plan.single_kind, further_kind) == (false, Some(NODE_CHANGES)) {
-            plan.schedule_node_changes(&mut r);
-        } else if let (false, Some(kind)) = (plan.single_kind, further_kind) {
-            plan.single_kind = true;
-            plan.schedule_kind(kind, &mut r);
-        } else if plan.single_kind {
-            plan.draw_single_kind(&mut r);
+        if (self.single_kind, further_kind) == (false, Some(NODE_CHANGES)) {
+            self.schedule_node_changes(r);
+        } else if let (false, Some(kind)) = (self.single_kind, further_kind) {
+            self.single_kind = true;
+            self.schedule_kind(kind, r);
+        } else if self.single_kind {
+            self.draw_single_kind(r);
         } else {
-            plan.draw_mixed(&mut r);
-            plan.has_keys = r.pct(50);
+            self.draw_mixed(r);
+            self.has_keys = r.pct(50);
         }
-        plan.has_warm_group = r.pct(35);
-        plan
     }
 
     fn draw_mixed(&mut self, r: &mut Rng) {
@@ -207,7 +226,7 @@ impl Plan {
         }
         // Few members with many partitions, so that every join moves a partition.
         if kind == 44 {
-            (self.members, self.partitions, self.long_poll_ms, self.session_ms) = (2, 7, 0, 6_000);
+            (self.members, self.partitions, self.long_poll_ms) = (2, 7, 0);
         }
         if kind == 54 {
             self.commit_pct = 40;
@@ -218,7 +237,10 @@ impl Plan {
         }
         // The last response before the disconnection takes as long as a member waits.
         if kind == 45 {
-            (self.at_bound, self.long_poll_ms, self.session_ms) = (true, 700, 6_000);
+            (self.at_bound, self.long_poll_ms) = (true, 700);
+        }
+        if [44, 45].contains(&kind) && !self.strict {
+            self.session_ms = 6_000;
         }
         // Commits are acknowledged all the time.
         if [50, 53, 61, 63, 64, 66].contains(&kind) {
@@ -235,6 +257,10 @@ impl Plan {
                 self.steps.push((when, step));
             }
             at += duration + r.range(500, 4_000);
+            // Steps that outlast the default session take too long to repeat.
+            if self.strict && duration > self.session_ms {
+                break;
+            }
         }
         self.steps.sort_by_key(|(at, _)| *at);
         self.faults_end = at;
@@ -264,8 +290,10 @@ impl Plan {
     fn draw_step(&self, kind: u64, r: &mut Rng) -> Step {
         let (any, node) = (r.below(1_000), r.range(1, 3));
         let (down, pause) = (r.range(1, 4_000), r.range(100, 4_000));
-        let long = r.range(self.session_ms / 2, self.session_ms * 5 / 2);
-        self.draw_node_step(kind, Draws { any, node, down, pause, long }, r)
+        let longest = self.session_ms * if self.strict { 3 } else { 5 } / 2;
+        let long = r.range(self.session_ms / 2, longest);
+        let step = self.draw_node_step(kind, Draws { any, node, down, pause, long }, r);
+        if self.strict { step.without_risk() } else { step }
     }
 
     fn draw_node_step(&self, kind: u64, d: Draws, r: &mut Rng) -> Step {

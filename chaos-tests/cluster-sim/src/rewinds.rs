@@ -46,7 +46,7 @@ pub fn run_rewind(seed: u64, bug: u8) -> Result<RewindOutcome, String> {
                 nodes_change: seed % 6 == 5,
                 shards: 1,
                 snapshot_every: 10_000,
-                ..Plan::draw(seed)
+                ..Plan::draw_as(seed, false)
             };
             let cluster = Cluster::new(plan, Arc::default());
             let result = as_admin(&cluster, Rewind(cluster.clone()).run(seed)).await?;

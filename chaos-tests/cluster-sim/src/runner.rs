@@ -14,7 +14,7 @@ use super::{
     settled::{check_work, settle},
     timers::Departure,
     warm,
-    workload::{self, Topics, declare, session},
+    workload::{self, Topics, declare, set_up_group},
 };
 use baton_checkers::{CheckResult, belief, violation, worker_log::WorkerLog};
 use baton_client::sim_intercept;
@@ -108,7 +108,7 @@ async fn start_cluster(cluster: &Arc<Cluster>, topics: &Topics) -> bool {
             cluster.record_violation("live", format!("the cluster does not form: {e}"));
             return false;
         }
-        session(cluster, g, cluster.plan.session_ms).await;
+        set_up_group(cluster, g).await;
         for _ in 0..cluster.plan.members {
             members::start(cluster, g);
         }
@@ -166,8 +166,7 @@ fn departure(processes: &BTreeMap<String, Process>, g: &GroupId, m: &MemberId) -
     // The member left, was removed, or shares its id with another process, so its session is not
     // the only reason to leave the group.
     let other_reason = all.is_empty() || all.iter().any(|p| p.removed || p.may_have_left());
-    // With a stopped clock the lease never expires.
-    let leases = all.iter().filter(|p| !p.clock_stopped).map(|p| faults::true_ms(p.deadline));
+    let leases = all.iter().map(|p| faults::true_ms(p.deadline));
     Departure { other_reason, deadline: leases.max().unwrap_or(0) }
 }
 
@@ -280,7 +279,7 @@ async fn finish(cluster: &Arc<Cluster>) {
     }
     let hosts: Vec<_> = cluster.observed().processes.values().map(|p| p.host).collect();
     let records: Vec<WorkerLog> =
-        cluster.observed().processes.values().filter_map(|p| p.worker_log()).collect();
+        cluster.observed().processes.values().map(Process::worker_log).collect();
     cluster.observed().nodes.clear();
     for n in cluster.nodes() {
         cluster.sim.kill(cluster.host(n));
@@ -303,6 +302,10 @@ async fn finish(cluster: &Arc<Cluster>) {
         .collect();
     if let Some(v) = wrong.first() {
         cluster.record_violation(v.invariant(), v.to_string());
+    }
+    let waived = cluster.observed().waived_grants.clone();
+    if cluster.plan.strict && !waived.is_empty() {
+        cluster.record_violation("one-believer", format!("a strict run has waived {waived:?}"));
     }
     // Last, because other violations say more about the cause.
     let (report, verdict) = cluster.observed().history.check();

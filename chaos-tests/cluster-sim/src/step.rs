@@ -174,6 +174,20 @@ pub enum Step {
 }
 
 impl Step {
+    /// The closest step that changes no setting of a group, and needs no exemption.
+    pub fn without_risk(self) -> Step {
+        match self {
+            Step::StopClock { member, ms } => Step::PauseMember { member, ms: ms / 2 },
+            Step::SetSession { group, .. } => Step::Join { group },
+            Step::LowerSessionAndKillLeader { group, down, .. } => {
+                Step::KillLeader { shard: group, down }
+            }
+            Step::ReplaceStaticMember { group, how, ms } => {
+                Step::ReplaceStaticMember { group, how: how.min(1), ms }
+            }
+            _ => self,
+        }
+    }
     /// The maximum duration of the step's effect.
     pub fn duration(&self) -> Ms {
         match self {

@@ -75,7 +75,14 @@ pub async fn declare(
         other => Err(format!("{other:?}")),
     }
 }
+/// Sets the session of a new group, unless the run keeps the defaults.
+pub async fn set_up_group(cluster: &Cluster, g: u64) {
+    if !cluster.plan.strict {
+        session(cluster, g, cluster.plan.session_ms).await;
+    }
+}
 pub async fn session(cluster: &Cluster, g: u64, ms: Ms) {
+    assert!(!cluster.plan.strict, "a strict run changes no session");
     let body = json!({"consumer.session.timeout.ms": ms, "consumer.heartbeat.interval.ms": 500});
     let done = as_admin(cluster, async move {
         admin().patch(&format!("/v1/groups/{}/config", group(g)), &body).await

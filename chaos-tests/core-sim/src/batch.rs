@@ -1,27 +1,34 @@
 //! Runs many seeds on several threads and prints a summary.
 
 use crate::{
-    plan::{BATCH, EventCounts, FAULTS, REQUIRED_EVENTS},
+    RunResult,
+    plan::{BATCH, CLIENT_FAULTS, FAULTS, REQUIRED_EVENTS},
     run,
     simulation::streams,
+    totals::{RunCounts, Totals},
 };
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, bail};
 use baton_checkers::{linear::Report, names::TestLayer};
-use baton_testkit::{SIMULATED_FAULTS, WAIVED_OVERLAPS};
 use std::{
     ops::Range,
-    sync::atomic::{AtomicU64, Ordering},
+    sync::{
+        Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Instant,
 };
 
-/// Every n-th seed runs twice to verify that runs are deterministic.
-const REPEAT_INTERVAL: u64 = 100;
+/// Every n-th seed runs twice to verify that runs are deterministic. The number is odd, so that both
+/// kinds of runs are repeated.
+const REPEAT_INTERVAL: u64 = 99;
 
 /// The sum of several runs.
 #[derive(Default)]
-struct Summary {
-    events: EventCounts,
-    linearizability: Report,
+pub struct Summary {
+    pub totals: Totals,
+    pub linearizability: Report,
+    seeds: Range<u64>,
+    bug: u8,
     failed: Vec<u64>,
     slowest_ms: u64,
     simulated_ms: u64,
@@ -30,47 +37,66 @@ struct Summary {
 }
 
 impl Summary {
-    fn add(mut self, other: Summary) -> Summary {
-        self.events.add(&other.events);
-        self.linearizability += other.linearizability;
-        self.failed.extend(other.failed);
-        self.slowest_ms = self.slowest_ms.max(other.slowest_ms);
-        self.simulated_ms += other.simulated_ms;
-        self.repeated += other.repeated;
-        self.digest = self.digest.wrapping_add(other.digest);
-        self
+    /// `repeated` is the digest of a second run, if there was one.
+    fn add(&mut self, o: RunResult, repeated: Option<u64>) {
+        let seed = o.seed;
+        if repeated.is_some_and(|digest| digest != o.digest) {
+            println!("seed {seed}: the second run differs from the first");
+            self.failed.push(seed);
+        }
+        if let Some((at, why)) = &o.broken {
+            let replay = replay_command(seed, self.bug);
+            println!("seed {seed}: {why} (at {at} ms)\n  replay: {replay}");
+            self.failed.push(seed);
+        }
+        let counts = RunCounts {
+            strict: o.plan.strict,
+            events: &o.event_counts,
+            grants: o.grants,
+            waived: &o.waived,
+            broken: o.broken.as_ref().map(|(_, why)| why),
+        };
+        self.totals.add(counts, &[FAULTS, CLIENT_FAULTS].concat());
+        self.linearizability += o.linearizability;
+        self.slowest_ms = self.slowest_ms.max(o.settled_after);
+        self.simulated_ms += o.simulated_ms;
+        self.repeated += u64::from(repeated.is_some());
+        self.digest = self.digest.wrapping_add(o.digest);
+    }
+
+    /// The events that should have occurred.
+    fn missing(&self) -> Vec<&'static str> {
+        let required = [CLIENT_FAULTS, REQUIRED_EVENTS, &streams::REQUIRED_EVENTS];
+        [self.totals.strict_events.missing(&[FAULTS]), self.totals.events.missing(&required)]
+            .concat()
+    }
+
+    /// Fails if an invariant was broken, if a repeated run differed, or if a required event did not
+    /// occur.
+    pub fn check(&self) -> Result<()> {
+        let runs = self.seeds.end - self.seeds.start;
+        if !self.failed.is_empty() {
+            bail!("{} of {runs} runs failed: {:?}", self.failed.len(), self.failed);
+        }
+        let missing = self.missing();
+        if !missing.is_empty() && runs >= BATCH && self.bug == 0 {
+            bail!("required events did not occur: {missing:?}");
+        }
+        println!("{runs} runs, no invariant broken");
+        Ok(())
     }
 }
 
 /// Takes seeds from a shared counter until it reaches `end`.
-fn run_seeds(next: &AtomicU64, end: u64, bug: u8) -> Summary {
-    let mut sum = Summary::default();
+fn run_seeds(next: &AtomicU64, end: u64, bug: u8, sum: &Mutex<Summary>) {
     loop {
         let seed = next.fetch_add(1, Ordering::Relaxed);
         if seed >= end {
-            return sum;
+            return;
         }
-        let o = run(seed, bug, false);
-        let repeat = seed.is_multiple_of(REPEAT_INTERVAL);
-        let mut failed = Vec::new();
-        if repeat && run(seed, bug, false).digest != o.digest {
-            println!("seed {seed}: the second run differs from the first");
-            failed.push(seed);
-        }
-        if let Some((at, why)) = o.broken {
-            let replay = replay_command(seed, bug);
-            println!("seed {seed}: {why} (at {at} ms)\n  replay: {replay}");
-            failed.push(seed);
-        }
-        sum = sum.add(Summary {
-            events: o.event_counts,
-            linearizability: o.linearizability,
-            failed,
-            slowest_ms: o.settled_after,
-            simulated_ms: o.simulated_ms,
-            repeated: u64::from(repeat),
-            digest: o.digest,
-        });
+        let result = run(seed, bug, false);
+        let repeated = seed.is_multiple_of(REPEAT_INTERVAL).then(|| run(seed, bug, false).digest);
+        sum.lock().expect("no holder panics").add(result, repeated);
     }
 }
 
@@ -95,35 +121,23 @@ fn cpu_seconds() -> Option<f64> {
     Some(ticks as f64 / 100.0)
 }
 
-/// Runs all seeds and prints a summary. Returns the extent of the linearizability check.
-///
-/// Fails if an invariant was broken, if a repeated run differed, or if a required event did not
-/// occur.
-pub fn run_batch(seeds: Range<u64>, bug: u8, jobs: usize) -> Result<Report> {
+/// Runs all seeds and prints a summary. [`Summary::check`] says whether they have passed.
+pub fn run_batch(seeds: Range<u64>, bug: u8, jobs: usize) -> Summary {
     let (next, begin) = (AtomicU64::new(seeds.start), Instant::now());
-    let parts: Vec<_> = std::thread::scope(|scope| {
-        let work = || run_seeds(&next, seeds.end, bug);
-        let threads: Vec<_> = (0..jobs.max(1)).map(|_| scope.spawn(work)).collect();
-        threads.into_iter().map(|t| t.join()).collect()
+    let sum = Mutex::new(Summary { seeds: seeds.clone(), bug, ..Summary::default() });
+    std::thread::scope(|scope| {
+        for _ in 0..jobs.max(1) {
+            scope.spawn(|| run_seeds(&next, seeds.end, bug, &sum));
+        }
     });
-    let mut sum = Summary::default();
-    for part in parts {
-        sum = sum.add(part.map_err(|_| anyhow!("a thread of the simulation panicked"))?);
-    }
+    let mut sum = sum.into_inner().expect("no holder panics");
+    sum.failed.sort_unstable();
     println!("\nevents in seeds {}..{}:", seeds.start, seeds.end);
-    for (event, n) in &sum.events.0 {
-        println!("  {n:>8}  {event}");
-    }
-    let missing = sum.events.missing(&[FAULTS, REQUIRED_EVENTS, &streams::REQUIRED_EVENTS]);
+    sum.totals.print();
+    let missing = sum.missing();
     if !missing.is_empty() {
         println!("events that did not occur: {}", missing.join(", "));
     }
-    let runs = seeds.end - seeds.start;
-    if !missing.is_empty() && runs >= BATCH && bug == 0 {
-        bail!("required events did not occur: {missing:?}");
-    }
-    println!("{SIMULATED_FAULTS}{}", sum.events.total(FAULTS));
-    println!("{WAIVED_OVERLAPS}{}", sum.events.total(&[crate::plan::OVERLAP_WAIVED]));
     println!("invariants checked: {}", TestLayer::Core.checks().join(", "));
     println!("linearizability: {}", sum.linearizability);
     let simulated = sum.simulated_ms as f64 / 1_000.0;
@@ -133,10 +147,5 @@ pub fn run_batch(seeds: Range<u64>, bug: u8, jobs: usize) -> Result<Report> {
     }
     println!("; the slowest run settled {} ms after the faults", sum.slowest_ms);
     println!("digest of all runs: {:016x} ({} runs repeated)", sum.digest, sum.repeated);
-    if sum.failed.is_empty() {
-        println!("{runs} runs, no invariant broken");
-        return Ok(sum.linearizability);
-    }
-    sum.failed.sort_unstable();
-    bail!("{} of {runs} runs failed: {:?}", sum.failed.len(), sum.failed)
+    sum
 }

@@ -8,7 +8,11 @@
 //! may use its partitions until it notices. Kafka guarantees no more.
 
 use crate::{client::KafkaClient, plan::Ms};
-use baton_checkers::{CheckResult, state::StateChecker, violation};
+use baton_checkers::{
+    CheckResult,
+    state::{StateChecker, Waiver},
+    violation,
+};
 use baton_coordinator::{
     command::classic::*, command::*, consumer_protocol::ConsumerProtocolAssignment, records::*,
     types::classic::*, types::ids::*,
@@ -41,6 +45,21 @@ pub struct ClientChecker {
     unreported: BTreeMap<(GroupId, MemberId, Partition), Ms>,
     pub upgrades: u64,
     pub downgrades: u64,
+}
+
+/// The grants that the history record at `index` declares unreported. The record before it has
+/// ended the wait, or the one after it frees the partitions.
+pub fn unreported<'a>(
+    b: &'a Batch,
+    index: usize,
+    member: &'a MemberId,
+) -> impl Iterator<Item = &'a Partition> {
+    let neighbors = b.records.iter().skip(index.saturating_sub(1)).take(3);
+    neighbors.flat_map(move |r| match r {
+        Record::Seen { member: m, partitions } if m == member => partitions.as_slice(),
+        Record::Reconciled(x) if x.member == *member => x.released.as_slice(),
+        _ => &[],
+    })
 }
 
 impl ClientChecker {
@@ -102,16 +121,10 @@ impl ClientChecker {
             }
             Record::Reconciled(x) => self.check_step(g, x, clients)?,
             Record::History(h) if h.kind.as_str() == "unreported" => {
-                // The record before it has ended the wait, or the one after it frees the partitions.
-                for r in b.records.iter().skip(index.saturating_sub(1)).take(3) {
-                    let (member, partitions) = match r {
-                        Record::Seen { member, partitions } => (member, partitions),
-                        Record::Reconciled(x) => (&x.member, &x.released),
-                        _ => continue,
-                    };
-                    let own = partitions.iter().filter(|_| h.member.as_ref() == Some(member));
-                    self.unreported
-                        .extend(own.map(|p| ((g.clone(), member.clone(), p.clone()), now)));
+                if let Some(member) = &h.member {
+                    for p in unreported(b, index, member) {
+                        self.unreported.insert((g.clone(), member.clone(), p.clone()), now);
+                    }
                 }
             }
             Record::Deleted => {
@@ -127,7 +140,7 @@ impl ClientChecker {
     /// A step releases no partition that its member still uses.
     fn check_step(&mut self, g: &GroupId, x: &Reconciled, clients: &[KafkaClient]) -> CheckResult {
         for c in clients.iter().filter(|c| c.alive() && c.group == *g && c.id == x.member) {
-            let is_used = |p: &&Partition| c.owned.contains_key(p) && !self.is_waived(c, p);
+            let is_used = |p: &&Partition| c.owned.contains_key(p) && !self.is_unreported(c, p);
             if let Some(p) = x.released.iter().find(is_used)
                 && !self.was_removed_since(g, &c.id, c.attempt_started)
             {
@@ -143,7 +156,7 @@ impl ClientChecker {
 
     /// Whether the client did not report this grant before its rebalance timeout, or before the
     /// deletion of its topic (`safety.md` 46).
-    pub fn is_waived(&self, c: &KafkaClient, p: &Partition) -> bool {
+    fn is_unreported(&self, c: &KafkaClient, p: &Partition) -> bool {
         let expired = self.unreported.get(&(c.group.clone(), c.id.clone(), p.clone()));
         expired.is_some_and(|at| *at >= c.attempt_started) || c.started_deleted(p)
     }
@@ -286,15 +299,21 @@ impl ClientChecker {
     pub fn was_created_before(&self, g: &GroupId, generation: i32, arrived: Ms) -> bool {
         self.created_at.get(g).is_some_and(|(n, at)| *n == generation && *at < arrived)
     }
-    /// Whether nobody else may receive the partitions that this client uses.
-    pub fn protects(&self, c: &KafkaClient) -> bool {
+    /// Why another member may receive a partition that this client uses.
+    pub fn waiver(&self, c: &KafkaClient, p: &Partition) -> Option<Waiver> {
         // A static member stays in a classic group when it misses a join phase, and learns of the
         // new generation later.
         let behind = c.classic()
             && c.instance.is_some()
             && (c.catching_up
                 || self.classic_generation.get(&c.group).is_some_and(|g| *g > c.assigned_epoch));
-        c.alive() && !behind && !self.was_removed_since(&c.group, &c.id, c.attempt_started)
+        if self.was_removed_since(&c.group, &c.id, c.attempt_started) {
+            Some(Waiver::KafkaRemoved)
+        } else if behind {
+            Some(Waiver::KafkaMissedRebalance)
+        } else {
+            self.is_unreported(c, p).then_some(Waiver::KafkaUnreported)
+        }
     }
 
     /// Checks a response to a client at the time when the leader sends it. `fresh` is false if the

@@ -15,6 +15,7 @@ pub mod plan;
 pub mod replicas;
 pub mod simulation;
 pub mod timeline;
+pub mod totals;
 pub mod work;
 
 pub use simulation::{RunResult, run};

@@ -7,6 +7,7 @@ mod statements;
 mod upcoming;
 
 use crate::plan::Ms;
+use baton_checkers::state::Waiver;
 use baton_coordinator::{command::*, types::ids::*, types::state::MemberMetadata};
 use baton_testkit::Rng;
 use statements::Statements;
@@ -60,6 +61,8 @@ pub struct HttpMember {
     pub group: GroupId,
     pub clock: DriftingClock,
     pub zombie: bool,
+    /// The tokens that a zombie had lost before it got its current lease.
+    lost_tokens: BTreeSet<u64>,
     /// Reports the last received revision instead of the last applied one. This is allowed, because
     /// only an owned set confirms a revocation.
     pub early_revision: bool,
@@ -130,6 +133,7 @@ impl HttpMember {
             group,
             clock,
             zombie: false,
+            lost_tokens: BTreeSet::new(),
             early_revision: false,
             phase: HttpMemberPhase::Joining,
             attempt: 0,
@@ -207,6 +211,12 @@ impl HttpMember {
         let (may, local_now) = (self.believes(now), self.clock.at(now));
         let may_use = move |t: u64| may && (self.zombie || local_now < self.deadline_of(t));
         self.owned.iter().filter(move |(_, t)| may_use(**t)).map(|(p, t)| (p, *t))
+    }
+    /// Why another member may own this grant. A zombie has the guarantee until its lease expires.
+    pub fn waiver(&self, now: Ms, token: u64) -> Option<Waiver> {
+        let has_expired =
+            self.clock.at(now) >= self.deadline_of(token) || self.lost_tokens.contains(&token);
+        (self.zombie && has_expired).then_some(Waiver::IgnoredLease)
     }
     /// Gives up all partitions and starts a new attempt.
     pub fn start_over(&mut self, phase: HttpMemberPhase) {
@@ -395,6 +405,15 @@ impl HttpMember {
     ) {
         if local_now >= sent + v.lease_ms {
             return; // The lease has already expired.
+        }
+        // Only a zombie still owns partitions after its deadline. The new lease does not cover those
+        // that the response omits.
+        if local_now >= self.deadline
+            && v.assignment_revision.0 > self.received
+            && let Some(assignment) = &v.assignment
+        {
+            let is_kept = |token: u64| assignment.values().any(|t| t.0 == token);
+            self.lost_tokens.extend(self.owned.values().filter(|token| !is_kept(**token)));
         }
         self.obey(v, self.deadline);
         // An older response may be from an earlier membership, which had a longer session.

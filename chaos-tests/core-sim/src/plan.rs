@@ -1,5 +1,7 @@
 //! The faults of a run. Each seed draws another combination of faults and rates.
 
+use crate::totals::{LATE_WRITE, STALE_WRITE};
+use baton_coordinator::types::config::GroupConfig;
 use baton_testkit::Rng;
 use std::collections::BTreeMap;
 
@@ -10,8 +12,16 @@ pub const TICK: Ms = 10;
 /// The time in which every group must settle after the faults: a session, a hold, a rebalance
 /// timeout and some slack.
 pub const SETTLE: Ms = 90_000;
+/// The usual time with faults.
+const CHAOS_MS: Ms = 60_000;
 /// The maximum age of a lease check on the leader's clock. Elections take longer.
 pub const LEASE_AGE: Ms = 480;
+
+/// Every second seed is a strict run, in this simulation and in the simulated cluster. It has only
+/// conforming HTTP members in groups with default settings, and the checkers waive nothing.
+pub fn is_strict(seed: u64) -> bool {
+    seed.is_multiple_of(2)
+}
 
 /// The protocols of the members of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +38,8 @@ pub enum Mix {
 /// The faults of one run. Rates are per million steps unless stated otherwise.
 #[derive(Clone, Copy, Debug)]
 pub struct FaultPlan {
+    /// See [`is_strict`].
+    pub strict: bool,
     /// The end of the faults.
     pub chaos_ms: Ms,
     /// The group keeps offsets for one minute instead of one week.
@@ -115,7 +127,8 @@ impl FaultPlan {
         // the run must be longer.
         let short_retention = r.pct(5);
         FaultPlan {
-            chaos_ms: if short_retention { 150_000 } else { 60_000 },
+            strict: false,
+            chaos_ms: if short_retention { 150_000 } else { CHAOS_MS },
             short_retention,
             groups: r.range(1, 2) as usize,
             members: r.range(2, 5) as usize,
@@ -165,10 +178,28 @@ impl FaultPlan {
             old_age: false,
         }
     }
+
+    /// The same faults, without Kafka clients, changed settings, or anything that the manual lists as
+    /// a risk.
+    pub fn strict(self) -> FaultPlan {
+        FaultPlan {
+            strict: true,
+            chaos_ms: CHAOS_MS,
+            mixes: [Mix::Http; 2],
+            session_ms: GroupConfig::default().session_timeout_ms,
+            config: 0,
+            short_retention: false,
+            by_load: false,
+            takeover_ms: 0,
+            zombies: false,
+            force: false,
+            ..self
+        }
+    }
 }
 
-/// Faults of processes and links. Each must occur in every batch, because a fault that never
-/// occurs tests nothing.
+/// Faults of nodes, HTTP members and links. Each must occur in the strict runs of every batch,
+/// because a fault that never occurs tests nothing.
 pub const FAULTS: &[&str] = &[
     "follower crashed",
     "leader crashed",
@@ -183,15 +214,18 @@ pub const FAULTS: &[&str] = &[
     "member killed with the leader",
     "member paused",
     "follower paused",
+    "leader paused just before a member expires",
+    "proxy restarted",
+    "proxy cuts off a member",
+];
+/// Faults of Kafka clients, which strict runs do not have.
+pub const CLIENT_FAULTS: &[&str] = &[
     "client disconnected",
     "client killed",
     "client paused",
     "static client killed and restarted",
     "classic client paused before its sync",
     "classic client paused during a join phase",
-    "leader paused just before a member expires",
-    "proxy restarted",
-    "proxy cuts off a member",
 ];
 /// What else must occur in every batch: workload, faults of single messages, and consequences.
 pub const REQUIRED_EVENTS: &[&str] = &[
@@ -241,7 +275,8 @@ pub const REQUIRED_EVENTS: &[&str] = &[
     "topic extended",
     "topic created again at once",
     "writes",
-    "zombie writes refused by a sink",
+    STALE_WRITE,
+    LATE_WRITE,
     "offsets set by an administrator",
     "offsets deleted by an administrator",
     "group of an administrator deleted",
@@ -305,7 +340,7 @@ pub const REQUIRED_EVENTS: &[&str] = &[
     "move by load",
 ];
 /// The number of runs after which all required events must have occurred.
-pub const BATCH: u64 = 200;
+pub const BATCH: u64 = 400;
 
 /// The number of times that each event occurred.
 #[derive(Clone, Debug, Default)]
@@ -330,6 +365,3 @@ impl EventCounts {
         }
     }
 }
-
-/// The event for two believers of one partition, where the manual admits them.
-pub const OVERLAP_WAIVED: &str = "overlap waived";

@@ -15,6 +15,7 @@ mod member_faults;
 mod nodes;
 mod phases;
 mod proposals;
+mod rebalance_timeouts;
 mod requests;
 mod scenarios;
 mod settled;
@@ -34,11 +35,12 @@ use baton_checkers::{
         offsets::{self, Offsets},
     },
     responses,
-    state::{self, StateChecker, check_complete},
+    state::{self, StateChecker, Waiver, check_complete},
     timers, violation,
 };
 use baton_coordinator::{
-    command::*, types::encoding::FeatureLevel, types::ids::*, types::topics::*,
+    command::*, types::config::GroupConfig, types::encoding::FeatureLevel, types::ids::*,
+    types::topics::*,
 };
 use baton_testkit::Rng;
 use requests::Call;
@@ -55,6 +57,9 @@ pub struct RunResult {
     /// The time and description of the broken invariant.
     pub broken: Option<(Ms, InvariantViolation)>,
     pub event_counts: EventCounts,
+    pub grants: u64,
+    /// The cause of each overlap that was waived.
+    pub waived: Vec<Waiver>,
     /// A digest of the run. It is equal for two runs of the same seed.
     pub digest: u64,
     /// All events in order. Empty unless requested.
@@ -94,6 +99,12 @@ enum Event {
         call: usize,
         open_ms: Ms,
     },
+    /// A write reaches the sink, up to one session after its member has checked the lease.
+    LateWrite {
+        process: usize,
+        partition: GroupPartition,
+        token: u64,
+    },
     JobDone {
         node: usize,
         done: Box<baton_coordinator::decide::offload::JobResult>,
@@ -132,6 +143,8 @@ pub struct Simulation {
     /// Random numbers for administrators. They are separate, so that changes here leave the other
     /// events of a seed as they are.
     admin_rng: Rng,
+    /// The same for late writes.
+    write_rng: Rng,
     event_counts: EventCounts,
     log: Option<Vec<String>>,
     timeline: Timeline,
@@ -155,6 +168,7 @@ pub struct Simulation {
     /// told.
     join_phases: Vec<phases::JoinPhase>,
     revocations: phases::Revocations,
+    wait_starts: rebalance_timeouts::WaitStarts,
     /// The group of a slow member, the end of its repeated session changes, and whether the next
     /// one raises the session.
     session_changes: Option<(GroupId, Ms, bool)>,
@@ -201,6 +215,8 @@ pub fn run(seed: u64, bug: u8, keep_log: bool) -> RunResult {
         plan: w.plan,
         broken: result.err().map(|b| (w.now, b)),
         event_counts: w.event_counts,
+        grants: w.checker.grant_count(),
+        waived: w.checker.waived_overlaps().collect(),
         digest: w.digest,
         log: w.log.unwrap_or_default(),
         settled_after,
@@ -212,7 +228,8 @@ impl Simulation {
     fn new(seed: u64, keep_log: bool) -> Simulation {
         let mut r = Rng(seed.wrapping_mul(0x2545_F491_4F6C_DD1D) ^ 0xba70);
         let plan = streams::with_application(seed, FaultPlan::draw(&mut r));
-        let plan = upcoming::with_options(seed, keys::with_keys(seed, plan));
+        let plan = upcoming::with_options(seed, plan);
+        let plan = keys::with_keys(seed, if is_strict(seed) { plan.strict() } else { plan });
         let replicas = Replicas::new(&mut r, &plan);
         let groups = (0..plan.groups).map(|g| GroupId::from(format!("g{g}").as_str())).collect();
         let mut w = Simulation {
@@ -236,6 +253,7 @@ impl Simulation {
             event_number: 0,
             responses: Monotone::default(),
             admin_rng: Rng(seed ^ 0x7001),
+            write_rng: Rng(seed ^ 0x1a7e),
             event_counts: EventCounts::default(),
             log: keep_log.then(Vec::new),
             timeline: Timeline::default(),
@@ -250,6 +268,7 @@ impl Simulation {
             open_requests: BTreeSet::new(),
             join_phases: Vec::new(),
             revocations: phases::Revocations::default(),
+            wait_starts: rebalance_timeouts::WaitStarts::default(),
             session_changes: None,
             leader_pauses: Vec::new(),
             unseen_revision: None,
@@ -263,6 +282,9 @@ impl Simulation {
 
     /// Creates the topics and starts the first members.
     fn set_up(&mut self) {
+        if self.plan.strict {
+            self.checker.waive_nothing();
+        }
         for t in ["a", "b"] {
             let partitions = self.plan.partitions;
             self.change_metadata(MetaCommand::DeclareTopic {
@@ -286,9 +308,11 @@ impl Simulation {
             }
         }
         for g in self.groups.clone() {
-            self.set_session(&g, self.plan.session_ms);
-            self.set_up_application(&g);
-            self.set_up_options(&g);
+            if !self.plan.strict {
+                self.set_session(&g, self.plan.session_ms);
+                self.set_up_application(&g);
+                self.set_up_options(&g);
+            }
             let mix = self.plan.mixes[self.groups.iter().position(|x| *x == g).unwrap_or(0)];
             for m in 0..self.plan.members {
                 match mix {
@@ -353,6 +377,11 @@ impl Simulation {
                 if nodes.iter().any(|n| n.shard.digest() != nodes[0].shard.digest()) {
                     return violation("replicas-agree", "the replicas differ at the end");
                 }
+                let is_default = |g| self.metadata.config_of(g) == GroupConfig::default();
+                assert!(
+                    !self.plan.strict || self.groups.iter().all(is_default),
+                    "settings changed"
+                );
                 let (report, result) = self.call_history.check();
                 self.linearizability = report;
                 return result;
@@ -377,6 +406,7 @@ impl Simulation {
             &mut self.event_counts,
         )?;
         self.check_applied_entries()?;
+        self.note_applied_revisions();
         if self.replicas.term != term {
             self.fetch_everything();
             self.change_subscriptions_at_stale_leader();
@@ -451,6 +481,9 @@ impl Simulation {
                     }
                 }
                 Event::PollAborted { call, open_ms } => self.deliver_abort(call, open_ms),
+                Event::LateWrite { process, partition, token } => {
+                    self.deliver_late_write(process, &partition, token)?
+                }
                 Event::CrashLeader => {
                     if self.replicas.healthy() {
                         self.event_counts.hit("leader crashed after a metadata change");

@@ -16,7 +16,7 @@ use baton_checkers::{
 };
 use baton_coordinator::{
     command::*,
-    types::{config::Setting, encoding::FeatureLevel, ids::*, topics::MetaCommand},
+    types::{config::Setting, ids::*},
 };
 use baton_shard_harness::ShardHarness;
 use plan::{Event, Plan, RESTART_MS, TOPIC, Trouble};
@@ -80,7 +80,6 @@ impl Run {
     fn new(plan: Plan) -> Run {
         let topic = plan.has_topic.then_some((TOPIC, plan.keys as i32));
         let mut w = ShardHarness::new(topic.as_slice());
-        w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
         w.set_config(Setting::Assignor, Some(plan.assignor));
         w.set_config(Setting::StandbyReplicas, Some(plan.has_standbys.into()));
         w.set_config(Setting::TakeoverTimeout, plan.has_takeover.then_some(250));

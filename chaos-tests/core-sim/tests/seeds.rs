@@ -6,14 +6,17 @@ use baton_core_sim::{batch, run, work};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// `cargo xtask test` uses the optimized build of the simulated cluster, and `cargo test` does not.
+/// `cargo xtask verify` also runs these tests in the optimized build of the simulated cluster.
 const RUNS: u64 = if cfg!(madsim) { 400 } else { 40 };
 
 #[test]
 fn runs_break_no_invariant() {
     let seeds = batch::seeds_of_test(RUNS);
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);
-    let report = batch::run_batch(seeds.clone(), 0, jobs).expect("the summary names failed seeds");
+    let summary = batch::run_batch(seeds.clone(), 0, jobs);
+    summary.totals.counts().report();
+    summary.check().expect("the summary names failed seeds");
+    let report = summary.linearizability;
     assert!(report.undecided.is_empty() && report.calls > 100 * seeds.count(), "{report}");
 }
 

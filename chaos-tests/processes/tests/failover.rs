@@ -2,7 +2,7 @@
 
 use baton_checkers::{process_run, worker_log::WorkerRecord};
 use baton_process_tests::{ProcessCluster, http::boottime_ns};
-use baton_testkit::{REAL_FAULTS, eventually};
+use baton_testkit::{Count, eventually};
 use std::{collections::BTreeSet, time::Duration};
 
 const WORKERS: [&str; 3] = ["one", "two", "three"];
@@ -67,6 +67,6 @@ fn workers_survive_a_killed_leader() {
     assert!(sink.violations.is_empty(), "{:?}", sink.violations);
     assert_eq!(sink.refused, 0, "a worker wrote with an old fencing token");
     println!("checked {} commits and {} writes", report.acks.len(), sink.writes);
-    println!("{REAL_FAULTS}{}", cluster.node_kills());
+    Count::RealFaults.report(cluster.node_kills() as u64);
     cluster.delete_files();
 }

@@ -267,6 +267,12 @@ pub const BUGS: &[SeededBug] = &[
         found_by: Core(&["one-believer", "incarnations"]),
     },
     SeededBug {
+        number: 224,
+        what: "a rebalance timeout expires after half of its time",
+        rule: 12,
+        found_by: Core(&["timers"]),
+    },
+    SeededBug {
         number: 221,
         what: "a removed member commits its position to a recreated topic",
         rule: 13,

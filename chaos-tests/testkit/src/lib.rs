@@ -1,24 +1,19 @@
 //! Helpers that the tests of several crates share.
 
+mod counts;
 mod files;
 mod ports;
 mod wait;
 
 use std::{io::Write, process::Command};
 
+pub use counts::{Count, Counts};
 pub use files::{source_files, workspace_root};
 pub use ports::{reserve_address, reserve_ports};
 pub use wait::{Attempt, PATIENCE, eventually, eventually_async, try_eventually};
 
 /// Starts each line that [`skip`] prints.
 pub const SKIPPED: &str = "SKIPPED: ";
-/// Starts the line on which a simulation prints its number of faults, which `cargo xtask test` adds
-/// up.
-pub const SIMULATED_FAULTS: &str = "simulated faults: ";
-/// The same for faults that hit real processes.
-pub const REAL_FAULTS: &str = "real faults: ";
-/// The same for second owners that the manual admits, and that the checkers therefore waive.
-pub const WAIVED_OVERLAPS: &str = "waived overlaps: ";
 
 /// Says that something is not tested, for example because a program is missing. An error if the
 /// variable `BATON_NO_SKIPS` is set, as in CI.

@@ -303,7 +303,7 @@ async fn simulate(plan: Plan) -> Outcome {
     cluster.observed().stop = true;
     sleep(Duration::from_secs(4)).await;
     if plan.has_guard() {
-        println!("{}{}", baton_testkit::SIMULATED_FAULTS, cluster.observed().crashes);
+        baton_testkit::Count::SimulatedFaults.report(cluster.observed().crashes);
     }
     cluster.verify()
 }

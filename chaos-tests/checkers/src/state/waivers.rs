@@ -7,18 +7,57 @@ use baton_coordinator::{
     records::{Batch, Record},
     types::{ids::*, state::Group},
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Why the guarantee does not cover a believer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Waiver {
+    KafkaRemoved,
+    KafkaMissedRebalance,
+    KafkaUnreported,
+    IgnoredLease,
+    StoppedClock,
+    Takeover,
+    ForcedDeletion,
+    LateJoin,
+}
+
+impl Waiver {
+    /// Completes the sentence "An overlap is waived because …".
+    pub fn cause(self) -> &'static str {
+        match self {
+            Waiver::KafkaRemoved => "a Kafka client was removed, replaced or timed out",
+            Waiver::KafkaMissedRebalance => "a static Kafka client missed a rebalance",
+            Waiver::KafkaUnreported => "a Kafka client did not report its grant in time",
+            Waiver::IgnoredLease => "a worker ignored the expiry of its lease",
+            Waiver::StoppedClock => "a worker's clock had stopped",
+            Waiver::Takeover => "quick takeover removed a running worker",
+            Waiver::ForcedDeletion => "a forced deletion released a hold",
+            Waiver::LateJoin => "a join with predecessor_dead arrived late",
+        }
+    }
+
+    /// Whether the believer is a Kafka client, which has no fence.
+    pub fn is_for_kafka(self) -> bool {
+        matches!(
+            self,
+            Waiver::KafkaRemoved | Waiver::KafkaMissedRebalance | Waiver::KafkaUnreported
+        )
+    }
+}
 
 /// The tokens and names of two believers.
 type Pair = [(u64, String); 2];
 
 #[derive(Default)]
 pub(super) struct Waivers {
+    /// Nothing is waived.
+    is_strict: bool,
     /// A token identifies its grant.
-    tokens: BTreeSet<u64>,
+    tokens: BTreeMap<u64, Waiver>,
     late_joins: BTreeSet<(GroupId, Incarnation)>,
     /// The pairs of believers that have shared a partition under some exemption.
-    overlaps: BTreeSet<(GroupPartition, Pair)>,
+    overlaps: BTreeMap<(GroupPartition, Pair), Waiver>,
 }
 
 /// A process that thinks it owns a partition.
@@ -28,8 +67,8 @@ pub struct Believer<'a> {
     /// 0 for a Kafka client.
     pub token: u64,
     pub name: &'a str,
-    /// The caller knows a reason why the guarantee does not cover it.
-    pub is_exempt: bool,
+    /// A reason that only the caller knows.
+    pub waiver: Option<Waiver>,
 }
 
 impl StateChecker {
@@ -38,12 +77,20 @@ impl StateChecker {
         self.waivers.late_joins.insert((group.clone(), incarnation));
     }
 
-    pub(super) fn is_waived(&self, token: u64) -> bool {
-        self.waivers.tokens.contains(&token)
+    /// Turns every exemption off, so that any second owner is a violation.
+    pub fn waive_nothing(&mut self) {
+        self.waivers.is_strict = true;
     }
 
-    pub fn waived_overlaps(&self) -> u64 {
-        self.waivers.overlaps.len() as u64
+    /// Why the guarantee does not cover a grant: for the caller's reason, or because of a record.
+    pub(super) fn waiver(&self, token: u64, known: Option<Waiver>) -> Option<Waiver> {
+        let waiver = known.or_else(|| self.waivers.tokens.get(&token).copied());
+        waiver.filter(|_| !self.waivers.is_strict)
+    }
+
+    /// The cause of each overlap that was waived.
+    pub fn waived_overlaps(&self) -> impl Iterator<Item = Waiver> {
+        self.waivers.overlaps.values().copied()
     }
 
     /// Waives what a record frees early: by a forced deletion, a takeover or a late join. `g` is the
@@ -68,14 +115,19 @@ impl StateChecker {
         let owned_by = |member: &MemberId| {
             g.owners.iter().filter(|(_, o)| o.member == *member).map(|(p, _)| p).collect()
         };
-        let freed: BTreeSet<&Partition> = match r {
-            Record::Deleted if force => g.holds.keys().collect(),
-            Record::Removed { member, .. } if is_taken_over(member) || has_late_join() => {
-                owned_by(member)
+        let (waiver, freed): (Waiver, BTreeSet<&Partition>) = match r {
+            Record::Deleted if force => (Waiver::ForcedDeletion, g.holds.keys().collect()),
+            Record::Removed { member, .. } if is_taken_over(member) => {
+                (Waiver::Takeover, owned_by(member))
             }
-            Record::HoldReleased { partition, .. } if has_late_join() => [partition].into(),
-            Record::Joined(j) if is_late(r) => owned_by(&j.member),
-            Record::Replaced(x) if is_late(r) => owned_by(&x.old),
+            Record::Removed { member, .. } if has_late_join() => {
+                (Waiver::LateJoin, owned_by(member))
+            }
+            Record::HoldReleased { partition, .. } if has_late_join() => {
+                (Waiver::LateJoin, [partition].into())
+            }
+            Record::Joined(j) if is_late(r) => (Waiver::LateJoin, owned_by(&j.member)),
+            Record::Replaced(x) if is_late(r) => (Waiver::LateJoin, owned_by(&x.old)),
             _ => return,
         };
         // The owner may still use an earlier token of a partition that was given back to it.
@@ -84,7 +136,9 @@ impl StateChecker {
                 && freed.contains(p)
                 && g.owners.get(p).is_some_and(|o| *token <= o.token.0)
         };
-        self.waivers.tokens.extend(self.granted.iter().filter(is_freed).map(|(token, ..)| *token));
+        for (token, ..) in self.granted.iter().filter(is_freed) {
+            self.waivers.tokens.entry(*token).or_insert(waiver);
+        }
     }
 
     /// Checks that no two processes believe that they own the same partition, and counts the
@@ -96,17 +150,53 @@ impl StateChecker {
     ) -> CheckResult {
         let (mut covered, mut exempt) = (Vec::new(), Vec::new());
         for b in believers {
-            let all =
-                if b.is_exempt || self.is_waived(b.token) { &mut exempt } else { &mut covered };
-            all.push(((b.group, self.keys.resource(b.partition, b.token)), b.token, b.name));
+            let belief = ((b.group, self.keys.resource(b.partition, b.token)), b.token, b.name);
+            match self.waiver(b.token, b.waiver) {
+                Some(waiver) => exempt.push((belief, waiver)),
+                None => covered.push(belief),
+            }
         }
-        while let Some(one @ ((group, p), ..)) = exempt.pop() {
-            for other in covered.iter().chain(&exempt).filter(|other| other.0 == one.0) {
+        while let Some((one @ ((group, p), ..), waiver)) = exempt.pop() {
+            let others = covered.iter().chain(exempt.iter().map(|(belief, _)| belief));
+            for other in others.filter(|other| other.0 == one.0) {
                 let mut pair = [&one, other].map(|(_, token, name)| (*token, name.to_string()));
                 pair.sort();
-                self.waivers.overlaps.insert(((group.clone(), p.clone()), pair));
+                self.waivers.overlaps.entry(((group.clone(), p.clone()), pair)).or_insert(waiver);
             }
         }
         belief::check_single_believer(now, covered.into_iter())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Checks two believers of one partition, of which the first ignores its lease.
+    fn check_overlap(checker: &mut StateChecker) -> CheckResult {
+        let (group, partition) = (&GroupId::from("g"), &Partition::new(TopicName::from("t"), 0));
+        let believers = [(1, "a", Some(Waiver::IgnoredLease)), (2, "b", None)]
+            .map(|(token, name, waiver)| Believer { group, partition, token, name, waiver });
+        checker.check_believers(0, believers.into_iter())
+    }
+
+    #[test]
+    fn a_waived_overlap_is_counted_once_with_its_cause() {
+        let mut checker = StateChecker::default();
+        assert_eq!(check_overlap(&mut checker), Ok(()));
+        assert_eq!(check_overlap(&mut checker), Ok(()));
+        assert_eq!(Vec::from_iter(checker.waived_overlaps()), [Waiver::IgnoredLease]);
+    }
+
+    #[test]
+    fn a_strict_checker_waives_nothing() {
+        let mut checker = StateChecker::default();
+        checker.waive_nothing();
+        assert!(check_overlap(&mut checker).is_err_and(|why| why.invariant == "one-believer"));
+
+        let partition = (GroupId::from("g"), Partition::new(TopicName::from("t"), 0));
+        assert_eq!(checker.check_write(&partition, 2, None, "b"), Ok(true));
+        let stale = checker.check_write(&partition, 1, Some(Waiver::IgnoredLease), "a");
+        assert!(stale.is_err_and(|why| why.invariant == "fencing"));
     }
 }

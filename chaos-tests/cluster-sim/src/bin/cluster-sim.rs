@@ -25,7 +25,7 @@ mod cli {
         BATCH, ClusterRunResult, FAULTS, Plan, REQUIRED_EVENTS, Report, cpu_seconds, run_plan,
         run_rewind, run_seed, run_seeds, soak,
     };
-    use baton_core_sim::{plan::EventCounts, timeline::About};
+    use baton_core_sim::{timeline::About, totals::Totals};
     use baton_seeded_bugs::{BUGS, FoundBy};
     use std::{collections::BTreeMap, ops::Range, time::Instant};
 
@@ -115,13 +115,13 @@ usage: cluster-sim COMMAND
         bug: u8,
         html: Option<String>,
     ) -> Result<()> {
-        let (mut events, mut report) = (EventCounts::default(), Report::default());
+        let (mut totals, mut report) = (Totals::default(), Report::default());
         let (mut runs, mut failed, mut simulated_ms) = (0, Vec::new(), 0);
         let (mut page, begin) = (Ok(()), Instant::now());
         let selected = seeds.clone().filter(|seed| step.is_none_or(|name| has_step(*seed, name)));
         run_seeds(selected, jobs, bug, |o| {
             runs += 1;
-            events.add(&o.event_counts);
+            totals.add(o.counts(), FAULTS);
             simulated_ms += o.simulated_ms;
             report += o.linearizability.clone();
             if let Some(text) = violation(&o, bug) {
@@ -134,10 +134,8 @@ usage: cluster-sim COMMAND
         });
         page?;
         println!("\nevents in seeds {}..{}:", seeds.start, seeds.end);
-        for (event, n) in &events.0 {
-            println!("  {n:>8}  {event}");
-        }
-        let missing = events.missing(&[FAULTS, REQUIRED_EVENTS]);
+        totals.print();
+        let missing = totals.events.missing(&[FAULTS, REQUIRED_EVENTS]);
         if !missing.is_empty() {
             println!("events that did not occur: {}", missing.join(", "));
         }

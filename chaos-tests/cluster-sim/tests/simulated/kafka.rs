@@ -2,7 +2,7 @@
 
 use baton_cluster_sim::run_kafka_seed;
 use baton_core_sim::batch::seeds_of_test;
-use baton_testkit::SIMULATED_FAULTS;
+use baton_testkit::Count;
 
 const RUNS: u64 = 20;
 
@@ -17,7 +17,7 @@ fn no_commit_takes_effect_after_the_next_owner_has_read_the_offset() {
         outdated += run.outdated_heartbeats;
         merged += run.merged;
     }
-    println!("{SIMULATED_FAULTS}{crashes}");
+    Count::SimulatedFaults.report(crashes);
     // Without them the runs test nothing.
     assert!(refused > 0 && crashes > 0, "{refused} refused commits, {crashes} crashes");
     assert!(merged > 0, "no commits were merged");

@@ -41,7 +41,7 @@ fn main() -> Result<()> {
         Some("crashes") => work::crashes::measure().or_else(|why| bail!("{why}")),
         Some("run") => {
             let jobs = value("--jobs").map_or(Ok(1), |j| j.parse());
-            run_batch(seeds()?, bug, jobs.context("--jobs needs a number")?).map(drop)
+            run_batch(seeds()?, bug, jobs.context("--jobs needs a number")?).check()
         }
         Some("replay") => {
             let seed = args.get(1).and_then(|s| s.parse().ok()).context(USAGE)?;

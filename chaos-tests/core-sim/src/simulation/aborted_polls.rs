@@ -38,7 +38,7 @@ impl Simulation {
 
     /// A proxy closes the connection of one member, or of all members of a group.
     pub(super) fn cut_connections(&mut self) {
-        if self.plan.takeover_ms == 0 {
+        if self.plan.takeover_ms == 0 && !self.plan.strict {
             return;
         }
         let Some(one) = self.random_member(3_000) else { return };

@@ -105,7 +105,7 @@ impl Simulation {
 
     fn change_assignor_input(&mut self, g: &GroupId) {
         match self.rng.below(3) {
-            0 => {
+            0 if !self.plan.strict => {
                 self.event_counts.hit("limit on moves changed");
                 let moves_max = self.rng.below(3);
                 self.change_metadata(MetaCommand::SetGroupConfig {

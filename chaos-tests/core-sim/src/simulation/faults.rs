@@ -65,7 +65,7 @@ impl Simulation {
         if plan.scenarios && now.is_multiple_of(5 * TICK) {
             self.delay_leader_before_expiry()
         }
-        if plan.scenarios && now.is_multiple_of(90 * TICK) {
+        if plan.scenarios && !plan.strict && now.is_multiple_of(90 * TICK) {
             self.change_session_of_slow_member()
         }
     }

@@ -57,6 +57,7 @@ impl Simulation {
         predecessor_dead: bool,
         place: Option<&str>,
     ) {
+        let predecessor_dead = predecessor_dead && !self.plan.strict;
         self.incarnations += 1;
         let drift_per_mille = if self.plan.drift { self.rng.range(0, 100) as i64 - 50 } else { 0 };
         let clock = DriftingClock { offset: self.rng.below(1_000_000), drift_per_mille };
@@ -80,7 +81,10 @@ impl Simulation {
         p.early_revision = self.rng.pct(30);
         p.slow_pct = self.plan.slow_pct;
         p.slow_ms = *self.rng.pick(&[200, 1_500, 6_000]).unwrap_or(&200);
-        p.rebalance_ms = *self.rng.pick(&[1_000, 3_000, 10_000]).unwrap_or(&3_000);
+        // Half of the members of a strict run keep the default.
+        if !self.plan.strict || self.rng.pct(50) {
+            p.rebalance_ms = *self.rng.pick(&[1_000, 3_000, 10_000]).unwrap_or(&3_000);
+        }
         let long_polls_pct = if self.plan.takeover_ms > 0 { 90 } else { 50 };
         p.wait_ms = if self.plan.wait && self.rng.pct(long_polls_pct) { 800 } else { 0 };
         p.upcoming.profile = self.random_profile();

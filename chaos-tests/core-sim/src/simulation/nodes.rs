@@ -311,8 +311,9 @@ impl Simulation {
             }
             while let Some(action) = self.replicas.nodes[n].shard.poll(clocks) {
                 let term = self.replicas.nodes[n].shard.leading_term();
-                if let Action::Reply { ticket, .. } = &action {
+                if let Action::Reply { ticket, result } = &action {
                     self.open_requests.remove(&(n, ticket.0 as usize));
+                    self.note_classic_reply(ticket.0 as usize, result);
                 }
                 match (action, term) {
                     (Action::Propose(entry), _) => self.propose(n, entry)?,

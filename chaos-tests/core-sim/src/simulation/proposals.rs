@@ -58,6 +58,7 @@ impl Simulation {
                 }
                 self.check_record(n, b, r, &mut changes)?;
             }
+            self.check_rebalance_timeouts(n, b)?;
         }
         let delay = self.run_proposal_scenarios(n, changes);
         self.replicas.propose(n, entry, self.now, delay);
@@ -204,7 +205,7 @@ impl Simulation {
             .processes
             .iter()
             .rposition(|p| p.group == b.group && p.id == *holder)
-            .filter(|i| self.processes[*i].alive() && !self.processes[*i].zombie);
+            .filter(|i| self.processes[*i].alive());
         let joined = b.records.iter().find_map(|r| match r {
             Record::Joined(j) if j.member == *member => Some(j.incarnation),
             _ => None,

@@ -1,6 +1,10 @@
 //! Requests of HTTP members on their way to a node, and the responses.
 
 use super::*;
+use crate::totals::{LATE_WRITE, STALE_WRITE};
+
+/// The share of writes that are followed by a delayed one.
+const LATE_WRITES_PCT: u64 = 2;
 
 /// A request or a copy of one.
 pub(super) struct Call {
@@ -160,7 +164,14 @@ impl Simulation {
             let p = &self.processes[i];
             for (q, token) in p.beliefs(self.now) {
                 let partition = (p.group.clone(), q.clone());
-                self.checker.check_write(&partition, token, !p.zombie, &p.name)?;
+                if !self.checker.check_write(
+                    &partition,
+                    token,
+                    p.waiver(self.now, token),
+                    &p.name,
+                )? {
+                    self.event_counts.hit(STALE_WRITE);
+                }
             }
         }
         Ok(())
@@ -189,6 +200,26 @@ impl Simulation {
         call
     }
 
+    /// Sometimes a member sends one more write under its valid lease, and the network delays it.
+    fn delay_write(&mut self, process: usize, partition: GroupPartition, token: u64) {
+        if !self.faults_over() && self.write_rng.pct(LATE_WRITES_PCT) {
+            let at = self.now + self.write_rng.below(self.plan.session_ms);
+            self.schedule(at, Event::LateWrite { process, partition, token });
+        }
+    }
+
+    pub(super) fn deliver_late_write(
+        &mut self,
+        process: usize,
+        partition: &GroupPartition,
+        token: u64,
+    ) -> CheckResult {
+        if !self.checker.deliver_write(partition, token, &self.processes[process].name)? {
+            self.event_counts.hit(LATE_WRITE);
+        }
+        Ok(())
+    }
+
     pub(super) fn write_to_sinks(&mut self) -> CheckResult {
         for i in 0..self.processes.len() {
             let p = &self.processes[i];
@@ -199,12 +230,12 @@ impl Simulation {
                 p.beliefs(self.now).map(|(q, t)| (q.clone(), t)).collect();
             let Some((q, token)) = self.rng.pick(&believed).cloned() else { continue };
             let partition = (p.group.clone(), q.clone());
-            let accepted = self.checker.check_write(&partition, token, !p.zombie, &p.name)?;
-            self.event_counts.hit(if accepted {
-                "writes"
-            } else {
-                "zombie writes refused by a sink"
-            });
+            let waiver = p.waiver(self.now, token);
+            let accepted = self.checker.check_write(&partition, token, waiver, &p.name)?;
+            self.event_counts.hit(if accepted { "writes" } else { STALE_WRITE });
+            if accepted && waiver.is_none() {
+                self.delay_write(i, partition, token);
+            }
             if !self.faults_over() && self.rng.ppm(self.plan.commits * 5) {
                 self.event_counts.hit("fetches");
                 let call = self.new_call(

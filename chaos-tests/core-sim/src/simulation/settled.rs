@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::client::{ClientPhase, KafkaClient};
-use crate::plan::OVERLAP_WAIVED;
 use baton_checkers::state::Believer;
 use baton_coordinator::{
     consumer_protocol::ConsumerProtocolAssignment,
@@ -16,26 +15,21 @@ impl Simulation {
         self.check_task_roles()?;
         let (now, client_checker) = (self.now, &self.client_checker);
         let members = self.processes.iter().flat_map(|p| {
-            let (group, name, is_exempt) = (&p.group, p.name.as_str(), p.zombie);
             p.beliefs(now).map(move |(partition, token)| Believer {
-                group,
+                group: &p.group,
                 partition,
                 token,
-                name,
-                is_exempt,
+                name: &p.name,
+                waiver: p.waiver(now, token),
             })
         });
-        let clients =
-            self.clients.iter().filter(|c| c.alive() && !c.owned.is_empty()).flat_map(|c| {
-                let is_protected = client_checker.protects(c);
-                c.owned.keys().map(move |partition| {
-                    let is_exempt = !is_protected || client_checker.is_waived(c, partition);
-                    Believer { group: &c.group, partition, token: 0, name: &c.name, is_exempt }
-                })
-            });
-        self.checker.check_believers(now, members.chain(clients))?;
-        self.event_counts.0.insert(OVERLAP_WAIVED, self.checker.waived_overlaps());
-        Ok(())
+        let clients = self.clients.iter().filter(|c| c.alive()).flat_map(|c| {
+            c.owned.keys().map(move |partition| {
+                let waiver = client_checker.waiver(c, partition);
+                Believer { group: &c.group, partition, token: 0, name: &c.name, waiver }
+            })
+        });
+        self.checker.check_believers(now, members.chain(clients))
     }
 
     /// Every live process is a member and uses exactly the partitions in the state, and all groups

@@ -51,7 +51,7 @@ impl Simulation {
         if !self.plan.warm {
             return;
         }
-        if self.rng.ppm(300) {
+        if !self.plan.strict && self.rng.ppm(300) {
             let group = self.groups[0].clone();
             self.set_up_options(&group);
         }
