@@ -17,6 +17,8 @@ use std::{
 const PATCHES: &str = "chaos-tests/seeded-bugs/patches";
 /// The simulation of the core.
 pub const CORE_SIM: &str = "run --quiet -p baton-core-sim --";
+/// The simulated cluster.
+pub const CLUSTER_SIM: &str = "run --quiet -p baton-cluster-sim --bin cluster-sim --";
 /// Their tests contain consensus, which takes minutes to compile.
 const SLOW_TO_BUILD: [&str; 2] = ["baton-raft", "baton-kafka"];
 /// The patched copy that is built.
@@ -74,9 +76,7 @@ pub fn check() -> Result<()> {
 pub fn detect() -> Result<()> {
     detect_quickly()?;
     find_by_tests(|package| SLOW_TO_BUILD.contains(&package))?;
-    run_command(&mut in_copy(simulated_command(
-        "run --quiet -p baton-cluster-sim --bin cluster-sim -- bugs --jobs 2",
-    )))
+    run_command(in_copy(simulated_command(CLUSTER_SIM)).args(["bugs", "--jobs", "2"]))
 }
 
 /// Like [`detect`], without the bugs whose tests take minutes to build.

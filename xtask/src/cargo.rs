@@ -17,12 +17,28 @@ pub fn cargo_command(args: &str) -> Command {
     command
 }
 
-/// A build of its own: other flags would compile everything again.
+/// The optimized build with the simulator. It has its own directory, so that other builds can run
+/// beside it.
 pub fn simulated_command(args: &str) -> Command {
     let (subcommand, rest) = args.split_once(' ').unwrap_or((args, ""));
     let mut command = cargo_command(subcommand);
     command.args(["--profile", "sim", "--target-dir"]).arg(target_dir().join("sim"));
     command.args(rest.split(' ')).env("RUSTFLAGS", "--cfg madsim");
+    command
+}
+
+/// The build with the simulator for README's test command. It compiles in less than half the time,
+/// and gives a seed the same run.
+pub fn unoptimized_command(args: &str) -> Command {
+    let (subcommand, rest) = args.split_once(' ').unwrap_or((args, ""));
+    let mut command = cargo_command(subcommand);
+    // With an explicit target, the flag does not apply to macros and build scripts, so cargo reuses
+    // those of the default build.
+    command.args(["--target", "host-tuple"]).env("RUSTFLAGS", "--cfg madsim");
+    for setting in ["opt-level=0", "codegen-units=16"] {
+        command.arg("--config").arg(format!("profile.dev.package.baton-raft.{setting}"));
+    }
+    command.args(rest.split(' '));
     command
 }
 

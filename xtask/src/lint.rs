@@ -2,7 +2,7 @@
 
 use crate::{
     bugs,
-    cargo::{BINARIES, cargo_command, simulated_command},
+    cargo::{BINARIES, cargo_command, simulated_command, unoptimized_command},
     features, job, layers,
     report::Report,
     style, test,
@@ -42,11 +42,13 @@ pub fn check_features() -> Result<()> {
     // `--workspace` needs all features, so it comes first.
     let commands = [test::WORKSPACE, test::DETERMINISTIC, test::FAILOVER, test::SERVER]
         .into_iter()
-        .chain([test::clients::PROGRAMS, BINARIES])
+        .chain([test::clients::PROGRAMS, BINARIES, bugs::CORE_SIM])
         .chain(["build", "test", "build -p baton-xtask"])
         .map(String::from)
         .chain(bugs::test_commands());
     features::check(commands.map(|c| plan(&c, cargo_command)).collect())?;
+    let unoptimized = [test::WITH_MADSIM, bugs::CLUSTER_SIM];
+    features::check(unoptimized.map(|c| plan(c, unoptimized_command)).into())?;
     features::check([test::SIMULATED, bugs::CORE_SIM].map(|c| plan(c, simulated_command)).into())
 }
 

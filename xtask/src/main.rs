@@ -29,7 +29,9 @@ mod verify;
 
 use anyhow::{Context, Result, bail};
 use arguments::values;
-use cargo::{BINARIES, cargo, cargo_command, run, run_package, simulated_command};
+use cargo::{
+    BINARIES, cargo, cargo_command, run, run_package, simulated_command, unoptimized_command,
+};
 use std::{
     env,
     path::PathBuf,
@@ -137,12 +139,19 @@ fn simulate(args: &[String]) -> Result<()> {
     }
 }
 
+/// One run is quick in any build, so a replay uses what README's test command has compiled.
+fn is_replay(args: &[String]) -> bool {
+    args.first().is_some_and(|command| command == "replay")
+}
+
 fn simulate_core(args: &[String]) -> Result<()> {
-    run(simulated_command("run --quiet -p baton-core-sim --").args(args))
+    let build = if is_replay(args) { cargo_command } else { simulated_command };
+    run(build(bugs::CORE_SIM).args(args))
 }
 
 fn simulate_cluster(args: &[String]) -> Result<()> {
-    run(simulated_command("run --quiet -p baton-cluster-sim --bin cluster-sim --").args(args))
+    let build = if is_replay(args) { unoptimized_command } else { simulated_command };
+    run(build(bugs::CLUSTER_SIM).args(args))
 }
 
 /// Says that something is not tested. An error where nothing may be skipped, as in CI.

@@ -9,7 +9,7 @@ mod tools;
 
 use crate::{
     arguments::{VALUES, values},
-    cargo::{cargo_command, simulated_command},
+    cargo::{cargo_command, simulated_command, unoptimized_command},
     job::{self, BUILD_LIMIT, Job},
     report::Report,
 };
@@ -18,12 +18,15 @@ use clap::{Arg, ArgMatches, Command};
 use runner::Test;
 use std::{thread, time::Duration};
 
-/// The four simulations. The core simulation needs no simulator, but this build is optimized.
+/// The four simulations, for the optimized build.
 pub const SIMULATED: &str =
     "test -p baton-raft -p baton-cluster-sim -p baton-core-sim --test simulated --test seeds";
-/// The packages whose tests use no socket and no real time.
+/// The three simulations that need madsim.
+pub const WITH_MADSIM: &str = "test -p baton-raft -p baton-cluster-sim --test simulated";
+/// The packages whose tests use no socket and no real time, including the core simulation.
 pub const DETERMINISTIC: &str = "test --tests -p baton-coordinator -p baton-storage \
-                                 -p baton-checkers -p baton-golden -p baton-scenarios";
+                                 -p baton-checkers -p baton-core-sim -p baton-golden \
+                                 -p baton-scenarios";
 pub const SERVER: &str = "build -p baton-server";
 /// With the server's package, so that the workers reuse the libraries of its build.
 pub const FAILOVER: &str = "test -p baton-server -p baton-process-tests --test failover";
@@ -36,13 +39,20 @@ const BATCH_LIMIT: Duration = Duration::from_secs(25 * 60);
 /// Tests that run alone. The log stays within its bound only if snapshots get CPU time, and
 /// openraft's suites have timeouts of their own.
 const ALONE: [&str; 2] = ["node/node bound::", "openraft_suite"];
-/// Simulations that only `verify` runs.
-const LONG_SIMULATIONS: [&str; 2] = ["cluster::node_commands", "cluster::clock_drift"];
-/// Simulations that `verify` runs again with more seeds.
-const MORE_SEEDS: [(&str, &[(&str, &str)]); 2] = [
-    ("cluster::runs_break_no_invariant", &[("BATON_SEEDS", "200")]),
-    ("seeds runs_break_no_invariant", &[("BATON_FIRST", "400"), ("BATON_SEEDS", "1600")]),
+/// Simulations that README's test command leaves out.
+const LONG_SIMULATIONS: [&str; 3] =
+    ["cluster::node_commands", "cluster::clock_drift", "cluster::strict_runs"];
+/// The number of seeds in README's test command, where it differs from the test's default.
+const FEWER_SEEDS: [(&str, &str); 5] = [
+    ("cluster::runs_break_no_invariant", "6"),
+    ("cluster::runs_of_one_seed", "1"),
+    ("cluster::rewound_disks", "3"),
+    ("simulated kafka::", "2"),
+    ("raft/simulated", "1"),
 ];
+/// The same for `verify`.
+const MORE_SEEDS: [(&str, &str); 2] =
+    [("cluster::runs_break_no_invariant", "400"), ("seeds runs_break_no_invariant", "4000")];
 
 pub fn command() -> Command {
     let list = |name: &'static str| Arg::new(VALUES).value_name(name).num_args(0..);
@@ -62,7 +72,7 @@ pub fn command() -> Command {
 
 pub fn run(matches: &ArgMatches) -> Result<()> {
     Report::collect(|report| match matches.subcommand() {
-        None => _ = run_default(report),
+        None => run_default(report),
         Some(("system", arguments)) => run_system_alone(report, &values(arguments)),
         Some(("simulations", arguments)) => {
             let Some(tests) = compile_simulations(report) else { return };
@@ -73,41 +83,45 @@ pub fn run(matches: &ArgMatches) -> Result<()> {
     })
 }
 
-/// README's test command. Returns all tests of the simulations, which `verify` continues with.
-pub fn run_default(report: &Report) -> Vec<Test> {
-    let (mut simulations, mut failover) = (Vec::new(), None);
-    // Neither build keeps two cores busy all the time.
-    thread::scope(|scope| {
-        scope.spawn(|| {
-            let Some(all) = compile_simulations(report) else { return };
-            let short = all.iter().filter(|test| !matches(test, &LONG_SIMULATIONS));
-            run_step(report, "simulations", &Vec::from_iter(short.cloned()));
-            simulations = all;
-        });
-        failover = report.step("compile the server and the workers", || {
+/// README's test command. It optimizes nothing that README's first command has not built.
+pub fn run_default(report: &Report) {
+    // The builds wait for each other. Tests use the CPU time that the compilers leave.
+    let failover = thread::scope(|scope| {
+        if let Some(all) = report.step("compile deterministic tests", || compile(DETERMINISTIC)) {
+            scope.spawn(move || run_step(report, "deterministic tests", &all));
+        }
+        let command = unoptimized_command(WITH_MADSIM);
+        if let Some(mut all) =
+            report.step("compile simulations", || runner::compile(command, BATCH_LIMIT))
+        {
+            all.retain(|test| !matches(test, &LONG_SIMULATIONS));
+            set_seeds(report, &mut all, &FEWER_SEEDS);
+            scope.spawn(move || run_step(report, "simulations", &all));
+        }
+        report.step("compile the server and the workers", || {
             build(SERVER)?;
             compile(FAILOVER)
-        });
-        if let Some(all) = report.step("compile deterministic tests", || compile(DETERMINISTIC)) {
-            run_step(report, "deterministic tests", &all);
-        }
+        })
     });
     if let Some(failover) = failover {
         run_step(report, "a real three-node cluster loses its leader", &failover);
     }
-    simulations
 }
 
-/// The simulations that would make README's test command too slow.
-pub fn run_long_simulations(report: &Report, simulations: Vec<Test>) {
-    let find = |(text, variables)| {
-        let found = simulations.iter().find(|test| matches(test, &[text]));
-        let mut test = report.check(text, found.context("the test was not compiled"))?.clone();
-        test.variables = variables;
-        Some(test)
-    };
-    let wanted = MORE_SEEDS.into_iter().chain(LONG_SIMULATIONS.map(|text| (text, &[][..])));
-    run_step(report, "longer simulations", &Vec::from_iter(wanted.filter_map(find)));
+/// All simulations in the optimized build, with the seeds of `verify`.
+pub fn run_long_simulations(report: &Report) {
+    let Some(mut all) = compile_simulations(report) else { return };
+    set_seeds(report, &mut all, &MORE_SEEDS);
+    run_step(report, "optimized simulations", &all);
+}
+
+/// Gives the tests that match each text their number of seeds.
+fn set_seeds(report: &Report, tests: &mut [Test], seeds: &[(&str, &'static str)]) {
+    for (text, count) in seeds {
+        let mut matching = tests.iter_mut().filter(|test| matches(test, &[text])).peekable();
+        report.check(text, matching.peek().map(drop).context("the test was not compiled"));
+        matching.for_each(|test| test.variables.push(("BATON_SEEDS", count)));
+    }
 }
 
 /// Compiles the tests that README's command leaves out, and its real cluster.
@@ -115,7 +129,7 @@ pub fn compile_system(report: &Report) -> Option<Vec<Test>> {
     report.step("compile system tests", || {
         let mut tests = compile(WORKSPACE)?;
         let is_deterministic = |test: &Test| DETERMINISTIC.split(' ').any(|p| p == test.package);
-        tests.retain(|test| !is_deterministic(test) && !matches(test, &["core-sim/seeds "]));
+        tests.retain(|test| !is_deterministic(test));
         build(SERVER)?;
         Ok(tests)
     })
@@ -170,7 +184,7 @@ fn run_step(report: &Report, name: &str, tests: &[Test]) {
 
 fn compile_simulations(report: &Report) -> Option<Vec<Test>> {
     let command = simulated_command(SIMULATED);
-    report.step("compile simulations", || runner::compile(command, BATCH_LIMIT))
+    report.step("compile optimized simulations", || runner::compile(command, BATCH_LIMIT))
 }
 
 fn compile(command: &str) -> Result<Vec<Test>> {

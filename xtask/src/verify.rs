@@ -42,11 +42,11 @@ pub fn run(parts: &[String]) -> Result<()> {
 
 fn run_all(report: &Report) {
     lint::check_sources(report);
-    let simulations = test::run_default(report);
+    test::run_default(report);
 
     let (mut system, mut suites) = (None, Vec::new());
     thread::scope(|scope| {
-        scope.spawn(|| test::run_long_simulations(report, simulations));
+        scope.spawn(|| test::run_long_simulations(report));
         system = test::compile_system(report);
         if clients::compile_programs(report) {
             scope.spawn(|| suites = clients::prepare(report, &[], false));

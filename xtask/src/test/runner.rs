@@ -13,20 +13,25 @@ use std::{
     env,
     path::{Path, PathBuf},
     process::Command,
-    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    sync::{
+        atomic::{AtomicUsize, Ordering::Relaxed},
+        mpsc::{self, RecvTimeoutError},
+    },
     thread,
     time::{Duration, Instant},
 };
 
 /// Slower tests are printed with their time.
 const SLOW: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 
 #[derive(Clone)]
 pub struct Test {
     /// The package's directory, the target and the function: `raft/simulated lease_never_overlaps`.
     pub label: String,
     pub package: String,
-    pub variables: &'static [(&'static str, &'static str)],
+    /// Environment variables. Those that the user has set take precedence.
+    pub variables: Vec<(&'static str, &'static str)>,
     limit: Duration,
     name: String,
     program: PathBuf,
@@ -58,7 +63,15 @@ pub fn compile(mut cargo: Command, limit: Duration) -> Result<Vec<Test>> {
             let label = format!("{} {name}", target.display());
             let (package, program, directory) =
                 (package.into(), program.clone(), directory.clone());
-            tests.push(Test { label, package, variables: &[], limit, name, program, directory });
+            tests.push(Test {
+                label,
+                package,
+                variables: Vec::new(),
+                limit,
+                name,
+                program,
+                directory,
+            });
         }
     }
     ensure!(!tests.is_empty(), "cargo built no test");
@@ -73,14 +86,23 @@ fn list(program: &Path, options: &[&str]) -> Result<Vec<String>> {
 
 /// Runs the tests in order, `jobs` at a time. A failed test is recorded, and never retried.
 pub fn run(report: &Report, tests: &[Test], jobs: usize) {
-    let next = AtomicUsize::new(0);
+    let (next, done) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    // Nothing is sent. The channel closes when the last job has ended.
+    let (running, ended) = mpsc::channel::<()>();
     thread::scope(|scope| {
         for _ in 0..jobs {
-            scope.spawn(|| {
+            let (running, next, done) = (running.clone(), &next, &done);
+            scope.spawn(move || {
                 while let Some(test) = tests.get(next.fetch_add(1, Relaxed)) {
                     report.test(&test.label, test.run());
+                    done.fetch_add(1, Relaxed);
                 }
+                drop(running);
             });
+        }
+        drop(running);
+        while ended.recv_timeout(PROGRESS_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            report.progress(&format!("{} of {} tests done", done.load(Relaxed), tests.len()));
         }
     });
 }
@@ -90,7 +112,8 @@ impl Test {
         let mut command = Command::new(&self.program);
         command.args(["--exact", &self.name, "--nocapture"]).current_dir(&self.directory);
         command.env("CARGO_MANIFEST_DIR", &self.directory).env("BATON", built("baton"));
-        command.envs(self.variables.iter().copied());
+        command
+            .envs(self.variables.iter().copied().filter(|(name, _)| env::var_os(name).is_none()));
         let began = Instant::now();
         let output = Job::start(&mut command)?.finish(self.limit)?;
         ensure!(output.contains("ok. 1 passed"), "the test did not run to its end\n{output}");
@@ -112,7 +135,7 @@ mod tests {
         }
         let test = |label: &str, name: &str| Test {
             label: label.into(),
-            variables: &[("HANG", "1")],
+            variables: vec![("HANG", "1")],
             limit: if label == "endless" { Duration::from_millis(200) } else { PATIENCE },
             name: name.into(),
             program: env::current_exe().unwrap(),
