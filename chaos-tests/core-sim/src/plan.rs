@@ -35,6 +35,17 @@ pub enum Mix {
     Streams,
 }
 
+impl Mix {
+    fn draw(r: &mut Rng) -> Mix {
+        match r.below(100) {
+            0..45 => Mix::Http,
+            45..60 => Mix::Consumer,
+            60..75 => Mix::Classic,
+            _ => Mix::All,
+        }
+    }
+}
+
 /// The faults of one run. Rates are per million steps unless stated otherwise.
 #[derive(Clone, Copy, Debug)]
 pub struct FaultPlan {
@@ -117,12 +128,7 @@ impl FaultPlan {
             (on(50, 60), on(50, 1_500), on(50, 1_500), on(50, 1_500), on(30, 1_500), on(40, 800));
         let (commits, meta_lag_ms, give_up) = (on(60, 20_000), on(50, 3_000), on(60, 8_000));
         let (static_pct, regex_pct, admin) = (on(50, 80), on(40, 80), on(50, 6_000));
-        let mixes = [(); 2].map(|()| match r.below(100) {
-            0..45 => Mix::Http,
-            45..60 => Mix::Consumer,
-            60..75 => Mix::Classic,
-            _ => Mix::All,
-        });
+        let mixes = [Mix::draw(r), Mix::draw(r)];
         // One minute is the shortest retention, and offsets expire only after the next election, so
         // the run must be longer.
         let short_retention = r.pct(5);
