@@ -35,8 +35,9 @@ pub fn unoptimized_command(args: &str) -> Command {
     // With an explicit target, the flag does not apply to macros and build scripts, so cargo reuses
     // those of the default build.
     command.args(["--target", "host-tuple"]).env("RUSTFLAGS", "--cfg madsim");
-    for setting in ["opt-level=0", "codegen-units=16"] {
-        command.arg("--config").arg(format!("profile.dev.package.baton-raft.{setting}"));
+    // The default profile optimizes these for the sake of idle nodes.
+    for package in ["baton-raft", "openraft", "tokio"] {
+        command.arg("--config").arg(format!("profile.dev.package.{package}.opt-level=0"));
     }
     command.args(rest.split(' '));
     command

@@ -40,14 +40,18 @@ const BATCH_LIMIT: Duration = Duration::from_secs(25 * 60);
 /// openraft's suites have timeouts of their own.
 const ALONE: [&str; 2] = ["node/node bound::", "openraft_suite"];
 /// Simulations that README's test command leaves out.
-const LONG_SIMULATIONS: [&str; 3] =
-    ["cluster::node_commands", "cluster::clock_drift", "cluster::strict_runs"];
+const LONG_SIMULATIONS: [&str; 4] = [
+    "cluster::node_commands",
+    "cluster::clock_drift",
+    "cluster::strict_runs",
+    "without_the_restart_guard",
+];
 /// The number of seeds in README's test command, where it differs from the test's default.
 const FEWER_SEEDS: [(&str, &str); 5] = [
-    ("cluster::runs_break_no_invariant", "6"),
+    ("cluster::runs_break_no_invariant", "4"),
     ("cluster::runs_of_one_seed", "1"),
     ("cluster::rewound_disks", "3"),
-    ("simulated kafka::", "2"),
+    ("simulated kafka::", "1"),
     ("raft/simulated", "1"),
 ];
 /// The same for `verify`.
@@ -76,7 +80,7 @@ pub fn run(matches: &ArgMatches) -> Result<()> {
         Some(("system", arguments)) => run_system_alone(report, &values(arguments)),
         Some(("simulations", arguments)) => {
             let Some(tests) = compile_simulations(report) else { return };
-            run_step(report, "simulations", &matching(tests, &values(arguments)));
+            run_step(report, "simulations", &matching(tests, &values(arguments)), cores());
         }
         Some(("clients", arguments)) => clients::run(report, &values(arguments), false),
         Some((name, _)) => unreachable!("clap accepts no tier {name}"),
@@ -88,7 +92,7 @@ pub fn run_default(report: &Report) {
     // The builds wait for each other. Tests use the CPU time that the compilers leave.
     let failover = thread::scope(|scope| {
         if let Some(all) = report.step("compile deterministic tests", || compile(DETERMINISTIC)) {
-            scope.spawn(move || run_step(report, "deterministic tests", &all));
+            scope.spawn(move || run_step(report, "deterministic tests", &all, cores().div_ceil(2)));
         }
         let command = unoptimized_command(WITH_MADSIM);
         if let Some(mut all) =
@@ -96,7 +100,7 @@ pub fn run_default(report: &Report) {
         {
             all.retain(|test| !matches(test, &LONG_SIMULATIONS));
             set_seeds(report, &mut all, &FEWER_SEEDS);
-            scope.spawn(move || run_step(report, "simulations", &all));
+            scope.spawn(move || run_step(report, "simulations", &all, cores()));
         }
         report.step("compile the server and the workers", || {
             build(SERVER)?;
@@ -104,7 +108,7 @@ pub fn run_default(report: &Report) {
         })
     });
     if let Some(failover) = failover {
-        run_step(report, "a real three-node cluster loses its leader", &failover);
+        run_step(report, "a real three-node cluster loses its leader", &failover, 1);
     }
 }
 
@@ -112,7 +116,7 @@ pub fn run_default(report: &Report) {
 pub fn run_long_simulations(report: &Report) {
     let Some(mut all) = compile_simulations(report) else { return };
     set_seeds(report, &mut all, &MORE_SEEDS);
-    run_step(report, "optimized simulations", &all);
+    run_step(report, "optimized simulations", &all, cores());
 }
 
 /// Gives the tests that match each text their number of seeds.
@@ -174,12 +178,16 @@ pub fn run_system_alone(report: &Report, filters: &[String]) {
 }
 
 /// Runs tests that keep a core busy.
-fn run_step(report: &Report, name: &str, tests: &[Test]) {
+fn run_step(report: &Report, name: &str, tests: &[Test], jobs: usize) {
     report.step(&format!("{name} ({})", tests.len()), || {
         ensure!(!tests.is_empty(), "no test matches");
-        runner::run(report, tests, thread::available_parallelism().map_or(1, usize::from));
+        runner::run(report, tests, jobs);
         Ok(())
     });
+}
+
+fn cores() -> usize {
+    thread::available_parallelism().map_or(1, usize::from)
 }
 
 fn compile_simulations(report: &Report) -> Option<Vec<Test>> {

@@ -7,7 +7,9 @@ use baton_core_sim::{batch, run, work};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// `cargo xtask verify` also runs these tests in the optimized build of the simulated cluster.
-const RUNS: u64 = if cfg!(madsim) { 400 } else { 40 };
+const IS_OPTIMIZED: bool = cfg!(madsim);
+const RUNS: u64 = if IS_OPTIMIZED { 400 } else { 40 };
+const WORK_RUNS: u64 = if IS_OPTIMIZED { 140 } else { 6 };
 
 #[test]
 fn runs_break_no_invariant() {
@@ -33,7 +35,8 @@ fn runs_of_one_seed_are_equal() {
 fn healthy_keys_are_worked_on_while_others_fail() {
     // These add a new leader beside hanging handlers, standbys for failing keys, and tied suspects.
     let rare = [348, 700, 983, 1199, 1254, 1311, 1425, 1516];
-    for seed in batch::seeds_of_test(RUNS.min(140)).chain(rare) {
+    let rare = rare.into_iter().filter(|_| IS_OPTIMIZED);
+    for seed in batch::seeds_of_test(WORK_RUNS).chain(rare) {
         if let Err(why) = work::run(seed, false) {
             panic!("{why}\nreplay: cargo xtask sim work --seeds {seed}..{}", seed + 1);
         }
