@@ -1,5 +1,8 @@
 //! Connects to hosts by name. Every connection looks the name up again, but falls back to the last
 //! result, so a DNS outage does not fail it.
+//!
+//! An earlier process's result is trusted less. That process may have run in another environment,
+//! where the same name leads to another host, so its result is used only if DNS fails to answer.
 
 use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use std::{
@@ -24,6 +27,17 @@ const LOOKUPS_MAX: usize = 2;
 const LOOKUP_RETRY: Duration = Duration::from_secs(1);
 /// A lookup that takes longer is worth mentioning when a connection fails.
 const LOOKUP_SLOW: Duration = Duration::from_millis(400);
+/// DNS counts as down after this time without an answer, which allows for a lost packet.
+const LOOKUP_OUTAGE: Duration = Duration::from_secs(3);
+/// How glibc, musl and macOS describe `EAI_NONAME` and `EAI_NODATA`. The standard library passes on
+/// only the text.
+const NO_SUCH_NAME: [&str; 5] = [
+    "Name or service not known",
+    "No address associated with",
+    "Name does not resolve",
+    "Name has no usable address",
+    "nodename nor servname provided, or not known",
+];
 
 /// How long a connection waits before it tries something else.
 #[derive(Clone, Copy, Debug)]
@@ -38,6 +52,8 @@ pub struct Patience {
 struct Name {
     /// The last successful result. The ports have no meaning.
     addresses: Vec<SocketAddr>,
+    /// An earlier process's result, until DNS answers for the name.
+    restored: Vec<SocketAddr>,
     turn: usize,
     /// Each running lookup holds a clone.
     lookups: Arc<()>,
@@ -46,6 +62,25 @@ struct Name {
     unanswered_since: Option<Instant>,
     /// Why the last lookup failed. Changes whenever one finishes.
     error: watch::Sender<Option<String>>,
+}
+
+impl Name {
+    /// The addresses that a connection may use now.
+    fn usable(&self) -> &[SocketAddr] {
+        let is_silent = self.unanswered_since.is_some_and(|at| at.elapsed() >= LOOKUP_OUTAGE);
+        let is_outage = is_silent || self.error.borrow().is_some();
+        if is_outage { self.newest() } else { &self.addresses }
+    }
+
+    fn newest(&self) -> &[SocketAddr] {
+        if self.addresses.is_empty() { &self.restored } else { &self.addresses }
+    }
+}
+
+/// Whether DNS has answered that the name has no address.
+fn is_no_such_name(error: &io::Error) -> bool {
+    let text = error.to_string();
+    NO_SUCH_NAME.iter().any(|known| text.contains(known))
 }
 
 type Lookup = fn(String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>>;
@@ -74,11 +109,20 @@ impl Resolver {
         let (host, port) = split(address)
             .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "expected HOST:PORT"))?;
         let (mut outcome, unanswered_for) = self.look_up(host);
-        if self.addresses(host, port).is_empty() {
+        let limit = self.with(host, |name| {
+            if name.usable().is_empty() {
+                (!name.restored.is_empty()).then_some(LOOKUP_OUTAGE)
+            } else {
+                Some(patience.lookup)
+            }
+        });
+        match limit {
             // An error means that the name was evicted.
-            let _ = outcome.changed().await;
-        } else if unanswered_for < patience.lookup {
-            let _ = timeout(patience.lookup - unanswered_for, outcome.changed()).await;
+            None => _ = outcome.changed().await,
+            Some(limit) if unanswered_for < limit => {
+                let _ = timeout(limit - unanswered_for, outcome.changed()).await;
+            }
+            Some(_) => {}
         }
         let known = self.addresses(host, port);
         // The host may have moved, and its old address may drop every packet.
@@ -126,18 +170,19 @@ impl Resolver {
     /// The last result for each name, to [`restore`](Resolver::restore) after a restart.
     pub fn results(&self) -> BTreeMap<String, Vec<SocketAddr>> {
         let names = self.lock();
-        let known = names.iter().filter(|(_, name)| !name.addresses.is_empty());
-        known.map(|(host, name)| (host.clone(), name.addresses.clone())).collect()
+        let known = names.iter().filter(|(_, name)| !name.newest().is_empty());
+        known.map(|(host, name)| (host.clone(), name.newest().to_vec())).collect()
     }
 
-    /// Uses these addresses until a lookup of the name succeeds.
+    /// Uses these addresses during a DNS outage. The first answer for the name discards them, even
+    /// if it is "no such name".
     pub fn restore(&self, host: &str, addresses: Vec<SocketAddr>) {
-        self.with(host, |name| name.addresses = addresses);
+        self.with(host, |name| name.restored = addresses);
     }
 
     /// The addresses of a name, in the order in which to try them.
     fn addresses(&self, host: &str, port: u16) -> Vec<SocketAddr> {
-        let (mut addresses, turn) = self.with(host, |name| (name.addresses.clone(), name.turn));
+        let (mut addresses, turn) = self.with(host, |name| (name.usable().to_vec(), name.turn));
         let first = turn % addresses.len().max(1);
         addresses.rotate_left(first);
         addresses.iter_mut().for_each(|address| address.set_port(port));
@@ -165,6 +210,9 @@ impl Resolver {
             // Under the lock, so that nobody waits for a lookup that has finished.
             drop(running);
             name.error.send_replace(found.as_ref().err().map(io::Error::to_string));
+            if found.as_ref().err().is_none_or(is_no_such_name) {
+                name.restored.clear();
+            }
             if let Ok(found) = found {
                 (name.addresses, name.unanswered_since) = (alternate(found), None);
             }

@@ -1,5 +1,6 @@
 //! How a node resolves host names. It keeps the last results in `hosts.json` in its data directory,
-//! so that it finds its peers and brokers if it starts during a DNS outage.
+//! so that it finds its peers and brokers if it starts during a DNS outage. It uses the file at no
+//! other time, because a copy of the directory would find the original cluster through it.
 
 use crate::data_dir::write_new;
 use baton_security::Resolver;

@@ -9,6 +9,12 @@ const DELAY: Duration = Duration::from_millis(20);
 const BRIEF: Patience = Patience { lookup: DELAY, address: DELAY };
 const SILENT: Lookup = |_| Box::pin(pending());
 const FAILING: Lookup = |_| Box::pin(async { Err(io::Error::other("SERVFAIL")) });
+const SLOWLY_UNKNOWN: Lookup = |_| {
+    Box::pin(async {
+        sleep(DELAY * 5).await;
+        Err(io::Error::other(NO_SUCH_NAME[0]))
+    })
+};
 const SLOW: Lookup = |_| {
     Box::pin(async {
         sleep(DELAY * 5).await;
@@ -22,6 +28,11 @@ fn loopback(host: u8, port: u16) -> SocketAddr {
 
 fn resolver(lookup: Lookup) -> Resolver {
     Resolver { lookup, ..Resolver::default() }
+}
+
+/// Sets the result of an earlier lookup by this process.
+fn remember(resolver: &Resolver, host: &str, address: SocketAddr) {
+    resolver.with(host, |name| name.addresses = vec![address]);
 }
 
 async fn server() -> (TcpListener, u16) {
@@ -48,6 +59,38 @@ async fn last_result_outlives_an_outage_and_a_restart() {
 }
 
 #[tokio::test]
+async fn restored_address_is_not_used_if_the_name_does_not_exist() {
+    let (_original, port) = server().await;
+    let address = format!("node:{port}");
+    let copy = resolver(SLOWLY_UNKNOWN);
+    copy.restore("node", vec![loopback(1, 0)]);
+    copy.look_up("node");
+    assert_eq!(copy.addresses("node", port), [], "DNS may still answer");
+    copy.with("node", |name| name.error.subscribe()).changed().await.unwrap();
+    copy.connect(&address, BRIEF).await.unwrap_err();
+    assert_eq!(copy.results(), [].into(), "the next process does not get it either");
+    let outage = Resolver { lookup: FAILING, ..copy };
+    outage.connect(&address, BRIEF).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn own_result_is_kept_if_the_name_disappears() {
+    let (_listener, port) = server().await;
+    let running = resolver(SLOWLY_UNKNOWN);
+    remember(&running, "node", loopback(1, 0));
+    let patient = Patience { lookup: Duration::from_secs(600), ..BRIEF };
+    running.connect(&format!("node:{port}"), patient).await.unwrap();
+}
+
+#[tokio::test]
+async fn this_system_reports_an_unknown_name_in_known_words() {
+    // No query can contain an empty label, so none is sent.
+    let error = (Resolver::default().lookup)("a..invalid".into()).await.unwrap_err();
+    assert!(is_no_such_name(&error), "{error}");
+    assert!(!is_no_such_name(&io::Error::other("Temporary failure in name resolution")));
+}
+
+#[tokio::test]
 async fn lookup_continues_after_its_caller_has_timed_out() {
     let slow = resolver(SLOW);
     assert!(futures_util::FutureExt::now_or_never(slow.connect("node:1", BRIEF)).is_none());
@@ -63,7 +106,7 @@ async fn new_address_is_found_whether_the_old_one_answers_or_drops_packets() {
     let _old = old.listen(0).unwrap();
     let reached = async |patience| {
         let moved = resolver(SLOW);
-        moved.restore("node", vec![loopback(2, 0)]);
+        remember(&moved, "node", loopback(2, 0));
         moved.connect(&format!("node:{port}"), patience).await.unwrap().peer_addr().unwrap()
     };
     let patient = Patience { lookup: Duration::from_secs(600), ..BRIEF };
@@ -93,7 +136,7 @@ async fn retries_share_their_lookups_and_errors_name_dns() {
 #[tokio::test]
 async fn name_in_use_survives_a_flood_of_others() {
     let names = resolver(SILENT);
-    names.restore("node", vec![loopback(1, 0)]);
+    remember(&names, "node", loopback(1, 0));
     names.look_up("node");
     (0..2 * NAMES_MAX).for_each(|n| names.restore(&n.to_string(), vec![loopback(2, 0)]));
     assert_eq!(names.results().len(), NAMES_MAX);
