@@ -34,6 +34,10 @@ pub trait Backend: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<u64, BackendError>> + Send;
     /// The committed topics and settings as this node has applied them.
     fn metadata(&self) -> Arc<Metadata>;
+    /// As `metadata`, for a response. Fails if this node's copy has diverged.
+    fn served_metadata(&self) -> Result<Arc<Metadata>, BackendError> {
+        Ok(self.metadata())
+    }
     /// As `metadata`, but includes every change that was acknowledged before this call.
     fn fresh_metadata(&self) -> impl Future<Output = Result<Arc<Metadata>, BackendError>> + Send;
     /// The state of a shard that this node leads, with all acknowledged changes.

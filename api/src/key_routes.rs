@@ -88,7 +88,7 @@ async fn select<B: Backend>(
 }
 
 async fn count_partitions<B: Backend>(node: &B, name: &TopicName) -> Result<i32, BackendError> {
-    if let Some(topic) = node.metadata().topics.get(name) {
+    if let Some(topic) = node.served_metadata()?.topics.get(name) {
         return Ok(topic.partitions);
     }
     let found = node.fresh_metadata().await?.topics.get(name).map(|topic| topic.partitions);

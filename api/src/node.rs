@@ -68,6 +68,9 @@ impl Backend for Node {
     fn metadata(&self) -> Arc<Metadata> {
         Node::metadata(self)
     }
+    fn served_metadata(&self) -> Result<Arc<Metadata>, BackendError> {
+        Ok(Node::served_metadata(self)?)
+    }
     async fn fresh_metadata(&self) -> Result<Arc<Metadata>, BackendError> {
         Ok(Node::fresh_metadata(self).await?)
     }

@@ -97,7 +97,7 @@ pub async fn list<B: Backend>(
     if q.kind.is_some() {
         return Err(ApiError::invalid_field("type", "topics have no state and no type"));
     }
-    let image = node.metadata();
+    let image = node.served_metadata()?;
     Ok(Json(paginate(
         image.topics.iter().map(|(name, facts)| view(&image, name, facts)),
         |t| &t.topic,

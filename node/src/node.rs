@@ -363,3 +363,6 @@ impl Node {
         Box::pin(async move { self.0.group(RaftGroup::of(shard))?.check_lease().await.ok() })
     }
 }
+
+#[cfg(all(test, not(madsim)))]
+mod outvoted_tests;

@@ -53,6 +53,7 @@ impl Node {
         let Storage { wal, logs, checkpoints, empty } =
             open_storage(&config, wal_disk, &snapshots, state)?;
         let inner = Inner::new(config);
+        inner.restore_verdicts();
         let machines = if empty { BTreeMap::new() } else { inner.state_machines() };
         let raft = RaftNode::start(
             RaftConfig { identity: PeerVerifier::of(&inner), ..inner.config.raft.clone() },

@@ -22,6 +22,8 @@ type Watch<T> = openraft::alias::WatchReceiverOf<TypeConfig, T>;
 type ServerMetrics = openraft::metrics::RaftServerMetrics<TypeConfig>;
 type ServerWatch = Watch<ServerMetrics>;
 
+/// The group on whose data all others depend.
+const META: GroupNo = 0;
 /// Maximum time for the requests that a leader has taken before it transfers its leadership.
 const FINISH_TIMEOUT: Duration = Duration::from_millis(50);
 /// Time to decide a request, and time to check the lease for its response.
@@ -42,8 +44,10 @@ pub(crate) struct Shared {
     elections_allowed: AtomicBool,
     /// See [`GroupHandle::set_stalled`].
     stalled: AtomicBool,
-    /// See [`GroupHandle::set_outvoted`].
+    /// This replica or the meta group's is outvoted. See [`GroupHandle::follow_verdicts`].
     outvoted: AtomicBool,
+    /// This replica itself is outvoted, and its data must not change.
+    frozen: AtomicBool,
     /// See [`GroupHandle::transfer_count`].
     pub(crate) transfers: AtomicU64,
     /// Held for reading by each proposal until it is applied.
@@ -118,6 +122,7 @@ impl GroupHandle {
                 elections_allowed: AtomicBool::new(true),
                 stalled: AtomicBool::new(false),
                 outvoted: AtomicBool::new(false),
+                frozen: AtomicBool::new(false),
                 transfers: AtomicU64::new(0),
                 proposals: tokio::sync::RwLock::new(()),
             }),
@@ -183,11 +188,12 @@ impl GroupHandle {
         self.shared.server.borrow_watched().current_leader
     }
 
-    /// Returns the newest known term, and whether this node believes that it leads in it.
+    /// Returns the newest known term, and whether this node believes that it leads in it. An
+    /// outvoted node never does.
     pub fn term_and_leadership(&self) -> (u64, bool) {
         let failed = self.shared.all.borrow_watched().running_state.is_err();
         let server = self.shared.server.borrow_watched();
-        (server.vote.leader_id.term, !failed && self.leads(&server))
+        (server.vote.leader_id.term, !failed && !self.is_outvoted() && self.leads(&server))
     }
     fn leads(&self, server: &ServerMetrics) -> bool {
         server.state.is_leader() && server.current_leader == Some(self.shared.node)
@@ -327,12 +333,22 @@ impl GroupHandle {
         self.may_elect();
     }
 
-    /// While its data differs from that of a quorum, this node has no lease, proposes nothing and
-    /// gives its leadership away (`safety.md` 26). It still votes and stores entries.
-    pub fn set_outvoted(&self, outvoted: bool) {
-        if self.shared.outvoted.swap(outvoted, Ordering::SeqCst) != outvoted {
+    /// Takes this replica out of use if its data differs from a quorum's (`safety.md` 26).
+    /// `is_outvoted` says in which groups that is the case. Nothing undoes a verdict.
+    ///
+    /// An outvoted replica has no lease, proposes nothing and gives its leadership away. It still
+    /// votes, but accepts neither entries nor snapshots. If only the meta group's replica is
+    /// outvoted, this one follows its leader as usual, but does not lead either.
+    pub fn follow_verdicts(&self, is_outvoted: impl Fn(GroupNo) -> bool) {
+        let is_frozen = is_outvoted(self.shared.no);
+        self.shared.frozen.fetch_or(is_frozen, Ordering::SeqCst);
+        if (is_frozen || is_outvoted(META)) && !self.shared.outvoted.swap(true, Ordering::SeqCst) {
             self.may_elect();
         }
+    }
+
+    pub(crate) fn is_frozen(&self) -> bool {
+        self.shared.frozen.load(Ordering::SeqCst)
     }
 
     pub(crate) fn is_outvoted(&self) -> bool {

@@ -349,6 +349,7 @@ impl RaftNode {
                 Duration::from_millis(s.config.lease_age_ms),
                 leader_contact,
             );
+            handle.follow_verdicts(|group| s.config.refusal_store.was_outvoted(group));
             lock(&s.logs).remove(&no);
             lock(&s.groups).insert(no, handle);
             lock(&s.adapters).insert(no, adapter);

@@ -1,4 +1,5 @@
-//! What a node keeps on disk about refused data directories (`safety.md` 22).
+//! What a node keeps on disk about refused data directories and outvoted replicas (`safety.md` 22,
+//! 26).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,8 +22,8 @@ pub struct RefusedPeer {
     pub(crate) positions: BTreeMap<GroupNo, DurablePosition>,
 }
 
-/// Keeps refusals across restarts. Writes are durable when they return. They happen during a
-/// handshake, once for each refusal.
+/// Keeps refusals across restarts. Writes are durable when they return. They happen once for each
+/// refusal or verdict.
 pub trait RefusalStore: fmt::Debug + Send + Sync {
     /// The peers that were stored before this process started.
     fn refused_peers(&self) -> Vec<RefusedPeer>;
@@ -30,6 +31,14 @@ pub trait RefusalStore: fmt::Debug + Send + Sync {
     fn store_refused_peers(&self, peers: &[RefusedPeer]) -> io::Result<()>;
     /// Marks the data directory of this node, so that no process starts on it again.
     fn mark_refused(&self, reason: &str) -> io::Result<()>;
+    /// Whether this node's replica of the group was outvoted before this process started.
+    fn was_outvoted(&self, _group: GroupNo) -> bool {
+        false
+    }
+    /// Marks this node's replica of the group, so that no later process uses it.
+    fn mark_outvoted(&self, _group: GroupNo) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Stores nothing. For tests without a data directory.

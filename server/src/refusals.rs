@@ -1,10 +1,13 @@
 //! The files in a data directory that record refusals (`safety.md` 22): `REFUSED` if a peer has
 //! refused this directory, and `refused-peers.json` for the directories that this node has refused.
+//! `OUTVOTED-meta` and `OUTVOTED-shard-N` mark the replicas that are out of use (`safety.md` 26).
 
 use crate::data_dir::write_new;
 use anyhow::{Context, Result, bail};
-use baton_raft::{RefusalStore, RefusedPeer};
+use baton_raft::{GroupNo, RefusalStore, RefusedPeer};
 use std::{
+    collections::BTreeSet,
+    ffi::OsString,
     fs, io,
     path::{Path, PathBuf},
     sync::Arc,
@@ -17,6 +20,15 @@ const PEERS: &str = "refused-peers.json";
 struct RefusalFiles {
     dir: PathBuf,
     peers: Vec<RefusedPeer>,
+    /// The names in the directory at the start.
+    files: BTreeSet<OsString>,
+}
+
+fn outvoted_mark(group: GroupNo) -> String {
+    match group.checked_sub(1) {
+        Some(shard) => format!("OUTVOTED-shard-{shard}"),
+        None => "OUTVOTED-meta".into(),
+    }
 }
 
 /// Opens the files of node `node_id`. Fails if its directory was refused.
@@ -38,7 +50,10 @@ pub fn open(dir: &Path, node_id: u64) -> Result<Arc<dyn RefusalStore>> {
             path.display()
         )
     })?;
-    Ok(Arc::new(RefusalFiles { dir: dir.into(), peers: peers.unwrap_or_default() }))
+    let files = fs::read_dir(dir)
+        .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect())
+        .with_context(|| format!("cannot read {}", dir.display()))?;
+    Ok(Arc::new(RefusalFiles { dir: dir.into(), peers: peers.unwrap_or_default(), files }))
 }
 
 fn read(path: &Path) -> Result<Option<Vec<u8>>> {
@@ -69,11 +84,35 @@ impl RefusalStore for RefusalFiles {
         self.write(MARK, format!("{reason}\n").as_bytes())
             .or_else(|_| fs::File::create(self.dir.join(MARK))?.sync_all())
     }
+
+    fn was_outvoted(&self, group: GroupNo) -> bool {
+        self.files.contains(&OsString::from(outvoted_mark(group)))
+    }
+
+    fn mark_outvoted(&self, group: GroupNo) -> io::Result<()> {
+        // The file is empty, so that a full disk may still have room for it.
+        fs::File::create(self.dir.join(outvoted_mark(group)))?.sync_all()?;
+        fs::File::open(&self.dir)?.sync_all()
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn verdicts_survive_a_restart() {
+        let dir = std::env::temp_dir().join(format!("baton-verdicts-{}", std::process::id()));
+        fs::create_dir_all(&dir).unwrap();
+        for group in [0, 2] {
+            open(&dir, 1).unwrap().mark_outvoted(group).unwrap();
+        }
+        // The stored format.
+        assert!(dir.join("OUTVOTED-meta").exists() && dir.join("OUTVOTED-shard-1").exists());
+        let store = open(&dir, 1).unwrap();
+        assert_eq!([0, 1, 2].map(|group| store.was_outvoted(group)), [true, false, true]);
+        fs::remove_dir_all(&dir).unwrap();
+    }
 
     #[test]
     fn refusals_survive_a_restart() {

@@ -20,7 +20,16 @@ impl Inner {
         hosted.filter_map(|no| Some((no, self.checksums(no).report()?))).collect()
     }
 
-    /// Takes the checksums in a peer's status, and stops leading where this node is outvoted.
+    /// Continues with the verdicts of earlier processes.
+    pub fn restore_verdicts(&self) {
+        for no in self.raft_groups().filter(|no| self.config.raft.refusal_store.was_outvoted(no.0))
+        {
+            self.checksums(no).restore_verdict();
+            log_standing(no, Standing::Outvoted, &BTreeMap::new());
+        }
+    }
+
+    /// Takes the checksums in a peer's status, and takes outvoted replicas out of use.
     pub fn compare_checksums(&self, from: NodeId, reports: &BTreeMap<RaftGroup, ChecksumReport>) {
         let now = self.now();
         let alive: Nodes =
@@ -35,11 +44,23 @@ impl Inner {
                 checksums.judge(&voters, |node| alive.contains(&node));
                 (before, checksums.standing(), checksums.differing())
             };
-            group.set_outvoted(self.is_outvoted(self.config.node, no));
+            group.follow_verdicts(|no| self.is_out_of_use(RaftGroup(no)));
             if standing != before {
+                if standing == Standing::Outvoted {
+                    self.store_verdict(no);
+                }
                 log_standing(no, standing, &differing);
                 self.status_wanted.notify_one();
             }
+        }
+    }
+
+    fn store_verdict(&self, no: RaftGroup) {
+        if let Err(error) = self.config.raft.refusal_store.mark_outvoted(no.0) {
+            tracing::error!(
+                %error,
+                "cannot mark this node's replica of {no} as outvoted: do not restart this node"
+            );
         }
     }
 
@@ -59,7 +80,7 @@ fn log_standing(no: RaftGroup, standing: Standing, differing: &BTreeMap<NodeId, 
     let consequence = match standing {
         Standing::Sound => return tracing::info!("this node's replica of {no} is not in doubt"),
         Standing::Disputed => "no quorum agrees with either side yet",
-        Standing::Outvoted => "this node is outvoted and stops leading",
+        Standing::Outvoted => "this node is outvoted, and its replica is out of use",
     };
     tracing::error!(
         differing_nodes = ?differing.keys(),

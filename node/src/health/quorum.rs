@@ -40,6 +40,9 @@ impl Inner {
         if self.was_removed() {
             return Err(REMOVED.into());
         }
+        if let Some(reason) = self.outvoted_data() {
+            return Err(reason);
+        }
         if let Some(stall) = self.stall()
             && self.other_nodes().any(|node| self.is_available(node))
         {
@@ -76,6 +79,20 @@ impl Inner {
             return Err("no other node is responding: repair the network between them".into());
         }
         self.missing_data().map_or(Ok(()), Err)
+    }
+
+    /// Why an outvoted node is not ready. It can forward the requests for a shard, so it stays
+    /// ready if no other node is better off.
+    fn outvoted_data(&self) -> Option<String> {
+        let no = self.raft_groups().find(|no| self.is_out_of_use(*no))?;
+        let is_sound = |node| self.raft_groups().all(|no| !self.is_outvoted(node, no));
+        let has_substitute = self.other_nodes().any(|n| self.is_available(n) && is_sound(n));
+        (no == META || has_substitute).then(|| {
+            format!(
+                "this node's replica of {no} has diverged: follow BatonReplicaDiverged in the \
+                 runbook"
+            )
+        })
     }
 
     /// What this node has to catch up with since its start. Until then, a restart of another node

@@ -39,7 +39,7 @@ pub enum Standing {
     Sound,
     /// It differs from a peer, and no quorum backs either of them.
     Disputed,
-    /// It differs from a quorum whose members agree with each other. It must not lead.
+    /// It differs from a quorum whose members agree with each other. It stays out of use.
     Outvoted,
 }
 
@@ -94,6 +94,20 @@ impl Checksums {
         Checksums { current, loaded_at, ..Checksums::default() }
     }
 
+    /// Continues with the checksums of a checkpoint or snapshot. Neither clears a verdict.
+    pub fn replace(&mut self, loaded: Checksums) {
+        let was_outvoted = self.standing == Standing::Outvoted;
+        *self = loaded;
+        if was_outvoted {
+            self.restore_verdict();
+        }
+    }
+
+    /// The replica was outvoted earlier.
+    pub fn restore_verdict(&mut self) {
+        self.standing = Standing::Outvoted;
+    }
+
     /// The change to a checkpoint at the last applied index.
     pub fn freeze(&self) -> Option<(Vec<u8>, Option<Vec<u8>>)> {
         let Checksum { index, entries, .. } = self.current?;
@@ -141,7 +155,13 @@ impl Checksums {
 
     pub fn report(&self) -> Option<ChecksumReport> {
         let agreeing = self.compared(true).map(|(node, ..)| node).collect();
-        Some(ChecksumReport { checksum: *self.recent.back()?, agreeing, standing: self.standing })
+        let checksum = match self.recent.back() {
+            Some(checksum) => *checksum,
+            // Peers must still learn the verdict. No replica compares at index 0.
+            None if self.standing == Standing::Outvoted => Checksum::default(),
+            None => return None,
+        };
+        Some(ChecksumReport { checksum, agreeing, standing: self.standing })
     }
 
     /// Compares a peer's checksum with this replica's at the same index, now or once it is applied.
@@ -184,9 +204,9 @@ impl Checksums {
         let is_sound = is_backed
             || self.compared(false).all(|(.., report)| report.standing == Standing::Outvoted);
         self.standing = match self.standing {
+            // Nothing that happens to another node repairs this replica.
+            Standing::Outvoted => Standing::Outvoted,
             _ if is_outvoted => Standing::Outvoted,
-            // The failure of another node does not repair this replica.
-            Standing::Outvoted if !differing.is_empty() && !is_backed => Standing::Outvoted,
             _ if is_sound => Standing::Sound,
             _ => Standing::Disputed,
         };

@@ -316,7 +316,7 @@ impl StateMachine for ShardStateMachine {
         let history = Sizes::read(stored).map_err(|e| format!("cannot read the history: {e}"))?;
         let checksums = Checksums::load(stored, level, &counters(&state))?;
         self.shared.replace_state(state, level, history);
-        *lock(&self.shared.checksums) = checksums;
+        lock(&self.shared.checksums).replace(checksums);
         self.stored_level = level;
         self.unapplied.clear();
         // This version may support entries that the writer of the checkpoint could not apply.

@@ -129,6 +129,7 @@ impl Inner {
     /// Sends `call` to the leader of the meta group, which may be this node. Returns a revision of
     /// the metadata.
     pub async fn call_meta_leader(&self, call: PeerRequest) -> Result<u64, MetaRequestError> {
+        self.check_metadata_in_use()?;
         let retry_until = self.now() + 2 * RETRY_MS;
         loop {
             let leader = self.leader(META);
@@ -174,6 +175,20 @@ impl Inner {
                 }
             }
         }
+    }
+
+    /// Fails if this node's metadata is outvoted (`safety.md` 26). The node then follows no leader
+    /// of the meta group, so the error points to any other node that can serve the request.
+    fn check_metadata_in_use(&self) -> Result<(), MetaRequestError> {
+        if !self.is_out_of_use(META) {
+            return Ok(());
+        }
+        let other = self.other_nodes().find(|n| self.answers(*n) && !self.is_outvoted(*n, META));
+        Err(MetaRequestError::Unavailable {
+            reason: "this node's topics and settings have diverged: use another node".into(),
+            leader_http: other.and_then(|node| self.http(node)),
+            retry_after_ms: meta_retry_after_ms(),
+        })
     }
 
     /// Waits until this node has applied the metadata of `revision`.
@@ -222,6 +237,12 @@ impl Inner {
 }
 
 impl Node {
+    /// As [`metadata`](Node::metadata), for a response. Fails if the metadata is outvoted.
+    pub fn served_metadata(&self) -> Result<Arc<Metadata>, MetaRequestError> {
+        self.0.check_metadata_in_use()?;
+        Ok(self.metadata())
+    }
+
     /// Changes the metadata and returns its new revision, which this node has applied.
     pub fn change_metadata(
         &self,

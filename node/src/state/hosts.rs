@@ -28,9 +28,16 @@ impl Inner {
         self.meta.image().feature_level >= FeatureLevel::DATA_ON_MEMBERS
     }
 
-    /// Whether this node has the present data of Raft group `no`.
+    /// Whether this node has the current data of Raft group `no`. An outvoted shard counts as
+    /// absent, so the node asks its peers instead (`safety.md` 26).
     pub fn hosts(&self, no: RaftGroup) -> bool {
-        no == META || !self.data_is_on_members() || {
+        if no == META {
+            return true;
+        }
+        if self.is_out_of_use(no) {
+            return false;
+        }
+        !self.data_is_on_members() || {
             let moved_in = self.shards[usize::from(no.shard())].moved_in.load(Ordering::Acquire);
             let term = self.raft.get().and_then(|raft| raft.term_as_voter(no.0));
             term.is_some_and(|term| term > moved_in)

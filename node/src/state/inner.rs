@@ -206,6 +206,11 @@ impl Inner {
         report.map_or(Standing::Sound, |report| report.standing)
     }
 
+    /// Whether this node's replica of Raft group `no` is outvoted, so that nothing may read it.
+    pub fn is_out_of_use(&self, no: RaftGroup) -> bool {
+        self.checksums(no).standing() == Standing::Outvoted
+    }
+
     /// Whether a node must not lead Raft group `no`. Every shard depends on the metadata.
     pub fn is_outvoted(&self, node: NodeId, no: RaftGroup) -> bool {
         [META, no].into_iter().any(|no| self.standing(node, no) == Standing::Outvoted)
@@ -266,9 +271,13 @@ impl Node {
     }
 
     /// The result of `read` for a group as applied on this node. `None` if this node does not have
-    /// the group. The shard is locked meanwhile, so `read` must be quick.
+    /// the group, or its replica is outvoted. The shard is locked meanwhile, so `read` must be
+    /// quick.
     pub fn read_group<T>(&self, group: &GroupId, read: impl FnOnce(&Group) -> T) -> Option<T> {
-        let shared = &self.0.shards[usize::from(shard_of(group, self.0.config.shards))];
-        shared.shard().group(group).map(read)
+        let no = self.0.raft_group_of(group);
+        if self.0.is_out_of_use(no) {
+            return None;
+        }
+        self.0.shards[usize::from(no.shard())].shard().group(group).map(read)
     }
 }

@@ -35,6 +35,10 @@ pub async fn handle(replica: &Replica, kind: u8, body: &[u8], health: &LogHealth
             }
         };
     }
+    // It may have the only copy of acknowledged writes (`safety.md` 26).
+    if replica.is_frozen && !matches!(kind, VOTE | PRE_VOTE) {
+        return refuse("this node's replica has diverged and is out of use");
+    }
     match kind {
         APPEND => append(replica, body, health).await,
         MESSAGE_END => match raft.extension::<Incoming>().take_message(request!()) {

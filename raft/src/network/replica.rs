@@ -23,6 +23,8 @@ pub struct Replica {
     pub raft: Raft,
     pub leader: Arc<LeaderContact>,
     pub store: GroupLogStore,
+    /// The replica is outvoted, and its data must not change.
+    pub is_frozen: bool,
     peers: Peers,
 }
 
@@ -33,6 +35,7 @@ impl Replica {
             raft: group.raft().clone(),
             leader: group.leader_contact(),
             store: group.store().clone(),
+            is_frozen: group.is_frozen(),
             peers: peers.clone(),
         }
     }

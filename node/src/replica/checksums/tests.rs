@@ -43,11 +43,15 @@ fn only_a_quorum_that_agrees_outvotes_a_replica() {
 }
 
 #[test]
-fn replica_stays_outvoted_until_its_data_is_replaced() {
+fn replica_stays_outvoted_until_its_node_is_replaced() {
     let mut all = ["x", "a", "a"].map(replica);
     exchange(&mut all, 3);
     all[1] = replica("a");
     assert_eq!(exchange(&mut all, 2), [Outvoted, Sound, Sound], "a failure and a restart");
+    all[0].replace(Checksums::default());
+    assert_eq!(all[0].report().unwrap().standing, Outvoted, "without a checksum");
+    all[0].replace(replica("a"));
+    assert_eq!(exchange(&mut all, 3), [Outvoted, Sound, Sound], "a snapshot");
     all[0] = replica("a");
     assert_eq!(exchange(&mut all, 3), [Sound; 3]);
     assert!(all.iter().all(|replica| replica.differing().is_empty()));

@@ -167,7 +167,7 @@ impl StateMachine for MetaStateMachine {
         .map_err(|e| format!("cannot read the metadata: {e}"))?;
         let (mut image, unapplied): (Metadata, Vec<UnappliedEntry>) = state;
         image.feature_level = level;
-        *lock(&self.shared.checksums) = Checksums::load(stored, level, &[image.revision])?;
+        lock(&self.shared.checksums).replace(Checksums::load(stored, level, &[image.revision])?);
         *lock(&self.shared.stopped) = None;
         self.unapplied.clear();
         self.shared.publish(Arc::new(image));
