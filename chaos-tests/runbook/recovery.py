@@ -10,11 +10,18 @@ from cluster import BATON, Cluster, Node, wait_until
 from page import Operator
 
 OFFSETS = "/v1/groups/offsets/offsets"
+KEYS = "/v1/groups/tenants/keys"
+ONE_PER_LINE = "'.[] | del(.keys, .offsets) + ((.keys // .offsets)[]? // {})'"
 
 
 def commit(node: Node, offset: int) -> None:
     body = {"offsets": [{"topic": "orders", "partition": 0, "offset": offset}]}
     wait_until("a commit", lambda: '"code":null' in node.call(OFFSETS, "PUT", body))
+
+
+def add_key(node: Node, key: str) -> None:
+    body = {"add": [{"key": key}]}
+    wait_until("a new key", lambda: '"added"' in node.call(KEYS, "PATCH", body))
 
 
 def start(cluster: Cluster) -> Cluster:
@@ -109,6 +116,7 @@ def diverged_replica(operator: Operator) -> None:
     witness, rewound, lagging = cluster.nodes
     try:
         commit(witness, 1)
+        add_key(witness, "shared")
         rewound.end()
         copy = shutil.copytree(rewound.data, cluster.folder / "copy")
         rewound.start()
@@ -116,6 +124,7 @@ def diverged_replica(operator: Operator) -> None:
         lagging.end(signal.SIGKILL)
         for offset in range(4700, 4712):
             commit(witness, offset)
+        add_key(witness, "lost")
         witness.end(signal.SIGKILL)
         rewound.end(signal.SIGKILL)
         rewound.data = copy
@@ -131,7 +140,11 @@ def diverged_replica(operator: Operator) -> None:
         before = files(witness)
         operator.run("baton backup - --data DIR > node.jsonl", "may lack", DIR=str(witness.data))
         operator.run("baton backup cluster.jsonl", "wrote")
-        operator.run("diff <(sort node.jsonl) <(sort cluster.jsonl)", '"offset":4711')
+        operator.run(f"jq -c {ONE_PER_LINE} node.jsonl > node.txt", "")
+        operator.run(f"jq -c {ONE_PER_LINE} cluster.jsonl > live.txt", "")
+        printed = operator.run("diff <(sort node.txt) <(sort live.txt)", '"offset":4711')
+        assert '< {"group":"tenants","key":"lost","weight":1}' in printed.splitlines(), printed
+        assert "shared" not in printed, printed
         assert files(witness) == before
         assert "is complete" in cluster.run("baton restore node.jsonl --data restored")
 
