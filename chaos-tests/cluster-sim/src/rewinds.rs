@@ -172,6 +172,8 @@ impl Rewind {
                 return Err("the outvoted node has a lease".into());
             }
         }
+        // An outvoted replica stores no entries, so the next write needs both other nodes.
+        self.start(&[leader]);
         Ok(())
     }
 
