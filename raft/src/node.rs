@@ -171,16 +171,24 @@ impl RaftNode {
                 config,
             }),
         };
-        node.count_start().await;
-        for (no, machine) in machines {
-            if let Err(e) = node.add_group(no, machine).await {
-                node.shutdown().await;
-                return Err(e);
-            }
+        if let Err(e) = node.start_groups(machines).await {
+            node.shutdown().await;
+            return Err(e);
         }
         node.listen(listener);
         node.start_background_tasks();
         Ok(node)
+    }
+
+    async fn start_groups(
+        &self,
+        machines: BTreeMap<GroupNo, Box<dyn StateMachine>>,
+    ) -> Result<(), RaftStartError> {
+        self.count_start().await?;
+        for (no, machine) in machines {
+            self.add_group(no, machine).await?;
+        }
+        Ok(())
     }
 
     fn listen(&self, listener: TcpListener) {

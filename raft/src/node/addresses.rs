@@ -16,8 +16,6 @@ use crate::log_writer::{WriteCallback, stopped};
 /// The metadata value of group 0 with the number of starts. It does not belong to the group, so its
 /// number is far from those of `log_store`.
 const SLOT_STARTS: u8 = 64;
-/// A full disk may delay the write.
-const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The number of starts in a stored log. None: they are not counted yet.
 fn counted_starts(logs: &BTreeMap<GroupNo, GroupLog>) -> Option<u64> {
@@ -37,13 +35,10 @@ impl Shared {
 
 impl RaftNode {
     /// Counts this start, if the data directory counts them. The number is on disk before any peer
-    /// learns it.
-    pub(super) async fn count_start(&self) {
-        let Some(before) = counted_starts(&lock(&self.shared.logs)) else { return };
-        let stored = tokio::time::timeout(COUNT_TIMEOUT, self.store_start(before + 1)).await;
-        if !matches!(stored, Ok(Ok(()))) {
-            tracing::warn!("this node's start was not recorded: its disk is full or slow");
-        }
+    /// learns it, so this waits for as long as the disk takes.
+    pub(super) async fn count_start(&self) -> io::Result<()> {
+        let Some(before) = counted_starts(&lock(&self.shared.logs)) else { return Ok(()) };
+        self.store_start(before + 1).await
     }
 
     /// Counts the starts of this data directory from now on.

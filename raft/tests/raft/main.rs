@@ -10,4 +10,5 @@ mod members;
 mod one_node;
 mod openraft_suite;
 mod removal;
+mod restarts;
 mod three_nodes;
