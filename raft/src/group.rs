@@ -157,9 +157,9 @@ impl GroupHandle {
         let refuse = |reason: &str| {
             Err(ProposeError { leader: None, reason: reason.into(), outcome_unknown: false })
         };
-        if self.shared.store.is_full() {
+        let Some(_admission) = self.shared.store.admit(payload.len()) else {
             return refuse("the leader's disk is full: free space, then retry");
-        }
+        };
         if self.is_outvoted() {
             return refuse("the leader's data differs from that of the other nodes: retry");
         }

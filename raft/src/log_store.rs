@@ -22,7 +22,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
 use crate::api::RaftStartError;
-use crate::log_writer::{LogWriter, WriteCallback, stopped};
+use crate::log_writer::{Admission, LogWriter, WriteCallback, stopped};
 use crate::restore_guard::DurablePosition;
 use crate::types::{Entry, LogId, TypeConfig, Vote, decode, encode};
 
@@ -161,9 +161,9 @@ impl GroupLogStore {
         Ok(GroupLogStore { group, cache: Arc::new(Mutex::new(cache)), writer })
     }
 
-    /// Whether the disk is full. Callers must not append entries then.
-    pub fn is_full(&self) -> bool {
-        self.writer.health().is_full()
+    /// Admits a proposal of this size. `None`: the disk is full.
+    pub(crate) fn admit(&self, bytes: usize) -> Option<Admission<'_>> {
+        self.writer.health().admit(1, bytes)
     }
 
     /// Waits while the log is larger than its limit.

@@ -2,8 +2,9 @@
 //! sync and then notifies their callers.
 //!
 //! After a failed write it never writes again: every later record gets the error, and openraft
-//! stops. A full disk is not a failure. Entries wait in order until space is free. Votes and purges
-//! overtake them, because they are small and a purge frees space.
+//! stops. A full disk is not a failure. Callers offer only entries that fit (`admission`). A write
+//! that still does not fit waits until space is free, and so do the later writes of its group
+//! (`order`). Other groups continue.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -24,8 +25,13 @@ use crate::log_store::durable_position;
 use crate::restore_guard::DurablePosition;
 use crate::types::TypeConfig;
 
+mod admission;
+mod order;
 mod space;
 
+pub use admission::Admission;
+use admission::{Room, stored_size};
+use order::WriteOrder;
 use space::{DiskSpace, SpaceChecks};
 
 /// Maximum size of the entries in one commit, in bytes.
@@ -62,9 +68,15 @@ struct Write {
     group: GroupNo,
     records: Vec<WalRecord>,
     done: WriteCallback,
+    /// See [`WriteOrder`]. Set when the writer receives the write.
+    place: u64,
 }
 
 impl Write {
+    fn has_entries(&self) -> bool {
+        self.records.iter().any(|r| matches!(r, WalRecord::Entry { .. }))
+    }
+
     fn bytes(&self) -> usize {
         self.records
             .iter()
@@ -94,8 +106,7 @@ enum Job {
 #[derive(Default)]
 pub struct LogHealth {
     full: AtomicBool,
-    /// See [`accept_on_full_disk`](LogHealth::accept_on_full_disk).
-    accepts: AtomicBool,
+    room: Room,
     pub disk: DiskSpace,
     bytes: AtomicU64,
     oversized: AtomicBool,
@@ -109,18 +120,9 @@ pub struct LogHealth {
 }
 
 impl LogHealth {
-    /// Whether callers must not append entries, because the disk is full.
-    pub fn is_full(&self) -> bool {
-        self.has_full_disk() && !self.accepts.load(Ordering::Acquire)
-    }
     /// Whether the disk is full. A small part of the log is still free then.
     pub fn has_full_disk(&self) -> bool {
         self.full.load(Ordering::Acquire)
-    }
-    /// Lets callers use the part of the log that is free on a full disk, because nobody has space.
-    /// They write little then: what a leader needs to take over, and to remove members that died.
-    pub fn accept_on_full_disk(&self, accept: bool) {
-        self.accepts.store(accept, Ordering::Release);
     }
     /// Size of the log on disk, in bytes.
     pub fn bytes(&self) -> u64 {
@@ -231,7 +233,7 @@ impl LogWriter {
         records: Vec<WalRecord>,
         done: WriteCallback,
     ) -> io::Result<()> {
-        self.jobs.send(Job::Write(Write { group, records, done })).map_err(|_| stopped())
+        self.jobs.send(Job::Write(Write { group, records, done, place: 0 })).map_err(|_| stopped())
     }
 
     /// Returns the durable positions of all groups.
@@ -264,6 +266,7 @@ struct Writer<D: Disk> {
     pin_segments: u64,
     /// Writes that wait for free disk space, in order.
     stalled: Vec<Write>,
+    order: WriteOrder,
     /// Number of requests for durable positions so far.
     requested: u64,
     next_segment_ready: bool,
@@ -283,10 +286,12 @@ impl<D: Disk> Writer<D> {
         health: Arc<LogHealth>,
     ) -> Self {
         health.bytes.store(wal.bytes(), Ordering::Release);
+        health.room.set_free(wal.room_for_entries());
         let mut writer = Writer {
             wal,
             pin_segments,
             stalled: Vec::new(),
+            order: WriteOrder::default(),
             requested: 0,
             next_segment_ready: false,
             space: SpaceChecks::default(),
@@ -327,7 +332,8 @@ impl<D: Disk> Writer<D> {
         let mut next = first;
         while let Some(job) = next.take() {
             match job {
-                Job::Write(w) => {
+                Job::Write(mut w) => {
+                    self.order.note_received(&mut w);
                     work.extend(self.hold_if_short(w));
                     next = more();
                 }
@@ -346,11 +352,9 @@ impl<D: Disk> Writer<D> {
                 count += 1;
             }
             bytes += taken;
-            let batch = work.drain(..count).collect();
-            if !self.commit(batch) {
-                // The disk is full. Later writes must not overtake stalled ones of the same group.
-                work = self.write_unstalled(work);
-                self.stalled.append(&mut work);
+            match self.try_commit(&work[..count]) {
+                Some(result) => self.complete(work.drain(..count).collect(), &result),
+                None => self.stalled = self.commit_what_fits(std::mem::take(&mut work)),
             }
         }
         for tx in requested {
@@ -384,53 +388,41 @@ impl<D: Disk> Writer<D> {
         ControlFlow::Continue(())
     }
 
-    /// Commits a batch. Returns false if the disk is full; the remaining writes are stalled then.
-    fn commit(&mut self, batch: Vec<Write>) -> bool {
-        match self.try_commit(&batch) {
-            Some(result) => {
-                crate::failpoint_sync!(
-                    "records durable, nobody told",
-                    batch.first().map_or(0, |w| w.group)
-                );
-                batch.into_iter().for_each(|w| w.done.complete(&result));
-                true
-            }
-            None => {
-                let rest = self.write_unstalled(batch);
-                self.stalled.extend(rest);
-                false
-            }
+    /// Tells the callers the result of their writes.
+    fn complete(&mut self, batch: Vec<Write>, result: &Result<(), (io::ErrorKind, String)>) {
+        crate::failpoint_sync!(
+            "records durable, nobody told",
+            batch.first().map_or(0, |w| w.group)
+        );
+        for write in batch {
+            self.order.note_completed(&write);
+            write.done.complete(result);
         }
     }
 
-    /// Commits the writes that may overtake stalled entries. Returns the others in order.
-    fn write_unstalled(&mut self, work: Vec<Write>) -> Vec<Write> {
-        let mut blocked_groups: BTreeSet<GroupNo> = self.stalled.iter().map(|w| w.group).collect();
+    /// Commits each group's writes up to the first one that does not fit on the full disk. Returns
+    /// the others, in the order of their group.
+    fn commit_what_fits(&mut self, work: Vec<Write>) -> Vec<Write> {
+        let mut room = self.wal.room_for_entries();
+        let mut stalled_groups = BTreeSet::new();
         let (mut ready, mut rest) = (Vec::new(), Vec::new());
-        for w in work {
-            let blocked = blocked_groups.contains(&w.group);
-            let may_overtake = w.records.iter().all(|r| match r {
-                WalRecord::Meta { .. } => true,
-                // Entries that are on disk can be purged: this frees space, and stalled entries
-                // come later.
-                WalRecord::Purge { upto, .. } => !blocked || *upto <= self.wal.last(w.group),
-                WalRecord::TruncateAfter { .. } => !blocked,
-                WalRecord::Entry { .. } => false,
-            });
-            // A barrier must wait for the earlier writes of its group.
-            if may_overtake && !(blocked && w.records.is_empty()) {
-                ready.push(w);
+        for write in work {
+            let size = stored_size(write.records.len(), write.bytes());
+            // The log keeps a reserve for writes without entries.
+            let fits = size <= room || !write.has_entries();
+            if fits && !stalled_groups.contains(&write.group) {
+                room = room.saturating_sub(size);
+                ready.push(write);
             } else {
-                blocked_groups.insert(w.group);
-                rest.push(w);
+                stalled_groups.insert(write.group);
+                rest.push(write);
             }
         }
-        if let Some(result) = self.try_commit(&ready) {
-            ready.into_iter().for_each(|w| w.done.complete(&result));
-            return rest;
+        match self.try_commit(&ready) {
+            Some(result) => self.complete(ready, &result),
+            None => drop(rest.splice(..0, ready)),
         }
-        ready.append(&mut rest);
-        ready
+        rest
     }
 
     /// Returns `None` if the disk is full. Nothing was written then.
@@ -444,6 +436,8 @@ impl<D: Disk> Writer<D> {
                 Err(e) if e.kind() == io::ErrorKind::StorageFull => return None,
                 Err(e) => self.fail(e),
             }
+            // Before the callers end their admissions.
+            self.health.room.set_free(self.wal.room_for_entries());
         }
         Some(self.failed.clone().map_or(Ok(()), Err))
     }
@@ -471,7 +465,7 @@ impl<D: Disk> Writer<D> {
             Err(e) => return self.fail(e),
         }
         self.watch_space();
-        let full = !self.next_segment_ready && self.wal.is_full();
+        let full = !self.stalled.is_empty() || !self.next_segment_ready && self.wal.is_full();
         self.note_full(full);
         let grew = self.wal.bytes() > self.health.bytes.swap(self.wal.bytes(), Ordering::AcqRel);
         self.health.oversized.store(

@@ -199,6 +199,10 @@ impl<D: Disk> Wal<D> {
                 .allocate_next_segment(usize::MAX)
                 .is_err_and(|e| e.kind() == io::ErrorKind::StorageFull)
     }
+    /// How many bytes of records the current segment still takes, if there are entries among them.
+    pub fn room_for_entries(&self) -> usize {
+        self.remaining_bytes().saturating_sub(self.reserve()) / SECTOR * PAYLOAD
+    }
     /// Returns the groups whose oldest entry is more than `segments` segments behind the current
     /// one.
     pub fn pinning_groups(&self, segments: u64) -> Vec<u16> {

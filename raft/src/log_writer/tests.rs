@@ -61,45 +61,88 @@ async fn fill_disk(disk: &SimDisk) -> (LogWriter, Arc<NodeFailure>, u64) {
     panic!("the full disk stalls no entry")
 }
 
+/// `safety.md` 48.
 #[tokio::test]
-async fn full_disk_stalls_entries_but_not_votes_and_purges() {
+async fn stalled_entry_holds_up_all_later_writes_of_its_group_only() {
     let disk = SimDisk::new();
     let (writer, _, last) = fill_disk(&disk).await;
-    eventually_async("the full disk is reported", async || writer.health().is_full()).await;
+    eventually_async("the full disk is reported", async || writer.health().has_full_disk()).await;
     timeout(PATIENCE, writer.health().changed.notified()).await.expect("log retention is notified");
-    let mut more = submit(&writer, 1, vec![entry(1, last + 1, 10)]);
-    let mut barrier = submit(&writer, 1, vec![]);
-    let mut truncation =
-        submit(&writer, 1, vec![WalRecord::TruncateAfter { group: 1, after: last }]);
-    let mut early_purge = submit(&writer, 1, vec![WalRecord::Purge { group: 1, upto: last }]);
-    write(&writer, 1, vec![vote(1)]).await.expect("a vote overtakes entries of its group");
-    write(&writer, 2, vec![]).await.expect("group 2 has no stalled writes");
-    write(&writer, 2, vec![WalRecord::TruncateAfter { group: 2, after: 9 }])
-        .await
-        .expect("group 2 can be truncated");
-    write(&writer, 1, vec![WalRecord::Purge { group: 1, upto: 5 }])
-        .await
-        .expect("durable entries can be purged");
-    for (what, reply) in [
-        ("an entry", &mut more),
-        ("a barrier", &mut barrier),
-        ("a truncation after stalled entries", &mut truncation),
-        ("a purge of stalled entries", &mut early_purge),
+    let mut later = [
+        ("a vote", vec![vote(1)]),
+        ("a purge of durable entries", vec![WalRecord::Purge { group: 1, upto: 5 }]),
+        ("an entry", vec![entry(1, last + 1, 10)]),
+        ("a barrier", vec![]),
+        ("a truncation", vec![WalRecord::TruncateAfter { group: 1, after: last }]),
+    ]
+    .map(|(what, records)| (what, submit(&writer, 1, records)));
+    for records in [
+        vec![],
+        vec![vote(2)],
+        vec![WalRecord::TruncateAfter { group: 2, after: 9 }],
+        vec![WalRecord::Purge { group: 2, upto: 5 }],
     ] {
-        assert!(is_stalled(reply).await, "{what} is_stalled");
+        write(&writer, 2, records).await.expect("group 2 has no stalled writes");
     }
-    // In group 2 too, a write after a stalled entry must wait.
     let mut other = submit(&writer, 2, vec![entry(2, 10, 4_000)]);
-    assert!(is_stalled(&mut other).await);
+    // The writer has tried all writes once it replies to a later request.
+    writer.durable_positions().await.unwrap();
+    assert!(other.try_recv().is_err(), "an entry that does not fit is stored");
+    for (what, reply) in &mut later {
+        assert!(reply.try_recv().is_err(), "{what} has overtaken an entry");
+    }
     disk.set_full(false);
-    for reply in [more, barrier, truncation, early_purge, other] {
+    for reply in later.into_iter().map(|(_, reply)| reply).chain([other]) {
         timeout(PATIENCE, reply).await.expect("space is free again").unwrap().unwrap();
     }
-    eventually_async("free space is reported", async || !writer.health().is_full()).await;
+    eventually_async("free space is reported", async || !writer.health().has_full_disk()).await;
     writer.stop().await;
     let (wal, logs) = Wal::open(disk.mount(), WalOptions::new(SEGMENT, [7; 24])).unwrap();
     assert_eq!((wal.last(1), wal.last(2)), (last, 10), "the order of entries changed");
     assert_eq!(logs[&1].meta[&9], vec![1]);
+}
+
+/// Starts a writer on a full disk, and fills its log until it reports that. Returns the number of
+/// entries of group 1.
+async fn start_on_full_disk(disk: &SimDisk) -> (LogWriter, u64) {
+    let (wal, _) = Wal::open(disk.mount(), WalOptions::new(SEGMENT, [7; 24])).unwrap();
+    disk.set_full(true);
+    let writer = LogWriter::start(wal, 4, Arc::default()).unwrap();
+    let mut last = 0;
+    while !writer.health().has_full_disk() {
+        last += 1;
+        write(&writer, 1, vec![entry(1, last, 1_000)]).await.unwrap();
+        writer.durable_positions().await.unwrap();
+    }
+    (writer, last)
+}
+
+#[tokio::test]
+async fn small_entry_of_another_group_passes_a_stalled_one() {
+    let (writer, last) = start_on_full_disk(&SimDisk::new()).await;
+    let mut large = submit(&writer, 1, vec![entry(1, last + 1, 40_000)]);
+    write(&writer, 2, vec![entry(2, 1, 10)]).await.unwrap();
+    assert!(large.try_recv().is_err());
+    writer.stop().await;
+}
+
+#[tokio::test]
+async fn full_disk_admits_only_entries_that_fit() {
+    let (writer, mut last) = start_on_full_disk(&SimDisk::new()).await;
+    let health = writer.health();
+    assert!(health.admit(1, 10).is_none(), "a quorum of the others has space");
+    health.accept_on_full_disk(true);
+    assert!(health.admit(1, 40_000).is_none(), "a backlog does not fit");
+    let first = health.admit(1, 20_000).expect("one fits");
+    assert!(health.admit(1, 20_000).is_none(), "the space is given away twice");
+    drop(first);
+    let before = last;
+    while let Some(_admission) = health.admit(1, 3_000) {
+        last += 1;
+        write(&writer, 1, vec![entry(1, last, 3_000)]).await.expect("an admitted entry is stored");
+    }
+    assert!(last > before + 5, "only {} entries were admitted", last - before);
+    writer.stop().await;
 }
 
 #[tokio::test]

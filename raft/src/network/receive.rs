@@ -8,7 +8,7 @@ use openraft::errors::RaftError;
 use openraft::raft::{AppendEntriesRequest, SnapshotResponse, VoteResponse};
 use tokio::time::Instant;
 
-use super::incoming::Incoming;
+use super::incoming::{Incoming, MAX_MESSAGE};
 use super::parts::Part;
 use super::replica::Replica;
 use super::wire::{AppendResponse, VoteRequest};
@@ -54,11 +54,13 @@ pub async fn handle(replica: &Replica, kind: u8, body: &[u8], health: &LogHealth
             reply(raft.pre_vote(openraft::raft::VoteRequest::new(vote, last_log_id)).await)
         }
         TRANSFER => reply(raft.handle_transfer_leader(request!()).await),
-        MESSAGE_PART | SNAPSHOT_PART | SNAPSHOT | SNAPSHOT_END if health.is_full() => {
-            refuse(DISK_FULL)
-        }
+        SNAPSHOT_PART | SNAPSHOT | SNAPSHOT_END if health.has_full_disk() => refuse(DISK_FULL),
         MESSAGE_PART => {
             let part: Part = request!();
+            // Saves the transfer of a message that `append` would refuse.
+            if health.admit(1, part.length.min(MAX_MESSAGE) as usize).is_none() {
+                return refuse(DISK_FULL);
+            }
             let bytes = bytes_after(&part, body).unwrap_or_default();
             reply(raft.extension::<Incoming>().add_to_message(part, bytes))
         }
@@ -133,14 +135,14 @@ async fn append(replica: &Replica, body: &[u8], health: &LogHealth) -> Vec<u8> {
     };
     #[cfg(madsim)]
     let term = request.vote.leader_id.term;
-    let quorum = if request.entries.is_empty() {
-        bytes_after(&request, body)
+    let (quorum, _admission) = if request.entries.is_empty() {
+        (bytes_after(&request, body), None)
     } else {
-        if health.is_full() {
+        let Some(admission) = health.admit(request.entries.len(), body.len()) else {
             return refuse(DISK_FULL);
-        }
+        };
         health.wait_for_log_space().await;
-        None
+        (None, Some(admission))
     };
     if let Err(reason) = replica.check_append(&request).await {
         return refuse(reason);
