@@ -28,6 +28,7 @@ use crate::types::{Entry, LogId, TypeConfig, Vote, decode, encode};
 
 mod evidence;
 mod removal;
+mod repair;
 
 pub use removal::Removal;
 
@@ -88,6 +89,8 @@ struct Cache {
     announced: Option<LogId>,
     /// Includes the stored state, which can be ahead of the stored committed position.
     committed_at_start: Option<LogId>,
+    /// The index up to which the write-ahead log was purged.
+    purged_at_start: u64,
     removal: Option<Removal>,
     /// Total size of all entries that were loaded or appended, in bytes.
     appended: u64,
@@ -153,6 +156,7 @@ impl GroupLogStore {
             cache.insert(entry);
         }
         cache.loaded = cache.appended;
+        cache.purged_at_start = stored.purged;
         cache.vote = read_slot(&stored.meta, SLOT_VOTE)?;
         cache.committed = read_slot(&stored.meta, SLOT_COMMITTED)?;
         cache.committed_submitted = cache.committed;

@@ -131,6 +131,10 @@ impl StateMachineAdapter {
         self.state.lock().map_err(|_| io::Error::other("the state machine panicked"))
     }
 
+    pub fn last_applied(&self) -> io::Result<Option<LogId>> {
+        Ok(self.lock()?.last)
+    }
+
     /// Advances the checkpoint to the last applied entry. Does nothing while a snapshot is being
     /// built or the disk is nearly full; a restart then replays more of the log.
     pub async fn checkpoint(&self) -> io::Result<()> {

@@ -32,6 +32,12 @@ impl Removal {
         read_slot(meta, SLOT_REMOVAL)
     }
 
+    /// Adds the entries up to `last` to those of an `earlier` removal, and deletes nothing.
+    pub(super) fn completed(earlier: Option<Removal>, last: LogId) -> Removal {
+        let earlier = earlier.unwrap_or(Removal { offset: 0, last: None, done: true });
+        Removal { last: earlier.last.max(Some(last)), ..earlier }
+    }
+
     /// The removal that a stored log announces, if it is not complete.
     pub fn pending(log: &GroupLog) -> io::Result<Option<Removal>> {
         Ok(Removal::of(&log.meta)?.filter(|removal| !removal.done))

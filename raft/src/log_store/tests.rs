@@ -232,3 +232,58 @@ async fn sample_reveals_other_payloads_and_a_leader_that_repeats_its_term() {
     let ahead = |node| log.first_excluded(node, vec![(id(2, 10), None)]);
     assert_eq!([ahead(1), ahead(2)], [Some(id(2, 10)), None], "a follower may lag");
 }
+
+/// Opens the log of group 3 on a disk, after appending `records`, and repairs it.
+async fn repaired(disk: &SimDisk, records: &[WalRecord], state: Option<LogId>) -> GroupLogStore {
+    let mount = || Wal::open(disk.mount(), WalOptions::new(64 << 10, [7; 24])).unwrap();
+    mount().0.commit(records).unwrap();
+    let (wal, logs) = mount();
+    let writer = LogWriter::start(wal, 4, Arc::default()).unwrap();
+    let log = GroupLogStore::open(3, &logs[&3], writer).unwrap();
+    log.repair(7, state).await.unwrap();
+    log
+}
+/// The records of entries 0 to 9, followed by metadata values.
+fn records(slots: &[(u8, Vec<u8>)]) -> Vec<WalRecord> {
+    let GroupLog { entries, meta, .. } = stored(0, slots);
+    let entries =
+        entries.into_iter().map(|(index, body)| WalRecord::Entry { group: 3, index, body });
+    let meta = meta.into_iter().map(|(slot, body)| WalRecord::Meta { group: 3, slot, body });
+    entries.chain(meta).collect()
+}
+
+/// `safety.md` 48. The committed entry is beyond the end of the log, or has replaced one of it.
+#[tokio::test]
+async fn log_without_its_committed_entry_does_not_vote_until_it_has_caught_up() {
+    let vote = (SLOT_VOTE, encode(&Vote::new_committed(4, 2)).unwrap());
+    for committed in [id(2, 11), id(3, 8)] {
+        let disk = SimDisk::new();
+        let left = records(&[vote.clone(), slot(SLOT_COMMITTED, committed)]);
+        repaired(&disk, &left, Some(id(2, 3))).await.writer.stop().await;
+        let mut log = repaired(&disk, &[], Some(id(2, 3))).await;
+        assert_eq!(log.read_committed().await.unwrap(), None);
+        assert_eq!(log.read_vote().await.unwrap(), Some(Vote::new(5, 7)));
+        for (term, index) in [(3, 10), (3, 11), (3, 12), (4, 13)] {
+            assert!(log.lacks_removed_entries(), "entry {index} may have been acknowledged");
+            let entry = Entry { log_id: id(term, index), ..entry(index) };
+            log.append([entry], IOFlushed::noop()).await.unwrap();
+        }
+        assert!(!log.lacks_removed_entries());
+    }
+    for (committed, state) in [(id(2, 9), None), (id(3, 20), Some(id(3, 20)))] {
+        let intact = records(&[vote.clone(), slot(SLOT_COMMITTED, committed)]);
+        let mut log = repaired(&SimDisk::new(), &intact, state).await;
+        assert_eq!(log.read_committed().await.unwrap(), Some(committed));
+        assert!(!log.lacks_removed_entries());
+    }
+}
+
+#[tokio::test]
+async fn interrupted_purge_is_completed() {
+    let snapshot = Some(id(3, 20));
+    let half = records(&[slot(SLOT_PURGED, id(3, 20))]);
+    let mut log = repaired(&SimDisk::new(), &half, snapshot).await;
+    assert_eq!(log.get_log_state().await.unwrap().last_log_id, snapshot);
+    log.append([Entry { log_id: id(3, 21), ..entry(21) }], IOFlushed::noop()).await.unwrap();
+    log.barrier().await.expect("the write-ahead log continues after the snapshot");
+}
