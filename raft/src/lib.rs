@@ -71,7 +71,7 @@ pub use stored_group::StoredGroup;
 pub mod internal {
     pub use crate::checkpoint::GroupCheckpoint;
     pub use crate::failure::NodeFailure;
-    pub use crate::log_store::GroupLogStore;
+    pub use crate::log_store::{GroupLogStore, Removal};
     pub use crate::log_writer::LogWriter;
     pub use crate::snapshot::SnapshotDir;
     pub use crate::state_machine::StateMachineAdapter;

@@ -31,7 +31,8 @@ pub trait Kv: Send + Sync + 'static {
     fn write(&self, ops: Vec<KvOp>) -> io::Result<()>;
     /// The size at which [`Batches`](crate::Batches) starts another batch.
     fn batch_bytes(&self) -> usize;
-    /// Makes earlier writes durable.
+    /// Hands earlier writes to the operating system. A power loss may still undo them: on Linux,
+    /// sled calls only `sync_file_range`, which syncs neither file sizes nor the disk's cache.
     fn flush(&self) -> io::Result<()>;
     fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
     /// Free bytes on the file system of the store.
@@ -190,8 +191,11 @@ impl Kv for SledKv {
     }
 }
 
-/// Simulated store in memory. A crash reverts it to a prefix of its writes. Clones share the store;
-/// `mount` returns the handle of a new process.
+/// How many flushed batches a simulated power loss can undo.
+const REVERSIBLE_BATCHES: usize = 64;
+
+/// Simulated store in memory. A crash reverts it to a prefix of its writes, which may end before
+/// the last flush. Clones share the store; `mount` returns the handle of a new process.
 #[derive(Clone, Default, Debug)]
 pub struct SimKv {
     state: Arc<Mutex<SimState>>,
@@ -221,6 +225,13 @@ fn apply(map: &mut BTreeMap<Vec<u8>, Vec<u8>>, ops: &[KvOp]) {
         }
     }
 }
+impl SimState {
+    /// Makes all writes durable, except the last `reversible` ones.
+    fn write_back(&mut self, reversible: usize) {
+        let count = self.unsynced.len().saturating_sub(reversible);
+        self.unsynced.drain(..count).for_each(|ops| apply(&mut self.durable, &ops));
+    }
+}
 impl SimKv {
     /// Returns the store as a newly started process sees it.
     pub fn mount(&self) -> SimKv {
@@ -238,6 +249,10 @@ impl SimKv {
         s.live = s.durable.clone();
         (s.dead, s.crash_at, s.ops) = (false, 0, 0);
         s.epoch += 1;
+    }
+    /// Makes all writes durable, as the operating system does after a while.
+    pub fn write_back(&self) {
+        self.state().write_back(0);
     }
     /// Number of writes that a crash may revert.
     pub fn unsynced(&self) -> usize {
@@ -265,6 +280,7 @@ impl SimKv {
         let mut s = self.state();
         change(&mut s.live);
         s.durable = s.live.clone();
+        s.unsynced.clear();
     }
     /// Returns an independent copy in which everything is durable.
     pub fn copy(&self) -> SimKv {
@@ -310,9 +326,7 @@ impl Kv for SimKv {
         6 << 10
     }
     fn flush(&self) -> io::Result<()> {
-        let mut s = self.change()?;
-        s.unsynced.clear();
-        s.durable = s.live.clone();
+        self.change()?.write_back(REVERSIBLE_BATCHES);
         Ok(())
     }
     fn free_bytes(&self) -> io::Result<u64> {

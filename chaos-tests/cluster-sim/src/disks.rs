@@ -23,13 +23,11 @@ impl Disks {
     pub fn crash(&self, kind: Crash) {
         self.wal.crash(kind, &mut |n| thread_rng().gen_range(0..n));
         self.snapshots.crash(kind, &mut |n| thread_rng().gen_range(0..n));
-        // A prefix of the unsynced writes survives, or all of them if only the process died.
+        // A prefix of the unsynced writes survives, or all of them if only the process died. Many
+        // scenarios need the newest checkpoint, so it also survives half of the power losses.
         let unsynced = self.state.unsynced();
-        self.state.crash(if kind == Crash::KillProcess {
-            unsynced
-        } else {
-            thread_rng().gen_range(0..=unsynced)
-        });
+        let keeps_all = kind == Crash::KillProcess || thread_rng().gen_bool(0.5);
+        self.state.crash(if keeps_all { unsynced } else { thread_rng().gen_range(0..=unsynced) });
     }
     fn full(&self, full: bool) {
         self.wal.set_full(full);

@@ -92,6 +92,7 @@ async fn checkpoint_and_log_restore_the_same_state_as_the_whole_log() {
     })
     .await;
     assert!(history(&node, "g1").await.len() >= 6, "the history is read from disk");
+    state.write_back();
     change_groups(&node, 2).await;
     let before = replicated_state(&node).await;
     let mut running = Some(node);

@@ -1,7 +1,8 @@
 //! Removal of a group's data from a node that has left the group (`safety.md` 33).
 //!
 //! The removal is announced in the log first, so that an interrupted one continues at the next
-//! start. Then the snapshot and the checkpoint are deleted, and the log last. The vote stays.
+//! start. Then the snapshot and the checkpoint are deleted, and the log last. The vote stays, and so
+//! does the announcement, which explains a checkpoint that returns after a power loss.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -76,7 +77,9 @@ impl GroupLogStore {
         let (vote, removal) = {
             let cache = self.lock();
             let offset = cache.offset() + cache.last().map_or(0, |last| last.index + 1);
-            let last = cache.last().max(cache.removal.and_then(|earlier| earlier.last));
+            // A snapshot may be installed although the log has not been purged up to it.
+            let last = cache.last().max(cache.announced);
+            let last = last.max(cache.removal.and_then(|earlier| earlier.last));
             (cache.vote, Removal { offset, last, done: false })
         };
         self.write_durably(vec![self.meta(SLOT_REMOVAL, &removal)?]).await?;
@@ -89,6 +92,12 @@ impl GroupLogStore {
 
     pub fn has_entries(&self) -> bool {
         self.lock().last().is_some()
+    }
+
+    /// Whether this node has removed an entry, and has not received it again.
+    pub fn has_removed(&self, id: LogId) -> bool {
+        let cache = self.lock();
+        cache.last() < Some(id) && cache.removal.is_some_and(|removal| Some(id) <= removal.last)
     }
 
     /// Whether entries were removed that this node has not received again. It may have acknowledged

@@ -56,12 +56,13 @@ impl RaftNode {
                 tracing::warn!(group = no, error = %e, "group did not stop cleanly");
             }
             let adapter = lock(&s.adapters).remove(&no);
-            let log = group.store().announce_removal().await?;
-            lock(&s.logs).insert(no, log);
-            crate::failpoint!("removal announced", no);
+            // First, so that the announcement covers everything in the checkpoint.
             if let Some(adapter) = adapter {
                 s.checkpoints.put_back(no, adapter.close().await?);
             }
+            let log = group.store().announce_removal().await?;
+            lock(&s.logs).insert(no, log);
+            crate::failpoint!("removal announced", no);
             // As at a start of the process: the promise to the leader is forgotten.
             tokio::time::sleep(Duration::from_millis(s.config.guard_ms)).await;
             drop(adding);

@@ -8,7 +8,7 @@ use crate::log_store::GroupLogStore;
 use crate::snapshot::{SnapshotData, SnapshotFile};
 
 /// Verifies the checkpoint and the snapshot against the log (`safety.md` 28). Replaces a checkpoint
-/// that is unfinished, or older than the snapshot.
+/// that is unfinished, older than the snapshot, or left over from a removal.
 pub(super) fn recover_checkpoint(
     group: GroupNo,
     checkpoint: &mut GroupCheckpoint,
@@ -22,9 +22,13 @@ pub(super) fn recover_checkpoint(
         stored.verify().map_err(bad)?;
     }
     let (meta, written) = (meta.unwrap_or_default(), checkpoint.applied_position().last);
-    // An unfinished checkpoint still proves how far the log once went.
-    log.verify_state(written.max(meta.last_log_id))?;
-    if checkpoint.is_unfinished() {
+    // A power loss can undo the deletion of a checkpoint (`safety.md` 33).
+    let is_left_over = written.is_some_and(|id| log.has_removed(id));
+    if !is_left_over {
+        // An unfinished checkpoint still proves how far the log once went.
+        log.verify_state(written.max(meta.last_log_id))?;
+    }
+    if is_left_over || checkpoint.is_unfinished() {
         log.verify_state(meta.last_log_id)?;
     } else if written >= meta.last_log_id {
         return Ok(());
@@ -34,7 +38,7 @@ pub(super) fn recover_checkpoint(
             group,
             checkpoint = written.map_or(0, |id| id.index + 1),
             snapshot = meta.last_log_id.map_or(0, |id| id.index + 1),
-            "starting from the snapshot, because the checkpoint is older or unfinished"
+            "starting from the snapshot, because the checkpoint is outdated or unfinished"
         );
     }
     let data = snapshot.map(SnapshotData::Stored);

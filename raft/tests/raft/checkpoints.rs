@@ -16,6 +16,8 @@ use openraft::{EntryPayload, RaftSnapshotBuilder};
 
 use crate::common::{Machine, open};
 
+mod recovery;
+
 type Entry = openraft::alias::EntryOf<TypeConfig>;
 type LogId = openraft::alias::LogIdOf<TypeConfig>;
 
@@ -147,7 +149,8 @@ impl Disks {
         ];
         self.log.crash(kinds[r.below(5) as usize], &mut |n| r.below(n));
         self.snapshots.crash(kinds[r.below(5) as usize], &mut |n| r.below(n));
-        self.state.crash(r.below(self.state.unsynced() as u64 + 1) as usize);
+        // The newest checkpoint survives in about half of the cases.
+        self.state.crash(r.below(2 * self.state.unsynced() as u64 + 1) as usize);
     }
 }
 
@@ -330,6 +333,7 @@ async fn unfinished_checkpoint_still_reveals_a_shortened_log() {
     process.store.barrier().await.unwrap();
     let old = disks.log.copy();
     process.run(6, &mut Rng(1)).await.unwrap();
+    disks.state.write_back();
     disks.state.crash_at(2);
     process.run(6, &mut Rng(1)).await.unwrap_err();
     drop(process);

@@ -27,10 +27,14 @@ async fn node_that_left_a_group_removes_its_data_and_can_return() {
     assert!(!remove(&c).await, "a member keeps its data");
     c.write(1, 30, 1).await;
 
+    c.nodes[&gone].0.checkpoint().await.unwrap();
+    c.disks[&gone].2.write_back();
     c.group(leader, 1).set_voters((1..=3).filter(|n| *n != gone).collect()).await.unwrap();
     assert!(remove(&c).await && !c.group(gone, 1).has_data());
     c.write(1, 31, 30).await;
     c.stop(gone).await;
+    // The power fails, and the deleted checkpoint returns.
+    c.disks[&gone].2.crash(0);
     c.start(gone).await;
     let (node, machines) = &c.nodes[&gone];
     let index = machines[1].state.lock().unwrap().index;

@@ -140,6 +140,8 @@ fn simulated_store_can_be_full_damaged_and_set_aside() {
     kv.write(put("a")).and_then(|()| kv.write(put("b"))).expect("written");
     assert_eq!(kv.unsynced(), 2);
     kv.flush().expect("flushed");
+    assert_eq!(kv.unsynced(), 2, "as with sled, a power loss can undo a flush");
+    kv.write_back();
     assert_eq!(kv.unsynced(), 0);
     kv.set_full(true);
     assert_eq!(

@@ -1,0 +1,28 @@
+//! Starts with a checkpoint that has to be replaced.
+
+use baton_raft::internal::Removal;
+
+use super::*;
+
+/// A power loss can undo the deletion of a checkpoint (`safety.md` 33).
+#[tokio::test]
+async fn removal_explains_only_a_checkpoint_of_the_removed_entries() {
+    let disks = Disks::default();
+    let mut process = disks.start().await.unwrap();
+    process.run(9, &mut Rng(1)).await.unwrap();
+    process.adapter.checkpoint().await.unwrap();
+    process.store.barrier().await.unwrap();
+    let removed = Disks { log: disks.log.copy(), state: disks.state.copy(), ..Disks::default() };
+    process.run(3, &mut Rng(1)).await.unwrap();
+    process.adapter.checkpoint().await.unwrap();
+
+    let log = removed.start().await.unwrap().store.announce_removal().await.unwrap();
+    let writer = LogWriter::start(open(removed.log.mount()).0, 4, Arc::default()).unwrap();
+    Removal::pending(&log).unwrap().unwrap().finish(0, None, &writer).await.unwrap();
+    writer.stop().await;
+    assert_eq!(stored(&removed), Some(8));
+    assert_eq!(removed.start().await.unwrap().last().await, 0);
+    assert_eq!(stored(&removed), None);
+    let rewound = Disks { state: disks.state.copy(), ..removed };
+    assert!(matches!(rewound.start().await, Err(RaftStartError::LogBehindState { .. })));
+}
