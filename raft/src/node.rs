@@ -132,6 +132,9 @@ impl RaftNode {
     ) -> Result<RaftNode, RaftStartError> {
         let raft_config = Arc::new(openraft_config(&config)?);
         let (wal, logs) = wal;
+        // A killed process may have named or removed a snapshot without syncing the directory. The
+        // log is about to rely on what this process sees there.
+        snapshots.sync_dir()?;
         if logs.values().any(has_vote) && config.guard_ms > 0 {
             tokio::time::sleep(Duration::from_millis(config.guard_ms)).await;
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use baton_raft::RaftConfig;
 use baton_raft::internal::TypeConfig;
 use baton_storage::wal::WalRecord;
+use baton_storage::{Crash, Disk};
 use baton_testkit::eventually_async;
 
 use crate::common::cluster::{Cluster, expected};
@@ -84,4 +85,17 @@ async fn node_whose_log_ends_before_its_committed_position_catches_up_and_votes(
     c.stop(other).await;
     c.write(1, 10, 1).await;
     stop_cluster(c).await;
+}
+
+/// The node purges its log up to the snapshots that it finds, so they must survive a power loss.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn start_syncs_the_file_names_that_a_killed_process_has_left() {
+    let mut c = Cluster::new();
+    let snapshots = c.disks[&1].1.clone();
+    snapshots.create("snapshot-00007").unwrap();
+    snapshots.crash(Crash::KillProcess, &mut |_| 0);
+    c.start(1).await;
+    c.stop(1).await;
+    snapshots.crash(Crash::LoseUnsynced, &mut |_| 0);
+    assert_eq!(snapshots.mount().list().unwrap(), ["snapshot-00007"]);
 }
