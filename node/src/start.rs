@@ -23,8 +23,12 @@ use baton_storage::{
 };
 use std::{
     collections::BTreeMap,
+    io::ErrorKind,
     sync::{Arc, atomic::Ordering},
+    time::Duration,
 };
+
+const FULL_DISK_RETRY: Duration = Duration::from_secs(1);
 
 impl Node {
     /// Starts a node that keeps its checkpoints in memory, for tests. A restart loads the snapshots
@@ -51,7 +55,7 @@ impl Node {
         config.raft.node = config.node;
         config.raft.advertise = config.peers[&config.node].clone();
         let Storage { wal, logs, checkpoints, empty } =
-            open_storage(&config, wal_disk, &snapshots, state)?;
+            open_storage(&config, wal_disk, &snapshots, state).await?;
         let inner = Inner::new(config);
         let machines = if empty { BTreeMap::new() } else { inner.state_machines() };
         let raft = RaftNode::start(
@@ -132,7 +136,7 @@ struct Storage<D: Disk> {
     empty: bool,
 }
 
-fn open_storage<D: Disk>(
+async fn open_storage<D: Disk + Sync>(
     config: &NodeConfig,
     wal_disk: D,
     snapshots: &D,
@@ -141,10 +145,7 @@ fn open_storage<D: Disk>(
     let ident = storage_ident(config.directory, config.node);
     let (wal, logs) = Wal::open(wal_disk, WalOptions::new(config.segment_bytes, ident))
         .map_err(|e| StartError::Log(e.to_string()))?;
-    // The store recovers from a panic of sled on damaged files, so the process must not exit.
-    let checkpoints = panics::catch(|| CheckpointStore::open(state, ident, META.0..=config.shards))
-        .map_err(|_| StartError::State("opening it panicked".into()))?
-        .map_err(|e| StartError::State(e.to_string()))?;
+    let checkpoints = open_checkpoints(config, state).await?;
     let empty = logs.values().all(|g| g.last == 0 && g.purged == 0 && g.meta.is_empty());
 
     let files = snapshots.list().map_err(|e| StartError::State(e.to_string()))?;
@@ -153,6 +154,30 @@ fn open_storage<D: Disk>(
         return Err(StartError::LogLost);
     }
     Ok(Storage { wal, logs, checkpoints, empty })
+}
+
+/// Waits while the disk is full, because sled writes to its files when it opens them.
+async fn open_checkpoints(
+    config: &NodeConfig,
+    state: &dyn KvLocation,
+) -> Result<CheckpointStore, StartError> {
+    let ident = storage_ident(config.directory, config.node);
+    let mut has_warned = false;
+    loop {
+        // The store recovers from a panic of sled on damaged files, so the process must not exit.
+        let opened = panics::catch(|| CheckpointStore::open(state, ident, META.0..=config.shards))
+            .map_err(|_| StartError::State("opening it panicked".into()))?;
+        match opened {
+            Err(e) if matches!(e.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {}
+            opened => return opened.map_err(|e| StartError::State(e.to_string())),
+        }
+        if !std::mem::replace(&mut has_warned, true) {
+            tracing::error!(
+                "the disk is full: free some space, and this node starts automatically"
+            );
+        }
+        tokio::time::sleep(FULL_DISK_RETRY).await;
+    }
 }
 
 fn peer_request_handler(inner: &Arc<Inner>) -> ForwardHandler {

@@ -10,17 +10,26 @@ mod layout;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use baton_storage::{Batches, Kv, KvOp, Pair, Visitor};
+use openraft::AsyncRuntime;
 use serde::{Deserialize, Serialize};
 
 use crate::api::GroupNo;
+use crate::runtime::Rt;
 use crate::types::{LogId, StoredMembership, decode, encode};
 
 /// Each value is stored in one piece.
 const WHOLE_VALUES: u16 = 1;
 /// Each value is stored in parts, see [`layout`].
 const VALUES_IN_PARTS: u16 = 2;
+
+/// Minimum free space for writes to the checkpoint, in bytes. sled does not survive a full disk,
+/// and the log needs the rest.
+pub const MIN_FREE_BYTES: u64 = 64 << 20;
+/// Interval between two checks for free space.
+pub const FREE_SPACE_RETRY: Duration = Duration::from_secs(1);
 
 /// Identifies the data directory and node that a store belongs to.
 pub type Ident = [u8; 24];
@@ -275,6 +284,22 @@ impl GroupCheckpoint {
 
     pub fn free_bytes(&self) -> io::Result<u64> {
         self.stored.kv.free_bytes()
+    }
+
+    /// Waits until `bytes` are free on the disk of the store.
+    pub async fn wait_for_space(&self, bytes: u64) -> io::Result<()> {
+        if self.free_bytes()? < bytes {
+            tracing::warn!(
+                group = self.stored.group,
+                wanted_mib = bytes >> 20,
+                "the disk is too full to write a checkpoint: free some space, and this node \
+                 continues automatically"
+            );
+        }
+        while self.free_bytes()? < bytes {
+            Rt::sleep(FREE_SPACE_RETRY).await;
+        }
+        Ok(())
     }
 
     pub fn flush(&self) -> io::Result<()> {

@@ -48,6 +48,7 @@ impl CheckpointStore {
                     e.kind(),
                     io::ErrorKind::ResourceBusy
                         | io::ErrorKind::StorageFull
+                        | io::ErrorKind::QuotaExceeded
                         | io::ErrorKind::PermissionDenied
                 ) =>
             {
@@ -87,6 +88,10 @@ impl CheckpointStore {
 
     pub(crate) fn ident(&self) -> Ident {
         self.ident
+    }
+
+    pub(crate) fn free_bytes(&self) -> io::Result<u64> {
+        self.kv.free_bytes()
     }
 
     /// Whether no group has a checkpoint.

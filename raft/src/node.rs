@@ -338,7 +338,8 @@ impl RaftNode {
             let log = lock(&s.logs).get(&no).cloned().unwrap_or_default();
             let (log, checkpoint) = self.finish_removal(no, log, &file, checkpoint).await?;
             let store = GroupLogStore::open(no, &log, s.writer.clone())?;
-            let adapter = StateMachineAdapter::open(no, machine, checkpoint, file, store.clone())?;
+            let adapter =
+                StateMachineAdapter::open(no, machine, checkpoint, file, store.clone()).await?;
             store.repair(s.config.node, adapter.last_applied()?).await?;
             let mut raft_config = s.raft_config.clone();
             Arc::make_mut(&mut raft_config).enable_elect = !store.lacks_removed_entries();

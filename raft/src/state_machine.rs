@@ -15,7 +15,9 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{AsyncRuntime, EntryPayload, OptionalSend};
 
 use crate::api::{FrozenChanges, GroupNo, RaftStartError, StateMachine};
-use crate::checkpoint::{AppliedPosition, CheckpointReader, GroupCheckpoint};
+use crate::checkpoint::{
+    AppliedPosition, CheckpointReader, FREE_SPACE_RETRY, GroupCheckpoint, MIN_FREE_BYTES,
+};
 use crate::log_store::GroupLogStore;
 use crate::runtime::{Executor, Rt, background};
 use crate::snapshot::{Copies, SnapshotData, SnapshotFile};
@@ -71,11 +73,6 @@ pub struct StateMachineAdapter {
 
 /// Maximum number of entries that are passed to `executor` together.
 const APPLY_BATCH: usize = 64;
-/// Minimum free space for writes to the checkpoint, in bytes. sled does not survive a full disk,
-/// and the log needs the rest.
-const MIN_FREE_BYTES: u64 = 64 << 20;
-/// Interval between two checks for free space.
-const FREE_SPACE_RETRY: Duration = Duration::from_secs(1);
 /// Interval between two checks whether the last snapshot is complete.
 const CLOSE_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -86,14 +83,14 @@ fn store_failed() -> io::Error {
 impl StateMachineAdapter {
     /// Restores the state from the checkpoint or the snapshot file, whichever is newer. openraft
     /// replays the log after it.
-    pub fn open(
+    pub async fn open(
         group: GroupNo,
         mut machine: Box<dyn StateMachine>,
         mut checkpoint: GroupCheckpoint,
         file: Arc<dyn SnapshotFile>,
         log: GroupLogStore,
     ) -> Result<StateMachineAdapter, RaftStartError> {
-        recover_checkpoint(group, &mut checkpoint, &*file, &log)?;
+        recover_checkpoint(group, &mut checkpoint, &*file, &log).await?;
         if checkpoint.applied_position().last.is_none() && log.has_entries() {
             tracing::warn!(group, "no checkpoint found, replaying the whole log");
         }
@@ -198,10 +195,7 @@ impl StateMachineAdapter {
 
     /// Waits until there is enough free space for a write to the checkpoint.
     async fn wait_for_store_space(&self, checkpoint: &Option<GroupCheckpoint>) -> io::Result<()> {
-        while checkpoint.as_ref().ok_or_else(store_failed)?.free_bytes()? < MIN_FREE_BYTES {
-            Rt::sleep(FREE_SPACE_RETRY).await;
-        }
-        Ok(())
+        checkpoint.as_ref().ok_or_else(store_failed)?.wait_for_space(MIN_FREE_BYTES).await
     }
 
     /// Saves a received snapshot. Retries while the disk is full, because an error would stop the

@@ -14,7 +14,10 @@ use baton_storage::{
 use serde::{Deserialize, Serialize};
 use std::{
     fs::{self, File, OpenOptions},
-    io::{Read, Write},
+    io::{
+        ErrorKind::{QuotaExceeded, StorageFull},
+        Read, Write,
+    },
     os::{fd::AsRawFd, unix::fs::MetadataExt},
     path::{Path, PathBuf},
 };
@@ -212,14 +215,16 @@ pub fn lock(dir: &Path, program: &str) -> Result<Lock> {
             dir.display()
         );
     }
-    // The process id is only for the message above. The kernel releases the lock when the process
-    // ends.
+    // The process id is only for the message above, so a full disk may leave it out. The kernel
+    // releases the lock when the process ends.
     let changed_before_ns = exists.then(|| changed_ns(&file)).transpose();
     changed_before_ns
         .and_then(|changed_before_ns| {
             file.set_len(0)?;
-            write!(file, "{}", std::process::id())?;
-            file.sync_all()?;
+            match write!(file, "{}", std::process::id()).and_then(|()| file.sync_all()) {
+                Err(e) if matches!(e.kind(), StorageFull | QuotaExceeded) => {}
+                written => written?,
+            }
             Ok(Lock { changed_ns: changed_ns(&file)?, changed_before_ns, file })
         })
         .with_context(|| format!("cannot write {}", path.display()))

@@ -4,9 +4,16 @@
 use crate::common::*;
 use baton_coordinator::{command::*, types::ids::*};
 use baton_node::{Node, NodeConfig, StartError, StoppedNodes};
-use baton_storage::{Crash, Disk, KvLocation, RealDisk, SimDisk, SimKv, SledLocation};
+use baton_storage::{Crash, Disk, Kv, KvLocation, RealDisk, SimDisk, SimKv, SledLocation};
 use baton_testkit::eventually_async;
-use std::path::{Path, PathBuf};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 const GROUPS: [&str; 4] = ["g1", "g2", "g3", "g4"];
 
@@ -116,6 +123,29 @@ async fn checkpoint_and_log_restore_the_same_state_as_the_whole_log() {
     let (lost, state) = (SimDisk::new(), state.mount());
     let refused = Node::start_with_state(config, lost, snapshots.mount(), &state).await;
     assert!(matches!(refused, Err(StartError::LogLost)), "{:?}", refused.err());
+}
+
+/// A store that does not open at the first attempt, as sled on a full disk.
+struct FullAtFirst(SimKv, AtomicBool);
+
+impl KvLocation for FullAtFirst {
+    fn open(&self) -> io::Result<Arc<dyn Kv>> {
+        if self.1.swap(false, Ordering::SeqCst) {
+            return Err(io::ErrorKind::QuotaExceeded.into());
+        }
+        self.0.open()
+    }
+    fn set_aside(&self) -> io::Result<String> {
+        self.0.set_aside()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn start_waits_until_the_checkpoint_store_has_space() {
+    let state = FullAtFirst(SimKv::default(), AtomicBool::new(true));
+    let node = start(&config(1_000), (&SimDisk::new(), &SimDisk::new()), &state).await;
+    assert_eq!(state.0.set_aside_count(), 0, "a full disk is no damage");
+    node.shutdown().await;
 }
 
 /// A temporary directory, removed at the end.

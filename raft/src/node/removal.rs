@@ -11,7 +11,7 @@ use openraft::AsyncRuntime;
 
 use super::{RaftNode, lock};
 use crate::api::{GroupNo, NodeId, RaftStartError, StateMachine};
-use crate::checkpoint::{AppliedPosition, GroupCheckpoint};
+use crate::checkpoint::{AppliedPosition, GroupCheckpoint, MIN_FREE_BYTES};
 use crate::log_store::{Removal, SLOT_VOTE};
 use crate::runtime::Rt;
 use crate::snapshot::SnapshotFile;
@@ -36,7 +36,7 @@ impl RaftNode {
         machine: impl FnOnce() -> Box<dyn StateMachine> + Send + 'static,
     ) -> Result<bool, RaftStartError> {
         // The checkpoint store needs space to delete.
-        if self.is_disk_full() {
+        if self.is_disk_full() || self.shared.checkpoints.free_bytes()? < MIN_FREE_BYTES {
             return Ok(false);
         }
         let node = self.clone();
@@ -81,9 +81,10 @@ impl RaftNode {
     ) -> io::Result<(GroupLog, GroupCheckpoint)> {
         let Some(removal) = Removal::pending(&log)? else { return Ok((log, checkpoint)) };
         let snapshot = snapshot.clone();
+        Rt::spawn_blocking(move || snapshot.remove()).await??;
+        checkpoint.wait_for_space(MIN_FREE_BYTES).await?;
         // Takes long for a large state.
         let removed = Rt::spawn_blocking(move || {
-            snapshot.remove()?;
             checkpoint.replace(AppliedPosition::default(), std::iter::empty())?;
             checkpoint.flush()?;
             Ok::<_, io::Error>(checkpoint)

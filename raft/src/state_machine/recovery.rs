@@ -3,13 +3,17 @@
 use std::io;
 
 use crate::api::{GroupNo, RaftStartError};
-use crate::checkpoint::{AppliedPosition, GroupCheckpoint};
+use crate::checkpoint::{AppliedPosition, GroupCheckpoint, MIN_FREE_BYTES};
 use crate::log_store::GroupLogStore;
 use crate::snapshot::{SnapshotData, SnapshotFile};
 
+/// Replacing a checkpoint needs this multiple of the snapshot's size, plus [`SPACE_FLOOR`].
+const SPACE_FACTOR: u64 = 4;
+const SPACE_FLOOR: u64 = 4 << 20;
+
 /// Verifies the checkpoint and the snapshot against the log (`safety.md` 28). Replaces a checkpoint
 /// that is unfinished, older than the snapshot, or left over from a removal.
-pub(super) fn recover_checkpoint(
+pub(super) async fn recover_checkpoint(
     group: GroupNo,
     checkpoint: &mut GroupCheckpoint,
     file: &dyn SnapshotFile,
@@ -41,6 +45,9 @@ pub(super) fn recover_checkpoint(
             "starting from the snapshot, because the checkpoint is outdated or unfinished"
         );
     }
+    // The node serves nothing meanwhile, so a small state waits for less than the usual minimum.
+    let length = snapshot.as_ref().map_or(0, |stored| stored.length());
+    checkpoint.wait_for_space((SPACE_FACTOR * length + SPACE_FLOOR).min(MIN_FREE_BYTES)).await?;
     let data = snapshot.map(SnapshotData::Stored);
     data.iter().try_for_each(SnapshotData::verify_pairs).map_err(bad)?;
     let at = AppliedPosition { last: meta.last_log_id, membership: meta.last_membership };

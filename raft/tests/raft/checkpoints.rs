@@ -117,7 +117,8 @@ impl Disks {
             group_checkpoint(&checkpoints, 0).unwrap(),
             file,
             store.clone(),
-        )?;
+        )
+        .await?;
         let mut process = Process { store, adapter, machine };
         let (applied, _) = process.adapter.applied_state().await.unwrap();
         let from = applied.map_or(0, |id| id.index + 1);

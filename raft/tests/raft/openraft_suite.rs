@@ -22,7 +22,7 @@ use crate::common::Machine;
 
 type Storage = Result<((), GroupLogStore, StateMachineAdapter), StorageError<TypeConfig>>;
 
-fn open_storage<D: Disk + Clone + Sync>(log: D, snapshots: D, state: Arc<dyn Kv>) -> Storage {
+async fn open_storage<D: Disk + Clone + Sync>(log: D, snapshots: D, state: Arc<dyn Kv>) -> Storage {
     let (wal, logs) = Wal::open(log, WalOptions::new(64 << 10, [7; 24])).unwrap();
     let writer = LogWriter::start(wal, 4, Arc::default()).unwrap();
     let store = GroupLogStore::open(0, &logs.get(&0).cloned().unwrap_or_default(), writer).unwrap();
@@ -34,6 +34,7 @@ fn open_storage<D: Disk + Clone + Sync>(log: D, snapshots: D, state: Arc<dyn Kv>
         Arc::new(SnapshotDir::new(snapshots, 0)),
         store.clone(),
     )
+    .await
     .unwrap();
     Ok(((), store, adapter))
 }
@@ -41,7 +42,7 @@ fn open_storage<D: Disk + Clone + Sync>(log: D, snapshots: D, state: Arc<dyn Kv>
 struct Simulated;
 impl StoreBuilder<TypeConfig, GroupLogStore, StateMachineAdapter> for Simulated {
     async fn build(&self) -> Storage {
-        open_storage(SimDisk::new(), SimDisk::new(), Arc::new(SimKv::default()))
+        open_storage(SimDisk::new(), SimDisk::new(), Arc::new(SimKv::default())).await
     }
 }
 
@@ -57,6 +58,7 @@ impl StoreBuilder<TypeConfig, GroupLogStore, StateMachineAdapter> for Real {
         };
         let (log, snapshots) = (disk("wal"), disk("snapshots"));
         open_storage(log, snapshots, Arc::new(SledKv::open(&directory.join("state")).unwrap()))
+            .await
     }
 }
 

@@ -30,6 +30,9 @@ async fn node_that_left_a_group_removes_its_data_and_can_return() {
     c.nodes[&gone].0.checkpoint().await.unwrap();
     c.disks[&gone].2.write_back();
     c.group(leader, 1).set_voters((1..=3).filter(|n| *n != gone).collect()).await.unwrap();
+    c.disks[&gone].2.set_full(true);
+    assert!(!remove(&c).await, "the checkpoint store needs space to delete");
+    c.disks[&gone].2.set_full(false);
     assert!(remove(&c).await && !c.group(gone, 1).has_data());
     c.write(1, 31, 30).await;
     c.stop(gone).await;

@@ -1,6 +1,7 @@
 //! Starts with a checkpoint that has to be replaced.
 
 use baton_raft::internal::Removal;
+use futures_util::FutureExt;
 
 use super::*;
 
@@ -25,4 +26,15 @@ async fn removal_explains_only_a_checkpoint_of_the_removed_entries() {
     assert_eq!(stored(&removed), None);
     let rewound = Disks { state: disks.state.copy(), ..removed };
     assert!(matches!(rewound.start().await, Err(RaftStartError::LogBehindState { .. })));
+}
+
+/// sled does not survive a full disk.
+#[tokio::test]
+async fn start_waits_for_the_space_to_rebuild_a_checkpoint() {
+    let disks = Disks { state: SimKv::default(), ..disks_after_a_run().await };
+    disks.state.set_full(true);
+    let mut start = std::pin::pin!(disks.start());
+    assert!(start.as_mut().now_or_never().is_none());
+    disks.state.set_full(false);
+    assert_eq!(start.await.unwrap().machine.state.lock().unwrap().chain, chain(50));
 }
