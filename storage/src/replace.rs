@@ -5,10 +5,9 @@
 
 use crate::{Batches, Kv, SledKv};
 use std::{
-    fs::{self, File, TryLockError},
+    fs::{self, File},
     io,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 /// The files of a database may have this multiple of the size of its content, plus [`FLOOR`].
@@ -80,17 +79,10 @@ fn write_copy(from: &SledKv, to: &Path) -> io::Result<()> {
     sync(to)
 }
 
-/// Waits until sled has closed a database. It continues to work in the background for a moment.
+/// Waits until sled has closed a database. It continues to work in the background, and its last
+/// sync may take long.
 fn wait_until_closed(path: &Path) -> io::Result<()> {
-    for _ in 0..30 {
-        match File::open(path.join("db"))?.try_lock() {
-            Ok(()) => return Ok(()),
-            Err(TryLockError::WouldBlock) => std::thread::sleep(Duration::from_millis(100)),
-            Err(TryLockError::Error(e)) => return Err(e),
-        }
-    }
-    let error = format!("{} is still in use: restart the node", path.display());
-    Err(io::Error::new(io::ErrorKind::ResourceBusy, error))
+    File::open(path.join("db"))?.lock()
 }
 
 /// The files and directories below `path`, and `path` itself.
@@ -127,5 +119,23 @@ fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_dir_all(path) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => Err(e),
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_close_only_delays_the_replacement() {
+        let dir = std::env::temp_dir().join(format!("baton-slow-close-{}", std::process::id()));
+        let kv = SledKv::open(&dir).unwrap();
+        std::thread::spawn(move || {
+            std::thread::sleep(std::time::Duration::from_secs(4));
+            drop(kv);
+        });
+        wait_until_closed(&dir).unwrap();
+        File::open(dir.join("db")).unwrap().try_lock().expect("the database is closed");
+        let _ = fs::remove_dir_all(&dir);
     }
 }
