@@ -19,6 +19,9 @@ use crate::checkpoint::{CheckpointReader, GroupCheckpoint, Ident};
 use crate::failure::NodeFailure;
 use crate::state_machine::StateMachineAdapter;
 
+/// The longest pause after a slow checkpoint, which may have waited for hours on a full disk.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
 /// The checkpoint store of a node.
 pub struct CheckpointStore {
     kv: Arc<dyn Kv>,
@@ -153,6 +156,21 @@ pub async fn run(
                 return;
             }
         }
-        pause = every.max(began.elapsed() * 9);
+        pause = pause_after(began.elapsed(), every);
+    }
+}
+
+fn pause_after(took: Duration, every: Duration) -> Duration {
+    (took * 9).min(PAUSE_MAX).max(every)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn checkpoints_resume_soon_after_a_long_wait_for_the_disk() {
+        let pause = |ms| pause_after(Duration::from_millis(ms), Duration::from_secs(2)).as_secs();
+        assert_eq!([pause(10), pause(1_000), pause(86_400_000)], [2, 9, 60]);
     }
 }
