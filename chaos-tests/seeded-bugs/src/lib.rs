@@ -345,6 +345,18 @@ pub const BUGS: &[SeededBug] = &[
         found_by: Test { package: "baton-raft", target: "raft checkpoints::" },
     },
     SeededBug {
+        number: 230,
+        what: "a node stops waiting for the count of its starts after a second",
+        rule: 34,
+        found_by: Test { package: "baton-raft", target: "raft restarts::" },
+    },
+    SeededBug {
+        number: 231,
+        what: "a vote overtakes entries that wait for disk space",
+        rule: 48,
+        found_by: Test { package: "baton-raft", target: "lib" },
+    },
+    SeededBug {
         number: 203,
         what: "the lock of a group is not taken again after a commit with an unknown outcome",
         rule: 31,
