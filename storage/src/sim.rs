@@ -101,6 +101,7 @@ impl SimDisk {
         self.lock().fail_syncs = n;
     }
     /// Makes writes that extend a file fail with `StorageFull`. Existing bytes can be overwritten.
+    /// The disk stays full after a crash.
     pub fn set_full(&self, full: bool) {
         self.lock().full = full;
     }
@@ -112,7 +113,7 @@ impl SimDisk {
     pub fn crash(&self, kind: Crash, random: &mut dyn FnMut(u64) -> u64) {
         let mut guard = self.lock();
         let s = &mut *guard;
-        (s.dead, s.crash_at, s.ops, s.fail_syncs, s.full) = (false, 0, 0, 0, false);
+        (s.dead, s.crash_at, s.ops, s.fail_syncs) = (false, 0, 0, 0);
         s.epoch += 1;
         match kind {
             Crash::KillProcess => return,

@@ -29,7 +29,7 @@ impl Disks {
         let keeps_all = kind == Crash::KillProcess || thread_rng().gen_bool(0.5);
         self.state.crash(if keeps_all { unsynced } else { thread_rng().gen_range(0..=unsynced) });
     }
-    fn full(&self, full: bool) {
+    pub fn full(&self, full: bool) {
         self.wal.set_full(full);
         self.snapshots.set_full(full);
         self.state.set_full(full);
@@ -253,7 +253,7 @@ async fn start_with_empty_disk(cluster: &Arc<Cluster>, node: u64, ms: Ms) -> boo
 }
 
 /// The number of entries that a node has applied in each shard.
-fn applied(cluster: &Cluster, node: u64) -> Vec<u64> {
+pub fn applied(cluster: &Cluster, node: u64) -> Vec<u64> {
     let observed = cluster.observed();
     observed
         .nodes

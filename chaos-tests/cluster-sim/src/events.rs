@@ -67,6 +67,7 @@ pub const FAULTS: &[&str] = &[
     "wall clock jumps",
     "slow disk",
     "full disk",
+    "restart on a slow or full disk",
     "sync failed",
     "bit flipped in the log",
     "bit flipped in a snapshot",

@@ -79,7 +79,7 @@ const ADDED_KINDS: [u64; 10] = [50, 50, 51, 51, 52, 53, 53, 54, 54, 46];
 const ADDED_PCT: u64 = 25;
 /// Further kinds: the salt of their generator, the percentage of mixed runs that they replace, and
 /// the kinds.
-const FURTHER_KINDS: [(u64, u64, &[u64]); 10] = [
+const FURTHER_KINDS: [(u64, u64, &[u64]); 11] = [
     (0xadd7, 8, &[69]),
     (0x1a57, 22, &[55, 56, 57, 58]),
     (0x4e37, 20, &[59, 60, 61, 62]),
@@ -90,6 +90,7 @@ const FURTHER_KINDS: [(u64, u64, &[u64]); 10] = [
     (0x0b7e, 10, &[67]),
     (0xb0d5, 12, &[45]),
     (0x5a4d, 20, &[NODE_CHANGES]),
+    (0xf011, 25, &[70]),
 ];
 /// Runs in which nodes join and leave, see `schedule_node_changes`.
 const NODE_CHANGES: u64 = 68;
@@ -424,6 +425,7 @@ impl Plan {
             }
             66 => Step::FailLoneFollowerDisk { shard: any, clean: r.pct(50) },
             67 => Step::RemoveLeaderVote,
+            70 => Step::StrainDisks { ms: r.range(12_000, 25_000) },
             69 => Step::MoveNodes { node: if r.pct(40) { 0 } else { node }, down: down / 4 },
             _ => match r.below(4) {
                 0 => Step::DeleteTopic { group: any, gone: *r.pick(&[0, 30, 2_500]).unwrap_or(&0) },

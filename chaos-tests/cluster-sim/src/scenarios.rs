@@ -6,6 +6,7 @@ pub(super) mod failpoints;
 pub(super) mod members;
 pub(super) mod membership;
 pub(super) mod metadata;
+pub(super) mod strain;
 
 use super::{
     harness::{Cluster, NODES},
@@ -45,6 +46,7 @@ pub async fn run_scenario(cluster: &Arc<Cluster>, topics: &Topics, step: Step) -
         Step::FailLoneFollowerDisk { shard: s, clean } => {
             disk::fail_lone_follower_disk(cluster, shard(s), clean).await
         }
+        Step::StrainDisks { ms } => strain::strain_disks(cluster, ms).await,
         _ => run_failpoint_scenario(cluster, topics, step).await,
     }
 }

@@ -104,7 +104,7 @@ async fn wait_until_settled(cluster: &Arc<Cluster>, topics: &Topics) {
 }
 
 /// All nodes are ready. Each is asked on its own host, because the clocks of the hosts differ.
-async fn check_ready(cluster: &Cluster) -> CheckResult {
+pub async fn check_ready(cluster: &Cluster) -> CheckResult {
     let nodes = cluster.observed().nodes.clone();
     for (id, node) in nodes {
         let Some(host) = cluster.sim.get_node(cluster.host(id)) else { continue };

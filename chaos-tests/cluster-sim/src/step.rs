@@ -136,6 +136,8 @@ pub enum Step {
     /// The disk of a follower fails while the other follower is disconnected. Then the two elect a
     /// leader.
     FailLoneFollowerDisk { shard: u64, clean: bool },
+    /// The disks of random nodes are full or very slow, while random nodes crash and restart.
+    StrainDisks { ms: Ms },
     /// An operator stops a node: it transfers its leaderships and shuts down.
     ShutDownNode { node: u64, down: Ms },
     /// Two processes start with one instance id.
@@ -184,6 +186,7 @@ impl Step {
             Step::RemoveLeaderVote => 8_000,
             Step::DelayPersistence { ms, .. } => ms + 8_000,
             Step::FailLoneFollowerDisk { .. } => 20_000,
+            Step::StrainDisks { ms } => ms + 5_000,
             Step::ShutDownNode { .. } | Step::CutPowerBeforeFollowerSync { .. } => 8_000,
             Step::QueryDeposedMetaLeader { ms } | Step::QueryLaggingMetaNode { ms } => ms + 4_000,
             Step::RestartAfterGroupDeletion { down, .. } => down + 12_000,
@@ -245,6 +248,7 @@ impl Step {
                 | Step::ShrinkToThree
                 | Step::DelayPersistence { .. }
                 | Step::FailLoneFollowerDisk { .. }
+                | Step::StrainDisks { .. }
                 | Step::QueryDeposedMetaLeader { .. }
                 | Step::DropMetadataReply
                 | Step::RestartAfterGroupDeletion { .. }
@@ -333,6 +337,7 @@ impl Step {
             Step::ShrinkToThree => "cluster shrinks to three nodes",
             Step::DelayPersistence { .. } => "power loss between the steps of a checkpoint",
             Step::FailLoneFollowerDisk { .. } => "disk of the only connected follower fails",
+            Step::StrainDisks { .. } => "restart on a slow or full disk",
             Step::IsolateLeaderAfterTransfer => "leader disconnected after a transfer",
             Step::StartDuplicateInstance { .. } => "two members with one instance id",
             _ => self.workload_kind(),

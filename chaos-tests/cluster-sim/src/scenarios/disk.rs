@@ -11,7 +11,7 @@ use baton_storage::Crash;
 use std::sync::Arc;
 
 /// Failpoints of checkpoints, snapshots and the removal of log segments.
-const POINTS: [&str; 7] = [
+pub const POINTS: [&str; 7] = [
     "checkpoint about to be written",
     "checkpoint written",
     "snapshot about to be saved",
