@@ -132,6 +132,9 @@ impl RaftNode {
     ) -> Result<RaftNode, RaftStartError> {
         let raft_config = Arc::new(openraft_config(&config)?);
         let (wal, logs) = wal;
+        // A killed process may have named or removed a snapshot without syncing the directory. The
+        // log is about to rely on what this process sees there.
+        snapshots.sync_dir()?;
         if logs.values().any(has_vote) && config.guard_ms > 0 {
             tokio::time::sleep(Duration::from_millis(config.guard_ms)).await;
         }
@@ -171,16 +174,24 @@ impl RaftNode {
                 config,
             }),
         };
-        node.count_start().await;
-        for (no, machine) in machines {
-            if let Err(e) = node.add_group(no, machine).await {
-                node.shutdown().await;
-                return Err(e);
-            }
+        if let Err(e) = node.start_groups(machines).await {
+            node.shutdown().await;
+            return Err(e);
         }
         node.listen(listener);
         node.start_background_tasks();
         Ok(node)
+    }
+
+    async fn start_groups(
+        &self,
+        machines: BTreeMap<GroupNo, Box<dyn StateMachine>>,
+    ) -> Result<(), RaftStartError> {
+        self.count_start().await?;
+        for (no, machine) in machines {
+            self.add_group(no, machine).await?;
+        }
+        Ok(())
     }
 
     fn listen(&self, listener: TcpListener) {
@@ -327,7 +338,9 @@ impl RaftNode {
             let log = lock(&s.logs).get(&no).cloned().unwrap_or_default();
             let (log, checkpoint) = self.finish_removal(no, log, &file, checkpoint).await?;
             let store = GroupLogStore::open(no, &log, s.writer.clone())?;
-            let adapter = StateMachineAdapter::open(no, machine, checkpoint, file, store.clone())?;
+            let adapter =
+                StateMachineAdapter::open(no, machine, checkpoint, file, store.clone()).await?;
+            store.repair(s.config.node, adapter.last_applied()?).await?;
             let mut raft_config = s.raft_config.clone();
             Arc::make_mut(&mut raft_config).enable_elect = !store.lacks_removed_entries();
             let leader_contact = Arc::<LeaderContact>::default();

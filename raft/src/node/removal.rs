@@ -11,7 +11,7 @@ use openraft::AsyncRuntime;
 
 use super::{RaftNode, lock};
 use crate::api::{GroupNo, NodeId, RaftStartError, StateMachine};
-use crate::checkpoint::{AppliedPosition, GroupCheckpoint};
+use crate::checkpoint::{AppliedPosition, GroupCheckpoint, MIN_FREE_BYTES};
 use crate::log_store::{Removal, SLOT_VOTE};
 use crate::runtime::Rt;
 use crate::snapshot::SnapshotFile;
@@ -36,7 +36,7 @@ impl RaftNode {
         machine: impl FnOnce() -> Box<dyn StateMachine> + Send + 'static,
     ) -> Result<bool, RaftStartError> {
         // The checkpoint store needs space to delete.
-        if self.is_disk_full() {
+        if self.is_disk_full() || self.shared.checkpoints.free_bytes()? < MIN_FREE_BYTES {
             return Ok(false);
         }
         let node = self.clone();
@@ -56,12 +56,13 @@ impl RaftNode {
                 tracing::warn!(group = no, error = %e, "group did not stop cleanly");
             }
             let adapter = lock(&s.adapters).remove(&no);
-            let log = group.store().announce_removal().await?;
-            lock(&s.logs).insert(no, log);
-            crate::failpoint!("removal announced", no);
+            // First, so that the announcement covers everything in the checkpoint.
             if let Some(adapter) = adapter {
                 s.checkpoints.put_back(no, adapter.close().await?);
             }
+            let log = group.store().announce_removal().await?;
+            lock(&s.logs).insert(no, log);
+            crate::failpoint!("removal announced", no);
             // As at a start of the process: the promise to the leader is forgotten.
             tokio::time::sleep(Duration::from_millis(s.config.guard_ms)).await;
             drop(adding);
@@ -80,9 +81,10 @@ impl RaftNode {
     ) -> io::Result<(GroupLog, GroupCheckpoint)> {
         let Some(removal) = Removal::pending(&log)? else { return Ok((log, checkpoint)) };
         let snapshot = snapshot.clone();
+        Rt::spawn_blocking(move || snapshot.remove()).await??;
+        checkpoint.wait_for_space(MIN_FREE_BYTES).await?;
         // Takes long for a large state.
         let removed = Rt::spawn_blocking(move || {
-            snapshot.remove()?;
             checkpoint.replace(AppliedPosition::default(), std::iter::empty())?;
             checkpoint.flush()?;
             Ok::<_, io::Error>(checkpoint)

@@ -3,13 +3,17 @@
 use std::io;
 
 use crate::api::{GroupNo, RaftStartError};
-use crate::checkpoint::{AppliedPosition, GroupCheckpoint};
+use crate::checkpoint::{AppliedPosition, GroupCheckpoint, MIN_FREE_BYTES};
 use crate::log_store::GroupLogStore;
 use crate::snapshot::{SnapshotData, SnapshotFile};
 
+/// Replacing a checkpoint needs this multiple of the snapshot's size, plus [`SPACE_FLOOR`].
+const SPACE_FACTOR: u64 = 4;
+const SPACE_FLOOR: u64 = 4 << 20;
+
 /// Verifies the checkpoint and the snapshot against the log (`safety.md` 28). Replaces a checkpoint
-/// that is unfinished, or older than the snapshot.
-pub(super) fn recover_checkpoint(
+/// that is unfinished, older than the snapshot, or left over from a removal.
+pub(super) async fn recover_checkpoint(
     group: GroupNo,
     checkpoint: &mut GroupCheckpoint,
     file: &dyn SnapshotFile,
@@ -22,9 +26,13 @@ pub(super) fn recover_checkpoint(
         stored.verify().map_err(bad)?;
     }
     let (meta, written) = (meta.unwrap_or_default(), checkpoint.applied_position().last);
-    // An unfinished checkpoint still proves how far the log once went.
-    log.verify_state(written.max(meta.last_log_id))?;
-    if checkpoint.is_unfinished() {
+    // A power loss can undo the deletion of a checkpoint (`safety.md` 33).
+    let is_left_over = written.is_some_and(|id| log.has_removed(id));
+    if !is_left_over {
+        // An unfinished checkpoint still proves how far the log once went.
+        log.verify_state(written.max(meta.last_log_id))?;
+    }
+    if is_left_over || checkpoint.is_unfinished() {
         log.verify_state(meta.last_log_id)?;
     } else if written >= meta.last_log_id {
         return Ok(());
@@ -34,9 +42,12 @@ pub(super) fn recover_checkpoint(
             group,
             checkpoint = written.map_or(0, |id| id.index + 1),
             snapshot = meta.last_log_id.map_or(0, |id| id.index + 1),
-            "starting from the snapshot, because the checkpoint is older or unfinished"
+            "starting from the snapshot, because the checkpoint is outdated or unfinished"
         );
     }
+    // The node serves nothing meanwhile, so a small state waits for less than the usual minimum.
+    let length = snapshot.as_ref().map_or(0, |stored| stored.length());
+    checkpoint.wait_for_space((SPACE_FACTOR * length + SPACE_FLOOR).min(MIN_FREE_BYTES)).await?;
     let data = snapshot.map(SnapshotData::Stored);
     data.iter().try_for_each(SnapshotData::verify_pairs).map_err(bad)?;
     let at = AppliedPosition { last: meta.last_log_id, membership: meta.last_membership };
