@@ -45,14 +45,7 @@ pub async fn handle(replica: &Replica, kind: u8, body: &[u8], health: &LogHealth
             Ok(message) => append(replica, &message, health).await,
             Err(e) => refuse(e),
         },
-        VOTE => {
-            let answer = answer_vote(raft, request!()).await;
-            #[cfg(madsim)]
-            if answer.as_ref().is_ok_and(|a| a.vote_granted) {
-                crate::faults::pass("vote granted", group).await;
-            }
-            reply(answer)
-        }
+        VOTE => handle_vote(replica, request!()).await,
         PRE_VOTE => {
             let VoteRequest { vote, last_log_id, .. } = request!();
             reply(raft.pre_vote(openraft::raft::VoteRequest::new(vote, last_log_id)).await)
@@ -96,6 +89,15 @@ pub async fn handle(replica: &Replica, kind: u8, body: &[u8], health: &LogHealth
         }
         _ => refuse(UNKNOWN_KIND),
     }
+}
+
+async fn handle_vote(replica: &Replica, request: VoteRequest) -> Vec<u8> {
+    let answer = answer_vote(&replica.raft, request).await;
+    #[cfg(madsim)]
+    if answer.as_ref().is_ok_and(|a| a.vote_granted) {
+        crate::faults::pass("vote granted", replica.group).await;
+    }
+    reply(answer)
 }
 
 async fn answer_vote(
