@@ -263,6 +263,10 @@ impl DataDir {
         for d in [&wal, &snapshots] {
             fs::create_dir_all(d).with_context(|| format!("cannot create {}", d.display()))?;
         }
+        // Otherwise a power loss could take the new directories with it, and the log in them.
+        File::open(dir)
+            .and_then(|dir| dir.sync_all())
+            .with_context(|| format!("cannot sync {}", dir.display()))?;
         Ok(DataDir {
             node,
             dir: dir.to_path_buf(),
