@@ -82,16 +82,20 @@ impl Report {
 
     /// Records a test, with the skips and counts that its output reports.
     pub fn test(&self, name: &str, output: Result<String>) {
-        if let Err(error) = &output {
-            // The error contains the output. A second owner must appear in the summary.
-            self.results().counts.read(&error.to_string());
-        }
+        self.add_counts(&output);
         let Some(output) = self.check(name, output) else { return };
         let after = |label| output.lines().filter_map(move |l| Some(l.split_once(label)?.1));
         let mut results = self.results();
-        results.counts.read(&output);
         results.skipped.extend(after(SKIPPED).map(|reason| format!("{name}: {reason}")));
         results.passed += usize::from(after(SKIPPED).next().is_none());
+    }
+
+    /// A failed test's error contains its output, so a second owner appears in the summary.
+    fn add_counts(&self, output: &Result<String>) {
+        match output {
+            Ok(output) => self.results().counts.read(output),
+            Err(error) => self.results().counts.read(&error.to_string()),
+        }
     }
 
     /// Records that something is not tested. It is a failure where nothing may be skipped, as in CI.
@@ -142,8 +146,10 @@ mod tests {
         let summary = report.summary();
         assert!(summary.contains(" 7  grants") && summary.contains(" 0  times a"), "{summary}");
 
-        report
-            .test("b", Err(anyhow!("failed\ncounted: StrictGrants 1\ncounted: StrictOverlaps 2")));
+        // `test` would print this error, and the run that includes this test would count it.
+        report.add_counts(&Err(anyhow!(
+            "failed\ncounted: StrictGrants 1\ncounted: StrictOverlaps 2"
+        )));
         let summary = report.summary();
         assert!(summary.contains(" 8  grants") && summary.contains(" 2  times a"), "{summary}");
     }
