@@ -209,13 +209,9 @@ impl Member {
         Owner { epoch: self.epoch, member: self.id.clone() }
     }
 
-    async fn call<R: baton_kafka::codec::Request>(
-        &self,
-        version: i16,
-        request: R,
-    ) -> Option<R::Response>
+    async fn call<R>(&self, version: i16, request: R) -> Option<R::Response>
     where
-        R: Send + Sync + 'static,
+        R: baton_kafka::codec::Request + Send + Sync + 'static,
         R::Response: Send + 'static,
     {
         self.heartbeats.resume();

@@ -44,6 +44,11 @@ fn oldest_revocation(m: &Member) -> Option<AssignmentRevision> {
     pending.map(|(_, x)| x.revoked_at).chain(standby.map(|s| s.revoked_at)).min()
 }
 
+/// Whether a classic group removes the members that have missed its join phase or its sync phase.
+fn is_phase_timeout(h: &HistoryRecord) -> bool {
+    h.kind == HistoryKind::Expired && h.cause.ends_with("within the rebalance timeout")
+}
+
 impl Simulation {
     pub(super) fn note_applied_revisions(&mut self) {
         let last_token = self.replicas.newest().shard.state().last_token;
@@ -77,10 +82,8 @@ impl Simulation {
     pub(super) fn check_rebalance_timeouts(&mut self, n: usize, b: &Batch) -> CheckResult {
         for (index, record) in b.records.iter().enumerate() {
             match record {
-                Record::History(h) if h.kind == HistoryKind::Expired => {
-                    if h.cause.ends_with("within the rebalance timeout") {
-                        self.check_phase_timeout(n, b, index)?;
-                    }
+                Record::History(h) if is_phase_timeout(h) => {
+                    self.check_phase_timeout(n, b, index)?
                 }
                 Record::History(h) => self.check_member_timeout(n, b, index, h)?,
                 Record::Classic(c) => {
