@@ -204,6 +204,20 @@ fn member_that_hands_over_does_not_wait_for_the_end_of_a_pause() {
 }
 
 #[test]
+fn partitions_that_are_released_during_a_pause_do_not_return_to_a_member_that_hands_over() {
+    let (mut w, mut a, mut b) = planned(harness(4));
+    a.hands_over = true;
+    renew(&mut w, &mut [&mut a, &mut b]);
+    w.request(Command::Pause { for_ms: 60_000 }).unwrap();
+    renew(&mut w, &mut [&mut a, &mut b]);
+    assert_eq!((a.count(), b.count()), (0, 0));
+    w.request(Command::Resume).unwrap();
+    assert_ne!(w.group().state(), GroupState::Stable, "no partition has an owner");
+    renew(&mut w, &mut [&mut a, &mut b]);
+    assert_eq!((a.count(), b.count()), (0, 4));
+}
+
+#[test]
 fn member_that_does_not_prepare_gets_its_partitions_at_once() {
     let mut w = harness(4);
     let mut a = Worker::join(&mut w, "a");

@@ -53,7 +53,13 @@ pub fn expire_pause(draft: &mut Draft, until_ms: u64) {
 /// One rebalance follows for all changes during the pause.
 fn end_pause(draft: &mut Draft, cause: String) {
     draft.add_record(Record::Resumed);
-    draft.add_history(HistoryKind::Resumed, cause, None);
+    // A member that hands over releases its partitions during a pause. The old target would return
+    // them to it.
+    if draft.group().is_some_and(|g| g.members.values().any(|m| m.hands_over())) {
+        draft.bump_epoch(HistoryKind::Resumed, cause, None);
+    } else {
+        draft.add_history(HistoryKind::Resumed, cause, None);
+    }
     move_prepared(draft, None);
     update_target(draft);
 }
