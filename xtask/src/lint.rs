@@ -40,8 +40,9 @@ fn check(report: &Report, name: &str, check: impl FnOnce() -> Result<()>) {
 /// The commands of `verify` and of README must compile each dependency with the same features.
 pub fn check_features() -> Result<()> {
     // `--workspace` needs all features, so it comes first.
-    let commands = [test::WORKSPACE, test::DETERMINISTIC, test::FAILOVER, test::SERVER]
+    let commands = [test::WORKSPACE, test::FAILOVER, test::SERVER]
         .into_iter()
+        .chain(test::DETERMINISTIC)
         .chain([test::clients::PROGRAMS, BINARIES, bugs::CORE_SIM])
         .chain(["build", "test", "build -p baton-xtask"])
         .map(String::from)

@@ -23,10 +23,22 @@ pub const SIMULATED: &str =
     "test -p baton-raft -p baton-cluster-sim -p baton-core-sim --test simulated --test seeds";
 /// The three simulations that need madsim.
 pub const WITH_MADSIM: &str = "test -p baton-raft -p baton-cluster-sim --test simulated";
-/// The packages whose tests use no socket and no real time, including the core simulation.
-pub const DETERMINISTIC: &str = "test --tests -p baton-coordinator -p baton-storage \
-                                 -p baton-checkers -p baton-core-sim -p baton-golden \
-                                 -p baton-scenarios";
+/// The tests that use no socket and no real time, including the core simulation. Unit tests would
+/// compile each library again, so they are left to the system tier, except those of the checkers.
+pub const DETERMINISTIC: [&str; 2] = [
+    "test -p baton-coordinator -p baton-storage -p baton-core-sim -p baton-golden \
+     -p baton-scenarios --test suite --test storage --test seeds --test golden --test files",
+    "test -p baton-checkers --lib",
+];
+/// The labels of those tests.
+const DETERMINISTIC_TARGETS: [&str; 6] = [
+    "coordinator/suite ",
+    "storage/storage ",
+    "core-sim/seeds ",
+    "golden/golden ",
+    "scenarios/files ",
+    "checkers/baton_checkers ",
+];
 pub const SERVER: &str = "build -p baton-server";
 /// With the server's package, so that the workers reuse the libraries of its build.
 pub const FAILOVER: &str = "test -p baton-server -p baton-process-tests --test failover";
@@ -39,17 +51,24 @@ const BATCH_LIMIT: Duration = Duration::from_secs(25 * 60);
 /// Tests that run alone. The log stays within its bound only if snapshots get CPU time, and
 /// openraft's suites have timeouts of their own.
 const ALONE: [&str; 2] = ["node/node bound::", "openraft_suite"];
+/// Deterministic tests that are too slow for README's test command. The system tier runs them.
+const LONG_TESTS: [&str; 4] = [
+    "conversion::random_walks::mixed_groups_keep",
+    "outages::the_group_is_balanced_after_an_outage",
+    "crash::acknowledged_records_survive",
+    "stores::idle_pages",
+];
 /// Simulations that README's test command leaves out.
-const LONG_SIMULATIONS: [&str; 4] = [
+const LONG_SIMULATIONS: [&str; 5] = [
+    "cluster::runs_of_one_seed",
     "cluster::node_commands",
     "cluster::clock_drift",
     "cluster::strict_runs",
     "without_the_restart_guard",
 ];
 /// The number of seeds in README's test command, where it differs from the test's default.
-const FEWER_SEEDS: [(&str, &str); 5] = [
+const FEWER_SEEDS: [(&str, &str); 4] = [
     ("cluster::runs_break_no_invariant", "4"),
-    ("cluster::runs_of_one_seed", "1"),
     ("cluster::rewound_disks", "3"),
     ("simulated kafka::", "1"),
     ("raft/simulated", "1"),
@@ -91,7 +110,7 @@ pub fn run(matches: &ArgMatches) -> Result<()> {
 pub fn run_default(report: &Report) {
     // The builds wait for each other. Tests use the CPU time that the compilers leave.
     let failover = thread::scope(|scope| {
-        if let Some(all) = report.step("compile deterministic tests", || compile(DETERMINISTIC)) {
+        if let Some(all) = report.step("compile deterministic tests", compile_deterministic) {
             scope.spawn(move || run_step(report, "deterministic tests", &all, cores().div_ceil(2)));
         }
         let command = unoptimized_command(WITH_MADSIM);
@@ -132,8 +151,7 @@ fn set_seeds(report: &Report, tests: &mut [Test], seeds: &[(&str, &'static str)]
 pub fn compile_system(report: &Report) -> Option<Vec<Test>> {
     report.step("compile system tests", || {
         let mut tests = compile(WORKSPACE)?;
-        let is_deterministic = |test: &Test| DETERMINISTIC.split(' ').any(|p| p == test.package);
-        tests.retain(|test| !is_deterministic(test));
+        tests.retain(|test| !matches(test, &DETERMINISTIC_TARGETS) || matches(test, &LONG_TESTS));
         build(SERVER)?;
         Ok(tests)
     })
@@ -155,6 +173,9 @@ pub fn run_system(report: &Report, tests: Vec<Test>) {
         let (alone, tests): (Vec<_>, Vec<_>) =
             tests.into_iter().partition(|test| matches(test, &ALONE));
         runner::run(report, &alone, 1);
+        let (long, tests): (Vec<_>, Vec<_>) =
+            tests.into_iter().partition(|test| matches(test, &LONG_TESTS));
+        runner::run(report, &long, cores());
         let (processes, others): (Vec<_>, Vec<_>) =
             tests.into_iter().partition(|test| matches(test, &["chaos-tests/processes/"]));
         thread::scope(|scope| {
@@ -188,6 +209,15 @@ fn run_step(report: &Report, name: &str, tests: &[Test], jobs: usize) {
 
 fn cores() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
+}
+
+fn compile_deterministic() -> Result<Vec<Test>> {
+    let mut tests = Vec::new();
+    for command in DETERMINISTIC {
+        tests.extend(compile(command)?);
+    }
+    tests.retain(|test| !matches(test, &LONG_TESTS));
+    Ok(tests)
 }
 
 fn compile_simulations(report: &Report) -> Option<Vec<Test>> {

@@ -9,7 +9,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// `cargo xtask verify` also runs these tests in the optimized build of the simulated cluster.
 const IS_OPTIMIZED: bool = cfg!(madsim);
 const RUNS: u64 = if IS_OPTIMIZED { 400 } else { 40 };
-const WORK_RUNS: u64 = if IS_OPTIMIZED { 140 } else { 6 };
+const WORK_RUNS: u64 = if IS_OPTIMIZED { 140 } else { 3 };
 
 #[test]
 fn runs_break_no_invariant() {

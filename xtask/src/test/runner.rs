@@ -29,7 +29,6 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 pub struct Test {
     /// The package's directory, the target and the function: `raft/simulated lease_never_overlaps`.
     pub label: String,
-    pub package: String,
     /// Environment variables. Those that the user has set take precedence.
     pub variables: Vec<(&'static str, &'static str)>,
     limit: Duration,
@@ -55,23 +54,11 @@ pub fn compile(mut cargo: Command, limit: Duration) -> Result<Vec<Test>> {
         let program = path(&artifact["executable"]);
         let directory = path(&artifact["manifest_path"]).with_file_name("");
         let target = directory.strip_prefix(&root)?.join(path(&artifact["target"]["name"]));
-        // For example `path+file:///baton/raft#baton-raft@0.3.0`.
-        let id = artifact["package_id"].as_str().unwrap_or_default();
-        let package = id.rsplit(['#', '@']).nth(1).unwrap_or_default();
         let ignored = list(&program, &["--ignored"])?;
         for name in list(&program, &[])?.into_iter().filter(|name| !ignored.contains(name)) {
             let label = format!("{} {name}", target.display());
-            let (package, program, directory) =
-                (package.into(), program.clone(), directory.clone());
-            tests.push(Test {
-                label,
-                package,
-                variables: Vec::new(),
-                limit,
-                name,
-                program,
-                directory,
-            });
+            let (program, directory) = (program.clone(), directory.clone());
+            tests.push(Test { label, variables: Vec::new(), limit, name, program, directory });
         }
     }
     ensure!(!tests.is_empty(), "cargo built no test");
@@ -139,7 +126,6 @@ mod tests {
             limit: if label == "endless" { Duration::from_millis(200) } else { PATIENCE },
             name: name.into(),
             program: env::current_exe().unwrap(),
-            package: String::new(),
             directory: ".".into(),
         };
         let tests = [

@@ -152,8 +152,7 @@ fn a_static_member_leaves_and_is_then_killed() {
 #[test]
 fn runs_of_one_seed_are_equal() {
     let mut digests = BTreeSet::new();
-    let seeds = seeds_of_test(3);
-    for seed in seeds.clone() {
+    for seed in 0..3 {
         let (a, b) = (cluster::run_seed(seed, 0), cluster::run_seed(seed, 0));
         if let Some((x, y)) = a.log.iter().zip(&b.log).find(|(x, y)| x != y) {
             panic!("seed {seed} differs: {x} / {y}");
@@ -161,7 +160,7 @@ fn runs_of_one_seed_are_equal() {
         assert_eq!((a.digest, a.events), (b.digest, b.events), "seed {seed} is not deterministic");
         digests.insert(a.digest);
     }
-    assert_eq!(digests.len(), seeds.count(), "different seeds have different runs");
+    assert_eq!(digests.len(), 3, "different seeds have different runs");
 }
 
 /// Nodes differ only in what they lead, so the cases of five nodes with node 2 down stand for those
