@@ -216,7 +216,7 @@ pub fn lock(dir: &Path, program: &str) -> Result<Lock> {
         );
     }
     // The process id is only for the message above, so a full disk may leave it out. The kernel
-    // releases the lock when the process ends.
+    // releases the lock when the process exits.
     let changed_before_ns = exists.then(|| changed_ns(&file)).transpose();
     changed_before_ns
         .and_then(|changed_before_ns| {

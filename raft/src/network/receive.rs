@@ -24,7 +24,7 @@ use crate::types::{Payload, Raft, Snapshot, SnapshotMeta, TypeConfig, Vote, deco
 const DISK_FULL: &str = "the disk is full";
 
 /// Handles one Raft message of a peer and returns the reply. A node with a full disk refuses
-/// entries and snapshots, but still votes and accepts heartbeats.
+/// entries and snapshots, but still votes and accepts heartbeats. An outvoted replica only votes.
 pub async fn handle(replica: &Replica, kind: u8, body: &[u8], health: &LogHealth) -> Vec<u8> {
     let (raft, group) = (&replica.raft, replica.group);
     macro_rules! request {
