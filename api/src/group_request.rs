@@ -15,9 +15,25 @@ use baton_coordinator::{
 /// Refuses a command while the leader may run a version that cannot read all of it.
 pub(crate) fn require_level<B: Backend>(node: &B, level: FeatureLevel) -> Result<(), ApiError> {
     if node.metadata().feature_level < level {
-        return Err(BackendError::Group(GroupError::UpgradeIncomplete).into());
+        return Err(refusal(node, BackendError::Group(GroupError::UpgradeIncomplete)));
     }
     Ok(())
+}
+
+/// The error for a failed command. A new cluster has the oldest feature level for a moment, and a
+/// leader can learn of a new level late. The client must then retry, not finish an upgrade.
+pub(crate) fn refusal<B: Backend>(node: &B, error: BackendError) -> ApiError {
+    if error != BackendError::Group(GroupError::UpgradeIncomplete) {
+        return error.into();
+    }
+    // In this order, because the node becomes ready when the level rises.
+    let is_starting = node.ready().is_err();
+    let level = node.metadata().feature_level;
+    if level == FeatureLevel::NEWEST || (level == FeatureLevel::OLDEST && is_starting) {
+        let reason = "the cluster has not enabled its features yet".into();
+        return BackendError::Group(GroupError::Unavailable { reason }).into();
+    }
+    error.into()
 }
 
 /// Sends a command to a group and waits for the response.
@@ -81,5 +97,6 @@ async fn send<B: Backend>(
     timeout_ms: Option<u64>,
 ) -> Result<Response, ApiError> {
     let (budget_ms, deadline) = time_limits(timeout_ms, 0);
-    Ok(node.request(Request { budget_ms: Some(budget_ms), ..request }, deadline).await?)
+    let response = node.request(Request { budget_ms: Some(budget_ms), ..request }, deadline).await;
+    response.map_err(|error| refusal(node, error))
 }

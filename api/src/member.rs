@@ -6,7 +6,7 @@ use crate::{
     convert,
     error::ApiError,
     extract::{InBody, InPath, InQuery},
-    group_request::request_group_as,
+    group_request::{refusal, request_group_as},
     json::Json,
     limits::{LARGE_BODY_MAX, time_limits},
 };
@@ -79,7 +79,7 @@ pub async fn heartbeat<B: Backend>(
     };
     let mut claim = Some(claim);
     let response = tokio::select! { biased;
-        response = node.request(request, deadline) => response?,
+        response = node.request(request, deadline) => response.map_err(|e| refusal(&node, e))?,
         never = Claim::release_when_parked(&mut claim), if b.wait_ms > 0 => match never {},
     };
     match response {

@@ -102,6 +102,30 @@ async fn a_key_selects_the_partition_of_a_topic_by_its_hash() {
 }
 
 #[tokio::test]
+async fn only_an_unfinished_upgrade_is_reported_as_one() {
+    let cases = [
+        (FeatureLevel::OLDEST, false, "UPGRADE_INCOMPLETE"),
+        (FeatureLevel::OLDEST, true, "UNAVAILABLE"),
+        (FeatureLevel::V0_2, true, "UPGRADE_INCOMPLETE"),
+        (FeatureLevel::NEWEST, false, "UNAVAILABLE"),
+    ];
+    let join = heartbeat().to_string();
+    let requests = [
+        ("PUT", "/v1/groups/g/keys", r#"{"keys":["a"]}"#),
+        ("POST", HEARTBEAT, &*join),
+        ("GET", "/v1/groups/g/load", ""),
+    ];
+    for (level, is_starting, code) in cases {
+        for (method, path, body) in requests {
+            let refusal = baton_api::BackendError::Group(GroupError::UpgradeIncomplete);
+            let fake = Fake::at_level(level).respond(Err(refusal));
+            fake.0.lock().unwrap().not_ready = is_starting;
+            call(start(&fake).await, method, path, body).await.problem(code);
+        }
+    }
+}
+
+#[tokio::test]
 async fn suspensions_are_refused_until_every_node_can_read_them() {
     let fake = Fake::at_level(FeatureLevel::V0_3);
     let at = start(&fake).await;
