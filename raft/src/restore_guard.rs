@@ -52,9 +52,9 @@ pub(crate) struct Statement {
 #[derive(Default)]
 struct PeerDirectory {
     positions: BTreeMap<GroupNo, DurablePosition>,
-    /// The newest known statement.
-    boot_id: u64,
-    number: u64,
+    /// The number of the newest known statement, by `boot_id`. The handshake of a dead process can
+    /// arrive after that of its successor, so both are kept until one of them shows progress.
+    numbers: Vec<(u64, u64)>,
     /// The positions at the last refusal, which are on disk.
     refused_at: Option<BTreeMap<GroupNo, DurablePosition>>,
 }
@@ -202,10 +202,12 @@ impl PeerDirectory {
     fn check_statement(&mut self, s: Statement) -> Result<(), String> {
         // The same process has made a later statement that arrived earlier. This one proves
         // nothing.
-        let outdated = s.boot_id == self.boot_id && s.number <= self.number;
-        if !outdated {
+        let known = self.numbers.iter().find(|(boot_id, _)| *boot_id == s.boot_id);
+        if known.is_none_or(|(_, number)| s.number > *number) {
             check_successor(&self.positions, &s.positions)?;
-            (self.boot_id, self.number) = (s.boot_id, s.number);
+            self.numbers.retain(|(boot_id, _)| *boot_id != s.boot_id);
+            self.numbers.insert(0, (s.boot_id, s.number));
+            self.numbers.truncate(2);
         }
         self.raise_positions(s);
         Ok(())
@@ -213,16 +215,21 @@ impl PeerDirectory {
 
     /// Raises the known positions. The order of statements does not matter.
     fn raise_positions(&mut self, s: Statement) {
+        let mut shows_progress = false;
         for (group, new) in s.positions {
             let old = self.positions.entry(group).or_default();
+            shows_progress |= new.term > old.term || new.last_committed > old.last_committed;
             *old = DurablePosition {
                 term: old.term.max(new.term),
                 last: old.last.max(new.last),
                 last_committed: old.last_committed.max(new.last_committed),
             };
         }
-        if s.boot_id == self.boot_id {
-            self.number = self.number.max(s.number);
+        if let Some(known) = self.numbers.iter_mut().find(|(boot_id, _)| *boot_id == s.boot_id) {
+            known.1 = known.1.max(s.number);
+            if shows_progress {
+                self.numbers.retain(|(boot_id, _)| *boot_id == s.boot_id);
+            }
         }
     }
 }
@@ -330,5 +337,12 @@ mod tests {
             "the term decreased after a restart"
         );
         assert_eq!(directory.check_statement(statement(8, 2, 5)), Ok(()));
+        assert_eq!(directory.check_statement(statement(7, 5, 5)), Ok(()), "a dead process is late");
+        directory.raise_positions(statement(8, 4, 6));
+        assert_eq!(directory.check_statement(statement(8, 3, 5)), Ok(()), "it was overtaken");
+        assert!(
+            directory.check_statement(statement(7, 5, 5)).is_err(),
+            "a copy of the dead process"
+        );
     }
 }
