@@ -430,13 +430,24 @@ impl RaftNode {
         body: Vec<u8>,
         timeout: Duration,
     ) -> Result<Vec<u8>, PeerError> {
+        self.call_on(false, to, body, timeout).await
+    }
+
+    /// As [`call`](Self::call). With `bulk`, a large reply does not delay Raft's messages.
+    pub async fn call_on(
+        &self,
+        bulk: bool,
+        to: NodeId,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<Vec<u8>, PeerError> {
         if to == self.shared.config.node {
             let answer = (self.shared.forward)(to, body);
             return tokio::time::timeout(timeout, answer)
                 .await
                 .map_err(|_| PeerError::OutcomeUnknown("timed out waiting for a reply".into()));
         }
-        self.shared.peers.call(to, 0, network::FORWARD, body, false, timeout).await
+        self.shared.peers.call(to, 0, network::FORWARD, body, bulk, timeout).await
     }
 
     /// Stops accepting peers, then all groups and the log writer. The disks can be opened again

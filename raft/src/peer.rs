@@ -1,5 +1,5 @@
 //! Connections between nodes: one for each peer, shared by all groups, and a second one for
-//! snapshots, which would delay other messages.
+//! snapshots and large reads, which would delay other messages.
 //!
 //! A connection starts with a [`handshake`] and then carries frames: length, request id, group,
 //! kind, body. A request is sent at most once. If it is lost, the caller learns whether the peer
@@ -8,6 +8,7 @@
 
 mod addresses;
 mod connect;
+mod frames;
 mod handshake;
 mod refusals;
 mod revocable;
@@ -21,8 +22,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use baton_security::BoxStream;
-use bytes::{Buf, BufMut, BytesMut};
-use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use bytes::BytesMut;
+use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
@@ -31,21 +32,16 @@ use crate::api::{GroupNo, NodeId, PeerError};
 use crate::restore_guard::RestoreGuard;
 use crate::runtime::Executor;
 pub use addresses::Addresses;
+pub(crate) use frames::MAX_BODY;
+use frames::{Frame, STALL, put_frame, take_frame, write_out, write_reply};
 pub use handshake::LocalIdentity;
 use handshake::{accept_handshake, exchange_statements};
 pub use refusals::Refusals;
 use revocable::Revocable;
 
-const MAX_FRAME: usize = 256 << 20;
-const HEADER: usize = 11;
-/// A larger message is not sent.
-pub(crate) const MAX_BODY: usize = MAX_FRAME - HEADER;
 const HANDSHAKE: Duration = Duration::from_millis(1000);
 /// Silence after which a ping is sent, if replies are pending.
 const PING_AFTER: Duration = Duration::from_millis(300);
-/// Silence after which the connection is closed, if replies are pending. TCP alone would wait for
-/// minutes.
-const STALL: Duration = Duration::from_millis(800);
 const PING: u8 = 255;
 /// The first frame of a connection: the sender's [`addresses::Announcement`].
 const ANNOUNCE: u8 = 254;
@@ -65,55 +61,6 @@ pub type Handler = Arc<
         + Send
         + Sync,
 >;
-
-// ---- frames
-
-fn put_frame(out: &mut BytesMut, id: u64, group: GroupNo, kind: u8, body: &[u8]) {
-    out.put_u32((HEADER + body.len()) as u32);
-    out.put_u64(id);
-    out.put_u16(group);
-    out.put_u8(kind);
-    out.put_slice(body);
-}
-
-struct Frame {
-    id: u64,
-    group: GroupNo,
-    kind: u8,
-    body: BytesMut,
-}
-
-/// Takes the next complete frame out of `input`.
-///
-/// # Errors
-///
-/// The length of the frame is invalid.
-fn take_frame(input: &mut BytesMut) -> io::Result<Option<Frame>> {
-    let Some(length) = input.first_chunk::<4>() else { return Ok(None) };
-    let length = u32::from_be_bytes(*length) as usize;
-    if !(HEADER..=MAX_FRAME).contains(&length) {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "frame length"));
-    }
-    if input.len() < 4 + length {
-        return Ok(None);
-    }
-    input.advance(4);
-    let mut body = input.split_to(length);
-    let (id, group, kind) = (body.get_u64(), body.get_u16(), body.get_u8());
-    Ok(Some(Frame { id, group, kind, body }))
-}
-
-async fn write_out(to: &mut (impl AsyncWrite + Unpin), out: &mut BytesMut) -> io::Result<()> {
-    // Allows 1 MB/s for large snapshots, and detects a dead link.
-    let timeout_after = STALL + Duration::from_micros(out.len() as u64);
-    let written = timeout(timeout_after, async {
-        to.write_all(out).await?;
-        to.flush().await
-    });
-    written.await.map_err(|_| io::ErrorKind::TimedOut)??;
-    out.clear();
-    Ok(())
-}
 
 // ---- outgoing
 
@@ -143,7 +90,7 @@ impl Peer {
 #[derive(Clone)]
 pub struct Peers {
     own: LocalIdentity,
-    /// By node and use. True: the connection for snapshots.
+    /// By node and use. True: the connection for snapshots and large reads.
     open: Arc<Mutex<BTreeMap<(NodeId, bool), Peer>>>,
     /// Runs the connections.
     executor: Executor,
@@ -308,7 +255,7 @@ async fn run_connection(
                 while let Some(frame) = take_frame(&mut input)? {
                     if let Some(reply) = pending.remove(&frame.id) {
                         // A closed channel means that the caller has given up.
-                        let _ = reply.send(Ok(frame.body.to_vec()));
+                        let _ = reply.send(Ok(frame.into_body(&mut input)));
                     }
                 }
             }
@@ -362,17 +309,17 @@ pub async fn serve(
 async fn write_replies(
     mut write: impl AsyncWrite + Unpin,
     mut ready: mpsc::Receiver<(u64, Vec<u8>)>,
-) {
+) -> io::Result<()> {
     let mut out = BytesMut::new();
-    while let Some((id, body)) = ready.recv().await {
-        put_frame(&mut out, id, 0, 0, &body);
-        while let Ok((id, body)) = ready.try_recv() {
-            put_frame(&mut out, id, 0, 0, &body);
+    while let Some(first) = ready.recv().await {
+        let mut next = Some(first);
+        while let Some((id, body)) = next {
+            write_reply(&mut write, &mut out, id, &body).await?;
+            next = ready.try_recv().ok();
         }
-        if write_out(&mut write, &mut out).await.is_err() {
-            return;
-        }
+        write_out(&mut write, &mut out).await?;
     }
+    Ok(())
 }
 
 /// Replies to the announcement of a peer. Returns the number of its process.

@@ -1,5 +1,6 @@
 mod rotation;
 
+use super::frames::{HEADER, MAX_FRAME};
 use super::handshake::connect_handshake;
 use super::*;
 use crate::identity::{IdentityClaim, IdentityVerifier};
@@ -10,6 +11,7 @@ use baton_security::{NodeTls, test_ca::TestCa};
 use baton_storage::SimDisk;
 use baton_storage::wal::{Wal, WalOptions, WalRecord};
 use baton_testkit::{PATIENCE, eventually_async, reserve_address};
+use tokio::io::AsyncWriteExt;
 use tokio::io::duplex;
 
 /// Refuses directory 13 and records all events.
