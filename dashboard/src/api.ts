@@ -1,6 +1,7 @@
 // Requests to a node: the one that serves this page, or another one after that has stopped.
 import { signal } from '@preact/signals';
 import { plain } from './format.ts';
+import type { Meter } from './pace.ts';
 import type { Whoami, Problem } from './types.ts';
 
 const TOKEN_KEY = 'baton-token';
@@ -51,7 +52,12 @@ export async function send(path: string, init: RequestInit = {}): Promise<Respon
   throw new ApiError(response.status, problem);
 }
 
-export async function call<T>(method: string, path: string, body?: unknown): Promise<T> {
+export async function call<T>(
+  method: string,
+  path: string,
+  body?: unknown,
+  meter?: Meter,
+): Promise<T> {
   const init: RequestInit = { method, signal: AbortSignal.timeout(TIMEOUT_MS) };
   if (body !== undefined) {
     init.body = JSON.stringify(body);
@@ -62,18 +68,22 @@ export async function call<T>(method: string, path: string, body?: unknown): Pro
   // The header has whole seconds: smaller differences are not known.
   const offset = date + 500 - Date.now();
   clockOffset = Math.abs(offset) > 2_000 ? offset : 0;
-  return response.status === 204 ? (undefined as T) : ((await response.json()) as T);
+  if (response.status === 204) return undefined as T;
+  const text = await response.text();
+  if (meter) meter.bytes += text.length;
+  return JSON.parse(text) as T;
 }
 
-export const get = <T>(path: string) => call<T>('GET', path);
+export const get = <T>(path: string, meter?: Meter) => call<T>('GET', path, undefined, meter);
 
 /** All pages of a list. */
-export async function getAll<T>(path: string): Promise<T[]> {
+export async function getAll<T>(path: string, meter?: Meter): Promise<T[]> {
   const all: T[] = [];
   let next: string | null = null;
   do {
     const page: { items: T[]; next: string | null } = await get(
       next === null ? path : `${path}?page=${encodeURIComponent(next)}`,
+      meter,
     );
     all.push(...page.items);
     next = page.next;

@@ -16,7 +16,7 @@ import {
   detail,
   failure,
   groups,
-  lostNode,
+  longPauseMs, lostNode,
   now,
   otherNodes,
   route,
@@ -139,6 +139,11 @@ function App() {
       </header>
       <Failure />
       <main>
+        {longPauseMs.value !== null && (
+          <p class="dim">
+            This page has a lot of data, so it reloads only every {duration(longPauseMs.value)}.
+          </p>
+        )}
         <Page />
       </main>
     </>

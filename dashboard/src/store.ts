@@ -16,6 +16,7 @@ import {
 } from './api.ts';
 import { readEvents } from './events.ts';
 import { joinRecords, type Snapshot } from './ownership.ts';
+import { pauseAfter, type Meter } from './pace.ts';
 import { NAMED_MAX } from './replay.ts';
 import type {
   ClusterView,
@@ -60,6 +61,8 @@ export const detail = signal<GroupDetail | null>(null);
 export const failure = signal<{ text: string; since: number; unreachable: boolean } | null>(null);
 /** The node that this page was reading from when it stopped answering. */
 export const lostNode = signal<number | null>(null);
+/** The pause between two reloads, if the page has so much data that it is longer than usual. */
+export const longPauseMs = signal<number | null>(null);
 /** The time of the node, once a second. */
 export const now = signal(nodeTime());
 /** The time for which the data of a group is valid: old data says nothing about the present. */
@@ -98,24 +101,24 @@ export const topicLink = (topic: string) => `#/topics/${encodeURIComponent(topic
 const withBegin = (g: GroupSummary): ListedGroup =>
   g.problem_since_ms ? { ...g, problemBegan: nodeTime() - g.problem_since_ms } : g;
 
-async function loadGroups() {
-  const all = await getAll<GroupSummary>('v1/groups');
+async function loadGroups(meter?: Meter) {
+  const all = await getAll<GroupSummary>('v1/groups', meter);
   groups.value = new Map(all.map((g) => [g.group, withBegin(g)]));
 }
 
-async function loadDetail(group: string, before = detail.value): Promise<void> {
+async function loadDetail(group: string, meter?: Meter, before = detail.value): Promise<void> {
   const since = before?.next ?? 0;
   const [view, history] = await Promise.all([
-    get<GroupView>(groupPath(group)),
-    get<HistoryResponse>(groupPath(group, `/history?since=${since}`)),
+    get<GroupView>(groupPath(group), meter),
+    get<HistoryResponse>(groupPath(group, `/history?since=${since}`), meter),
   ]);
   // Records were dropped since the last read.
-  if (before && history.truncated) return loadDetail(group, null);
+  if (before && history.truncated) return loadDetail(group, meter, null);
   const changed = !before || history.records.length > 0 || view.state !== before.view.state;
   // Every change of an owner has a record, so that the owners are read only after a new one.
   const [owners, config] = await Promise.all([
     changed
-      ? get<{ partitions: OwnerView[] }>(groupPath(group, '/assignment')).then((a) => a.partitions)
+      ? get<{ partitions: OwnerView[] }>(groupPath(group, '/assignment'), meter).then((a) => a.partitions)
       : before.owners,
     before ??
       get<GroupConfig>(groupPath(group, '/config')).then((c) => ({
@@ -142,10 +145,12 @@ async function loadDetail(group: string, before = detail.value): Promise<void> {
 }
 
 /** Reads everything that the current page shows. */
-export async function refresh() {
+export const refresh = () => load();
+
+async function load(meter?: Meter) {
   const { page, group } = route.value;
   const loadCluster = get<ClusterView>('v1/cluster').then((c) => (cluster.value = c));
-  const rest = showsDetail() ? loadDetail(group) : page === 'groups' ? loadGroups() : null;
+  const rest = showsDetail() ? loadDetail(group, meter) : page === 'groups' ? loadGroups(meter) : null;
   await Promise.all([loadCluster, rest]);
 }
 
@@ -199,10 +204,17 @@ function applyEvent(name: string, data: unknown, changed: () => void) {
 /** Keeps the data of one page up to date until it is stopped. */
 async function follow(stop: AbortSignal) {
   let pending = false;
+  let pauseMs = 0;
+  let notBefore = 0;
   const update = async () => {
+    const meter = { bytes: 0 };
+    notBefore = performance.now() + pauseMs;
     try {
-      await refresh();
+      await load(meter);
       failure.value = null;
+      pauseMs = pauseAfter(meter);
+      notBefore = performance.now() + pauseMs;
+      if (!stop.aborted) longPauseMs.value = pauseMs > 2 * POLL_MS ? pauseMs : null;
     } catch (e) {
       if (stop.aborted) return;
       report(e);
@@ -212,7 +224,8 @@ async function follow(stop: AbortSignal) {
   const changed = async () => {
     if (pending) return;
     pending = true;
-    await sleep(COLLECT_MS, stop);
+    do await sleep(COLLECT_MS, stop);
+    while (!stop.aborted && performance.now() < notBefore);
     pending = false;
     if (!stop.aborted) await update();
   };
@@ -233,7 +246,7 @@ async function follow(stop: AbortSignal) {
   const pause = streams && !showsDetail() ? RELOAD_MS : POLL_MS;
   while (!stop.aborted) {
     await sleep(pause, stop);
-    if (!stop.aborted) await update();
+    if (!stop.aborted && performance.now() >= notBefore) await update();
   }
 }
 
@@ -247,6 +260,7 @@ export function start() {
       if (route.value.page === 'key') scrollTo(0, 0);
       if (detail.value?.view.group !== route.value.group) detail.value = null;
       failure.value = null;
+      longPauseMs.value = null;
     }),
   );
   // Another token may see other groups.
