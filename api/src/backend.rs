@@ -9,8 +9,8 @@ use baton_coordinator::{
     types::topics::{MetaCommand, MetaError, Metadata},
 };
 use baton_node::{
-    FoundKeys, GroupLag, GroupTotals, KeySearch, NodeChange, NodeChangeStatus, OnAbort,
-    RoutesQuery, TopicOffsets,
+    FoundKeys, GroupLag, GroupPage, GroupRead, GroupTotals, KeySearch, NodeChange,
+    NodeChangeStatus, OnAbort, ReadBudget, RoutesQuery, TopicOffsets,
 };
 use futures_util::Stream;
 use prometheus_client::registry::Registry;
@@ -45,8 +45,19 @@ pub trait Backend: Clone + Send + Sync + 'static {
         &self,
         shard: u16,
     ) -> impl Future<Output = Result<ShardState, BackendError>> + Send;
-    /// All groups, in any order.
-    fn list_groups(&self) -> impl Future<Output = Result<GroupList, BackendError>> + Send;
+    /// The budget that all reads share.
+    fn read_budget(&self) -> ReadBudget;
+    /// The estimated size of a read of one group, in bytes.
+    fn read_size(&self, group: &str, read: GroupRead) -> impl Future<Output = usize> + Send;
+    /// The estimated number of groups.
+    fn estimated_groups(&self) -> usize;
+    /// The estimated size of the state on this node, in bytes.
+    fn state_bytes(&self) -> usize;
+    /// The groups of a page, ordered by id.
+    fn list_groups(
+        &self,
+        page: GroupPage,
+    ) -> impl Future<Output = Result<GroupList, BackendError>> + Send;
     /// Finds keys in all groups.
     fn search_keys(&self, search: KeySearch) -> impl Future<Output = FoundKeys> + Send;
     /// The offsets of a Kafka group, read now. None: Baton stores the group's offsets.
@@ -54,11 +65,12 @@ pub trait Backend: Clone + Send + Sync + 'static {
         &self,
         group: GroupId,
     ) -> impl Future<Output = Result<Option<GroupLag>, BackendError>> + Send;
-    /// Which members work on the keys or partitions of a group.
+    /// Which members work on the keys or partitions of a group. None: the query asks only for a
+    /// small response.
     fn routes(
         &self,
         query: RoutesQuery,
-    ) -> impl Future<Output = Result<Routes, BackendError>> + Send;
+    ) -> impl Future<Output = Result<Option<Routes>, BackendError>> + Send;
     /// The cached lag of all Kafka groups. With a topic: the groups of any kind that use it.
     fn lag_totals(&self, topic: Option<TopicName>) -> impl Future<Output = GroupTotals> + Send;
     /// Whether the upstream has committed offsets of a group.
@@ -107,7 +119,7 @@ pub enum BackendError {
     Unavailable { reason: String, leader_http: Option<String>, retry_after_ms: u64 },
 }
 
-/// The groups of all shards.
+/// A page of the groups of all shards.
 #[derive(Clone, Debug, Default)]
 pub struct GroupList {
     pub groups: Vec<GroupItem>,

@@ -1,15 +1,17 @@
 //! `GET /v1/backup`: the records of a shard, or the topics and settings.
 //!
 //! The records of a shard come from one copy of its state, which shares the groups with the shard.
-//! They are written while the client reads them, so a large response takes no memory.
+//! They are written while the client reads them, so a large response takes little memory.
 
-use crate::{backend::Backend, error::ApiError, extract::InQuery, identity::not_created};
-use axum::{
-    body::{Body, Bytes},
-    extract::State,
-    http::header,
-    response::{IntoResponse, Response},
+use crate::{
+    backend::Backend,
+    error::ApiError,
+    extract::InQuery,
+    identity::not_created,
+    payload::Payload,
+    reader::{ReadResult, Reader},
 };
+use axum::{body::Bytes, extract::State};
 use baton_api_types::{
     BackupCount, BackupKey, BackupOffset, BackupQuery, BackupRecord, BackupSuspension, TopicLayout,
     hex128,
@@ -20,15 +22,23 @@ use baton_coordinator::types::{
     state::{CommittedOffset, Group, ShardState},
     topics::{Layout, Metadata},
 };
-use std::{convert::Infallible, sync::Arc};
+use std::sync::Arc;
 
 /// Maximum number of offsets or keys in one record.
 const OFFSETS_PER_RECORD: usize = 1_000;
+/// The memory that a backup takes at most: its list of groups, and one record in two forms.
+const HELD_MAX: usize = 16 << 20;
 
 pub async fn get<B: Backend>(
     State(node): State<B>,
+    reader: Reader,
     InQuery(q): InQuery<BackupQuery>,
-) -> Result<Response, ApiError> {
+) -> ReadResult {
+    let size = node.state_bytes().min(HELD_MAX);
+    reader.respond(size, read(node, q, size)).await
+}
+
+async fn read<B: Backend>(node: B, q: BackupQuery, held_bytes: usize) -> Result<Payload, ApiError> {
     let image = node.metadata();
     if image.cluster_id == 0 {
         return Err(not_created());
@@ -49,8 +59,8 @@ pub async fn get<B: Backend>(
         }
         None => std::mem::take(&mut owes_count).then(|| line(&BackupCount { count })),
     });
-    let body = Body::from_stream(futures_util::stream::iter(lines.map(Ok::<_, Infallible>)));
-    Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response())
+    let chunks = Box::new(lines);
+    Ok(Payload { content_type: "application/x-ndjson", length: None, held_bytes, chunks })
 }
 
 fn line(record: &impl serde::Serialize) -> Bytes {
@@ -96,7 +106,7 @@ pub fn shard_records(shard: u16, state: ShardState) -> impl Iterator<Item = Back
         session_timeout_ms: groups().map(|g| longest_session(g)).max().unwrap_or(0),
     };
     let of_groups = state.groups.into_iter().flat_map(|(id, g)| {
-        let offsets = offset_records(&id, &g);
+        let offsets = offset_records(id.clone(), g.clone());
         key_records(id, g).chain(offsets)
     });
     std::iter::once(totals).chain(of_groups)
@@ -127,26 +137,30 @@ fn key_records(group: GroupId, g: Arc<Group>) -> impl Iterator<Item = BackupReco
     })
 }
 
-fn offset_records(group: &GroupId, g: &Group) -> Vec<BackupRecord> {
-    let offsets: Vec<(&Partition, &CommittedOffset)> =
-        g.offsets.iter().filter(|(p, _)| !p.topic.is_keys()).collect();
-    let by_topic = offsets.chunk_by(|a, b| a.0.topic == b.0.topic && a.1.topic_id == b.1.topic_id);
-    by_topic
-        .flat_map(|of_topic| of_topic.chunks(OFFSETS_PER_RECORD))
-        .map(|chunk| BackupRecord::Offsets {
-            group: group.to_string(),
-            topic: chunk[0].0.topic.to_string(),
-            topic_id: hex128(chunk[0].1.topic_id),
-            offsets: chunk.iter().map(|(p, o)| backup_offset(p, o)).collect(),
-        })
-        .collect()
+/// The offsets of topics. A record has those of one topic with one id.
+fn offset_records(group: GroupId, g: Arc<Group>) -> impl Iterator<Item = BackupRecord> + Send {
+    let mut next = g.offsets.keys().next().cloned();
+    std::iter::from_fn(move || {
+        let rest = g.offsets.iter_from(&next.take()?).filter(|(p, _)| !p.topic.is_keys());
+        let mut rest = rest.peekable();
+        let (first, id) = rest.peek().map(|(p, o)| (*p, o.topic_id))?;
+        let mut offsets = Vec::new();
+        while offsets.len() < OFFSETS_PER_RECORD
+            && let Some((p, o)) = rest.next_if(|(p, o)| p.topic == first.topic && o.topic_id == id)
+        {
+            offsets.push(backup_offset(p, o));
+        }
+        next = rest.next().map(|(p, _)| p.clone());
+        let (group, topic) = (group.to_string(), first.topic.to_string());
+        Some(BackupRecord::Offsets { group, topic, topic_id: hex128(id), offsets })
+    })
 }
 
 fn backup_offset(p: &Partition, o: &CommittedOffset) -> BackupOffset {
     BackupOffset {
         partition: p.partition,
         offset: o.offset,
-        metadata: o.metadata.clone(),
+        metadata: o.metadata.to_string(),
         leader_epoch: o.leader_epoch,
     }
 }

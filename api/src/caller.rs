@@ -11,6 +11,7 @@ use std::{
     net::SocketAddr,
     sync::{Arc, Mutex, PoisonError},
 };
+use tokio::sync::Notify;
 
 /// What is known about the sender from its connection.
 #[derive(Clone, Default)]
@@ -22,6 +23,8 @@ pub(crate) struct Connection {
     pub pool: Option<Arc<Pool>>,
     pub budget: Option<RequestBudget>,
     pub on_abort: AbortHook,
+    /// Notified when the client has stalled, and other readers need the memory of its response.
+    pub disconnect: Arc<Notify>,
 }
 
 /// What to do if the client closes the connection before the open request has its response.
@@ -74,6 +77,16 @@ impl Caller {
         match self.visible_groups() {
             Groups::All => Vec::new(),
             Groups::Prefixes(prefixes) => prefixes.clone(),
+        }
+    }
+
+    /// The prefixes of the visible groups that start with `prefix`.
+    pub fn visible_prefixes(&self, prefix: String) -> Vec<String> {
+        match self.visible_groups() {
+            Groups::Prefixes(visible) if !visible.iter().any(|v| prefix.starts_with(v)) => {
+                visible.iter().filter(|v| v.starts_with(&prefix)).cloned().collect()
+            }
+            Groups::Prefixes(_) | Groups::All => vec![prefix],
         }
     }
 

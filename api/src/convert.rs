@@ -115,6 +115,18 @@ pub fn group_state(s: core::GroupState) -> api::GroupState {
     }
 }
 
+pub fn core_group_state(s: api::GroupState) -> core::GroupState {
+    match s {
+        api::GroupState::Empty => core::GroupState::Empty,
+        api::GroupState::Assigning => core::GroupState::Assigning,
+        api::GroupState::Reconciling => core::GroupState::Reconciling,
+        api::GroupState::Stable => core::GroupState::Stable,
+        api::GroupState::PreparingRebalance => core::GroupState::PreparingRebalance,
+        api::GroupState::CompletingRebalance => core::GroupState::CompletingRebalance,
+        api::GroupState::Dead => core::GroupState::Dead,
+    }
+}
+
 pub fn group_summary(g: GroupItem) -> api::GroupSummary {
     let (problem, problem_since_ms) = g.problem.unzip();
     api::GroupSummary {
@@ -192,7 +204,7 @@ pub fn offset(v: core::OffsetView) -> api::CommittedOffset {
         partition: v.partition.partition,
         key: v.key.map(String::from),
         offset: v.offset,
-        metadata: v.metadata,
+        metadata: v.metadata.into(),
         leader_epoch: v.leader_epoch,
         committed_at_ms: v.committed_at_ms,
     }

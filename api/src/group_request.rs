@@ -4,13 +4,14 @@ use crate::{
     backend::{Backend, BackendError},
     caller::Caller,
     error::ApiError,
-    limits::{TIMEOUT_MS_MAX, time_limits},
+    limits::{LARGE_READ_TIMEOUT_MS, TIMEOUT_MS_MAX, time_limits},
 };
 use baton_api_types::MetaQuery;
 use baton_coordinator::{
     command::{Command, GroupError, Request, Response},
     types::{encoding::FeatureLevel, ids::GroupId},
 };
+use baton_node::is_in_large_read;
 
 /// Refuses a command while the leader may run a version that cannot read all of it.
 pub(crate) fn require_level<B: Backend>(node: &B, level: FeatureLevel) -> Result<(), ApiError> {
@@ -96,6 +97,7 @@ async fn send<B: Backend>(
     request: Request,
     timeout_ms: Option<u64>,
 ) -> Result<Response, ApiError> {
+    let timeout_ms = timeout_ms.or(is_in_large_read().then_some(LARGE_READ_TIMEOUT_MS));
     let (budget_ms, deadline) = time_limits(timeout_ms, 0);
     let response = node.request(Request { budget_ms: Some(budget_ms), ..request }, deadline).await;
     response.map_err(|error| refusal(node, error))

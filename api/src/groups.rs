@@ -9,8 +9,11 @@ use crate::{
     extract::{InBody, InPath, InQuery},
     group_request::{request_group, request_group_as, request_group_at, require_level},
     json::Json,
+    limits::PAGE_MAX,
     metadata::{WithRevision, change_metadata, with_revision},
     page::paginate,
+    payload::Payload,
+    reader::{ReadResult, Reader},
 };
 use axum::{extract::State, http::StatusCode};
 use baton_api_types::*;
@@ -24,21 +27,28 @@ use baton_coordinator::{
         topics::{MetaCommand, Metadata},
     },
 };
+use baton_node::{GroupPage, GroupRead, ITEM_BYTES};
 
 pub async fn list<B: Backend>(
     State(node): State<B>,
     caller: Caller,
+    reader: Reader,
     InQuery(q): InQuery<ListQuery>,
-) -> Result<Json<Page<GroupSummary>>, ApiError> {
-    let mut all = node.list_groups().await?;
-    all.groups.retain(|g| caller.visible_groups().contains(g.group.as_str()));
-    all.groups.sort_by(|a, b| a.group.cmp(&b.group));
-    let groups = all
-        .groups
-        .into_iter()
-        .map(convert::group_summary)
-        .filter(|g| q.state.is_none_or(|s| s == g.state) && q.kind.is_none_or(|k| k == g.kind));
-    Ok(Json(paginate(groups, |g| &g.group, &q, all.as_of_index)))
+) -> ReadResult {
+    let page = GroupPage {
+        after: q.page.map(GroupId::from),
+        prefixes: caller.visible_prefixes(q.prefix.unwrap_or_default()),
+        state: q.state.map(convert::core_group_state),
+        classic: q.kind.map(|kind| kind == GroupType::Classic),
+        limit: PAGE_MAX + 1,
+    };
+    let size = node.estimated_groups().min(PAGE_MAX) * ITEM_BYTES;
+    let read = async move {
+        let found = node.list_groups(page).await?;
+        let groups = found.groups.into_iter().map(convert::group_summary);
+        Payload::json(&paginate(groups, |g| &g.group, found.as_of_index))
+    };
+    reader.respond(size, read).await
 }
 
 /// The topology of a Kafka Streams application. None if the group has ended meanwhile.
@@ -61,9 +71,19 @@ async fn view<B: Backend>(node: &B, group: String, q: MetaQuery) -> Result<View,
 
 pub async fn describe<B: Backend>(
     State(node): State<B>,
+    reader: Reader,
     InPath(group): InPath<String>,
     InQuery(q): InQuery<MetaQuery>,
-) -> Result<Json<GroupView>, ApiError> {
+) -> ReadResult {
+    let size = node.read_size(&group, GroupRead::Partitions).await;
+    reader.respond(size, description(node, group, q)).await
+}
+
+async fn description<B: Backend>(
+    node: B,
+    group: String,
+    q: MetaQuery,
+) -> Result<Payload, ApiError> {
     let view = match view(&node, group.clone(), q).await {
         Err(e)
             if e.has_code(code::UNKNOWN_GROUP)
@@ -78,17 +98,22 @@ pub async fn describe<B: Backend>(
         view => view?,
     };
     let streams = if view.is_streams { topology(&node, &view).await? } else { None };
-    Ok(Json(GroupView { streams, ..convert::group(view) }))
+    Payload::json(&GroupView { streams, ..convert::group(view) })
 }
 
 pub async fn assignment<B: Backend>(
     State(node): State<B>,
+    reader: Reader,
     InPath(group): InPath<String>,
     InQuery(q): InQuery<MetaQuery>,
-) -> Result<Json<AssignmentResponse>, ApiError> {
-    let View { partitions, keys, .. } = view(&node, group, q).await?;
-    let partitions = partitions.into_iter().map(|o| convert::owner(o, &keys)).collect();
-    Ok(Json(AssignmentResponse { partitions }))
+) -> ReadResult {
+    let size = node.read_size(&group, GroupRead::Partitions).await;
+    let read = async move {
+        let View { partitions, keys, .. } = view(&node, group, q).await?;
+        let partitions = partitions.into_iter().map(|o| convert::owner(o, &keys)).collect();
+        Payload::json(&AssignmentResponse { partitions })
+    };
+    reader.respond(size, read).await
 }
 
 pub async fn delete<B: Backend>(
@@ -209,14 +234,20 @@ async fn set_draining<B: Backend>(
 /// Computes what would move if the group changed.
 pub async fn plan<B: Backend>(
     State(node): State<B>,
+    reader: Reader,
     InPath(group): InPath<String>,
     InBody(changes, _claim): InBody<PlanRequest>,
-) -> Result<Json<PlanResponse>, ApiError> {
+) -> ReadResult {
+    let added: usize = changes.partitions.values().map(|count| *count.max(&0) as usize).sum();
+    let size = node.read_size(&group, GroupRead::Partitions).await + added * ITEM_BYTES;
     let command = Command::Plan(convert::plan_changes(changes));
-    match request_group(&node, group, command, None).await? {
-        Response::Plan(plan) => Ok(Json(convert::plan(*plan))),
-        _ => Err(ApiError::unexpected_response()),
-    }
+    let read = async move {
+        match request_group(&node, group, command, None).await? {
+            Response::Plan(plan) => Payload::json(&convert::plan(*plan)),
+            _ => Err(ApiError::unexpected_response()),
+        }
+    };
+    reader.respond(size, read).await
 }
 
 pub async fn config<B: Backend>(

@@ -6,7 +6,8 @@ use crate::{
     error::ApiError,
     extract::{InPath, InQuery},
     group_request::request_group,
-    json::Json,
+    payload::Payload,
+    reader::{ReadResult, Reader},
 };
 use axum::extract::State;
 use baton_api_types::{HistoryQuery, HistoryRecord, HistoryResponse, Moved};
@@ -14,12 +15,19 @@ use baton_coordinator::{
     command::{Command, Response},
     types::{config::Limits, history::READ_MAX, ids::GroupId},
 };
+use baton_node::GroupRead;
 
 pub async fn get<B: Backend>(
     State(node): State<B>,
+    reader: Reader,
     InPath(group): InPath<String>,
     InQuery(q): InQuery<HistoryQuery>,
-) -> Result<Json<HistoryResponse>, ApiError> {
+) -> ReadResult {
+    let size = node.read_size(&group, GroupRead::History).await;
+    reader.respond(size, read(node, group, q)).await
+}
+
+async fn read<B: Backend>(node: B, group: String, q: HistoryQuery) -> Result<Payload, ApiError> {
     let partition = q.partition.as_deref().map(topic_and_number).transpose()?;
     let since = q.since.unwrap_or(0);
     let id = GroupId::from(group.as_str());
@@ -50,13 +58,13 @@ pub async fn get<B: Backend>(
         let names = |m: &Moved| m.from == q.member || m.to == q.member;
         records.retain(|r| r.member_id == q.member || r.moved.iter().chain(&r.planned).any(names));
     }
-    Ok(Json(HistoryResponse {
+    Payload::json(&HistoryResponse {
         records,
         next,
         truncated,
         shortened_until,
         outages: node.outages(&id),
-    }))
+    })
 }
 
 /// Keeps the records that concern one partition, or may do so. That includes the removal of its

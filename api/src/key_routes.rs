@@ -4,15 +4,16 @@ use crate::{
     backend::{Backend, BackendError},
     error::ApiError,
     extract::{InPath, InQuery},
-    json::Json,
     limits::WAIT_MS_MAX,
+    payload::Payload,
+    reader::{ReadResult, Reader},
     stopping::Stopping,
 };
 use axum::{Extension, extract::State};
 use baton_api_types::{self as api, Problem, RoutesResponse, code};
 use baton_coordinator::{
     command::GroupError,
-    routes::{Route, Selection},
+    routes::{Route, Routes, Selection},
     types::{
         ids::{Partition, TopicName},
         keys::keys_topic,
@@ -20,20 +21,28 @@ use baton_coordinator::{
         topics::MetaError,
     },
 };
-use baton_node::RoutesQuery;
+use baton_node::{GroupRead, RoutesQuery, SMALL_READ_MAX};
 use std::future::pending;
 
+/// A long poll takes no part of the read budget while it waits. If its response turns out to need
+/// one, the routes are read again once there is room.
 pub async fn get<B: Backend>(
     State(node): State<B>,
+    reader: Reader,
     stopping: Option<Extension<Stopping>>,
     InPath(group): InPath<String>,
     InQuery(q): InQuery<api::RoutesQuery>,
-) -> Result<Json<RoutesResponse>, ApiError> {
+) -> ReadResult {
     let topic = q.topic.as_deref().map(TopicName::from).filter(|topic| !topic.is_keys());
     let selection = select(&node, topic.as_ref(), &q).await?;
     let wait_ms = q.wait_ms.unwrap_or(0).min(WAIT_MS_MAX);
-    let query =
-        RoutesQuery { group: group.into(), selection: selection.clone(), since: q.since, wait_ms };
+    let query = RoutesQuery {
+        group: group.into(),
+        selection,
+        since: q.since,
+        wait_ms,
+        only_if_small: true,
+    };
     let stopped = async {
         match stopping {
             Some(Extension(stopping)) => stopping.wait().await,
@@ -41,27 +50,50 @@ pub async fn get<B: Backend>(
         }
     };
     let found = tokio::select! { biased;
-        found = node.routes(query) => found?,
+        found = node.routes(query.clone()) => found?,
         () = stopped => return Err(Problem::new(code::UNAVAILABLE,
             "the node is shutting down").after(0).into()),
     };
+    let size = match found {
+        Some(_) => 0,
+        None => {
+            SMALL_READ_MAX + 1 + node.read_size(query.group.as_str(), GroupRead::Partitions).await
+        }
+    };
+    let read = async move {
+        let query = RoutesQuery { wait_ms: 0, only_if_small: false, ..query };
+        let found = match found {
+            Some(found) => found,
+            None => node.routes(query.clone()).await?.ok_or_else(ApiError::unexpected_response)?,
+        };
+        to_payload(&node, found, query.selection, topic).await
+    };
+    reader.respond(size, read).await
+}
+
+async fn to_payload<B: Backend>(
+    node: &B,
+    found: Routes,
+    selection: Selection,
+    topic: Option<TopicName>,
+) -> Result<Payload, ApiError> {
     if let Selection::Key(key) = selection
         && found.is_complete
         && found.routes.is_empty()
     {
         return Err(BackendError::Group(GroupError::UnknownKey { key }).into());
     }
-    Ok(Json(RoutesResponse {
+    Payload::json(&RoutesResponse {
         revision: found.revision,
         complete: found.is_complete,
         routes: found.routes.into_iter().map(route).collect(),
         removed: found.removed.into_iter().map(String::from).collect(),
         // The topic may have grown during the wait.
         partitions: match &topic {
-            Some(topic) => Some(count_partitions(&node, topic).await?),
+            Some(topic) => Some(count_partitions(node, topic).await?),
             None => None,
         },
-    }))
+    })
 }
 
 async fn select<B: Backend>(

@@ -9,6 +9,8 @@ use crate::{
     group_request::{request_group, request_group_slowly, require_level},
     json::Json,
     limits::{KEYS_BODY_MAX, PAGE_MAX},
+    payload::Payload,
+    reader::{ReadResult, Reader},
 };
 use axum::extract::State;
 use baton_api_types::*;
@@ -16,45 +18,62 @@ use baton_coordinator::{
     command::{self as core, Command, GroupError, KeysChange, KeysCommand, Response},
     types::{encoding::FeatureLevel, ids::KeyName, names::check_id},
 };
-use baton_node::KeySearch;
+use baton_node::{GroupRead, ITEM_BYTES, KeySearch};
 
 pub async fn list<B: Backend>(
     State(node): State<B>,
+    reader: Reader,
     InPath(group): InPath<String>,
     InQuery(q): InQuery<KeysQuery>,
-) -> Result<Json<Page<KeyDetails>>, ApiError> {
+) -> ReadResult {
     let (limit, after) = (page_size(q.limit), q.page.unwrap_or_default());
     let prefix = q.prefix.unwrap_or_default();
-    let items = read(&node, group, prefix, after.as_str().into(), limit + LOOKAHEAD).await?;
-    Ok(Json(page(items, |item| &item.view.key, &after, limit)))
+    let size = node.read_size(&group, GroupRead::Partitions).await.min(limit * ITEM_BYTES);
+    let read = async move {
+        let items = read(&node, group, prefix, after.as_str().into(), limit + LOOKAHEAD).await?;
+        Payload::json(&page(items, |item| &item.view.key, &after, limit))
+    };
+    reader.respond(size, read).await
 }
 
 pub async fn list_removed<B: Backend>(
     State(node): State<B>,
+    reader: Reader,
     InPath(group): InPath<String>,
     InQuery(q): InQuery<KeysQuery>,
-) -> Result<Json<Page<RemovedKey>>, ApiError> {
+) -> ReadResult {
     require_level(&node, FeatureLevel::V0_4)?;
     let (limit, after) = (page_size(q.limit), q.page.unwrap_or_default());
     let (prefix, first) = (q.prefix.unwrap_or_default(), after.as_str().into());
     let list = KeysCommand::ListRemoved { prefix, first, limit: (limit + LOOKAHEAD) as u32 };
-    let Response::RemovedKeys(keys) =
-        request_group(&node, group, Command::Keys(list), None).await?
-    else {
-        return Err(ApiError::unexpected_response());
+    let read = async move {
+        let Response::RemovedKeys(keys) =
+            request_group(&node, group, Command::Keys(list), None).await?
+        else {
+            return Err(ApiError::unexpected_response());
+        };
+        let items = keys.into_iter().map(removed_key).collect();
+        Payload::json(&page(items, |item| &item.key, &after, limit))
     };
-    Ok(Json(page(keys.into_iter().map(removed_key).collect(), |item| &item.key, &after, limit)))
+    reader.respond(limit * ITEM_BYTES, read).await
 }
 
 pub async fn search<B: Backend>(
     State(node): State<B>,
     caller: Caller,
+    reader: Reader,
     InQuery(q): InQuery<KeySearchQuery>,
-) -> Json<KeySearchResponse> {
+) -> ReadResult {
     let (group_prefixes, limit) = (caller.prefixes(), page_size(q.limit));
-    let found = node.search_keys(KeySearch { text: q.search, group_prefixes, limit }).await;
-    let items = found.keys.into_iter().map(|(k, g)| FoundKey { group: g.into(), key: k.into() });
-    Json(KeySearchResponse { items: items.collect(), more: found.has_more })
+    // The response is short, but the search reads all keys.
+    let size = node.state_bytes();
+    let read = async move {
+        let found = node.search_keys(KeySearch { text: q.search, group_prefixes, limit }).await;
+        let items =
+            found.keys.into_iter().map(|(k, g)| FoundKey { group: g.into(), key: k.into() });
+        Payload::json(&KeySearchResponse { items: items.collect(), more: found.has_more })
+    };
+    reader.respond(size, read).await
 }
 
 /// One more key for the one that ended the last page, and one to see whether a page follows.

@@ -6,20 +6,30 @@ use crate::{
     convert::lag as convert,
     error::ApiError,
     extract::InPath,
-    json::Json,
+    payload::Payload,
+    reader::{ReadResult, Reader},
 };
 use axum::extract::State;
-use baton_api_types::{GroupLagView, LagList, TopicStatus, hex128};
-use baton_coordinator::types::{ids::TopicName, topics::MetaError};
-use baton_node::GroupTotals;
+use baton_api_types::{LagList, TopicStatus, hex128};
+use baton_coordinator::types::{
+    ids::TopicName,
+    topics::{MetaError, Metadata},
+};
+use baton_node::{GroupRead, GroupTotals, ITEM_BYTES};
 use futures_util::future::join;
+use std::sync::Arc;
 
 pub async fn of_group<B: Backend>(
     State(node): State<B>,
+    reader: Reader,
     InPath(group): InPath<String>,
-) -> Result<Json<GroupLagView>, ApiError> {
-    let lag = node.group_lag(group.as_str().into()).await?;
-    Ok(Json(convert::group(group, lag)))
+) -> ReadResult {
+    let size = node.read_size(&group, GroupRead::Partitions).await;
+    let read = async move {
+        let lag = node.group_lag(group.as_str().into()).await?;
+        Payload::json(&convert::group(group, lag))
+    };
+    reader.respond(size, read).await
 }
 
 async fn visible_totals(
@@ -32,18 +42,35 @@ async fn visible_totals(
     all
 }
 
-pub async fn list<B: Backend>(State(node): State<B>, caller: Caller) -> Json<LagList> {
-    let all = visible_totals(&node, &caller, None).await;
-    let groups = all.groups.into_iter().map(convert::summary).collect();
-    Json(LagList { groups, problems: all.problems })
+pub async fn list<B: Backend>(State(node): State<B>, caller: Caller, reader: Reader) -> ReadResult {
+    let size = node.estimated_groups() * ITEM_BYTES;
+    let read = async move {
+        let all = visible_totals(&node, &caller, None).await;
+        let groups = all.groups.into_iter().map(convert::summary).collect();
+        Payload::json(&LagList { groups, problems: all.problems })
+    };
+    reader.respond(size, read).await
 }
 
 pub async fn topic_status<B: Backend>(
     State(node): State<B>,
     caller: Caller,
+    reader: Reader,
     InPath(topic): InPath<String>,
-) -> Result<Json<TopicStatus>, ApiError> {
-    let (image, name) = (node.fresh_metadata().await?, TopicName::from(topic.as_str()));
+) -> ReadResult {
+    let image = node.fresh_metadata().await?;
+    let partitions = image.topics.get(&topic.as_str().into()).map_or(0, |t| t.partitions as usize);
+    let size = (partitions + node.estimated_groups()) * ITEM_BYTES;
+    reader.respond(size, read_status(node, caller, image, topic)).await
+}
+
+async fn read_status<B: Backend>(
+    node: B,
+    caller: Caller,
+    image: Arc<Metadata>,
+    topic: String,
+) -> Result<Payload, ApiError> {
+    let name = TopicName::from(topic.as_str());
     let unknown = || BackendError::Meta(MetaError::UnknownTopic { name: name.clone() });
     let facts = image.topics.get(&name).ok_or_else(unknown)?;
     let layout = image.layouts.get(&name).cloned().unwrap_or_default();
@@ -52,7 +79,7 @@ pub async fn topic_status<B: Backend>(
             .await;
     let partitions: Vec<_> =
         (0..facts.partitions).map(|p| convert::partition(p, &layout, ends.as_ref())).collect();
-    Ok(Json(TopicStatus {
+    Payload::json(&TopicStatus {
         topic_id: hex128(facts.id),
         upstream: image.upstream_topics.contains(&name),
         notes: convert::notes(partitions.iter().map(|p| (topic.as_str(), p.reason))),
@@ -60,5 +87,5 @@ pub async fn topic_status<B: Backend>(
         groups: users.groups.into_iter().map(convert::summary).collect(),
         problems: users.problems,
         topic,
-    }))
+    })
 }

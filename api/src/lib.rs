@@ -37,6 +37,8 @@ mod operations;
 mod ops;
 mod origin;
 mod page;
+mod payload;
+mod reader;
 mod readings;
 mod requests;
 mod revocation;

@@ -14,6 +14,8 @@ pub const HEADERS_MAX: usize = 16 << 10;
 pub const PAGE_MAX: usize = 1_000;
 /// Default of `timeout_ms`.
 pub const TIMEOUT_MS: u64 = 5_000;
+/// The time limit of a large read, which may wait for the leader's other large reads.
+pub const LARGE_READ_TIMEOUT_MS: u64 = 20_000;
 /// Longer values of `timeout_ms` are reduced to this.
 pub const TIMEOUT_MS_MAX: u64 = 30_000;
 /// The longest wait of any long poll. Operators set their proxies' timeouts by it.

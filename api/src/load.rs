@@ -6,22 +6,31 @@ use crate::{
     error::ApiError,
     extract::{InPath, InQuery},
     group_request::{request_group, require_level},
-    json::Json,
+    payload::Payload,
+    reader::{ReadResult, Reader},
 };
 use axum::extract::State;
-use baton_api_types::{GroupLoad, LoadQuery, Problem, code};
+use baton_api_types::{LoadQuery, Problem, code};
 use baton_coordinator::{
     command::{Command, Response},
     load::SLOT_MS,
     types::encoding::FeatureLevel,
 };
+use baton_node::GroupRead;
 
 pub async fn of_group<B: Backend>(
     State(node): State<B>,
+    reader: Reader,
     InPath(group): InPath<String>,
-    InQuery(LoadQuery { per_member, key }): InQuery<LoadQuery>,
-) -> Result<Json<GroupLoad>, ApiError> {
+    InQuery(q): InQuery<LoadQuery>,
+) -> ReadResult {
     require_level(&node, FeatureLevel::V0_3)?;
+    let size = node.read_size(&group, GroupRead::Partitions).await;
+    reader.respond(size, read(node, group, q)).await
+}
+
+async fn read<B: Backend>(node: B, group: String, q: LoadQuery) -> Result<Payload, ApiError> {
+    let LoadQuery { per_member, key } = q;
     let command = Command::Load { per_member, key: key.map(Into::into) };
     let Response::Load(view) = request_group(&node, group, command, None).await? else {
         return Err(ApiError::unexpected_response());
@@ -33,5 +42,5 @@ pub async fn of_group<B: Backend>(
         let detail = format!("the group's load is unknown: {why}");
         return Err(Problem::new(code::UNAVAILABLE, detail).after(SLOT_MS).into());
     }
-    Ok(Json(convert::load::group(*view)))
+    Payload::json(&convert::load::group(*view))
 }

@@ -1,12 +1,15 @@
 //! `/metrics`: the metrics of the node, of its HTTP requests and of its process.
 
-use crate::{backend::Backend, caller::Connection};
-use axum::{
-    Extension,
-    http::{StatusCode, header},
-    response::{IntoResponse, Response},
+use crate::{
+    backend::Backend,
+    caller::Connection,
+    error::ApiError,
+    payload::Payload,
+    reader::{ReadResult, Reader},
 };
-use baton_node::Pool;
+use axum::{Extension, extract::State};
+use baton_api_types::code;
+use baton_node::{MEDIUM_READ_MAX, Pool};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric, prometheus_text},
@@ -20,16 +23,26 @@ use prometheus_client::{
 };
 use std::{fmt, sync::Arc};
 
-pub async fn get(
+/// A scrape looks at every group, but reports few of them.
+const BYTES_PER_GROUP: usize = 64;
+
+pub async fn get<B: Backend>(
+    State(node): State<B>,
     Extension(registry): Extension<Arc<Registry>>,
     connection: Option<Extension<Connection>>,
-) -> Response {
-    let connections = connection.and_then(|c| c.0.pool).map(|pool| connection_metrics(&pool));
-    let (mut text, mut registries) = (String::new(), connections.iter().chain([&*registry]));
-    match registries.try_for_each(|registry| prometheus_text::encode(&mut text, registry)) {
-        Ok(()) => ([(header::CONTENT_TYPE, prometheus_text::CONTENT_TYPE)], text).into_response(),
-        Err(fmt::Error) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
-    }
+    reader: Reader,
+) -> ReadResult {
+    let size = (node.estimated_groups() * BYTES_PER_GROUP).min(MEDIUM_READ_MAX);
+    let read = async move {
+        let connections = connection.and_then(|c| c.0.pool).map(|pool| connection_metrics(&pool));
+        let mut text = String::new();
+        for registry in connections.iter().chain([&*registry]) {
+            prometheus_text::encode(&mut text, registry)
+                .map_err(|_| ApiError::new(code::INTERNAL, "cannot encode the metrics"))?;
+        }
+        Ok(Payload::complete(prometheus_text::CONTENT_TYPE, vec![text.into()]))
+    };
+    reader.respond(size, read).await
 }
 
 /// All metrics. `requests` counts the HTTP requests.

@@ -10,8 +10,9 @@ use baton_coordinator::{
     types::topics::{MetaCommand, MetaError, Metadata},
 };
 use baton_node::{
-    ClusterStatus, FoundKeys, GroupLag, GroupTotals, KeySearch, MetaRequestError, Node, NodeChange,
-    NodeChangeStatus, OnAbort, RequestError, RoutesQuery, ShardStatus, TopicOffsets,
+    ClusterStatus, FoundKeys, GroupLag, GroupPage, GroupRead, GroupTotals, KeySearch,
+    MetaRequestError, Node, NodeChange, NodeChangeStatus, OnAbort, ReadBudget, RequestError,
+    RoutesQuery, ShardStatus, TopicOffsets,
 };
 use futures_util::{Stream, stream};
 use prometheus_client::registry::Registry;
@@ -74,16 +75,28 @@ impl Backend for Node {
     async fn fresh_metadata(&self) -> Result<Arc<Metadata>, BackendError> {
         Ok(Node::fresh_metadata(self).await?)
     }
-    async fn routes(&self, query: RoutesQuery) -> Result<Routes, BackendError> {
+    async fn routes(&self, query: RoutesQuery) -> Result<Option<Routes>, BackendError> {
         Ok(Node::routes(self, query).await?)
     }
     async fn shard_state(&self, shard: u16) -> Result<ShardState, BackendError> {
         Ok(Node::shard_state(self, shard).await?)
     }
 
-    async fn list_groups(&self) -> Result<GroupList, BackendError> {
-        let all = Node::list_groups(self).await?;
-        // Each shard has its own log. The whole list is at least as new as the lowest index.
+    fn read_budget(&self) -> ReadBudget {
+        Node::read_budget(self).clone()
+    }
+    async fn read_size(&self, group: &str, read: GroupRead) -> usize {
+        Node::read_size(self, group.into(), read).await
+    }
+    fn estimated_groups(&self) -> usize {
+        Node::estimated_groups(self)
+    }
+    fn state_bytes(&self) -> usize {
+        Node::state_bytes(self)
+    }
+    async fn list_groups(&self, page: GroupPage) -> Result<GroupList, BackendError> {
+        let all = Node::list_page(self, page).await?;
+        // Each shard has its own log. The whole page is at least as new as the lowest index.
         let as_of_index = all.iter().map(|g| g.as_of_index).min();
         Ok(GroupList { groups: all.into_iter().map(item).collect(), as_of_index })
     }

@@ -8,6 +8,8 @@ use crate::{
     extract::{InBody, InPath, InQuery},
     group_request::{request_group, require_level},
     json::Json,
+    payload::Payload,
+    reader::{ReadResult, Reader},
 };
 use axum::extract::State;
 use baton_api_types::*;
@@ -17,6 +19,7 @@ use baton_coordinator::{
     types::ids::{FencingToken, KeyName, MemberId, Partition, TopicName},
     types::keys::key_partition,
 };
+use baton_node::GroupRead;
 
 pub async fn commit<B: Backend>(
     State(node): State<B>,
@@ -124,9 +127,10 @@ fn commit_offset(
 
 pub async fn fetch<B: Backend>(
     State(node): State<B>,
+    reader: Reader,
     InPath(group): InPath<String>,
     InQuery(q): InQuery<OffsetsQuery>,
-) -> Result<Json<OffsetsResponse>, ApiError> {
+) -> ReadResult {
     if q.partition.is_some() && q.topic.is_none() {
         return Err(ApiError::invalid_field("topic", "it is required together with partition"));
     }
@@ -137,12 +141,20 @@ pub async fn fetch<B: Backend>(
             return Err(ApiError::invalid_field("key", "it cannot be combined with topic"));
         }
     };
-    match request_group(&node, group, command, None).await? {
-        Response::Offsets(found) => {
-            Ok(Json(OffsetsResponse { offsets: found.into_iter().map(convert::offset).collect() }))
+    let size = match command {
+        Command::FetchOffsets { partition: None, .. } => {
+            node.read_size(&group, GroupRead::Offsets).await
         }
-        _ => Err(ApiError::unexpected_response()),
-    }
+        _ => 0,
+    };
+    let read = async move {
+        match request_group(&node, group, command, None).await? {
+            // An `OffsetsResponse`. Escapes can make the metadata six times as long.
+            Response::Offsets(found) => Payload::json_list("offsets", found, convert::offset),
+            _ => Err(ApiError::unexpected_response()),
+        }
+    };
+    reader.respond(size, read).await
 }
 
 pub async fn delete<B: Backend>(

@@ -1,6 +1,13 @@
 //! Routes for operators: cluster state, health and the OpenAPI document.
 
-use crate::{backend::Backend, caller::Caller, error::ApiError, json::Json};
+use crate::{
+    backend::Backend,
+    caller::Caller,
+    error::ApiError,
+    json::Json,
+    payload::Payload,
+    reader::{ReadResult, Reader},
+};
 use axum::{Extension, extract::State};
 use baton_api_types::{ClusterView, Problem, Whoami, code};
 use serde_json::Value;
@@ -29,6 +36,10 @@ pub async fn readyz<B: Backend>(State(node): State<B>) -> Result<&'static str, A
 #[derive(Clone, Copy)]
 pub struct Document(pub fn() -> Value);
 
-pub async fn openapi(Extension(Document(document)): Extension<Document>) -> Json<Value> {
-    Json(document())
+pub async fn openapi(
+    Extension(Document(document)): Extension<Document>,
+    reader: Reader,
+) -> ReadResult {
+    const SIZE: usize = 256 << 10;
+    reader.respond(SIZE, async move { Payload::json(&document()) }).await
 }

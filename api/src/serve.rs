@@ -67,6 +67,10 @@ const KEEP_ALIVE: Duration = Duration::from_secs(620);
 /// idle connection after some minutes, and notice that the client has vanished.
 #[cfg(all(target_os = "linux", not(madsim)))]
 const PROBE_INTERVAL: Duration = Duration::from_secs(60);
+/// The kernel would otherwise buffer megabytes for each slow client. They count towards a
+/// container's memory limit, and hide the client's progress from the read budget.
+#[cfg(all(target_os = "linux", not(madsim)))]
+const UNSENT_MAX: u32 = 128 << 10;
 
 /// Serves until `shutdown` resolves. Then it completes open requests, for at most 5 s, and closes
 /// all connections.
@@ -240,6 +244,7 @@ async fn serve_client(
     {
         let socket = socket2::SockRef::from(&stream);
         let _ = socket.set_tcp_user_timeout(Some(limits.timeout));
+        let _ = socket.set_tcp_notsent_lowat(UNSENT_MAX);
         let probes = socket2::TcpKeepalive::new().with_time(PROBE_INTERVAL);
         let _ = socket.set_tcp_keepalive(&probes.with_interval(PROBE_INTERVAL));
     }
@@ -329,6 +334,7 @@ async fn serve_http(
         pin!(http.serve_connection(TokioIo::new(MeteredStream { stream, head }), service));
     let mut head_refused = pin!(head.charge_until_refused(client.budget.as_ref()));
     let mut graceful = pin!(stop.graceful.acquire());
+    let mut disconnect = pin!(client.disconnect.notified());
     let mut idle_check = pin!(next_idle_check(limits));
     loop {
         tokio::select! { biased;
@@ -336,6 +342,7 @@ async fn serve_http(
             // An error means that the peer has disconnected or did not send HTTP.
             _ = conn.as_mut() => return client.on_abort.take().map_or((), |report| report()),
             () = head_refused.as_mut() => return,
+            () = disconnect.as_mut() => return,
             // Each pass through the loop polls `conn`, which then checks its deadlines (see
             // `timer`).
             () = idle_check.as_mut() => idle_check.set(next_idle_check(limits)),

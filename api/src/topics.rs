@@ -5,9 +5,11 @@ use crate::{
     error::ApiError,
     extract::{InBody, InPath, InQuery},
     json::Json,
-    limits::LARGE_BODY_MAX,
+    limits::{LARGE_BODY_MAX, PAGE_MAX},
     metadata::{WithRevision, change_metadata, with_revision},
     page::paginate,
+    payload::Payload,
+    reader::{ReadResult, Reader},
 };
 use axum::{extract::State, http::StatusCode};
 use baton_api_types::*;
@@ -15,6 +17,7 @@ use baton_coordinator::{
     types::ids::TopicName,
     types::topics::{Layout, MetaCommand, MetaError, Metadata, TopicMetadata},
 };
+use baton_node::ITEM_BYTES;
 
 pub async fn put<B: Backend>(
     State(node): State<B>,
@@ -57,13 +60,17 @@ pub async fn delete<B: Backend>(
 /// Returns the zones and weights of the partitions.
 pub async fn layout<B: Backend>(
     State(node): State<B>,
+    reader: Reader,
     InPath(topic): InPath<String>,
-) -> Result<Json<TopicLayout>, ApiError> {
+) -> ReadResult {
     let (image, name) = (node.fresh_metadata().await?, TopicName::from(topic));
     // A topic that does not exist has no layout either.
     let _exists = topic_view(&image, &name)?;
-    Ok(Json(topic_layout(&image, &name)))
+    let partitions = image.layouts.get(&name).map_or(0, |l| l.zones.len().max(l.weights.len()));
+    let read = async move { Payload::json(&topic_layout(&image, &name)) };
+    reader.respond(partitions * ITEM_BYTES, read).await
 }
+
 /// Replaces all zones and weights of a topic.
 pub async fn put_layout<B: Backend>(
     State(node): State<B>,
@@ -89,8 +96,9 @@ fn topic_layout(image: &Metadata, name: &TopicName) -> TopicLayout {
 
 pub async fn list<B: Backend>(
     State(node): State<B>,
+    reader: Reader,
     InQuery(q): InQuery<ListQuery>,
-) -> Result<Json<Page<TopicView>>, ApiError> {
+) -> ReadResult {
     if q.state.is_some() {
         return Err(ApiError::invalid_field("state", "topics have no state and no type"));
     }
@@ -98,12 +106,16 @@ pub async fn list<B: Backend>(
         return Err(ApiError::invalid_field("type", "topics have no state and no type"));
     }
     let image = node.served_metadata()?;
-    Ok(Json(paginate(
-        image.topics.iter().map(|(name, facts)| view(&image, name, facts)),
-        |t| &t.topic,
-        &q,
-        Some(image.revision),
-    )))
+    let size = image.topics.len().min(PAGE_MAX) * ITEM_BYTES;
+    let read = async move {
+        let (prefix, after) = (q.prefix.unwrap_or_default(), q.page.unwrap_or_default());
+        let topics = (image.topics.range(TopicName::from(prefix.as_str().max(after.as_str()))..))
+            .filter(|(name, _)| name.as_str() != after)
+            .take_while(|(name, _)| name.as_str().starts_with(&prefix))
+            .map(|(name, facts)| view(&image, name, facts));
+        Payload::json(&paginate(topics, |t| &t.topic, Some(image.revision)))
+    };
+    reader.respond(size, read).await
 }
 
 fn view(image: &Metadata, name: &TopicName, facts: &TopicMetadata) -> TopicView {

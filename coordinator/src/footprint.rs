@@ -33,7 +33,7 @@ const SET_BYTES: u64 = 256;
 
 /// The estimated size of a group in bytes.
 pub fn of_group(g: &Group) -> u64 {
-    let offsets: u64 = g.offsets.values().map(|o| of_offset(&o.metadata)).sum();
+    let offsets: u64 = g.offsets.values().map(|o| of_offset(o.metadata.as_str())).sum();
     let regexes: u64 = g.regexes.keys().map(|r| Part::Regex(r).bytes(g)).sum();
     let keys = g.keys.iter().flat_map(|table| table.all().values());
     let keys: u64 = keys.map(|key| KEY_BYTES + key.name.as_str().len() as u64).sum();
@@ -224,7 +224,7 @@ impl<'a> Part<'a> {
                 });
                 classic + g.members.get(id).map_or(0, |m| of_member(m))
             }
-            Part::Offset(p) => g.offsets.get(p).map_or(0, |o| of_offset(&o.metadata)),
+            Part::Offset(p) => g.offsets.get(p).map_or(0, |o| of_offset(o.metadata.as_str())),
             Part::Regex(regex) => {
                 g.regexes.get(regex).map_or(0, |r| of_text(regex) + of_names(&r.topics))
             }
@@ -256,7 +256,7 @@ fn of_offset(metadata: &str) -> u64 {
 }
 
 fn of_removed_key(name: &KeyName, key: &RemovedKey) -> u64 {
-    let offset = of_offset(key.offset.as_ref().map_or("", |o| &o.metadata));
+    let offset = of_offset(key.offset.as_ref().map_or("", |o| o.metadata.as_str()));
     of_text(name.as_str()) + offset + key.suspension.as_ref().map_or(0, |s| of_text(&s.reason))
 }
 

@@ -16,6 +16,42 @@ pub enum Selection {
     Partition(Partition),
 }
 
+impl Selection {
+    /// Whether the group has more than `max` of these routes. Reads no more than that.
+    pub fn exceeds(&self, g: &Group, max: usize) -> bool {
+        match self {
+            Selection::Topic(topic) if topic.is_keys() => g.keys_count() > max,
+            Selection::Topic(topic) => owned_partitions(g, topic).nth(max).is_some(),
+            Selection::Key(_) | Selection::Partition(_) => false,
+        }
+    }
+
+    /// Keeps the former routes that may concern this selection in `new`.
+    pub fn filter<'a>(
+        &'a self,
+        former: impl Iterator<Item = &'a FormerRoute> + Clone,
+        new: &Group,
+    ) -> impl Iterator<Item = &'a FormerRoute> {
+        // A key that is removed and added again can get another number.
+        let mut of_key = BTreeSet::new();
+        if let Selection::Key(name) = self {
+            let routes = former.clone().filter_map(|(_, before)| before.as_ref());
+            of_key.extend(routes.filter(|r| r.key.as_ref() == Some(name)).map(|r| r.partition));
+            of_key.extend(new.number_of(name));
+        }
+        former.filter(move |(p, _)| match self {
+            Selection::Topic(topic) => p.topic == *topic,
+            Selection::Key(_) => p.topic.is_keys() && of_key.contains(&p.partition),
+            Selection::Partition(only) => p == only,
+        })
+    }
+}
+
+fn owned_partitions<'a>(g: &'a Group, topic: &'a TopicName) -> impl Iterator<Item = &'a Partition> {
+    let owned = g.owners.iter_from(&Partition::new(topic.clone(), 0)).map(|(p, _)| p);
+    owned.take_while(move |p| p.topic == *topic)
+}
+
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Route {
     pub partition: i32,
@@ -42,10 +78,7 @@ impl Routes {
             Selection::Topic(topic) if topic.is_keys() => {
                 g.keys.iter().flat_map(|table| table.live_numbers()).map(key_partition).collect()
             }
-            Selection::Topic(topic) => {
-                let owned = g.owners.iter_from(&Partition::new(topic.clone(), 0)).map(|(p, _)| p);
-                owned.take_while(|p| p.topic == *topic).cloned().collect()
-            }
+            Selection::Topic(topic) => owned_partitions(g, topic).cloned().collect(),
             Selection::Key(name) => g.number_of(name).map(key_partition).into_iter().collect(),
             Selection::Partition(p) => vec![p.clone()],
         };
@@ -97,6 +130,11 @@ pub fn former_routes(old: &Group, new: &Group) -> Vec<FormerRoute> {
     let partitions: BTreeSet<_> = candidates(old, new).chain(candidates(new, old)).collect();
     let former = partitions.into_iter().map(|p| (p.clone(), route(old, &p)));
     former.filter(|(p, before)| *before != route(new, p)).collect()
+}
+
+/// Whether [`former_routes`] would compare more than `max` routes. Reads no more than that.
+pub fn differ_widely(old: &Group, new: &Group, max: usize) -> bool {
+    candidates(old, new).chain(candidates(new, old)).nth(max).is_some()
 }
 
 /// None for a key that does not exist.

@@ -11,6 +11,7 @@ mod internal_topics;
 mod old_versions;
 mod operations;
 mod passed;
+mod reads;
 mod replicas;
 mod responses;
 mod rights;
@@ -23,7 +24,7 @@ use rights::Rights;
 
 use crate::{
     codec::{
-        DecodeError, Message, RequestHeader, api,
+        DecodeError, Message, RequestHeader, api, encode,
         messages::{
             ApiVersionsRequest, DescribeLogDirsResponse,
             DescribeLogDirsResponseDescribeLogDirsResult, FindCoordinatorRequest,
@@ -337,10 +338,12 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         let gateway = self.session.gateway;
         let may_list_all = gateway.config.upstream.credentials.is_none();
         let upstream = gateway.upstream();
+        let claim = self.admit_read(metadata::estimate_size(&request, &upstream)).await?;
         let mut response = metadata::respond(&request, &upstream, may_list_all)
             .ok_or_else(|| io::Error::other("the upstream is unreachable"))?;
         response.brokers = self.session.brokers(header.key, header.version, &upstream).into_owned();
-        self.answer(&header, &response).await
+        let body = encode(&response, header.version);
+        self.answer_read(&header, MetadataRequest::FIRST_FLEXIBLE, body, claim).await
     }
 
     async fn group_request(&mut self) -> Result<(), ConnectionError> {
@@ -376,7 +379,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             denied,
             heartbeats: self.session.heartbeats.clone(),
         };
-        let response = self.await_response(key, gateway.groups.respond(request)).await?;
+        let (response, claim) = self.build_response(request).await?;
         let response = self.add_upstream_configs(&header, body, response).await?;
         let response = self.list_at_brokers(&header, response).await?;
         let response = self.hide(&header, body, response).await?;
@@ -387,7 +390,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             }
             _ => response,
         };
-        self.answer_with(&header, first_flexible, &response).await
+        self.answer_read(&header, first_flexible, response, claim).await
     }
 
     async fn api_versions(&mut self) -> Result<(), ConnectionError> {

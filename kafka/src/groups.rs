@@ -21,6 +21,7 @@ mod member_requests;
 mod migration;
 mod offset_delete;
 mod offsets;
+mod read_sizes;
 mod report_order;
 mod service;
 mod share;
@@ -31,6 +32,7 @@ mod topic_names;
 mod unused;
 
 pub use long_polls::Heartbeats;
+pub use read_sizes::is_read;
 pub use service::NodeGroups;
 pub(crate) use streams::topology_topics;
 
@@ -41,6 +43,7 @@ use crate::codec::{
         ListGroupsResponseListedGroup as ListedGroup,
     },
 };
+use baton_node::ReadBudget;
 use std::{
     collections::BTreeMap, future::Future, net::IpAddr, ops::RangeInclusive, pin::Pin, sync::Arc,
 };
@@ -62,6 +65,16 @@ pub trait GroupService: Send + Sync + 'static {
 
     /// Returns the body of the response, without its header. An error closes the connection.
     fn respond(&self, request: GroupRequest) -> GroupFuture<'_>;
+
+    /// The budget for the responses to reads. `None`: they are not limited.
+    fn read_budget(&self) -> Option<&ReadBudget> {
+        None
+    }
+
+    /// The estimated size of the response in bytes. 0 unless the request is a read.
+    fn read_size<'a>(&'a self, _request: &'a GroupRequest) -> SizeFuture<'a> {
+        Box::pin(std::future::ready(Ok(0)))
+    }
 
     /// The client has closed the connection on which it has sent these heartbeats. `_broker` is
     /// as in [`GroupRequest`].
@@ -90,6 +103,9 @@ pub trait GroupService: Send + Sync + 'static {
 
 /// The future of [`GroupService::respond`].
 pub type GroupFuture<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, DecodeError>> + Send + 'a>>;
+
+/// The future of [`GroupService::read_size`].
+pub type SizeFuture<'a> = Pin<Box<dyn Future<Output = Result<usize, DecodeError>> + Send + 'a>>;
 
 /// The future of [`GroupService::all_groups`].
 pub type ListFuture<'a> = Pin<Box<dyn Future<Output = Option<Vec<ListedGroup>>> + Send + 'a>>;

@@ -31,6 +31,8 @@ pub struct NodeConfig {
     pub state_budget: u64,
     /// How many bytes of history this node keeps, see [`history_budget`].
     pub history_budget: u64,
+    /// How many bytes the responses to large reads may take, see [`read_budget`].
+    pub read_budget: usize,
     /// A node that has made no progress for this time is stalled.
     pub stall_ms: u64,
     /// The topics follow those of a Kafka cluster, so users cannot change them here.
@@ -62,6 +64,7 @@ impl Default for NodeConfig {
             limits: Limits::default(),
             state_budget: state_budget(8 << 30),
             history_budget: history_budget(8 << 30),
+            read_budget: read_budget(8 << 30),
             stall_ms: 4_000,
             topics_from_upstream: false,
             raft: RaftConfig::default(),
@@ -84,6 +87,11 @@ pub fn state_budget(memory: u64) -> u64 {
 /// is in memory, and every start and snapshot reads all of it.
 pub fn history_budget(memory: u64) -> u64 {
     memory / 8
+}
+
+/// The share of large reads on a node that may use `memory` bytes.
+pub fn read_budget(memory: u64) -> usize {
+    usize::try_from(memory / 16).unwrap_or(usize::MAX / 2)
 }
 
 /// What the log and the checkpoints of a node are labelled with.

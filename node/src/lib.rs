@@ -31,6 +31,7 @@ mod placement;
 mod pool;
 mod raft_group;
 mod random;
+mod read_budget;
 mod reads;
 mod replica;
 mod requests;
@@ -40,7 +41,7 @@ mod wall_clock;
 
 pub use baton_raft::PeerError;
 pub use clock::Clock;
-pub use config::{NodeConfig, history_budget, state_budget, storage_ident};
+pub use config::{NodeConfig, history_budget, read_budget, state_budget, storage_ident};
 pub use errors::{MetaRequestError, RequestError, StartError};
 pub use health::upgrade::version;
 pub use messages::{
@@ -49,7 +50,7 @@ pub use messages::{
         UnknownOffset, WantedOffsets,
     },
     peer::{NodeChange, NodeChangeStatus},
-    queries::{Event, FoundKeys, GroupInfo, KeySearch, RoutesQuery},
+    queries::{Event, FoundKeys, GroupInfo, GroupPage, GroupRead, KeySearch, RoutesQuery},
     status::{
         ClusterNode, ClusterProblem, ClusterStatus, NodeProfile, PrincipalsInUse, ShardStatus,
         Usage,
@@ -57,6 +58,9 @@ pub use messages::{
 };
 pub use panics::catch_panic;
 pub use pool::{Busy, Pool, Slot};
-pub use reads::{events::EventReader, lag::GroupTotals, stopped::StoppedNodes};
+pub use read_budget::{
+    MEDIUM_READ_MAX, ReadBudget, ReadClaim, SMALL_READ_MAX, TooManyReads, is_in_large_read,
+};
+pub use reads::{events::EventReader, lag::GroupTotals, sizes::ITEM_BYTES, stopped::StoppedNodes};
 pub use requests::{aborted_polls::OnAbort, leader::LongPoll};
 pub use state::{inner::Node, outages::Outage};

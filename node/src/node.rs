@@ -6,11 +6,12 @@ use crate::{
     locks::lock,
     messages::{
         peer::{NodeChange, NodeChangeStatus, PeerRequest},
-        queries::{FoundKeys, GroupInfo, KeySearch, RoutesQuery},
+        queries::{FoundKeys, GroupInfo, GroupPage, GroupRead, KeySearch, RoutesQuery},
         status::{ClusterProblem, ClusterStatus, NodeProfile},
     },
     metrics::NodeMetrics,
     raft_group::RaftGroup,
+    read_budget::ReadBudget,
     reads::events::EventReader,
     replica::queue::{Outcome, ShardMessage},
     requests::leader::LongPoll,
@@ -144,6 +145,34 @@ impl Node {
         Box::pin(async move { self.0.list_groups().await })
     }
 
+    /// As [`list_groups`](Node::list_groups), for one page.
+    pub fn list_page(
+        &self,
+        page: GroupPage,
+    ) -> BoxFuture<'_, Result<Vec<GroupInfo>, RequestError>> {
+        Box::pin(self.0.list_page(page))
+    }
+
+    /// The budget that the reads of all client ports share.
+    pub fn read_budget(&self) -> &ReadBudget {
+        &self.0.reads
+    }
+
+    /// The estimated size of a read of one group, in bytes.
+    pub fn read_size(&self, group: GroupId, read: GroupRead) -> BoxFuture<'_, usize> {
+        Box::pin(async move { self.0.read_size(&group, read).await })
+    }
+
+    /// The estimated number of groups in the cluster.
+    pub fn estimated_groups(&self) -> usize {
+        self.0.estimated_groups()
+    }
+
+    /// The estimated size of the state on this node, in bytes.
+    pub fn state_bytes(&self) -> usize {
+        self.0.budget.used() as usize
+    }
+
     /// Finds keys in all groups.
     pub fn search_keys(&self, search: KeySearch) -> BoxFuture<'_, FoundKeys> {
         Box::pin(self.0.search_keys(search))
@@ -162,8 +191,11 @@ impl Node {
     }
 
     /// Which members work on the keys or partitions of a group, as applied on this node or on
-    /// another one with its data.
-    pub fn routes(&self, query: RoutesQuery) -> BoxFuture<'_, Result<Routes, RequestError>> {
+    /// another one with its data. None: the query asks only for a small response.
+    pub fn routes(
+        &self,
+        query: RoutesQuery,
+    ) -> BoxFuture<'_, Result<Option<Routes>, RequestError>> {
         Box::pin(async move { self.0.routes(query).await })
     }
 

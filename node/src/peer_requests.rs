@@ -3,6 +3,7 @@
 use crate::{
     cluster::balance,
     messages::peer::{PeerRequest, PeerResponse, decode, encode, encode_status, read_rest},
+    read_budget::SMALL_READ_MAX,
     replica::queue::Outcome,
     requests::forward::PeerCallError,
     state::inner::Inner,
@@ -32,10 +33,32 @@ pub async fn handle_peer_request(inner: &Arc<Inner>, from: NodeId, body: Vec<u8>
         let reason = "this version cannot read the request".into();
         return encode(FeatureLevel::OLDEST, &PeerResponse::NotExecuted(reason));
     };
+    let size = inner.forwarded_size(&request);
+    // Boxed to keep the future of a long poll small.
     match request {
+        request if size > SMALL_READ_MAX => Box::pin(read(inner, from, level, request, size)).await,
         PeerRequest::Request(request) => encode(level, &execute(inner, request).await),
-        // Boxed to keep the future of a long poll small.
         request => Box::pin(answer(inner, from, level, request, &body)).await,
+    }
+}
+
+/// Executes a read of about `size` bytes within the budget for forwarded reads.
+async fn read(
+    inner: &Arc<Inner>,
+    from: NodeId,
+    level: FeatureLevel,
+    request: PeerRequest,
+    size: usize,
+) -> Vec<u8> {
+    let refuse = |reason: String| encode(level, &PeerResponse::NotExecuted(reason));
+    let claim = match inner.forwarded_reads.admit(size).await {
+        Ok(claim) => claim,
+        Err(refusal) => return refuse(refusal.to_string()),
+    };
+    let inner = inner.clone();
+    match claim.build(async move { answer(&inner, from, level, request, &[]).await }).await {
+        Ok((response, _)) => response,
+        Err(_) => refuse("the read caused a panic".into()),
     }
 }
 
@@ -94,7 +117,10 @@ async fn answer(
         }
         PeerRequest::Gateway(message) => inner.answer_gateway_call(message).await,
         PeerRequest::Lag(query) => PeerResponse::Lag(inner.answer_lag_query(query).await),
-        PeerRequest::Routes(query) => PeerResponse::Routes(inner.hosted_routes(&query).await),
+        PeerRequest::Routes(query) => {
+            let found = inner.hosted_routes(&query).await.transpose();
+            found.map_or(PeerResponse::TooLarge, PeerResponse::Routes)
+        }
         PeerRequest::PollAborted(aborted) => {
             inner.poll_aborted(aborted);
             PeerResponse::Noted

@@ -4,5 +4,8 @@ pub mod events;
 pub mod groups;
 mod keys;
 pub mod lag;
+mod pages;
+mod problems;
 pub mod routes;
+pub mod sizes;
 pub mod stopped;

@@ -16,7 +16,7 @@ use crate::{
 use anyhow::{Context, Error, Result, bail};
 use baton_coordinator::types::config::{Limits, MigrationPolicy};
 use baton_kafka::GatewayConfig;
-use baton_node::{Node, NodeConfig, history_budget, state_budget};
+use baton_node::{Node, NodeConfig, history_budget, read_budget, state_budget};
 use baton_raft::RaftConfig;
 use baton_security::{ClusterSecret, RequestBudget};
 use baton_storage::{RealDisk, SledLocation};
@@ -199,6 +199,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
         limits: limits(&options),
         state_budget: state_budget(profile.memory),
         history_budget: history_budget(profile.memory),
+        read_budget: read_budget(profile.memory),
         topics_from_upstream: gateway.is_some(),
         node: id,
         http_advertise: advertise,

@@ -106,7 +106,16 @@ const MODULES: &[(&str, &[&str], Layers)] = &[
         &[&["clocks", "divergence", "principals", "quorum", "upgrade"], &["status"]],
     ),
     ("node", &["cluster"], CLUSTER_LAYERS),
-    ("node", &["reads"], &[&["groups", "keys"], &["events", "lag", "routes", "stopped"]]),
+    (
+        "node",
+        &["reads"],
+        &[
+            &["keys", "pages", "sizes"],
+            &["groups"],
+            &["problems"],
+            &["events", "lag", "routes", "stopped"],
+        ],
+    ),
     ("clients/rust", &[], CLIENT_LAYERS),
     ("cli", &[], CLI_LAYERS),
     ("api", &[], API_LAYERS),
@@ -189,7 +198,7 @@ const SHARD_LAYERS: Layers = &[
 
 const NODE_LAYERS: Layers = &[
     &["errors", "locks", "panics", "pool", "raft_group", "random"],
-    &["placement", "wall_clock"],
+    &["placement", "read_budget", "wall_clock"],
     &["clock"],
     &["config"],
     &["replica"],
@@ -251,8 +260,8 @@ const CLI_LAYERS: Layers = &[
 const API_LAYERS: Layers = &[
     &["backend", "flush_on_write", "limits", "line", "readings", "stopping"],
     &["error", "node"],
-    &["caller", "convert", "identity", "json", "metadata", "page"],
-    &["extract", "group_request", "origin", "revocation"],
+    &["caller", "convert", "identity", "json", "metadata", "page", "payload"],
+    &["extract", "group_request", "origin", "reader", "revocation"],
     // The handlers.
     &[
         "backup",

@@ -202,7 +202,7 @@ impl<B: Backend> Operation<B> {
             path: "/metrics",
             role: Some(Read),
             handler: |method, shared| {
-                on(method, metrics::get).layer(Extension(shared.registry.clone()))
+                on(method, metrics::get::<B>).layer(Extension(shared.registry.clone()))
             },
             summary: "Get metrics in the Prometheus text format",
             body: None,

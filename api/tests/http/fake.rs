@@ -3,12 +3,16 @@
 use baton_api::*;
 use baton_api_types::{ClusterProblem, ClusterView, NodeView, Problem, hex128};
 use baton_coordinator::{
-    command::*, routes::Routes, types::encoding::FeatureLevel, types::ids::*, types::state::*,
+    command::*,
+    routes::{Routes, Selection},
+    types::encoding::FeatureLevel,
+    types::ids::*,
+    types::state::*,
     types::topics::*,
 };
 use baton_node::{
-    FoundKeys, GroupLag, GroupTotal, GroupTotals, KeySearch, NodeChange, NodeChangeStatus,
-    RoutesQuery, TopicOffsets,
+    FoundKeys, GroupLag, GroupPage, GroupRead, GroupTotal, GroupTotals, KeySearch, NodeChange,
+    NodeChangeStatus, ReadBudget, RoutesQuery, TopicOffsets,
 };
 use baton_testkit::PATIENCE;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
@@ -25,6 +29,8 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
+/// A long poll for the routes since this revision stays parked.
+pub const NO_NEWS: u64 = 999_999;
 pub const CLUSTER: u128 = 0xc1;
 /// Less than the 5 s after which a stopping server gives up on its connections.
 pub const PROMPT_SHUTDOWN: Duration = Duration::from_millis(4_500);
@@ -68,6 +74,9 @@ pub struct Inner {
     /// The routes of every group, and the queries for them.
     pub routes: Routes,
     pub routes_queries: Vec<RoutesQuery>,
+    pub read_budget: ReadBudget,
+    /// The estimated size of every read of a group, except of the group "small".
+    pub read_size: usize,
 }
 impl Fake {
     /// Only a test of an old feature level or of an upgrade needs this.
@@ -123,7 +132,7 @@ impl Backend for Fake {
         g.epoch = 9;
         let offset = |partition: i32| CommittedOffset {
             offset: partition.into(),
-            metadata: String::new(),
+            metadata: "".into(),
             leader_epoch: None,
             committed_at_ms: 0,
             time_ms: 0,
@@ -137,7 +146,19 @@ impl Backend for Fake {
         state.groups.insert(format!("g{shard}").as_str().into(), Arc::new(g));
         Ok(state)
     }
-    async fn list_groups(&self) -> Result<GroupList, BackendError> {
+    fn read_budget(&self) -> ReadBudget {
+        self.0.lock().unwrap().read_budget.clone()
+    }
+    async fn read_size(&self, group: &str, _: GroupRead) -> usize {
+        if group == "small" { 0 } else { self.0.lock().unwrap().read_size }
+    }
+    fn estimated_groups(&self) -> usize {
+        self.0.lock().unwrap().read_size
+    }
+    fn state_bytes(&self) -> usize {
+        self.0.lock().unwrap().read_size
+    }
+    async fn list_groups(&self, page: GroupPage) -> Result<GroupList, BackendError> {
         let g = |name: &str, state| GroupItem {
             group: name.into(),
             classic: false,
@@ -152,17 +173,15 @@ impl Backend for Fake {
             lacks_quorum: name == "a",
         };
         let shown = self.0.lock().unwrap().shown;
-        Ok(GroupList {
-            groups: [
-                g("b", GroupState::Stable),
-                g("a", GroupState::Empty),
-                g("c1", GroupState::Stable),
-            ]
-            .into_iter()
-            .chain(shown.iter().map(|name| g(name, GroupState::Stable)))
-            .collect(),
-            as_of_index: Some(4),
-        })
+        let mut groups = vec![
+            g("b", GroupState::Stable),
+            g("a", GroupState::Empty),
+            g("c1", GroupState::Stable),
+        ];
+        groups.extend(shown.iter().map(|name| g(name, GroupState::Stable)));
+        groups.retain(|g| page.includes(&g.group, g.state, g.classic));
+        groups.sort_by(|a, b| a.group.cmp(&b.group));
+        Ok(GroupList { groups, as_of_index: Some(4) })
     }
     async fn search_keys(&self, search: KeySearch) -> FoundKeys {
         let (shown, prefixes) = (self.0.lock().unwrap().shown, search.group_prefixes);
@@ -171,10 +190,16 @@ impl Backend for Fake {
             .filter(|g| prefixes.is_empty() || prefixes.iter().any(|p| g.starts_with(p)));
         FoundKeys { keys: groups.map(|g| ("acme".into(), (*g).into())).collect(), has_more: false }
     }
-    async fn routes(&self, query: RoutesQuery) -> Result<Routes, BackendError> {
+    async fn routes(&self, query: RoutesQuery) -> Result<Option<Routes>, BackendError> {
+        if query.since == Some(NO_NEWS) {
+            self.0.lock().unwrap().routes_queries.push(query);
+            return std::future::pending().await;
+        }
         let mut i = self.0.lock().unwrap();
+        let is_large = i.read_size > 0 && matches!(query.selection, Selection::Topic(_));
+        let found = (!is_large || !query.only_if_small).then(|| i.routes.clone());
         i.routes_queries.push(query);
-        Ok(i.routes.clone())
+        Ok(found)
     }
     async fn group_lag(&self, _: GroupId) -> Result<Option<GroupLag>, BackendError> {
         Ok(self.0.lock().unwrap().lag.clone())
@@ -225,7 +250,9 @@ impl Backend for Fake {
         ];
         let shown = self.0.lock().unwrap().shown;
         for group in shown.iter().copied().map(GroupId::from) {
-            let all = self.list_groups().now_or_never().unwrap().unwrap().groups;
+            let prefixes = vec![group.to_string()];
+            let page = GroupPage { after: None, prefixes, state: None, classic: None, limit: 9 };
+            let all = self.list_groups(page).now_or_never().unwrap().unwrap().groups;
             events.extend(all.into_iter().filter(|item| item.group == group).map(Event::Group));
             events.push(Event::Change(group.clone(), record.clone()));
             events.extend([Event::GroupDeleted(group), Event::Cluster(self.cluster())]);

@@ -13,4 +13,5 @@ mod lag;
 mod load;
 mod members;
 mod openapi;
+mod reads;
 mod streams;

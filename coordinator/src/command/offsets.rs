@@ -81,7 +81,7 @@ pub struct KafkaFetch {
 pub struct OffsetView {
     pub partition: Partition,
     pub offset: i64,
-    pub metadata: String,
+    pub metadata: OffsetMetadata,
     pub leader_epoch: Option<i32>,
     /// The leader's wall clock at the commit, ms.
     pub committed_at_ms: u64,

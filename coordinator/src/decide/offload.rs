@@ -1,5 +1,5 @@
-//! Jobs: long computations that run outside the shard. These are the targets and descriptions of
-//! large groups, plans, measured load, and the topics of regular expressions.
+//! Jobs: long computations that run outside the shard. These are the targets, descriptions and
+//! offsets of large groups, plans, measured load, and the topics of regular expressions.
 //!
 //! A job is pure and can run anywhere. The shard decides its result on the group as it is by then.
 
@@ -7,14 +7,14 @@ use super::{
     admin::plan,
     describe::{LeaderTimes, group_view, load_view},
     load::{ClosedSlot, close_slot},
-    regexes,
+    offsets, regexes,
 };
 use crate::{
     assign::{NextTarget, load::Measurements, next_target},
     command::{GroupError, PlanChanges, Response},
     load::OpenSlot,
     panics,
-    types::{ids::*, state::Group, topics::Metadata},
+    types::{config::Limits, ids::*, state::Group, topics::Metadata},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -64,6 +64,8 @@ pub enum Task {
         times: Box<LeaderTimes>,
         image: Arc<Metadata>,
     },
+    /// Lists the offsets of a large group, or those of one topic.
+    Offsets { group: Arc<Group>, topic: Option<TopicName> },
     /// Finds out what would move if the group changed.
     Plan {
         group: Arc<Group>,
@@ -109,12 +111,20 @@ pub enum JobOutput {
 }
 
 impl Task {
+    /// Whether the job takes so little time and memory that it need not wait for other jobs.
+    pub fn is_light(&self, limits: &Limits) -> bool {
+        matches!(self, Task::Load { group, .. } if group.size() < limits.offload_from)
+    }
+
     pub fn kind(&self) -> JobKind {
         match self {
             Task::Assign { .. } => JobKind::Assign,
             Task::Resolve { .. } => JobKind::Resolve,
             Task::CloseSlot { .. } => JobKind::Slot,
-            Task::Describe { .. } | Task::Plan { .. } | Task::Load { .. } => JobKind::Respond,
+            Task::Describe { .. }
+            | Task::Offsets { .. }
+            | Task::Plan { .. }
+            | Task::Load { .. } => JobKind::Respond,
         }
     }
 }
@@ -152,6 +162,9 @@ impl Job {
             Task::Describe { group: g, default_assignor, times, image } => {
                 let view = group_view(&group, &g, &default_assignor, &times, &image);
                 Ok(JobOutput::Response(Ok(Response::Group(Box::new(view)))))
+            }
+            Task::Offsets { group, topic } => {
+                Ok(JobOutput::Response(Ok(offsets::list(&group, topic.as_ref(), None))))
             }
             Task::Plan {
                 group: g,

@@ -28,13 +28,16 @@ pub fn commit_by_administrator(
     })
 }
 
+pub fn has_external_offsets(limits: &Limits, g: &Group) -> bool {
+    limits.external_offsets && (g.has_kafka_members() || g.is_classic())
+}
+
 /// Returns the group if Baton stores its offsets. If the upstream stored some too, a member could
 /// resume at an outdated offset.
 pub fn group_with_offsets<'a>(draft: &'a Draft, group: &GroupId) -> Result<&'a Group, GroupError> {
     let g = require_group(draft, group)?;
-    let is_external = g.has_kafka_members() || g.is_classic();
     refuse_if(
-        draft.context.limits.external_offsets && is_external,
+        has_external_offsets(draft.context.limits, g),
         "Kafka clients use it, so its offsets are in the Kafka cluster: use a Kafka client for them",
     )?;
     Ok(g)
@@ -147,7 +150,7 @@ pub fn put_offsets(draft: &mut Draft, offsets: &[CommitOffset], seq: u64) {
     for (o, (topic_id, metadata_revision)) in offsets.iter().zip(ids) {
         let committed = CommittedOffset {
             offset: o.offset,
-            metadata: o.metadata.clone(),
+            metadata: o.metadata.as_str().into(),
             leader_epoch: o.leader_epoch,
             committed_at_ms,
             time_ms,
@@ -198,11 +201,19 @@ pub fn fetch(
     topic: Option<&TopicName>,
     partition: Option<i32>,
 ) -> Result<Response, GroupError> {
-    let g = group_with_offsets(draft, group)?;
-    let wanted = g.offsets.iter().filter(|(p, _)| {
-        topic.is_none_or(|t| p.topic == *t) && partition.is_none_or(|n| p.partition == n)
-    });
-    Ok(Response::Offsets(wanted.map(|(p, o)| offset_view(g, p, o)).collect()))
+    Ok(list(group_with_offsets(draft, group)?, topic, partition))
+}
+
+/// The offsets of a group, of one topic or of one partition. Reads only those that it returns.
+pub fn list(g: &Group, topic: Option<&TopicName>, partition: Option<i32>) -> Response {
+    let is_wanted = |(p, _): &(&Partition, _)| partition.is_none_or(|n| p.partition == n);
+    let view = |(p, o)| offset_view(g, p, o);
+    let Some(topic) = topic else {
+        return Response::Offsets(g.offsets.iter().filter(is_wanted).map(view).collect());
+    };
+    let first = Partition::new(topic.clone(), partition.unwrap_or(i32::MIN));
+    let wanted = g.offsets.iter_from(&first).take_while(|x| x.0.topic == *topic && is_wanted(x));
+    Response::Offsets(wanted.map(view).collect())
 }
 
 pub fn delete(

@@ -164,7 +164,7 @@ fn end_target_job(leader: &mut LeaderState, w: &QueuedCommand, outcome: &Outcome
     }
 }
 
-/// Lets a job respond to a request that takes long: a plan, or the description of a large group.
+/// Lets a job respond to a request that takes long: a plan, or a read of a large group.
 /// Returns whether the job could start, and None for all other commands.
 fn respond_in_job(
     view: &mut LeaderView,
@@ -176,6 +176,10 @@ fn respond_in_job(
     let g = state.groups.get(&w.group)?;
     let is_long = match command {
         Command::Describe => g.size() >= view.limits.offload_from,
+        Command::FetchOffsets { partition: None, .. } => {
+            g.offsets.len() >= view.limits.offload_from
+                && !decide::has_external_offsets(view.limits, g)
+        }
         Command::Plan(_) | Command::Load { .. } => true,
         _ => false,
     };
@@ -203,6 +207,9 @@ fn respond_in_job(
             per_member: *per_member,
             key: key.clone(),
         },
+        Command::FetchOffsets { topic, .. } => {
+            Task::Offsets { group: g.clone(), topic: topic.clone() }
+        }
         _ => view.description(&w.group, g, builder.now),
     };
     view.respond_in_job(ticket, &w.group, task);

@@ -20,7 +20,7 @@ use crate::{
     command::*,
     decide::{
         self,
-        offload::{JobKind, JobOutput, JobResult},
+        offload::{Job, JobKind, JobOutput, JobResult},
     },
     timer::Timer,
     types::{encoding::FeatureLevel, ids::*, state::*, topics::Metadata},
@@ -181,6 +181,12 @@ impl Shard {
             wait_ms,
             is_repeated: false,
         });
+    }
+
+    /// Whether a job would respond to a request that was cancelled, so that it need not run.
+    pub fn is_abandoned(&self, job: &Job) -> bool {
+        let is_awaited = |l: &LeaderState| l.job_requests.contains_key(&job.run);
+        job.task.kind() == JobKind::Respond && !self.leader_state.as_ref().is_some_and(is_awaited)
     }
 
     /// Takes the result of an [`Action::RunJob`]. Results of lost or outdated jobs are ignored.

@@ -291,6 +291,7 @@ impl Shard {
     /// The same for several requests.
     pub fn cancel_requests(&mut self, tickets: &BTreeSet<Ticket>) {
         let Some(l) = &mut self.leader_state else { return };
+        l.job_requests.retain(|_, ticket| !tickets.contains(ticket));
         for (id, g) in &mut l.groups {
             for (member, _) in g.long_polls.extract_if(.., |_, p| tickets.contains(&p.ticket)) {
                 l.timers.cancel(id, &Timer::EndLongPoll { member });

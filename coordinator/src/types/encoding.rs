@@ -25,10 +25,12 @@ impl FeatureLevel {
     pub const V0_3: FeatureLevel = FeatureLevel(5);
     /// The level of Baton 0.4.
     pub const V0_4: FeatureLevel = FeatureLevel(6);
-    /// The level of Baton 0.5. Its formats may grow until that version is released.
+    /// The level of Baton 0.5.
     pub const V0_5: FeatureLevel = FeatureLevel(7);
+    /// The level of Baton 0.6. Its formats may grow until that version is released.
+    pub const V0_6: FeatureLevel = FeatureLevel(8);
     /// The newest level that this version supports.
-    pub const NEWEST: FeatureLevel = Self::V0_5;
+    pub const NEWEST: FeatureLevel = Self::V0_6;
 
     /// Whether this version reads and writes the level.
     pub fn is_supported(self) -> bool {
@@ -172,6 +174,11 @@ fields_since!(
     /// Like [`since_v0_2`], for a field that levels before 7 do not have.
     since_v0_5,
     FeatureLevel::V0_5
+);
+fields_since!(
+    /// Like [`since_v0_2`], for a field that levels before 8 do not have.
+    since_v0_6,
+    FeatureLevel::V0_6
 );
 
 /// For `skip_serializing_if`.

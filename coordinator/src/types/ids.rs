@@ -77,6 +77,8 @@ name!(/// A topic's name. Ownership is keyed by it, never by the topic id.
     TopicName);
 name!(/// The name of a key, unique in its group.
     KeyName);
+name!(/// The text that a client commits with an offset. Clones share it, so reads copy nothing.
+    OffsetMetadata);
 
 /// 128 random bits that an HTTP member draws at every process start. They distinguish two processes
 /// with the same member id.

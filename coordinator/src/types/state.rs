@@ -172,7 +172,7 @@ pub struct ResolvedRegex {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CommittedOffset {
     pub offset: i64,
-    pub metadata: String,
+    pub metadata: OffsetMetadata,
     pub leader_epoch: Option<i32>,
     /// The leader's wall clock at the commit, ms. Only for display.
     pub committed_at_ms: u64,

@@ -273,3 +273,30 @@ fn delayed_target_is_computed_after_the_assignment_interval() {
     w.advance(2_000);
     assert_eq!(w.group().target_epoch, w.group().epoch);
 }
+
+#[test]
+fn job_lists_many_offsets_and_is_abandoned_with_its_request() {
+    let mut w = ShardHarness::with_limits(&[("t", 3), ("u", 1)], offload_all());
+    let offsets =
+        vec![commit_offset("t", 0, 5), commit_offset("t", 2, 6), commit_offset("u", 0, 7)];
+    w.request(Command::Commit(Commit { member: None, offsets })).unwrap();
+    let fetch = |topic: Option<&str>, partition| Command::FetchOffsets {
+        topic: topic.map(Into::into),
+        partition,
+    };
+    let cases: [(_, _, &[i64]); 4] = [
+        (None, None, &[5, 6, 7]),
+        (Some("t"), None, &[5, 6]),
+        (Some("t"), Some(2), &[6]),
+        (Some("t"), Some(1), &[]),
+    ];
+    for (topic, partition, expected) in cases {
+        let Ok(Response::Offsets(found)) = w.request(fetch(topic, partition)) else { panic!() };
+        assert_eq!(Vec::from_iter(found.iter().map(|o| o.offset)), expected);
+    }
+    w.auto_jobs = false;
+    let [cancelled, _] = [(); 2].map(|()| w.send(fetch(None, None)));
+    w.run();
+    w.shard.cancel_requests(&[cancelled].into());
+    assert_eq!(Vec::from_iter(w.jobs.iter().map(|job| w.shard.is_abandoned(job))), [true, false]);
+}

@@ -1,6 +1,6 @@
 //! The responses of a connection.
 
-use super::{FIRST_FRAME_MAX, Session};
+use super::{FIRST_FRAME_MAX, Session, reads::ChargedResponse};
 use crate::{
     codec::{Reader, Value, api, messages::first_flexible},
     frames::{BUFFERED_FRAME_MAX, ConnectionError, FrameReader, KEPT_BUFFER_MAX, with_length},
@@ -20,6 +20,7 @@ use tokio::{
 pub enum Pending {
     /// A complete frame.
     Ready(Vec<u8>),
+    Charged(Box<ChargedResponse>),
     /// The next response of the upstream, to a request of this API and version.
     Passed(i16, i16),
     /// The next message of the upstream in an authentication without headers.
@@ -63,6 +64,10 @@ pub async fn respond<W: AsyncWrite + Unpin>(
         let _busy = session.entry.busy();
         match pending {
             Pending::Ready(frame) => ready.extend_from_slice(&frame),
+            Pending::Charged(response) => {
+                write_ready(&mut ready, &mut client).await?;
+                response.write(&mut client).await?;
+            }
             Pending::Flush(flushed) => {
                 write_ready(&mut ready, &mut client).await?;
                 let _ = flushed.send(());

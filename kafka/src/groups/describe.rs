@@ -6,6 +6,7 @@
 use super::{
     lane::{Coordinator, LaneError},
     member_ids::client_instance,
+    read_sizes::distinct,
     service::{Caller, NodeGroups, UNEXPECTED, error_code},
 };
 use crate::{
@@ -61,7 +62,7 @@ impl NodeGroups {
         request: ConsumerGroupDescribeRequest,
     ) -> ConsumerGroupDescribeResponse {
         let mut groups = Vec::new();
-        for group_id in request.group_ids {
+        for group_id in distinct(request.group_ids) {
             let view = match self.view(caller, &group_id).await {
                 _ if group_id.is_empty() => Err((INVALID_GROUP_ID, "the group id is empty".into())),
                 Ok(view) if view.classic.is_none() => Ok(view),
@@ -97,7 +98,7 @@ impl NodeGroups {
         request: DescribeGroupsRequest,
     ) -> DescribeGroupsResponse {
         let mut groups = Vec::new();
-        for group_id in request.groups {
+        for group_id in distinct(request.groups) {
             groups.push(match self.view(caller, &group_id).await {
                 Ok(view) => describe(view),
                 Err(error) => {

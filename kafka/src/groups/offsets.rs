@@ -14,7 +14,11 @@ use baton_coordinator::{command::Command, types::ids::Partition};
 pub use completed::Completed;
 pub use requests::{COMMIT_VERSION, Commit, READ_VERSION};
 use requests::{Fetch, Refused, TxnCommit, refused};
-use std::{collections::BTreeMap, sync::Arc, time::Instant};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Instant,
+};
 
 /// The first versions in which topics have ids instead of names.
 const OFFSETS_BY_ID: i16 = 10;
@@ -157,8 +161,12 @@ impl NodeGroups {
         if caller.version < 8 {
             return self.fetch_one(caller, request).await;
         }
-        let mut groups = Vec::new();
-        for group in request.groups {
+        let (mut groups, mut fetched_whole) = (Vec::new(), BTreeSet::new());
+        for mut group in request.groups {
+            // Repeating such a request could multiply the response without a limit.
+            if group.topics.is_none() && !fetched_whole.insert(group.group_id.clone()) {
+                group.topics = Some(Vec::new());
+            }
             groups.push(self.fetch_group(caller, group, request.require_stable).await);
         }
         OffsetFetchResponse { groups, ..Default::default() }

@@ -1,7 +1,7 @@
 //! Answers group requests through a node of Baton.
 
 use super::{
-    Denied, GroupFuture, GroupRequest, GroupService, ListFuture, TopicsFuture,
+    Denied, GroupFuture, GroupRequest, GroupService, ListFuture, SizeFuture, TopicsFuture,
     admin::listed,
     lane::{LaneError, stays_upstream},
     lanes::Lanes,
@@ -21,7 +21,7 @@ use baton_coordinator::{
     command::{Command, GroupError, Request, Response},
     types::{ids::GroupId, names::NAME_MAX},
 };
-use baton_node::{Node, RequestError};
+use baton_node::{Node, ReadBudget, RequestError};
 use std::{
     ops::RangeInclusive,
     sync::Arc,
@@ -130,6 +130,13 @@ impl NodeGroups {
     pub(super) async fn answer(&self, request: GroupRequest) -> Result<Vec<u8>, DecodeError> {
         let GroupRequest { header, body, broker, upstream_groups, .. } = request;
         let version = header.version;
+        // These would be answered from this node's metadata, which may be outvoted (`safety.md` 26).
+        if matches!(
+            header.key,
+            api::DESCRIBE_CONFIGS | api::LIST_CONFIG_RESOURCES | api::CONSUMER_GROUP_DESCRIBE
+        ) {
+            self.node.served_metadata().map_err(|_| DecodeError::Unanswered)?;
+        }
         let caller = Caller {
             version,
             client_id: shortened(&header.client_id.unwrap_or_default()),
@@ -232,6 +239,14 @@ impl GroupService for NodeGroups {
             Some(_) => Box::pin(self.answer_at_broker(request)),
             None => Box::pin(self.answer(request)),
         }
+    }
+
+    fn read_budget(&self) -> Option<&ReadBudget> {
+        Some(self.node.read_budget())
+    }
+
+    fn read_size<'a>(&'a self, request: &'a GroupRequest) -> SizeFuture<'a> {
+        Box::pin(self.estimate_read(request))
     }
 
     fn forwards(&self) -> bool {

@@ -6,6 +6,7 @@
 
 use super::{
     lane::LaneError,
+    read_sizes::distinct,
     service::{Caller, NodeGroups},
 };
 use crate::codec::{Request, messages::*};
@@ -44,7 +45,7 @@ impl NodeGroups {
         request: ShareGroupDescribeRequest,
     ) -> ShareGroupDescribeResponse {
         let mut groups = Vec::new();
-        for group_id in request.group_ids {
+        for group_id in distinct(request.group_ids) {
             let describe = ShareGroupDescribeRequest {
                 group_ids: vec![group_id.clone()],
                 ..Default::default()

@@ -2,6 +2,7 @@
 
 use super::{
     MissingTopics,
+    read_sizes::distinct,
     service::{Caller, NodeGroups, UNEXPECTED, error_code},
 };
 use crate::{
@@ -129,7 +130,7 @@ impl NodeGroups {
         request: StreamsGroupDescribeRequest,
     ) -> StreamsGroupDescribeResponse {
         let mut groups = Vec::new();
-        for group_id in request.group_ids {
+        for group_id in distinct(request.group_ids) {
             let described = match caller.check(&group_id) {
                 Ok(()) if group_id.is_empty() => {
                     Err((INVALID_GROUP_ID, "the group id is empty".into()))

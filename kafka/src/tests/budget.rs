@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::frames::BUFFERED_FRAME_MAX;
+use baton_node::ReadBudget;
 use baton_security::RequestBudget;
 use baton_testkit::eventually_async;
 use std::time::Duration;
@@ -103,4 +104,46 @@ async fn a_client_that_reads_no_responses_is_not_read_either() {
         assert!(!gateway.config.budget.is_overdrawn());
         reader.read_exact(&mut vec![0; 21 * size - 4]).await.expect("all responses");
     }
+}
+
+/// Answers ListGroups with 3 MiB, which use up its read budget.
+struct LargeGroups(ReadBudget);
+impl GroupService for LargeGroups {
+    fn versions(&self) -> Vec<(i16, RangeInclusive<i16>)> {
+        vec![(api::LIST_GROUPS, 0..=0)]
+    }
+    fn coordinator(&self, _: &str) -> Option<u64> {
+        Some(1)
+    }
+    fn respond(&self, _: GroupRequest) -> GroupFuture<'_> {
+        Box::pin(std::future::ready(Ok(vec![7; 3 << 20])))
+    }
+    fn read_budget(&self) -> Option<&ReadBudget> {
+        Some(&self.0)
+    }
+    fn read_size<'a>(&'a self, _: &'a GroupRequest) -> crate::groups::SizeFuture<'a> {
+        Box::pin(std::future::ready(Ok(3 << 20)))
+    }
+}
+
+#[tokio::test]
+async fn a_stalled_reader_makes_way_for_one_that_waits() {
+    let s = setup(None).await;
+    let groups = Arc::new(LargeGroups(ReadBudget::with_share(1)));
+    let gateway = Gateway::new(s.gateway.config.clone(), groups);
+    gateway.change_upstream(|upstream| *upstream = (*s.gateway.upstream()).clone());
+    let frame = request_frame(&ListGroupsRequest::default(), 0, 1);
+    let mut stalled = send(&gateway, &frame).await;
+    stalled.read_i32().await.expect("the response has begun");
+    let (mut waiting, length) = loop {
+        let mut client = send(&gateway, &frame).await;
+        if let Ok(length) = client.read_i32().await {
+            break (client, length as usize);
+        }
+    };
+    let mut response = vec![0; length];
+    waiting.read_exact(&mut response).await.expect("the whole response");
+    assert!(response[..4] == 1i32.to_be_bytes() && response[4..] == vec![7; 3 << 20]);
+    let received = timeout(PATIENCE, stalled.read_to_end(&mut response)).await.expect("the end");
+    assert!(received.expect("some bytes") < length);
 }

@@ -86,6 +86,8 @@ pub enum PeerResponse {
     Lag(Result<LagAnswer, String>),
     Routes(Result<Routes, GroupError>),
     Noted,
+    /// The caller has asked for routes only if they are small.
+    TooLarge,
 }
 
 /// Encodes a message. At feature level 1, no level precedes it.

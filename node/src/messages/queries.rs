@@ -11,7 +11,7 @@ use baton_coordinator::{
     command::{GroupState, HistoryRecord},
     routes::Selection,
     types::{
-        encoding::{since_v0_3, since_v0_4},
+        encoding::{since_v0_3, since_v0_4, since_v0_6},
         ids::{GroupId, KeyName, Millis, TopicName},
     },
 };
@@ -79,6 +79,31 @@ pub enum ShardQuery {
     Events { after: Option<Position>, group: Option<GroupId> },
     /// From feature level 6 on.
     Keys(KeySearch),
+    /// From feature level 8 on.
+    Page(GroupPage),
+    /// Asks for the estimated size of a read. From feature level 8 on.
+    Size(GroupId, GroupRead),
+}
+
+/// Asks for the first groups that match, in the order of their ids.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct GroupPage {
+    /// Only groups after this id.
+    pub after: Option<GroupId>,
+    /// Only groups with one of these prefixes.
+    pub prefixes: Vec<String>,
+    pub state: Option<GroupState>,
+    pub classic: Option<bool>,
+    pub limit: usize,
+}
+
+/// What a read returns of a group.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum GroupRead {
+    /// Its members and partitions, or a view of them such as the routes.
+    Partitions,
+    Offsets,
+    History,
 }
 
 /// Asks for the keys that contain a text, ignoring ASCII case.
@@ -103,6 +128,16 @@ pub enum ShardAnswer {
     Groups(Vec<GroupInfo>),
     Events(ShardEvents),
     Keys(FoundKeys),
+    Size(usize),
+}
+
+impl ShardAnswer {
+    pub fn into_groups(self) -> Vec<GroupInfo> {
+        match self {
+            ShardAnswer::Groups(groups) => groups,
+            ShardAnswer::Events(_) | ShardAnswer::Keys(_) | ShardAnswer::Size(_) => Vec::new(),
+        }
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -122,6 +157,9 @@ pub struct RoutesQuery {
     pub since: Option<u64>,
     /// How long to wait for a change after `since`.
     pub wait_ms: Millis,
+    /// Routes that would count towards the read budget are not returned.
+    #[serde(default, with = "since_v0_6", skip_serializing_if = "std::ops::Not::not")]
+    pub only_if_small: bool,
 }
 
 /// A question to the leader of groups.

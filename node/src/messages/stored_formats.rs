@@ -2,7 +2,7 @@
 
 use crate::messages::{
     peer::{PeerRequest, PeerResponse, decode, encode},
-    queries::{LagQuery, ShardQuery},
+    queries::{GroupRead, LagQuery, ShardQuery},
     status::{NodeDetails, NodeStatus, Phase, ShardReport},
 };
 use baton_coordinator::{
@@ -43,6 +43,7 @@ fn check(level: FeatureLevel) {
         .contains::<CommitError>()
         .contains::<OwnerState>()
         .contains::<Phase>()
+        .contains::<GroupRead>()
         .contains::<ShardQuery>()
         .contains::<LagQuery>()
         .contains::<KeysCommand>()

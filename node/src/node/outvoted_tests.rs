@@ -103,9 +103,11 @@ impl Host {
             selection: Selection::Topic(keys_topic().clone()),
             since: None,
             wait_ms: 0,
+            only_if_small: false,
         };
         eventually_async("the node serves all routes", async || {
-            self.node.routes(query.clone()).await.is_ok_and(|found| found.routes.len() == count)
+            let found = self.node.routes(query.clone()).await.ok().flatten();
+            found.is_some_and(|found| found.routes.len() == count)
         })
         .await;
     }

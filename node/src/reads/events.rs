@@ -4,6 +4,7 @@
 //! a shard never waits for it or keeps anything for it. A reader that is too slow misses changes,
 //! and learns that.
 
+use super::problems::{Problems, note_problem};
 use crate::{
     messages::{
         queries::{Event, ShardAnswer, ShardQuery},
@@ -12,15 +13,8 @@ use crate::{
     replica::changes::{Position, end_of},
     state::inner::Inner,
 };
-use baton_coordinator::{
-    shard::shard_of,
-    types::ids::{GroupId, Millis},
-};
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-    time::Duration,
-};
+use baton_coordinator::types::ids::{GroupId, Millis};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 /// Polling interval for changes. A group that changes continuously causes one event per interval.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -30,10 +24,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const CLUSTER_INTERVALS: u32 = 4;
 /// Intervals without an event, after which a reader returns `Event::Idle`: 15 s.
 const IDLE_INTERVALS: u32 = 60;
-/// Shortest time between two searches for groups whose problem has begun or ended.
+/// How often a reader looks for groups whose problem has begun or ended.
 const PROBLEMS_MS: Millis = 5_000;
-/// The time between two searches is at least this number of times their duration.
-const PROBLEMS_PAUSE: Millis = 200;
 
 /// Reads the events of a node in order.
 pub struct EventReader {
@@ -44,6 +36,8 @@ pub struct EventReader {
     positions: Vec<Option<Position>>,
     /// What to report before the reader looks for new changes.
     due: VecDeque<Due>,
+    /// Groups whose problem has changed. They are reported after `due`.
+    due_groups: VecDeque<GroupId>,
     /// `next` was called.
     has_begun: bool,
     /// A shard has more changes than the reader has taken.
@@ -51,7 +45,7 @@ pub struct EventReader {
     /// The cluster as last reported.
     cluster: Option<ClusterStatus>,
     /// The problems of groups as last reported.
-    problems: BTreeMap<GroupId, String>,
+    problems: Problems,
     next_search: Millis,
     /// Intervals since the cluster was last polled.
     since_cluster: u32,
@@ -83,10 +77,11 @@ impl EventReader {
                 None => vec![None; inner.shards.len()],
             },
             due: lost.into_iter().chain([first]).collect(),
+            due_groups: VecDeque::new(),
             has_begun: false,
             has_backlog: cursor.is_some(),
             cluster: None,
-            problems: BTreeMap::new(),
+            problems: Problems::new(),
             next_search: inner.now() + PROBLEMS_MS,
             since_cluster: 0,
             idle: 0,
@@ -117,7 +112,7 @@ impl EventReader {
             self.has_begun = true;
         }
         loop {
-            while let Some(due) = self.due.pop_front() {
+            while let Some(due) = self.next_due() {
                 if let Some(event) = self.report(due).await {
                     self.idle = 0;
                     self.note_problem(&event);
@@ -128,7 +123,9 @@ impl EventReader {
                 self.idle = 0;
                 return Event::Idle;
             }
-            if !self.has_backlog {
+            if self.has_backlog {
+                tokio::task::yield_now().await;
+            } else {
                 tokio::time::sleep(INTERVAL).await;
                 self.since_cluster += 1;
                 self.idle += 1;
@@ -142,6 +139,10 @@ impl EventReader {
             }
             self.take_changes().await;
         }
+    }
+
+    fn next_due(&mut self) -> Option<Due> {
+        self.due.pop_front().or_else(|| self.due_groups.pop_front().map(Due::Group))
     }
 
     /// Takes the next changes of each shard.
@@ -172,24 +173,20 @@ impl EventReader {
 
     /// Finds groups that need attention only because time has passed, or none any more.
     async fn find_problems(&mut self) {
-        let began = self.inner.now();
-        let query = ShardQuery::Groups { group: self.group.clone(), only_problems: true };
-        let shards = 0..self.inner.config.shards;
-        let found = self.inner.read_shards(shards.map(|s| (s, query.clone())).collect()).await;
-        let mut ended = self.problems.clone();
-        ended.retain(|group, _| found.contains_key(&shard_of(group, self.inner.config.shards)));
-        for answer in found.into_values() {
-            let ShardAnswer::Groups(groups) = answer else { continue };
-            for info in groups {
-                let reported = ended.remove(&info.group);
-                if reported.as_ref() != info.problem.as_ref().map(|(text, _)| text) {
-                    self.due.push_back(Due::Event(Event::Group(Box::new(info))));
-                }
-            }
-        }
-        self.due.extend(ended.into_keys().map(Due::Group));
-        let now = self.inner.now();
-        self.next_search = now + PROBLEMS_MS.max((now - began) * PROBLEMS_PAUSE);
+        let current = match &self.group {
+            Some(group) => self.inner.find_group(group).await.ok().map(|found| {
+                let mut problems = Problems::new();
+                found.iter().for_each(|info| note_problem(&mut problems, info));
+                problems
+            }),
+            None => self.inner.recent_problems().await,
+        };
+        let Some(current) = current else { return };
+        let changed = current.differences(&self.problems, |a, b| a == b);
+        let ended = self.problems.changed_since(&current).filter(|(g, _)| !current.contains_key(g));
+        self.due_groups = changed.chain(ended).map(|(group, _)| group.clone()).collect();
+        self.problems = current;
+        self.next_search = self.inner.now() + PROBLEMS_MS;
     }
 
     async fn report(&mut self, due: Due) -> Option<Event> {
@@ -228,10 +225,7 @@ impl EventReader {
 
     fn note_problem(&mut self, event: &Event) {
         match event {
-            Event::Group(info) => match &info.problem {
-                Some((text, _)) => drop(self.problems.insert(info.group.clone(), text.clone())),
-                None => drop(self.problems.remove(&info.group)),
-            },
+            Event::Group(info) => note_problem(&mut self.problems, info),
             Event::GroupDeleted(group) => drop(self.problems.remove(group)),
             _ => {}
         }

@@ -5,10 +5,14 @@ use crate::{
     locks::lock,
     messages::{
         peer::{PeerRequest, PeerResponse},
-        queries::{Event, FoundKeys, GroupInfo, KeySearch, ShardAnswer, ShardEvents, ShardQuery},
+        queries::{
+            Event, FoundKeys, GroupInfo, GroupPage, GroupRead, KeySearch, ShardAnswer, ShardEvents,
+            ShardQuery,
+        },
         status::NodeDetails,
     },
     raft_group::RaftGroup,
+    read_budget::{MEDIUM_READ_MAX, run_aside},
     replica::{
         changes::{ChangeKind, Position},
         state_machine::SharedShard,
@@ -36,6 +40,11 @@ use std::{
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// Changes that are read from a shard at once.
 const BATCH: usize = 256;
+/// A read of events stops once its records list this many moves and keys. A stream holds them until
+/// its client has accepted them.
+const LISTED_MAX: usize = 1_000;
+/// More groups are described beside the threads that serve heartbeats.
+const MANY_GROUPS: usize = 1_000;
 
 impl Inner {
     /// Answers queries by shard (from 0). The result lacks the shards whose nodes do not answer.
@@ -73,7 +82,7 @@ impl Inner {
         &self,
         queries: &BTreeMap<u16, ShardQuery>,
     ) -> BTreeMap<u16, ShardAnswer> {
-        let mut answers = BTreeMap::new();
+        let (mut answers, mut listed) = (BTreeMap::new(), 0);
         for (shard, query) in queries {
             if *shard >= self.config.shards || !self.hosts(RaftGroup::of(*shard)) {
                 continue;
@@ -85,7 +94,13 @@ impl Inner {
                     ShardAnswer::Groups(groups)
                 }
                 ShardQuery::Events { after, group } => {
-                    ShardAnswer::Events(self.read_events(*shard, *after, group.as_ref()).await)
+                    let events = self.read_events(*shard, *after, group.as_ref(), &mut listed);
+                    ShardAnswer::Events(events.await)
+                }
+                ShardQuery::Page(page) => ShardAnswer::Groups(self.hosted_page(page, &[*shard])),
+                ShardQuery::Size(group, read) => {
+                    let Some(size) = self.hosted_read_size(group, *read) else { continue };
+                    ShardAnswer::Size(size)
                 }
                 ShardQuery::Keys(search) => {
                     let groups = self.shards[usize::from(*shard)].shard().state().groups.clone();
@@ -101,12 +116,14 @@ impl Inner {
     }
 
     /// The events of a shard after a position. The states of the groups come before the records: a
-    /// reader that continues after a record has then seen a state that includes it.
+    /// reader that continues after a record has then seen a state that includes it. `listed` counts
+    /// the moves and keys in the records of all shards.
     async fn read_events(
         &self,
         shard: u16,
         after: Option<Position>,
         only: Option<&GroupId>,
+        listed: &mut usize,
     ) -> ShardEvents {
         let shared = &self.shards[usize::from(shard)];
         let (newest, found) = {
@@ -116,6 +133,9 @@ impl Inner {
                 let end = after.unwrap_or(newest);
                 return ShardEvents { events: Vec::new(), end, has_more: false };
             };
+            if *listed >= LISTED_MAX {
+                return ShardEvents { events: Vec::new(), end: after, has_more: true };
+            }
             (newest, changes.after(after, BATCH).map(|found| (after, found)))
         };
         let missed =
@@ -138,7 +158,13 @@ impl Inner {
                 read.read(revision)
             };
             match records.map(|r| r.into_iter().find(|r| r.revision == revision)) {
-                Ok(Some(record)) => events.push((position, Event::Recorded { group, record })),
+                Ok(Some(record)) => {
+                    *listed += record.count_listed();
+                    events.push((position, Event::Recorded { group, record }));
+                    if *listed >= LISTED_MAX {
+                        return ShardEvents { events, end: position, has_more: true };
+                    }
+                }
                 // The history of a deleted group is deleted too.
                 Ok(None) if lock(&shared.changes).is_deleted_since(&group, position.0) => {}
                 // The history is limited, so the oldest records may be gone.
@@ -155,18 +181,69 @@ impl Inner {
     /// All groups, ordered by id. Fails if no node with the data of a shard answers.
     pub async fn list_groups(&self) -> Result<Vec<GroupInfo>, RequestError> {
         let query = ShardQuery::Groups { group: None, only_problems: false };
-        let shards = 0..self.config.shards;
-        let found = self.read_shards(shards.clone().map(|s| (s, query.clone())).collect()).await;
-        if let Some(shard) = shards.into_iter().find(|shard| !found.contains_key(shard)) {
-            return Err(self.unreadable(shard));
-        }
-        let groups = |answer| match answer {
-            ShardAnswer::Groups(groups) => groups,
-            ShardAnswer::Events(_) | ShardAnswer::Keys(_) => Vec::new(),
-        };
-        let mut all: Vec<GroupInfo> = found.into_values().flat_map(groups).collect();
+        let mut all = self.read_groups(&Vec::from_iter(0..self.config.shards), query).await?;
         all.sort_by(|a, b| a.group.cmp(&b.group));
         Ok(all)
+    }
+
+    /// As [`list_groups`](Self::list_groups), for one page. Describes no other groups of this node.
+    pub async fn list_page(&self, page: GroupPage) -> Result<Vec<GroupInfo>, RequestError> {
+        let (hosted, remote): (Vec<u16>, Vec<u16>) =
+            (0..self.config.shards).partition(|shard| self.hosts(RaftGroup::of(*shard)));
+        let query = if self.meta.image().feature_level >= FeatureLevel::V0_6 {
+            ShardQuery::Page(page.clone())
+        } else {
+            ShardQuery::Groups { group: None, only_problems: false }
+        };
+        let mut found = self.read_groups(&remote, query).await?;
+        found.retain(|g| page.includes(&g.group, g.state, g.classic));
+        found.extend(self.hosted_page(&page, &hosted));
+        found.sort_by(|a, b| a.group.cmp(&b.group));
+        found.truncate(page.limit);
+        Ok(found)
+    }
+
+    async fn read_groups(
+        &self,
+        shards: &[u16],
+        query: ShardQuery,
+    ) -> Result<Vec<GroupInfo>, RequestError> {
+        let found = self.read_shards(shards.iter().map(|s| (*s, query.clone())).collect()).await;
+        if let Some(shard) = shards.iter().find(|shard| !found.contains_key(shard)) {
+            return Err(self.unreadable(*shard));
+        }
+        Ok(found.into_values().flat_map(ShardAnswer::into_groups).collect())
+    }
+
+    /// The groups of these shards on a page, in any order.
+    fn hosted_page(&self, page: &GroupPage, shards: &[u16]) -> Vec<GroupInfo> {
+        let (mut selected, mut by_shard) = (BTreeMap::new(), BTreeMap::new());
+        for shard in shards {
+            let shared = &self.shards[usize::from(*shard)];
+            by_shard.insert(*shard, (shared.applied(), Vec::new()));
+            page.select(&shared.shard().state().groups, &mut selected);
+        }
+        for (id, g) in selected {
+            by_shard.entry(shard_of(&id, self.config.shards)).or_default().1.push((id, g));
+        }
+        let describe = |(shard, (as_of_index, groups))| self.describe(shard, groups, as_of_index);
+        by_shard.into_iter().flat_map(describe).collect()
+    }
+
+    /// The estimated size of a read, as applied on this node or on another one with the group's
+    /// data. If none can tell, the read counts as a medium one.
+    pub async fn read_size(&self, group: &GroupId, read: GroupRead) -> usize {
+        if let Some(size) = self.hosted_read_size(group, read) {
+            return size;
+        }
+        let shard = shard_of(group, self.config.shards);
+        if self.meta.image().feature_level >= FeatureLevel::V0_6 {
+            let query = [(shard, ShardQuery::Size(group.clone(), read))].into();
+            if let Some(ShardAnswer::Size(size)) = self.read_shards(query).await.remove(&shard) {
+                return size;
+            }
+        }
+        MEDIUM_READ_MAX
     }
 
     pub async fn search_keys(&self, search: KeySearch) -> FoundKeys {
@@ -178,7 +255,7 @@ impl Inner {
         };
         let parts = answers.values().filter_map(|answer| match answer {
             ShardAnswer::Keys(found) => Some(found),
-            ShardAnswer::Groups(_) | ShardAnswer::Events(_) => None,
+            ShardAnswer::Groups(_) | ShardAnswer::Events(_) | ShardAnswer::Size(_) => None,
         });
         let complete = parts.clone().filter(|found| !found.has_more).count();
         let mut found = search.select_best(parts.flat_map(|p| &p.keys).map(|(k, g)| (k, g)));
@@ -210,17 +287,36 @@ impl Inner {
         let shared = &self.shards[usize::from(shard)];
         // Read before the groups, so that they include at least the entries up to this index.
         let as_of_index = shared.applied();
-        let shard = shared.shard();
-        let all = &shard.state().groups;
-        let groups: Vec<(GroupId, Arc<Group>)> = match only {
-            Some(id) => all.get(id).map(|g| (id.clone(), g.clone())).into_iter().collect(),
-            None => all.iter().map(|(id, g)| (id.clone(), g.clone())).collect(),
+        let groups: Vec<(GroupId, Arc<Group>)> = {
+            let shard = shared.shard();
+            let all = &shard.state().groups;
+            match only {
+                Some(id) => all.get(id).map(|g| (id.clone(), g.clone())).into_iter().collect(),
+                None => all.iter().map(|(id, g)| (id.clone(), g.clone())).collect(),
+            }
         };
-        let led = shard.leading_term().is_some();
+        if groups.len() > MANY_GROUPS {
+            return run_aside(|| self.describe(shard, groups, as_of_index));
+        }
+        self.describe(shard, groups, as_of_index)
+    }
+
+    fn describe(
+        &self,
+        shard: u16,
+        groups: Vec<(GroupId, Arc<Group>)>,
+        as_of_index: u64,
+    ) -> Vec<GroupInfo> {
+        let shared = &self.shards[usize::from(shard)];
+        let (mut silent, mut stalled) = (BTreeMap::new(), BTreeMap::new());
+        let led = shared.shard().leading_term().is_some();
         let now = self.config.clock.now();
-        let (mut silent, mut stalled) =
-            (shard.silent_groups(only, now), shard.stalled_groups(only, now));
-        drop(shard);
+        // One group at a time, so that no heartbeat waits long for the lock.
+        for (id, _) in groups.iter().filter(|_| led) {
+            let shard = shared.shard();
+            silent.extend(shard.silent_groups(Some(id), now));
+            stalled.extend(shard.stalled_groups(Some(id), now));
+        }
         if !led {
             silent = self.reported_groups(shared.id, |details| &details.silent_groups);
             stalled = self.reported_groups(shared.id, |details| &details.stalled_groups);

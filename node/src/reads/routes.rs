@@ -1,6 +1,7 @@
 //! Reads of routes, which wait for a change. Every node that hosts the group serves them from its
 //! own replica, and asks the leader only before it says that a key does not exist.
 
+use super::sizes::ITEM_BYTES;
 use crate::{
     errors::RequestError,
     locks::lock,
@@ -9,6 +10,7 @@ use crate::{
         queries::RoutesQuery,
     },
     raft_group::RaftGroup,
+    read_budget::SMALL_READ_MAX,
     requests::forward::{self, PeerCallError},
     state::inner::Inner,
 };
@@ -29,16 +31,19 @@ const QUORUM_CHECK_MS: Millis = 2_000;
 /// Time for another node to respond, in addition to the wait.
 const FORWARD_MS: Millis = 5_000;
 
-fn lacks_key(query: &RoutesQuery, result: &Result<Routes, GroupError>) -> bool {
+/// None: the query asks only for a small response, and this one would be larger.
+type Found = Result<Option<Routes>, GroupError>;
+
+fn lacks_key(query: &RoutesQuery, result: &Found) -> bool {
     matches!(query.selection, Selection::Key(_))
         && match result {
-            Ok(routes) => routes.is_complete && routes.routes.is_empty(),
+            Ok(routes) => routes.as_ref().is_some_and(|r| r.is_complete && r.routes.is_empty()),
             Err(error) => matches!(error, GroupError::UnknownGroup { .. }),
         }
 }
 
 impl Inner {
-    pub async fn routes(&self, query: RoutesQuery) -> Result<Routes, RequestError> {
+    pub async fn routes(&self, query: RoutesQuery) -> Result<Option<Routes>, RequestError> {
         let no = self.raft_group_of(&query.group);
         let result = match self.leader(no).filter(|leader| *leader != self.config.node) {
             Some(leader) if !self.hosts(no) => self.forward_routes(leader, query).await,
@@ -57,14 +62,15 @@ impl Inner {
         })
     }
 
-    async fn forward_routes(&self, node: u64, query: RoutesQuery) -> Result<Routes, GroupError> {
+    async fn forward_routes(&self, node: u64, query: RoutesQuery) -> Found {
         if self.newest_level_of(node).is_some_and(|level| level < FeatureLevel::V0_3) {
             let reason = format!("node {node} runs an older version, which has no routes");
             return Err(GroupError::Unavailable { reason });
         }
         let timeout = Duration::from_millis(query.wait_ms + FORWARD_MS);
         let reason = match forward::call(self, node, &PeerRequest::Routes(query), timeout).await {
-            Ok(PeerResponse::Routes(result)) => return result,
+            Ok(PeerResponse::Routes(result)) => return result.map(Some),
+            Ok(PeerResponse::TooLarge) => return Ok(None),
             Ok(_) => forward::unexpected_response(node),
             Err(PeerCallError::NotExecuted(why) | PeerCallError::OutcomeUnknown(why)) => why,
         };
@@ -72,24 +78,31 @@ impl Inner {
     }
 
     /// The routes in this node's replica.
-    pub async fn hosted_routes(&self, query: &RoutesQuery) -> Result<Routes, GroupError> {
-        let RoutesQuery { group, selection, since, wait_ms } = query;
+    pub async fn hosted_routes(&self, query: &RoutesQuery) -> Found {
+        let RoutesQuery { group, selection, wait_ms, .. } = query;
+        let max = if query.only_if_small { SMALL_READ_MAX / ITEM_BYTES } else { usize::MAX };
         let end = self.now() + wait_ms;
-        let mut known: Option<Arc<Group>> = None;
+        let mut since = query.since;
         loop {
             let (g, mut changed) = self.watch_group(group)?;
-            let g = self.served_routes.record(group, g, self.now());
-            let routes = match known {
-                Some(old) => Routes::changed(&old, &g, selection),
-                None => since
-                    .and_then(|since| self.served_routes.changes(group, since, &g, selection))
-                    .unwrap_or_else(|| Routes::of(&g, selection)),
+            let g = self.served_routes.record(group, g, self.now()).await;
+            let routes = match since.and_then(|since| self.served_routes.missed(group, since, &g)) {
+                Some(missed) => {
+                    let former = || selection.filter(missed.iter().flat_map(|f| f.iter()), &g);
+                    if former().nth(max).is_some() {
+                        return Ok(None);
+                    }
+                    Routes::since(former(), &g, selection)
+                }
+                None if selection.exceeds(&g, max) => return Ok(None),
+                None => Routes::of(&g, selection),
             };
             let left = end.saturating_sub(self.now());
             if routes.is_complete || !routes.is_empty() || left == 0 {
-                return Ok(routes);
+                return Ok(Some(routes));
             }
-            known = Some(g);
+            since = Some(g.revision);
+            drop(g);
             let wait = Duration::from_millis(left.min(QUORUM_CHECK_MS));
             let _ = tokio::time::timeout(wait, changed.changed()).await;
         }

@@ -69,5 +69,6 @@ impl SharedShard {
     /// Shows the size of the locked shard to the other shards.
     pub fn publish_bytes(&self, shard: &Shard) {
         self.bytes.store(shard.state_bytes(), Relaxed);
+        self.groups.store(shard.state().groups.len() as u64, Relaxed);
     }
 }

@@ -62,6 +62,11 @@ impl History {
         self.sizes.bytes()
     }
 
+    /// The size of one group's records.
+    pub fn bytes_of(&self, group: &GroupId) -> u64 {
+        self.sizes.bytes_of(group)
+    }
+
     /// The first record that groups keep in the next step towards `budget`. Deletions take memory
     /// until they are written, so the history shrinks by at most one budget for each checkpoint.
     pub fn next_trim(&self, budget: u64) -> BTreeMap<GroupId, u64> {

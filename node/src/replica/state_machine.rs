@@ -69,6 +69,8 @@ pub struct SharedShard {
     pub client_load: Arc<ClientLoad>,
     /// The estimated size of the state, for readers without the lock.
     pub bytes: AtomicU64,
+    /// The number of groups, for readers without the lock.
+    pub groups: AtomicU64,
     /// Held while a job runs, for each kind of job.
     pub job_turns: [tokio::sync::Mutex<()>; JobKind::COUNT],
     /// The term in which the leader of the shard reports that this node has no vote in it, or 0.
@@ -105,6 +107,7 @@ impl SharedShard {
             latency: ShardLatency::default(),
             longest_step: LongestStep::default(),
             bytes: AtomicU64::new(0),
+            groups: AtomicU64::new(0),
             job_turns: Default::default(),
             moved_in: AtomicU64::new(0),
             requests: Mutex::default(),

@@ -5,6 +5,7 @@
 
 use crate::{
     messages::peer::{PeerRequest, PeerResponse, decode, encode, encode_status, read_rest},
+    read_budget::is_in_large_read,
     state::inner::Inner,
 };
 use baton_raft::{NodeId, PeerError};
@@ -47,7 +48,7 @@ pub async fn exchange(
         PeerRequest::Ping(status) => encode_status(request, status),
         _ => encode(inner.meta.image().feature_level, request),
     };
-    let bytes = raft.call(to, body, timeout).await.map_err(|e| match e {
+    let bytes = raft.call_on(is_in_large_read(), to, body, timeout).await.map_err(|e| match e {
         PeerError::NotSent(_) => {
             PeerCallError::NotExecuted(format!("node {to} is unreachable: {e}"))
         }

@@ -187,15 +187,10 @@ impl Inner {
         next: u64,
         selection: Selection,
     ) -> Outcome {
-        let turn = self.history_reads.clone().acquire_owned().await;
         let history = &self.shards[usize::from(shard)].history;
         let read = lock(history).begin_read(&group, first, next);
         let marks_gaps = self.meta.image().feature_level >= FeatureLevel::V0_5;
-        let select = move || {
-            let _turn = turn;
-            read.select(&selection)
-        };
-        match baton_raft::blocking(select).await.flatten() {
+        match baton_raft::blocking(move || read.select(&selection)).await.flatten() {
             Ok(Selected { records, is_truncated: true }) if marks_gaps => {
                 Outcome::Done(Ok(Response::TruncatedHistory(records)))
             }

@@ -5,6 +5,7 @@ use crate::{
     locks::lock,
     messages::status::{ClusterProblem, NodeProfile, NodeStatus},
     raft_group::{META, RaftGroup},
+    read_budget::ReadBudget,
     replica::{
         budget::NodeBudget,
         checksums::{Checksums, Standing},
@@ -18,6 +19,7 @@ use baton_coordinator::{
     shard::shard_of,
     types::{
         ids::{GroupId, Millis},
+        shared_map::SharedMap,
         state::Group,
         topics::Metadata,
     },
@@ -48,6 +50,13 @@ pub struct PeerStatus {
     pub answers: bool,
 }
 
+/// The last search for groups that need attention, which all event streams share.
+#[derive(Default)]
+pub struct GroupProblems {
+    pub texts: SharedMap<GroupId, Arc<str>>,
+    pub valid_until: Millis,
+}
+
 /// The state behind a [`Node`], shared with the tasks of the node.
 pub struct Inner {
     pub config: NodeConfig,
@@ -66,8 +75,12 @@ pub struct Inner {
     /// Why this node makes no progress.
     pub stall: Mutex<Option<String>>,
     pub budget: Arc<NodeBudget>,
-    /// Limits concurrent reads of the history, because each may decode tens of MiB.
-    pub history_reads: Arc<tokio::sync::Semaphore>,
+    /// For the reads of this node's clients.
+    pub reads: ReadBudget,
+    /// For reads that other nodes forward. With one budget for both, two nodes could each use up
+    /// theirs while they wait for the other.
+    pub forwarded_reads: ReadBudget,
+    pub group_problems: tokio::sync::Mutex<GroupProblems>,
     /// Held while this node transfers its leaderships.
     pub transferring: tokio::sync::Mutex<()>,
     /// Requests a status of all peers now.
@@ -100,7 +113,9 @@ impl Inner {
         Arc::new(Inner {
             started: config.clock.mono_ms(),
             raft: OnceLock::new(),
-            history_reads: Arc::new(tokio::sync::Semaphore::new(2)),
+            reads: ReadBudget::with_share(config.read_budget),
+            forwarded_reads: ReadBudget::with_share(config.read_budget),
+            group_problems: tokio::sync::Mutex::default(),
             budget: NodeBudget::new(config.state_budget, meta.clone(), shards.clone()),
             meta,
             shards,

@@ -1,8 +1,8 @@
 //! The recent changes of routes, so that a caller that returns gets only what it has missed.
 
-use crate::locks::lock;
+use crate::{locks::lock, read_budget::run_aside};
 use baton_coordinator::{
-    routes::{FormerRoute, Routes, Selection, former_routes},
+    routes::{FormerRoute, differ_widely, former_routes},
     types::{
         ids::{GroupId, Millis},
         state::Group,
@@ -16,6 +16,8 @@ use std::{
 const KEEP_MS: Millis = 10_000;
 /// For the changes of all groups. The group that has the most loses its oldest first.
 const BYTES_MAX: usize = 16 << 20;
+/// More routes are compared beside the threads that serve heartbeats.
+const MANY_ROUTES: usize = 4_000;
 
 /// The step from one served revision to the next. Most steps change no route.
 struct Step {
@@ -75,14 +77,34 @@ impl Journals {
 
 /// Routes are compared outside the lock, because a change can affect 100,000 of them.
 #[derive(Default)]
-pub struct ServedRoutes(Mutex<Journals>);
+pub struct ServedRoutes {
+    journals: Mutex<Journals>,
+    /// Held during a long comparison, so that the group's other callers do not repeat it.
+    comparing: tokio::sync::Mutex<()>,
+}
 
 impl ServedRoutes {
     /// Returns the version to serve: `g`, or a newer one that another request has recorded.
-    pub fn record(&self, group: &GroupId, g: Arc<Group>, now: Millis) -> Arc<Group> {
+    pub async fn record(&self, group: &GroupId, g: Arc<Group>, now: Millis) -> Arc<Group> {
+        let is_far_behind = || {
+            let newest = lock(&self.journals).groups.get(group).map(|j| j.newest.clone());
+            newest.is_some_and(|old| {
+                old.revision < g.revision && differ_widely(&old, &g, MANY_ROUTES)
+            })
+        };
+        if is_far_behind() {
+            let _turn = self.comparing.lock().await;
+            if is_far_behind() {
+                return run_aside(|| self.add_step(group, g.clone(), now));
+            }
+        }
+        self.add_step(group, g, now)
+    }
+
+    fn add_step(&self, group: &GroupId, g: Arc<Group>, now: Millis) -> Arc<Group> {
         let mut step: Option<Step> = None;
         loop {
-            let mut all = lock(&self.0);
+            let mut all = lock(&self.journals);
             let journal = all.groups.entry(group.clone()).or_insert_with(|| Journal {
                 newest: g.clone(),
                 served_at: now,
@@ -108,27 +130,26 @@ impl ServedRoutes {
         }
     }
 
-    /// The changes up to `g`, which `record` has returned. None unless `since` was served lately.
-    pub fn changes(
+    /// The former routes of each step from `since` to `g`, which `record` has returned. None unless
+    /// `since` was served lately.
+    pub fn missed(
         &self,
         group: &GroupId,
         since: u64,
         g: &Group,
-        selection: &Selection,
-    ) -> Option<Routes> {
-        let mut missed = Vec::new();
-        if since != g.revision {
-            let all = lock(&self.0);
-            let steps = &all.groups.get(group).filter(|_| since < g.revision)?.steps;
-            let first = steps.binary_search_by_key(&since, |step| step.from).ok()?;
-            let steps = steps.range(first..).take_while(|step| step.from < g.revision);
-            missed.extend(steps.map(|step| &step.former).filter(|f| !f.is_empty()).cloned());
+    ) -> Option<Vec<Arc<[FormerRoute]>>> {
+        if since == g.revision {
+            return Some(Vec::new());
         }
-        Some(Routes::since(missed.iter().flat_map(|former| former.iter()), g, selection))
+        let all = lock(&self.journals);
+        let steps = &all.groups.get(group).filter(|_| since < g.revision)?.steps;
+        let first = steps.binary_search_by_key(&since, |step| step.from).ok()?;
+        let steps = steps.range(first..).take_while(|step| step.from < g.revision);
+        Some(steps.map(|step| &step.former).filter(|f| !f.is_empty()).cloned().collect())
     }
 
     pub fn expire(&self, now: Millis) {
-        let mut all = lock(&self.0);
+        let mut all = lock(&self.journals);
         all.groups.retain(|_, journal| {
             journal.drop_oldest(journal.steps.iter().take_while(|s| now >= s.at + KEEP_MS).count());
             now < journal.served_at + KEEP_MS
@@ -140,7 +161,10 @@ impl ServedRoutes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use baton_coordinator::types::keys::{Key, keys_topic};
+    use baton_coordinator::{
+        routes::{Routes, Selection},
+        types::keys::{Key, keys_topic},
+    };
 
     /// Each revision adds or removes one of seven keys. Only the even ones are served.
     fn serve(served: &ServedRoutes, group: &GroupId, count: u64) -> Vec<Arc<Group>> {
@@ -152,7 +176,7 @@ mod tests {
             g.keys.get_or_insert_default().put(number, key);
             g.revision = revision;
             if revision % 2 == 0 {
-                versions.push(served.record(group, Arc::new(g.clone()), revision));
+                versions.push(served.add_step(group, Arc::new(g.clone()), revision));
             }
         }
         versions
@@ -161,31 +185,36 @@ mod tests {
     #[test]
     fn the_changes_between_any_two_served_revisions_are_exact() {
         let (served, group) = (ServedRoutes::default(), "g".into());
-        let (versions, all) = (serve(&served, &group, 80), Selection::Topic(keys_topic().clone()));
-        for old in &versions {
-            for new in &versions {
-                let expected =
-                    (old.revision <= new.revision).then(|| Routes::changed(old, new, &all));
-                assert_eq!(served.changes(&group, old.revision, new, &all), expected);
-                assert_eq!(served.changes(&group, old.revision + 1, new, &all), None);
+        let versions = serve(&served, &group, 80);
+        for selection in [Selection::Topic(keys_topic().clone()), Selection::Key("4".into())] {
+            for old in &versions {
+                for new in &versions {
+                    let changes = served.missed(&group, old.revision, new).map(|missed| {
+                        let former = selection.filter(missed.iter().flat_map(|f| f.iter()), new);
+                        Routes::since(former, new, &selection)
+                    });
+                    let expected = Routes::changed(old, new, &selection);
+                    assert_eq!(changes, (old.revision <= new.revision).then_some(expected));
+                    assert_eq!(served.missed(&group, old.revision + 1, new), None);
+                }
             }
         }
-        assert_eq!(served.record(&group, versions[0].clone(), 80).revision, 78);
+        assert_eq!(served.add_step(&group, versions[0].clone(), 80).revision, 78);
     }
 
     #[test]
     fn changes_are_limited_in_bytes_and_in_time() {
-        let (served, all) = (ServedRoutes::default(), Selection::Topic(keys_topic().clone()));
+        let served = ServedRoutes::default();
         let [small, large] = [("small", 9), ("large", 999)].map(|(name, count)| {
             let newest = serve(&served, &name.into(), count).pop().unwrap();
-            let (served, all) = (&served, &all);
-            move |since| served.changes(&name.into(), since, &newest, all).is_some()
+            let served = &served;
+            move |since| served.missed(&name.into(), since, &newest).is_some()
         });
-        lock(&served.0).trim(10_000);
-        assert!(lock(&served.0).bytes <= 10_000 && small(0) && !large(0) && large(990));
+        lock(&served.journals).trim(10_000);
+        assert!(lock(&served.journals).bytes <= 10_000 && small(0) && !large(0) && large(990));
         served.expire(KEEP_MS + 994);
         assert!(!small(6) && !large(992) && large(994));
         served.expire(KEEP_MS + 998);
-        assert!(lock(&served.0).groups.is_empty());
+        assert!(lock(&served.journals).groups.is_empty());
     }
 }

@@ -2,7 +2,9 @@
 
 use crate::common::*;
 use baton_coordinator::{command::*, routes::Selection, shard::shard_of, types::keys::keys_topic};
-use baton_node::{RequestError, RoutesQuery};
+use baton_node::{
+    GroupPage, GroupRead, MEDIUM_READ_MAX, RequestError, RoutesQuery, SMALL_READ_MAX,
+};
 use baton_testkit::{PATIENCE, eventually_async};
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -84,8 +86,9 @@ async fn every_node_serves_routes_and_waits_for_their_changes() {
     for (id, node) in &w.nodes {
         let routes = async |since| {
             let (group, selection) = ("g".into(), Selection::Topic(keys_topic().clone()));
-            let query = RoutesQuery { group, selection, since, wait_ms: 20_000 };
-            node.routes(query).await.map_err(|e| format!("{e:?}"))
+            let query =
+                RoutesQuery { group, selection, since, wait_ms: 20_000, only_if_small: true };
+            node.routes(query).await.map(Option::unwrap).map_err(|e| format!("{e:?}"))
         };
         let round = std::cell::Cell::new(0);
         // A replica that lags or moves meanwhile responds with other keys.
@@ -101,11 +104,63 @@ async fn every_node_serves_routes_and_waits_for_their_changes() {
         for key in (0..10).map(|n| format!("new-{id}-{n}")) {
             add(&key).await;
             let selection = Selection::Key(key.as_str().into());
-            let query = RoutesQuery { group: "g".into(), selection, since: None, wait_ms: 0 };
+            let query = RoutesQuery {
+                group: "g".into(),
+                selection,
+                since: None,
+                wait_ms: 0,
+                only_if_small: true,
+            };
             let found =
                 eventually_async("the node responds", async || node.routes(query.clone()).await);
-            assert_eq!(found.await.routes.len(), 1, "node {id} knows {key} at once");
+            assert_eq!(found.await.unwrap().routes.len(), 1, "node {id} knows {key} at once");
         }
+    }
+    w.stop_all().await;
+}
+
+/// With four nodes, each lacks some shards.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn every_node_tells_large_reads_from_small_ones_and_lists_pages() {
+    let w = NodeHarness::start(4).await;
+    let groups = Vec::from_iter((10..30).map(|n| format!("g{n}")));
+    for (group, keys) in groups.iter().zip([9_000].into_iter().chain(std::iter::repeat(1))) {
+        let add = (0..keys).map(|n| (n.to_string().into(), None)).collect();
+        let change = KeysCommand::Change(KeysChange { add, ..KeysChange::default() });
+        let command = request(group, Command::Keys(change));
+        let send = async || w.any(0).request(command.clone(), Duration::from_secs(30)).await;
+        eventually_async("the keys are added", send).await;
+    }
+    for node in w.nodes.values() {
+        for (group, is_large) in [("g10", true), ("g11", false)] {
+            eventually_async("the node knows the size", async || {
+                let size = node.read_size(group.into(), GroupRead::Partitions).await;
+                if is_large { size > MEDIUM_READ_MAX } else { (1..=SMALL_READ_MAX).contains(&size) }
+            })
+            .await;
+            let routes = async |only_if_small| {
+                let (group, selection) = (group.into(), Selection::Topic(keys_topic().clone()));
+                node.routes(RoutesQuery {
+                    group,
+                    selection,
+                    since: None,
+                    wait_ms: 0,
+                    only_if_small,
+                })
+                .await
+            };
+            let small = eventually_async("the node responds", async || routes(true).await).await;
+            assert_eq!(small.is_none(), is_large);
+            let all = eventually_async("the node responds", async || routes(false).await).await;
+            assert_eq!(all.unwrap().routes.len(), if is_large { 9_000 } else { 1 });
+        }
+        let (after, prefixes) = (Some("g12".into()), vec!["g".into()]);
+        let page = GroupPage { after, prefixes, state: None, classic: None, limit: 9 };
+        eventually_async("the page has the next groups of all shards", async || {
+            let listed = node.list_page(page.clone()).await.unwrap_or_default();
+            listed.iter().map(|g| g.group.as_str()).eq(&groups[3..12])
+        })
+        .await;
     }
     w.stop_all().await;
 }

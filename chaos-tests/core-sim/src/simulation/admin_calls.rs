@@ -180,10 +180,10 @@ impl Simulation {
         for (p, id) in std::mem::take(&mut self.calls[call].recorded_calls) {
             match result {
                 Ok(Response::Offsets(found)) => {
-                    let found = found
-                        .iter()
-                        .find(|o| o.partition == p)
-                        .map(|o| offsets::Value { offset: o.offset, metadata: o.metadata.clone() });
+                    let found = found.iter().find(|o| o.partition == p).map(|o| offsets::Value {
+                        offset: o.offset,
+                        metadata: o.metadata.to_string(),
+                    });
                     self.call_history.complete_call_with(
                         id,
                         at,

@@ -78,7 +78,7 @@ impl Simulation {
         for (number, name, _) in &change.put {
             let kept = g.as_ref().and_then(|g| g.removed_keys.get(name)?.offset.clone());
             if let Some(o) = kept {
-                let value = offsets::Value { offset: o.offset, metadata: o.metadata };
+                let value = offsets::Value { offset: o.offset, metadata: o.metadata.into() };
                 let (at, key) =
                     (self.next_event_number(), (b.group.clone(), key_partition(*number)));
                 self.call_history.begin_call(at, key, offsets::OffsetOp::Set { value });

@@ -105,7 +105,12 @@ impl ShardDriver {
                 result: Err("the job ended without a result".into()),
             };
             // A job copies much of its group, so memory limits how many may run.
-            let _turn = shared.job_turns[failed.kind as usize].lock().await;
+            let is_light = job.task.is_light(shared.shard().limits());
+            let turns = &shared.job_turns[failed.kind as usize];
+            let _turn = if is_light { None } else { Some(turns.lock().await) };
+            if shared.shard().is_abandoned(&job) {
+                return;
+            }
             let run = move || crate::panics::catch(|| job.run()).ok();
             let result = baton_raft::blocking(run).await.ok().flatten().unwrap_or(failed);
             shared.shard().complete_job(result, clock.now());

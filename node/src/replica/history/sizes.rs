@@ -43,6 +43,10 @@ impl Sizes {
         self.bytes
     }
 
+    pub fn bytes_of(&self, group: &GroupId) -> u64 {
+        self.groups.get(group).map_or(0, |g| g.bytes)
+    }
+
     /// Counts the newest record of a group.
     pub fn add(&mut self, group: GroupId, number: u64, value_bytes: usize) {
         let bytes = (value_bytes + group.as_str().len() + RECORD_OVERHEAD) as u32;
