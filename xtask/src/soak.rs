@@ -72,6 +72,7 @@ const PARTS: &[Part] = &[
         what: "no operation exhausts a node of 1 GiB",
         run: || runbook::script("exhaust"),
     },
+    Part { name: "readers", what: "no read exhausts a node or delays others", run: age::readers },
     Part { name: "age", what: "memory and disk level off over a year of use", run: age::run },
     Part { name: "grown", what: "upgrade of a cluster that has outgrown 1 GiB", run: age::upgrade },
     Part {

@@ -1,4 +1,4 @@
-//! `cargo xtask soak age grown`: memory and disk use of old clusters, with release builds.
+//! `cargo xtask soak age grown readers`: memory and disk use, with release builds.
 
 use super::runbook::python;
 use crate::{
@@ -14,7 +14,15 @@ use anyhow::Result;
 use std::process::Command;
 
 pub fn run() -> Result<()> {
-    let mut script = prepare_script("age")?;
+    run_with_kafka("age")
+}
+
+pub fn readers() -> Result<()> {
+    run_with_kafka("readers")
+}
+
+fn run_with_kafka(name: &str) -> Result<()> {
+    let mut script = prepare_script(name)?;
     cargo("build -p baton-kafka-clients")?;
     let kafka = Service::kafka()?;
     python(script.envs([kafka.variable.clone()]))

@@ -106,6 +106,14 @@ const SUITES: &[Suite] = &[
         tests: |_| vec![command("dashboard", "npm", "run test:browser")],
     },
     Suite {
+        name: "readers",
+        needs: &[Tool::Python],
+        uses_services: false,
+        prepare: |_, _| Ok(()),
+        // One case of `cargo xtask soak readers`.
+        tests: |_| vec![command(RUNBOOK, "python3", "-B readers.py --small")],
+    },
+    Suite {
         name: "scenarios",
         needs: &[Tool::Python],
         uses_services: true,

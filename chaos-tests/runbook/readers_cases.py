@@ -1,0 +1,182 @@
+"""States at the documented limits, and the reads that each of them makes expensive."""
+
+import http.client
+import json
+import re
+import struct
+import uuid
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from typing import Any
+
+from cluster import ROOT, Node, wait_until
+from exhaust import call, keep_members
+from readers_clients import Read, http_read, kafka_read
+
+LARGE = "large"
+Reads = dict[str, Read]
+
+
+class Member:
+    """A worker that speaks HTTP itself."""
+
+    def __init__(self, node: Node, group: str, name: str) -> None:
+        self.node, self.group, self.name = node, group, name
+        self.known = {"member_epoch": 0, "assignment_revision": 0}
+        self.keys: list[dict[str, Any]] = []
+        self.commits = 0
+
+    def beat(self) -> None:
+        body: dict[str, object] = {"incarnation": "1" * 32, "timeout_ms": 30_000, **self.known}
+        if not self.known["member_epoch"]:
+            body |= {"keys": True, "owned": [], "address": "10.20.30.40:8080"}
+        path = f"/v1/groups/{self.group}/members/{self.name}/heartbeat"
+        answer = call(self.node, "POST", path, body)
+        assert "code" not in answer, answer
+        self.known = {name: answer[name] for name in self.known}
+        if answer["assignment"] is not None:
+            self.keys = [key for topic in answer["assignment"] for key in topic["partitions"]]
+
+    def commit(self, keys: list[dict[str, Any]], metadata_bytes: int = 0) -> None:
+        self.commits += 1
+        offsets = [
+            {"key": key["key"], "token": key["token"], "offset": self.commits}
+            | {"metadata": key["key"].ljust(metadata_bytes, "x")}
+            for key in keys
+        ]
+        member = {"member_id": self.name, "incarnation": "1" * 32, "commit_seq": self.commits}
+        body = {"offsets": offsets, **member}
+        answer = call(self.node, "PUT", f"/v1/groups/{self.group}/offsets", body)
+        assert "code" not in answer, answer
+
+
+def start_group(node: Node, group: str, keys: int, workers: int, width: int = 0) -> list[Member]:
+    keep_members(node, group)
+    members = [Member(node, group, f"{group}-7d9f8b6c5d-{n:05}") for n in range(workers)]
+
+    def has_keys(count: int) -> bool:
+        for member in members:
+            member.beat()
+        return sum(len(member.keys) for member in members) == count
+
+    has_keys(0)
+    names = [str(uuid.UUID(int=n)).ljust(width, "x") for n in range(keys)]
+    answer = call(node, "PUT", f"/v1/groups/{group}/keys", {"keys": names})
+    assert "code" not in answer, answer
+    wait_until("the keys are assigned", lambda: has_keys(keys))
+    has_keys(keys)
+    return members
+
+
+def gets(*paths: str) -> Reads:
+    """The reads by operation."""
+    names = {"{group}": LARGE, "{topic}": LARGE, "{key}": str(uuid.UUID(int=0))}
+    filled = (re.sub(r"\{\w+\}", lambda name: names[name[0]], path) for path in paths)
+    return {
+        f"GET {path.partition('?')[0]}": http_read("GET", url)
+        for path, url in zip(paths, filled, strict=True)
+    }
+
+
+def _string(text: str) -> bytes:
+    return struct.pack(">h", len(text)) + text.encode()
+
+
+def _array(items: list[bytes]) -> bytes:
+    return struct.pack(">i", len(items)) + b"".join(items)
+
+
+def _kafka_group_reads() -> Reads:
+    # In a flexible version: the header's tagged fields, and an array with one group id.
+    compact = b"\x00\x02" + bytes([len(LARGE) + 1]) + LARGE.encode()
+    partitions = _array([struct.pack(">i", p) for p in range(100_000)])
+    return {
+        "DESCRIBE_GROUPS": kafka_read(15, 0, _array([_string(LARGE)] * 1_000)),
+        "CONSUMER_GROUP_DESCRIBE": kafka_read(69, 0, compact + b"\x00\x00"),
+        "STREAMS_GROUP_DESCRIBE": kafka_read(89, 0, compact + b"\x00\x00"),
+        "SHARE_GROUP_DESCRIBE": kafka_read(77, 1, compact + b"\x00\x00"),
+        "DESCRIBE_SHARE_GROUP_OFFSETS": kafka_read(90, 0, compact + b"\x00\x00\x00"),
+        "OFFSET_FETCH": kafka_read(9, 2, _string("tool") + _array([_string("t") + partitions])),
+    }
+
+
+def many_keys(node: Node) -> Reads:
+    """A group with 100,000 keys and their history, and a topic with 100,000 partitions."""
+    cluster_id = call(node, "GET", "/v1/cluster")["cluster_id"]
+    call(node, "PUT", f"/v1/topics/{LARGE}", {"partitions": 100_000})
+    zones = [["eu-west-1a", "eu-west-1b", "eu-west-1c"]] * 100_000
+    call(node, "PUT", f"/v1/topics/{LARGE}/layout", {"zones": zones})
+    start_group(node, LARGE, 100_000, 20)
+    removed = [str(uuid.UUID(int=n)) for n in range(1, 2_000)]
+    call(node, "PATCH", f"/v1/groups/{LARGE}/keys", {"remove": removed})
+    # The position before the first entry of all eight shards.
+    beginning = f"{int(cluster_id[-8:], 16):x}" + "-0" * 8
+    of_group = ["", "/assignment", "/routes", "/history", "/load", "/lag", "/keys", "/removed-keys"]
+    of_group += ["/keys/{key}", "/settings", "/config"]
+    plan = http_read("POST", f"/v1/groups/{LARGE}/plan", {"assignor": "range"})
+    return {
+        **gets(*(f"/v1/groups/{{group}}{rest}" for rest in of_group)),
+        **gets(*(f"/v1/topics/{{topic}}{rest}" for rest in ["", "/status", "/layout"])),
+        **gets("/v1/keys?search=00", f"/v1/events?since={beginning}"),
+        **gets("/v1/cluster", "/v1/whoami", "/healthz", "/readyz", "/openapi.json"),
+        "POST /v1/groups/{group}/plan": plan,
+        **_kafka_group_reads(),
+    }
+
+
+def long_offsets(node: Node) -> Reads:
+    """Offsets with the longest metadata, which take nine tenths of the state budget."""
+    [member] = start_group(node, LARGE, 25_000, 1)
+    for first in range(0, len(member.keys), 200):
+        member.commit(member.keys[first : first + 200], 4_096)
+    shard = next(n for n in range(8) if LARGE in _start_of_backup(node, n))
+    return gets("/v1/groups/{group}/offsets", f"/v1/backup?shard={shard}")
+
+
+def _start_of_backup(node: Node, shard: int) -> str:
+    view = call(node, "GET", "/v1/cluster")
+    leader = next(n for n in view["nodes"] if n["node_id"] == view["shards"][shard]["leader"])
+    with closing(http.client.HTTPConnection(leader["http"])) as connection:
+        connection.request("GET", f"/v1/backup?shard={shard}")
+        return connection.getresponse().read(10_000).decode()
+
+
+def many_groups(node: Node) -> Reads:
+    """40,000 leftover groups, and 2,000 topics and groups with settings."""
+
+    def add(first: int) -> None:
+        body = json.dumps({"keys": ["run"]})
+        with closing(http.client.HTTPConnection(node.http)) as connection:
+            for n in range(first, 40_000, 20):
+                connection.request("PUT", f"/v1/groups/job-{uuid.UUID(int=n)}/keys", body)
+                connection.getresponse().read()
+        for n in range(first, 2_000, 20):
+            call(node, "PUT", f"/v1/topics/topic-{n}", {"partitions": 1})
+            keep_members(node, f"job-{uuid.UUID(int=n)}")
+
+    with ThreadPoolExecutor(20) as pool:
+        list(pool.map(add, range(20)))
+    resources = _array([b"\x20" + _string(f"job-{n}") + b"\xff" * 4 for n in range(2_000)])
+    return {
+        **gets("/v1/groups", "/v1/lag", "/v1/topics", "/metrics"),
+        "LIST_GROUPS": kafka_read(16, 0, b""),
+        "LIST_CONFIG_RESOURCES": kafka_read(74, 1, b"\x00\x02\x20\x00"),
+        "DESCRIBE_CONFIGS": kafka_read(32, 1, resources + b"\x00"),
+    }
+
+
+STATES: dict[str, Callable[[Node], Reads]] = {
+    "keys": many_keys,
+    "offsets": long_offsets,
+    "groups": many_groups,
+}
+
+
+def all_reads(node: Node) -> set[str]:
+    """The operations that a reader may use, and the Kafka reads that Baton answers itself."""
+    paths = call(node, "GET", "/openapi.json")["paths"]
+    of_http = {f"GET {path}" for path, methods in paths.items() if "get" in methods}
+    source = (ROOT / "kafka/src/groups/read_sizes.rs").read_text()
+    is_read = source.partition("pub fn is_read")[2].partition("}")[0]
+    return {*of_http, "POST /v1/groups/{group}/plan", *re.findall(r"api::(\w+)", is_read)}
