@@ -42,7 +42,8 @@ impl Collector for ReadingMetrics {
         by_file(
             "baton_certificate_expiration_timestamp_seconds",
             "Unix time at which the certificate in a file expires. Nodes and clients reject it \
-             from then on.",
+             from then on. In a file with several CAs, the one that signed the node's certificate \
+             counts.",
             certificates.into_iter().map(|c| (c.file, c.ends_at)).collect(),
         )?;
         by_file(

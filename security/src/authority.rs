@@ -1,10 +1,15 @@
 //! Issues certificates: for a cluster without a CA of its own, for development and for tests.
 
+use crate::certificates::Expiration;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, date_time_ymd,
 };
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use rustls::pki_types::{CertificateDer, pem::PemObject};
+use std::{
+    path::Path,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 pub use rcgen::Error as IssueError;
 
@@ -54,6 +59,12 @@ impl Authority {
     /// The certificate of the authority as PEM.
     pub fn certificate(&self) -> &str {
         &self.certificate
+    }
+
+    /// When the authority's certificate expires. `file` is where it is stored.
+    pub fn expiration(&self, file: &Path) -> Option<Expiration> {
+        let certificate = CertificateDer::from_pem_slice(self.certificate.as_bytes()).ok()?;
+        Expiration::of_chain(file, &[certificate])
     }
 
     /// Issues a certificate with these host names or IP addresses. For a client they are the name of

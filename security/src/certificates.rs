@@ -21,6 +21,9 @@ use x509_parser::{
 /// What an operator can do about a certificate that cannot be repaired.
 const REMEDY: &str = "create a new one, for example with `baton certificate node`";
 
+/// The longest path of issuers that is followed. CAs that have signed each other form a loop.
+const ISSUERS_MAX: usize = 4;
+
 /// When the certificates in a file end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expiration {
@@ -35,9 +38,17 @@ impl Expiration {
         Some(Expiration { file: file.into(), ends_at: ends(chain).min()? })
     }
 
-    /// Trusted CAs. One of them may have ended after another has replaced it.
-    pub fn of_authorities(file: &Path, authorities: &[CertificateDer]) -> Option<Expiration> {
-        Some(Expiration { file: file.into(), ends_at: ends(authorities).max()? })
+    /// When the trusted CAs stop vouching for `chain`. If none of them has signed it, they are only
+    /// for clients, and the last one to expire counts.
+    pub fn of_authorities(
+        file: &Path,
+        authorities: &[CertificateDer],
+        chain: &[CertificateDer],
+    ) -> Option<Expiration> {
+        let parsed: Vec<_> = authorities.iter().filter_map(parse).collect();
+        let chain = chain.iter().filter_map(parse);
+        let in_use = chain.filter_map(|c| trusted_until(&c, &parsed, ISSUERS_MAX)).max();
+        Some(Expiration { file: file.into(), ends_at: in_use.or_else(|| ends(authorities).max())? })
     }
 
     /// Full days until the end, negative after it.
@@ -49,6 +60,30 @@ impl Expiration {
     pub fn day(&self) -> String {
         ASN1Time::from_timestamp(self.ends_at).map_or_else(|_| "?".into(), day)
     }
+}
+
+/// When the last path from a certificate through its issuers expires. None if no CA has signed it.
+///
+/// An old and a new CA often have the same name, so only the signature tells them apart. A CA that
+/// was renewed with the same key is a second path.
+fn trusted_until(
+    certificate: &X509Certificate,
+    authorities: &[X509Certificate],
+    issuers_max: usize,
+) -> Option<i64> {
+    let issuers_left = issuers_max.checked_sub(1)?;
+    let has_signed = |ca: &&X509Certificate| {
+        ca.subject().as_raw() == certificate.issuer().as_raw()
+            && certificate.verify_signature(Some(ca.public_key())).is_ok()
+    };
+    let path_end = |ca: &X509Certificate| {
+        let own = ca.validity().not_after.timestamp();
+        if ca.subject().as_raw() == ca.issuer().as_raw() {
+            return own;
+        }
+        trusted_until(ca, authorities, issuers_left).map_or(own, |above| above.min(own))
+    };
+    authorities.iter().filter(has_signed).map(path_end).max()
 }
 
 fn ends(certificates: &[CertificateDer]) -> impl Iterator<Item = i64> {

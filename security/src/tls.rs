@@ -101,7 +101,7 @@ impl NodeTls {
         self.0.get().certificate().check_host(&host)
     }
 
-    /// When the certificates of the node and of the CA end.
+    /// When the node's certificate and the CA that has signed it expire.
     pub fn expirations(&self) -> Vec<Expiration> {
         self.0.get().expirations.clone()
     }
@@ -332,7 +332,7 @@ fn configs(files: &TlsFiles, contents: &[Vec<u8>]) -> Result<Configs, FileError>
         return Ok(with(server(WebPkiClientVerifier::no_client_auth())?, None, None, None));
     };
     let authorities = certificates(ca, &contents[2])?;
-    let ends = Expiration::of_authorities(ca, &authorities);
+    let ends = Expiration::of_authorities(ca, &authorities, &identity.chain);
     let roots = Arc::new(roots(ca, &contents[2])?);
     let verifier = || WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
     let others = verifier().allow_unauthenticated().build().map_err(|e| unusable(ca, &e))?;

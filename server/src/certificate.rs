@@ -138,7 +138,25 @@ impl Files {
         if file == CA {
             bail!("the certificate would overwrite the CA certificate; put another name first");
         }
-        create(&authority, (holder, names), (&self.out, &file), self.days)
+        let paths = create(&authority, (holder, names), (&self.out, &file), self.days)?;
+        if let Some(warning) = self.describe_early_expiry(&authority) {
+            baton_cli::print_error(&warning);
+        }
+        Ok(paths)
+    }
+
+    /// A warning if the CA expires at least a day before a certificate that is issued now.
+    fn describe_early_expiry(&self, authority: &Authority) -> Option<String> {
+        let ca = authority.expiration(&self.ca.join("ca.pem"))?;
+        (ca.days_left() + 1 < i64::from(self.days)).then(|| {
+            format!(
+                "warning: the CA in {} is valid only until {}, so the new certificate cannot be \
+                 used for its full {} days. Replace the CA, and issue the certificate again",
+                ca.file.display(),
+                ca.day(),
+                self.days
+            )
+        })
     }
 }
 
@@ -186,6 +204,18 @@ mod tests {
     use baton_security::{NodeTls, TlsFiles};
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn a_certificate_that_outlives_its_ca_causes_a_warning() {
+        let (authority, _) = Authority::create("Baton CA", 30 * DAY).unwrap();
+        let warning = |days| {
+            let files =
+                Files { ca: "old".into(), out: ".".into(), days, output: Output::default() };
+            files.describe_early_expiry(&authority)
+        };
+        assert_eq!(warning(30), None);
+        assert!(warning(365).unwrap().contains("the CA in old/ca.pem is valid only until"));
+    }
 
     #[test]
     fn the_files_work_together_and_are_never_replaced() {

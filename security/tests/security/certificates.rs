@@ -94,6 +94,27 @@ fn a_certificate_that_cannot_work_does_not_replace_one_that_does() {
 }
 
 #[test]
+fn the_ca_that_signed_the_certificate_decides_when_the_ca_file_expires() {
+    let day = Duration::from_secs(24 * 3_600);
+    let create = |days| Authority::create("Baton CA", days * day).expect("a CA").0;
+    let (old, new, foreign, dir) = (create(10), create(100), create(1), Dir::new("in-use"));
+    let days_left = |issuer: &Authority, trusted: [&Authority; 2]| {
+        let issued = issuer.issue(Holder::Node, &["node1"], 365 * day).expect("a certificate");
+        issued.write(&dir.0).expect("written");
+        let ca = dir.0.join("ca.pem");
+        fs::write(&ca, trusted.map(Authority::certificate).concat()).expect("written");
+        let (certificate, key) = (dir.0.join("cert.pem"), dir.0.join("key.pem"));
+        let tls = NodeTls::open(TlsFiles { certificate, key, ca: Some(ca) }).expect("valid files");
+        tls.expirations()[1].days_left()
+    };
+    for trusted in [[&old, &new], [&new, &old]] {
+        assert!((9..=10).contains(&days_left(&old, trusted)));
+        assert!((99..=100).contains(&days_left(&new, trusted)));
+        assert!((99..=100).contains(&days_left(&foreign, trusted)), "CAs only for clients");
+    }
+}
+
+#[test]
 fn files_of_other_kinds_and_editors_are_recognized() {
     let (ca, dir) = (TestCa::new().expect("a CA"), Dir::new("files"));
     let issued = ca.issue(&["node1"]).expect("a certificate");
