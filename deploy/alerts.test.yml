@@ -48,6 +48,7 @@ tests:
       # Leadership moves from one node to the other.
       - {series: 'baton_group_unowned_partitions{instance="b", group="billing"}', values: 3x4 stale}
       - {series: 'baton_group_unowned_partitions{instance="c", group="billing"}', values: _x5 3x60}
+      - {series: 'baton_unowned_partitions{instance="c"}', values: 4x60}
       - {series: 'baton_group_failing_partitions{instance="c", group="fails"}', values: 1x60}
       - {series: 'baton_group_loading_partitions{instance="c", group="hangs"}', values: 1x60}
       - {series: 'baton_group_stalled_seconds{instance="c", group="hangs"}', values: 600+15x60}
@@ -77,6 +78,7 @@ tests:
           - {labels: '{alertname="BatonReplicaDiverged"}', value: 1}
           - {labels: '{alertname="BatonGroupQuarantined"}', value: 1}
           - {labels: '{alertname="BatonPartitionsUnowned"}', value: 1}
+          - {labels: '{alertname="BatonUnnamedGroupsUnowned"}', value: 1}
           - {labels: '{alertname="BatonPartitionsFailing"}', value: 2}
           - {labels: '{alertname="BatonKeySuspended"}', value: 1}
           - {labels: '{alertname="BatonGroupAbandoned"}', value: 1}
@@ -101,6 +103,19 @@ tests:
               summary: 3 partitions in group billing have no working owner
               action: "Run `baton group why billing` for the reason."
               runbook_url: "docs/operations/runbook.md#batonpartitionsunowned"
+
+  - name: only partitions beyond the named groups count as unnamed
+    interval: 15s
+    input_series:
+      - {series: 'baton_unowned_partitions{instance="a"}', values: 5x20 6x20}
+      - {series: 'baton_group_unowned_partitions{instance="a", group="x"}', values: 2x41}
+      - {series: 'baton_group_unowned_partitions{instance="a", group="y"}', values: 3x41}
+      - {series: 'baton_unowned_partitions{instance="b"}', values: 0x41}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname="BatonUnnamedGroupsUnowned"}', eval_time: 5m, exp_samples: []}
+      - expr: count(ALERTS{alertname="BatonUnnamedGroupsUnowned", alertstate="firing"})
+        eval_time: 8m
+        exp_samples: [{labels: '{}', value: 1}]
 
   - name: a repeating outage fires, unlike one crash, a deployment, a cured key or scattered errors
     interval: 15s

@@ -119,6 +119,17 @@ groups:
             {{ $g := reReplaceAll "(?s)^(-|.*[^a-zA-Z0-9_.:/-]).*" "GROUP" $labels.group -}}
             Run `baton group why {{ $g }}` for the reason.
           runbook_url: "docs/operations/runbook.md#batonpartitionsunowned"
+      - alert: BatonUnnamedGroupsUnowned
+        # A node's total includes the groups beyond the 100 that it names.
+        expr: >-
+          sum by (cluster, namespace)
+          (baton_unowned_partitions - sum without (group) (baton_group_unowned_partitions)) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions have no working owner, in groups that no other alert names"
+          action: "Run `baton group list` to find the groups. Delete unused groups instead of silencing this alert."
+          runbook_url: "docs/operations/runbook.md#batonunnamedgroupsunowned"
       - alert: BatonPartitionsFailing
         # Any failures for two minutes, or stalls that need attention for two minutes out of four.
         expr: >-

@@ -33,6 +33,7 @@ baton_disk_wanted_bytes 2
 baton_stopped_shards 1
 baton_diverged_replicas 1
 baton_quarantined_groups 1
+baton_unowned_partitions 2
 baton_group_unowned_partitions{group="$(a)"} 1
 baton_group_failing_partitions{group="$(b)"} 1
 baton_group_suspended_keys{group="$(c)",cause="crashes"} 1

@@ -1,4 +1,4 @@
-"""Drills for tenants that fail or crash their workers, and for a group that has lost them all."""
+"""Drills for tenants that fail or crash their workers, and for groups without workers."""
 
 import subprocess
 import sys
@@ -82,7 +82,31 @@ def abandoned(operator: Operator) -> None:
     cluster.end()
 
 
+def unnamed(operator: Operator) -> None:
+    cluster = operator.cluster.start()
+
+    def count_unnamed() -> float:
+        totals = (sum(node.metric("baton_unowned_partitions")) for node in cluster.nodes)
+        named = (sum(node.metric("baton_group_unowned_partitions")) for node in cluster.nodes)
+        return sum(totals) - sum(named)
+
+    def add_group(group: str) -> None:
+        path, keys = f"/v1/groups/{group}/keys", {"keys": ["acme"]}
+        wait_until("the keys", lambda: '"added"' in cluster.nodes[0].call(path, "PUT", keys))
+
+    # One of the three nodes leads more than 100 of them.
+    groups = [f"preview-{number}" for number in range(301)]
+    for group in groups:
+        add_group(group)
+    wait_until("the alert", lambda: count_unnamed() > 0)
+    operator.run("baton group list", "0/1")
+    operator.run("baton group delete GROUP --keys --yes", "deleted", GROUP=" ".join(groups[100:]))
+    wait_until("the alert clears", lambda: count_unnamed() == 0)
+    cluster.end()
+
+
 DRILLS = {
+    "BatonUnnamedGroupsUnowned": ("new", unnamed),
     "BatonPartitionsFailing": ("new", failing),
     "BatonKeySuspended": ("new", crashing),
     "BatonGroupAbandoned": ("new", abandoned),
