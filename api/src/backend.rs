@@ -148,4 +148,6 @@ pub struct GroupItem {
     pub problem: Option<(String, Option<u64>)>,
     /// The problem is that the group's shard has no quorum.
     pub lacks_quorum: bool,
+    /// The group's part of the state budget, if that is known.
+    pub state_bytes: Option<u64>,
 }

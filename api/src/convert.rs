@@ -130,6 +130,7 @@ pub fn group_summary(g: GroupItem) -> api::GroupSummary {
         problem_code: g.lacks_quorum.then_some(api::GroupProblemCode::NoQuorum),
         problem_since_ms: problem_since_ms.flatten(),
         protocol_type: g.protocol_type,
+        state_bytes: g.state_bytes,
     }
 }
 
@@ -147,7 +148,7 @@ pub fn heartbeat(v: core::HeartbeatView) -> api::HeartbeatResponse {
         pending_revocation: by_topic(&v.pending_revocation),
         taken: by_topic(&v.taken),
         waited_at_most_ms: v.waited_at_most_ms,
-        notices: v.notices.iter().map(notice).collect(),
+        notices: v.notices.iter().map(notice).chain(v.withheld.map(withheld_notice)).collect(),
         upcoming: upcoming::topics(v.upcoming, &v.topic_ids, &v.keys),
         accepts: (STATEMENTS.into_iter().filter(|_| v.accepts_statements))
             .chain(v.accepts_load.then_some(api::RequestField::Load))
@@ -170,6 +171,10 @@ fn notice(n: &core::Notice) -> api::Notice {
         core::Notice::LoadIgnored => api::NoticeCode::LoadIgnored,
     };
     api::Notice { code, detail: n.to_string() }
+}
+
+fn withheld_notice(withheld: core::Withheld) -> api::Notice {
+    api::Notice { code: api::NoticeCode::PartitionsWithheld, detail: withheld.to_string() }
 }
 
 pub fn commit_code(r: core::CommitError) -> &'static str {

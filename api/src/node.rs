@@ -177,6 +177,7 @@ fn item(g: baton_node::GroupInfo) -> GroupItem {
         unowned: g.unowned,
         problem: g.problem,
         lacks_quorum: g.lacks_quorum,
+        state_bytes: g.state_bytes,
     }
 }
 
@@ -213,6 +214,7 @@ fn cluster(v: ClusterStatus) -> api::ClusterView {
             .next_feature_level
             .map(|(level, begins_at_ms)| api::NextFeatureLevel { level: level.0, begins_at_ms }),
         spare_nodes: v.spare_nodes,
+        state_budget: Some(usage(v.state_budget)),
         nodes: v.nodes.into_iter().map(node).collect(),
         meta: shard(v.meta),
         shards: v.shards.into_iter().map(shard).collect(),

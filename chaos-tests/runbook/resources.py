@@ -62,7 +62,8 @@ def near_budget(operator: Operator) -> None:
 
     assert any("STATE_BUDGET_EXCEEDED" in commit(run) for run in range(100)), "nothing is refused"
     assert node.metric("baton_state_bytes")[0] > 0.8 * node.metric("baton_state_budget_bytes")[0]
-    operator.run("baton group list", "run-1 ")
+    operator.run("baton status", "The state budget of 32 MiB is")
+    operator.run("baton group list --sort size", "SIZE")
     for group in "run-1", "run-2":
         operator.run("baton group delete GROUP --yes", "deleted", GROUP=group)
     wait_until("a new group is accepted", lambda: '"results"' in commit(100))

@@ -13,6 +13,8 @@ use std::collections::BTreeSet;
 
 /// The same as in the alert BatonClockWrong.
 const CLOCK_OFFSET_MAX_MS: u64 = 5_000;
+/// The same as in the alert BatonStateNearBudget.
+const BUDGET_WARNING_PERCENT: u64 = 80;
 
 pub fn show(api: &Api) -> Result<Exit, Failure> {
     let (response, cluster) = read(api)?;
@@ -215,6 +217,19 @@ fn problems_text(cluster: &ClusterView) -> Option<String> {
     (!lines.is_empty()).then(|| format!("Needs attention:\n{}", lines.join("\n")))
 }
 
+/// A warning if most of the state budget is in use.
+fn budget_text(cluster: &ClusterView) -> Option<String> {
+    let Usage { used_bytes, total_bytes } = cluster.state_budget?;
+    let percent = used_bytes.saturating_mul(100).checked_div(total_bytes)?;
+    (percent >= BUDGET_WARNING_PERCENT).then(|| {
+        format!(
+            "The state budget of {} is {percent} % full. Groups that do not fit cannot start or \
+             grow. `baton group list --sort size` shows which groups use it.",
+            bytes(total_bytes)
+        )
+    })
+}
+
 fn describe(cluster: &ClusterView) -> String {
     let id = cluster.cluster_id.as_deref().unwrap_or("(not formed yet)");
     let id = cluster.name.as_ref().map_or(id.into(), |name| format!("{} ({id})", printable(name)));
@@ -222,12 +237,17 @@ fn describe(cluster: &ClusterView) -> String {
     [
         format!("cluster {id}, as seen by node {}", cluster.node_id),
         node_table(cluster),
-        [Some(spare_text(cluster)), upgrade_text(cluster), names_text(cluster)]
-            .into_iter()
-            .flatten()
-            .chain(cluster.nodes.iter().flat_map(node_problems))
-            .collect::<Vec<_>>()
-            .join("\n"),
+        [
+            Some(spare_text(cluster)),
+            upgrade_text(cluster),
+            names_text(cluster),
+            budget_text(cluster),
+        ]
+        .into_iter()
+        .flatten()
+        .chain(cluster.nodes.iter().flat_map(node_problems))
+        .collect::<Vec<_>>()
+        .join("\n"),
         String::new(),
         table(&["SHARD", "LEADER", "TERM", "VOTERS", "APPLIED", "PROBLEM"], &shards),
     ]
@@ -342,6 +362,16 @@ mod tests {
         assert_eq!(exit(&cluster([true; 3])), Exit::Success);
         assert_eq!(exit(&cluster([true, true, false])), Exit::Unhealthy);
         assert_eq!(exit(&cluster([true, false, false])), Exit::NoQuorum);
+    }
+
+    #[test]
+    fn a_nearly_full_state_budget_is_reported() {
+        let text = |used_mib: u64| {
+            let state_budget = Some(Usage { used_bytes: used_mib << 20, total_bytes: 128 << 20 });
+            describe(&ClusterView { state_budget, ..cluster([true; 3]) })
+        };
+        assert!(!text(100).contains("budget"), "{}", text(100));
+        assert!(text(127).contains("The state budget of 128 MiB is 99 % full"), "{}", text(127));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use crate::{
     api::{Api, Exit, Failure, print_json},
     lag,
-    output::{count, duration, print, print_error, table},
+    output::{bytes, count, duration, print, print_error, table},
 };
 use baton_api_types::{GroupSummary, GroupType, Lag, streams::STREAMS};
 use baton_client::http::escape;
@@ -55,6 +55,8 @@ enum Order {
     Name,
     /// By lag, largest first
     Lag,
+    /// By use of the state budget, largest first; adds the column SIZE
+    Size,
 }
 
 impl Filter {
@@ -101,10 +103,17 @@ pub fn read_with_lag(api: &Api, filter: &Filter) -> Result<Vec<Listed>, Failure>
     let listed =
         |summary: GroupSummary| Listed { lag: lags.remove(&summary.group).flatten(), summary };
     let mut all: Vec<Listed> = groups.into_iter().map(listed).collect();
-    if filter.sort == Order::Lag {
-        all.sort_by_key(Listed::lag_order);
-    }
+    sort(&mut all, filter.sort);
     Ok(all)
+}
+
+/// The API lists groups by name.
+fn sort(groups: &mut [Listed], order: Order) {
+    match order {
+        Order::Name => {}
+        Order::Lag => groups.sort_by_key(Listed::lag_order),
+        Order::Size => groups.sort_by_key(|g| Reverse(g.summary.state_bytes)),
+    }
 }
 
 pub fn list(api: &Api, filter: &Filter) -> Result<Exit, Failure> {
@@ -112,7 +121,7 @@ pub fn list(api: &Api, filter: &Filter) -> Result<Exit, Failure> {
     if api.json {
         print_json(&groups);
     } else {
-        print(&describe(&groups));
+        print(&describe(&groups, filter.sort));
     }
     Ok(Exit::Success)
 }
@@ -120,7 +129,7 @@ pub fn list(api: &Api, filter: &Filter) -> Result<Exit, Failure> {
 /// Of many groups only those that need attention, then those with the most lag.
 pub fn overview(mut groups: Vec<Listed>) -> String {
     let Some(more) = groups.len().checked_sub(STATUS_GROUPS_MAX).filter(|more| *more > 0) else {
-        return describe(&groups);
+        return describe(&groups, Order::Name);
     };
     groups.sort_by_key(|g| (g.summary.problem.is_none(), g.lag_order()));
     let (shown, rest) = groups.split_at(STATUS_GROUPS_MAX);
@@ -129,10 +138,10 @@ pub fn overview(mut groups: Vec<Listed>) -> String {
         n => format!(", {n} with a problem"),
     };
     let more = count(more, "more group");
-    format!("{}\nand {more}{problems}: `baton group list` shows all", describe(shown))
+    format!("{}\nand {more}{problems}: `baton group list` shows all", describe(shown, Order::Lag))
 }
 
-fn describe(groups: &[Listed]) -> String {
+fn describe(groups: &[Listed], order: Order) -> String {
     if groups.is_empty() {
         return "no groups".into();
     }
@@ -146,17 +155,39 @@ fn describe(groups: &[Listed]) -> String {
             g.members.to_string(),
             counts.map(|(all, unowned)| format!("{}/{all}", all - unowned)).unwrap_or_default(),
             listed.lag.as_ref().map(lag::total).unwrap_or_default(),
+            g.state_bytes.filter(|_| order == Order::Size).map(bytes).unwrap_or_default(),
             listed.problem().unwrap_or_default(),
         ]
     };
     let rows: Vec<Vec<String>> = groups.iter().map(row).collect();
-    table(&["GROUP", "TYPE", "STATE", "MEMBERS", "OWNED", "LAG", "PROBLEM"], &rows)
+    table(&["GROUP", "TYPE", "STATE", "MEMBERS", "OWNED", "LAG", "SIZE", "PROBLEM"], &rows)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn sorting_by_size_shows_the_sizes() {
+        let group = |(name, size): (&str, Option<u64>)| {
+            let summary = json!({
+                "group": name, "type": "consumer", "state": "empty", "members": 0, "revision": 1,
+                "state_bytes": size,
+            });
+            Listed { summary: serde_json::from_value(summary).expect("a summary"), lag: None }
+        };
+        let mut groups = [("a", None), ("b", Some(2_048)), ("c", Some(3 << 20))].map(group);
+        assert!(!describe(&groups, Order::Name).contains("SIZE"));
+        sort(&mut groups, Order::Size);
+        let expected = [
+            "GROUP  TYPE      STATE  MEMBERS  SIZE",
+            "c      consumer  empty  0        3 MiB",
+            "b      consumer  empty  0        2 KiB",
+            "a      consumer  empty  0",
+        ];
+        assert_eq!(describe(&groups, Order::Size), expected.join("\n"));
+    }
 
     #[test]
     fn the_overview_of_many_groups_has_the_problems_and_the_largest_lags() {

@@ -77,7 +77,7 @@ pub use offsets::check_kafka_join;
 pub use request_limits::check_request;
 pub use retention::to_sweep;
 pub use target::{changed_input, measurements};
-pub use withheld::group_to_assign;
+pub use withheld::{ROOM_CHECK_MS, find_withheld, group_to_assign};
 
 use crate::{
     command::*,
@@ -243,12 +243,20 @@ pub fn decide_timer(draft: &mut Draft, group: &GroupId, timer: &Timer) {
             });
             target::update_target(draft)
         }
+        Timer::CheckRoom => assign_withheld(draft, group),
         Timer::Refresh => refresh_group(draft, group),
         Timer::ExpireTombstones(expired) => tombstones::expire(draft, expired),
         Timer::Sweep => retention::expire_offsets(draft, group),
         // The shard passes these to `classic::decide_timer`.
         Timer::ExpireClassicSession { .. } | Timer::EndJoinPhase | Timer::EndSyncPhase => {}
         Timer::CloseSlot | Timer::EndLongPoll { .. } => {}
+    }
+}
+
+/// Computes a complete target if the state budget has room for it.
+fn assign_withheld(draft: &mut Draft, group: &GroupId) {
+    if withheld::rebalance_if_room(draft) {
+        refresh_group(draft, group);
     }
 }
 

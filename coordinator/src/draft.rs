@@ -58,6 +58,8 @@ pub struct Context<'a> {
     pub health: Option<&'a Health>,
     /// How much the group may grow.
     pub room: Room<'a>,
+    /// What the applied target leaves out.
+    pub withheld: Option<Withheld>,
 }
 
 /// A finished draft.

@@ -73,6 +73,7 @@ impl Shard {
             limits,
             state: ShardState::default(),
             bytes: 0,
+            group_bytes: BTreeMap::new(),
             budget: Budget::UNLIMITED,
             metadata: Arc::<Metadata>::default(),
             leader_state: None,

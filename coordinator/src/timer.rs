@@ -62,6 +62,8 @@ pub enum Timer {
     EndSuspensions { until_ms: u64 },
     /// The state budget needs room, and the leader has known these tombstones for long enough.
     ExpireTombstones(Box<Tombstones>),
+    /// The state budget may have room for the partitions that the target leaves out.
+    CheckRoom,
     /// The load of the last 20 s is added to the history. A job does this without a decision.
     CloseSlot,
     /// The member's long poll gets its response. The shard does this without a decision.
@@ -122,6 +124,7 @@ impl Timer {
             | Timer::ReviewHealth
             | Timer::EndSuspensions { .. }
             | Timer::ExpireTombstones(_)
+            | Timer::CheckRoom
             | Timer::CloseSlot
             | Timer::EndLongPoll { .. } => false,
         }

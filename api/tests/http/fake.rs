@@ -150,6 +150,7 @@ impl Backend for Fake {
             unowned: Some(1),
             problem: Some(("no member gets 1 partition".into(), None)),
             lacks_quorum: name == "a",
+            state_bytes: None,
         };
         let shown = self.0.lock().unwrap().shown;
         Ok(GroupList {
@@ -394,5 +395,6 @@ pub fn heartbeat_view() -> HeartbeatView {
         upcoming: Default::default(),
         accepts_load: Default::default(),
         accepts_stalled: false,
+        withheld: None,
     }
 }

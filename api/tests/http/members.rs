@@ -65,6 +65,17 @@ async fn a_heartbeat_is_translated_in_both_directions() {
 }
 
 #[tokio::test]
+async fn withheld_partitions_become_a_notice() {
+    let withheld = Some(Withheld { partitions: 200, are_keys: true, group_max: None });
+    let view = HeartbeatView { withheld, notices: Vec::new(), ..heartbeat_view() };
+    let at = start(&Fake::default().respond(Ok(Response::Heartbeat(view)))).await;
+    let response = call(at, "POST", HEARTBEAT, &heartbeat().to_string()).await.json();
+    let notice = &response["notices"][0];
+    assert_eq!(notice["code"], "PARTITIONS_WITHHELD");
+    assert!(notice["detail"].as_str().unwrap().contains("200 keys: the state budget"), "{notice}");
+}
+
+#[tokio::test]
 async fn statements_are_translated_in_both_directions() {
     let taken = [Partition::new("t", 4)].into();
     let view = HeartbeatView { accepts_statements: true, taken, ..heartbeat_view() };

@@ -154,6 +154,9 @@ pub struct GroupSummary {
     /// are tasks.
     #[serde(default)]
     pub protocol_type: Option<String>,
+    /// How many bytes of the state budget the group uses; absent if unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state_bytes: Option<u64>,
 }
 
 /// Why a group needs attention. Later versions may add codes.

@@ -34,6 +34,10 @@ pub struct ClusterView {
     /// How many more nodes can fail while every shard keeps a quorum; null if a shard has none.
     #[serde(default)]
     pub spare_nodes: Option<u64>,
+    /// The responding node's state budget. The available bytes are those of the node with the least
+    /// room, which limits the cluster. Absent if unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state_budget: Option<Usage>,
     /// All nodes, including those that are joining.
     pub nodes: Vec<NodeView>,
     /// The Raft group that stores topics and settings. Ignore its `shard`.

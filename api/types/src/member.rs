@@ -261,6 +261,9 @@ pub enum NoticeCode {
     NoKeys,
     /// The load report has invalid values, and was ignored.
     LoadIgnored,
+    /// Some of the group's partitions are not assigned, because they exceed the state budget or the
+    /// limit on a group's partitions.
+    PartitionsWithheld,
     /// A kind that this version does not know.
     #[serde(other)]
     #[cfg_attr(feature = "schema", schemars(skip))]

@@ -21,7 +21,10 @@ use crate::types::{
     upcoming::{Profile, Readiness},
 };
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 use thiserror::Error;
 
 /// The response to an accepted request. A new variant goes after `Load`, before the one that
@@ -116,6 +119,33 @@ pub struct HeartbeatView {
     pub accepts_load: bool,
     #[serde(default, with = "since_v0_4", skip_serializing_if = "std::ops::Not::not")]
     pub accepts_stalled: bool,
+    /// Not a [`Notice`], because older nodes ignore an unknown field but reject an unknown variant.
+    #[serde(default, with = "since_level_2", skip_serializing_if = "Option::is_none")]
+    pub withheld: Option<Withheld>,
+}
+
+/// Partitions that a group's target leaves out, because there is no room for them.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+pub struct Withheld {
+    pub partitions: u64,
+    pub are_keys: bool,
+    /// The limit on a group's partitions, if that is the cause rather than the state budget.
+    pub group_max: Option<u64>,
+}
+
+impl fmt::Display for Withheld {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let noun = if self.are_keys { "key" } else { "partition" };
+        let plural = if self.partitions == 1 { "" } else { "s" };
+        write!(f, "no member gets {} {noun}{plural}: ", self.partitions)?;
+        match self.group_max {
+            Some(max) => write!(f, "a group can have {max}. Subscribe to fewer topics"),
+            None => f.write_str(
+                "the state budget has too little room. Delete unused groups or give the nodes more \
+                 memory, and assignment resumes automatically",
+            ),
+        }
+    }
 }
 
 /// A partition that a member is asked to prepare.

@@ -1,15 +1,27 @@
 //! Partitions that a target leaves out, because the state budget has no room for them.
 //!
 //! A topic can grow, or begin to match a regular expression, without a request that could be
-//! refused. The group then keeps the partitions that it has and gets none of the new ones.
+//! refused. Keys count in full only while they are assigned, so other groups can take the room of
+//! an idle group. The group then keeps the partitions that it has and gets none of the new ones.
+//!
+//! No record marks such a target. Every node, and so every new leader, recognizes it by the
+//! partitions that it lacks.
 
 use crate::{
     budget::GROUP_PARTITIONS_MAX,
-    draft::Draft,
+    command::Withheld,
+    draft::{Draft, Effect},
     footprint,
+    timer::Timer,
     types::{history_kind::HistoryKind, ids::*, state::Group},
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+/// How often the leader checks whether withheld partitions fit. The check writes no record.
+pub const ROOM_CHECK_MS: Millis = 2_000;
 
 fn has_room(draft: &Draft, g: &Group) -> bool {
     draft.context.room.fits_partitions(g, footprint::subscribed_partitions(g))
@@ -37,18 +49,62 @@ fn count_by_topic<'a>(partitions: impl Iterator<Item = &'a Partition>) -> BTreeM
     counts
 }
 
+/// What the group's target leaves out. None if it is complete, or if a new target is due.
+pub fn find_withheld(g: &Group) -> Option<Withheld> {
+    if g.is_classic() || g.members.is_empty() || g.epoch != g.target_epoch {
+        return None;
+    }
+    let subscribed = footprint::subscribed_partitions(g);
+    let targeted: usize = g.target.values().map(|set| set.len()).sum();
+    let covered = targeted as u64 + g.target_inputs.unplaced;
+    if covered >= subscribed {
+        return None;
+    }
+    let topics = topics_to_assign(g);
+    let wanted: u64 = topics.iter().map(|name| g.topics[*name].partitions as u64).sum();
+    (wanted > covered).then(|| Withheld {
+        partitions: wanted - covered,
+        are_keys: topics.iter().all(|name| name.is_keys()),
+        group_max: (subscribed > GROUP_PARTITIONS_MAX).then_some(GROUP_PARTITIONS_MAX),
+    })
+}
+
+/// The topics that a complete target covers: those with a subscriber that stays.
+fn topics_to_assign(g: &Group) -> BTreeSet<&TopicName> {
+    if g.is_streams() {
+        return g.topics.keys().collect();
+    }
+    let mut subscribed = BTreeSet::new();
+    let mut previous = None;
+    for m in g.members.values().filter(|m| m.stays()) {
+        // Consecutive members usually share their subscription.
+        let subscription = Some((&m.subscribed, &m.regex));
+        if previous != subscription {
+            subscribed.extend(g.subscription_of(m));
+            previous = subscription;
+        }
+    }
+    g.topics.keys().filter(|name| subscribed.contains(*name)).collect()
+}
+
 /// Explains in the history why the target that was just recorded lacks partitions.
 pub fn explain_withheld(draft: &mut Draft) {
-    let Some(g) = draft.group().filter(|g| !has_room(draft, g)) else { return };
-    let subscribed = footprint::subscribed_partitions(g);
-    let missing = subscribed - footprint::partitions(g);
-    let cause = if subscribed > GROUP_PARTITIONS_MAX {
-        format!("a group can have {GROUP_PARTITIONS_MAX}. Subscribe to fewer topics")
-    } else {
-        "the state budget has no room for them. Give the nodes more memory, then run `baton group \
-         rebalance`"
-            .into()
+    if let Some(withheld) = draft.group().and_then(find_withheld) {
+        draft.add_history(HistoryKind::Withheld, withheld.to_string(), None);
+    }
+}
+
+/// Raises the group epoch if the withheld partitions fit now, and otherwise checks again later.
+/// Returns whether a new target is due. After a pause, the batch that ends it restarts the timer.
+pub fn rebalance_if_room(draft: &mut Draft) -> bool {
+    let Some(g) = draft.group().filter(|g| g.pause.is_none() && find_withheld(g).is_some()) else {
+        return false;
     };
-    let cause = format!("no member gets {missing} partitions: {cause}");
-    draft.add_history(HistoryKind::Withheld, cause, None);
+    if !has_room(draft, g) {
+        draft.effects.push(Effect::Arm(Timer::CheckRoom, ROOM_CHECK_MS));
+        return false;
+    }
+    let cause = "the state budget has room for the withheld partitions".into();
+    draft.bump_epoch(HistoryKind::Rebalance, cause, None);
+    true
 }

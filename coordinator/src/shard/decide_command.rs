@@ -242,6 +242,7 @@ fn decide_on_draft(
         load: known.load.as_ref().map(|memory| &memory.measured),
         health: known.health.as_deref(),
         room,
+        withheld: known.withheld,
     };
     let mut draft = Draft::of(slot, builder.last_token, &context);
     let result = draft.try_decide(|draft| decide_source(draft, id, &a.command.source));

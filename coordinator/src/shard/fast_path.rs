@@ -49,6 +49,7 @@ impl Shard {
         decide::check_request(group, command, &self.limits).ok()?;
         let context = Context {
             metadata_checked,
+            withheld: known.withheld,
             ..plain_context(&self.metadata, &self.limits, now, l.shard_time(now))
         };
         let mut draft = Draft::of(Some(g.clone()), self.state.last_token, &context);

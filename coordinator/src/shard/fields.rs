@@ -11,7 +11,7 @@ use crate::{
     types::{config::Limits, ids::*, state::*, topics::Metadata},
 };
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
 
@@ -37,6 +37,8 @@ pub struct Shard {
     pub(super) state: ShardState,
     /// The estimated size of `state`.
     pub(super) bytes: u64,
+    /// Each group's part of `bytes`.
+    pub(super) group_bytes: BTreeMap<GroupId, u64>,
     pub(super) budget: Budget,
     pub(super) metadata: Arc<Metadata>,
     /// Set while this node leads the shard.

@@ -41,6 +41,8 @@ pub(super) struct LeaderGroup {
     pub(super) refused: u32,
     /// By how many bytes the group has grown since the state budget became tight.
     pub(super) grown: i64,
+    /// What the applied target leaves out. Kept here so that heartbeats do not search the group.
+    pub(super) withheld: Option<Withheld>,
     /// The tombstones that expire next, and since when this leader has known them.
     pub(super) tombstones: Option<(Millis, Box<Tombstones>)>,
     /// The waiting members of a classic group. Set while the applied or drafted group is one.
@@ -68,6 +70,7 @@ impl LeaderGroup {
         regexes_at: None,
         refused: 0,
         grown: 0,
+        withheld: None,
         tombstones: None,
         classic: None,
         streams: None,

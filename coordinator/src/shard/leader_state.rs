@@ -255,6 +255,7 @@ pub(super) fn plain_context<'a>(
         load: None,
         health: None,
         room: Room::UNLIMITED,
+        withheld: None,
     }
 }
 

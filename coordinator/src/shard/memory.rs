@@ -16,6 +16,11 @@ impl Shard {
         self.bytes + in_flight.map_or(0, |f| f.growth)
     }
 
+    /// The estimated size of an applied group in bytes. 0 if it does not exist.
+    pub fn group_bytes(&self, id: &GroupId) -> u64 {
+        self.group_bytes.get(id).copied().unwrap_or(0)
+    }
+
     /// Sets the budget for the next decisions. Without this call it is unlimited.
     pub fn set_budget(&mut self, budget: Budget) {
         self.budget = budget;
@@ -46,6 +51,12 @@ impl Shard {
             _ => footprint::change(before, after, &[Record::Created]),
         };
         self.bytes = self.bytes.saturating_add_signed(change);
+        if after.is_none() {
+            self.group_bytes.remove(&b.group);
+        } else if change != 0 {
+            let bytes = self.group_bytes.entry(b.group.clone()).or_default();
+            *bytes = bytes.saturating_add_signed(change);
+        }
         let free = self.budget.free.saturating_sub(change.max(0) as u64);
         let is_tight = Budget { free, ..self.budget }.is_tight();
         let Some(l) = self.leader_state.as_mut().filter(|_| is_tight) else { return };

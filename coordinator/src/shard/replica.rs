@@ -141,7 +141,9 @@ impl Shard {
     /// Replaces the state by one that was read from a checkpoint. A leader steps down.
     pub fn replace_state(&mut self, state: ShardState) {
         self.step_down();
-        self.bytes = state.groups.values().map(|g| footprint::of_group(g)).sum();
+        self.group_bytes =
+            state.groups.iter().map(|(id, g)| (id.clone(), footprint::of_group(g))).collect();
+        self.bytes = self.group_bytes.values().sum();
         (self.state, self.changed, self.history) = (state, BTreeSet::new(), Vec::new());
     }
     /// The groups that changed since the last call, and the state without groups. Cheap, because

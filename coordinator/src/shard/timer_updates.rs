@@ -106,7 +106,19 @@ pub(super) fn arm_group(l: &mut LeaderState, id: &GroupId, g: &Group, now: Now) 
     arm_pause(l, id, g, now);
     load::arm_slot(l, id, g, now);
     health::arm_timers(l, id, g, now);
+    follow_withheld(l, id, g, now);
     arm_assign(l, id, Some(g), now.mono_ms);
+}
+
+/// Notes what the group's target leaves out, and starts the timer that waits for room.
+fn follow_withheld(l: &mut LeaderState, id: &GroupId, g: &Group, now: Now) {
+    let withheld = decide::find_withheld(g);
+    if withheld != l.group(id).withheld {
+        l.group_mut(id).withheld = withheld;
+    }
+    if withheld.is_some() {
+        l.timers.arm_if_absent(id, Timer::CheckRoom, now.mono_ms + decide::ROOM_CHECK_MS);
+    }
 }
 
 /// Starts the timer that ends the group's pause, unless it runs.
@@ -249,6 +261,7 @@ pub(super) fn follow_group(
     arm_pause(l, id, g, now);
     load::arm_slot(l, id, g, now);
     health::follow_batch(l, id, g, members, now);
+    follow_withheld(l, id, g, now);
     for (timer, hold_ms) in hold_timers(g) {
         l.timers.arm_if_absent(id, timer, now.mono_ms + hold_ms);
     }

@@ -1,6 +1,7 @@
 //! The state budget: what is refused when it is used up, and what still works.
 
-use crate::common::*;
+use crate::{common::*, keys, overview::problem};
+use baton_coordinator::footprint;
 
 const BUDGET: u64 = 256 << 10;
 
@@ -136,9 +137,116 @@ fn group_keeps_its_partitions_when_a_topic_outgrows_the_budget() {
         assert!(withheld(&w)[0].starts_with("no member gets 1996 partitions: the state budget"));
 
         w.budget = 10 * BUDGET;
-        w.request(Command::Rebalance).expect("a rebalance");
+        w.advance(3_000);
         w.settle(&mut [&mut a, &mut b]);
         assert_eq!((a.owned.len(), b.owned.len()), (1_000, 1_000));
+    }
+}
+
+/// A group with 200 keys, whose worker starts after another group has taken their room.
+fn starved(limits: Limits) -> (ShardHarness, HttpMember) {
+    let mut w = limited(&[("t", 1_000)], limits);
+    let names: Vec<String> = (0..200).map(|n| format!("key-{n}")).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    keys::send(&mut w, keys::change(&names, &[])).expect("the keys fit");
+    for partition in 0..50 {
+        send_to(&mut w, "leftover", commit(partition, 4_000)).unwrap().expect("a commit");
+    }
+    let mut a = HttpMember::new("a", &["@keys"]);
+    w.join(&mut a);
+    w.settle(&mut [&mut a]);
+    assert!(a.owned.is_empty());
+    (w, a)
+}
+
+fn delete_leftover(w: &mut ShardHarness) {
+    send_to(w, "leftover", Command::DeleteGroup { force: false }).unwrap().expect("a deletion");
+}
+
+/// Sends a heartbeat every second.
+fn work(w: &mut ShardHarness, m: &mut HttpMember, seconds: u64) {
+    for _ in 0..seconds {
+        w.advance(1_000);
+        w.renew(m);
+    }
+}
+
+#[test]
+fn starved_group_names_the_cause_and_recovers_after_a_cleanup() {
+    let expected = Some(Withheld { partitions: 200, are_keys: true, group_max: None });
+    for limits in [Limits::default(), offload_all()] {
+        let (mut w, mut a) = starved(limits);
+        let entries = w.log.len();
+        work(&mut w, &mut a, 60);
+        assert_eq!(w.log.len(), entries, "waiting for room writes nothing");
+        assert!(problem(&w).unwrap().starts_with("no member gets 200 keys: the state budget"));
+        assert_eq!(w.renew(&mut a).withheld, expected);
+        let request = Request::new("g".into(), Command::Heartbeat(a.heartbeat_request()));
+        let Some(Response::Heartbeat(fast)) = w.shard.try_fast_heartbeat(&request, w.now) else {
+            panic!("the heartbeat does not take the fast path");
+        };
+        assert_eq!(fast.withheld, expected);
+
+        delete_leftover(&mut w);
+        work(&mut w, &mut a, 5);
+        assert_eq!((a.owned.len(), w.renew(&mut a).withheld, problem(&w)), (200, None, None));
+    }
+}
+
+#[test]
+fn new_leader_finds_the_withheld_keys() {
+    for cleans_up_first in [false, true] {
+        let (mut w, mut a) = starved(Limits::default());
+        if cleans_up_first {
+            delete_leftover(&mut w);
+        }
+        w.lead_with_older_metadata(Metadata::clone(&w.metadata));
+        assert!(w.renew(&mut a).withheld.is_some());
+        if !cleans_up_first {
+            work(&mut w, &mut a, 5);
+            delete_leftover(&mut w);
+        }
+        work(&mut w, &mut a, 5);
+        assert_eq!(a.owned.len(), 200);
+    }
+}
+
+#[test]
+fn withheld_keys_wait_for_the_end_of_a_pause() {
+    let (mut w, mut a) = starved(Limits::default());
+    w.request(Command::Pause { for_ms: 20_000 }).expect("a pause");
+    delete_leftover(&mut w);
+    work(&mut w, &mut a, 15);
+    assert_eq!((a.owned.len(), w.group().epoch), (0, w.group().target_epoch));
+    work(&mut w, &mut a, 10);
+    assert_eq!(a.owned.len(), 200);
+}
+
+#[test]
+fn partitions_without_an_owner_for_other_reasons_are_not_withheld() {
+    let mut w = ShardHarness::new(&[("t", 6), ("u", 6)]);
+    keys::send(&mut w, keys::change(&["without-subscriber"], &[])).expect("a key");
+    let mut a = HttpMember::new("a", &["t", "u"]);
+    let mut join = Heartbeat { assignor: Some("range".into()), ..a.join_request() };
+    join.profile.max_partitions = Some(4);
+    a.apply(&w.heartbeat(join).expect("a join"));
+    work(&mut w, &mut a, 5);
+    let epoch = w.group().epoch;
+    work(&mut w, &mut a, 20);
+    assert_eq!((a.owned.len(), w.renew(&mut a).withheld, w.group().epoch), (4, None, epoch));
+}
+
+#[test]
+fn size_of_each_group_follows_its_changes() {
+    let (mut w, mut a) = starved(Limits::default());
+    let size = |shard: &Shard, group: &str| shard.group_bytes(&group.into());
+    assert_eq!(size(&w.shard, "g") + size(&w.shard, "leftover"), w.shard.state_bytes());
+    delete_leftover(&mut w);
+    work(&mut w, &mut a, 5);
+    let follower = Shard::restore(1, Limits::default(), &w.shard.snapshot()).expect("a snapshot");
+    for shard in [&w.shard, &follower] {
+        assert_eq!(size(shard, "g"), footprint::of_group(w.group()));
+        assert_eq!(size(shard, "leftover"), 0);
     }
 }
 
@@ -208,6 +316,13 @@ fn refusals_and_withheld_partitions_never_cause_a_second_owner() {
             let owned: Vec<&Partition> = members.iter().flat_map(|m| &m.owned).collect();
             assert_eq!(owned.len(), BTreeSet::from_iter(&owned).len(), "seed {seed}");
         }
+        w.budget = 100 * BUDGET;
+        for _ in 0..10 {
+            w.advance(1_000);
+            members.iter_mut().for_each(|m| _ = w.renew(m));
+        }
+        let owned: usize = members.iter().map(|m| m.owned.len()).sum();
+        assert!(members.is_empty() || owned == partitions as usize, "seed {seed}: {owned} owned");
         assert_eq!(w.shard.stats().refused_batches, 0, "seed {seed}");
         withholdings += withheld(&w).len();
     }

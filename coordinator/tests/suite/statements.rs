@@ -145,6 +145,7 @@ fn w_view(m: &HttpMember) -> HeartbeatView {
         member_epoch: m.epoch,
         group_epoch: m.epoch,
         accepts_stalled: false,
+        withheld: None,
         member_state: MemberState::Stable,
         heartbeat_interval_ms: 0,
         session_timeout_ms: 0,

@@ -179,6 +179,7 @@ impl Inner {
             feature_level: image.feature_level,
             next_feature_level: upgrade::next_level(self),
             spare_nodes: self.spare_nodes(),
+            state_budget: self.budget.usage(),
             nodes: nodes.collect(),
             meta: ShardStatus { stopped: self.meta.stopped(), ..self.raft_status(META) },
             shards: shards.collect(),

@@ -11,7 +11,7 @@ use baton_coordinator::{
     command::{GroupState, HistoryRecord},
     routes::Selection,
     types::{
-        encoding::{since_v0_3, since_v0_4},
+        encoding::{since_level_2, since_v0_3, since_v0_4},
         ids::{GroupId, KeyName, Millis, TopicName},
     },
 };
@@ -49,6 +49,9 @@ pub struct GroupInfo {
     pub lacks_quorum: bool,
     #[serde(default, with = "since_v0_4", skip_serializing_if = "std::ops::Not::not")]
     pub has_keys: bool,
+    /// The group's part of the state budget. None if an older node has described the group.
+    #[serde(default, with = "since_level_2", skip_serializing_if = "Option::is_none")]
+    pub state_bytes: Option<u64>,
 }
 
 /// An event for operators.

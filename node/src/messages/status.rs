@@ -131,7 +131,7 @@ pub struct PrincipalsInUse {
     pub age_ms: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Usage {
     pub used_bytes: u64,
     pub total_bytes: u64,
@@ -171,6 +171,8 @@ pub struct ClusterStatus {
     pub next_feature_level: Option<(FeatureLevel, u64)>,
     /// How many more nodes can fail while every shard keeps a quorum. None: some shard has none.
     pub spare_nodes: Option<u64>,
+    /// This node's state budget. Its free part is that of the node with the least room.
+    pub state_budget: Usage,
     pub nodes: Vec<ClusterNode>,
     /// The meta group. Its `shard` has no meaning.
     pub meta: ShardStatus,

@@ -217,6 +217,7 @@ impl EventReader {
                 // Resource usage changes all the time, and is no reason for an event.
                 let mut compared = cluster.clone();
                 compared.nodes.iter_mut().for_each(|n| n.profile = Default::default());
+                compared.state_budget = Default::default();
                 if self.cluster.as_ref() == Some(&compared) {
                     return None;
                 }

@@ -216,6 +216,7 @@ impl Inner {
             Some(id) => all.get(id).map(|g| (id.clone(), g.clone())).into_iter().collect(),
             None => all.iter().map(|(id, g)| (id.clone(), g.clone())).collect(),
         };
+        let sizes: Vec<u64> = groups.iter().map(|(id, _)| shard.group_bytes(id)).collect();
         let led = shard.leading_term().is_some();
         let now = self.config.clock.now();
         let (mut silent, mut stalled) =
@@ -227,7 +228,7 @@ impl Inner {
         }
         let has_quorum = self.has_quorum(RaftGroup::of(shared.id));
         let (image, times) = (self.meta.image(), self.overview_times(shared));
-        let describe = |(id, g): (GroupId, Arc<Group>)| {
+        let describe = |((id, g), bytes): ((GroupId, Arc<Group>), u64)| {
             let mut overview = group_overview(&g, &image, times)
                 .with_silence(silent.get(&id))
                 .with_stalls(stalled.get(&id));
@@ -256,9 +257,10 @@ impl Inner {
                 unowned: overview.unowned,
                 problem: overview.problem.map(|p| (p.text, p.for_ms)),
                 lacks_quorum: !has_quorum,
+                state_bytes: Some(bytes),
             }
         };
-        groups.into_iter().map(describe).collect()
+        groups.into_iter().zip(sizes).map(describe).collect()
     }
 
     /// The silent or stalled groups of a shard (from 0), as its leader has last reported them.

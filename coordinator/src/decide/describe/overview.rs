@@ -8,6 +8,7 @@ use crate::{
     decide::{
         streams,
         topics::{classic_subscriptions, missing_topics},
+        withheld::find_withheld,
     },
     health::ABANDONED_MS,
     types::{classic::ClassicGroup, ids::*, keys::keys_topic, state::*, topics::Metadata},
@@ -159,6 +160,9 @@ fn permanent_defect(g: &Group, image: &Metadata, unowned: u64) -> Option<String>
     }
     if let Some(problem) = streams::problem(g) {
         return Some(problem);
+    }
+    if let Some(withheld) = find_withheld(g) {
+        return Some(withheld.to_string());
     }
     let subscribed = g.subscribed_topics();
     let missing: Vec<&TopicName> = missing_topics(g, &subscribed).collect();

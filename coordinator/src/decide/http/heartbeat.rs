@@ -65,6 +65,7 @@ pub fn heartbeat(
     let mut view = HeartbeatView { accepts_statements, ..response(g, m, h) };
     view.accepts_load &= keys::require_level(draft).is_ok();
     view.accepts_stalled = draft.context.metadata.feature_level >= FeatureLevel::V0_4;
+    view.withheld = draft.context.withheld;
     Ok(Response::Heartbeat(view))
 }
 

@@ -63,6 +63,7 @@ pub fn brief_heartbeat_view(g: &Group, m: &Member, h: &Heartbeat) -> HeartbeatVi
         // The caller knows these.
         accepts_statements: false,
         accepts_stalled: false,
+        withheld: None,
     }
 }
 

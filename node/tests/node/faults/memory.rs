@@ -29,6 +29,15 @@ async fn growth_is_refused_above_the_smallest_budget_until_state_is_deleted() {
         if used > BUDGET * 8 / 10 { Ok(()) } else { Err(used) }
     })
     .await;
+    eventually_async("a larger node shows the room and the sizes", async || {
+        let budget = w.nodes[&1].cluster().state_budget;
+        let groups = w.nodes[&1].list_groups().await.unwrap_or_default();
+        match (budget.total_bytes - budget.used_bytes, groups.first().and_then(|g| g.state_bytes)) {
+            (free, Some(20_000..30_000)) if free < BUDGET / 5 => Ok(()),
+            other => Err(other),
+        }
+    })
+    .await;
 
     let layout =
         Layout { zones: vec![(0..16).map(|z| format!("{z:0249}")).collect(); 10], weights: vec![] };
