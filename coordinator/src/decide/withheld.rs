@@ -57,7 +57,7 @@ pub fn find_withheld(g: &Group) -> Option<Withheld> {
     let subscribed = footprint::subscribed_partitions(g);
     let targeted: usize = g.target.values().map(|set| set.len()).sum();
     let covered = targeted as u64 + g.target_inputs.unplaced;
-    if covered >= subscribed {
+    if covered >= subscribed || is_converting(g) {
         return None;
     }
     let topics = topics_to_assign(g);
@@ -67,6 +67,13 @@ pub fn find_withheld(g: &Group) -> Option<Withheld> {
         are_keys: topics.iter().all(|name| name.is_keys()),
         group_max: (subscribed > GROUP_PARTITIONS_MAX).then_some(GROUP_PARTITIONS_MAX),
     })
+}
+
+/// Whether the target may still be the classic group's assignment, which can be incomplete. The
+/// conversion checks it once the regular expressions are resolved.
+fn is_converting(g: &Group) -> bool {
+    g.regex_subscribers.keys().any(|regex| !g.regexes.contains_key(regex))
+        && g.members.values().any(|m| m.is_classic())
 }
 
 /// The topics that a complete target covers: those with a subscriber that stays.

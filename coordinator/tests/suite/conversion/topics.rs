@@ -87,3 +87,14 @@ fn new_leader_deletes_offsets_of_deleted_topics() {
     w.advance(2_000);
     assert!(w.group().offsets.is_empty(), "{:?}", w.group().offsets);
 }
+
+#[test]
+fn incomplete_classic_assignment_is_not_blamed_on_the_state_budget() {
+    let (mut w, mut a) = (harness(|_| {}), ClassicClient::consumer(1));
+    stable_group(&mut w, &mut [&mut a], &[&[0, 1]]);
+    w.auto_jobs = false;
+    let k = KafkaMember { regex: Some("t".into()), ..KafkaMember::new("m", &[]) };
+    w.kafka_heartbeat(k.join()).expect("a join");
+    assert_eq!(w.group().epoch, w.group().target_epoch, "the expression is not resolved yet");
+    assert_eq!(baton_coordinator::decide::find_withheld(w.group()), None);
+}
