@@ -42,6 +42,7 @@ export type ClusterView = {
   problems: Array<ClusterProblem>;
   shards: Array<ShardView>;
   spare_nodes: number | null;
+  state_budget?: Usage;
   waiting_nodes?: Array<WaitingNode>;
 };
 
@@ -231,6 +232,7 @@ export type GroupSummary = {
   protocol_type: string | null;
   revision: number;
   state: GroupState;
+  state_bytes?: number;
   type: GroupType;
   unowned_partitions: number | null;
 };
@@ -533,7 +535,7 @@ export type NodeView = {
 };
 
 export type Notice = {
-  code: "METADATA_IGNORED" | "REVOCATION_UNCONFIRMED" | "MISSING_TOPICS" | "REGEX_MATCHES_NOTHING" | "NO_KEYS" | "LOAD_IGNORED";
+  code: "METADATA_IGNORED" | "REVOCATION_UNCONFIRMED" | "MISSING_TOPICS" | "REGEX_MATCHES_NOTHING" | "NO_KEYS" | "LOAD_IGNORED" | "PARTITIONS_WITHHELD";
   detail: string;
 };
 
