@@ -3,7 +3,7 @@
 use crate::{
     api::{Api, Exit, Failure, print_json},
     lag,
-    output::{bytes, count, duration, print, print_error, table},
+    output::{count, duration, print, print_error, table},
 };
 use baton_api_types::{GroupSummary, GroupType, Lag, streams::STREAMS};
 use baton_client::http::escape;
@@ -148,6 +148,7 @@ fn describe(groups: &[Listed], order: Order) -> String {
     let row = |listed: &Listed| {
         let g = &listed.summary;
         let counts = g.partitions.filter(|all| *all > 0).zip(g.unowned_partitions);
+        let size = g.state_bytes.filter(|_| order == Order::Size);
         vec![
             g.group.clone(),
             protocol(g),
@@ -155,7 +156,7 @@ fn describe(groups: &[Listed], order: Order) -> String {
             g.members.to_string(),
             counts.map(|(all, unowned)| format!("{}/{all}", all - unowned)).unwrap_or_default(),
             listed.lag.as_ref().map(lag::total).unwrap_or_default(),
-            g.state_bytes.filter(|_| order == Order::Size).map(bytes).unwrap_or_default(),
+            size.map(|bytes| format!("{} KiB", bytes >> 10)).unwrap_or_default(),
             listed.problem().unwrap_or_default(),
         ]
     };
@@ -182,7 +183,7 @@ mod tests {
         sort(&mut groups, Order::Size);
         let expected = [
             "GROUP  TYPE      STATE  MEMBERS  SIZE",
-            "c      consumer  empty  0        3 MiB",
+            "c      consumer  empty  0        3072 KiB",
             "b      consumer  empty  0        2 KiB",
             "a      consumer  empty  0",
         ];

@@ -79,10 +79,9 @@ fn column_width(mut cells: Vec<usize>) -> usize {
     cells.into_iter().rfind(|width| *width <= median + TOLERATED).unwrap_or(0)
 }
 
-/// For example `3 KiB`, `512 MiB`, `1.5 GiB`.
+/// For example `512 MiB`, `1.5 GiB`.
 pub fn bytes(n: u64) -> String {
     match n >> 20 {
-        0 => format!("{} KiB", n >> 10),
         mib @ 0..1_024 => format!("{mib} MiB"),
         mib => format!("{:.1} GiB", mib as f64 / 1_024.0),
     }

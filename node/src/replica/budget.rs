@@ -5,7 +5,6 @@
 
 use crate::{
     locks::lock,
-    messages::status::Usage,
     replica::state_machine::{SharedMetadata, SharedShard},
 };
 use baton_coordinator::{
@@ -54,11 +53,6 @@ impl NodeBudget {
     pub fn get(&self) -> Budget {
         let free = self.own_free().saturating_sub(self.peer_shortfall.load(Relaxed));
         Budget { limit: self.limit, free }
-    }
-
-    /// [`get`](Self::get), as operators see it.
-    pub fn usage(&self) -> Usage {
-        Usage { used_bytes: self.limit - self.get().free, total_bytes: self.limit }
     }
 
     /// Refuses a change of the metadata that does not fit. The restore of a backup is not limited.
