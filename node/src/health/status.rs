@@ -5,7 +5,7 @@ use crate::{
     locks::lock,
     messages::status::{
         ClusterNode, ClusterProblem, ClusterStatus, NodeDetails, NodeProfile, NodeStatus, Phase,
-        ShardStatus,
+        ShardStatus, Usage,
     },
     raft_group::{META, RaftGroup},
     state::inner::{ALIVE_MS, Inner, PeerStatus},
@@ -179,12 +179,17 @@ impl Inner {
             feature_level: image.feature_level,
             next_feature_level: upgrade::next_level(self),
             spare_nodes: self.spare_nodes(),
-            state_budget: self.budget.usage(),
+            state_budget: self.budget_usage(),
             nodes: nodes.collect(),
             meta: ShardStatus { stopped: self.meta.stopped(), ..self.raft_status(META) },
             shards: shards.collect(),
             problems: self.known_problems(&peers),
         }
+    }
+
+    fn budget_usage(&self) -> Usage {
+        let budget = self.budget.get();
+        Usage { used_bytes: budget.limit - budget.free, total_bytes: budget.limit }
     }
 
     /// The running nodes that have registered their directories, but have not been added yet.
