@@ -119,13 +119,14 @@ pub struct HeartbeatView {
     pub accepts_load: bool,
     #[serde(default, with = "since_v0_4", skip_serializing_if = "std::ops::Not::not")]
     pub accepts_stalled: bool,
-    /// Not a [`Notice`], because older nodes ignore an unknown field but reject an unknown variant.
-    #[serde(default, with = "since_level_2", skip_serializing_if = "Option::is_none")]
+    /// No feature level has this field, so a node that forwards the heartbeat sets it from its own
+    /// replica.
+    #[serde(skip)]
     pub withheld: Option<Withheld>,
 }
 
 /// Partitions that a group's target leaves out, because there is no room for them.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Withheld {
     pub partitions: u64,
     pub are_keys: bool,

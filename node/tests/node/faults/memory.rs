@@ -62,3 +62,30 @@ async fn growth_is_refused_above_the_smallest_budget_until_state_is_deleted() {
     eventually_async("a new group", async || commit(1_000).await).await;
     w.stop_all().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn every_node_tells_a_member_of_withheld_partitions() {
+    let mut w = NodeHarness::stopped(3);
+    w.configure = Box::new(|config| config.state_budget = BUDGET);
+    let w = w.start_stopped(&vec![Handle::current(); 3]).await;
+    declare(w.any(0), 10).await;
+    extend_sessions(w.any(0), "g").await;
+    let member = std::cell::RefCell::new(Member::new("a"));
+    let heartbeat = async |node: usize| {
+        let command = Command::Heartbeat(member.borrow().next_heartbeat());
+        let response = ask_until_available(w.any(node), "g", command).await;
+        member.borrow_mut().receive(response.clone());
+        let Response::Heartbeat(view) = response else { panic!("{response:?}") };
+        view.withheld.map(|withheld| withheld.partitions)
+    };
+    assert_eq!(heartbeat(0).await, None);
+    declare(w.any(0), 1_000).await;
+    for node in 0..3 {
+        eventually_async("the response has them", async || match heartbeat(node).await {
+            Some(990) => Ok(()),
+            other => Err(other),
+        })
+        .await;
+    }
+    w.stop_all().await;
+}
