@@ -49,6 +49,9 @@ pub struct GroupInfo {
     pub lacks_quorum: bool,
     #[serde(default, with = "since_v0_4", skip_serializing_if = "std::ops::Not::not")]
     pub has_keys: bool,
+    /// The group's part of the state budget. Other nodes report it from feature level 8 on.
+    #[serde(default, with = "since_v0_6", skip_serializing_if = "Option::is_none")]
+    pub state_bytes: Option<u64>,
 }
 
 /// An event for operators.

@@ -312,8 +312,10 @@ impl Inner {
         let led = shared.shard().leading_term().is_some();
         let now = self.config.clock.now();
         // One group at a time, so that no heartbeat waits long for the lock.
-        for (id, _) in groups.iter().filter(|_| led) {
+        let mut sizes = Vec::new();
+        for (id, _) in &groups {
             let shard = shared.shard();
+            sizes.push(shard.group_bytes(id));
             silent.extend(shard.silent_groups(Some(id), now));
             stalled.extend(shard.stalled_groups(Some(id), now));
         }
@@ -323,7 +325,7 @@ impl Inner {
         }
         let has_quorum = self.has_quorum(RaftGroup::of(shared.id));
         let (image, times) = (self.meta.image(), self.overview_times(shared));
-        let describe = |(id, g): (GroupId, Arc<Group>)| {
+        let describe = |((id, g), bytes): ((GroupId, Arc<Group>), u64)| {
             let mut overview = group_overview(&g, &image, times)
                 .with_silence(silent.get(&id))
                 .with_stalls(stalled.get(&id));
@@ -352,9 +354,10 @@ impl Inner {
                 unowned: overview.unowned,
                 problem: overview.problem.map(|p| (p.text, p.for_ms)),
                 lacks_quorum: !has_quorum,
+                state_bytes: Some(bytes),
             }
         };
-        groups.into_iter().map(describe).collect()
+        groups.into_iter().zip(sizes).map(describe).collect()
     }
 
     /// The silent or stalled groups of a shard (from 0), as its leader has last reported them.

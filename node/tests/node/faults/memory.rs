@@ -29,6 +29,15 @@ async fn growth_is_refused_above_the_smallest_budget_until_state_is_deleted() {
         if used > BUDGET * 8 / 10 { Ok(()) } else { Err(used) }
     })
     .await;
+    eventually_async("a larger node shows the room and the sizes", async || {
+        let budget = w.nodes[&1].cluster().state_budget;
+        let groups = w.nodes[&1].list_groups().await.unwrap_or_default();
+        match (budget.total_bytes - budget.used_bytes, groups.first().and_then(|g| g.state_bytes)) {
+            (free, Some(20_000..30_000)) if free < BUDGET / 5 => Ok(()),
+            other => Err(other),
+        }
+    })
+    .await;
 
     let layout =
         Layout { zones: vec![(0..16).map(|z| format!("{z:0249}")).collect(); 10], weights: vec![] };
@@ -51,5 +60,32 @@ async fn growth_is_refused_above_the_smallest_budget_until_state_is_deleted() {
         .await;
     }
     eventually_async("a new group", async || commit(1_000).await).await;
+    w.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn every_node_tells_a_member_of_withheld_partitions() {
+    let mut w = NodeHarness::stopped(3);
+    w.configure = Box::new(|config| config.state_budget = BUDGET);
+    let w = w.start_stopped(&vec![Handle::current(); 3]).await;
+    declare(w.any(0), 10).await;
+    extend_sessions(w.any(0), "g").await;
+    let member = std::cell::RefCell::new(Member::new("a"));
+    let heartbeat = async |node: usize| {
+        let command = Command::Heartbeat(member.borrow().next_heartbeat());
+        let response = ask_until_available(w.any(node), "g", command).await;
+        member.borrow_mut().receive(response.clone());
+        let Response::Heartbeat(view) = response else { panic!("{response:?}") };
+        view.withheld.map(|withheld| withheld.partitions)
+    };
+    assert_eq!(heartbeat(0).await, None);
+    declare(w.any(0), 1_000).await;
+    for node in 0..3 {
+        eventually_async("the response has them", async || match heartbeat(node).await {
+            Some(990) => Ok(()),
+            other => Err(other),
+        })
+        .await;
+    }
     w.stop_all().await;
 }
