@@ -77,7 +77,7 @@ pub use offsets::{check_kafka_join, has_external_offsets};
 pub use request_limits::check_request;
 pub use retention::to_sweep;
 pub use target::{changed_input, measurements};
-pub use withheld::{ROOM_CHECK_MS, find_withheld, find_withheld_at_rest, group_to_assign};
+pub use withheld::{ROOM_CHECK_MS, find_withheld, group_to_assign};
 
 use crate::{
     command::*,

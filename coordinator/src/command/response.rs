@@ -13,7 +13,7 @@ use super::{
 };
 use crate::types::{
     classic::ClassicGroup,
-    encoding::{is_zero, since_level_2, since_v0_2, since_v0_3, since_v0_4},
+    encoding::{is_zero, since_level_2, since_v0_2, since_v0_3, since_v0_4, since_v0_6},
     history::HistoryRecord,
     ids::*,
     shared::Shared,
@@ -119,14 +119,13 @@ pub struct HeartbeatView {
     pub accepts_load: bool,
     #[serde(default, with = "since_v0_4", skip_serializing_if = "std::ops::Not::not")]
     pub accepts_stalled: bool,
-    /// No feature level has this field, so a node that forwards the heartbeat sets it from its own
-    /// replica.
-    #[serde(skip)]
+    /// Not a [`Notice`], because older nodes reject an unknown variant.
+    #[serde(default, with = "since_v0_6", skip_serializing_if = "Option::is_none")]
     pub withheld: Option<Withheld>,
 }
 
 /// Partitions that a group's target leaves out, because there is no room for them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
 pub struct Withheld {
     pub partitions: u64,
     pub are_keys: bool,

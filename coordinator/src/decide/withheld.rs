@@ -69,16 +69,6 @@ pub fn find_withheld(g: &Group) -> Option<Withheld> {
     })
 }
 
-/// As [`find_withheld`], but None during a rebalance. Cheap enough for every heartbeat, because it
-/// searches only a group at rest that has unowned partitions.
-pub fn find_withheld_at_rest(g: &Group) -> Option<Withheld> {
-    let covered = g.owners.len() as u64 + g.target_inputs.unplaced;
-    if g.rebalancing_since.is_some() || covered >= footprint::subscribed_partitions(g) {
-        return None;
-    }
-    find_withheld(g)
-}
-
 /// Whether the target may still be the classic group's assignment, which can be incomplete. The
 /// conversion checks it once the regular expressions are resolved.
 fn is_converting(g: &Group) -> bool {

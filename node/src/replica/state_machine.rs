@@ -142,11 +142,6 @@ impl SharedShard {
         lock(&self.shard)
     }
 
-    /// A group as applied here. None if it does not exist, or if the shard is locked right now.
-    pub fn try_group(&self, id: &GroupId) -> Option<Arc<Group>> {
-        self.shard.try_lock().ok()?.state().groups.get(id).cloned()
-    }
-
     /// The last applied log index.
     pub fn applied(&self) -> u64 {
         self.applied.load(Ordering::Acquire)

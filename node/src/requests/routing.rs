@@ -18,7 +18,6 @@ use crate::{
 };
 use baton_coordinator::{
     command::{GroupError, Request, Response},
-    decide::find_withheld_at_rest,
     types::{
         encoding::FeatureLevel,
         ids::Millis,
@@ -117,14 +116,8 @@ impl Inner {
         if leader == self.config.node {
             return (self.submit(shard, request, wait, long_poll).await, true);
         }
-        let group = request.group.clone();
         let request = PeerRequest::Request(request);
         match forward::exchange(self, leader, &request, wait).await {
-            Ok(PeerResponse::Done(Ok(Response::Heartbeat(mut view)))) => {
-                let replica = self.shards[usize::from(shard)].try_group(&group);
-                view.withheld = replica.and_then(|g| find_withheld_at_rest(&g));
-                (Outcome::Done(Ok(Response::Heartbeat(view))), true)
-            }
             Ok(PeerResponse::Done(result)) => (Outcome::Done(result), true),
             Ok(PeerResponse::NotExecuted(reason)) => (Outcome::NotExecuted(reason), true),
             Ok(_) => (Outcome::unknown(forward::unexpected_response(leader)), true),
