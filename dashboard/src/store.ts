@@ -118,7 +118,9 @@ async function loadDetail(group: string, meter?: Meter, before = detail.value): 
   // Every change of an owner has a record, so that the owners are read only after a new one.
   const [owners, config] = await Promise.all([
     changed
-      ? get<{ partitions: OwnerView[] }>(groupPath(group, '/assignment'), meter).then((a) => a.partitions)
+      ? get<{ partitions: OwnerView[] }>(groupPath(group, '/assignment'), meter).then(
+          (a) => a.partitions,
+        )
       : before.owners,
     before ??
       get<GroupConfig>(groupPath(group, '/config')).then((c) => ({
@@ -150,7 +152,11 @@ export const refresh = () => load();
 async function load(meter?: Meter) {
   const { page, group } = route.value;
   const loadCluster = get<ClusterView>('v1/cluster').then((c) => (cluster.value = c));
-  const rest = showsDetail() ? loadDetail(group, meter) : page === 'groups' ? loadGroups(meter) : null;
+  const rest = showsDetail()
+    ? loadDetail(group, meter)
+    : page === 'groups'
+      ? loadGroups(meter)
+      : null;
   await Promise.all([loadCluster, rest]);
 }
 

@@ -250,6 +250,23 @@ test('1,000 groups and a group of 200 members need few elements', async () => {
   await page.close();
 });
 
+test('a large group is reloaded less often, and the page says so', async () => {
+  const keys = Array.from({ length: 2_000 }, (_, n) => String(n).padEnd(200, 'x'));
+  await request(url, 'PUT', '/v1/groups/wide/keys', { keys });
+  const ann = new Member(url, 'wide', 'ann', [], { joinsWith: { keys: true } });
+  void ann.run(200);
+  await until(() => ann.owned[0]?.partitions.length === keys.length);
+  const page = await openPage(browser, `${url}/#/topics`);
+  const reads = [];
+  page.on('request', (r) => r.url().endsWith('/v1/groups/wide') && reads.push(performance.now()));
+  await page.goto(`${url}/#/groups/wide`);
+  await page.getByText(/so it reloads only every [\d.]+ s/).waitFor(WAIT);
+  await until(() => reads.length > 1);
+  assert.ok(reads[1] - reads[0] > 4_000, `reloaded after ${reads[1] - reads[0]} ms`);
+  ann.stop();
+  await page.close();
+});
+
 test('a node that stops is named, and the page continues with another', async () => {
   const page = await openPage(browser, `${url}/#/nodes`);
   await page.getByRole('heading', { name: 'Can another node fail? Yes.' }).waitFor(WAIT);
