@@ -29,8 +29,8 @@ CLIENTS = 100
 PEAK_MAX_MIB = 700
 # For a heartbeat, a commit and two small reads together. A default lease lasts 10 s.
 ROUND_MAX_SECONDS = 2.0
-# What the nodes may use in the second after the next one, once all clients have gone.
-IDLE_CPU_MAX_SECONDS = 0.5
+# What the nodes may use once all clients have gone: the reads that they have begun.
+LEFTOVER_CPU_MAX_SECONDS = 3.0
 
 
 def run_crowd(kind: str, addresses: list[str], read: Read) -> int:
@@ -44,6 +44,16 @@ def cpu_seconds(nodes: list[Node]) -> float:
         fields = Path(f"/proc/{node.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
         ticks += int(fields[11]) + int(fields[12])
     return ticks / os.sysconf("SC_CLK_TCK")
+
+
+def cpu_seconds_until_idle(nodes: list[Node]) -> float:
+    first = last = cpu_seconds(nodes)
+    while last - first < LEFTOVER_CPU_MAX_SECONDS:
+        time.sleep(0.5)
+        before, last = last, cpu_seconds(nodes)
+        if last - before < 0.1:
+            break
+    return last - first
 
 
 def longest_round(members: list[Member], readers: "Future[int]") -> float:
@@ -80,17 +90,14 @@ def measure(cluster: Cluster, members: list[Member], name: str, read: Read, kind
     with ProcessPoolExecutor(1) as pool:
         readers = pool.submit(run_crowd, kind, addresses * (CLIENTS // len(addresses)), read)
         longest = longest_round(members, readers)
-    idle = 0.0
-    if kind == "abandoning":
-        time.sleep(1)
-        before = cpu_seconds(cluster.nodes)
-        time.sleep(1)
-        idle = cpu_seconds(cluster.nodes) - before
+    leftover = cpu_seconds_until_idle(cluster.nodes) if kind == "abandoning" else 0.0
     peak = max(map(peak_mib, cluster.nodes))
-    passed = peak < PEAK_MAX_MIB and longest < ROUND_MAX_SECONDS and idle < IDLE_CPU_MAX_SECONDS
+    passed = (
+        peak < PEAK_MAX_MIB and longest < ROUND_MAX_SECONDS and leftover < LEFTOVER_CPU_MAX_SECONDS
+    )
     print(
         f"{'ok' if passed else 'FAILED':6} {name:42} {kind:10} {readers.result():>10} bytes "
-        f"{peak:4} MiB {longest:5.2f} s {idle:5.2f} s of CPU time afterwards",
+        f"{peak:4} MiB {longest:5.2f} s {leftover:5.2f} s of CPU time afterwards",
         flush=True,
     )
     return passed

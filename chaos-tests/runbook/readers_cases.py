@@ -21,8 +21,9 @@ Reads = dict[str, Read]
 class Member:
     """A worker that speaks HTTP itself."""
 
-    def __init__(self, node: Node, group: str, name: str) -> None:
+    def __init__(self, node: Node, group: str, name: str, topics: list[str] | None = None) -> None:
         self.node, self.group, self.name = node, group, name
+        self.subscription = {"subscribed_topics": topics} if topics else {"keys": True}
         self.known = {"member_epoch": 0, "assignment_revision": 0}
         self.keys: list[dict[str, Any]] = []
         self.commits = 0
@@ -30,7 +31,7 @@ class Member:
     def beat(self) -> None:
         body: dict[str, object] = {"incarnation": "1" * 32, "timeout_ms": 30_000, **self.known}
         if not self.known["member_epoch"]:
-            body |= {"keys": True, "owned": [], "address": "10.20.30.40:8080"}
+            body |= {"owned": [], "address": "10.20.30.40:8080", **self.subscription}
         path = f"/v1/groups/{self.group}/members/{self.name}/heartbeat"
         answer = call(self.node, "POST", path, body)
         assert "code" not in answer, answer
@@ -51,21 +52,24 @@ class Member:
         assert "code" not in answer, answer
 
 
+def settle(members: list[Member], partitions: int) -> None:
+    def has_all() -> bool:
+        for member in members:
+            member.beat()
+        return sum(len(member.keys) for member in members) == partitions
+
+    wait_until(f"the members have {partitions} partitions", has_all)
+    has_all()
+
+
 def start_group(node: Node, group: str, keys: int, workers: int, width: int = 0) -> list[Member]:
     keep_members(node, group)
     members = [Member(node, group, f"{group}-7d9f8b6c5d-{n:05}") for n in range(workers)]
-
-    def has_keys(count: int) -> bool:
-        for member in members:
-            member.beat()
-        return sum(len(member.keys) for member in members) == count
-
-    has_keys(0)
+    settle(members, 0)
     names = [str(uuid.UUID(int=n)).ljust(width, "x") for n in range(keys)]
     answer = call(node, "PUT", f"/v1/groups/{group}/keys", {"keys": names})
     assert "code" not in answer, answer
-    wait_until("the keys are assigned", lambda: has_keys(keys))
-    has_keys(keys)
+    settle(members, keys)
     return members
 
 
@@ -125,6 +129,24 @@ def many_keys(node: Node) -> Reads:
     }
 
 
+def many_partitions(node: Node) -> Reads:
+    """A group whose partitions take nine tenths of the state budget. Its members then fall silent,
+    which makes its description several times as long."""
+    keep_members(node, LARGE)
+    topics = ["orders", "payments", "shipments"]
+    members = [Member(node, LARGE, f"{LARGE}-7d9f8b6c5d-{n:05}", topics) for n in range(20)]
+    settle(members, 0)
+    for topic in topics:
+        call(node, "PUT", f"/v1/topics/{topic}", {"partitions": 80_000})
+    settle(members, 240_000)
+    path = f"/v1/groups/{LARGE}"
+    wait_until("the members are silent", lambda: call(node, "GET", path)["stuck_because"])
+    return {
+        **gets("/v1/groups/{group}", "/v1/groups/{group}/assignment"),
+        "POST /v1/groups/{group}/plan": http_read("POST", f"{path}/plan", {"assignor": "range"}),
+    }
+
+
 def long_offsets(node: Node) -> Reads:
     """Offsets with the longest metadata, which take nine tenths of the state budget."""
     [member] = start_group(node, LARGE, 25_000, 1)
@@ -168,6 +190,7 @@ def many_groups(node: Node) -> Reads:
 
 STATES: dict[str, Callable[[Node], Reads]] = {
     "keys": many_keys,
+    "partitions": many_partitions,
     "offsets": long_offsets,
     "groups": many_groups,
 }

@@ -27,7 +27,7 @@ def http_read(method: str, path: str, body: object = None) -> Read:
 
 
 def kafka_read(key: int, version: int, body: bytes) -> Read:
-    frame = struct.pack(">hhih", key, version, 1, -1) + body
+    frame = struct.pack(">hhih7s", key, version, 1, 7, b"readers") + body
     return Read(struct.pack(">i", len(frame)) + frame, is_kafka=True)
 
 
