@@ -10,6 +10,7 @@ use crate::{
         queries::{Event, ShardAnswer, ShardQuery},
         status::ClusterStatus,
     },
+    read_budget::MEDIUM_READ_MAX,
     replica::changes::{Position, end_of},
     state::inner::Inner,
 };
@@ -151,6 +152,9 @@ impl EventReader {
             (shard, ShardQuery::Events { after: *after, group: self.group.clone() })
         };
         let queries = (0..).zip(&self.positions).map(query).collect();
+        // Catching up reads the history from disk, so only a few streams do it at a time.
+        let size = if self.has_backlog { MEDIUM_READ_MAX } else { 0 };
+        let Ok(_claim) = self.inner.reads.admit(size).await else { return };
         self.has_backlog = false;
         for (shard, answer) in self.inner.read_shards(queries).await {
             let (shard, ShardAnswer::Events(found)) = (usize::from(shard), answer) else {
