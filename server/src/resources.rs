@@ -3,6 +3,7 @@
 use baton_node::Usage;
 use std::{
     cell::Cell,
+    ffi::{c_int, c_long},
     fs,
     path::Path,
     time::{Duration, Instant},
@@ -93,6 +94,19 @@ fn cgroup_limit(root: &Path, groups: &str) -> Option<u64> {
     groups.lines().filter_map(limit).min()
 }
 
+// SAFETY: these are the signatures in mimalloc.h, and the calls have no preconditions.
+unsafe extern "C" {
+    safe fn mi_collect(force: bool);
+    safe fn mi_option_set_default(option: c_int, value: c_long);
+    #[cfg(test)]
+    safe fn mi_option_get(option: c_int) -> c_long;
+}
+
+/// `mi_option_purge_delay`: how long freed memory stays resident.
+const PURGE_DELAY_OPTION: c_int = 15;
+/// With mimalloc's default of a second, a series of large reads more than doubles a node's peak.
+const PURGE_DELAY_MS: c_long = 10;
+
 /// The runtime of a node. A long step of one shard occupies a thread and can block a second one on
 /// the shard's lock, so a small machine gets more threads than it has cores.
 pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
@@ -102,16 +116,14 @@ pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     if cores < THREADS_MIN && std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
         builder.worker_threads(THREADS_MIN);
     }
+    // A default only, so that MIMALLOC_PURGE_DELAY still applies.
+    mi_option_set_default(PURGE_DELAY_OPTION, PURGE_DELAY_MS);
     builder.on_thread_park(release_free_memory).enable_all().build()
 }
 
 /// Returns this thread's unused memory to the system, at most every two seconds. mimalloc does that
 /// only while it allocates, so an idle node would stay at its peak from the last rebalance.
 fn release_free_memory() {
-    // SAFETY: this is the signature in mimalloc.h, and the call has no preconditions.
-    unsafe extern "C" {
-        safe fn mi_collect(force: bool);
-    }
     thread_local! { static RELEASED: Cell<Instant> = Cell::new(Instant::now()); }
     if RELEASED.get().elapsed() >= Duration::from_secs(2) {
         RELEASED.set(Instant::now());
@@ -122,6 +134,11 @@ fn release_free_memory() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_option_has_the_default_of_the_purge_delay() {
+        assert_eq!(mi_option_get(PURGE_DELAY_OPTION), 1_000, "mimalloc has renumbered its options");
+    }
 
     #[test]
     fn connections_leave_files_for_the_log() {
