@@ -182,7 +182,7 @@ def many_groups(node: Node) -> Reads:
     resources = _array([b"\x20" + _string(f"job-{n}") + b"\xff" * 4 for n in range(2_000)])
     return {
         **gets("/v1/groups", "/v1/lag", "/v1/topics", "/metrics"),
-        "LIST_GROUPS": kafka_read(16, 0, b""),
+        "LIST_GROUPS": kafka_read(16, 3, b"\x00\x00"),
         "LIST_CONFIG_RESOURCES": kafka_read(74, 1, b"\x00\x02\x20\x00"),
         "DESCRIBE_CONFIGS": kafka_read(32, 1, resources + b"\x00"),
     }
