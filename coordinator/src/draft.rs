@@ -298,6 +298,7 @@ impl<'a> Draft<'a> {
 /// What a decision asks of the leader besides its records, in any protocol. The shard carries it
 /// out in `shard/effects.rs`.
 #[derive(Clone, Debug, PartialEq)]
+#[allow(clippy::large_enum_variant, reason = "a decision has few effects, which are not kept")]
 pub enum Effect {
     /// Send this response when the records of the decision are committed. Classic groups answer
     /// this way, because one request can complete those of other members.

@@ -113,11 +113,11 @@ impl ReadBudget {
     /// Waits until a response of about `size` bytes may be built. A reader that is dropped meanwhile
     /// causes no work.
     pub async fn admit(&self, size: usize) -> Result<ReadClaim, TooManyReads> {
-        let (class, bytes) = match size {
-            ..=SMALL_READ_MAX => return Ok(ReadClaim(None)),
-            ..=MEDIUM_READ_MAX => (&self.medium, BUILD_FACTOR * size),
-            _ => (&self.large, self.large.share),
-        };
+        if size <= SMALL_READ_MAX {
+            return Ok(ReadClaim(None));
+        }
+        let class = if size <= MEDIUM_READ_MAX { &self.medium } else { &self.large };
+        let bytes = if class.is_large { class.share } else { BUILD_FACTOR * size };
         let (admit, mut admitted) = oneshot::channel();
         lock(&class.state).waiting.push_back(Waiter { bytes, admit });
         class.admit_waiting();

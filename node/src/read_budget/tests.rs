@@ -77,12 +77,11 @@ async fn only_a_stalled_client_is_disconnected_and_only_while_others_wait() {
     stalled.note_sent(PROGRESS_MIN - 1);
     assert!(timeout(2 * CHECK_INTERVAL, its_signal.notified()).await.is_err(), "nobody waits");
     active.note_sent(PROGRESS_MIN);
-    // A busy machine must not make the active client look stalled.
-    let mut state = lock(&budget.large.state);
-    let progress = &mut state.receivers.values_mut().last().unwrap().counted_from;
-    assert!(*progress > long_ago);
-    *progress += PATIENCE;
-    drop(state);
+    for receiver in lock(&budget.large.state).receivers.values_mut().skip(1) {
+        assert!(receiver.counted_from > long_ago);
+        // A busy machine must not make the active client look stalled.
+        receiver.counted_from += PATIENCE;
+    }
     let disconnect = async {
         its_signal.notified().await;
         drop(stalled);
