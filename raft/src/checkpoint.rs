@@ -286,6 +286,14 @@ impl GroupCheckpoint {
         self.stored.kv.free_bytes()
     }
 
+    /// Waits until no other group writes to the store, and then for space. In this order, because
+    /// the disk can fill up during another group's slow write, and sled does not recover from that.
+    pub(crate) async fn wait_for_turn(&self) -> io::Result<tokio::sync::OwnedMutexGuard<()>> {
+        let turn = self.turn.clone().lock_owned().await;
+        self.wait_for_space(MIN_FREE_BYTES).await?;
+        Ok(turn)
+    }
+
     /// Waits until `bytes` are free on the disk of the store.
     pub async fn wait_for_space(&self, bytes: u64) -> io::Result<()> {
         if self.free_bytes()? < bytes {
@@ -323,6 +331,22 @@ mod tests {
             ],
             [0, 10_979_973_875_959_925_399, 8_592_305_164_762_768_677]
         );
+    }
+
+    #[cfg(not(madsim))]
+    #[tokio::test]
+    async fn a_write_waits_if_the_disk_fills_up_before_its_turn() {
+        let kv = SimKv::default();
+        let checkpoint = GroupCheckpoint::open(Arc::new(kv.clone()), 1, [1; 24]).unwrap();
+        let other_write = checkpoint.wait_for_turn().await.unwrap();
+        let mut turn = std::pin::pin!(checkpoint.wait_for_turn());
+        let moment = Duration::from_millis(20);
+        assert!(tokio::time::timeout(moment, &mut turn).await.is_err());
+        kv.set_full(true);
+        drop(other_write);
+        assert!(tokio::time::timeout(moment, &mut turn).await.is_err(), "the disk is full");
+        kv.set_full(false);
+        drop(turn.await.unwrap());
     }
 
     #[test]

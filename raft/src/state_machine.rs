@@ -171,11 +171,9 @@ impl StateMachineAdapter {
         if checkpoint.is_some() {
             self.log.barrier().await?;
         }
-        // The disk may have filled up since the caller checked.
-        self.wait_for_store_space(checkpoint).await?;
         crate::failpoint!("checkpoint about to be written", self.group);
+        let turn = checkpoint.as_ref().ok_or_else(store_failed)?.wait_for_turn().await?;
         let mut writer = checkpoint.take().ok_or_else(store_failed)?;
-        let turn = writer.turn.clone().lock_owned().await;
         let written = background(move || {
             let _turn = turn;
             for (at, changes) in frozen {
@@ -191,11 +189,6 @@ impl StateMachineAdapter {
         let mut state = self.lock()?;
         (0..count).for_each(|_| state.machine.on_changes_persisted());
         Ok(())
-    }
-
-    /// Waits until there is enough free space for a write to the checkpoint.
-    async fn wait_for_store_space(&self, checkpoint: &Option<GroupCheckpoint>) -> io::Result<()> {
-        checkpoint.as_ref().ok_or_else(store_failed)?.wait_for_space(MIN_FREE_BYTES).await
     }
 
     /// Saves a received snapshot. Retries while the disk is full, because an error would stop the
@@ -282,11 +275,10 @@ impl StateMachineAdapter {
         crate::failpoint!("installation announced", self.group);
         self.save_snapshot(&meta, &data).await?;
         crate::failpoint!("installation saved", self.group);
-        self.wait_for_store_space(&checkpoint).await?;
+        let _turn = checkpoint.as_ref().ok_or_else(store_failed)?.wait_for_turn().await?;
         let mut writer = checkpoint.take().ok_or_else(store_failed)?;
         let at =
             AppliedPosition { last: meta.last_log_id, membership: meta.last_membership.clone() };
-        let _turn = writer.turn.clone().lock_owned().await;
         let written = Rt::spawn_blocking(move || {
             writer.replace(at, data.pairs())?;
             writer.flush()?;

@@ -7,7 +7,7 @@ use openraft::{AsyncRuntime, RaftSnapshotBuilder};
 use tokio::time::Instant;
 
 use super::{FREE_SPACE_RETRY, StateMachineAdapter, store_failed};
-use crate::checkpoint::AppliedPosition;
+use crate::checkpoint::{AppliedPosition, MIN_FREE_BYTES};
 use crate::runtime::Rt;
 use crate::snapshot::SnapshotData;
 use crate::types::{Snapshot, SnapshotMeta, TypeConfig};
@@ -50,7 +50,7 @@ impl FrozenState {
     async fn write_snapshot(&self) -> io::Result<()> {
         let adapter = &self.0;
         let mut checkpoint = adapter.checkpoint.lock().await;
-        adapter.wait_for_store_space(&checkpoint).await?;
+        checkpoint.as_ref().ok_or_else(store_failed)?.wait_for_space(MIN_FREE_BYTES).await?;
         adapter.write_checkpoint(&mut checkpoint).await?;
         let writer = checkpoint.take().ok_or_else(store_failed)?;
         let file = adapter.file.clone();
