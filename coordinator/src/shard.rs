@@ -179,4 +179,10 @@ impl Shard {
     pub fn due_timers(&self, at: Millis) -> Vec<(Millis, GroupId, Timer)> {
         self.leader_state.as_ref().map(|l| l.timers.due(at)).unwrap_or_default()
     }
+    /// Stops one of the leader's timers, for replays of Kafka's recordings.
+    pub fn cancel_timer(&mut self, group: &GroupId, timer: &Timer) {
+        if let Some(l) = &mut self.leader_state {
+            l.timers.cancel(group, timer);
+        }
+    }
 }

@@ -5,7 +5,7 @@ use super::*;
 impl TraceReplay {
     /// Advances the clock. Each timer fires at its deadline, before a request at the same time.
     pub(super) fn pass(&mut self, until: u64) {
-        while let Some(at) = self.harness.move_to_deadline(until) {
+        while let Some(at) = self.move_to_deadline(until) {
             let due = self.harness.shard.due_timers(self.harness.now.mono_ms);
             let (before, answered) = (self.view(), self.harness.responses.len());
             let members_before = self.members();
@@ -53,6 +53,12 @@ impl TraceReplay {
                 }
             }
         }
+    }
+    /// The replay adopts the incomplete targets that Kafka's bugs produce. Baton's own are
+    /// incomplete only for lack of room, so it would replace these when it finds that there is room.
+    fn move_to_deadline(&mut self, until: u64) -> Option<u64> {
+        self.harness.shard.cancel_timer(&"g".into(), &Timer::CheckRoom);
+        self.harness.move_to_deadline(until)
     }
     /// Notes whether Kafka rebalances because this id leaves or expires.
     pub(super) fn note_unused_id(&mut self, id: &MemberId, leaves: bool) {
