@@ -209,7 +209,7 @@ fn read_before_the_first_target_of_a_new_leader_extends_no_deadline() {
     w.run();
     w.jobs.clear();
     w.shard.lead(1, 2, w.now);
-    let _ = w.request(Command::FetchOffsets { topic: None, partition: None });
+    let _ = w.request(Command::FetchOffsets { topic: Some("t".into()), partition: Some(0) });
     w.advance(40_000);
     assert_eq!(w.group().members_count(), 0, "expired after two sessions without a heartbeat");
 }
