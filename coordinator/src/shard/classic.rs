@@ -58,9 +58,6 @@ pub(super) fn decide(view: &mut LeaderView, builder: &mut EntryBuilder, w: &Queu
     if view.leader.in_flight.is_some() && !is_heartbeat {
         return false;
     }
-    if view.leader.timer_was_renewed(w) {
-        return true;
-    }
     let group = builder.group(view.state, &w.group);
     if let Some(reason) = group.as_ref().and_then(|g| g.quarantined.clone()) {
         reply(view.out, w.ticket, Err(GroupError::Quarantined { reason }));

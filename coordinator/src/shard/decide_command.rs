@@ -102,7 +102,7 @@ pub(super) fn decide_command(
         return !builder.is_unchecked(&w.group)
             && classic::decide(view, builder, commit.as_ref().unwrap_or(w));
     }
-    if view.leader.timer_was_renewed(w) || is_cleared(view.leader, w, group, builder.now) {
+    if is_cleared(view.leader, w, group, builder.now) {
         return true;
     }
     if let Some(error) = builder.refusal(view.state, view.limits, w, group) {

@@ -97,6 +97,11 @@ fn decide_if_possible(
     builder: &mut EntryBuilder,
     w: &Arc<QueuedCommand>,
 ) -> bool {
+    // This does not wait for the group's entry in flight: a later request may cancel the new timer,
+    // and the old expiry would then look valid.
+    if view.leader.timer_was_renewed(w) {
+        return true;
+    }
     let is_late = || w.budget_ms.is_some_and(|b| builder.now.mono_ms > w.arrived + b);
     if w.ticket.is_some() && !view.leader.continues(w) && is_late() {
         let reason =

@@ -81,6 +81,36 @@ fn a_time_limit_that_a_member_has_met_does_not_remove_it_after_the_next_conversi
     }
 }
 
+/// The time to sync ends while an entry is in flight. The expiry yields to the member's next join,
+/// which restarts the timer, and to a join in the classic group, which cancels it.
+#[test]
+fn an_expiry_behind_slow_entries_does_not_remove_a_member_that_has_joined_again() {
+    let (mut w, mut a) = (harness(|_| {}), ClassicClient::consumer(1));
+    consumer_heartbeat(&mut w, "m", 0, Some(&[]));
+    w.request_member_id(&mut a);
+    a.joined(w.request(a.join()));
+    for _ in 1..a.rebalance_ms / 1_000 {
+        let _ = w.request(a.heartbeat());
+        w.advance(1_000);
+    }
+    w.auto_commit = false;
+    w.submit(consumer_request("n", 0, Some(&[])), 0);
+    w.run();
+    w.advance(1_000);
+    let join = w.submit(a.join(), 0);
+    w.submit(consumer_request("n", -1, None), 0);
+    w.submit(consumer_request("m", -1, None), 0);
+    w.run();
+    w.commit();
+    w.run();
+    w.submit(a.join(), 0);
+    w.submit(consumer_request("late", 0, Some(&[])), 0);
+    w.run();
+    w.commit_all();
+    assert!(w.response(join).is_some_and(|joined| joined.is_ok()));
+    assert!(w.group().members.contains_key(&a.id));
+}
+
 #[test]
 fn migration_policy_applies_to_both_directions() {
     for (migration, classic_again) in [
