@@ -102,6 +102,6 @@ async def crowd(kind: str, addresses: list[str], read: Read, seconds: float) -> 
             failed.result()
         return size
     finally:
-        for client in clients:
-            client.cancel()
-        await asyncio.gather(*clients, return_exceptions=True)
+        # Before Python 3.12, `wait_for` can swallow a cancellation.
+        while running := [client for client in clients if client.cancel()]:
+            await asyncio.wait(running, timeout=0.1)
