@@ -110,7 +110,7 @@ impl Simulation {
         let sender = c.process.map(|i| &self.processes[i]);
         // A deleted group has forgotten its processes.
         let is_unknown = !self.checker.has_been_in(&c.group, h.incarnation);
-        if c.copy && h.predecessor_dead && is_unknown && sender.is_some_and(|p| !p.alive()) {
+        if h.predecessor_dead && is_unknown && sender.is_some_and(|p| !p.alive()) {
             self.checker.note_late_join(&c.group, h.incarnation);
             self.event_counts.hit("first join of a dead process");
         }

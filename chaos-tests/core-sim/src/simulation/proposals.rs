@@ -156,6 +156,8 @@ impl Simulation {
                 self.event_counts.hit("client without a connection expired");
                 self.check_expiry(n, b, m, self.disconnect_ms(&b.group))
             }
+            // A deposed leader may not know the process, and its proposals never commit.
+            "replaced" if self.replicas.deposed.is_some_and(|d| d.node == n) => Ok(()),
             "replaced" => match changes.removed.last() {
                 Some((group, holder, _)) if *group == b.group => {
                     self.check_replacement(b, m, holder)
