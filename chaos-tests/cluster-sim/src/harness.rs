@@ -118,6 +118,8 @@ pub struct Cluster {
     pub finished: std::sync::atomic::AtomicBool,
     /// The time since when there are no faults.
     pub healthy_since: AtomicU64,
+    /// When a node last accepted the copy of a dead process's heartbeat.
+    pub dead_member_heard_at: AtomicU64,
 }
 
 /// The nodes that form the cluster. [`Cluster::nodes`] includes those that join later.
@@ -149,6 +151,7 @@ impl Cluster {
             nodes_change: tokio::sync::Mutex::default(),
             finished: false.into(),
             healthy_since: AtomicU64::new(0),
+            dead_member_heard_at: AtomicU64::new(0),
         });
         NODES.for_each(|id| cluster.start_host(id));
         cluster

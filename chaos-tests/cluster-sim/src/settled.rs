@@ -21,7 +21,7 @@ use std::{
     sync::{Arc, atomic::Ordering::SeqCst},
 };
 
-/// The time to settle after the last step: a session, a restart, a rebalance timeout and some
+/// The time to settle after the last fault: a session, a restart, a rebalance timeout and some
 /// slack.
 const SETTLE: Ms = 45_000;
 
@@ -88,13 +88,15 @@ pub async fn settle(cluster: &Arc<Cluster>, topics: &Topics) {
 }
 
 async fn wait_until_settled(cluster: &Arc<Cluster>, topics: &Topics) {
-    let end = cluster.now() + SETTLE;
+    let start = cluster.now();
     let mut calm = 0;
     while !cluster.has_violation() && calm < 3 {
         pause(250).await;
         let settled = check_ready(cluster)
             .await
             .and_then(|()| check_settled(cluster, &topics.lock().expect("no holder panics")));
+        // Copies of requests are faults that outlast the steps.
+        let end = start.max(cluster.dead_member_heard_at.load(SeqCst)) + SETTLE;
         match settled {
             Ok(()) => calm += 1,
             Err(why) if cluster.now() > end => return cluster.record_result(Err(why)),

@@ -2,7 +2,7 @@
 
 use super::{
     harness::{Cluster, NODES, http},
-    members::{self, State, group, topic},
+    members::{self, Process, State, group, topic},
     plan::Ms,
     runner::{as_admin, pause, running_members},
     scenarios,
@@ -332,7 +332,7 @@ pub fn intercept_requests(cluster: &Arc<Cluster>) {
                 sent.path.to_string(),
                 sent.body.map(<[u8]>::to_vec),
             );
-            let w = cluster.clone();
+            let (w, sender) = (cluster.clone(), madsim::plugin::node());
             cluster.spawn_on_admin(async move {
                 pause(late).await;
                 if w.finished.load(SeqCst) {
@@ -342,7 +342,10 @@ pub fn intercept_requests(cluster: &Arc<Cluster>) {
                 if late > 60_000 {
                     w.count_event("request duplicated after more than a minute");
                 }
-                sim_intercept::copy(addr, method, path, body).await;
+                let is_heartbeat = path.ends_with("/heartbeat");
+                if sim_intercept::copy(addr, method, path, body).await && is_heartbeat {
+                    note_late_heartbeat(&w, sender);
+                }
             });
         }
         if let Some((until, by)) = cluster.response_delays().get(&madsim::plugin::node()).copied()
@@ -366,4 +369,16 @@ pub fn intercept_requests(cluster: &Arc<Cluster>) {
         }
         Delivery::Carried
     });
+}
+
+/// A node cannot tell the copy of a dead process's heartbeat from a new one, so the session starts
+/// again (`safety.md` 10).
+fn note_late_heartbeat(cluster: &Cluster, sender: NodeId) {
+    let is_dead_sender = |p: &&Process| p.host == sender && !p.is_running();
+    let dead =
+        cluster.observed().processes.values().find(is_dead_sender).map(|p| p.member_id.clone());
+    if let Some(member) = dead {
+        cluster.event(format!("a late heartbeat renews the session of {member}"));
+        cluster.dead_member_heard_at.store(cluster.now(), SeqCst);
+    }
 }

@@ -62,11 +62,13 @@ pub(crate) fn record_response<E>(number: Option<u64>, response: &Result<Reply, E
         recorder.record_response(number, reply);
     }
 }
-/// Sends a copy of a request and ignores the response.
-pub async fn copy(addr: String, method: Method, path: String, body: Option<Vec<u8>>) {
-    if let Ok(http) = HttpClient::new(vec![addr.clone()], &Credentials::default()) {
-        record_request(&Sent { addr: &addr, method: &method, path: &path, body: body.as_deref() });
-        let request = Outgoing::new(method, &path, body);
-        let _ = http.transmit(&http.target(), &request, Duration::from_secs(5)).await;
-    }
+/// Sends a copy of a request. Returns whether the server has accepted it.
+pub async fn copy(addr: String, method: Method, path: String, body: Option<Vec<u8>>) -> bool {
+    let Ok(http) = HttpClient::new(vec![addr.clone()], &Credentials::default()) else {
+        return false;
+    };
+    record_request(&Sent { addr: &addr, method: &method, path: &path, body: body.as_deref() });
+    let request = Outgoing::new(method, &path, body);
+    let response = http.transmit(&http.target(), &request, Duration::from_secs(5)).await;
+    response.is_ok_and(|reply| reply.status == 200)
 }
