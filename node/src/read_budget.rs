@@ -14,10 +14,8 @@ use crate::{locks::lock, panics::catch};
 use baton_coordinator::panics::Panicked;
 use std::{
     collections::{BTreeMap, VecDeque},
-    future::poll_fn,
-    pin::pin,
     sync::{Arc, Mutex},
-    task::Poll,
+    task::{Context, Poll, Wake, Waker},
     time::Duration,
 };
 use tokio::{
@@ -211,9 +209,9 @@ impl ReadClaim {
         let Some(class) = self.0.as_ref().map(|charge| charge.class.clone()) else {
             return Ok((work.await, self));
         };
-        let built = tokio::spawn(IS_LARGE_READ.scope(class.is_large, async move {
-            Ok((run_in_turns(work, &class.threads).await?, self))
-        }));
+        let work = IS_LARGE_READ.scope(class.is_large, work);
+        let built =
+            tokio::spawn(async move { Ok((run_in_turns(work, &class.threads).await?, self)) });
         built.await.unwrap_or(Err(Panicked))
     }
 
@@ -252,23 +250,39 @@ impl Drop for Charge {
     }
 }
 
-/// Runs `work` with [`run_aside`]. It has one of the `threads` while it computes, but not while it
-/// waits for a leader or for Kafka.
-async fn run_in_turns<F: Future>(work: F, threads: &Semaphore) -> Result<F::Output, Panicked> {
-    let mut work = pin!(work);
+/// Polls `work` on the blocking pool. It has one of the `threads` while it computes, but not while
+/// it waits for a leader or for Kafka.
+///
+/// [`run_aside`] would move the runtime's worker to another thread at every poll, and the allocator
+/// keeps memory for each thread that a worker has used.
+async fn run_in_turns<F>(work: F, threads: &Semaphore) -> Result<F::Output, Panicked>
+where
+    F: Future<Output: Send + 'static> + Send + 'static,
+{
+    let wake_up = Arc::new(WakeUp(Notify::new()));
+    let mut work = Box::pin(work);
     loop {
         let turn = threads.acquire().await;
-        let step = poll_fn(|cx| Poll::Ready(run_aside(|| catch(|| work.as_mut().poll(cx)))));
-        if let Poll::Ready(output) = step.await? {
+        let waker = Waker::from(wake_up.clone());
+        let step = baton_raft::blocking(move || {
+            let progress = catch(|| work.as_mut().poll(&mut Context::from_waker(&waker)));
+            (progress, work)
+        });
+        let (progress, rest) = step.await.map_err(|_| Panicked)?;
+        if let Poll::Ready(output) = progress? {
             return Ok(output);
         }
+        work = rest;
         drop(turn);
-        // Returns at the next wake-up of this task, which `work` has asked for.
-        let mut is_woken = false;
-        poll_fn(|_| {
-            if std::mem::replace(&mut is_woken, true) { Poll::Ready(()) } else { Poll::Pending }
-        })
-        .await;
+        wake_up.0.notified().await;
+    }
+}
+
+struct WakeUp(Notify);
+
+impl Wake for WakeUp {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
     }
 }
 
