@@ -154,9 +154,12 @@ impl EventReader {
         let queries = (0..).zip(&self.positions).map(query).collect();
         // Catching up reads the history from disk, so only a few streams do it at a time.
         let size = if self.has_backlog { MEDIUM_READ_MAX } else { 0 };
-        let Ok(_claim) = self.inner.reads.admit(size).await else { return };
+        let Ok(claim) = self.inner.reads.admit(size).await else { return };
+        let inner = self.inner.clone();
+        let read = async move { inner.read_shards(queries).await };
+        let Ok((answers, _)) = claim.build(read).await else { return };
         self.has_backlog = false;
-        for (shard, answer) in self.inner.read_shards(queries).await {
+        for (shard, answer) in answers {
             let (shard, ShardAnswer::Events(found)) = (usize::from(shard), answer) else {
                 continue;
             };
