@@ -28,7 +28,7 @@ use crate::{
         messages::{
             ApiVersionsRequest, DescribeLogDirsResponse,
             DescribeLogDirsResponseDescribeLogDirsResult, FindCoordinatorRequest,
-            ListTransactionsResponse, MetadataRequest, first_flexible,
+            ListTransactionsResponse, MetadataRequest, MetadataResponse, first_flexible,
         },
         write_response_header,
     },
@@ -36,7 +36,7 @@ use crate::{
     find_coordinator,
     frames::{BUFFERED_FRAME_MAX, ConnectionError, FRAME_MAX, FrameReader, with_length},
     gateway::Gateway,
-    groups::{GroupRequest, Heartbeats},
+    groups::{GroupRequest, Heartbeats, RESPONSE_FACTOR},
     metadata,
     sasl::Authentication,
     splice,
@@ -331,18 +331,18 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
     async fn known_metadata(&mut self) -> Result<(), ConnectionError> {
         let frame = self.read_frame(BUFFERED_FRAME_MAX).await?;
         let (header, body) = RequestHeader::read(&frame, MetadataRequest::FIRST_FLEXIBLE)?;
-        let mut request = MetadataRequest::decode(body, header.version)?;
-        if header.version == 0 {
-            request.topics = request.topics.filter(|topics| !topics.is_empty());
-        }
-        let gateway = self.session.gateway;
+        let (gateway, version, body) = (self.session.gateway, header.version, body.to_vec());
         let may_list_all = gateway.config.upstream.credentials.is_none();
         let upstream = gateway.upstream();
-        let claim = self.admit_read(metadata::estimate_size(&request, &upstream)).await?;
-        let mut response = metadata::respond(&request, &upstream, may_list_all)
-            .ok_or_else(|| io::Error::other("the upstream is unreachable"))?;
-        response.brokers = self.session.brokers(header.key, header.version, &upstream).into_owned();
-        let body = encode(&response, header.version);
+        let brokers = self.session.brokers(header.key, version, &upstream).into_owned();
+        let size = metadata::estimate_size(&body, version, &upstream)?;
+        let respond = move || {
+            let request = metadata::decode_request(&body, version)?;
+            let response = metadata::respond(&request, &upstream, may_list_all)
+                .ok_or_else(|| io::Error::other("the upstream is unreachable"))?;
+            Ok(encode(&MetadataResponse { brokers, ..response }, version))
+        };
+        let (body, claim) = self.build_read(size, respond).await?;
         self.answer_read(&header, MetadataRequest::FIRST_FLEXIBLE, body, claim).await
     }
 
@@ -421,6 +421,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
     async fn find_coordinator(&mut self) -> Result<(), ConnectionError> {
         let frame = self.read_frame(BUFFERED_FRAME_MAX).await?;
         let (header, body) = RequestHeader::read(&frame, FindCoordinatorRequest::FIRST_FLEXIBLE)?;
+        let claim = self.admit_read(RESPONSE_FACTOR * body.len()).await?;
         let request = FindCoordinatorRequest::decode(body, header.version)?;
         let gateway = self.session.gateway;
         let denied = self.denied_coordinators(&request, header.version, body).await?;
@@ -432,10 +433,13 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             _ if hides_nodes => find_coordinator::coordinating_broker(group, &ids),
             node => Some(upstream.id_of_node(node)),
         };
-        match find_coordinator::respond(&request, header.version, id_of, &brokers, &denied) {
-            Some(response) => self.answer(&header, &response).await,
-            None => self.pass_buffered(&frame, Pending::Passed(header.key, header.version)).await,
-        }
+        let response =
+            find_coordinator::respond(&request, header.version, id_of, &brokers, &denied);
+        let Some(body) = response.map(|response| encode(&response, header.version)) else {
+            drop(claim);
+            return self.pass_buffered(&frame, Pending::Passed(header.key, header.version)).await;
+        };
+        self.answer_read(&header, FindCoordinatorRequest::FIRST_FLEXIBLE, body, claim).await
     }
 
     /// Passes a message of the authentication that has no header.

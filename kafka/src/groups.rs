@@ -32,7 +32,7 @@ mod topic_names;
 mod unused;
 
 pub use long_polls::Heartbeats;
-pub use read_sizes::is_read;
+pub use read_sizes::{RESPONSE_FACTOR, is_read};
 pub use service::NodeGroups;
 pub(crate) use streams::topology_topics;
 

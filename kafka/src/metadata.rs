@@ -2,23 +2,49 @@
 //! coordinator.
 
 use crate::{
-    codec::messages::{MetadataRequest, MetadataResponse, MetadataResponseTopic},
+    codec::{
+        DecodeError, Message,
+        messages::{
+            MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
+        },
+    },
     error_codes::{UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION},
+    groups::RESPONSE_FACTOR,
     upstream::Upstream,
 };
-use baton_node::ITEM_BYTES;
-use std::collections::BTreeSet;
+use baton_node::{ITEM_BYTES, MEDIUM_READ_MAX};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The estimated size of the response, for the node's read budget.
-pub fn estimate_size(request: &MetadataRequest, upstream: &Upstream) -> usize {
+pub fn estimate_size(body: &[u8], version: i16, upstream: &Upstream) -> Result<usize, DecodeError> {
+    // Decoding a long request would tell no more.
+    if RESPONSE_FACTOR * body.len() > MEDIUM_READ_MAX {
+        return Ok(RESPONSE_FACTOR * body.len());
+    }
+    let request = decode_request(body, version)?;
+    let asked = request.topics.as_ref().map_or(0, Vec::len);
+    let partitions: usize = known_topics(&request, upstream).map(|t| t.partitions.len()).sum();
+    Ok((asked + partitions) * ITEM_BYTES)
+}
+
+/// In version 0, an empty list asks for all topics.
+pub fn decode_request(body: &[u8], version: i16) -> Result<MetadataRequest, DecodeError> {
+    let mut request = MetadataRequest::decode(body, version)?;
+    request.topics.take_if(|topics| version == 0 && topics.is_empty());
+    Ok(request)
+}
+
+/// The upstream's topics that a request asks for.
+fn known_topics<'a>(
+    request: &'a MetadataRequest,
+    upstream: &'a Upstream,
+) -> impl Iterator<Item = &'a MetadataResponseTopic> {
     let asked = request.topics.iter().flatten();
     let names: BTreeSet<_> = asked.clone().map(|topic| &topic.name).collect();
     let ids: BTreeSet<_> = asked.map(|topic| topic.topic_id).filter(|id| *id != 0).collect();
-    let is_asked = |t: &&MetadataResponseTopic| {
+    upstream.metadata.topics.iter().filter(move |t| {
         request.topics.is_none() || names.contains(&t.name) || ids.contains(&t.topic_id)
-    };
-    let known = upstream.metadata.topics.iter().filter(is_asked);
-    (names.len() + ids.len() + known.map(|t| t.partitions.len()).sum::<usize>()) * ITEM_BYTES
+    })
 }
 
 /// The response from the last answer of the upstream. `None` if there is no answer, or if the client
@@ -36,33 +62,10 @@ pub fn respond(
     if known.topics.is_empty() && request.topics.as_ref().is_none_or(|asked| !asked.is_empty()) {
         return None;
     }
-    let mut seen = BTreeSet::new();
     let topics = match &request.topics {
         None if may_list_all => known.topics.clone(),
         None => return None,
-        Some(topics) => topics
-            .iter()
-            .filter(|asked| seen.insert((asked.topic_id, asked.name.clone())))
-            .map(|asked| {
-                let by_id = asked.topic_id != 0;
-                let is_asked = |t: &&MetadataResponseTopic| match by_id {
-                    true => t.topic_id == asked.topic_id,
-                    false => t.name == asked.name,
-                };
-                known.topics.iter().find(is_asked).cloned().unwrap_or_else(|| {
-                    MetadataResponseTopic {
-                        error_code: if by_id {
-                            UNKNOWN_TOPIC_ID
-                        } else {
-                            UNKNOWN_TOPIC_OR_PARTITION
-                        },
-                        name: asked.name.clone(),
-                        topic_id: asked.topic_id,
-                        ..Default::default()
-                    }
-                })
-            })
-            .collect(),
+        Some(_) => describe_named(request, upstream),
     };
     Some(MetadataResponse {
         brokers: upstream.advertised.clone(),
@@ -71,4 +74,26 @@ pub fn respond(
         topics,
         ..Default::default()
     })
+}
+
+/// One entry for each distinct topic in the request.
+fn describe_named(request: &MetadataRequest, upstream: &Upstream) -> Vec<MetadataResponseTopic> {
+    let known = Vec::from_iter(known_topics(request, upstream));
+    let by_id: BTreeMap<_, _> = known.iter().map(|t| (t.topic_id, *t)).collect();
+    let by_name: BTreeMap<_, _> = known.iter().map(|t| (&t.name, *t)).collect();
+    let describe = |asked: &MetadataRequestTopic| {
+        let (found, error_code) = match asked.topic_id {
+            0 => (by_name.get(&asked.name), UNKNOWN_TOPIC_OR_PARTITION),
+            id => (by_id.get(&id), UNKNOWN_TOPIC_ID),
+        };
+        found.copied().cloned().unwrap_or_else(|| MetadataResponseTopic {
+            error_code,
+            name: asked.name.clone(),
+            topic_id: asked.topic_id,
+            ..Default::default()
+        })
+    };
+    let mut seen = BTreeSet::new();
+    let asked = request.topics.iter().flatten();
+    asked.filter(|asked| seen.insert((asked.topic_id, &asked.name))).map(describe).collect()
 }

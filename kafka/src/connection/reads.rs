@@ -46,6 +46,18 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         Ok((response, kept))
     }
 
+    /// Computes a response of about `size` bytes once there is room for it.
+    pub(super) async fn build_read(
+        &mut self,
+        size: usize,
+        respond: impl FnOnce() -> Result<Vec<u8>, ConnectionError> + Send + 'static,
+    ) -> Result<(Vec<u8>, Option<ReadClaim>), ConnectionError> {
+        let Some(claim) = self.admit_read(size).await? else { return Ok((respond()?, None)) };
+        let built = claim.build(async move { respond() }).await;
+        let (response, claim) = built.map_err(|_| DecodeError::Unanswered)?;
+        Ok((response?, Some(claim)))
+    }
+
     /// Waits for room for a response of about `size` bytes. `None`: it is not counted. A refusal
     /// closes the connection, after which clients retry.
     pub(super) async fn admit_read(

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 /// How many times longer than its request a response can be, if it has an entry for each partition
 /// or resource in the request.
-const RESPONSE_FACTOR: usize = 16;
+pub const RESPONSE_FACTOR: usize = 16;
 /// For a group that only the upstream knows. Its read is counted, but as little as possible.
 const UNKNOWN_SIZE: usize = SMALL_READ_MAX + 1;
 

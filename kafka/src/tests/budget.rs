@@ -147,3 +147,21 @@ async fn a_stalled_reader_makes_way_for_one_that_waits() {
     let received = timeout(PATIENCE, stalled.read_to_end(&mut response)).await.expect("the end");
     assert!(received.expect("some bytes") < length);
 }
+
+#[tokio::test]
+async fn a_search_for_many_coordinators_waits_for_the_read_budget() {
+    let s = setup(None).await;
+    let budget = ReadBudget::with_share(1);
+    let gateway = Gateway::new(s.gateway.config.clone(), Arc::new(LargeGroups(budget.clone())));
+    gateway.change_upstream(|upstream| *upstream = (*s.gateway.upstream()).clone());
+    let find = |groups| {
+        let coordinator_keys = vec!["group".to_string(); groups];
+        request_frame(&FindCoordinatorRequest { coordinator_keys, ..Default::default() }, 4, 1)
+    };
+    let claim = budget.admit(1 << 20).await.expect("a free budget");
+    let mut waiting = send(&gateway, &find(1_000)).await;
+    assert!(is_answered(send(&gateway, &find(1)).await).await);
+    assert!(timeout(Duration::from_millis(200), waiting.read_i32()).await.is_err());
+    drop(claim);
+    assert!(is_answered(waiting).await);
+}
