@@ -4,8 +4,7 @@ Three nodes with 1 GiB each hold state at the documented limits. Half of the cli
 group's leader, and half a node that forwards to it. No node may reach 700 MiB, the small group must
 not wait, a reader that retries must be served, and work must stop when the clients have gone.
 
-`cargo xtask soak readers` runs this script with a release build. The Kafka reads need a broker's
-address in BATON_KAFKA.
+`cargo xtask soak readers` runs this script with a release build. Kafka needs Java.
 """
 
 import argparse
@@ -22,8 +21,9 @@ from pathlib import Path
 
 from cluster import BATON, GATEWAY_PORTS, PATIENCE, Cluster, Node, reserve_ports
 from exhaust import MEMORY_MIB, call, peak_mib, status_mib
-from readers_cases import LARGE, STATES, Member, all_reads, gets, start_group
-from readers_clients import KINDS, Read, crowd
+from readers_cases import STATES, Member, all_reads, gets, start_group
+from readers_clients import KINDS, LARGE, Read, Reads, crowd
+from readers_kafka import broker, without_kafka
 
 CLIENTS = 100
 PEAK_MAX_MIB = 700
@@ -80,8 +80,8 @@ def leader_first(cluster: Cluster) -> list[Node]:
 
 def measure(cluster: Cluster, members: list[Member], name: str, read: Read, kind: str) -> bool:
     nodes = leader_first(cluster)[:2]
-    # Only the leader serves a backup. For other reads, the one that must be served is forwarded.
-    nodes = nodes[:1] if name == "GET /v1/backup" else nodes[::-1]
+    # The read that must be served goes to the first address, and is forwarded if possible.
+    nodes = nodes[:1] if read.needs_leader else nodes[::-1]
     addresses = [node.options["kafka"] if read.is_kafka else node.http for node in nodes]
     for node in cluster.nodes:
         assert node.process
@@ -115,22 +115,29 @@ def start_cluster(folder: Path, baton: str, memory_mib: int, upstream: str | Non
     return cluster.start()
 
 
+def measure_all(cluster: Cluster, members: list[Member], reads: Reads, word: str) -> list[str]:
+    """Returns the reads that have failed."""
+    cases = ((name, kind) for name in reads if word in name for kind in KINDS)
+    return [
+        f"{n} ({kind})" for n, kind in cases if not measure(cluster, members, n, reads[n], kind)
+    ]
+
+
 def sweep(folder: Path, baton: str, states: list[str], word: str) -> list[str]:
     """Returns what has failed."""
-    upstream, failed = os.environ.get("BATON_KAFKA"), []
+    failed: list[str] = []
     covered: set[str] = set()
     for state in states:
-        cluster = start_cluster(folder / state, baton, MEMORY_MIB, upstream)
-        members = [start_group(n, f"small-{n.number}", 10, 1)[0] for n in cluster.nodes]
-        reads, wanted = STATES[state](cluster.nodes[0]), all_reads(cluster.nodes[0])
-        covered |= reads.keys()
-        print(f"=== {state}: {max(map(peak_mib, cluster.nodes))} MiB before the reads", flush=True)
-        for name, read in reads.items():
-            if read.is_kafka and not upstream:
-                print(f"SKIPPED: {name} needs a broker's address in BATON_KAFKA")
-            elif word in name:
-                kinds = [k for k in KINDS if not measure(cluster, members, name, read, k)]
-                failed += [f"{name} ({kind})" for kind in kinds]
+        with broker(folder) as upstream:
+            cluster = start_cluster(folder / state, baton, MEMORY_MIB, upstream)
+            members = [start_group(n, f"small-{n.number}", 10, 1)[0] for n in cluster.nodes]
+            reads, wanted = STATES[state](cluster), all_reads(cluster.nodes[0])
+            peak = max(map(peak_mib, cluster.nodes))
+            print(f"=== {state}: {peak} MiB before the reads", flush=True)
+            failed += measure_all(cluster, members, reads, word)
+        last_reads = without_kafka(cluster.nodes[0]) if state == "kafka" else {}
+        failed += measure_all(cluster, members, last_reads, word)
+        covered |= reads.keys() | last_reads.keys()
         cluster.end()
     if len(states) == len(STATES):
         failed += [f"{name} has no case" for name in wanted - covered]

@@ -3,19 +3,17 @@
 import http.client
 import json
 import re
-import struct
 import uuid
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from dataclasses import replace
 from typing import Any
 
-from cluster import ROOT, Node, wait_until
+from cluster import ROOT, Cluster, Node, wait_until
 from exhaust import call, keep_members
-from readers_clients import Read, http_read, kafka_read
-
-LARGE = "large"
-Reads = dict[str, Read]
+from readers_clients import LARGE, Reads, http_read
+from readers_kafka import descriptions_of_workers, kafka_groups, lists_of_groups
 
 
 class Member:
@@ -83,30 +81,9 @@ def gets(*paths: str) -> Reads:
     }
 
 
-def _string(text: str) -> bytes:
-    return struct.pack(">h", len(text)) + text.encode()
-
-
-def _array(items: list[bytes]) -> bytes:
-    return struct.pack(">i", len(items)) + b"".join(items)
-
-
-def _kafka_group_reads() -> Reads:
-    # In a flexible version: the header's tagged fields, and an array with one group id.
-    compact = b"\x00\x02" + bytes([len(LARGE) + 1]) + LARGE.encode()
-    partitions = _array([struct.pack(">i", p) for p in range(100_000)])
-    return {
-        "DESCRIBE_GROUPS": kafka_read(15, 0, _array([_string(LARGE)] * 1_000)),
-        "CONSUMER_GROUP_DESCRIBE": kafka_read(69, 0, compact + b"\x00\x00"),
-        "STREAMS_GROUP_DESCRIBE": kafka_read(89, 0, compact + b"\x00\x00"),
-        "SHARE_GROUP_DESCRIBE": kafka_read(77, 1, compact + b"\x00\x00"),
-        "DESCRIBE_SHARE_GROUP_OFFSETS": kafka_read(90, 0, compact + b"\x00\x00\x00"),
-        "OFFSET_FETCH": kafka_read(9, 2, _string("tool") + _array([_string("t") + partitions])),
-    }
-
-
-def many_keys(node: Node) -> Reads:
+def many_keys(cluster: Cluster) -> Reads:
     """A group with 100,000 keys and their history, and a topic with 100,000 partitions."""
+    node = cluster.nodes[0]
     cluster_id = call(node, "GET", "/v1/cluster")["cluster_id"]
     call(node, "PUT", f"/v1/topics/{LARGE}", {"partitions": 100_000})
     zones = [["eu-west-1a", "eu-west-1b", "eu-west-1c"]] * 100_000
@@ -119,19 +96,22 @@ def many_keys(node: Node) -> Reads:
     of_group = ["", "/assignment", "/routes", "/history", "/load", "/lag", "/keys", "/removed-keys"]
     of_group += ["/keys/{key}", "/settings", "/config"]
     plan = http_read("POST", f"/v1/groups/{LARGE}/plan", {"assignor": "range"})
+    events = http_read("GET", f"/v1/events?since={beginning}")
     return {
         **gets(*(f"/v1/groups/{{group}}{rest}" for rest in of_group)),
         **gets(*(f"/v1/topics/{{topic}}{rest}" for rest in ["", "/status", "/layout"])),
-        **gets("/v1/keys?search=00", f"/v1/events?since={beginning}"),
+        **gets("/v1/keys?search=00"),
+        "GET /v1/events": replace(events, min_bytes=10_000_000),
         **gets("/v1/cluster", "/v1/whoami", "/healthz", "/readyz", "/openapi.json"),
         "POST /v1/groups/{group}/plan": plan,
-        **_kafka_group_reads(),
+        **descriptions_of_workers(),
     }
 
 
-def many_partitions(node: Node) -> Reads:
+def many_partitions(cluster: Cluster) -> Reads:
     """A group whose partitions take nine tenths of the state budget. Its members then fall silent,
     which makes its description several times as long."""
+    node = cluster.nodes[0]
     keep_members(node, LARGE)
     topics = ["orders", "payments", "shipments"]
     members = [Member(node, LARGE, f"{LARGE}-7d9f8b6c5d-{n:05}", topics) for n in range(20)]
@@ -147,13 +127,15 @@ def many_partitions(node: Node) -> Reads:
     }
 
 
-def long_offsets(node: Node) -> Reads:
+def long_offsets(cluster: Cluster) -> Reads:
     """Offsets with the longest metadata, which take nine tenths of the state budget."""
+    node = cluster.nodes[0]
     [member] = start_group(node, LARGE, 25_000, 1)
     for first in range(0, len(member.keys), 200):
         member.commit(member.keys[first : first + 200], 4_096)
     shard = next(n for n in range(8) if LARGE in _start_of_backup(node, n))
-    return gets("/v1/groups/{group}/offsets", f"/v1/backup?shard={shard}")
+    backup = replace(http_read("GET", f"/v1/backup?shard={shard}"), needs_leader=True)
+    return {**gets("/v1/groups/{group}/offsets"), "GET /v1/backup": backup}
 
 
 def _start_of_backup(node: Node, shard: int) -> str:
@@ -164,8 +146,9 @@ def _start_of_backup(node: Node, shard: int) -> str:
         return connection.getresponse().read(10_000).decode()
 
 
-def many_groups(node: Node) -> Reads:
+def many_groups(cluster: Cluster) -> Reads:
     """40,000 leftover groups, and 2,000 topics and groups with settings."""
+    node = cluster.nodes[0]
 
     def add(first: int) -> None:
         body = json.dumps({"keys": ["run"]})
@@ -179,20 +162,15 @@ def many_groups(node: Node) -> Reads:
 
     with ThreadPoolExecutor(20) as pool:
         list(pool.map(add, range(20)))
-    resources = _array([b"\x20" + _string(f"job-{n}") + b"\xff" * 4 for n in range(2_000)])
-    return {
-        **gets("/v1/groups", "/v1/lag", "/v1/topics", "/metrics"),
-        "LIST_GROUPS": kafka_read(16, 3, b"\x00\x00"),
-        "LIST_CONFIG_RESOURCES": kafka_read(74, 1, b"\x00\x02\x20\x00"),
-        "DESCRIBE_CONFIGS": kafka_read(32, 1, resources + b"\x00"),
-    }
+    return {**gets("/v1/groups", "/v1/lag", "/v1/topics", "/metrics"), **lists_of_groups()}
 
 
-STATES: dict[str, Callable[[Node], Reads]] = {
+STATES: dict[str, Callable[[Cluster], Reads]] = {
     "keys": many_keys,
     "partitions": many_partitions,
     "offsets": long_offsets,
     "groups": many_groups,
+    "kafka": kafka_groups,
 }
 
 
@@ -202,4 +180,5 @@ def all_reads(node: Node) -> set[str]:
     of_http = {f"GET {path}" for path, methods in paths.items() if "get" in methods}
     source = (ROOT / "kafka/src/groups/read_sizes.rs").read_text()
     is_read = source.partition("pub fn is_read")[2].partition("}")[0]
-    return {*of_http, "POST /v1/groups/{group}/plan", *re.findall(r"api::(\w+)", is_read)}
+    of_kafka = {*re.findall(r"api::(\w+)", is_read), "FIND_COORDINATOR", "METADATA"}
+    return {*of_http, "POST /v1/groups/{group}/plan", *of_kafka}

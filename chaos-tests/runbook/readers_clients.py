@@ -9,6 +9,8 @@ from dataclasses import dataclass
 
 KINDS = ("quick", "slow", "abandoning")
 STEP_BYTES = 1 << 18
+# The name of the group and the topic that are read.
+LARGE = "large"
 
 
 @dataclass(frozen=True)
@@ -17,6 +19,13 @@ class Read:
 
     data: bytes
     is_kafka: bool = False
+    # A shorter response is a Kafka error, or the start of a stream.
+    min_bytes: int = 0
+    # Whether the other nodes refuse the request instead of forwarding it.
+    needs_leader: bool = False
+
+
+Reads = dict[str, Read]
 
 
 def http_read(method: str, path: str, body: object = None) -> Read:
@@ -26,9 +35,9 @@ def http_read(method: str, path: str, body: object = None) -> Read:
     return Read(head.encode() + content)
 
 
-def kafka_read(key: int, version: int, body: bytes) -> Read:
+def kafka_read(key: int, version: int, body: bytes, min_bytes: int) -> Read:
     frame = struct.pack(">hhih7s", key, version, 1, 7, b"readers") + body
-    return Read(struct.pack(">i", len(frame)) + frame, is_kafka=True)
+    return Read(struct.pack(">i", len(frame)) + frame, is_kafka=True, min_bytes=min_bytes)
 
 
 async def _send(address: str, read: Read, buffer_bytes: int) -> socket.socket:
@@ -65,8 +74,9 @@ async def receive(address: str, read: Read, pause: float = 0.0) -> int:
             return 0
         expected, received = _expected_bytes(read, start), len(start)
         # A stream of events never ends, so it counts as served once it is quiet.
-        quiet = 1.0 if b"text/event-stream" in start else None
+        is_stream = b"text/event-stream" in start
         while received != expected:
+            quiet = 1.0 if is_stream and received >= read.min_bytes else None
             await asyncio.sleep(pause)
             try:
                 end, part = part, await asyncio.wait_for(loop.sock_recv(connection, step), quiet)
@@ -75,7 +85,7 @@ async def receive(address: str, read: Read, pause: float = 0.0) -> int:
             if not part:
                 return received if expected is None and end.endswith(b"\r\n\r\n") else 0
             received += len(part)
-        return received
+        return received if received >= read.min_bytes else 0
     return 0
 
 

@@ -14,18 +14,17 @@ use anyhow::Result;
 use std::process::Command;
 
 pub fn run() -> Result<()> {
-    run_with_kafka("age")
-}
-
-pub fn readers() -> Result<()> {
-    run_with_kafka("readers")
-}
-
-fn run_with_kafka(name: &str) -> Result<()> {
-    let mut script = prepare_script(name)?;
+    let mut script = prepare_script("age")?;
     cargo("build -p baton-kafka-clients")?;
     let kafka = Service::kafka()?;
     python(script.envs([kafka.variable.clone()]))
+}
+
+pub fn readers() -> Result<()> {
+    let mut script = prepare_script("readers")?;
+    // The script starts and stops Kafka itself.
+    cargo("build -p baton-kafka-clients")?;
+    python(&mut script)
 }
 
 pub fn upgrade() -> Result<()> {
