@@ -7,11 +7,12 @@ use crate::{
     warm,
 };
 use baton_api_types::{GroupView, HistoryRecord};
+use std::collections::BTreeSet;
 
 /// How long a partition stays away from the member that gave it up.
 const PERIOD_MS: u64 = 600_000;
-/// The number of records shown for each member.
-const SHOWN_MAX: usize = 5;
+/// The number of members whose newest record is shown.
+const SHOWN_MAX: usize = 3;
 
 /// The recent records in which present members gave partitions up, oldest first.
 pub fn recent(records: &[HistoryRecord], g: &GroupView) -> Vec<HistoryRecord> {
@@ -32,21 +33,19 @@ pub fn describe_departed(records: &[HistoryRecord], g: &GroupView, now_ms: u64) 
     warm::describe_recent("Workers that failed and left", &g.group, &records, now_ms)
 }
 
-/// The newest records of each member. None if there are none.
+/// The newest record of the members that gave partitions up last. None if there are no records.
 pub fn describe(group: &str, records: &[HistoryRecord], now_ms: u64) -> Option<String> {
-    let mut records: Vec<&HistoryRecord> = records.iter().rev().collect();
-    records.sort_by_key(|r| &r.member_id);
+    let mut members = BTreeSet::new();
+    let newest = records.iter().rev().filter(|r| members.insert(&r.member_id));
+    let shown: Vec<&HistoryRecord> = newest.take(SHOWN_MAX).collect();
     let mut lines = vec!["Partitions given up in the last 10 minutes:".to_string()];
-    for of_member in records.chunk_by(|a, b| a.member_id == b.member_id) {
-        for r in of_member.iter().take(SHOWN_MAX) {
-            let age = duration(now_ms.saturating_sub(r.at_ms));
-            lines.push(format!("  {age} ago: {}", printable(&r.cause)));
-        }
-        if of_member.len() > SHOWN_MAX {
-            let more = count(of_member.len() - SHOWN_MAX, "earlier record");
-            let history = suggest("group history", &[group]);
-            lines.push(format!("  and {more} of this member: {history}"));
-        }
+    for r in &shown {
+        let age = duration(now_ms.saturating_sub(r.at_ms));
+        lines.push(format!("  {age} ago: {}", printable(&r.cause)));
+    }
+    if records.len() > shown.len() {
+        let more = count(records.len() - shown.len(), "other record");
+        lines.push(format!("  and {more}: {}", suggest("group history", &[group])));
     }
     let rebalance = suggest("group rebalance", &[group]);
     lines.push(format!("  Once the cause is fixed, {rebalance} lets members own them again."));
@@ -58,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_records_of_each_member_are_shown_as_plain_text() {
+    fn the_newest_record_of_a_few_members_is_shown_as_plain_text() {
         let record = |member: &str, n: u64| HistoryRecord {
             incomplete: false,
             revision: n,
@@ -72,13 +71,13 @@ mod tests {
             keys: Default::default(),
             planned: Default::default(),
         };
-        let mut records = vec![record("b", 0)];
+        let mut records = ["d", "c", "b"].map(|member| record(member, 0)).to_vec();
         records.extend((1..=7).map(|n| record("a", n)));
         let text = describe("billing", &records, 9_000).unwrap();
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines[1], r"  2.0 s ago: a gives up t-7: one\ntwo\u{1b}[2J");
-        assert!(lines[6].starts_with("  and 2 earlier records"), "{text}");
-        assert!(lines[7].contains("b gives up t-0"), "{text}");
+        assert!(lines[2].contains("b gives up t-0"), "{text}");
+        assert!(lines[4].starts_with("  and 7 other records"), "{text}");
         assert_eq!(describe("billing", &[], 0), None);
     }
 }

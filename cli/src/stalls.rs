@@ -10,14 +10,31 @@ use baton_api_types::{
 };
 
 /// The number of lines in one list.
-const SHOWN_MAX: usize = 10;
+const SHOWN_MAX: usize = 5;
 
 /// None if the group's health has nothing to add to its problem.
 pub fn explain(g: &GroupView) -> Option<String> {
     let (group, h) = (&g.group, g.health.as_ref()?);
     let (failing, loading): (Vec<_>, Vec<_>) = h.stalls.iter().partition(|s| s.error.is_some());
+    let owners = warm::owners(g);
+    let new_owner = |s: &StallView| {
+        owners.get(&(s.topic.as_str(), s.partition)).copied().filter(|id| *id != s.member_id)
+    };
+    let line = |s: &&StallView| {
+        let name = s.key.clone().unwrap_or_else(|| format!("{}:{}", s.topic, s.partition));
+        let moved = new_owner(s).map(|id| format!(" (no error yet from its new owner, {id})"));
+        format!("{name} on {} {}{}", s.member_id, describe_stall(s), moved.unwrap_or_default())
+    };
+    let list_stalls = |title: &str, stalls: &[&StallView], total: u64| {
+        let number = count(total as usize, partition_noun(stalls.iter().map(|s| s.topic.as_str())));
+        let lines = list_lines(stalls.iter().map(line), total);
+        (total > 0).then(|| format!("{title}: {number}{lines}"))
+    };
     let mut texts: Vec<String> = list_stalls("Failing", &failing, h.failing).into_iter().collect();
-    if let [StallView { key: Some(key), .. }] = failing[..] {
+    // A key that has moved may be working.
+    if let [only @ StallView { key: Some(key), .. }] = failing[..]
+        && new_owner(only).is_none()
+    {
         texts.push(format!(
             "  To stop the retries, run {}.",
             suggest("keys suspend", &[group, key])
@@ -53,15 +70,6 @@ fn list_lines(lines: impl Iterator<Item = String>, total: u64) -> String {
         lines.push(format!("and {} more", total - lines.len() as u64));
     }
     lines.iter().flat_map(|line| ["\n  ".into(), printable(line)]).collect()
-}
-
-fn list_stalls(title: &str, stalls: &[&StallView], total: u64) -> Option<String> {
-    let line = |s: &&StallView| {
-        let name = s.key.clone().unwrap_or_else(|| format!("{}:{}", s.topic, s.partition));
-        format!("{name} on {} {}", s.member_id, describe_stall(s))
-    };
-    let number = count(total as usize, partition_noun(stalls.iter().map(|s| s.topic.as_str())));
-    (total > 0).then(|| format!("{title}: {number}{}", list_lines(stalls.iter().map(line), total)))
 }
 
 /// For example `for 3 min: no such table`.

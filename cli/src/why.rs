@@ -18,6 +18,9 @@ use baton_api_types::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
+/// A member may take this long to release a partition before it needs attention.
+const RELEASE_MS: u64 = 10_000;
+
 pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
     let problem = listed_problem(api, group)?;
     let cluster: ClusterView = api.get("/v1/cluster")?;
@@ -223,15 +226,17 @@ fn settled(g: &GroupView) -> String {
 }
 
 /// Whether the group needs attention. A pause is what an operator asked for, unless partitions have
-/// no owner meanwhile.
+/// no owner meanwhile. A recent revocation is part of every move.
 fn is_stuck(g: &GroupView) -> bool {
-    let is_only_paused = g.paused_for_ms.is_some()
+    let is_recent = |s: &StuckView| s.since_ms < RELEASE_MS && !has_left(g, s);
+    let is_expected = (g.paused_for_ms.is_some() || !g.stuck_because.is_empty())
         && g.quarantined.is_none()
-        && g.stuck_because.is_empty()
+        && g.stuck_because.iter().all(is_recent)
+        && silent_members(g).is_empty()
         && g.holds.is_empty()
         && g.unplaced.is_none()
         && g.missing_topics.is_empty();
-    !is_only_paused && explain(g).is_some()
+    !is_expected && explain(g).is_some()
 }
 
 /// The reasons why the group is not settled; None if it is.
@@ -355,16 +360,19 @@ fn revocations(g: &GroupView) -> Vec<String> {
                 true => "It has yet to finish its assign callback or send a heartbeat. Last change",
                 false => "Revocation requested",
             };
-            format!(
+            let mut text = format!(
                 "Waiting for {member}: it has not released {}{}.\n  {since} {} ago. \
-                 Ends in at most {}, when {member} is removed.\n  To speed this up, stop that \
-                 process or run {}.",
+                 Ends in at most {}, when {member} is removed.",
                 d.describe(),
                 d.next_owners(g, member),
                 duration(d.since_ms),
                 duration(d.at_most_ms),
-                suggest("member remove", &[&g.group, member]),
-            )
+            );
+            if d.since_ms >= RELEASE_MS {
+                let remove = suggest("member remove", &[&g.group, member]);
+                text += &format!("\n  To speed this up, stop that process or run {remove}.");
+            }
+            text
         })
         .collect()
 }

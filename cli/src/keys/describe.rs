@@ -148,9 +148,11 @@ impl Description<'_> {
 
     fn advise(&self) -> Vec<String> {
         let (k, names) = (&self.key, [self.group, &self.key.view.key]);
+        // A key that has moved since its failure may be working.
+        let has_moved = |from: &String| k.view.member_id.as_ref().is_some_and(|id| id != from);
         if k.suspended.is_some() {
             vec![format!("To assign it again, run {}.", suggest("keys resume", &names))]
-        } else if k.stall.as_ref().is_some_and(|s| s.error.is_some()) {
+        } else if k.stall.as_ref().is_some_and(|s| s.error.is_some() && !has_moved(&s.member_id)) {
             vec![format!("To stop the retries, run {}.", suggest("keys suspend", &names))]
         } else if k.view.state != OwnerState::Assigned || self.stuck_because.is_some() {
             vec![format!("{} shows what it is waiting for.", suggest("group why", &[self.group]))]

@@ -298,3 +298,32 @@ fn suspects_come_with_both_counts_and_a_tie_accuses_no_key() {
         tie.contains("2 keys are tied, each on 4 of them: acme, bolt;") && !tie.contains("run:")
     );
 }
+
+#[test]
+fn a_revocation_needs_attention_and_gets_advice_only_after_10_s() {
+    for (since_ms, is_late) in [(11, false), (10_000, true)] {
+        let stuck = json!({
+            "member_id": "eve", "topic": "orders", "partition": 7,
+            "since_ms": since_ms, "at_most_ms": 41_000,
+        });
+        let g = group(json!({ "state": "reconciling", "stuck_because": [stuck] }));
+        assert_eq!(is_stuck(&g), is_late);
+        assert_eq!(explain(&g).unwrap().contains("stop that process"), is_late);
+    }
+}
+
+#[test]
+fn nobody_is_advised_to_suspend_a_key_that_has_moved_since_its_failure() {
+    let stall = json!({
+        "topic": KEYS_TOPIC, "partition": 0, "key": "acme", "member_id": "old", "error": "no",
+        "for_ms": 12_000,
+    });
+    let stalls = vec![serde_json::from_value(stall).unwrap()];
+    let mut g = group(json!({ "health": GroupHealth { failing: 1, stalls, ..<_>::default() } }));
+    let assigned = json!([{ "topic": KEYS_TOPIC, "partitions": [0] }]);
+    g.members[0].assigned = serde_json::from_value(assigned).unwrap();
+    assert_eq!(
+        stalls::explain(&g).unwrap(),
+        "Failing: 1 key\n  acme on old for 12.0 s: no (no error yet from its new owner, eve)"
+    );
+}
