@@ -182,10 +182,10 @@ fn by_member<T>(g: &Group, value: impl Fn(&Member) -> Option<T>) -> BTreeMap<Mem
     g.members.iter().filter_map(|(id, m)| Some((id.clone(), value(m)?))).collect()
 }
 
-/// The partitions that the member has given up without an excuse. None if there are none.
+/// The partitions that the member has given up. None if there are none.
 fn given_up(m: &Member) -> Option<BTreeSet<Partition>> {
-    let counted = m.statements()?.given_up.iter().filter(|(_, x)| !x.is_excused());
-    Some(counted.map(|(p, _)| p.clone()).collect()).filter(|all: &BTreeSet<_>| !all.is_empty())
+    let given_up = &m.statements()?.given_up;
+    (!given_up.is_empty()).then(|| given_up.keys().cloned().collect())
 }
 
 /// The topics of each member that stays. A draining member has only those that no other member

@@ -25,9 +25,15 @@ use std::{
 pub const ABANDONED_MS: u64 = 86_400_000;
 /// A failure needs attention after this time. A single error is forgotten sooner.
 pub const FAILING_MS: Millis = 10_000;
-/// A failing partition that gets a new grant has recovered if its owner reports nothing for this long.
-/// A failure can take a minute, and so can the next report of a library that only gives up.
-const RECOVERY_MS: Millis = 75_000;
+/// A failing partition that gets a new grant has recovered if its owner reports nothing for twice as
+/// long as the failure took, within these limits. A failure can take a minute, and so can the next
+/// report of a library that only gives up.
+const RECOVERY_MIN_MS: Millis = 5_000;
+const RECOVERY_MAX_MS: Millis = 75_000;
+/// The longest time between two heartbeats of a library.
+pub const POLL_MS: Millis = 2_500;
+/// A give-up this long after the first report of a failure follows a retry.
+const RETRY_MS: Millis = 1_000;
 /// A member is proven when its heartbeats span this time.
 const PROBATION_MS: Millis = 5_000;
 
@@ -37,8 +43,7 @@ pub struct Health {
     stalls: SharedMap<Partition, Stall>,
     /// When the members joined that are not proven yet.
     newcomers: SharedMap<MemberId, Millis>,
-    /// For members whose moves are postponed: the last reason, and the number of attempts.
-    pub postponed: SharedMap<MemberId, (String, u32)>,
+    pub postponed: SharedMap<MemberId, Postponement>,
     /// When a failure that needed attention last ended.
     pub recovered_at: Option<Millis>,
     pub crashes: Arc<Crashes>,
@@ -50,6 +55,15 @@ pub struct Health {
     pub respected: Option<(Arc<Findings>, Millis)>,
     /// From this time on, a new leader has heard from every member.
     pub complete_at: Millis,
+}
+
+/// Why the moves to a member wait.
+#[derive(Clone, Debug)]
+pub struct Postponement {
+    pub reason: String,
+    /// The number of attempts that have failed. 0: the current one is overdue.
+    pub attempts: u32,
+    pub since: Millis,
 }
 
 /// A partition that is loading or failing. A failure outlasts a change of the owner.
@@ -64,6 +78,10 @@ pub struct Stall {
     evidence: Evidence,
     /// The grant under which it has stalled, if its member also reports when that ends.
     token: Option<FencingToken>,
+    /// When this member first reported it.
+    moved_at: Millis,
+    /// When the stall was first and last reported under that grant.
+    reported_at: Millis,
     seen_at: Millis,
     recovery_ms: Millis,
 }
@@ -99,7 +117,8 @@ impl Health {
         match change {
             HealthChange::Joined(id) => _ = self.newcomers.insert(id, now),
             HealthChange::Postponed(id, reason, attempts) => {
-                _ = self.postponed.insert(id, (reason, attempts))
+                let since = self.postponed.get(&id).map_or(now, |old| old.since);
+                self.postponed.insert(id, Postponement { reason, attempts, since });
             }
             HealthChange::Crashes(crashes) => self.crashes = crashes,
             HealthChange::Respected(findings) => self.respected = Some((findings, now)),
@@ -132,7 +151,7 @@ impl Health {
                 let grant = g.serving_member(p).and_then(|(_, m)| m.assigned.get(p));
                 let ran_ms = grant.and_then(|grant| age_ms(grant, wall_ms)).unwrap_or(0);
                 let ago_ms = (time_ms + GIVEN_UP_MS).saturating_sub(x.until_ms).max(ran_ms);
-                let recovery_ms = RECOVERY_MS.saturating_sub(ago_ms);
+                let recovery_ms = RECOVERY_MAX_MS.saturating_sub(ago_ms);
                 if recovery_ms > self.stalls.get(p).map_or(0, |known| known.recovery_ms) {
                     let (stall, evidence) =
                         (Stall::new(id, Some(error.clone()), now), Evidence::Inherited);
@@ -200,7 +219,8 @@ impl Health {
             |(p, (_, token)): (_, &(_, _))| self.stalls.get(p).is_none_or(|x| x.token != *token);
         let has_stalled = named.iter().any(is_new);
         for (p, (error, token)) in named {
-            let stall = Stall { token, ..Stall::new(&h.member, error, now) };
+            let mut stall = Stall { token, ..Stall::new(&h.member, error, now) };
+            self.time_failure(g, &p, &mut stall, h.give_up.contains_key(&p), wall_ms);
             self.note_stall(g, p, stall, wall_ms);
         }
         let working =
@@ -224,6 +244,9 @@ impl Health {
                 new.since = old.since
             }
             Some(old) if old.error.is_some() == new.error.is_some() => {
+                if old.member == new.member {
+                    new.moved_at = old.moved_at;
+                }
                 is_news &= !old.is_widespread && old.member != new.member;
                 (new.since, new.is_widespread) = (old.since, old.is_widespread || is_news);
             }
@@ -232,16 +255,44 @@ impl Health {
         if is_news {
             self.starts.note_failure(grant, wall_ms);
         }
-        // A handler that hangs again and again is reported only after each progress timeout.
-        let hung_ms = age_ms(grant, wall_ms).filter(|ms| (START_MS..GIVEN_UP_MS).contains(ms));
-        let mut stated = g.members.values().filter_map(|m| m.statements());
-        if new.token.is_none()
-            && let Some(ms) = hung_ms
-            && stated.any(|s| s.given_up.contains_key(&p))
-        {
-            new.recovery_ms += ms;
-        }
         self.stalls.insert(p, new);
+    }
+
+    /// Sets the time after which a failure counts as over on the next owner. No report says how long
+    /// an attempt took, but the age of the grant limits it, and so does the time that retries took.
+    fn time_failure(
+        &self,
+        g: &Group,
+        p: &Partition,
+        new: &mut Stall,
+        gives_up: bool,
+        wall_ms: u64,
+    ) {
+        let grant = &g.members[&new.member].assigned[p];
+        let twice = |ms: Millis| (2 * ms).clamp(RECOVERY_MIN_MS, RECOVERY_MAX_MS);
+        let old = self.stalls.get(p).filter(|old| old.error.is_some());
+        if let Some(old) = old.filter(|old| old.token == Some(grant.token)) {
+            let retries_ms = new.seen_at.saturating_sub(old.reported_at);
+            new.reported_at = old.reported_at;
+            new.recovery_ms = old.recovery_ms;
+            if gives_up && retries_ms >= RETRY_MS {
+                // Later retries are mostly backoff, so they can only lower the estimate.
+                let limit =
+                    if old.reported_at == old.since { Millis::MAX } else { old.recovery_ms };
+                new.recovery_ms = twice(retries_ms).min(limit);
+            }
+        } else if let Some(age_ms) = age_ms(grant, wall_ms) {
+            let mut stated = g.members.values().filter_map(|m| m.statements());
+            if new.token.is_some() || age_ms < POLL_MS {
+                // A member that has failed before repeats its error at once.
+                new.recovery_ms = twice(age_ms).max(old.map_or(0, |old| old.recovery_ms));
+            } else if (START_MS..GIVEN_UP_MS).contains(&age_ms)
+                && stated.any(|s| s.given_up.contains_key(p))
+            {
+                // A handler that hangs again and again is reported only after each progress timeout.
+                new.recovery_ms += age_ms;
+            }
+        }
     }
 
     /// Forgets what the group has outlived. `changed` are the members that a batch has named.
@@ -255,8 +306,8 @@ impl Health {
         let has_left_last = |x: &Stall| changed.is_empty() || changed.contains(&x.member);
         let lasts = |x: &Stall| !g.members.is_empty() || is_singleton(g) && has_left_last(x);
         self.stalls.retain(|p, x| g.topics.contains_key(&p.topic) && lasts(x));
-        self.postponed
-            .retain(|id, _| g.members.get(id).is_some_and(|m| !m.upcoming.moves.is_empty()));
+        let has_to_prove = |m: &Member| !m.upcoming.moves.is_empty() || m.assigned.is_empty();
+        self.postponed.retain(|id, _| g.members.get(id).is_some_and(|m| has_to_prove(m)));
     }
 
     /// The stall of a partition, unless the group has outlived it.
@@ -291,8 +342,10 @@ impl Stall {
             is_widespread: false,
             evidence: Evidence::Reported,
             token: None,
+            moved_at: now,
+            reported_at: now,
             seen_at: now,
-            recovery_ms: RECOVERY_MS,
+            recovery_ms: RECOVERY_MAX_MS,
         }
     }
 

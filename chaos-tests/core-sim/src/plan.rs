@@ -267,7 +267,6 @@ pub const REQUIRED_EVENTS: &[&str] = &[
     "member leaves",
     "member says that it leaves",
     "partition given up",
-    "all members fail together",
     "partition confirmed alone",
     "rebalance timeout takes partitions",
     "taken partition free after a session",

@@ -7,6 +7,7 @@ mod checks;
 pub mod crashes;
 mod plan;
 mod process;
+mod repairs;
 
 use baton_checkers::{
     CheckResult,
@@ -30,15 +31,22 @@ const RECOVERY_MS: u64 = 1_200_000;
 const DRAINED: usize = 1;
 const SUSPENDED: usize = 0;
 
-/// Runs one seed. With `is_verbose`, prints its plan and the group's history.
-pub fn run(seed: u64, is_verbose: bool) -> CheckResult {
-    let mut run = Run::new(Plan::draw(seed));
-    let result = run.complete();
-    if is_verbose {
-        println!("seed {seed}: {:?}", run.plan);
-        run.log.iter().for_each(|line| println!("{line}"));
+/// What runs have measured, by name.
+pub type Figures = Vec<(&'static str, u64)>;
+
+/// Runs both plans of a seed. With `is_verbose`, prints them and the group's history.
+pub fn run(seed: u64, is_verbose: bool, figures: &mut Figures) -> CheckResult {
+    for plan in [Plan::draw(seed), Plan::draw_repair(seed)] {
+        let mut run = Run::new(plan);
+        let result = if run.plan.backoff_max_ms.is_some() { run.repair() } else { run.complete() };
+        if is_verbose {
+            println!("seed {seed}: {:?}", run.plan);
+            run.log.iter().for_each(|line| println!("{line}"));
+        }
+        result?;
+        figures.append(&mut run.figures);
     }
-    result
+    Ok(())
 }
 
 #[derive(Default)]
@@ -70,6 +78,7 @@ struct Run {
     /// The group's epoch, and the number of consecutive ticks that have raised it.
     epoch: (Epoch, u64),
     log: Vec<String>,
+    figures: Figures,
 }
 
 fn key_name(n: usize) -> KeyName {
@@ -103,6 +112,7 @@ impl Run {
             was_even: false,
             epoch: (0, 0),
             log: Vec::new(),
+            figures: Figures::new(),
             plan,
             w,
         }
@@ -119,6 +129,14 @@ impl Run {
     fn complete(&mut self) -> CheckResult {
         self.until(self.plan.during.end)?;
         self.recover()?;
+        self.figures.extend([
+            ("ms from a trouble until all is well", self.w.now.mono_ms - self.plan.during.end),
+            (
+                "idle time of healthy keys, in 1/10,000",
+                (100.0 * self.checker.idle_percent()) as u64,
+            ),
+            ("rebalances", self.w.group().epoch as u64),
+        ]);
         let healthy = self.samples.iter().filter(|s| s.is_healthy).count();
         self.checker.check_mean(healthy, self.plan.mean_idle_max_ms)?;
         self.plan.background_during.end = self.w.now.mono_ms;
@@ -181,6 +199,13 @@ impl Run {
         let command = match event {
             Event::AddWorker => return self.machines.push(Machine::default()),
             Event::NewLeader => return self.change_leader(0),
+            Event::Stop(n) => {
+                return self.machines[n].process.iter_mut().for_each(|p| p.hands_over = true);
+            }
+            Event::RollBack(n) => match self.machines[n].process.take() {
+                Some(p) => p.member.leave_request(),
+                None => return,
+            },
             Event::Pause => Command::Pause { for_ms: 30_000 },
             Event::Rebalance => Command::Rebalance,
             Event::Drain(draining) => {

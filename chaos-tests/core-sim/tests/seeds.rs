@@ -37,7 +37,7 @@ fn healthy_keys_are_worked_on_while_others_fail() {
     let rare = [348, 700, 983, 1199, 1254, 1311, 1425, 1516];
     let rare = rare.into_iter().filter(|_| IS_OPTIMIZED);
     for seed in batch::seeds_of_test(WORK_RUNS).chain(rare) {
-        if let Err(why) = work::run(seed, false) {
+        if let Err(why) = work::run(seed, false, &mut Vec::new()) {
             panic!("{why}\nreplay: cargo xtask sim work --seeds {seed}..{}", seed + 1);
         }
     }

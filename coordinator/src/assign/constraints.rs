@@ -15,6 +15,9 @@ pub(super) enum Access {
     Doubted,
     NoCapacity,
     GivenUp,
+    /// The member would fail: it cannot prepare anything, or has given the partition up and either
+    /// works on nothing or has had its turn.
+    LastChoice,
     /// The member is draining, and still has the partition.
     Draining,
     /// The move would stop work that may not start again, or put a failing key in a crash loop.
@@ -78,9 +81,16 @@ impl<'a> Constraints<'a> {
         });
         let would_get_strikes =
             doubt == Some(&Doubt::Probation) && self.failure(p).is_some_and(|x| x.is_widespread);
+        let has_given_up = !self.input.accepts(id, p) && owner != Some(id);
+        let has_had_turn = || self.checkup.is_some_and(|c| c.has_had_turn(g, id, p));
+        let would_fail = has_given_up && (self.findings.idle.contains(id) || has_had_turn());
+        // A move that can wait is harmless, and shows when the member has recovered.
+        let cannot_load = owner.is_none() && self.findings.unprepared.contains(id);
         if is_unsafe || would_get_strikes {
             Access::Unsafe
-        } else if !self.input.accepts(id, p) && owner != Some(id) {
+        } else if (would_fail || cannot_load) && !m.is_some_and(|m| m.assigned.contains_key(p)) {
+            Access::LastChoice
+        } else if has_given_up {
             Access::GivenUp
         } else if !has_capacity {
             Access::NoCapacity
@@ -89,6 +99,10 @@ impl<'a> Constraints<'a> {
         } else {
             Access::Yes
         }
+    }
+
+    pub fn given_up_until(&self, id: &MemberId, p: &Partition) -> Option<u64> {
+        Some(self.g.members.get(id)?.statements()?.given_up.get(p)?.until_ms)
     }
 
     /// The member whose work on the partition is protected.

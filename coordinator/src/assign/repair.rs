@@ -142,7 +142,10 @@ impl<'b> Repair<'_, 'b> {
         let seat = &self.board.seats[m];
         // Such a member loses its units by evening out, which respects the limit on moves.
         let has_capacity = seat.kind.capacity > 0 || is_held(m, unit) && !self.proposal.is_priced;
-        let is_hopeless = |x: &Part| x.is_widespread && !unit.iter().all(|x| x.is_widespread);
+        let is_hopeless = |x: &Part| {
+            let is_better = |y: &Part| !y.is_widespread || y.owner.is_some() && x.owner.is_none();
+            x.is_widespread && unit.iter().any(is_better)
+        };
         let of_part = |x: &Part| match self.c.access(seat.id, &x.p, has_capacity) {
             access if access != Access::Never && is_hopeless(x) => Access::Yes,
             access => access,
@@ -201,7 +204,18 @@ impl<'b> Repair<'_, 'b> {
     /// Orders members that suit the unit equally well.
     fn preference(&self, m: usize, unit: Unit) -> impl Ord + use<> {
         let cost = self.board.cost(m, Scale::of(unit), unit);
-        (self.is_far(m, unit), cost, !is_held(m, unit), !is_owned(m, unit), m != unit[0].wanted, m)
+        // Members that have all given the unit up take turns.
+        let given_up_until = self.c.given_up_until(self.board.seats[m].id, &unit[0].p);
+        let turn = given_up_until.filter(|_| !is_held(m, unit));
+        (
+            self.is_far(m, unit),
+            cost,
+            turn,
+            !is_held(m, unit),
+            !is_owned(m, unit),
+            m != unit[0].wanted,
+            m,
+        )
     }
 
     /// A unit that fits nowhere is split, so that its partitions have owners.
@@ -243,7 +257,7 @@ impl<'b> Repair<'_, 'b> {
             *m != from
                 && self.board.cost(*m, Scale::of(unit), unit) < limit
                 && self.board.suspects(*m, unit) < self.board.suspects(from, unit).max(1)
-                && self.access(*m, unit) <= access.min(Access::GivenUp)
+                && self.access(*m, unit) <= access.min(Access::NoCapacity)
         };
         let candidates = self.board.candidates(&self.c, unit).into_iter();
         candidates.filter(|m| suits(m) || is_better(*m)).min_by_key(|m| self.preference(*m, unit))
@@ -355,9 +369,7 @@ impl<'b> Repair<'_, 'b> {
             inputs.passed_over.extend(short().chain(with_failures).cloned());
         }
         let stated = short().filter_map(|id| self.c.g.members.get(id)?.statements());
-        let ends = stated.filter_map(|s| {
-            s.given_up.values().filter(|x| !x.is_excused()).map(|x| x.until_ms).max()
-        });
+        let ends = stated.filter_map(|s| s.given_up.values().map(|x| x.until_ms).max());
         let strikes_end = self.is_uneven_for_suspects().then_some(checkup.time_ms + MEMORY_MS);
         inputs.uneven_until_ms = ends.chain(strikes_end).min();
     }

@@ -53,6 +53,7 @@ pub struct Stalls {
     pub failing: u64,
     pub loading: u64,
     /// Set once a stall has lasted long enough to need attention: a sentence, and its age in ms.
+    /// If nothing is failing or loading, it is about postponed moves.
     pub problem: Option<(String, u64)>,
 }
 

@@ -3,7 +3,7 @@
 use super::suspension;
 use crate::{
     draft::{Draft, Effect},
-    health::{Blame, HealthChange},
+    health::{Blame, HealthChange, POLL_MS},
     records::Record,
     timer::Timer,
     types::{ids::*, keys::*, state::*},
@@ -12,9 +12,6 @@ use std::sync::Arc;
 
 /// The most keys of a group that are suspended automatically at a time, apart from a trial.
 const SUSPENDED_MAX: usize = 3;
-
-/// The longest time between two heartbeats of a library.
-const POLL_MS: Millis = 2_500;
 
 /// What a member had when it crashed.
 pub struct Crash {

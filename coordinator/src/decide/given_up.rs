@@ -24,17 +24,18 @@ pub fn update_statements(draft: &mut Draft, id: &MemberId, change: impl FnOnce(&
     draft.add_record(Record::MemberUpdated { member: id.clone(), metadata: Box::new(metadata) });
 }
 
-/// Forgets the given-up partitions whose time ends at `time_ms` or earlier.
+/// Forgets the given-up partitions whose time ends at `time_ms` or earlier. After an outage, it also
+/// forgets those that work again, unless their member has kept failing for longer than the others.
 pub fn forget_given_up(draft: &mut Draft, time_ms: u64) {
-    let Some(g) = draft.group().filter(|_| accepts_statements(draft)) else { return };
-    let has_passed = |s: &Statements| s.given_up.values().any(|x| x.until_ms <= time_ms);
-    let members: Vec<MemberId> = g
-        .members
-        .iter()
-        .filter(|(_, m)| m.statements().is_some_and(has_passed))
-        .map(|(id, _)| id.clone())
-        .collect();
-    for id in members {
-        update_statements(draft, &id, |s| s.given_up.retain(|_, x| x.until_ms > time_ms));
+    let Some(g) = draft.share().filter(|_| accepts_statements(draft)) else { return };
+    let outage = draft.checkup().and_then(|c| Some((c.outage_end(&g)?, c)));
+    for (id, m) in &g.members {
+        let recovered = outage.as_ref().filter(|(end, c)| c.last_recovered(&g, m) <= Some(*end));
+        let lasts = |p: &Partition, x: &GivenUp| {
+            x.until_ms > time_ms && recovered.is_none_or(|(_, c)| c.health.stall(&g, p).is_some())
+        };
+        if m.statements().is_some_and(|s| !s.given_up.iter().all(|(p, x)| lasts(p, x))) {
+            update_statements(draft, id, |s| s.given_up.retain(|p, x| lasts(p, x)));
+        }
     }
 }

@@ -119,17 +119,18 @@ pub fn move_prepared(draft: &mut Draft, member: Option<&MemberId>) {
     let (is_limited, mut needs_review) =
         (checkup.as_ref().is_some_and(|c| c.probes(g).is_some()), false);
     let mut toggled: BTreeMap<MemberId, Vec<Partition>> = BTreeMap::new();
-    let (mut moving, mut has_all_holders) = (Vec::new(), true);
+    let (mut moving, mut is_final) = (Vec::new(), true);
     for (id, m) in members {
         let ended = m.upcoming.moves.iter().filter(|(p, x)| x.has_ended() && !g.targets(id, p));
-        for (p, _) in ended.filter(|(p, _)| !is_postponed(g, checkup.as_ref(), m, p)) {
+        for (p, x) in ended.filter(|(p, _)| !is_postponed(g, checkup.as_ref(), m, p)) {
             if is_limited && can_wait(g, checkup.as_ref(), p) {
                 needs_review = true;
                 continue;
             }
             let owner = g.owners.get(p).filter(|o| o.state == OwnerState::Assigned);
             let holder = owner.map(|o| &o.member).filter(|h| g.targets(h, p));
-            has_all_holders &= holder.is_some();
+            let may_be_last_choice = x.state == Readiness::Failed && checkup.is_some();
+            is_final &= holder.is_some() && !may_be_last_choice;
             for member in holder.into_iter().chain([id]) {
                 toggled.entry(member.clone()).or_default().push(p.clone());
             }
@@ -144,8 +145,8 @@ pub fn move_prepared(draft: &mut Draft, member: Option<&MemberId>) {
     }
     draft.bump_epoch(HistoryKind::Prepared, cause, member);
     // A partition on its way to a standby is not assigned yet. The next target finds its place, and
-    // ends the standby's preparation.
-    if has_all_holders {
+    // ends the standby's preparation. It also looks for a better member than one that has failed.
+    if is_final {
         let epoch = draft.group().map_or(0, |g| g.epoch);
         let toggled = toggled.into_iter().map(|(m, list)| (m, PartitionSet::from_iter(list)));
         let change = TargetChanged { epoch, toggled: toggled.collect(), dropped: vec![], inputs };
@@ -191,7 +192,8 @@ pub fn record_failed(draft: &mut Draft, id: &MemberId, failed: Vec<Partition>, r
     // The reason is often the text of an exception.
     let reason = reason.replace(char::is_control, " ");
     // Retries would displace the rest of the history.
-    if !postponed.is_empty() && schedule_retry(draft, id, &reason) > 1 {
+    let has_nothing = !cold.is_empty() && m.assigned.is_empty() && g.config.cold_moves == 0;
+    if (has_nothing || !postponed.is_empty()) && schedule_retry(draft, id, &reason) > 1 {
         postponed.clear();
     }
     for (kind, partitions, what) in [
@@ -211,7 +213,7 @@ pub fn record_failed(draft: &mut Draft, id: &MemberId, failed: Vec<Partition>, r
 /// Returns the number of the attempt that has failed. The delay doubles from 2 s up to a minute.
 fn schedule_retry(draft: &mut Draft, id: &MemberId, reason: &str) -> u32 {
     let timer = Timer::RetryPreparation { member: id.clone() };
-    let earlier = draft.context.health.and_then(|h| h.postponed.get(id)).map_or(0, |(_, n)| *n);
+    let earlier = draft.context.health.and_then(|h| h.postponed.get(id)).map_or(0, |x| x.attempts);
     let attempts = earlier + u32::from(draft.context.timing.remaining(&timer).is_none());
     let change = HealthChange::Postponed(id.clone(), error_line(reason), attempts);
     draft.effects.push(Effect::NoteHealth(change));

@@ -1,11 +1,13 @@
 //! What follows from a group's [`Health`]: whether a partition or its member is to blame.
 
 use super::{Evidence, Health};
-use crate::types::{ids::*, state::*, statements::GIVEN_UP_MS};
+use crate::types::{ids::*, state::*, statements::GIVEN_UP_MS, upcoming::Readiness};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A member is in doubt for this long for each failure that counts against it.
 const DOUBT_MS: Millis = 60_000;
+/// A partition that every member has given up stays with each for at least this long.
+const TURN_MS: Millis = 30_000;
 
 /// Why a member is not trusted with more partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +33,10 @@ pub struct Checkup {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Findings {
     pub doubts: BTreeMap<MemberId, Doubt>,
+    /// The members that work on nothing, although others do, and have given partitions up.
+    pub idle: BTreeSet<MemberId>,
+    /// The members that work on nothing, and whose preparations have all failed.
+    pub unprepared: BTreeSet<MemberId>,
     /// The number of failing partitions.
     pub failing: usize,
     /// How many more working partitions may move while starts fail: 1 or 0. None: any number.
@@ -46,9 +52,30 @@ impl Checkup {
             .is_some_and(|x| x.evidence == Evidence::Reported && owner() == Some(&x.member))
     }
 
+    /// Whether the partition has been failing on this member for so long that another one should try.
+    pub fn has_had_turn(&self, g: &Group, id: &MemberId, p: &Partition) -> bool {
+        self.health
+            .stall(g, p)
+            .is_some_and(|x| x.member == *id && x.seen_at >= x.moved_at + TURN_MS)
+    }
+
     pub fn findings(&self, g: &Group) -> Findings {
         let failing = self.health.failures(g).count();
-        Findings { doubts: self.doubts(g), failing, probes: self.probes(g) }
+        let (doubts, probes) = (self.doubts(g), self.probes(g));
+        let mut findings = Findings { doubts, failing, probes, ..Findings::default() };
+        let (working, idle): (Vec<_>, Vec<_>) =
+            g.members.iter().partition(|(_, m)| self.health.works(g, m));
+        for (id, m) in idle {
+            if !working.is_empty() && m.statements().is_some_and(|s| !s.given_up.is_empty()) {
+                findings.idle.insert(id.clone());
+            }
+            let has = |state| m.upcoming.iter().any(|(_, x, _)| x.state == state);
+            let has_failed = has(Readiness::Failed) || self.health.postponed.contains_key(id);
+            if has_failed && !has(Readiness::Prepared) {
+                findings.unprepared.insert(id.clone());
+            }
+        }
+        findings
     }
 
     /// See [`Findings::probes`].
@@ -69,6 +96,20 @@ impl Checkup {
         !g.target_inputs.passed_over.is_empty()
             && respected.as_ref().is_none_or(|(findings, _)| findings.probes == Some(0))
             && probe.is_none_or(|stall| stall.error.is_none())
+    }
+
+    /// When the member's last give-up ends, among the partitions that work again.
+    pub fn last_recovered(&self, g: &Group, m: &Member) -> Option<u64> {
+        let given_up = m.statements()?.given_up.iter();
+        given_up.filter(|(p, _)| self.health.stall(g, p).is_none()).map(|(_, x)| x.until_ms).max()
+    }
+
+    /// The latest of those ends, if every member with partitions has one and works. The members have
+    /// then failed together, and have recovered.
+    pub fn outage_end(&self, g: &Group) -> Option<u64> {
+        let mut owners = g.members.values().filter(|m| !m.assigned.is_empty());
+        let end = |m: &Member| self.last_recovered(g, m).filter(|_| self.health.works(g, m));
+        owners.try_fold(0, |last, m| Some(end(m)?.max(last))).filter(|_| g.members.len() > 1)
     }
 
     /// A partition that has also failed on another member counts against neither.
@@ -99,11 +140,11 @@ impl Checkup {
             given_up.keys().for_each(|p| *witnesses.entry(p).or_default() += 1);
         }
         for (id, given_up, works) in stated {
-            let counted = given_up.iter().filter(|(p, x)| {
+            let counted = given_up.iter().filter(|(p, _)| {
                 let fails_elsewhere = witnesses.get(p).is_some_and(|n| *n > usize::from(works))
                     || health.stall(g, p).is_some_and(|stall| stall.is_widespread);
                 let has_moved = g.is_assignable(p) && !g.targets(id, p);
-                has_moved && !fails_elsewhere && !(works && x.is_excused())
+                has_moved && !fails_elsewhere
             });
             let mut ends: Vec<u64> = counted.map(|(_, x)| x.until_ms).collect();
             let doubt_ms = (DOUBT_MS * ends.len() as u64).min(GIVEN_UP_MS);

@@ -40,19 +40,10 @@ pub struct Taken {
 /// A partition that goes to other members first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GivenUp {
-    /// The first group epoch whose target respects it, or [`GivenUp::EXCUSED`].
+    /// The first group epoch whose target respects it. Leaders up to 0.5 can also write 0.
     pub epoch: Epoch,
     /// The end, in the shard's time.
     pub until_ms: u64,
-}
-
-impl GivenUp {
-    /// The epoch of a partition that was given up while all members failed. No target respects it.
-    pub const EXCUSED: Epoch = 0;
-
-    pub fn is_excused(&self) -> bool {
-        self.epoch == Self::EXCUSED
-    }
 }
 
 impl Member {

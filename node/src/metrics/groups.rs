@@ -144,6 +144,7 @@ struct IdleWork {
     failing: Vec<(GroupId, u64)>,
     loading: Vec<(GroupId, u64)>,
     stalled_seconds: Vec<(GroupId, u64)>,
+    postponed_seconds: Vec<(GroupId, u64)>,
     suspended_manually: Vec<(GroupId, u64)>,
     suspended_after_crashes: Vec<(GroupId, u64)>,
     abandoned: Vec<(GroupId, u64)>,
@@ -155,8 +156,10 @@ impl IdleWork {
         if let Some(stalls) = stalls {
             self.failing.extend(sample(stalls.failing));
             self.loading.extend(sample(stalls.loading));
-            self.stalled_seconds
-                .extend(stalls.problem.as_ref().and_then(|(_, ms)| sample(ms / 1_000)));
+            let is_stalled = stalls.failing + stalls.loading > 0;
+            let seconds =
+                if is_stalled { &mut self.stalled_seconds } else { &mut self.postponed_seconds };
+            seconds.extend(stalls.problem.as_ref().and_then(|(_, ms)| sample(ms / 1_000)));
         }
         let manual = g.suspensions().filter(|(_, s)| s.until_ms.is_none()).count() as u64;
         self.suspended_manually.extend(sample(manual));
@@ -181,6 +184,13 @@ impl IdleWork {
             "How long a partition has been failing, if more than 10 s, or loading, if more than \
              consumer.prepare.timeout.ms. A node reports at most 100 of the groups it leads.",
             largest(self.stalled_seconds, NAMED_GROUPS_MAX),
+        )?;
+        samples.labeled_gauge(
+            "baton_group_postponed_seconds",
+            "How long moves have waited for a member that fails to prepare them, if more than 10 s \
+             and no partition is failing or loading. A node reports at most 100 of the groups it \
+             leads.",
+            largest(self.postponed_seconds, NAMED_GROUPS_MAX),
         )?;
         let causes =
             [("manual", self.suspended_manually), ("crashes", self.suspended_after_crashes)];

@@ -55,11 +55,18 @@ fn main() -> Result<()> {
 fn run_work(seeds: Range<u64>) -> Result<()> {
     drop(std::panic::take_hook());
     let (count, mut failed) = (seeds.clone().count(), 0);
+    let mut figures = work::Figures::new();
     for seed in seeds {
-        if let Err(why) = work::run(seed, count == 1) {
+        if let Err(why) = work::run(seed, count == 1, &mut figures) {
             println!("seed {seed}: {why}");
             failed += 1;
         }
+    }
+    figures.sort();
+    for same in figures.chunk_by(|a, b| a.0 == b.0) {
+        let (name, all): (_, Vec<u64>) = (same[0].0, same.iter().map(|(_, n)| *n).collect());
+        let mean = all.iter().sum::<u64>() / all.len() as u64;
+        println!("{name}: mean {mean}, at most {}", all.iter().max().unwrap_or(&0));
     }
     println!("{} passed, {failed} failed", count - failed);
     anyhow::ensure!(failed == 0, "run a seed by itself to see its events");
@@ -104,7 +111,7 @@ fn bugs(seeds_max: u64) -> Result<()> {
         let broken = |seed| {
             if TestLayer::Work.checks().contains(&invariants[0]) {
                 baton_seeded_bugs::set(bug.number);
-                return work::run(seed, false).err();
+                return work::run(seed, false, &mut Vec::new()).err();
             }
             run(seed, bug.number, false).broken.map(|(_, why)| why)
         };

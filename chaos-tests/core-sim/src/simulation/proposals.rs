@@ -166,13 +166,6 @@ impl Simulation {
             },
             "given_up" => {
                 self.event_counts.hit("partition given up");
-                let mut updates = b.records.iter().filter_map(|r| match r {
-                    Record::MemberUpdated { metadata, .. } => metadata.stated.as_ref(),
-                    _ => None,
-                });
-                if updates.any(|s| s.given_up.values().any(|x| x.is_excused())) {
-                    self.event_counts.hit("all members fail together");
-                }
                 Ok(())
             }
             "moved" if h.cause.contains("one session ago") => {

@@ -4,9 +4,10 @@ use super::{Plan, Run, Trouble};
 use baton_checkers::{CheckResult, InvariantViolation, violation};
 use baton_coordinator::types::config::ASSIGNOR_NAMES;
 
-const CASES: [(&str, Trouble, usize); 10] = [
+const CASES: [(&str, Trouble, usize); 11] = [
     ("one poison key", Trouble::Poison(1), 12),
     ("one poison key, 3 workers", Trouble::Poison(1), 3),
+    ("one poison key, 2 workers", Trouble::Poison(1), 2),
     ("two poison keys", Trouble::Poison(2), 12),
     ("bad release", Trouble::CrashLoop(12), 12),
     ("bad machine", Trouble::CrashLoop(1), 12),

@@ -9,6 +9,8 @@ pub const LOAD_MS: u64 = 3_000;
 const SESSION_MS: u64 = 15_000;
 /// How long the worker stays away in [`Trouble::NoStarts`]. By then every library has reported.
 pub const RESTART_MS: u64 = 15_000;
+/// The libraries' default. That of 0.5 is a minute.
+pub const BACKOFF_MAX_MS: u64 = 10_000;
 pub const TOPIC: &str = "t";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -31,6 +33,11 @@ pub enum Trouble {
     Deployment { kills: bool },
     /// Baton is unreachable for a minute.
     Outage,
+    /// Every handler and preparation fails until `ends_at`. The first `stay_broken` processes keep
+    /// failing for as long as the trouble lasts.
+    Database { ends_at: u64, stay_broken: usize },
+    /// The worker that is added cannot load or prepare any key.
+    CannotPrepare,
 }
 
 /// What an operator or the cluster does during the trouble.
@@ -42,6 +49,10 @@ pub enum Event {
     Rebalance,
     Drain(bool),
     Suspend(bool),
+    /// This worker hands its keys over, and starts again.
+    Stop(usize),
+    /// This worker leaves at once, and is replaced by a release that works.
+    RollBack(usize),
 }
 
 /// What a library does about a handler that keeps failing.
@@ -66,8 +77,10 @@ pub struct Plan {
     /// Keys that fail on every worker, whatever the trouble.
     pub background: BTreeSet<usize>,
     pub background_during: Range<u64>,
-    /// How long a key that fails everywhere hangs on a new worker before its first error.
+    /// How long each attempt at a key that fails everywhere hangs before its error.
     pub hang_ms: u64,
+    /// The longest pause between two attempts. None: a handler works as soon as it can.
+    pub backoff_max_ms: Option<u64>,
     /// The share of requests, and of responses, that are lost.
     pub loss_percent: u64,
     pub seed: u64,
@@ -101,6 +114,7 @@ impl Plan {
             background: BTreeSet::new(),
             background_during: 10_000..u64::MAX,
             hang_ms: 0,
+            backoff_max_ms: None,
             loss_percent: 0,
             seed: 0,
             assignor: 1,
@@ -176,6 +190,46 @@ impl Plan {
         Plan { idle_max_ms, mean_idle_max_ms: idle_max_ms / 3, ..plan }
     }
 
+    /// The second run of a seed: the same group, whose workers back off as the libraries do.
+    pub fn draw_repair(seed: u64) -> Plan {
+        let mut r = Rng(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ 0x7265);
+        let (workers, start) = (r.range(2, 5) as usize, 1_000 * r.range(20, 90));
+        let longest_s = [20, 120, 700][r.below(3) as usize];
+        let ends_at = start + 1_000 * r.range(1, longest_s);
+        let database = |stay_broken| Trouble::Database { ends_at, stay_broken };
+        let (trouble, end) = match seed % 8 {
+            0 | 1 => (database(0), ends_at),
+            2 | 3 => (database(r.range(1, workers as u64 - 1) as usize), ends_at + 120_000),
+            4 => (database(workers), ends_at + 60_000),
+            5 => (Trouble::FailingKeys(1), start + 720_000),
+            _ => (Trouble::CannotPrepare, start + 120_000),
+        };
+        let events = match trouble {
+            Trouble::CannotPrepare => {
+                vec![(start, Event::AddWorker), (start + 1_000 * r.range(30, 90), Event::Stop(0))]
+            }
+            _ if seed % 8 == 4 => {
+                (0..workers).map(|n| (ends_at + 200 * n as u64, Event::RollBack(n))).collect()
+            }
+            _ => Vec::new(),
+        };
+        let first = Plan::draw(seed);
+        Plan {
+            during: start..end,
+            events,
+            keys: first.keys,
+            has_topic: first.has_topic,
+            weights: first.weights,
+            loss_percent: first.loss_percent,
+            seed,
+            assignor: first.assignor,
+            prepares: first.prepares || trouble == Trouble::CannotPrepare,
+            has_standbys: first.has_standbys,
+            backoff_max_ms: Some(if r.pct(80) { BACKOFF_MAX_MS } else { 60_000 }),
+            ..Plan::plain(trouble, workers)
+        }
+    }
+
     /// The cold moves and expired sessions that ten minutes of this trouble may cost a healthy key.
     fn unavoidable_idle_ms(&self) -> u64 {
         let (moves, sessions) = match self.trouble {
@@ -203,7 +257,7 @@ impl Plan {
         p.partition as usize + if p.topic.is_keys() { 0 } else { self.keys }
     }
 
-    fn assignor_name(&self) -> &str {
+    pub fn assignor_name(&self) -> &str {
         ASSIGNOR_NAMES[self.assignor as usize - 1]
     }
 

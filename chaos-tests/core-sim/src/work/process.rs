@@ -13,6 +13,10 @@ const POLL_MS: u64 = 2_000;
 const GIVE_UP_AFTER_MS: u64 = 5_000;
 /// The time until a process notices that a message is lost, and retries.
 const RETRY_MS: u64 = 500;
+/// A library reports a failure until a retry has run for this time.
+const RECOVERY_MS: u64 = 5_000;
+/// A run of this length resets the backoff, and so does an absence.
+const RESET_MS: u64 = 60_000;
 
 pub struct Process {
     pub member: HttpMember,
@@ -28,6 +32,16 @@ pub struct Process {
     has_news: bool,
     network: Rng,
     retries_at: u64,
+    /// Outlasts the grants.
+    backoffs: BTreeMap<usize, Backoff>,
+}
+
+#[derive(Default)]
+struct Backoff {
+    pause_ms: u64,
+    retries_at: u64,
+    /// The last failure is still reported.
+    is_reported: bool,
 }
 
 pub struct Key {
@@ -35,6 +49,7 @@ pub struct Key {
     pub granted_at: u64,
     loaded_at: u64,
     is_loaded: bool,
+    failures: u64,
     pub state: State,
 }
 
@@ -70,11 +85,16 @@ impl Process {
             has_news: false,
             network: Rng(plan.seed << 32 | (now + machine as u64)),
             retries_at: 0,
+            backoffs: BTreeMap::new(),
         }
     }
 
     /// Runs the handlers. Returns false if a key kills the process.
     pub fn work(&mut self, plan: &Plan, now: u64) -> bool {
+        if let Some(backoff_max_ms) = plan.backoff_max_ms {
+            self.work_with_backoff(plan, backoff_max_ms, now);
+            return true;
+        }
         let trouble = plan.during.contains(&now).then_some(plan.trouble);
         let (can_load, can_start) = match trouble {
             Some(Trouble::StoreDown | Trouble::NoStarts { fails_to_prepare: true }) => {
@@ -97,23 +117,69 @@ impl Process {
                 || plan.fails(*n, now)
                 || trouble == Some(Trouble::FailingWorker(self.machine));
             let gives_up = plan.library != Library::RetriesForever;
+            // The library gives up after two more attempts.
+            let retries_ms =
+                GIVE_UP_AFTER_MS + if plan.fails(*n, now) { 2 * plan.hang_ms } else { 0 };
             let next = match key.state {
                 State::GivenUp => State::GivenUp,
                 _ if !fails => State::Working,
+                // Without a give-up, only the first error shows that attempts are slow.
+                State::Working if !gives_up && plan.fails(*n, now) && plan.hang_ms > 0 => {
+                    key.loaded_at = now;
+                    State::Hanging
+                }
                 State::Loading | State::Hanging
                     if plan.fails(*n, now) && now < key.loaded_at + plan.hang_ms =>
                 {
                     State::Hanging
                 }
-                State::FailingSince(at) if gives_up && now >= at + GIVE_UP_AFTER_MS => {
-                    State::GivenUp
-                }
+                State::FailingSince(at) if gives_up && now >= at + retries_ms => State::GivenUp,
                 State::FailingSince(at) => State::FailingSince(at),
                 _ => State::FailingSince(now),
             };
             self.has_news |= std::mem::replace(&mut key.state, next) != next;
         }
         !(has_bad_key && matches!(trouble, Some(Trouble::Poison(_))))
+    }
+
+    fn is_cut_off(&self, plan: &Plan, now: u64) -> bool {
+        plan.during.contains(&now)
+            && match plan.trouble {
+                Trouble::Database { ends_at, stay_broken } => {
+                    now < ends_at || self.machine < stay_broken && self.started_at < ends_at
+                }
+                Trouble::CannotPrepare => self.machine == plan.workers,
+                _ => false,
+            }
+    }
+
+    /// An attempt fails at once. The third failure under a grant gives the key up.
+    fn work_with_backoff(&mut self, plan: &Plan, backoff_max_ms: u64, now: u64) {
+        let is_cut_off = self.is_cut_off(plan, now);
+        for x in self.upcoming.values_mut().filter(|x| x.ends_at == now) {
+            (x.has_succeeded, self.has_news) = (Some(!is_cut_off), true);
+        }
+        for (n, key) in self.keys.iter_mut().filter(|(_, key)| key.state != State::GivenUp) {
+            let backoff = self.backoffs.entry(*n).or_default();
+            if now < backoff.retries_at {
+                key.loaded_at = backoff.retries_at + LOAD_MS;
+            } else if is_cut_off || plan.fails(*n, now) {
+                if now >= backoff.retries_at + RESET_MS {
+                    (backoff.pause_ms, key.failures) = (0, 0);
+                }
+                backoff.pause_ms = (2 * backoff.pause_ms).clamp(1_000, backoff_max_ms);
+                backoff.retries_at = now + backoff.pause_ms * self.network.range(80, 100) / 100;
+                key.failures += 1;
+                key.state =
+                    if key.failures < 3 { State::FailingSince(now) } else { State::GivenUp };
+                self.has_news |= !backoff.is_reported || key.state == State::GivenUp;
+                backoff.is_reported = true;
+            } else if now >= key.loaded_at {
+                self.has_news |= key.state == State::Loading;
+                key.state = State::Working;
+                backoff.is_reported &= now < key.loaded_at.max(key.granted_at) + RECOVERY_MS;
+            }
+        }
     }
 
     /// Whether the network loses the next message. The reports are then repeated.
@@ -143,7 +209,8 @@ impl Process {
                 Some(x) if x.has_succeeded != Some(false) => (x.ends_at, x.has_succeeded.is_some()),
                 _ => (now + LOAD_MS, false),
             };
-            let key = Key { token, granted_at: now, loaded_at, is_loaded, state: State::Loading };
+            let state = State::Loading;
+            let key = Key { token, granted_at: now, loaded_at, is_loaded, failures: 0, state };
             self.keys.entry(plan.number(p)).or_insert(key);
         }
         self.upcoming
@@ -182,9 +249,13 @@ impl Process {
     fn heartbeat(&mut self, plan: &Plan) -> Heartbeat {
         let mut h = self.member.heartbeat_request();
         (h.wait_ms, h.obeys_taken, h.hands_over) = (POLL_MS, true, self.hands_over);
-        let is_stalled = |key: &Key| !matches!(key.state, State::Working | State::Hanging);
-        for (&n, key) in self.keys.iter().filter(|(_, key)| is_stalled(key)) {
-            let error = (key.state != State::Loading).then(|| "it has failed".to_string());
+        for (&n, key) in &self.keys {
+            let has_failed = matches!(key.state, State::FailingSince(_) | State::GivenUp)
+                || self.backoffs.get(&n).is_some_and(|backoff| backoff.is_reported);
+            if !has_failed && key.state != State::Loading {
+                continue;
+            }
+            let error = has_failed.then(|| "it has failed".to_string());
             if key.state == State::GivenUp {
                 h.owned.get_or_insert_default().remove(&plan.partition(n));
                 h.give_up.insert(plan.partition(n), error.unwrap_or_default());

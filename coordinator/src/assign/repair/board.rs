@@ -70,6 +70,7 @@ pub struct Kind {
     pub capacity: u32,
     pub prepares: bool,
     pub doubt: Option<Doubt>,
+    is_unprepared: bool,
 }
 
 /// The members with room, each after its load.
@@ -94,6 +95,7 @@ impl<'a> Board<'a> {
                 capacity: proposal.costs.capacities.get(m).copied().unwrap_or(0),
                 prepares: g.members.get(id).is_some_and(|m| m.profile.prepares),
                 doubt: c.findings.doubts.get(id).copied(),
+                is_unprepared: c.findings.unprepared.contains(id),
             };
             let room = input.maximums.get(id).copied().unwrap_or(usize::MAX);
             board.seats.push(Seat { id, kind, room, loads: [0; 2] });

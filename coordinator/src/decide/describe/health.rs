@@ -7,7 +7,8 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-/// The one place that decides whether stalls need attention. None if nothing is stalled.
+/// The one place that decides whether stalls and postponed moves need attention. None if nothing
+/// is stalled, and no postponement has lasted.
 pub fn group_stalls(g: &Group, health: &Health, now: Millis) -> Option<Stalls> {
     let (failing, loading): (Vec<_>, Vec<_>) =
         health.stalls(g).partition(|(_, x)| x.error.is_some());
@@ -26,7 +27,21 @@ pub fn group_stalls(g: &Group, health: &Health, now: Millis) -> Option<Stalls> {
     let problem =
         describe(&failing, FAILING_MS).or_else(|| describe(&loading, g.config.prepare_timeout.0));
     let (failing, loading) = (failing.len() as u64, loading.len() as u64);
-    (failing + loading > 0).then_some(Stalls { failing, loading, problem })
+    if failing + loading > 0 {
+        return Some(Stalls { failing, loading, problem });
+    }
+    // After a single failure, the second attempt may just be slow.
+    let lasting = health.postponed.iter().filter(|(id, x)| {
+        x.attempts != 1 && now >= x.since + FAILING_MS && waiting_moves(g, id) > 0
+    });
+    let (id, oldest) = lasting.min_by_key(|(_, x)| x.since)?;
+    let text = format!("moves to {id} are postponed: {}", oldest.reason);
+    Some(Stalls { problem: Some((text, now - oldest.since)), ..Stalls::default() })
+}
+
+fn waiting_moves(g: &Group, id: &MemberId) -> u64 {
+    let moves = g.members.get(id).into_iter().flat_map(|m| m.upcoming.moves.keys());
+    moves.filter(|p| !g.targets(id, p)).count() as u64
 }
 
 /// Everything but the problem. `retries` is the time until each member prepares again.
@@ -45,12 +60,11 @@ pub fn health_view(g: &Group, checkup: &Checkup, retries: &BTreeMap<MemberId, u6
             doubts.iter().filter(|(_, doubt)| (**doubt == Doubt::Probation) == on_probation);
         chosen.take(NAMED_KEYS_MAX).map(|(id, _)| id.clone()).collect()
     };
-    let postponed = health.postponed.iter().filter_map(|(id, (reason, _))| {
-        let waiting = g.members.get(id)?.upcoming.moves.keys().filter(|p| !g.targets(id, p));
+    let postponed = health.postponed.iter().filter_map(|(id, x)| {
         Some(PostponedView {
             member: id.clone(),
-            partitions: Some(waiting.count() as u64).filter(|count| *count > 0)?,
-            reason: reason.clone(),
+            partitions: Some(waiting_moves(g, id)).filter(|count| *count > 0)?,
+            reason: x.reason.clone(),
             retry_in_ms: retries.get(id).copied().unwrap_or(0),
         })
     });

@@ -12,15 +12,10 @@ use crate::{
         metadata::{Bump, refresh_metadata, revoke},
     },
     draft::Draft,
-    health::Checkup,
     reconcile::unchanged_step,
     records::*,
     types::{history_kind::HistoryKind, ids::*, state::*, statements::*},
 };
-
-/// Members that give partitions up within this time fail together, ms. A member that stays broken
-/// after an outage keeps its partitions this much longer.
-const TOGETHER_MS: u64 = 60_000;
 
 /// Records what a heartbeat of a current member states, if it is new.
 pub fn record_statements(draft: &mut Draft, group: &GroupId, h: &Heartbeat) {
@@ -82,7 +77,7 @@ fn runs(h: &Heartbeat, p: &Partition) -> bool {
 /// Revokes the partitions, takes those whose work goes on, and lets other members go first. If none
 /// can have a partition, it returns to the member under a new token.
 fn give_up(draft: &mut Draft, h: &Heartbeat, partitions: &[Partition]) {
-    let (id, Some(first), Some(g)) = (&h.member, partitions.first(), draft.group()) else { return };
+    let (id, Some(g)) = (&h.member, draft.group()) else { return };
     let (cause, keys) = (describe(g, h, partitions), g.key_names(partitions.iter()).into_values());
     // During a pause no target follows that could find another owner.
     if draft.group().is_some_and(|g| g.pause.is_some()) {
@@ -96,7 +91,6 @@ fn give_up(draft: &mut Draft, h: &Heartbeat, partitions: &[Partition]) {
         update_statements(draft, id, |s| {
             s.given_up.extend(partitions.iter().map(|p| (p.clone(), given_up)))
         });
-        excuse_common_failure(draft, &first.topic);
     }
     let running: Vec<Partition> = partitions.iter().filter(|p| runs(h, p)).cloned().collect();
     take(draft, id, &running);
@@ -113,56 +107,6 @@ fn describe(g: &Group, h: &Heartbeat, partitions: &[Partition]) -> String {
     let reason = partitions.first().and_then(|p| h.give_up.get(p)).map_or("", String::as_str);
     let reason = reason.replace(char::is_control, " ");
     format!("{} gives up {}: {reason}", h.member, g.labels(partitions))
-}
-
-/// If all members that work on the topic fail together, the cause is not in any of them. What they
-/// have given up then has no effect on targets, so the group is balanced when the cause is gone.
-fn excuse_common_failure(draft: &mut Draft, topic: &TopicName) {
-    let Some(g) = draft.group() else { return };
-    for id in failing_together(g, topic, draft.context.time_ms, draft.checkup()) {
-        let m = draft.member(&id);
-        let stated = m.and_then(|m| m.statements());
-        if stated.is_some_and(|s| s.given_up.values().any(|x| !x.is_excused())) {
-            update_statements(draft, &id, |s| {
-                s.given_up.values_mut().for_each(|x| x.epoch = GivenUp::EXCUSED)
-            });
-        }
-    }
-}
-
-/// The members that have recently given up half an even share. Empty if another member works on the
-/// topic. Two of them must have given up several partitions: one partition may fail wherever it
-/// runs, and one member may be broken. Old failures do not count at a member that works on other
-/// partitions.
-fn failing_together(
-    g: &Group,
-    topic: &TopicName,
-    time_ms: u64,
-    checkup: Option<Checkup>,
-) -> Vec<MemberId> {
-    let subscribers = || g.members.iter().filter(|(_, m)| m.stays() && g.subscribes(m, topic));
-    let target = |id: &MemberId| g.target.get(id).map_or(0, |partitions| partitions.len());
-    let total: usize = subscribers().map(|(id, _)| target(id)).sum();
-    let enough = (total / subscribers().count().max(1)).div_ceil(2).max(1);
-    let is_recent = |x: &GivenUp| x.until_ms + TOGETHER_MS > time_ms + GIVEN_UP_MS;
-    let (mut failing, mut with_several) = (Vec::new(), 0);
-    for (id, m) in subscribers() {
-        let checkup = checkup.as_ref().filter(|c| c.health.works(g, m));
-        let is_old = |p: &Partition| {
-            checkup.is_some_and(|c| {
-                c.health.stall(g, p).is_some_and(|x| c.now >= x.since + TOGETHER_MS)
-            })
-        };
-        let given_up = m.statements().into_iter().flat_map(|s| &s.given_up);
-        let recent = given_up.filter(|(p, x)| is_recent(x) && !is_old(p)).count();
-        if recent >= enough {
-            failing.push(id.clone());
-            with_several += usize::from(recent > 1);
-        } else if target(id) > 0 {
-            return Vec::new();
-        }
-    }
-    if with_several >= failing.len().min(2) { failing } else { Vec::new() }
 }
 
 /// Takes partitions from a member: their lease is not renewed any more. They are free when the
