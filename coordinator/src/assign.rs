@@ -37,7 +37,6 @@ use crate::{
     health::Findings,
     types::ids::*,
     types::keys::key_partition,
-    types::load::LOAD_ASSIGNOR,
     types::shared::PartitionSet,
     types::state::{Group, Member, TargetInputs},
     types::topics::{Metadata, TopicMetadata},
@@ -72,6 +71,10 @@ pub trait Assignor: Sync {
     /// Whether it uses [`GroupSpec::loads`]. A change of weights, capacities or the limit on moves
     /// then starts a new target.
     fn uses_loads(&self) -> bool {
+        false
+    }
+    /// Whether measured loads, if there are any, replace its weights and put a price on each move.
+    fn uses_measurements(&self) -> bool {
         false
     }
     /// What it balances: the weights of a member's partitions, relative to the member's capacity.
@@ -258,9 +261,9 @@ fn balance<'a>(
         return (Assignment::new(), inputs, Explanation::default(), constraints);
     }
     let spec = id_mapping::spec(input);
-    let weighed = (name == LOAD_ASSIGNOR).then(|| Weighed::of(g, input, load)).flatten();
+    let weighed = assignor.uses_measurements().then(|| Weighed::of(g, input, load)).flatten();
     let (owners, costs, mut explanation) = match &weighed {
-        Some(weighed) => weighed.assign(&spec, &constraints.findings),
+        Some(weighed) => weighed.assign(&spec, &constraints),
         None => (assignor.assign(&spec), assignor.costs(&spec), Explanation::default()),
     };
     inputs.load = weighed.as_ref().map(|weighed| weighed.recorded().into());

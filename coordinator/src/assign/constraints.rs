@@ -101,6 +101,25 @@ impl<'a> Constraints<'a> {
         }
     }
 
+    /// Whether nothing counts against the member, so that a move for balance may go there.
+    pub fn is_trusted(&self, id: &MemberId) -> bool {
+        !self.findings.doubts.contains_key(id)
+    }
+
+    /// Whether the member, which has `count` partitions, may be a standby for the topic. In a crash
+    /// loop, the keys that a member on probation prepares would get strikes.
+    pub fn may_stand_by(&self, id: &MemberId, topic: &TopicName, count: usize) -> bool {
+        self.g.members.get(id).is_some_and(|m| m.profile.prepares && !m.draining)
+            && self.input.subscriptions.get(id).is_some_and(|topics| topics.contains(topic))
+            && self.input.has_room(id, count)
+            && self.findings.doubts.get(id) != Some(&Doubt::Probation)
+    }
+
+    /// Whether a prepared member may work on the partition until its next owner is prepared.
+    pub fn may_stand_in(&self, id: &MemberId, p: &Partition) -> bool {
+        self.failure(p).is_none_or(|stall| stall.member != *id)
+    }
+
     pub fn given_up_until(&self, id: &MemberId, p: &Partition) -> Option<u64> {
         Some(self.g.members.get(id)?.statements()?.given_up.get(p)?.until_ms)
     }

@@ -6,14 +6,16 @@
 mod rule;
 
 use super::{
-    AssignmentInput, Assignor, id_mapping,
+    AssignmentInput, Assignor,
+    constraints::Constraints,
+    id_mapping,
     preferences::Loads,
     spec::{GroupSpec, Owners, UNASSIGNED},
     weighted::Weighted,
 };
 use crate::{
     command::{LoadMove, Moved},
-    health::{Checkup, Findings},
+    health::Checkup,
     load::{Measured, Row, Shares},
     types::{ids::*, load::*, state::Group},
 };
@@ -45,6 +47,9 @@ impl Assignor for Load {
     }
     fn assign(&self, group: &GroupSpec) -> Owners {
         Weighted.assign(group)
+    }
+    fn uses_measurements(&self) -> bool {
+        true
     }
     fn has_moves_left(&self, group: &GroupSpec, owners: &Owners) -> bool {
         Weighted.has_moves_left(group, owners)
@@ -146,11 +151,7 @@ impl<'a> Weighed<'a> {
     }
 
     /// Also returns the measured costs.
-    pub(super) fn assign(
-        &self,
-        spec: &GroupSpec,
-        findings: &Findings,
-    ) -> (Owners, Loads, Explanation) {
+    pub(super) fn assign(&self, spec: &GroupSpec, c: &Constraints) -> (Owners, Loads, Explanation) {
         let sizes: Vec<f32> = self.shares.rows.iter().map(|row| self.shares.mean(row)).collect();
         let mean_size = sizes.iter().sum::<f32>() / sizes.len() as f32;
         let costs = Loads {
@@ -167,7 +168,7 @@ impl<'a> Weighed<'a> {
         let candidates = self.candidates(spec, &numbers, &sizes, mean_size, price);
         let present: Vec<_> =
             owners.0.iter().map(|m| (*m != UNASSIGNED).then_some(*m as usize)).collect();
-        let mut receivers = self.receivers(findings);
+        let mut receivers = self.receivers(c);
         let stalled = self.stalled(&present, &self.shares.newest);
         receivers.iter_mut().zip(stalled).for_each(|(r, is_stalled)| r.takes &= !is_stalled);
         let rows = self.member_rows(present.into_iter());
@@ -220,7 +221,7 @@ impl<'a> Weighed<'a> {
         topics.map(candidate).collect()
     }
 
-    fn receivers(&self, findings: &Findings) -> Vec<Receiver> {
+    fn receivers(&self, c: &Constraints) -> Vec<Receiver> {
         // After a restore, revisions are ahead of the clock. Such members count as old.
         let age = |m: &MemberId| {
             let joined_ms = self.g.members[m].joined_at.0 / 1_000;
@@ -232,9 +233,7 @@ impl<'a> Weighed<'a> {
         let may_wait = 4 * newcomers <= self.members.len();
         let receiver = |(m, capacity): (&&MemberId, &f32)| Receiver {
             capacity: *capacity,
-            takes: *capacity > 0.0
-                && !(may_wait && age(m) < WAIT_MS)
-                && !findings.doubts.contains_key(*m),
+            takes: *capacity > 0.0 && !(may_wait && age(m) < WAIT_MS) && c.is_trusted(m),
             rate: if age(m) < FILL_MS { CHEAP } else { 1.0 },
             max: self.input.maximums.get(*m).copied().unwrap_or(usize::MAX),
         };

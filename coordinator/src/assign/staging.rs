@@ -77,8 +77,7 @@ pub(super) fn stage(c: &mut Constraints, target: &mut Assignment) -> Planned {
             let is_ready = g
                 .preparation(m, p)
                 .is_some_and(|x| x.state == Readiness::Prepared || (is_move && x.has_ended()));
-            let has_not_failed = |id: &&MemberId| c.failure(p).is_none_or(|x| x.member != **id);
-            let standby = prepared.get(p).copied().filter(has_not_failed);
+            let standby = prepared.get(p).copied().filter(|id| c.may_stand_in(id, p));
             let meanwhile = working_owner(g, checkup, p).or(standby);
             let waits = !is_ready
                 || is_postponed(g, checkup, m, p)

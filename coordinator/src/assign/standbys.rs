@@ -4,14 +4,11 @@
 //! about the same number of standbys, and a standby stays where it is unless that prevents it.
 
 use super::{Assignment, AssignmentInput, constraints::Constraints};
-use crate::{
-    health::Doubt,
-    types::{ids::*, upcoming::Readiness},
-};
+use crate::types::{ids::*, upcoming::Readiness};
 use std::collections::{BTreeMap, BTreeSet};
 
 type Rack<'a> = Option<&'a String>;
-/// A member, after its number of standbys.
+/// A member's standby count and id, in sort order.
 type Ranked<'a> = (usize, &'a MemberId);
 
 /// The standbys of each member for the balanced assignment `desired`.
@@ -30,15 +27,9 @@ pub(super) fn choose(c: &Constraints, desired: &Assignment) -> Assignment {
     present.values().for_each(|m| *counts.entry(m).or_default() += 1);
     let mut chosen = Assignment::new();
     for (topic, partitions) in by_topic {
-        let can_stand_by = |(id, own): &(&MemberId, &BTreeSet<Partition>)| {
-            g.members.get(id).is_some_and(|m| m.profile.prepares && !m.draining)
-                && input.subscriptions.get(*id).is_some_and(|topics| topics.contains(topic))
-                && input.has_room(id, own.len())
-// In a crash loop, the keys that it prepares would get strikes.
-&& c.findings.doubts.get(*id) != Some(&Doubt::Probation)
-        };
         let mut pool = Pool::new(input, &mut counts);
-        desired.iter().filter(can_stand_by).for_each(|(m, _)| pool.add(m));
+        let standbys = desired.iter().filter(|(id, own)| c.may_stand_by(id, topic, own.len()));
+        standbys.for_each(|(id, _)| pool.add(id));
         for (p, standby) in choose_for_topic(&mut pool, &partitions, &present) {
             chosen.entry(standby.clone()).or_default().insert(p.clone());
         }
