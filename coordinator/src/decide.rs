@@ -71,7 +71,6 @@ mod withheld;
 
 pub use crate::types::statements::GIVEN_UP_MS;
 pub use describe::*;
-pub use health::REVIEW_MS;
 pub use load::ClosedSlot;
 pub use offsets::{check_kafka_join, has_external_offsets};
 pub use request_limits::check_request;

@@ -7,35 +7,21 @@
 mod checkup;
 mod crashes;
 mod starts;
+mod times;
 
 pub use checkup::{Checkup, Doubt, Findings};
-pub use crashes::{Blame, Cohort, Crashes, MEMORY_MS};
+pub use crashes::{Blame, Cohort, Crashes};
+pub use times::*;
 
 use crate::{
     command::{Heartbeat, StallView, error_line},
     types::{ids::*, shared_map::SharedMap, state::*, statements::GIVEN_UP_MS, upcoming::Upcoming},
 };
-use starts::{START_MS, Starts, age_ms};
+use starts::{Starts, age_ms};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-
-/// A group whose last member has crashed needs attention for this time.
-pub const ABANDONED_MS: u64 = 86_400_000;
-/// A failure needs attention after this time. A single error is forgotten sooner.
-pub const FAILING_MS: Millis = 10_000;
-/// A failing partition that gets a new grant has recovered if its owner reports nothing for twice as
-/// long as the failure took, within these limits. A failure can take a minute, and so can the next
-/// report of a library that only gives up.
-const RECOVERY_MIN_MS: Millis = 5_000;
-const RECOVERY_MAX_MS: Millis = 75_000;
-/// The longest time between two heartbeats of a library.
-pub const POLL_MS: Millis = 2_500;
-/// A give-up this long after the first report of a failure follows a retry.
-const RETRY_MS: Millis = 1_000;
-/// A member is proven when its heartbeats span this time.
-const PROBATION_MS: Millis = 5_000;
 
 /// Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -175,7 +161,7 @@ impl Health {
         if self.starts.are_failing() && self.failures(g).next().is_none() {
             *self.starts = Starts::default();
         }
-        if self.newcomers.get(&h.member).is_some_and(|joined| now >= joined + PROBATION_MS) {
+        if self.newcomers.get(&h.member).is_some_and(|joined| now >= joined + PROOF_MS) {
             self.newcomers.remove(&h.member);
         }
         match self.crashes.has_recent(1, now) && !m.upcoming.is_empty() {
@@ -269,7 +255,7 @@ impl Health {
         wall_ms: u64,
     ) {
         let grant = &g.members[&new.member].assigned[p];
-        let twice = |ms: Millis| (2 * ms).clamp(RECOVERY_MIN_MS, RECOVERY_MAX_MS);
+        let twice = |ms: Millis| (2 * ms).clamp(PROOF_MS, RECOVERY_MAX_MS);
         let old = self.stalls.get(p).filter(|old| old.error.is_some());
         if let Some(old) = old.filter(|old| old.token == Some(grant.token)) {
             let retries_ms = new.seen_at.saturating_sub(old.reported_at);

@@ -15,7 +15,7 @@ use super::{
     spec::{GroupSpec, Owners},
 };
 use crate::{
-    health::{Doubt, Findings, MEMORY_MS},
+    health::{Doubt, Findings, STRIKES_MS},
     types::state::TargetInputs,
 };
 use board::{Board, Part, Scale, Unit};
@@ -370,7 +370,7 @@ impl<'b> Repair<'_, 'b> {
         }
         let stated = short().filter_map(|id| self.c.g.members.get(id)?.statements());
         let ends = stated.filter_map(|s| s.given_up.values().map(|x| x.until_ms).max());
-        let strikes_end = self.is_uneven_for_suspects().then_some(checkup.time_ms + MEMORY_MS);
+        let strikes_end = self.is_uneven_for_suspects().then_some(checkup.time_ms + STRIKES_MS);
         inputs.uneven_until_ms = ends.chain(strikes_end).min();
     }
 }

@@ -3,15 +3,10 @@
 use crate::{
     assign::working_owner,
     draft::{Draft, Effect},
-    health::{Checkup, Doubt},
+    health::{Checkup, Doubt, REVIEW_MS, SETTLE_MS},
     timer::Timer,
     types::{history_kind::HistoryKind, ids::*, state::*, upcoming::Readiness},
 };
-
-/// The time between two reviews while a target passes members over.
-pub const REVIEW_MS: Millis = 1_000;
-/// The least time between two targets for partitions that fail or recover one after another.
-const SETTLE_MS: Millis = 30_000;
 
 pub fn review(draft: &mut Draft) {
     let (Some(g), Some(checkup)) = (draft.group(), draft.checkup()) else { return };

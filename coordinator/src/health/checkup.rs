@@ -1,13 +1,8 @@
 //! What follows from a group's [`Health`]: whether a partition or its member is to blame.
 
-use super::{Evidence, Health};
+use super::{DOUBT_MS, Evidence, Health, TURN_MS};
 use crate::types::{ids::*, state::*, statements::GIVEN_UP_MS, upcoming::Readiness};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// A member is in doubt for this long for each failure that counts against it.
-const DOUBT_MS: Millis = 60_000;
-/// A partition that every member has given up stays with each for at least this long.
-const TURN_MS: Millis = 30_000;
 
 /// Why a member is not trusted with more partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,16 +3,13 @@
 //! Each crash gives a strike to every key that the member had. If several keys are tied, half of
 //! them are suspended on trial, so that the next crash tells them apart.
 
+use super::{STRIKES_MS, SUSPENSIONS_MS};
 use crate::{
     command::{NamedKeys, Suspects},
     types::{ids::*, keys::key_partition, state::Group},
 };
 use std::collections::VecDeque;
 
-/// Strikes are forgotten this long after the key's last strike or suspension.
-pub const MEMORY_MS: Millis = 600_000;
-/// The length of a key's first, second and later automatic suspensions.
-const SUSPENSIONS_MS: [Millis; 3] = [60_000, 240_000, 960_000];
 const CRASHES_MAX: usize = 1_000;
 /// A key is named as a suspect from this many strikes on.
 const SUSPECT_FROM: u64 = 3;
@@ -59,7 +56,7 @@ impl Crashes {
     }
 
     pub fn has_recent(&self, count: usize, now: Millis) -> bool {
-        self.times.iter().nth_back(count - 1).is_some_and(|(at, _)| now < at + MEMORY_MS)
+        self.times.iter().nth_back(count - 1).is_some_and(|(at, _)| now < at + STRIKES_MS)
     }
 
     /// Counts the crash of a member with these keys, once even if its removal is decided again.
@@ -76,7 +73,7 @@ impl Crashes {
             count: 1,
             last: joined_at,
             first_at: now,
-            forget_at: now + MEMORY_MS,
+            forget_at: now + STRIKES_MS,
             ..Strikes::default()
         };
         self.keys.extend(numbers.iter().map(|number| Strikes { number: *number, ..first }));
@@ -125,7 +122,7 @@ impl Crashes {
         for key in &mut blamed {
             key.trials += u64::from(is_trial);
             key.suspensions += usize::from(!is_trial);
-            key.forget_at = now + for_ms + MEMORY_MS;
+            key.forget_at = now + for_ms + STRIKES_MS;
         }
         Some(Blame {
             numbers: blamed.iter().map(|key| key.number).collect(),
@@ -138,7 +135,7 @@ impl Crashes {
     pub fn suspects(&self, g: &Group, now: Millis) -> Option<Suspects> {
         let known = || self.keys.iter().filter(|key| now < key.forget_at);
         let strikes = known().map(|key| key.count).max().filter(|most| *most >= SUSPECT_FROM)?;
-        let (mut keys, mut within_ms) = (NamedKeys::default(), MEMORY_MS);
+        let (mut keys, mut within_ms) = (NamedKeys::default(), STRIKES_MS);
         for key in known().filter(|key| key.count == strikes) {
             keys.push(g.key_of(&key_partition(key.number))?);
             within_ms = within_ms.max(now.saturating_sub(key.first_at));

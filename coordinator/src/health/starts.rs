@@ -1,12 +1,8 @@
 //! Whether handlers can start. From a failed start until a successful one, only one working
 //! partition may move: the *probe*.
 
+use super::{PROOF_MS, START_MS};
 use crate::types::{ids::*, shared_map::SharedMap, state::*};
-
-/// A start has succeeded once it has run this much longer than the failed one.
-const MARGIN_MS: Millis = 5_000;
-/// A handler that has run for this time has started, whatever happens later.
-pub(super) const START_MS: Millis = 60_000;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Starts {
@@ -22,7 +18,7 @@ pub(super) struct Starts {
 /// None after a restore, while revisions are ahead of the clock.
 pub(super) fn age_ms(grant: &Grant, wall_ms: u64) -> Option<Millis> {
     let granted_ms = grant.granted_at.0 / 1_000;
-    (granted_ms <= wall_ms + MARGIN_MS).then(|| wall_ms.saturating_sub(granted_ms))
+    (granted_ms <= wall_ms + PROOF_MS).then(|| wall_ms.saturating_sub(granted_ms))
 }
 
 impl Starts {
@@ -55,7 +51,7 @@ impl Starts {
         self.watched.insert(id.clone(), (grant.token, since));
         let age_ms = age_ms(grant, wall_ms).unwrap_or(now - since);
         // The member may have received a recent grant late.
-        if age_ms >= took_ms + MARGIN_MS && (age_ms >= START_MS || now >= since + MARGIN_MS) {
+        if age_ms >= took_ms + PROOF_MS && (age_ms >= START_MS || now >= since + PROOF_MS) {
             // If a later start has failed, another probe follows.
             let failed = self.failed.filter(|_| grant.granted_at < failed_at);
             *self = Starts { failed, ..Starts::default() };

@@ -3,7 +3,8 @@
 use super::{actions::Now, fields::Shard, leader_state::LeaderState};
 use crate::{
     command::*,
-    decide::{REVIEW_MS, group_stalls},
+    decide::group_stalls,
+    health::REVIEW_MS,
     timer::Timer,
     types::{ids::*, state::*},
 };
