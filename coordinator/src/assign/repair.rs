@@ -5,7 +5,7 @@
 //! only a preference: they assume a result that the group cannot have, so following them would move
 //! working partitions with every target.
 
-mod board;
+mod tally;
 
 use super::{
     Assignment,
@@ -18,8 +18,8 @@ use crate::{
     health::{Doubt, Findings, STRIKES_MS},
     types::state::TargetInputs,
 };
-use board::{Board, Part, Scale, Unit};
 use std::{cmp::Reverse, collections::BTreeSet};
+use tally::{Part, Scale, Tally, Unit};
 
 /// Every move lowers the higher of two costs, so the passes end in any case; this limits the time.
 const PASSES_MAX: usize = 64;
@@ -45,7 +45,7 @@ pub(super) fn repair(
     }
     let is_held_back = |id: &&_| c.findings.probes.is_some() || c.findings.doubts.contains_key(*id);
     inputs.passed_over = c.input.subscriptions.keys().filter(is_held_back).cloned().collect();
-    let (board, mut parts) = Board::new(c, proposal);
+    let (tally, mut parts) = Tally::new(c, proposal);
     // Only topics with equal partition counts are co-partitioned.
     let unit_of = |x: &Part| match c.keeps_numbers_together {
         true => (x.p.partition as usize, c.input.topics[&x.p.topic], x.wanted),
@@ -56,8 +56,8 @@ pub(super) fn repair(
     let start = |keeps_plans| Repair {
         c: c.clone(),
         proposal,
-        placed: vec![Vec::new(); board.seats.len()],
-        board: board.clone(),
+        placed: vec![Vec::new(); tally.members.len()],
+        tally: tally.clone(),
         unplaced: Vec::new(),
         keeps_plans,
         moves: 0,
@@ -73,12 +73,13 @@ pub(super) fn repair(
         repair = start(false).run(&units);
     }
     repair.note_undone(inputs);
-    let named = repair.board.seats.iter().zip(&repair.placed).filter_map(|(seat, units)| {
+    let named = repair.tally.members.iter().zip(&repair.placed).filter_map(|(member, units)| {
         let own = units.iter().copied().flatten().map(|x| x.p.clone()).collect();
-        (!units.is_empty() || c.input.subscriptions.contains_key(seat.id))
-            .then(|| (seat.id.clone(), own))
+        (!units.is_empty() || c.input.subscriptions.contains_key(member.id))
+            .then(|| (member.id.clone(), own))
     });
-    let target = named.collect();
+    let target: Assignment = named.collect();
+    debug_assert!(c.allow(&target), "{target:?} violates a subscription or a maximum");
     *c = repair.c;
     target
 }
@@ -86,31 +87,43 @@ pub(super) fn repair(
 struct Repair<'a, 'b> {
     c: Constraints<'a>,
     proposal: &'b Proposal<'b>,
-    board: Board<'a>,
+    tally: Tally<'a>,
     /// The units of each member.
     placed: Vec<Vec<Unit<'b>>>,
     unplaced: Vec<Unit<'b>>,
     /// A planned move takes room at two members. If room is short, idle units get it first.
     keeps_plans: bool,
-    /// The units that have left their holders for balance.
+    /// The units that have left their previous members for balance.
     moves: usize,
     has_moves_left: bool,
 }
 
-fn is_held(m: usize, unit: Unit) -> bool {
-    unit.iter().any(|x| x.holder == Some(m))
+/// The order in which units get room.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Claim {
+    Stays,
+    Moves,
+    IsSplit,
+    IsNew,
+    /// It can stay with its draining member.
+    IsDrained,
+    IsGivenUp,
 }
 
-fn is_owned(m: usize, unit: Unit) -> bool {
-    unit.iter().any(|x| x.owner == Some(m))
+fn is_previous(m: usize, unit: Unit) -> bool {
+    unit.iter().any(|x| x.previous == Some(m))
+}
+
+fn is_working(m: usize, unit: Unit) -> bool {
+    unit.iter().any(|x| x.working == Some(m))
 }
 
 impl<'b> Repair<'_, 'b> {
     fn is_needless(&mut self, units: &[Unit]) -> bool {
         units.iter().all(|unit| {
             let m = unit[0].wanted;
-            let fits = self.board.has_room(m, unit) && self.access(m, unit) == Access::Yes;
-            self.board.change(m, unit, 1);
+            let fits = self.tally.has_room(m, unit) && self.access(m, unit) == Access::Yes;
+            self.tally.change(m, unit, 1);
             fits && unit.iter().all(|x| !x.is_failing && x.cohort.is_none())
         })
     }
@@ -120,7 +133,7 @@ impl<'b> Repair<'_, 'b> {
         units.sort_by_cached_key(|(unit, home)| self.turn(unit, *home));
         for (unit, home) in units {
             match home
-                .filter(|m| self.board.has_room(*m, unit) && self.access(*m, unit) == Access::Yes)
+                .filter(|m| self.tally.has_room(*m, unit) && self.access(*m, unit) == Access::Yes)
             {
                 Some(m) => self.put(m, unit),
                 None => self.place(unit),
@@ -139,14 +152,16 @@ impl<'b> Repair<'_, 'b> {
 
     /// A partition that fails everywhere does not drag the rest of its unit along.
     fn access(&self, m: usize, unit: Unit) -> Access {
-        let seat = &self.board.seats[m];
+        let member = &self.tally.members[m];
         // Such a member loses its units by evening out, which respects the limit on moves.
-        let has_capacity = seat.kind.capacity > 0 || is_held(m, unit) && !self.proposal.is_priced;
+        let has_capacity =
+            member.traits.capacity > 0 || is_previous(m, unit) && !self.proposal.is_priced;
         let is_hopeless = |x: &Part| {
-            let is_better = |y: &Part| !y.is_widespread || y.owner.is_some() && x.owner.is_none();
+            let is_better =
+                |y: &Part| !y.is_widespread || y.working.is_some() && x.working.is_none();
             x.is_widespread && unit.iter().any(is_better)
         };
-        let of_part = |x: &Part| match self.c.access(seat.id, &x.p, has_capacity) {
+        let of_part = |x: &Part| match self.c.access(member.id, &x.p, has_capacity) {
             access if access != Access::Never && is_hopeless(x) => Access::Yes,
             access => access,
         };
@@ -163,11 +178,12 @@ impl<'b> Repair<'_, 'b> {
     fn home(&self, unit: Unit) -> Option<usize> {
         // A failing partition may have gone to its standby, and the others do not follow.
         let parts = || unit.iter().filter(|x| !x.is_failing).chain(unit);
-        let (wanted, holder) = (unit[0].wanted, parts().find_map(|x| x.holder));
-        let owner = parts().find_map(|x| x.owner);
-        let is_nearer = !self.is_far(wanted, unit) && holder.is_some_and(|m| self.is_far(m, unit));
-        let stands = is_nearer || self.proposal.is_priced && holder.is_some();
-        let moves = [stands.then_some(wanted), holder].into_iter();
+        let (wanted, previous) = (unit[0].wanted, parts().find_map(|x| x.previous));
+        let owner = parts().find_map(|x| x.working);
+        let is_nearer =
+            !self.is_far(wanted, unit) && previous.is_some_and(|m| self.is_far(m, unit));
+        let stands = is_nearer || self.proposal.is_priced && previous.is_some();
+        let moves = [stands.then_some(wanted), previous].into_iter();
         let homes = moves.filter(|_| self.keeps_plans || owner.is_none()).chain([owner]);
         homes.flatten().find(|m| self.access(*m, unit) == Access::Yes)
     }
@@ -175,71 +191,61 @@ impl<'b> Repair<'_, 'b> {
     /// The order in which units get room. One that has a member does not lose its place to one that
     /// has none or is split, unless it is given up. One of a draining member can stay there.
     fn turn(&self, unit: Unit, home: Option<usize>) -> impl Ord + use<> {
-        let places = || unit.iter().map(|x| x.owner.or(x.holder));
+        let places = || unit.iter().map(|x| x.working.or(x.previous));
         let is_given_up = |x: &Part| {
-            let is_wanted = |m: usize| self.c.input.accepts(self.board.seats[m].id, &x.p);
-            x.is_failing && x.owner.is_none() && !x.holder.is_some_and(is_wanted)
+            let is_wanted = |m: usize| self.c.input.accepts(self.tally.members[m].id, &x.p);
+            x.is_failing && x.working.is_none() && !x.previous.is_some_and(is_wanted)
         };
-        let class = match places().flatten().next() {
-            _ if unit.iter().all(is_given_up) => 5,
-            Some(_) if places().all(|m| m == home) => 0,
-            Some(m) if self.access(m, unit) == Access::Draining && home.is_none() => 4,
-            Some(m) if places().all(|place| place == Some(m)) => 1,
-            Some(_) => 2,
-            None => 3,
+        let claim = match places().flatten().next() {
+            _ if unit.iter().all(is_given_up) => Claim::IsGivenUp,
+            Some(_) if places().all(|m| m == home) => Claim::Stays,
+            Some(m) if self.access(m, unit) == Access::Draining && home.is_none() => {
+                Claim::IsDrained
+            }
+            Some(m) if places().all(|place| place == Some(m)) => Claim::Moves,
+            Some(_) => Claim::IsSplit,
+            None => Claim::IsNew,
         };
         let is_cleared = unit.iter().all(|x| x.cohort.is_none());
-        (class, home.is_none(), is_cleared, Reverse(Scale::BOTH.map(|scale| scale.weigh(unit))))
+        let heaviest_first = Reverse(Scale::BOTH.map(|scale| scale.weigh(unit)));
+        (claim, home.is_none(), is_cleared, heaviest_first)
     }
 
     fn put(&mut self, m: usize, unit: Unit<'b>) {
-        let to = self.c.g.members.get(self.board.seats[m].id);
+        let to = self.c.g.members.get(self.tally.members[m].id);
         if let Some(to) = to.filter(|to| !to.profile.prepares) {
             unit.iter().for_each(|x| _ = self.c.try_stop(to, &x.p));
         }
-        self.board.change(m, unit, 1);
+        self.tally.change(m, unit, 1);
         self.placed[m].push(unit);
     }
 
     /// Orders members that suit the unit equally well.
     fn preference(&self, m: usize, unit: Unit) -> impl Ord + use<> {
-        let cost = self.board.cost(m, Scale::of(unit), unit);
+        let cost = self.tally.cost(m, Scale::of(unit), unit);
         // Members that have all given the unit up take turns.
-        let given_up_until = self.c.given_up_until(self.board.seats[m].id, &unit[0].p);
-        let turn = given_up_until.filter(|_| !is_held(m, unit));
-        (
-            self.is_far(m, unit),
-            cost,
-            turn,
-            !is_held(m, unit),
-            !is_owned(m, unit),
-            m != unit[0].wanted,
-            m,
-        )
+        let given_up_until = self.c.given_up_until(self.tally.members[m].id, &unit[0].p);
+        let turn = given_up_until.filter(|_| !is_previous(m, unit));
+        let disruption = (!is_previous(m, unit), !is_working(m, unit), m != unit[0].wanted);
+        (self.is_far(m, unit), cost, turn, disruption, m)
     }
 
     /// A unit that fits nowhere is split, so that its partitions have owners.
     fn place(&mut self, unit: Unit<'b>) {
-        let ranked = self.board.candidates(&self.c, unit).into_iter().map(|m| {
-            let (suspects, moves) = (self.board.suspects(m, unit), !is_held(m, unit));
-            let is_distrusted = self.board.seats[m].kind.doubt > Some(Doubt::Failed);
-            (
-                self.access(m, unit),
-                !is_owned(m, unit),
-                is_distrusted,
-                moves,
-                suspects,
-                self.preference(m, unit),
-                m,
-            )
+        let ranked = self.tally.candidates(&self.c, unit).into_iter().map(|m| {
+            let stops_work = !is_working(m, unit);
+            let is_distrusted = self.tally.members[m].traits.doubt > Some(Doubt::Failed);
+            let disruption = (stops_work, is_distrusted, !is_previous(m, unit));
+            let suspects = self.tally.suspects(m, unit);
+            (self.access(m, unit), disruption, suspects, self.preference(m, unit), m)
         });
         match ranked.min().filter(|(access, ..)| *access != Access::Never) {
             Some((.., m)) => self.put(m, unit),
             None if unit.len() > 1 => {
-                let had_room = unit.iter().any(|x| x.holder.is_some());
+                let had_room = unit.iter().any(|x| x.previous.is_some());
                 for part in unit.chunks(1) {
                     // What was left over before waits until the other split units have their room.
-                    match had_room && part[0].holder.is_none() {
+                    match had_room && part[0].previous.is_none() {
                         true => self.unplaced.push(part),
                         false => self.place(part),
                     }
@@ -255,11 +261,11 @@ impl<'b> Repair<'_, 'b> {
         let is_better = |m: usize| access != Access::Yes && self.access(m, unit) < access;
         let suits = |m: &usize| {
             *m != from
-                && self.board.cost(*m, Scale::of(unit), unit) < limit
-                && self.board.suspects(*m, unit) < self.board.suspects(from, unit).max(1)
+                && self.tally.cost(*m, Scale::of(unit), unit) < limit
+                && self.tally.suspects(*m, unit) < self.tally.suspects(from, unit).max(1)
                 && self.access(*m, unit) <= access.min(Access::NoCapacity)
         };
-        let candidates = self.board.candidates(&self.c, unit).into_iter();
+        let candidates = self.tally.candidates(&self.c, unit).into_iter();
         candidates.filter(|m| suits(m) || is_better(*m)).min_by_key(|m| self.preference(*m, unit))
     }
 
@@ -270,40 +276,41 @@ impl<'b> Repair<'_, 'b> {
         for m in 0..self.placed.len() {
             // A failing unit stays with an owner that has not failed at it: it may have recovered.
             let is_offered = |u: &mut Unit| {
-                Scale::of(u) == scale && (scale == Scale::Healthy || !is_owned(m, u))
+                Scale::of(u) == scale && (scale == Scale::Healthy || !is_working(m, u))
             };
             let mut own: Vec<_> = self.placed[m].extract_if(.., is_offered).collect();
             // The last is offered first.
             own.sort_by_cached_key(|u| {
                 // Otherwise a deployment that kills one member after another piles strikes on a key.
                 let suspicion = u.iter().filter_map(|x| x.cohort).max();
-                let is_loose = (!is_held(m, u), !is_owned(m, u), suspicion);
+                let is_loose = (!is_previous(m, u), !is_working(m, u), suspicion);
                 (self.is_far(m, u), is_loose, scale.weigh(u), u[0].wanted != m)
             });
             offers.push(own);
         }
-        let rank = |board: &Board, m: usize, own: &[Unit]| {
-            own.last().map(|u| (board.cost(m, scale, &[]), !is_held(m, u), !is_owned(m, u), m))
+        let rank = |tally: &Tally, m: usize, own: &[Unit]| {
+            own.last()
+                .map(|u| (tally.cost(m, scale, &[]), !is_previous(m, u), !is_working(m, u), m))
         };
         let mut senders: BTreeSet<_> =
-            offers.iter().enumerate().filter_map(|(m, own)| rank(&self.board, m, own)).collect();
+            offers.iter().enumerate().filter_map(|(m, own)| rank(&self.tally, m, own)).collect();
         let mut has_moved = false;
         while let Some((.., from)) = senders.pop_last()
             && let Some(unit) = offers[from].pop()
         {
-            let to = self.receiver(from, unit, self.board.cost(from, scale, &[]));
-            let is_limited = is_held(from, unit) && self.moves >= self.proposal.costs.moves_max;
+            let to = self.receiver(from, unit, self.tally.cost(from, scale, &[]));
+            let is_limited = is_previous(from, unit) && self.moves >= self.proposal.costs.moves_max;
             self.has_moves_left |= to.is_some() && is_limited;
             match to.filter(|_| !is_limited) {
                 Some(to) => {
-                    self.moves += usize::from(is_held(from, unit));
-                    self.board.change(from, unit, -1);
+                    self.moves += usize::from(is_previous(from, unit));
+                    self.tally.change(from, unit, -1);
                     self.put(to, unit);
                     has_moved = true;
                 }
                 None => self.placed[from].push(unit),
             }
-            senders.extend(rank(&self.board, from, &offers[from]));
+            senders.extend(rank(&self.tally, from, &offers[from]));
         }
         has_moved
     }
@@ -313,12 +320,12 @@ impl<'b> Repair<'_, 'b> {
         let mut exhausted = BTreeSet::new();
         for unit in std::mem::take(&mut self.unplaced) {
             let from = unit[0].wanted;
-            if self.board.candidates(&self.c, unit).is_empty() && !exhausted.contains(&from) {
+            if self.tally.candidates(&self.c, unit).is_empty() && !exhausted.contains(&from) {
                 let mut own = self.placed[from].iter().enumerate().rev();
                 match own.find_map(|(at, u)| Some((at, self.receiver(from, u, u128::MAX)?))) {
                     Some((at, to)) => {
                         let passed = self.placed[from].swap_remove(at);
-                        self.board.change(from, passed, -1);
+                        self.tally.change(from, passed, -1);
                         self.put(to, passed);
                     }
                     None => _ = exhausted.insert(from),
@@ -336,36 +343,36 @@ impl<'b> Repair<'_, 'b> {
 
     /// Whether a full member has room again when its planned moves are done.
     fn has_reserved_room(&self) -> bool {
-        let is_full = |m: usize| self.board.seats[m].room == 0;
+        let is_full = |m: usize| self.tally.members[m].room == 0;
         self.parts().any(|(m, x)| x.reserved.is_some_and(|owner| owner != m && is_full(owner)))
     }
 
     /// Whether a move for balance was left out because it would bring suspects together.
     fn is_uneven_for_suspects(&self) -> bool {
-        let cost = |m: usize, extra: Unit| self.board.cost(m, Scale::Healthy, extra);
+        let cost = |m: usize, extra: Unit| self.tally.cost(m, Scale::Healthy, extra);
         self.placed.iter().enumerate().any(|(from, units)| {
-            units.iter().filter(|unit| self.board.suspects(from, unit) > 0).any(|unit| {
-                let mut others = self.board.candidates(&self.c, unit).into_iter();
-                others.any(|m| self.board.suspects(m, unit) > 0 && cost(m, unit) < cost(from, &[]))
+            units.iter().filter(|unit| self.tally.suspects(from, unit) > 0).any(|unit| {
+                let mut others = self.tally.candidates(&self.c, unit).into_iter();
+                others.any(|m| self.tally.suspects(m, unit) > 0 && cost(m, unit) < cost(from, &[]))
             })
         })
     }
 
     fn note_undone(&self, inputs: &mut TargetInputs) {
-        let (seats, findings) = (&self.board.seats, &self.c.findings);
+        let (members, findings) = (&self.tally.members, &self.c.findings);
         inputs.unplaced = self.unplaced.len() as u64;
         inputs.moves_left = self.has_moves_left || self.has_reserved_room();
         let Some(checkup) = self.c.checkup else { return };
-        let cost = |m: usize| self.board.cost(m, Scale::Healthy, &[]);
-        let highest = (0..seats.len()).map(cost).max();
+        let cost = |m: usize| self.tally.cost(m, Scale::Healthy, &[]);
+        let highest = (0..members.len()).map(cost).max();
         let denied = self.parts().filter(|(m, x)| *m != x.wanted).map(|(_, x)| x.wanted);
         let short: BTreeSet<usize> =
-            (0..seats.len()).filter(|m| Some(cost(*m)) < highest).chain(denied).collect();
-        let short = || short.iter().map(|m| seats[*m].id);
+            (0..members.len()).filter(|m| Some(cost(*m)) < highest).chain(denied).collect();
+        let short = || short.iter().map(|m| members[*m].id);
         if *findings != Findings::default() {
             // An even group may not stay even when its failing partitions recover.
             let with_failures =
-                self.parts().filter(|(_, x)| x.is_failing).map(|(m, _)| seats[m].id);
+                self.parts().filter(|(_, x)| x.is_failing).map(|(m, _)| members[m].id);
             inputs.passed_over.extend(short().chain(with_failures).cloned());
         }
         let stated = short().filter_map(|id| self.c.g.members.get(id)?.statements());

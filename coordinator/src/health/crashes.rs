@@ -32,7 +32,7 @@ pub struct Crashes {
 struct Strikes {
     number: i32,
     count: u64,
-    /// Each counts as half a strike, so the key leads unless the others crash without it.
+    /// Each counts as half a strike, so the key is the main suspect unless the others crash without it.
     trials: u64,
     suspensions: usize,
     /// The revision at which the last member that crashed with it had joined.
@@ -109,13 +109,13 @@ impl Crashes {
         now: Millis,
     ) -> Option<Blame> {
         let score = |key: &Strikes| 2 * key.count + key.trials;
-        let mut leaders: Vec<&mut Strikes> =
+        let mut suspects: Vec<&mut Strikes> =
             self.keys.iter_mut().filter(|key| numbers.binary_search(&key.number).is_ok()).collect();
         let most =
-            leaders.iter().map(|key| score(key)).max().filter(|most| *most >= 2 * threshold)?;
-        leaders.retain(|key| score(key) == most);
-        let is_trial = leaders.len() > 1;
-        let mut blamed = leaders.split_off(leaders.len() / 2);
+            suspects.iter().map(|key| score(key)).max().filter(|most| *most >= 2 * threshold)?;
+        suspects.retain(|key| score(key) == most);
+        let is_trial = suspects.len() > 1;
+        let mut blamed = suspects.split_off(suspects.len() / 2);
         let first = blamed.first().filter(|_| is_trial || has_room)?;
         let round = if is_trial { 0 } else { first.suspensions.min(SUSPENSIONS_MS.len() - 1) };
         let (strikes, for_ms) = (first.count, SUSPENSIONS_MS[round]);

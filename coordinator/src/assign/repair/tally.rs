@@ -9,8 +9,12 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most members of one kind that are examined for a unit.
+/// The most members with the same traits that are examined for a unit.
 const EXAMINED_MAX: usize = 64;
+/// A cost is a fixed-point number. With this scale, unequal ratios of load to capacity stay unequal.
+const COST_SCALE: u128 = 1 << 44;
+/// No load of 64 bits costs this much.
+const ABOVE_ALL_COSTS: u128 = 1 << 120;
 
 /// A partition.
 pub struct Part {
@@ -20,9 +24,9 @@ pub struct Part {
     /// The assignor's choice.
     pub wanted: usize,
     /// Its member in the previous target, with planned moves done.
-    pub holder: Option<usize>,
+    pub previous: Option<usize>,
     /// The member that works on it.
-    pub owner: Option<usize>,
+    pub working: Option<usize>,
     /// The owner, if it needs room to keep the partition while a successor prepares.
     pub reserved: Option<usize>,
     pub is_failing: bool,
@@ -56,9 +60,9 @@ impl Scale {
 
 /// A member.
 #[derive(Clone)]
-pub struct Seat<'a> {
+pub struct Candidate<'a> {
     pub id: &'a MemberId,
-    pub kind: Kind,
+    pub traits: Traits,
     pub room: usize,
     /// By [`Scale`].
     loads: [u64; 2],
@@ -66,53 +70,53 @@ pub struct Seat<'a> {
 
 /// What decides, besides its load, whether a member gets a unit.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Kind {
+pub struct Traits {
     pub capacity: u32,
     pub prepares: bool,
     pub doubt: Option<Doubt>,
     is_unprepared: bool,
 }
 
-/// The members with room, each after its load.
-type Ranking = BTreeMap<Kind, BTreeSet<(u64, usize)>>;
+/// The members with room, ordered by load.
+type Ranking = BTreeMap<Traits, BTreeSet<(u64, usize)>>;
 
 #[derive(Clone, Default)]
-pub struct Board<'a> {
-    pub seats: Vec<Seat<'a>>,
+pub struct Tally<'a> {
+    pub members: Vec<Candidate<'a>>,
     /// By [`Scale`].
     open: [Ranking; 2],
     suspects: BTreeMap<(Cohort, usize), usize>,
 }
 
-impl<'a> Board<'a> {
-    /// An empty board, and the partitions that have subscribers.
+impl<'a> Tally<'a> {
+    /// An empty tally, and the partitions that have subscribers.
     pub fn new(c: &Constraints<'a>, proposal: &Proposal) -> (Self, Vec<Part>) {
-        let (g, input, mut board) = (c.g, c.input, Board::default());
+        let (g, input, mut tally) = (c.g, c.input, Tally::default());
         let draining =
             g.members.iter().filter(|(id, m)| m.stays() && !input.subscriptions.contains_key(id));
         for (m, id) in input.subscriptions.keys().chain(draining.map(|(id, _)| id)).enumerate() {
-            let kind = Kind {
+            let traits = Traits {
                 capacity: proposal.costs.capacities.get(m).copied().unwrap_or(0),
                 prepares: g.members.get(id).is_some_and(|m| m.profile.prepares),
                 doubt: c.findings.doubts.get(id).copied(),
                 is_unprepared: c.findings.unprepared.contains(id),
             };
             let room = input.maximums.get(id).copied().unwrap_or(usize::MAX);
-            board.seats.push(Seat { id, kind, room, loads: [0; 2] });
+            tally.members.push(Candidate { id, traits, room, loads: [0; 2] });
         }
         let numbers: BTreeMap<&MemberId, usize> =
-            board.seats.iter().map(|s| s.id).zip(0..).collect();
-        let is_staged = board.seats.iter().any(|s| s.kind.prepares);
+            tally.members.iter().map(|s| s.id).zip(0..).collect();
+        let is_staged = tally.members.iter().any(|s| s.traits.prepares);
         let member = |m: u32| (m != UNASSIGNED).then_some(m as usize);
         let mut parts = Vec::new();
         for (index, p) in id_mapping::partitions(input).enumerate() {
             let Some(wanted) = member(proposal.owners.0[index]) else { continue };
             let owner = c.owner(&p).map(|id| numbers[id]);
-            let reserved = owner.filter(|m| is_staged && board.seats[*m].room > 0);
-            reserved.into_iter().for_each(|m| board.seats[m].room -= 1);
+            let reserved = owner.filter(|m| is_staged && tally.members[*m].room > 0);
+            reserved.into_iter().for_each(|m| tally.members[m].room -= 1);
             let drained = g.serving_member(&p).filter(|(_, m)| m.draining);
             parts.push(Part {
-                holder: member(proposal.spec.previous()[index])
+                previous: member(proposal.spec.previous()[index])
                     .or_else(|| numbers.get(drained?.0).copied()),
                 weight: proposal.costs.weights[index].into(),
                 is_failing: c.failure(&p).is_some(),
@@ -121,25 +125,26 @@ impl<'a> Board<'a> {
                 p,
                 index,
                 wanted,
-                owner,
+                working: owner,
                 reserved,
             });
         }
-        (0..board.seats.len()).for_each(|m| board.change(m, &[], 0));
-        (board, parts)
+        (0..tally.members.len()).for_each(|m| tally.change(m, &[], 0));
+        (tally, parts)
     }
 
     pub fn has_room(&self, m: usize, unit: Unit) -> bool {
-        room_needed(m, unit) <= self.seats[m].room
+        room_needed(m, unit) <= self.members[m].room
     }
 
     /// The member's load with `extra`, relative to its capacity. Without capacity, any load is above
     /// all others.
     pub fn cost(&self, m: usize, scale: Scale, extra: Unit) -> u128 {
-        let load = u128::from(self.seats[m].loads[scale as usize] + scale.weigh(extra));
-        (load << 44)
-            .checked_div(self.seats[m].kind.capacity.into())
-            .unwrap_or(load.min(1) << 120 | load)
+        let load = u128::from(self.members[m].loads[scale as usize] + scale.weigh(extra));
+        match u128::from(self.members[m].traits.capacity) {
+            0 if load > 0 => ABOVE_ALL_COSTS + load,
+            capacity => load * COST_SCALE / capacity.max(1),
+        }
     }
 
     /// How many of the member's keys are suspected together with the unit.
@@ -149,14 +154,14 @@ impl<'a> Board<'a> {
 
     /// Adds the unit to the member with `sign` 1, and removes it with -1.
     pub fn change(&mut self, m: usize, unit: Unit, sign: isize) {
-        let seat = &mut self.seats[m];
-        seat.room = seat.room.saturating_add_signed(-sign * room_needed(m, unit) as isize);
+        let member = &mut self.members[m];
+        member.room = member.room.saturating_add_signed(-sign * room_needed(m, unit) as isize);
         for scale in Scale::BOTH {
-            let open = self.open[scale as usize].entry(seat.kind).or_default();
-            let load = &mut seat.loads[scale as usize];
+            let open = self.open[scale as usize].entry(member.traits).or_default();
+            let load = &mut member.loads[scale as usize];
             open.remove(&(*load, m));
             *load = load.saturating_add_signed(sign as i64 * scale.weigh(unit) as i64);
-            open.extend((seat.room > 0).then_some((*load, m)));
+            open.extend((member.room > 0).then_some((*load, m)));
         }
         for cohort in unit.iter().filter_map(|x| x.cohort) {
             let count = self.suspects.entry((cohort, m)).or_default();
@@ -164,19 +169,19 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// The members with room that may be the best for a unit: those that it has a tie to, and of each
-    /// kind the least loaded, up to the first that has no objection.
+    /// The members with room that may be the best for a unit: those that it has a tie to, and among those
+    /// with the same traits the least loaded, up to the first that has no objection.
     pub fn candidates(&self, c: &Constraints, unit: Unit) -> Vec<usize> {
-        let tied = unit.iter().flat_map(|x| [x.holder, x.owner, Some(x.wanted)]).flatten();
+        let tied = unit.iter().flat_map(|x| [x.previous, x.working, Some(x.wanted)]).flatten();
         let mut found: Vec<usize> = tied.filter(|m| self.has_room(*m, unit)).collect();
         let fits = |m: &usize| {
             self.has_room(*m, unit)
-                && unit.iter().all(|x| c.input.subscribes(self.seats[*m].id, &x.p))
+                && unit.iter().all(|x| c.input.subscribes(self.members[*m].id, &x.p))
         };
         for open in self.open[Scale::of(unit) as usize].values() {
             for m in open.iter().map(|(_, m)| *m).filter(fits).take(EXAMINED_MAX) {
                 found.push(m);
-                let accepts = unit.iter().all(|x| c.input.accepts(self.seats[m].id, &x.p));
+                let accepts = unit.iter().all(|x| c.input.accepts(self.members[m].id, &x.p));
                 if accepts && self.suspects(m, unit) == 0 {
                     break;
                 }
