@@ -36,7 +36,8 @@ fn healthy_keys_are_worked_on_while_others_fail() {
     // These add a new leader beside hanging handlers, standbys for failing keys, and tied suspects.
     let rare = [348, 700, 983, 1199, 1254, 1311, 1425, 1516];
     let rare = rare.into_iter().filter(|_| IS_OPTIMIZED);
-    for seed in batch::seeds_of_test(WORK_RUNS).chain(rare) {
+    // The first seeds have outages. These add a rollback and a worker that cannot prepare.
+    for seed in batch::seeds_of_test(WORK_RUNS).chain([12, 15]).chain(rare) {
         if let Err(why) = work::run(seed, false, &mut Vec::new()) {
             panic!("{why}\nreplay: cargo xtask sim work --seeds {seed}..{}", seed + 1);
         }

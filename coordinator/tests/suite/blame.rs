@@ -208,3 +208,30 @@ fn a_lone_singleton_is_failing_between_its_starts_until_one_succeeds() {
         assert_eq!(stalls.values().any(|s| s.problem.is_some()), fails, "start {start}");
     }
 }
+
+#[test]
+fn a_quick_failure_ends_soon_on_the_next_owner() {
+    let mut g = Workers::new(1, 2, 2);
+    g.add_key(2);
+    g.run(1, |_, _| false);
+    let tokens = g.tokens();
+    g.run(3, |n, token| n == 2 && tokens.contains(&token));
+    assert!(g.is_failing());
+    g.run(7, |_, _| false);
+    assert!(!g.is_failing());
+}
+
+#[test]
+fn a_key_that_every_member_has_given_up_moves_at_most_twice_a_minute() {
+    let mut g = Workers::new(1, 2, 1);
+    g.run(10, |_, _| true);
+    let (mut moves, mut shares) = (0, g.shares(|_| true));
+    for _ in 0..120 {
+        g.run(1, |_, _| true);
+        let new = g.shares(|_| true);
+        if new != [0, 0] && new != shares {
+            (moves, shares) = (moves + 1, new);
+        }
+    }
+    assert!((2..=5).contains(&moves), "{moves}");
+}

@@ -124,3 +124,20 @@ fn overdue_preparation_is_shown_but_not_restarted() {
     prepare(&mut w, &mut [&mut a, &mut b]);
     assert_eq!(b.member.owned.len(), 2);
 }
+
+#[test]
+fn lasting_postponement_needs_attention_until_a_preparation_succeeds() {
+    let (mut w, mut a, mut b) = planned(harness());
+    let problem = |w: &ShardHarness| w.shard.stalled_groups(None, w.now).pop_first()?.1.problem;
+    for _ in 0..3 {
+        assert_eq!(problem(&w), None);
+        b.send(&mut w, b.reports(Some("the store is down")));
+        w.advance(4_000);
+        renew(&mut w, &mut [&mut a, &mut b]);
+    }
+    assert!(problem(&w).is_some_and(|(text, _)| text.contains("the store is down")));
+    w.advance(8_000);
+    renew(&mut w, &mut [&mut a, &mut b]);
+    prepare(&mut w, &mut [&mut a, &mut b]);
+    assert_eq!(problem(&w), None);
+}
