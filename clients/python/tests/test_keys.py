@@ -135,7 +135,6 @@ def test_a_removed_key_has_no_guard_while_its_handler_finishes(join):
 def test_the_next_name_of_a_number_inherits_nothing(server, group, keys, join, monkeypatch):
     # A pause that outlasts the test, if it is carried over.
     monkeypatch.setattr("baton_client._work.RETRY_MIN_SECONDS", 600)
-    monkeypatch.setattr("baton_client._work.RETRY_MAX_SECONDS", 600)
     seen = {}
 
     def work(tenant):
@@ -145,7 +144,7 @@ def test_the_next_name_of_a_number_inherits_nothing(server, group, keys, join, m
             raise OSError("the disk is broken")
 
     keys.add("old")
-    with join(work, max_failures=1) as member:
+    with join(work, max_failures=1, max_backoff=600) as member:
         wait_until(lambda: member._supervisor._failed)
         keys.remove("old")
         wait_until(lambda: not server.call("GET", f"/v1/groups/{group}").get("keys"))

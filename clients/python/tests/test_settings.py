@@ -45,6 +45,7 @@ def generator(tenant):
     "wrong",
     [
         *({option: -1} for option in OPTIONS if option.endswith(("timeout", "failures"))),
+        {"max_backoff": 0},
         {"stall_timeout": "30"},
         {"stall_timeout": float("nan")},
         {"handler": None},

@@ -31,7 +31,7 @@ from ._guard import Guard
 from ._hashes import partition_of
 from ._keys import KeyInfo, Keys, KeysChange
 from ._loading import Upcoming
-from ._member import Member, Options, connected
+from ._member import Member, Options, connected, ready
 from ._router import Router
 from ._run import run, singleton
 
@@ -62,6 +62,7 @@ __all__ = [
     "Upcoming",
     "connected",
     "partition_of",
+    "ready",
     "run",
     "singleton",
 ]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING
@@ -136,6 +137,7 @@ class Loading:
     def close(self) -> None:
         """Cancels `prepare`, and discards a state that nobody has taken, now or when it arrives."""
         self.upcoming._wake()
+        self._preparer.readiness.drop_state(self)
         if self.is_running:
             self.call.cancel()
         elif self._state:
@@ -144,6 +146,10 @@ class Loading:
     def _end(self, error: BaseException | None) -> None:
         self.is_running, self.error = False, error
         if self.upcoming.active:
+            if self._state:
+                self._preparer.readiness.note_success(self)
+            else:
+                self._preparer.readiness.note_failure(time.monotonic())
             self.on_end(error)
         else:
             self.close()

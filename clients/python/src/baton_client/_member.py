@@ -26,7 +26,7 @@ from ._log import log
 from ._machine import Config
 from ._preparer import Preparing
 from ._supervisor import EXIT_SECONDS, Supervisor
-from ._work import Work
+from ._work import RETRY_MAX_SECONDS, Work
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -64,6 +64,8 @@ class Options(ConnectionOptions, total=False):
     """Time for a handler that uses `wait_async` to return before it is cancelled. Default: 10."""
     max_failures: int | None
     """Give up a partition after this many handler failures; None: never. Default: 3."""
+    max_backoff: float
+    """The longest pause before a failed handler or `prepare` is called again. Default: 10."""
     max_partitions: int | None
     """The maximum number of keys and partitions for this process. Default: no limit."""
     prepare_concurrency: int
@@ -144,6 +146,7 @@ class Member:
         progress_timeout: float | None = None,
         cancel_timeout: float = 10.0,
         max_failures: int | None = 3,
+        max_backoff: float = RETRY_MAX_SECONDS,
         max_partitions: int | None = None,
         prepare: Prepare[Any] | None = None,
         discard: Callable[[Any], object] | None = None,
@@ -178,7 +181,7 @@ class Member:
             _check_positive(max_failures=max_failures)
         if cancel_timeout != 0:
             _check_positive(cancel_timeout=cancel_timeout)
-        _check_positive(shutdown_timeout=shutdown_timeout)
+        _check_positive(shutdown_timeout=shutdown_timeout, max_backoff=max_backoff)
         if finish_timeout is None:
             finish_timeout = min(10.0, 0.4 * shutdown_timeout)
         elif finish_timeout != 0:
@@ -199,7 +202,7 @@ class Member:
         self._shutdown_timeout = shutdown_timeout
         self._finish_timeout = None if preparing is None else finish_timeout
         self._supervisor = Supervisor(
-            handler, preparing, max_failures, progress_timeout, cancel_timeout
+            handler, preparing, max_failures, max_backoff, progress_timeout, cancel_timeout
         )
         self._keeper = LeaseKeeper(
             group, config, join_fields, access, stall_timeout, self._supervisor
@@ -247,8 +250,21 @@ class Member:
 
     @property
     def connected(self) -> bool:
-        """Whether the member is in its group with a valid lease, for a health probe."""
+        """Whether the member is in its group with a valid lease."""
         return self._process == os.getpid() and self._keeper.connected
+
+    @property
+    def ready(self) -> bool:
+        """Whether the member is `connected` and able to take partitions, for a readiness probe.
+
+        A member that has no working or prepared partition is not ready during its first calls of
+        `prepare`, or after `prepare` has failed. It is ready again when a call succeeds, or 15
+        minutes after the last failure if it has nothing left to prepare.
+        """
+        preparer = self._supervisor.preparer
+        if preparer is None or not preparer.is_in_doubt:
+            return self.connected
+        return self.connected and any(guard._is_loaded for guard in self.guards)
 
     @property
     def has_ended(self) -> bool:
@@ -332,12 +348,18 @@ class Member:
 
 
 def connected() -> bool:
-    """Whether this process has a member, and each one is `Member.connected`.
-
-    For the health probe of a program that uses `run` or `consume`.
-    """
+    """Whether this process has a member, and each one is `Member.connected`."""
     members = _members.copy()
     return bool(members) and all(member.connected for member in members)
+
+
+def ready() -> bool:
+    """Whether this process has a member, and each one is `Member.ready`.
+
+    For the readiness probe of a program that uses `run` or `consume`.
+    """
+    members = _members.copy()
+    return bool(members) and all(member.ready for member in members)
 
 
 def _default_member_id() -> str:

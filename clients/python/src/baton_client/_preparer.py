@@ -15,8 +15,9 @@ from ._guard import Guard
 from ._loading import Loading, OnEnd, SideCall, Upcoming
 from ._log import log, names
 from ._machine import Partition
+from ._readiness import Readiness
 from ._upcoming import Preparation, PreparationId
-from ._work import describe, next_pause
+from ._work import describe, next_pause, with_jitter
 
 if TYPE_CHECKING:
     from ._supervisor import Supervisor
@@ -44,6 +45,7 @@ class Preparer:
 
     def __init__(self, options: Preparing, supervisor: Supervisor) -> None:
         self.supervisor = supervisor
+        self.readiness = Readiness()
         self._options = options
         self._entries: dict[Partition, _Entry] = {}
         self._moves: OrderedDict[Partition, _Entry] = OrderedDict()
@@ -64,6 +66,11 @@ class Preparer:
     def has_to_discard(self) -> bool:
         """Whether a call of `discard` runs or may still follow."""
         return self._options.discard is not None and bool(self._running or self._discarding)
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """Any thread may read it."""
+        return self.readiness.is_in_doubt(bool(self._running), time.monotonic())
 
     def on_prepare(self, preparations: list[Preparation]) -> None:
         new = []
@@ -179,12 +186,13 @@ class Preparer:
             self.supervisor.keeper.prepared(preparation, None)
             return
         loading.close()
-        entry.loading, entry.pause = None, next_pause(entry.pause)
+        entry.loading, entry.pause = None, next_pause(entry.pause, self.supervisor.max_backoff)
         if error is not None:  # Otherwise the event loop is closed.
-            text = "%s: `prepare` failed, retrying in %g s"
-            log.error(text, loading.upcoming, entry.pause, exc_info=error)
+            delay = with_jitter(entry.pause)
+            text = "%s: `prepare` failed, retrying in %.1f s"
+            log.error(text, loading.upcoming, delay, exc_info=error)
             self.supervisor.keeper.prepared(preparation, describe(error))
-            self.supervisor.later(entry.pause, partial(self._retry, entry))
+            self.supervisor.later(delay, partial(self._retry, entry))
 
     def _retry(self, entry: _Entry) -> None:
         if self._entries.get(entry.preparation.partition) is entry:

@@ -28,10 +28,12 @@ from ._log import log, names, printable
 from ._native import Mailbox
 from ._preparer import Preparer, Preparing
 from ._upcoming import Prepare, UpcomingEffect, Use
-from ._work import RETRY_MAX_SECONDS, Work
+from ._work import Work
 
 # After a loss the member joins again even if a handler still runs. Its guard fails, so it is safe.
 LOST_HANDLER_SECONDS = 10.0
+# A given-up partition continues its backoff if it returns within this time after its pause.
+BACKOFF_RETENTION_SECONDS = 60.0
 TICK_SECONDS = 0.25
 EXIT_SECONDS = 10.0
 # How long the end of a member waits until its prepared states are discarded.
@@ -49,10 +51,12 @@ class Supervisor:
         handler: Callable[..., object],
         preparing: Preparing | None,
         max_failures: int | None,
+        max_backoff: float,
         progress_timeout: float | None,
         cancel_timeout: float,
     ) -> None:
         self.max_failures = max_failures
+        self.max_backoff = max_backoff
         self.joined = threading.Event()
         # Has the error that ended the member, or None.
         self.ended: Future[BaseException | None] = Future()
@@ -192,7 +196,7 @@ class Supervisor:
 
     def give_up(self, work: Work, reason: str) -> None:
         self._failed[work.guard._subject] = work
-        self.later(2 * RETRY_MAX_SECONDS, partial(self._forget_failure, work))
+        self.later(work.pause + BACKOFF_RETENTION_SECONDS, partial(self._forget_failure, work))
         self.keeper.give_up(work.guard, reason)
 
     def _give_up_hung(self, work: Work, reason: str) -> None:
@@ -201,7 +205,7 @@ class Supervisor:
 
     def _forget_failure(self, work: Work) -> None:
         subject = work.guard._subject
-        is_old = time.monotonic() - work.failed_at >= 2 * RETRY_MAX_SECONDS
+        is_old = time.monotonic() - work.retry_at >= BACKOFF_RETENTION_SECONDS
         if is_old and self._failed.get(subject) is work:
             del self._failed[subject]
 
@@ -240,8 +244,8 @@ class Supervisor:
             subject = guard._subject
             pause = delay = 0.0
             failed = self._failed.pop(subject, None)
-            if failed is not None and now - failed.failed_at < 2 * RETRY_MAX_SECONDS:
-                pause, delay = failed.pause, failed.failed_at + failed.pause - now
+            if failed is not None and now - failed.retry_at < BACKOFF_RETENTION_SECONDS:
+                pause, delay = failed.pause, failed.retry_at - now
             work = self._work[guard] = Work(guard, self, pause)
             if subject in self._stuck:
                 self._waiting[subject] = work

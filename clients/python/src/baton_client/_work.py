@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import random
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -19,7 +20,9 @@ if TYPE_CHECKING:
     from ._supervisor import Supervisor
 
 RETRY_MIN_SECONDS = 1.0
-RETRY_MAX_SECONDS = 60.0
+RETRY_MAX_SECONDS = 10.0
+# A failure after this much work counts as the first one.
+WORKED_SECONDS = 60.0
 # An owned partition that waits longer for its state is named in the log.
 LOADING_WARNING_SECONDS = 30.0
 
@@ -35,9 +38,9 @@ class Work:
         self.guard = self.subject = guard
         self.cpu = guard._cpu
         self.is_calling = False
-        # The pause after the last failure. It doubles with each one.
+        # The pause after the last failure, without jitter, and its end. It doubles each time.
         self.pause = pause
-        self.failed_at = 0.0
+        self.retry_at = float("-inf")
         self._supervisor = supervisor
         self._task: TaskCall | None = None
         # The state for the present or the first call, and whether the call still waits for it.
@@ -180,15 +183,15 @@ class Work:
     def _retry_after(self, error: BaseException) -> None:
         self.guard._is_loaded = False
         self.report_failure(describe(error))
-        self.failed_at = time.monotonic()
-        if self.failed_at - self._began > RETRY_MAX_SECONDS:
-            self._failures, self.pause = 0, 0.0  # It has worked since the last failure.
+        now = time.monotonic()
+        if now - self._began > WORKED_SECONDS:
+            self._failures, self.pause = 0, 0.0
         self._failures += 1
-        self.pause = next_pause(self.pause)
-        log.error(
-            "%s: the handler failed, retrying in %g s", self.guard, self.pause, exc_info=error
-        )
-        self._supervisor.later(self.pause, self.begin)
+        self.pause = next_pause(self.pause, self._supervisor.max_backoff)
+        delay = with_jitter(self.pause)
+        self.retry_at = now + delay
+        log.error("%s: the handler failed, retrying in %.1f s", self.guard, delay, exc_info=error)
+        self._supervisor.later(delay, self.begin)
         limit = self._supervisor.max_failures
         if limit is not None and self._failures >= limit:
             times = "once" if self._failures == 1 else f"{self._failures} times"
@@ -204,8 +207,14 @@ class Work:
             self._supervisor.on_work_ended(self)
 
 
-def next_pause(pause: float) -> float:
-    return min(max(2 * pause, RETRY_MIN_SECONDS), RETRY_MAX_SECONDS)
+def next_pause(pause: float, limit: float) -> float:
+    return min(max(2 * pause, RETRY_MIN_SECONDS), limit)
+
+
+def with_jitter(pause: float) -> float:
+    """Up to a fifth shorter, so that partitions that failed together do not retry together."""
+    # The module's own generator belongs to the program, which may have seeded it.
+    return pause * (1 - random.SystemRandom().random() / 5)
 
 
 def describe(error: BaseException) -> str:
