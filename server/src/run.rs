@@ -54,11 +54,14 @@ pub struct Options {
     #[arg(long, group = "work", value_name = "GROUP", value_parser = NonEmpty::new())]
     keys: Option<String>,
     /// Time between SIGTERM and SIGKILL when the command must stop, at most 30 minutes
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = stop_timeout)]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     stop_timeout: Duration,
     /// Which processes get SIGTERM when the command must stop
     #[arg(long, value_name = "SCOPE", value_enum, default_value = "group")]
     stop_scope: StopScope,
+    /// Longest pause before a key's command is restarted, at most 30 minutes
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = max_backoff)]
+    max_backoff: Duration,
     /// Maximum number of keys that this worker owns
     #[arg(
         long,
@@ -102,12 +105,17 @@ enum StopScope {
 }
 
 /// Requires a unit, because a bare number could mean seconds or milliseconds.
-fn stop_timeout(text: &str) -> Result<Duration, &'static str> {
+fn duration(text: &str) -> Result<Duration, &'static str> {
     let has_unit = text.ends_with(char::is_alphabetic);
     let ms = settings::number(settings::Unit::Milliseconds, 0..=1_800_000)(text)
         .ok()
         .filter(|_| has_unit);
     ms.map(Duration::from_millis).ok_or("expected a duration such as 500ms or 30s, at most 30m")
+}
+
+fn max_backoff(text: &str) -> Result<Duration, &'static str> {
+    let limit = duration(text).ok().filter(|limit| !limit.is_zero());
+    limit.ok_or("expected a duration such as 500ms or 30s, above 0 and at most 30m")
 }
 
 /// What this process had before `main` changed it. The command gets it back.

@@ -228,7 +228,7 @@ const CLUSTER_LAYERS: Layers = &[
 
 const CLIENT_LAYERS: Layers = &[
     &["clock", "credentials", "error", "flush_on_write", "fork", "panics", "partition", "random"],
-    &["member_id"],
+    &["backoff", "member_id", "readiness"],
     &["cpu", "http", "join_options", "keys", "lease_thread", "log", "machine", "signals"],
     &["admin", "event", "meter", "upcoming"],
     &["offsets"],

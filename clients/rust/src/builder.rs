@@ -1,14 +1,8 @@
 //! The options of a member.
 
 use crate::{
-    callbacks::{Listener, RETRY_PAUSE},
-    context::EventHook,
-    credentials::Credentials,
-    error::Error,
-    event::Event,
-    http::HttpClient,
-    join_options::JoinOptions,
-    machine::Config,
+    backoff::Backoff, callbacks::Listener, context::EventHook, credentials::Credentials,
+    error::Error, event::Event, http::HttpClient, join_options::JoinOptions, machine::Config,
 };
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -33,7 +27,7 @@ pub(crate) struct Settings {
     pub prepare_concurrency: usize,
     pub stall_timeout: Duration,
     pub progress_timeout: Option<Duration>,
-    pub retry_pause: Duration,
+    pub backoff: Backoff,
     pub hook: Option<EventHook>,
     pub logs_to_stderr: bool,
 }
@@ -69,7 +63,7 @@ impl Settings {
             prepare_concurrency: 4,
             stall_timeout: Duration::from_secs(30),
             progress_timeout: None,
-            retry_pause: RETRY_PAUSE,
+            backoff: Backoff::default(),
             hook: None,
             logs_to_stderr: false,
         }
@@ -211,6 +205,12 @@ impl<L> Builder<L> {
         self.settings.progress_timeout = Some(limit);
         self
     }
+    /// The longest pause before a failed `work`, `prepare` or `on_assigned` is called again; default
+    /// 10 s. Pauses start at 1 s and double, and jitter shortens each by up to a fifth.
+    pub fn max_backoff(mut self, limit: Duration) -> Self {
+        self.settings.backoff.max = limit;
+        self
+    }
     /// Sets a function that receives every event. It runs on the lease thread and must not block.
     pub fn on_event(mut self, hook: impl Fn(&Event) + Send + Sync + 'static) -> Self {
         self.settings.hook = Some(Arc::new(hook));
@@ -226,7 +226,7 @@ impl<L> Builder<L> {
     /// with a short one.
     #[doc(hidden)]
     pub fn retry_pause(mut self, pause: Duration) -> Self {
-        self.settings.retry_pause = pause;
+        self.settings.backoff.first = pause;
         self
     }
 }

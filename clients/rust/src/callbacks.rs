@@ -6,9 +6,11 @@
 //! would end one worker after the other. The member tries again, later each time.
 //!
 //! If nothing that the member has can be prepared, the fault may be on this machine. Then the
-//! member steps aside: it leaves the group for a while, and others get the partitions.
+//! member gives all partitions up, and others get them. If the cluster does not support that, the
+//! member steps aside: it leaves the group for a while.
 
 use crate::{
+    backoff::Backoff,
     clock::{self, Nanos},
     context::MemberContext,
     guard::Guard,
@@ -17,15 +19,13 @@ use crate::{
     panics::catch,
     partition::{Granted, Partition},
 };
+use futures_util::future::join_all;
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 use tokio::{select, sync::mpsc, time::sleep};
 
-/// Pause after the first failure to prepare a partition. It doubles each time, up to
-/// `RETRY_PAUSES_MAX` times its length.
-pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
-const RETRY_PAUSES_MAX: u32 = 60;
-/// So often the member tries each of its partitions before it steps aside. After that, once.
-const TRIES_BEFORE_ASIDE: u32 = 5;
+/// How often the member tries each of its partitions before it gives them all up. Once it has
+/// stepped aside, one try is enough.
+const TRIES_MAX: u32 = 5;
 /// After so many pauses a callback that still runs is reported, and again when the time has doubled.
 const SLOW_PAUSES: u32 = 30;
 /// The time that a member steps aside at first, in pauses. It doubles each time until a partition
@@ -45,8 +45,8 @@ pub trait Listener: Send + Sync + 'static {
     /// If it panics, `on_lost` is called for the same partitions, and then this again for each of
     /// them alone. One that cannot be prepared stays without work, and the others continue. The
     /// member logs the reason, reports [`Event::Notice`](crate::Event::Notice) and tries again, at
-    /// least once a minute. If it can prepare none of its partitions, it leaves the group for a
-    /// while, so that other members get them.
+    /// least once per [`max_backoff`](crate::Builder::max_backoff). If it can prepare none of its
+    /// partitions, it gives them up, so that other members get them.
     ///
     /// [`Member::guard`]: crate::Member::guard
     /// [`Member::assignment`]: crate::Member::assignment
@@ -128,7 +128,7 @@ pub(crate) struct Callbacks<L> {
     reports: mpsc::UnboundedSender<Report>,
     unprepared: BTreeMap<Partition, Unprepared>,
     times_aside: u32,
-    retry_pause: Duration,
+    backoff: Backoff,
 }
 
 /// What a listener is called for, and where it reports to.
@@ -136,17 +136,15 @@ pub struct CallQueue {
     pub(crate) context: Arc<MemberContext>,
     pub(crate) calls: mpsc::UnboundedReceiver<ListenerCall>,
     pub(crate) reports: mpsc::UnboundedSender<Report>,
-    pub(crate) retry_pause: Duration,
+    pub(crate) backoff: Backoff,
     pub(crate) prepare_concurrency: usize,
 }
 
 /// Calls the listener until the driver ends.
 pub(crate) async fn call_listener<L: Listener>(listener: L, queue: CallQueue) {
-    let CallQueue { context, calls, reports, retry_pause, .. } = queue;
+    let CallQueue { context, calls, reports, backoff, .. } = queue;
     let unprepared = BTreeMap::new();
-    Callbacks { listener, context, reports, unprepared, times_aside: 0, retry_pause }
-        .run(calls)
-        .await;
+    Callbacks { listener, context, reports, unprepared, times_aside: 0, backoff }.run(calls).await;
 }
 
 impl<L: Listener> Callbacks<L> {
@@ -211,7 +209,7 @@ impl<L: Listener> Callbacks<L> {
             return;
         };
         if let [guard] = &guards[..] {
-            return self.record_failure(guard, 1, &error);
+            return self.record_failure(guard, 1, &error).await;
         }
         self.context.log.warn(&format!(
             "the listener failed to prepare {} partitions, trying each of them alone: {error}",
@@ -248,12 +246,12 @@ impl<L: Listener> Callbacks<L> {
         let Some(guard) = self.context.table.reissue(&(partition.clone(), found.token)) else {
             // The member has lost the partition, and the call that says so is on its way.
             if let Some(u) = self.unprepared.get_mut(&partition) {
-                u.retry_at = after(self.retry_pause);
+                u.retry_at = after(self.backoff.first);
             }
             return;
         };
         match self.prepare(std::slice::from_ref(&guard)).await {
-            Err(error) => self.record_failure(&guard, tries, &error),
+            Err(error) => self.record_failure(&guard, tries, &error).await,
             Ok(()) => {
                 self.unprepared.remove(&partition);
                 self.times_aside = 0;
@@ -261,29 +259,41 @@ impl<L: Listener> Callbacks<L> {
         }
     }
 
-    fn record_failure(&mut self, guard: &Guard, tries: u32, error: &str) {
+    async fn record_failure(&mut self, guard: &Guard, tries: u32, error: &str) {
         guard.note_failure(error);
-        let pause = pause_after(tries, self.retry_pause);
+        let pause = self.backoff.pause_after(tries);
         let retry_at = after(pause);
         let partition = guard.partition().clone();
         // Fewer messages, the longer it lasts.
         if tries.is_power_of_two() {
             self.context.notice(format!(
                 "the listener cannot prepare {guard}: {error}. No member works on it; the next \
-                 attempt follows in {} s",
-                pause.as_secs()
+                 attempt follows in {:.1} s",
+                pause.as_secs_f64()
             ));
         }
         self.unprepared.insert(partition, Unprepared { token: guard.token(), tries, retry_at });
-        let enough = if self.times_aside == 0 { TRIES_BEFORE_ASIDE } else { 1 };
+        let enough = if self.times_aside == 0 { TRIES_MAX } else { 1 };
         let is_useless = self.unprepared.values().all(|u| u.tries >= enough)
             && self.context.table.guards().is_empty();
-        if is_useless {
+        if is_useless && !self.give_up_unprepared(error).await {
             let pause =
-                self.retry_pause * ASIDE_PAUSES * (1 << self.times_aside.min(ASIDE_DOUBLINGS));
+                self.backoff.first * ASIDE_PAUSES * (1 << self.times_aside.min(ASIDE_DOUBLINGS));
             self.times_aside += 1;
             self.report(Report::StepAside(pause));
         }
+    }
+
+    /// Returns whether the member has given any partition up.
+    async fn give_up_unprepared(&mut self, error: &str) -> bool {
+        let requests = self.unprepared.iter().map(|(partition, unprepared)| {
+            let reason = format!("the listener can prepare no partition: {error}");
+            self.context.give_up((partition.clone(), unprepared.token), reason, true)
+        });
+        let results = join_all(requests).await;
+        let mut is_given_up = results.iter();
+        self.unprepared.retain(|_, _| is_given_up.next() != Some(&true));
+        results.contains(&true)
     }
 
     /// Calls `on_revoked`. Where it fails, the guards are invalid from now on.
@@ -319,7 +329,7 @@ impl<L: Listener> Callbacks<L> {
     /// Waits for a callback. All others wait for it too, so a slow one is reported.
     async fn watch<T>(&self, callback: &str, call: impl Future<Output = T>) -> T {
         let (mut call, began) = (pin!(call), clock::now());
-        let mut pause = self.retry_pause * SLOW_PAUSES;
+        let mut pause = self.backoff.first * SLOW_PAUSES;
         loop {
             select! { biased;
                 result = &mut call => return result,
@@ -339,11 +349,6 @@ impl<L: Listener> Callbacks<L> {
             "{callback} has panicked: {error}. The member no longer uses these partitions"
         ));
     }
-}
-
-/// The pause after so many failures in a row.
-pub(crate) fn pause_after(failures: u32, first_pause: Duration) -> Duration {
-    first_pause * (1 << failures.saturating_sub(1).min(16)).min(RETRY_PAUSES_MAX)
 }
 
 fn after(pause: Duration) -> Nanos {

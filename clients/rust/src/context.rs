@@ -10,11 +10,12 @@ use crate::{
     offsets::Offsets,
     panics::panic_message,
     partition::Granted,
+    readiness::Readiness,
 };
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{
-        Arc,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     },
 };
@@ -34,6 +35,7 @@ pub(crate) struct MemberContext {
     pub joined_notify: Notify,
     /// When the lease expires; 0 without one.
     pub connected_until: AtomicU64,
+    pub readiness: Mutex<Readiness>,
     /// When the program's runtime last ran a task of the member.
     pub runtime_ran: AtomicU64,
     pub hook: Option<EventHook>,
@@ -43,6 +45,9 @@ pub(crate) struct MemberContext {
 impl MemberContext {
     pub fn member_path(&self, member_id: &str) -> String {
         format!("/v1/groups/{}/members/{}", escape(&self.group), escape(member_id))
+    }
+    pub fn readiness(&self) -> MutexGuard<'_, Readiness> {
+        self.readiness.lock().unwrap_or_else(PoisonError::into_inner)
     }
     pub fn emit(&self, event: Event) {
         let Some(hook) = &self.hook else { return };

@@ -8,6 +8,7 @@
 //!
 //! `machine` contains the rules, without clock and network. `driver` runs it on the lease thread.
 pub mod admin;
+mod backoff;
 mod builder;
 mod callbacks;
 pub mod clock;
@@ -41,6 +42,7 @@ pub mod partition;
 mod preparations;
 pub mod prepare;
 mod random;
+mod readiness;
 #[cfg(not(madsim))]
 mod router;
 #[cfg(not(madsim))]

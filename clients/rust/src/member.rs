@@ -30,7 +30,7 @@ use baton_api_types::{CommitResult, CommittedOffset, KEYS_TOPIC, KeysChangeRespo
 use std::{
     future::Future,
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     },
     time::Duration,
@@ -61,7 +61,7 @@ impl<L: Listener> Builder<L> {
             context: context.clone(),
             calls: call_queue,
             reports: report_queue.clone(),
-            retry_pause: s.retry_pause,
+            backoff: s.backoff,
             prepare_concurrency: s.prepare_concurrency,
         };
         let mut tasks = vec![Task(tokio::spawn(async move {
@@ -117,6 +117,8 @@ fn validate(s: &Settings) -> Result<(), Error> {
         "@keys is not a topic: use the option `keys`"
     } else if s.stall_timeout.is_zero() || s.progress_timeout.is_some_and(|t| t.is_zero()) {
         "the stall timeout and the progress timeout must be above zero"
+    } else if s.backoff.max.is_zero() {
+        "max_backoff must be above zero"
     } else if s.prepare_concurrency == 0 || s.join_options.max_partitions == Some(0) {
         "prepare_concurrency and max_partitions must be at least 1"
     } else {
@@ -143,6 +145,7 @@ fn context(
         joined: AtomicBool::new(false),
         joined_notify: Notify::new(),
         connected_until: AtomicU64::new(0),
+        readiness: Mutex::default(),
         runtime_ran: AtomicU64::new(clock::now()),
         hook: s.hook.clone().map(in_current_runtime),
         give_ups,
@@ -194,9 +197,19 @@ impl Member {
     pub fn member_id(&self) -> String {
         self.context.offsets.identity(|i| i.member_id.clone())
     }
-    /// Whether the member is in the group with a valid lease, for a health probe.
+    /// Whether the member is in the group with a valid lease.
     pub fn connected(&self) -> bool {
         clock::now() < self.context.connected_until.load(SeqCst)
+    }
+    /// Whether the member is [`connected`](Self::connected) and able to take partitions, for a
+    /// readiness probe.
+    ///
+    /// A member that has no working or prepared partition is not ready during its first calls of
+    /// [`prepare`](Builder::prepare), or after `prepare` has failed. It is ready again when a call
+    /// succeeds, or 15 minutes after the last failure if it has nothing left to prepare.
+    pub fn ready(&self) -> bool {
+        let is_in_doubt = self.context.readiness().is_in_doubt(clock::now());
+        self.connected() && (!is_in_doubt || !self.assignment().is_empty())
     }
     /// Whether the member has ended; [`ended`](Self::ended) returns the reason.
     pub fn has_ended(&self) -> bool {

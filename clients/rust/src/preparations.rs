@@ -1,7 +1,8 @@
 //! Runs the `prepare` function for upcoming partitions: a few at a time, moves before standbys.
 
 use crate::{
-    callbacks::{ListenerError, Report, pause_after},
+    backoff::Backoff,
+    callbacks::{ListenerError, Report},
     clock::{self, MS, Nanos},
     context::MemberContext,
     guard::{Guard, Lost},
@@ -9,6 +10,7 @@ use crate::{
     machine::{Preparation, PreparationId},
     panics::catch,
     partition::Partition,
+    readiness::Outcome,
     upcoming::{Upcoming, UpcomingScope},
 };
 use futures_util::future::BoxFuture;
@@ -43,11 +45,13 @@ impl Attempt {
     /// Calls `ended` with the error, if there is one, when the function has returned or is dropped.
     fn start(
         load: &Load,
+        context: Arc<MemberContext>,
         scope: UpcomingScope,
         ended: impl FnOnce(Option<String>) + Send + 'static,
     ) -> Attempt {
         let (load, upcoming, (sender, result)) =
             (load.clone(), scope.0.clone(), oneshot::channel());
+        context.readiness().begin_call();
         tokio::spawn(async move {
             let call = async {
                 select! { biased;
@@ -56,17 +60,27 @@ impl Attempt {
                 }
             };
             let result = catch(call).await.and_then(|r| r.map_err(|e| with_sources(&*e)));
+            let outcome = upcoming.is_active().then(|| match result {
+                Ok(_) => Outcome::Succeeded,
+                Err(_) => Outcome::Failed(clock::now()),
+            });
+            context.readiness().end_call(outcome);
             ended(result.as_ref().err().cloned());
             let _ = sender.send(result);
+            if matches!(outcome, Some(Outcome::Succeeded)) {
+                upcoming.ended().await;
+                context.readiness().drop_state();
+            }
         });
         Attempt { scope, result }
     }
 
     /// Prepares a partition that the member owns already.
-    pub fn cold(load: &Load, group: &str, guard: &Guard) -> Attempt {
+    pub fn cold(load: &Load, context: &Arc<MemberContext>, guard: &Guard) -> Attempt {
         let (partition, key) = (guard.partition().clone(), guard.key().map(String::from));
         let preparation = Preparation { partition, id: 0, key, is_standby: false, from: None };
-        Attempt::start(load, UpcomingScope::new(group, preparation), |_| {})
+        let scope = UpcomingScope::new(&context.group, preparation);
+        Attempt::start(load, context.clone(), scope, |_| {})
     }
 
     /// Waits for the state, and calls the work function with it.
@@ -122,7 +136,7 @@ pub(crate) struct Preparations {
     pub context: Arc<MemberContext>,
     pub reports: mpsc::UnboundedSender<Report>,
     pub progress: mpsc::UnboundedSender<Progress>,
-    pub retry_pause: Duration,
+    pub backoff: Backoff,
     pub state: Queue,
 }
 
@@ -219,13 +233,13 @@ impl Preparations {
             return self.state.round.iter_mut().for_each(|(_, prepared)| *prepared += 1);
         };
         entry.failures += 1;
-        let pause = pause_after(entry.failures, self.retry_pause);
+        let pause = self.backoff.pause_after(entry.failures);
         // Fewer messages, the longer it lasts.
         if let Some(attempt) = entry.attempt.take().filter(|_| entry.failures.is_power_of_two()) {
             self.context.notice(format!(
-                "cannot prepare {}: {error}. The next attempt follows in {} s",
+                "cannot prepare {}: {error}. The next attempt follows in {:.1} s",
                 attempt.scope.0,
-                pause.as_secs()
+                pause.as_secs_f64()
             ));
         }
         let progress = self.progress.clone();
@@ -243,7 +257,8 @@ impl Preparations {
         {
             let scope = UpcomingScope::new(&self.context.group, entry.preparation.clone());
             let progress = self.progress.clone();
-            entry.attempt = Some(Attempt::start(&self.load, scope, move |error| {
+            let context = self.context.clone();
+            entry.attempt = Some(Attempt::start(&self.load, context, scope, move |error| {
                 let _ = progress.send(Progress::Ended(partition, turn, error));
             }));
             queue.running.insert(turn);

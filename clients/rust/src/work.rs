@@ -3,8 +3,9 @@
 //! Each function ends, fails and is confirmed alone: one that hangs delays no other partition.
 
 use crate::{
+    backoff::Backoff,
     builder::Builder,
-    callbacks::{CallQueue, Listener, ListenerCall, ListenerError, Report, pause_after},
+    callbacks::{CallQueue, Listener, ListenerCall, ListenerError, Report},
     clock::{self, MS, Nanos},
     context::MemberContext,
     guard::{Guard, Lost},
@@ -29,10 +30,12 @@ use tokio::{
     time::sleep,
 };
 
-/// From this failure in a row on, the member gives the partition up.
+/// From this failure in a row under one grant, the member gives the partition up.
 const FAILURES_MAX: u32 = 3;
 /// A failure after this much work counts as the first one.
 const WORKED_MIN: Duration = Duration::from_secs(60);
+/// A partition that returns within this time after its pause continues its backoff.
+const STREAK_RETENTION: Nanos = 60_000 * MS;
 /// The member waits this long for functions of lost partitions before it joins again.
 const LOST_LIMIT_MS: u64 = 10_000;
 
@@ -43,7 +46,8 @@ impl<L: Listener> Builder<L> {
     /// The function has to end when [`Guard::sleep`] returns false or [`Guard::ended`] returns:
     /// only then do others get the partition. If it returns earlier, the partition stays with this
     /// member, without work. If it fails or panics, it is called again after 1 s, then 2 s, up to
-    /// 60 s. From the third failure on the member gives the partition up, and another one gets it.
+    /// [`max_backoff`](Self::max_backoff). After three failures in a row, the member gives the
+    /// partition up, and another member gets it.
     ///
     /// Use [`Guard::run_blocking`] for blocking work. The release does not wait for tasks and threads
     /// that the function starts in other ways.
@@ -82,7 +86,7 @@ impl Handler {
     /// `attempt` is the preparation that began before the grant.
     async fn call(
         &self,
-        context: &MemberContext,
+        context: &Arc<MemberContext>,
         guard: &Guard,
         attempt: Option<Attempt>,
     ) -> Result<(), ListenerError> {
@@ -92,7 +96,7 @@ impl Handler {
                 function(guard.clone()).await
             }
             Handler::Prepared(load) => {
-                let attempt = attempt.unwrap_or_else(|| Attempt::cold(load, &context.group, guard));
+                let attempt = attempt.unwrap_or_else(|| Attempt::cold(load, context, guard));
                 attempt.work(guard, &context.log).await
             }
         }
@@ -101,7 +105,7 @@ impl Handler {
 
 /// Carries out the calls until the driver ends.
 pub(crate) fn serve(handler: Handler, queue: CallQueue) -> BoxFuture<'static, ()> {
-    let CallQueue { context, calls, reports, retry_pause, prepare_concurrency } = queue;
+    let CallQueue { context, calls, reports, backoff, prepare_concurrency } = queue;
     let (ended, endings) = mpsc::unbounded_channel();
     let (progress, progress_queue) = mpsc::unbounded_channel();
     let preparations = match &handler {
@@ -112,7 +116,7 @@ pub(crate) fn serve(handler: Handler, queue: CallQueue) -> BoxFuture<'static, ()
             context: context.clone(),
             reports: reports.clone(),
             progress,
-            retry_pause,
+            backoff,
             state: Queue::default(),
         }),
     };
@@ -121,12 +125,12 @@ pub(crate) fn serve(handler: Handler, queue: CallQueue) -> BoxFuture<'static, ()
         preparations,
         context,
         reports,
-        retry_pause,
+        backoff,
         ended,
         running: BTreeMap::new(),
         lost: VecDeque::new(),
         stuck: BTreeMap::new(),
-        failures: BTreeMap::new(),
+        streaks: BTreeMap::new(),
     };
     functions.run(calls, endings, progress_queue).boxed()
 }
@@ -140,16 +144,22 @@ struct Running {
     asked: Option<Callback>,
 }
 
+/// The failures in a row of a partition's function. They outlast the grant.
+#[derive(Clone, Copy, Default)]
+struct Streak {
+    failures: u32,
+    retry_at: Nanos,
+}
+
 /// Tells that a function and its blocking work have ended.
 struct Ending {
     guard: Guard,
-    /// Failures in a row.
-    failures: u32,
-    queue: mpsc::UnboundedSender<(Guard, u32)>,
+    streak: Streak,
+    queue: mpsc::UnboundedSender<(Guard, Streak)>,
 }
 impl Drop for Ending {
     fn drop(&mut self) {
-        let _ = self.queue.send((self.guard.clone(), self.failures));
+        let _ = self.queue.send((self.guard.clone(), self.streak));
     }
 }
 
@@ -159,30 +169,30 @@ struct Functions {
     preparations: Option<Preparations>,
     context: Arc<MemberContext>,
     reports: mpsc::UnboundedSender<Report>,
-    retry_pause: Duration,
-    ended: mpsc::UnboundedSender<(Guard, u32)>,
+    backoff: Backoff,
+    ended: mpsc::UnboundedSender<(Guard, Streak)>,
     running: BTreeMap<Partition, Running>,
     /// Lost grants whose functions were running, with the time until which the member waits.
     lost: VecDeque<(Nanos, Granted)>,
     /// Functions that did not end after a loss, with the later grant that waits for them. By
     /// resource, because the number of a key can pass to another one.
     stuck: BTreeMap<String, (u64, Option<Guard>)>,
-    /// How often the function of a resource has failed in a row.
-    failures: BTreeMap<String, u32>,
+    /// By resource.
+    streaks: BTreeMap<String, Streak>,
 }
 
 impl Functions {
     async fn run(
         mut self,
         mut calls: mpsc::UnboundedReceiver<ListenerCall>,
-        mut endings: mpsc::UnboundedReceiver<(Guard, u32)>,
+        mut endings: mpsc::UnboundedReceiver<(Guard, Streak)>,
         mut progress: mpsc::UnboundedReceiver<Progress>,
     ) {
         loop {
             let limit = self.lost.front().map(|(until, _)| *until);
             let pause = limit.unwrap_or(Nanos::MAX).saturating_sub(clock::now());
             select! { biased;
-                Some((guard, failures)) = endings.recv() => self.function_ended(&guard, failures),
+                Some((guard, streak)) = endings.recv() => self.function_ended(&guard, streak),
                 // Before the calls, so that a grant knows whether its preparation has failed.
                 Some(progress) = progress.recv() => self.prepare(|p| p.note(progress)),
                 call = calls.recv() => match call {
@@ -233,15 +243,16 @@ impl Functions {
     }
 
     fn start(&mut self, guard: Guard, attempt: Option<Attempt>) {
-        let failures = self.failures.get(&guard.resource()).copied().unwrap_or(0);
-        let mut ending = Ending { guard: guard.clone(), failures, queue: self.ended.clone() };
+        let is_recent = |s: &Streak| clock::now().saturating_sub(s.retry_at) < STREAK_RETENTION;
+        let streak = self.streaks.remove(&guard.resource()).filter(is_recent).unwrap_or_default();
+        let mut ending = Ending { guard: guard.clone(), streak, queue: self.ended.clone() };
         let (handler, context) = (self.handler.clone(), self.context.clone());
-        let (cancel, pause) = (Arc::new(Notify::new()), self.retry_pause);
+        let (cancel, backoff) = (Arc::new(Notify::new()), self.backoff);
         let running = Running { guard: guard.clone(), cancel: cancel.clone(), asked: None };
         self.running.insert(guard.partition().clone(), running);
         tokio::spawn(async move {
             {
-                let work = pin!(repeat(&handler, attempt, &context, pause, &mut ending));
+                let work = pin!(repeat(&handler, attempt, &context, backoff, &mut ending));
                 select! { biased;
                     () = cancel.notified() => {}
                     () = guard.timed(work) => {}
@@ -268,17 +279,16 @@ impl Functions {
         }
     }
 
-    fn function_ended(&mut self, guard: &Guard, failures: u32) {
+    fn function_ended(&mut self, guard: &Guard, streak: Streak) {
         let (granted, resource) = ((guard.partition().clone(), guard.token()), guard.resource());
         let (partition, token) = &granted;
         // Removed keys never succeed, so their entries would accumulate.
-        if self.failures.len() > KEYS_MAX {
-            self.failures.pop_first();
+        if self.streaks.len() > KEYS_MAX {
+            self.streaks.pop_first();
         }
-        match failures {
-            0 => self.failures.remove(&resource),
-            _ => self.failures.insert(resource.clone(), failures),
-        };
+        if streak.failures > 0 {
+            self.streaks.insert(resource.clone(), streak);
+        }
         if self.stuck.get(&resource).is_some_and(|(stuck, _)| stuck == token) {
             let waiting = self.stuck.remove(&resource).and_then(|(_, guard)| guard);
             if let Some(guard) = waiting.filter(Guard::is_active) {
@@ -323,13 +333,17 @@ impl Functions {
 async fn repeat(
     handler: &Handler,
     mut attempt: Option<Attempt>,
-    context: &MemberContext,
-    first_pause: Duration,
+    context: &Arc<MemberContext>,
+    backoff: Backoff,
     ending: &mut Ending,
 ) {
     let guard = &ending.guard.clone();
+    // Each grant gets all its attempts. Otherwise a partition that fails everywhere would move at
+    // every failure.
+    let mut failures = 0;
     loop {
-        if ending.failures > 0 && !guard.sleep(pause_after(ending.failures, first_pause)).await {
+        let pause = ending.streak.retry_at.saturating_sub(clock::now());
+        if pause > 0 && !guard.sleep(Duration::from_nanos(pause)).await {
             return attempt.into_iter().for_each(Attempt::discard);
         }
         let began = clock::now();
@@ -342,7 +356,7 @@ async fn repeat(
         guard.stop_progress_timeout();
         let (error, is_loss) = match result {
             Ok(Ok(())) => {
-                ending.failures = 0;
+                ending.streak = Streak::default();
                 guard.note_success();
                 return guard.ended().await;
             }
@@ -356,9 +370,14 @@ async fn repeat(
             return;
         }
         guard.note_failure(&error);
-        let worked = clock::now().saturating_sub(began) > WORKED_MIN.as_nanos() as u64;
-        ending.failures = if worked { 1 } else { ending.failures + 1 };
-        let failures = ending.failures;
+        if clock::now().saturating_sub(began) > clock::nanos(WORKED_MIN) {
+            failures = 0;
+            ending.streak = Streak::default();
+        }
+        failures += 1;
+        ending.streak.failures += 1;
+        let pause = backoff.pause_after(ending.streak.failures);
+        ending.streak.retry_at = clock::now().saturating_add(clock::nanos(pause));
         let text = format!("the function of {guard} has failed {failures} times in a row: {error}");
         context.notice(text);
         let granted = (guard.partition().clone(), guard.token());

@@ -132,6 +132,7 @@ async fn join(options: &Options, handler: &Arc<Handler>) -> Result<Member, Failu
         .credentials(credentials)
         .long_poll(LONG_POLL)
         .rebalance_timeout(options.stop_timeout + RELEASE_TIMEOUT)
+        .max_backoff(options.max_backoff)
         .on_event(follow_events(handler.state.clone(), owned, max_keys));
     builder = match max_keys {
         Some(limit) => builder.keys().max_partitions(limit),

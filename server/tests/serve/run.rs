@@ -120,6 +120,15 @@ fn a_descendant_can_flush_after_the_command_has_exited() {
 }
 
 #[test]
+fn max_backoff_limits_the_pause_before_a_restart() {
+    let cluster = Cluster::start();
+    cluster.baton("keys add tenants acme");
+    // With the default, these starts take over two minutes.
+    let worker = cluster.worker("a", "--keys tenants --max-backoff 10ms", "echo attempt");
+    eventually("20 starts", || worker.printed().matches("attempt\n").count() >= 20);
+}
+
+#[test]
 fn mistakes_are_reported_with_their_exit_codes() {
     let cluster = Cluster::start();
     cluster.baton("keys add tenants acme");
@@ -133,6 +142,7 @@ fn mistakes_are_reported_with_their_exit_codes() {
         ("-- true", 2, "--singleton"),
         ("--keys unused --singleton unused -- true", 2, "cannot be used with"),
         ("--keys unused --stop-timeout 10 -- true", 2, "30s"),
+        ("--keys unused --max-backoff 0s -- true", 2, "above 0"),
         ("--keys unused --max-keys 0 -- true", 2, "--max-keys"),
         ("--singleton tenants -- true", 1, "keys"),
         ("--singleton job -- ./script", 127, "cannot be executed"),

@@ -157,6 +157,29 @@ async fn a_member_that_can_prepare_nothing_leaves_the_group_for_a_while() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_can_prepare_nothing_stays_if_it_can_give_partitions_up() {
+    let listener = Failing { with_error: true, ..Failing::default() };
+    listener.unprepared.lock().unwrap().insert(0);
+    let (log, unprepared) = (listener.log.clone(), listener.unprepared.clone());
+    let seen = log.clone();
+    // Repairs the fault when the partition is given up, and grants it again.
+    let node = serve(move |method, _, body| {
+        seen.lock().unwrap().push(method.into());
+        if body["give_up"].is_array() {
+            unprepared.lock().unwrap().clear();
+        }
+        let token = if unprepared.lock().unwrap().is_empty() { 6 } else { 5 };
+        let mut response = common::heartbeat_response("t", 1, token, &[(0, token)], &[], 30_000);
+        response["accepts"] = serde_json::json!(["obeys_taken", "leaving_ms", "give_up"]);
+        ok(response)
+    });
+    let builder = Member::builder([node.await], "g").topics(["t"]).listener(listener);
+    let member = builder.max_backoff(Duration::from_millis(2)).spawn().await.unwrap();
+    wait_until_owned(&member, &log, &[0]).await;
+    assert!(!contains(&log, "DELETE"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_partition_that_cannot_be_stopped_does_not_cost_the_others() {
     let listener = Failing { panics_at_revocation: Some(0), ..Failing::default() };
     let (log, revoked) = (listener.log.clone(), Arc::<Mutex<BTreeSet<i32>>>::default());
