@@ -219,7 +219,7 @@ func (h *handlers) tryToGiveUp(w *work, now time.Duration) {
 // watch gives up the partitions that are held without work, or names them in the log.
 func (h *handlers) watch(now time.Duration) {
 	// Keys come and go, so their pauses must not pile up.
-	maps.DeleteFunc(h.backoffs, func(_ hook.Place, b backoff) bool { return now >= b.until+retryMax })
+	maps.DeleteFunc(h.backoffs, func(_ hook.Place, b backoff) bool { return now >= b.until+backoffRetention })
 	if len(h.givingUp) > 0 {
 		h.scheduleReport()
 	}

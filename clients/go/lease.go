@@ -40,6 +40,8 @@ type lease struct {
 	done chan struct{}
 	err  error
 
+	readiness readiness
+
 	mu     sync.Mutex
 	posted []func()
 	wake   chan struct{}

@@ -12,8 +12,8 @@ import (
 // The next owner starts when the handler has returned, so it must wait for goroutines of its own.
 //
 // If it returns nil earlier, the partition stays with this process without work. After an error or a
-// panic it is called again, after 1 s, 2 s and so on up to 60 s, and another process gets the
-// partition after [Options.MaxFailures] failures.
+// panic it is called again, after 1 s, 2 s and so on up to [Options.MaxBackoff], and another process
+// gets the partition after [Options.MaxFailures] failures.
 type Handler func(ctx context.Context, guard *Guard) error
 
 // A program is what the user has passed. prepare and discard can be nil.
@@ -108,9 +108,18 @@ func (m *Member) Ended() bool {
 	}
 }
 
-// Connected reports whether the member has a valid lease, with or without partitions. It is meant
-// for readiness probes.
+// Connected reports whether the member has a valid lease, with or without partitions.
 func (m *Member) Connected() bool { return clock.Now() < m.lease.Deadline() }
+
+// Ready reports whether the member is connected and able to take partitions. It is meant for
+// readiness probes.
+//
+// A member that has no working or prepared partition is not ready during its first calls of
+// [Warm.Prepare], or after Prepare has failed. It is ready again when a call succeeds, or 15 minutes
+// after the last failure if it has nothing left to prepare.
+func (m *Member) Ready() bool {
+	return m.Connected() && (!m.lease.readiness.isInDoubt(clock.Now()) || len(m.Guards()) > 0)
+}
 
 // Guard returns the guard of a key, or nil unless this process owns the key and has not been asked
 // to give it back. For a [Warm] member it is also nil until the handler has its state.

@@ -56,6 +56,9 @@ type Options struct {
 	// PrepareConcurrency limits the calls of [Warm.Prepare] for partitions that others own.
 	// Default: 4.
 	PrepareConcurrency int
+	// MaxBackoff is the longest pause before a failed handler or [Warm.Prepare] is called again.
+	// Default: 10 s.
+	MaxBackoff time.Duration
 }
 
 var topicName = regexp.MustCompile(`^[\w.-]{1,249}$`)
@@ -101,6 +104,7 @@ func (o Options) check() error {
 	for what, d := range map[string]time.Duration{
 		"RebalanceTimeout": o.RebalanceTimeout, "ProgressTimeout": o.ProgressTimeout,
 		"ShutdownTimeout": o.ShutdownTimeout, "FinishTimeout": o.FinishTimeout,
+		"MaxBackoff": o.MaxBackoff,
 	} {
 		// A number without a unit counts nanoseconds.
 		if d != 0 && (d < time.Millisecond || d.Milliseconds() > math.MaxInt32) {
@@ -112,6 +116,7 @@ func (o Options) check() error {
 
 func (o Options) withDefaults() Options {
 	o.MaxFailures = cmp.Or(o.MaxFailures, 3)
+	o.MaxBackoff = cmp.Or(o.MaxBackoff, 10*time.Second)
 	o.RebalanceTimeout = cmp.Or(o.RebalanceTimeout, time.Minute)
 	o.ShutdownTimeout = cmp.Or(o.ShutdownTimeout, 25*time.Second)
 	o.FinishTimeout = cmp.Or(o.FinishTimeout, min(10*time.Second, o.ShutdownTimeout/5*2))

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"baton/internal/clock"
 	"baton/internal/hook"
 	"baton/internal/machine"
 )
@@ -182,14 +183,15 @@ func (p *preparations) finished(e *preparation, load *loading) {
 		p.lease.log.about(places, slog.LevelInfo, "prepared")
 	} else {
 		text := printable(load.err.Error())
-		report.failure, e.load, e.pause = &text, nil, nextPause(e.pause)
-		e.retry = p.lease.after(e.pause, func() {
+		report.failure, e.load, e.pause = &text, nil, nextPause(e.pause, p.lease.options.MaxBackoff)
+		delay := withJitter(e.pause)
+		e.retry = p.lease.after(delay, func() {
 			if p.entries[e.Partition] == e {
 				p.enqueue(e)
 				p.startNext()
 			}
 		})
-		p.lease.log.about(places, slog.LevelError, "prepare failed", append(errorAttributes(load.err), "retry_in", e.pause)...)
+		p.lease.log.about(places, slog.LevelError, "prepare failed", append(errorAttributes(load.err), "retry_in", delay)...)
 	}
 	p.reports = append(p.reports, report)
 	p.lease.scheduleReport()
@@ -206,14 +208,24 @@ func (p *preparations) report(now time.Duration) {
 func (p *preparations) call(upcoming *Upcoming, finished func(*loading)) *loading {
 	ctx, cancel := context.WithCancel(p.lease.ctx)
 	load := &loading{upcoming: upcoming, cancel: cancel, done: make(chan struct{})}
+	readiness := &p.lease.readiness
+	readiness.beginCall()
 	go func() {
 		load.err = protect(func() (err error) {
 			load.state, err = p.lease.program.prepare(ctx, upcoming)
 			return err
 		})
-		if load.err != nil {
+		switch {
+		case ctx.Err() != nil:
+			// A cancelled call says nothing about the process.
+		case load.err != nil:
+			readiness.noteFailure(clock.Now())
 			cancel()
+		default:
+			readiness.noteSuccess()
+			context.AfterFunc(ctx, readiness.dropState)
 		}
+		readiness.endCall()
 		close(load.done)
 		if finished != nil {
 			p.lease.post(func() { finished(load) })

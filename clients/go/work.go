@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"runtime/debug"
 	"strings"
 	"sync/atomic"
@@ -17,7 +18,10 @@ import (
 
 const (
 	retryMin = time.Second
-	retryMax = time.Minute
+	// A failure after workedMin of work counts as the first one.
+	workedMin = time.Minute
+	// A partition that returns within backoffRetention after its pause continues its backoff.
+	backoffRetention = time.Minute
 )
 
 // The phases of a work.
@@ -56,10 +60,16 @@ type work struct {
 	hasEnded, isConfirmed, isReported bool
 }
 
-// A backoff is the length of the last pause after a failure, and its end.
+// A backoff is the length of the last pause after a failure, without jitter, and its end.
 type backoff struct{ pause, until time.Duration }
 
-func nextPause(last time.Duration) time.Duration { return min(max(2*last, retryMin), retryMax) }
+func nextPause(last, limit time.Duration) time.Duration { return min(max(2*last, retryMin), limit) }
+
+// withJitter shortens a pause by up to a fifth, so that partitions that failed together do not
+// retry together.
+func withJitter(pause time.Duration) time.Duration {
+	return pause - rand.N(pause/5).Truncate(time.Millisecond)
+}
 
 // isReady reports whether requests may reach the partition.
 func (w *work) isReady() bool {
@@ -107,13 +117,13 @@ func (w *work) retry(b backoff, early **loading) {
 			}
 			return
 		}
-		// It has worked since the last failure.
-		if clock.Now()-began > retryMax {
+		if clock.Now()-began > workedMin {
 			failures, b.pause = 1, 0
 		}
-		b.pause = nextPause(b.pause)
-		b.until = clock.Now() + b.pause
-		l.log.about(placesOf(w), slog.LevelError, "the handler failed", append(errorAttributes(err), "retry_in", b.pause)...)
+		b.pause = nextPause(b.pause, l.options.MaxBackoff)
+		delay := withJitter(b.pause)
+		b.until = clock.Now() + delay
+		l.log.about(placesOf(w), slog.LevelError, "the handler failed", append(errorAttributes(err), "retry_in", delay)...)
 		last, count, text := b, failures, fmt.Sprint(err)
 		w.hasStalled.Store(true)
 		l.post(func() {
