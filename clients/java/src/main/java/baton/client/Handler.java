@@ -10,8 +10,9 @@ public interface Handler {
    * so it must wait for any threads of its own.
    *
    * <p>If it returns earlier, the partition stays with this process without work. If it throws, it
-   * is called again after 1 s, 2 s and so on up to 60 s, and another process gets the partition
-   * after {@link MemberOptions.Builder#setMaxFailures several} failures.
+   * is called again after 1 s, 2 s and so on up to {@link MemberOptions.Builder#setMaxBackoff
+   * 10 s}, and another process gets the partition after {@link MemberOptions.Builder#setMaxFailures
+   * several} failures.
    */
   void handle(Guard guard) throws Exception;
 }

@@ -19,6 +19,9 @@ final class Handlers {
   /** So long after a loss the member joins again, even if a handler with an ended guard runs. */
   private static final long LOST_HANDLER_TIMEOUT = 10_000_000_000L;
 
+  /** A partition that returns within this time after its pause continues its backoff. */
+  private static final long BACKOFF_RETENTION = 60_000_000_000L;
+
   private static final long IDLE_CHECK_MIN = 50_000_000;
   private static final long IDLE_CHECK_PER_HANDLER = 1_000_000;
 
@@ -168,7 +171,7 @@ final class Handlers {
   /** Gives up the partitions that are held without work. */
   void watch(long now) {
     // Keys come and go, so their pauses must not pile up.
-    backoffs.values().removeIf(backoff -> now >= backoff.until() + Work.RETRY_MAX);
+    backoffs.values().removeIf(backoff -> now >= backoff.until() + BACKOFF_RETENTION);
     if (!givingUp.isEmpty()) {
       lease.scheduleReport();
     }

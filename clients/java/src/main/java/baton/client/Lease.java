@@ -49,6 +49,7 @@ final class Lease implements Guard.Owner {
   final Machine machine;
   final Handlers handlers = new Handlers(this);
   final Preparations preparations = new Preparations(this);
+  final Readiness readiness = new Readiness();
   final Stalls stalls = new Stalls();
   final Executor io = task -> Threads.IO.execute(watched(task));
   final AtomicInteger runningHandlers = new AtomicInteger();

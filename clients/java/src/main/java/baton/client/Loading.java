@@ -1,5 +1,6 @@
 package baton.client;
 
+import baton.client.internal.Clock;
 import java.lang.System.Logger.Level;
 import java.util.concurrent.CountDownLatch;
 
@@ -23,6 +24,7 @@ final class Loading {
 
   /** The loop runs {@code finished} when the call has returned. */
   void start(Runnable finished) {
+    lease.readiness.beginCall();
     lease.spawnPreemptible(
         "baton-prepare " + upcoming, () -> run(finished), e -> finish(null, e, finished));
   }
@@ -30,6 +32,7 @@ final class Loading {
   /** Ends the call, and discards its state as soon as there is one. */
   synchronized void cancel() {
     interruption.request(() -> isCancelled = true);
+    lease.readiness.dropState(this);
     discard();
   }
 
@@ -53,8 +56,13 @@ final class Loading {
       state = result;
       if (isCancelled) {
         discard();
+      } else if (failure == null) {
+        lease.readiness.noteSuccess(this);
+      } else {
+        lease.readiness.noteFailure(Clock.now());
       }
     }
+    lease.readiness.endCall();
     done.countDown();
     lease.post(finished);
   }

@@ -62,9 +62,21 @@ public final class Member implements AutoCloseable {
     return new Member(options, Program.of(handler, true));
   }
 
-  /** Returns whether the member has a valid lease, with or without partitions: for readiness. */
+  /** Returns whether the member has a valid lease, with or without partitions. */
   public boolean isConnected() {
     return Clock.now() < supervisor.lease.deadline();
+  }
+
+  /**
+   * Returns whether the member is connected and able to take partitions: for readiness.
+   *
+   * <p>A member that has no working or prepared partition is not ready during its first calls of
+   * {@link WarmHandler#prepare}, or after prepare has failed. It is ready again when a call
+   * succeeds, or 15 minutes after the last failure if it has nothing left to prepare.
+   */
+  public boolean isReady() {
+    boolean isInDoubt = supervisor.lease.readiness.isInDoubt(Clock.now());
+    return isConnected() && (!isInDoubt || !guards().isEmpty());
   }
 
   /** Returns whether the member has left or failed: for liveness. */

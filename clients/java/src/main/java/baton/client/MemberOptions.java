@@ -25,6 +25,7 @@ public final class MemberOptions {
   final Integer maxPartitions;
   final int maxFailures;
   final int prepareConcurrency;
+  final Duration maxBackoff;
   final Duration rebalanceTimeout;
   final Duration progressTimeout;
   final Duration shutdownTimeout;
@@ -45,6 +46,7 @@ public final class MemberOptions {
     maxPartitions = b.maxPartitions;
     maxFailures = b.maxFailures;
     prepareConcurrency = b.prepareConcurrency;
+    maxBackoff = b.maxBackoff;
     rebalanceTimeout = b.rebalanceTimeout;
     progressTimeout = b.progressTimeout;
     shutdownTimeout = b.shutdownTimeout;
@@ -102,6 +104,7 @@ public final class MemberOptions {
     private Integer maxPartitions;
     private int maxFailures = 3;
     private int prepareConcurrency = 4;
+    private Duration maxBackoff = Duration.ofSeconds(10);
     private Duration rebalanceTimeout = Duration.ofSeconds(60);
     private Duration progressTimeout;
     private Duration shutdownTimeout = Duration.ofSeconds(25);
@@ -174,6 +177,12 @@ public final class MemberOptions {
     /** Gives up a partition after this many consecutive failures. Default: 3. */
     public Builder setMaxFailures(int value) {
       maxFailures = Checks.count("maxFailures", value);
+      return this;
+    }
+
+    /** The longest pause before a failed handler or prepare is called again. Default: 10 s. */
+    public Builder setMaxBackoff(Duration value) {
+      maxBackoff = Checks.duration("maxBackoff", value);
       return this;
     }
 

@@ -153,8 +153,8 @@ final class Preparations {
     } else {
       lease.log.failure(place, Level.ERROR, "prepare failed: " + loading.reason, loading.error);
       e.loading = null;
-      e.pause = Work.nextPause(e.pause);
-      lease.after(e.pause, () -> {
+      e.pause = Work.nextPause(e.pause, lease.options.maxBackoff);
+      lease.after(Work.withJitter(e.pause), () -> {
         if (isCurrent(e)) {
           enqueue(e);
           startNext();

@@ -7,16 +7,18 @@ import java.lang.System.Logger.Level;
 import java.nio.channels.ClosedByInterruptException;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicReference;
 
 /** Calls the handler for one grant, in a thread of its own. */
 final class Work {
-  static final long RETRY_MAX = 60_000_000_000L;
+  /** A failure after this much work counts as the first one. */
+  private static final long WORKED_MIN = 60_000_000_000L;
   private static final long RETRY_MIN = 1_000_000_000;
 
   enum Phase { WAITING, RUNNING, OVER }
 
-  /** The length of the last pause after a failure, and its end. */
+  /** The length of the last pause after a failure, without jitter, and its end. */
   record Backoff(long pause, long until) {}
 
   final Grant grant;
@@ -55,8 +57,13 @@ final class Work {
     hasState = !lease.program.prepares();
   }
 
-  static long nextPause(long last) {
-    return Math.min(Math.max(2 * last, RETRY_MIN), RETRY_MAX);
+  static long nextPause(long last, Duration limit) {
+    return Math.min(Math.max(2 * last, RETRY_MIN), limit.toNanos());
+  }
+
+  /** Up to a fifth shorter, so that partitions that failed together do not retry together. */
+  static long withJitter(long pause) {
+    return pause - ThreadLocalRandom.current().nextLong(pause / 5);
   }
 
   /** Whether requests may reach the partition. */
@@ -145,11 +152,13 @@ final class Work {
           return;
         }
         noteFailure(error);
-        boolean hasWorked = Clock.now() - began > RETRY_MAX;
+        boolean hasWorked = Clock.now() - began > WORKED_MIN;
         failures = hasWorked ? 1 : failures;
-        long pause = nextPause(hasWorked ? 0 : backoff.pause);
-        backoff = new Backoff(pause, Clock.now() + pause);
-        String message = "the handler failed, retrying in " + pause / RETRY_MIN + " s: " + error;
+        long pause = nextPause(hasWorked ? 0 : backoff.pause, lease.options.maxBackoff);
+        long delay = withJitter(pause);
+        backoff = new Backoff(pause, Clock.now() + delay);
+        double seconds = Math.round(delay / 1e8) / 10.0;
+        String message = "the handler failed, retrying in " + seconds + " s: " + error;
         lease.log.failure(guard.place, Level.ERROR, message, error);
         if (failures >= lease.options.maxFailures) {
           String why = "failed " + failures + " times: " + error;
@@ -182,7 +191,11 @@ final class Work {
       guard.progress();
       hasState = true;
       noteStart();
-      loaded.state.handle(guard);
+      try {
+        loaded.state.handle(guard);
+      } finally {
+        lease.readiness.dropState(loaded);
+      }
     }
   }
 
