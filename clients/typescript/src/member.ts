@@ -12,6 +12,7 @@ import { SharedLoads } from './load.js';
 import { list, Log } from './log.js';
 import type { Config } from './machine.js';
 import { checkOptions, httpSettings, type Connection, type Options } from './options.js';
+import { RETRY_MAX } from './pauses.js';
 import { Preparations } from './preparations.js';
 import { KEYS_TOPIC, SharedTimes } from './shared.js';
 import type { FromThread, Question, ThreadData, ToThread } from './shared.js';
@@ -89,12 +90,14 @@ export class Member<State = void> {
       stallTimeout: options.stallTimeout ?? 30_000,
       finishTimeout: options.finishTimeout ?? Math.min(10_000, 0.4 * this.#shutdownTimeout),
     };
+    const maxBackoff = options.maxBackoff ?? RETRY_MAX;
     this.#preparations = options.prepare
       ? new Preparations({
           group: options.group,
           prepare: options.prepare,
           discard: options.discard as ((state: unknown) => unknown) | undefined,
           concurrency: options.prepareConcurrency ?? 4,
+          maxBackoff,
           log: this.log,
           post: this.#post.bind(this),
         })
@@ -108,6 +111,7 @@ export class Member<State = void> {
       log: this.log,
       post: this.#post.bind(this),
       maxFailures: options.maxFailures ?? 3,
+      maxBackoff,
       progressTimeout: options.progressTimeout ?? Infinity,
     });
     this.#thread = startThread(workerData);
@@ -159,9 +163,21 @@ export class Member<State = void> {
     return this.#keys.remove(names);
   }
 
-  /** Whether the member has a valid lease now, with or without partitions. For health probes. */
+  /** Whether the member has a valid lease now, with or without partitions. */
   get connected(): boolean {
     return !this.#hasEnded && now() + STEP < this.#times.deadline;
+  }
+
+  /**
+   * Whether the member is `connected` and able to take partitions, for a readiness probe.
+   *
+   * A member that has no working or prepared partition is not ready during its first calls of
+   * `prepare`, or after `prepare` has failed. It is ready again when a call succeeds, or 15 minutes
+   * after the last failure if it has nothing left to prepare.
+   */
+  get ready(): boolean {
+    const isInDoubt = this.#preparations?.readiness.isInDoubt(performance.now()) ?? false;
+    return this.connected && (!isInDoubt || this.guards.length > 0);
   }
 
   /** Whether the member has left or failed, for a liveness probe. `ended` has the error. */

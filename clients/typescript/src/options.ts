@@ -53,6 +53,8 @@ export interface Options<State = void> extends Connection {
   progressTimeout?: number | undefined;
   /** Give up a partition after this many consecutive handler failures. Default: 3. */
   maxFailures?: number | undefined;
+  /** The longest pause before a failed handler or `prepare` is called again. Default: 10,000. */
+  maxBackoff?: number | undefined;
   /**
    * Loads a partition while its present owner still works on it. The handler gets the result as its
    * second argument. That state is stale by then: register the token, catch up, then work.
@@ -123,6 +125,7 @@ const RULES: Record<keyof Options, Rule> = {
   stallTimeout: TIME,
   progressTimeout: TIME,
   maxFailures: COUNT,
+  maxBackoff: TIME,
   prepare: FUNCTION,
   discard: FUNCTION,
   prepareConcurrency: COUNT,

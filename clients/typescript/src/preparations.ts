@@ -5,7 +5,8 @@ import type { Guard } from './guard.js';
 import { list, printable, type Log } from './log.js';
 import { key as nameOf, REASON_CHARS } from './machine/partition.js';
 import type { Preparation, PreparationId } from './machine/upcoming.js';
-import { nextPause, reportDelay } from './pauses.js';
+import { describePause, nextPause, reportDelay, withJitter } from './pauses.js';
+import { Readiness } from './readiness.js';
 import type { Grant, Prepared, ToThread } from './shared.js';
 import { Upcoming } from './upcoming.js';
 
@@ -14,6 +15,7 @@ interface Context {
   prepare: (upcoming: Upcoming) => unknown;
   discard: ((state: unknown) => unknown) | undefined;
   concurrency: number;
+  maxBackoff: number;
   log: Log;
   post: (message: ToThread) => void;
 }
@@ -48,6 +50,7 @@ class Queue {
 }
 
 export class Preparations {
+  readonly readiness = new Readiness();
   readonly #entries = new Map<string, Entry>();
   readonly #moves = new Queue();
   readonly #standbys = new Queue();
@@ -207,6 +210,10 @@ export class Preparations {
         (state) => ({ state }),
         (error: unknown) => ({ error }),
       );
+    this.readiness.beginCall();
+    void result.then((outcome) => {
+      this.readiness.endCall(upcoming.signal, 'state' in outcome, performance.now());
+    });
     return { upcoming, result };
   }
 
@@ -218,12 +225,13 @@ export class Preparations {
   #fail(entry: Entry, error: unknown): void {
     entry.load?.upcoming.end();
     entry.load = undefined;
-    entry.pause = nextPause(entry.pause);
+    entry.pause = nextPause(entry.pause, this.context.maxBackoff);
+    const delay = withJitter(entry.pause);
     entry.retry = setTimeout(() => {
       this.#enqueue(entry);
       this.#startNext();
-    }, entry.pause);
-    const line = `prepare failed, retrying in ${entry.pause / 1_000} s: ${describe(error)}`;
+    }, delay);
+    const line = `prepare failed, retrying in ${describePause(delay)}: ${describe(error)}`;
     this.context.log.collect('error', forLog(entry.preparation), line, error);
     const text = error instanceof Error ? `${error.name}: ${describe(error)}` : describe(error);
     // The server refuses half of a surrogate pair, which the cut can leave.

@@ -6,7 +6,7 @@ import { Guard, sleep, type Owner } from './guard.js';
 import type { SharedLoads } from './load.js';
 import { list, printable, type Log } from './log.js';
 import { REASON_CHARS } from './machine/partition.js';
-import { nextPause, reportDelay, RETRY_MAX } from './pauses.js';
+import { describePause, nextPause, reportDelay, withJitter } from './pauses.js';
 import type { Load, Preparations } from './preparations.js';
 import { idOf, idOfKey } from './shared.js';
 import type { CallEvent, Change, GiveUp, Grant, SharedTimes, ToThread } from './shared.js';
@@ -19,6 +19,10 @@ import { shortenError } from './stalls.js';
 const LOST_HANDLER_MS = 10_000;
 /** An owned partition that waits longer for its state is named in the log. */
 const LOADING_WARNING_MS = 30_000;
+/** A failure after this much work counts as the first one. */
+const WORKED_MS = 60_000;
+/** A partition that returns within this time after its pause continues its backoff. */
+const BACKOFF_RETENTION_MS = 60_000;
 const LOSSES: Record<string, string> = {
   lapsed: 'the lease has expired',
   taken: 'taken by the coordinator',
@@ -32,7 +36,7 @@ const LOSSES: Record<string, string> = {
 interface Work {
   guard: Guard;
   slot: number;
-  /** The length of the last pause after a failure, and its end as `performance.now`. */
+  /** The last pause after a failure, without jitter, and its end as `performance.now`. */
   backoff: { pause: number; until: number };
   /** `waiting` while the handler from a previous grant still runs. */
   state: 'waiting' | 'running' | 'ended';
@@ -62,6 +66,7 @@ interface Context {
   log: Log;
   post: (message: ToThread) => void;
   maxFailures: number;
+  maxBackoff: number;
   progressTimeout: number;
 }
 
@@ -144,7 +149,7 @@ export class Handlers {
     const time = now();
     // Keys come and go, so their pauses must not pile up.
     for (const [id, { until }] of this.#backoffs) {
-      if (performance.now() >= until + RETRY_MAX) this.#backoffs.delete(id);
+      if (performance.now() >= until + BACKOFF_RETENTION_MS) this.#backoffs.delete(id);
     }
     for (const work of this.#work.values()) {
       if (work.stop || time + STEP >= this.endOf(work.guard)) continue;
@@ -182,7 +187,7 @@ export class Handlers {
     const previous = Promise.resolve(this.#work.get(name)?.ended);
     const former = this.#backoffs.get(name);
     this.#backoffs.delete(name);
-    const isRecent = former && performance.now() < former.until + RETRY_MAX;
+    const isRecent = former && performance.now() < former.until + BACKOFF_RETENTION_MS;
     const backoff = isRecent ? former : { pause: 0, until: 0 };
     const { preparations } = this.context;
     const [early, lacksState] = [preparations?.take(guard), preparations !== undefined];
@@ -229,11 +234,11 @@ export class Handlers {
       }
       this.#noteFailure(work, describe(error));
       work.calledAt = undefined;
-      // It has worked since the last failure.
-      if (performance.now() - began > RETRY_MAX) [failures, backoff.pause] = [1, 0];
-      backoff.pause = nextPause(backoff.pause);
-      backoff.until = performance.now() + backoff.pause;
-      this.#log('error', work, `the handler failed, retrying in ${backoff.pause / 1_000} s`, error);
+      if (performance.now() - began > WORKED_MS) [failures, backoff.pause] = [1, 0];
+      backoff.pause = nextPause(backoff.pause, this.context.maxBackoff);
+      const delay = withJitter(backoff.pause);
+      backoff.until = performance.now() + delay;
+      this.#log('error', work, `the handler failed, retrying in ${describePause(delay)}`, error);
       if (failures >= this.context.maxFailures) {
         this.#giveUp(work, `failed ${failures} times: ${describe(error)}`);
       }

@@ -27,6 +27,7 @@ const INVALID = {
   stallTimeout: [NaN, '30s'],
   progressTimeout: [-1],
   maxFailures: [0, 1.5],
+  maxBackoff: [0, '10s'],
   prepare: [{}, function* () {}],
   discard: ['close', () => 'without prepare'],
   prepareConcurrency: [0],
