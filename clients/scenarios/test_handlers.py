@@ -47,6 +47,33 @@ def test_any_other_exit_is_a_failure(server, worker, name):
     broken.stop()
 
 
+def test_max_backoff_limits_the_pauses_and_does_not_reset_the_count(
+    server: Server, worker: Callable[..., Process], name: str
+) -> None:
+    server.declare(name, 1)
+    # Each call runs for longer than the limit. Without the limit, 15 calls take over 90 s.
+    broken = worker("loop", create=["outage"], MAX_BACKOFF_MS=50)
+    broken.wait_for("start", 15)
+
+    def calls_per_grant() -> list[int]:
+        return list(Counter(token for _, token in broken.events("start")).values())
+
+    wait_until(lambda: len(calls_per_grant()) >= 3)
+    assert min(calls_per_grant()[:2]) >= 3
+
+
+@for_soak
+def test_work_resumes_soon_after_a_long_outage(
+    server: Server, worker: Callable[..., Process], name: str
+) -> None:
+    server.declare(name, 1)
+    process = worker("loop", create=["outage"])
+    # The second give-up follows the sixth failure. A pause that kept doubling would be 32 s.
+    wait_until(lambda: process.log.count("failed 3 times") >= 2)
+    process.remove("outage")
+    process.wait_for("use", seconds=15)
+
+
 def test_a_handler_without_progress_loses_its_partition(server, worker, name):
     server.declare(name, 1)
     # The lease must outlast the progress timeout, even in a JVM that starts on a busy machine.

@@ -175,6 +175,50 @@ def test_a_move_is_postponed_while_prepare_fails(group: Group) -> None:
     assert_each_state_ends_once(second)
 
 
+def wait_for_readiness(process: Process, ready: str) -> list[list[str]]:
+    """Returns all changes so far."""
+    wait_until(lambda: process.events("ready")[-1:] == [[ready]])
+    return process.events("ready")
+
+
+def test_a_worker_is_ready_without_keys_and_with_any_working_key(group: Group) -> None:
+    process = group.start("ready", create=["hold"], MAX_BACKOFF_MS=100)
+    wait_for_readiness(process, "true")
+    group.create(1)
+    wait_for_readiness(process, "false")
+    process.remove("hold")
+    changes = wait_for_readiness(process, "true")
+    process.create("broken")
+    group.create(2)
+    process.wait_for("prepare", 3)
+    keeps_working(process, 0)
+    assert process.events("ready") == changes
+    # The working key fails too, and cannot be prepared again.
+    process.create("outage")
+    wait_for_readiness(process, "false")
+
+
+def test_a_worker_that_cannot_prepare_is_not_ready_until_it_can(group: Group) -> None:
+    group.create(2)
+    first = group.start()
+    group.wait_until_loaded(first, 2)
+    second = group.start("ready", create=["broken"], MAX_BACKOFF_MS=20)
+    # Without the limit, these calls take minutes.
+    moving = int(second.wait_for("prepare", 30)[0][0])
+    changes = wait_for_readiness(second, "false")
+    # A drain cancels the moves to the member.
+    [member] = [m["member_id"] for m in group.members() if m.get("upcoming")]
+    drain = f"/v1/groups/{group.name}/members/{member}/drain"
+    wait_until(lambda: group.server.call("POST", drain))
+    wait_until(lambda: not group.preparations())
+    keeps_working(first, moving)
+    assert second.events("ready") == changes
+    second.remove("broken")
+    wait_until(lambda: group.server.call("DELETE", drain))
+    first.stop()
+    wait_for_readiness(second, "true")
+
+
 @for_soak
 def test_a_group_can_choose_to_move_cold_if_prepare_fails(group: Group) -> None:
     group.create(2)

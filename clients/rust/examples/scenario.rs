@@ -40,6 +40,17 @@ async fn run() -> Result<(), Error> {
     if name == "warm" {
         return builder.prepare(prepare).work(work_warm).run().await;
     }
+    if name == "ready" {
+        let member = builder.prepare(prepare).work(work_warm).spawn().await?;
+        let mut last = None;
+        loop {
+            let ready = member.ready();
+            if last.replace(ready) != Some(ready) {
+                println!("ready {ready}");
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
     if name == "ending" {
         // `leave` consumes a member. A singleton ends by itself in a group with other keys.
         let running = builder.work(async |_| Ok(())).spawn().await?;
@@ -81,6 +92,7 @@ fn configure() -> Builder<()> {
     builder = set(builder, variable::<String>("ASSIGNOR"), Builder::assignor);
     builder = set(builder, variable("MAX_PARTITIONS"), Builder::max_partitions);
     builder = set(builder, variable("PREPARE_CONCURRENCY"), Builder::prepare_concurrency);
+    builder = set(builder, milliseconds("MAX_BACKOFF_MS"), Builder::max_backoff);
     builder = set(builder, milliseconds("PROGRESS_TIMEOUT_MS"), Builder::progress_timeout);
     builder = set(builder, milliseconds("SHUTDOWN_TIMEOUT_MS"), Builder::shutdown_timeout);
     set(builder, milliseconds("FINISH_TIMEOUT_MS"), Builder::finish_timeout)

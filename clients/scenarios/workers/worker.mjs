@@ -26,6 +26,7 @@ const options = {
   prepareConcurrency: number('PREPARE_CONCURRENCY'),
   shutdownTimeout: number('SHUTDOWN_TIMEOUT_MS'),
   finishTimeout: number('FINISH_TIMEOUT_MS'),
+  maxBackoff: number('MAX_BACKOFF_MS'),
 };
 
 async function untilFile(name) {
@@ -209,6 +210,19 @@ async function probe(handler) {
   await member.ended;
 }
 
+async function reportReadiness(handler) {
+  const stop = new AbortController();
+  process.on('SIGTERM', () => stop.abort());
+  const member = new Member(handler, { ...options, prepare, discard, signal: stop.signal });
+  let ready;
+  do {
+    const before = ready;
+    ready = member.ready;
+    if (ready !== before) print('ready', ready);
+  } while (await sleep(POLL_MS, stop.signal));
+  await member.ended;
+}
+
 async function ending() {
   const member = new Member(() => undefined, options);
   print('ended', member.hasEnded);
@@ -248,10 +262,11 @@ const handlers = {
 const name = process.argv[2];
 const handler = (guard, state) => {
   print('start', guard.partition, guard.token);
-  return name === 'warm' ? warm(guard, state) : handlers[name](guard);
+  return name === 'warm' || name === 'ready' ? warm(guard, state) : handlers[name](guard);
 };
 try {
   if (name === 'probe') await probe(handler);
+  else if (name === 'ready') await reportReadiness(handler);
   else if (name === 'ending') await ending();
   else if (name === 'warm') await run(handler, { ...options, prepare, discard });
   else if (name !== 'kafka') await run(handler, options);

@@ -39,6 +39,7 @@ OPTIONS = {
     **seconds("progress_timeout", "PROGRESS_TIMEOUT_MS"),
     **seconds("shutdown_timeout", "SHUTDOWN_TIMEOUT_MS"),
     **seconds("finish_timeout", "FINISH_TIMEOUT_MS"),
+    **seconds("max_backoff", "MAX_BACKOFF_MS"),
     **count("max_partitions"),
     **count("prepare_concurrency"),
 }
@@ -330,6 +331,20 @@ def probe(member):
         yield
 
 
+def report_readiness() -> None:
+    """Watches the member of `run` in the background."""
+
+    def report() -> None:
+        last = None
+        while True:
+            if (ready := baton.ready()) != last:
+                say("ready", str(ready).lower())
+                last = ready
+            time.sleep(POLL)
+
+    threading.Thread(target=report, daemon=True).start()
+
+
 HANDLERS = {
     "loop": loop,
     "monthly": monthly,
@@ -377,6 +392,9 @@ if __name__ == "__main__":
         if sys.argv[1] == "kafka":
             read_kafka()
         elif sys.argv[1] == "warm":
+            baton.run(warm, prepare=prepare, discard=discard, **OPTIONS)
+        elif sys.argv[1] == "ready":
+            report_readiness()
             baton.run(warm, prepare=prepare, discard=discard, **OPTIONS)
         elif sys.argv[1] == "ending":
             ending()

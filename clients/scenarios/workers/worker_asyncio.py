@@ -205,6 +205,9 @@ with plain.exiting_on_error():
         asyncio.run(read_kafka())
     elif sys.argv[1] == "warm":
         baton.run(warm, prepare=prepare, discard=discard, **OPTIONS)
+    elif sys.argv[1] == "ready":
+        plain.report_readiness()
+        baton.run(warm, prepare=prepare, discard=discard, **OPTIONS)
     elif sys.argv[1] == "ending":
         asyncio.run(ending())
     elif sys.argv[1] == "probe":

@@ -218,6 +218,20 @@ var warm = baton.Warm[state]{
 	Discard: func(s state) { fmt.Println("discard", s.partition, s.size) },
 }
 
+func reportReadiness(ctx context.Context, options baton.Options) error {
+	member, err := warm.Join(ctx, options)
+	if err != nil {
+		return err
+	}
+	go func() {
+		for ready := member.Ready(); ; ready = !ready {
+			fmt.Println("ready", ready)
+			waitWhile(func() bool { return member.Ready() == ready })
+		}
+	}()
+	return member.Wait()
+}
+
 func run(ctx context.Context, name string) error {
 	options := baton.Options{
 		Group:              os.Getenv("GROUP"),
@@ -231,12 +245,16 @@ func run(ctx context.Context, name string) error {
 		ProgressTimeout:    millis("PROGRESS_TIMEOUT_MS"),
 		ShutdownTimeout:    millis("SHUTDOWN_TIMEOUT_MS"),
 		FinishTimeout:      millis("FINISH_TIMEOUT_MS"),
+		MaxBackoff:         millis("MAX_BACKOFF_MS"),
 	}
 	if !options.Keys {
 		options.Topics = []string{os.Getenv("TOPIC")}
 	}
 	if name == "ending" {
 		return ending(ctx, options)
+	}
+	if name == "ready" {
+		return reportReadiness(ctx, options)
 	}
 	if name == "warm" {
 		return warm.Run(ctx, options)

@@ -42,6 +42,7 @@ public final class Worker {
           print("ended", member.hasEnded());
         }
         case "warm" -> Member.run(options(), new Warm());
+        case "ready" -> reportReadiness();
         case "probe" -> probe(handler);
         default -> Member.run(options(), handler);
       }
@@ -95,6 +96,7 @@ public final class Worker {
     millis("PROGRESS_TIMEOUT_MS").ifPresent(b::setProgressTimeout);
     millis("SHUTDOWN_TIMEOUT_MS").ifPresent(b::setShutdownTimeout);
     millis("FINISH_TIMEOUT_MS").ifPresent(b::setFinishTimeout);
+    millis("MAX_BACKOFF_MS").ifPresent(b::setMaxBackoff);
     return b.build();
   }
 
@@ -198,12 +200,28 @@ public final class Worker {
     repeat(guard, MONTH, Worker::use);
   }
 
-  private static void probe(Handler handler) throws InterruptedException {
-    Member member = Member.start(options(), handler);
+  private static void closeAtShutdown(Member member) {
     Runtime.getRuntime().addShutdownHook(new Thread(() -> {
       member.close();
       Runtime.getRuntime().halt(0);
     }));
+  }
+
+  private static void reportReadiness() throws InterruptedException {
+    Member member = Member.start(options(), new Warm());
+    closeAtShutdown(member);
+    for (Boolean last = null; ; Thread.sleep(50)) {
+      Boolean ready = member.isReady();
+      if (!ready.equals(last)) {
+        print("ready", ready);
+      }
+      last = ready;
+    }
+  }
+
+  private static void probe(Handler handler) throws InterruptedException {
+    Member member = Member.start(options(), handler);
+    closeAtShutdown(member);
     for (Boolean last = null; ; Thread.sleep(50)) {
       Boolean connected = member.isConnected();
       if (!connected.equals(last)) {
