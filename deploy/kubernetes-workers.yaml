@@ -42,6 +42,12 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 150
+          # With `prepare`, serve the library's `ready` and probe it. A release whose `prepare`
+          # always fails then replaces no working pod.
+          # readinessProbe:
+          #   httpGet: {path: /ready, port: 8080}
+          #   periodSeconds: 1
+          #   failureThreshold: 1
           resources:
             requests: {cpu: 50m, memory: 64Mi}
           securityContext:
