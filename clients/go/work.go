@@ -125,10 +125,13 @@ func (w *work) retry(b backoff, early **loading) {
 		b.until = clock.Now() + delay
 		l.log.about(placesOf(w), slog.LevelError, "the handler failed", append(errorAttributes(err), "retry_in", delay)...)
 		last, count, text := b, failures, fmt.Sprint(err)
+		isLost := errors.Is(err, ErrLost)
 		w.hasStalled.Store(true)
 		l.post(func() {
 			l.stalls.noteFailure(w.grant, text, ran)
-			if w.backoff = last; count >= l.options.MaxFailures {
+			// No other member could get the partition now. But after ErrLost, no retry can succeed.
+			mustKeep := l.machine.IsCutOff() && !isLost
+			if w.backoff = last; count >= l.options.MaxFailures && !mustKeep {
 				l.handlers.giveUp(w, fmt.Sprintf("failed %d times: %s", count, text))
 			}
 		})

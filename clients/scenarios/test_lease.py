@@ -1,5 +1,6 @@
 """Lease renewal does not depend on the program, and the program never outlives its lease."""
 
+import re
 import signal
 from collections.abc import Callable
 
@@ -69,6 +70,28 @@ def test_a_health_probe_sees_whether_the_worker_is_connected(server, worker, nam
             ingress.status = status
             wait_until(lambda wanted=connected: process.events("connected")[-1] == [wanted])
         process.wait_for("owns")
+
+
+def test_a_failed_key_is_retried_while_heartbeats_fail_unless_it_is_fenced(
+    server: Server, worker: Callable[..., Process], name: str
+) -> None:
+    def has_given_up() -> bool:
+        return bool(re.search("giv(ing|en) up", process.log))
+
+    server.declare(name, 1)
+    server.set_session(name, 300_000)
+    with Ingress(server.address) as ingress:
+        process = worker("loop", BATON_SERVERS=ingress.url, MAX_BACKOFF_MS=50)
+        process.wait_for("use")
+        ingress.status = 502
+        wait_until(lambda: ingress.refused >= 3)
+        process.create("outage")
+        process.wait_for("start", 8)
+        process.remove("outage")
+        process.wait_for("use", len(process.events("use")) + 1)
+        assert not has_given_up()
+        process.create("fenced")
+        wait_until(has_given_up)
 
 
 def test_a_process_rejoins_with_its_last_revision(

@@ -1,6 +1,6 @@
 //! The Rust worker of `clients/scenarios`, whose README describes what it prints.
 
-use baton_client::{Builder, Error, Guard, KeyHash, ListenerError, Member, Upcoming};
+use baton_client::{Builder, Error, Guard, KeyHash, ListenerError, Lost, Member, Upcoming};
 use std::{
     env, fs,
     io::Write,
@@ -230,6 +230,9 @@ async fn repeat(guard: &Guard, interval: Duration) -> Result<(), ListenerError> 
     while guard.sleep(interval).await {
         if Path::new("outage").exists() {
             return Err("the database is down".into());
+        }
+        if Path::new("fenced").exists() {
+            return Err(Lost.into());
         }
         if let Some(path) = variable::<String>("JOURNAL") {
             fs::OpenOptions::new().create(true).append(true).open(path)?.write_all(b".")?;

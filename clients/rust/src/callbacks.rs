@@ -20,7 +20,12 @@ use crate::{
     partition::{Granted, Partition},
 };
 use futures_util::future::join_all;
-use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    pin::pin,
+    sync::{Arc, atomic::Ordering::SeqCst},
+    time::Duration,
+};
 use tokio::{select, sync::mpsc, time::sleep};
 
 /// How often the member tries each of its partitions before it gives them all up. Once it has
@@ -276,7 +281,8 @@ impl<L: Listener> Callbacks<L> {
         let enough = if self.times_aside == 0 { TRIES_MAX } else { 1 };
         let is_useless = self.unprepared.values().all(|u| u.tries >= enough)
             && self.context.table.guards().is_empty();
-        if is_useless && !self.give_up_unprepared(error).await {
+        let is_cut_off = self.context.is_cut_off.load(SeqCst);
+        if is_useless && !is_cut_off && !self.give_up_unprepared(error).await {
             let pause =
                 self.backoff.first * ASIDE_PAUSES * (1 << self.times_aside.min(ASIDE_DOUBLINGS));
             self.times_aside += 1;

@@ -35,6 +35,8 @@ pub(crate) struct MemberContext {
     pub joined_notify: Notify,
     /// When the lease expires; 0 without one.
     pub connected_until: AtomicU64,
+    /// The last heartbeat has failed, so no other member could get what this one gives up.
+    pub is_cut_off: AtomicBool,
     pub readiness: Mutex<Readiness>,
     /// When the program's runtime last ran a task of the member.
     pub runtime_ran: AtomicU64,

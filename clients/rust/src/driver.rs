@@ -443,6 +443,7 @@ impl MemberDriver {
             self.context.log.info(&format!("released {}", list(&released)));
         }
         self.context.connected_until.store(self.machine.deadline().unwrap_or(0), SeqCst);
+        self.context.is_cut_off.store(self.machine.is_cut_off(), SeqCst);
     }
 
     /// After a static leave the member keeps its place for one session.

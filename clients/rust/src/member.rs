@@ -145,6 +145,7 @@ fn context(
         joined: AtomicBool::new(false),
         joined_notify: Notify::new(),
         connected_until: AtomicU64::new(0),
+        is_cut_off: AtomicBool::new(false),
         readiness: Mutex::default(),
         runtime_ran: AtomicU64::new(clock::now()),
         hook: s.hook.clone().map(in_current_runtime),

@@ -21,7 +21,7 @@ use std::{
     collections::{BTreeMap, VecDeque},
     future::Future,
     pin::pin,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::SeqCst},
     time::Duration,
 };
 use tokio::{
@@ -47,7 +47,8 @@ impl<L: Listener> Builder<L> {
     /// only then do others get the partition. If it returns earlier, the partition stays with this
     /// member, without work. If it fails or panics, it is called again after 1 s, then 2 s, up to
     /// [`max_backoff`](Self::max_backoff). After three failures in a row, the member gives the
-    /// partition up, and another member gets it.
+    /// partition up, and another member gets it. While heartbeats fail, the member keeps retrying
+    /// instead, unless the error is [`Lost`].
     ///
     /// Use [`Guard::run_blocking`] for blocking work. The release does not wait for tasks and threads
     /// that the function starts in other ways.
@@ -382,7 +383,9 @@ async fn repeat(
         context.notice(text);
         let granted = (guard.partition().clone(), guard.token());
         let reason = format!("failed {failures} times: {error}");
-        if failures >= FAILURES_MAX && context.give_up(granted, reason, true).await {
+        // After a fence has refused the token, no retry can succeed.
+        let must_keep = context.is_cut_off.load(SeqCst) && !is_loss;
+        if failures >= FAILURES_MAX && !must_keep && context.give_up(granted, reason, true).await {
             return;
         }
     }

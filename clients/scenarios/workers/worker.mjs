@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { appendFileSync, existsSync, open, openSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
 import { promisify } from 'node:util';
-import { BatonError, Member, partitionOf, run, sleep } from 'baton-client';
+import { BatonError, Lost, Member, partitionOf, run, sleep } from 'baton-client';
 import { consume } from 'baton-client/kafka';
 import { fence, fenced, register } from 'baton-client/postgres';
 
@@ -35,6 +35,7 @@ async function untilFile(name) {
 
 function failInOutage() {
   if (existsSync('outage')) throw new Error('the database is down');
+  if (existsSync('fenced')) throw new Lost('the fence refuses the token');
 }
 
 async function loop(guard, interval = number('INTERVAL_MS') ?? 100, beforeUse = undefined) {

@@ -58,6 +58,8 @@ def code_of(error):
 def fail_during_outage():
     if Path("outage").exists():
         raise ConnectionError("the database is down")
+    if Path("fenced").exists():
+        raise baton.Lost("the fence refuses the token")
 
 
 def wait_for_finish():

@@ -353,6 +353,11 @@ export class Machine {
     if (this.#phase === 'joined' && this.#failures === 0) this.#reportNews(now);
   }
 
+  /** Whether the last heartbeat has failed. */
+  get isCutOff(): boolean {
+    return this.#failures > 0;
+  }
+
   /**
    * Gives a partition up, so that another member gets it. `ended`: its work has ended. Otherwise it
    * is revoked like others.

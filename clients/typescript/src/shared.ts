@@ -7,12 +7,12 @@ import type { Answer, Failure, Settings } from './http.js';
 export const KEYS_TOPIC = '@keys';
 /** The most partitions that one member can own. */
 export const PARTITIONS_MAX = 100_000;
-const HEADER = 2;
+const HEADER = 3;
 
 /**
  * Times that both threads read, as whole milliseconds: the end of the lease, and when the event loop
  * of the program ran last. For each owned partition a slot has its token and the time at which its
- * use ends, or 0 if only the lease ends it.
+ * use ends, or 0 if only the lease ends it. One more number says whether heartbeats fail.
  */
 export class SharedTimes {
   readonly #numbers: BigInt64Array;
@@ -30,6 +30,13 @@ export class SharedTimes {
   }
   set loopRan(time: number) {
     this.#store(1, time);
+  }
+  /** Whether the last heartbeat has failed. */
+  get isCutOff(): boolean {
+    return this.#load(2) === 1;
+  }
+  set isCutOff(value: boolean) {
+    this.#store(2, Number(value));
   }
   grant(slot: number, token: number): void {
     // The token comes first, so that a guard of an earlier grant does not see the new end.

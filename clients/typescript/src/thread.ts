@@ -71,6 +71,7 @@ function step(): void {
   if (phase === 'leaving') return;
   const time = now();
   machine.tick(time);
+  times.isCutOff = machine.isCutOff;
   giveUp(time);
   // If the event loop of the program is blocked for too long, others take over.
   const isStalled = time - times.loopRan > stallTimeout;

@@ -239,7 +239,9 @@ export class Handlers {
       const delay = withJitter(backoff.pause);
       backoff.until = performance.now() + delay;
       this.#log('error', work, `the handler failed, retrying in ${describePause(delay)}`, error);
-      if (failures >= this.context.maxFailures) {
+      // No other member could get the partition now. But after `Lost`, no retry can succeed.
+      const mustKeep = this.context.times.isCutOff && !(error instanceof Lost);
+      if (failures >= this.context.maxFailures && !mustKeep) {
         this.#giveUp(work, `failed ${failures} times: ${describe(error)}`);
       }
     }

@@ -142,6 +142,9 @@ func (m *Machine) HurryHeartbeat(now time.Duration) {
 	}
 }
 
+// IsCutOff reports whether the last heartbeat has failed.
+func (m *Machine) IsCutOff() bool { return m.failures > 0 }
+
 // HurryRetry shortens the pause after a failed heartbeat.
 func (m *Machine) HurryRetry(now time.Duration) { m.due = min(m.due, now+millis(hurriedRetryMs)) }
 

@@ -133,6 +133,10 @@ class LeaseKeeper:
         return not self._has_ended and _clock.now() < (self._machine.deadline or 0)
 
     @property
+    def is_cut_off(self) -> bool:
+        return self._machine.is_cut_off
+
+    @property
     def cluster(self) -> str | None:
         return self._http.identity.cluster
 

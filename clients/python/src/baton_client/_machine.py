@@ -245,6 +245,11 @@ class Machine:
         owned = self._owned.get(partition)
         return token in (self._assignment.get(partition), owned and owned.token)
 
+    @property
+    def is_cut_off(self) -> bool:
+        """Whether the last heartbeat has failed."""
+        return self._failures > 0
+
     def hurry_heartbeat(self, now: int) -> None:
         """Makes a heartbeat due now, unless the member is backing off."""
         if self._phase == "joined" and self._failures == 0:

@@ -193,7 +193,9 @@ class Work:
         log.error("%s: the handler failed, retrying in %.1f s", self.guard, delay, exc_info=error)
         self._supervisor.later(delay, self.begin)
         limit = self._supervisor.max_failures
-        if limit is not None and self._failures >= limit:
+        # No other member could get the partition now. But after `Lost`, no retry can succeed.
+        must_keep = self._supervisor.keeper.is_cut_off and not isinstance(error, Lost)
+        if limit is not None and self._failures >= limit and not must_keep:
             times = "once" if self._failures == 1 else f"{self._failures} times"
             self._supervisor.give_up(self, f"failed {times}: {describe(error)}")
 

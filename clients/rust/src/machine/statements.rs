@@ -94,6 +94,11 @@ impl MemberStateMachine {
             || self.owned.get(p).is_some_and(|o| o.token == *token)
     }
 
+    /// Whether the last heartbeat has failed.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.failures > 0
+    }
+
     /// Makes a heartbeat due now, unless the member is backing off.
     pub(crate) fn hurry_heartbeat(&mut self, now: Nanos) {
         if self.phase == Phase::Joined && self.failures == 0 {

@@ -61,6 +61,9 @@ func use(ctx context.Context, g *baton.Guard, interval time.Duration, before fun
 		if exists("outage") {
 			return errors.New("the database is down")
 		}
+		if exists("fenced") {
+			return baton.ErrLost
+		}
 		if err := before(); err != nil {
 			return err
 		}

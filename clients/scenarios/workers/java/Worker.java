@@ -1,4 +1,5 @@
 import baton.client.BatonException;
+import baton.client.FakeGuard;
 import baton.client.Guard;
 import baton.client.Handler;
 import baton.client.Hash;
@@ -150,6 +151,12 @@ public final class Worker {
   private static void use(Guard guard) throws IOException {
     if (new File("outage").exists()) {
       throw new IOException("the database is down");
+    }
+    if (new File("fenced").exists()) {
+      // Only the library can create a LostException.
+      FakeGuard lost = FakeGuard.ofKey("group", "key", 1);
+      lost.lose();
+      lost.guard().check();
     }
     if (variable("JOURNAL").isPresent()) {
       try (var journal = new FileOutputStream(System.getenv("JOURNAL"), true)) {

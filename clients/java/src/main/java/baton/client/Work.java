@@ -9,6 +9,7 @@ import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.Predicate;
 
 /** Calls the handler for one grant, in a thread of its own. */
 final class Work {
@@ -162,7 +163,13 @@ final class Work {
         lease.log.failure(guard.place, Level.ERROR, message, error);
         if (failures >= lease.options.maxFailures) {
           String why = "failed " + failures + " times: " + error;
-          lease.post(() -> lease.handlers.giveUp(this, why));
+          boolean isFenced = hasCause(error, LostException.class::isInstance);
+          lease.post(() -> {
+            // While heartbeats fail, no other member could get the partition.
+            if (isFenced || !lease.machine.isCutOff()) {
+              lease.handlers.giveUp(this, why);
+            }
+          });
         }
       }
     }
@@ -216,11 +223,16 @@ final class Work {
 
   /** Whether an error only says that the partition is no longer to be used. */
   private static boolean isCancellation(Throwable error) {
+    return hasCause(error, cause -> cause instanceof InterruptedException
+        || cause instanceof LostException
+        || cause instanceof InterruptedIOException
+        || cause instanceof ClosedByInterruptException);
+  }
+
+  private static boolean hasCause(Throwable error, Predicate<Throwable> matches) {
     Throwable cause = error;
     for (int depth = 0; cause != null && depth < 10; depth++, cause = cause.getCause()) {
-      if (cause instanceof InterruptedException || cause instanceof LostException
-          || cause instanceof InterruptedIOException
-          || cause instanceof ClosedByInterruptException) {
+      if (matches.test(cause)) {
         return true;
       }
     }

@@ -342,6 +342,11 @@ public final class Machine {
     }
   }
 
+  /** Whether the last heartbeat has failed. */
+  public boolean isCutOff() {
+    return failures > 0;
+  }
+
   /** Shortens the pause after a failed heartbeat. */
   public void hurryRetry(long now) {
     due = min(due, now + HURRIED_RETRY_MS * MS);
