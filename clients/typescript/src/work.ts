@@ -239,9 +239,10 @@ export class Handlers {
       const delay = withJitter(backoff.pause);
       backoff.until = performance.now() + delay;
       this.#log('error', work, `the handler failed, retrying in ${describePause(delay)}`, error);
-      // No other member could get the partition now. But after `Lost`, no retry can succeed.
-      const mustKeep = this.context.times.isCutOff && !(error instanceof Lost);
-      if (failures >= this.context.maxFailures && !mustKeep) {
+      if (failures < this.context.maxFailures) continue;
+      // While heartbeats fail, no other member could get the partition. But after `Lost`, no retry
+      // can succeed.
+      if (error instanceof Lost || !this.context.times.isCutOff) {
         this.#giveUp(work, `failed ${failures} times: ${describe(error)}`);
       }
     }

@@ -29,6 +29,7 @@ function setUp(t, concurrency, prepare) {
     prepare: prepare ?? ((upcoming) => call(s.loads, { upcoming })),
     discard: (state) => s.discarded.push(state),
     concurrency,
+    maxBackoff: 10,
     log,
     post,
   });
@@ -40,6 +41,7 @@ function setUp(t, concurrency, prepare) {
     log,
     post,
     maxFailures: 3,
+    maxBackoff: 10,
   });
   t.after(() => s.handlers.abandon());
   const apply = (...changes) => {
