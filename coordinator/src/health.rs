@@ -261,7 +261,8 @@ impl Health {
             let retries_ms = new.seen_at.saturating_sub(old.reported_at);
             new.reported_at = old.reported_at;
             new.recovery_ms = old.recovery_ms;
-            if gives_up && retries_ms >= RETRY_MS {
+            // A new leader may have seen only the end of the retries.
+            if gives_up && retries_ms >= RETRY_MS && old.reported_at >= self.complete_at {
                 // Later retries are mostly backoff, so they can only lower the estimate.
                 let limit =
                     if old.reported_at == old.since { Millis::MAX } else { old.recovery_ms };
