@@ -15,7 +15,7 @@ use super::{
     spec::{GroupSpec, Owners},
 };
 use crate::{
-    health::{Doubt, Findings, STRIKES_MS},
+    health::{Doubt, STRIKES_MS},
     types::state::TargetInputs,
 };
 use std::{cmp::Reverse, collections::BTreeSet};
@@ -347,37 +347,17 @@ impl<'b> Repair<'_, 'b> {
         self.parts().any(|(m, x)| x.reserved.is_some_and(|owner| owner != m && is_full(owner)))
     }
 
-    /// Whether a move for balance was left out because it would bring suspects together.
-    fn is_uneven_for_suspects(&self) -> bool {
-        let cost = |m: usize, extra: Unit| self.tally.cost(m, Scale::Healthy, extra);
-        self.placed.iter().enumerate().any(|(from, units)| {
-            units.iter().filter(|unit| self.tally.suspects(from, unit) > 0).any(|unit| {
-                let mut others = self.tally.candidates(&self.c, unit).into_iter();
-                others.any(|m| self.tally.suspects(m, unit) > 0 && cost(m, unit) < cost(from, &[]))
-            })
-        })
-    }
-
     fn note_undone(&self, inputs: &mut TargetInputs) {
-        let (members, findings) = (&self.tally.members, &self.c.findings);
         inputs.unplaced = self.unplaced.len() as u64;
         inputs.moves_left = self.has_moves_left || self.has_reserved_room();
         let Some(checkup) = self.c.checkup else { return };
-        let cost = |m: usize| self.tally.cost(m, Scale::Healthy, &[]);
-        let highest = (0..members.len()).map(cost).max();
-        let denied = self.parts().filter(|(m, x)| *m != x.wanted).map(|(_, x)| x.wanted);
-        let short: BTreeSet<usize> =
-            (0..members.len()).filter(|m| Some(cost(*m)) < highest).chain(denied).collect();
-        let short = || short.iter().map(|m| members[*m].id);
-        if *findings != Findings::default() {
-            // An even group may not stay even when its failing partitions recover.
-            let with_failures =
-                self.parts().filter(|(_, x)| x.is_failing).map(|(m, _)| members[m].id);
-            inputs.passed_over.extend(short().chain(with_failures).cloned());
-        }
-        let stated = short().filter_map(|id| self.c.g.members.get(id)?.statements());
+        // An even group may not stay even when its failing partitions recover.
+        let failing = self.parts().filter(|(_, x)| x.is_failing);
+        inputs.passed_over.extend(failing.map(|(m, _)| self.tally.members[m].id.clone()));
+        let stated = self.c.g.members.values().filter_map(|m| m.statements());
         let ends = stated.filter_map(|s| s.given_up.values().map(|x| x.until_ms).max());
-        let strikes_end = self.is_uneven_for_suspects().then_some(checkup.time_ms + STRIKES_MS);
+        let has_suspects = self.parts().any(|(_, x)| x.cohort.is_some());
+        let strikes_end = has_suspects.then_some(checkup.time_ms + STRIKES_MS);
         inputs.uneven_until_ms = ends.chain(strikes_end).min();
     }
 }

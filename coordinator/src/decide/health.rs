@@ -44,7 +44,7 @@ fn changed_findings(g: &Group, checkup: &Checkup) -> Option<String> {
         return None;
     }
     if g.target_inputs.uneven_until_ms.is_some_and(|until_ms| until_ms <= checkup.time_ms) {
-        return Some("give-ups or crashes that kept the group uneven have expired".into());
+        return Some("give-ups or crashes that shaped the target have expired".into());
     }
     if g.target_inputs.passed_over.is_empty() || checkup.now < checkup.health.complete_at {
         return None;

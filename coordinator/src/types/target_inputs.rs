@@ -32,8 +32,8 @@ pub struct TargetInputs {
     /// The members that may get more once failures and probations have ended.
     #[serde(default, with = "since_v0_4", skip_serializing_if = "BTreeSet::is_empty")]
     pub passed_over: BTreeSet<MemberId>,
-    /// Set if a member gets less than its share because of give-ups or strikes: when they are
-    /// forgotten, in the shard's time.
+    /// Set if give-ups or strikes have shaped the target: when they are forgotten, in the shard's
+    /// time.
     #[serde(default, with = "since_v0_4", skip_serializing_if = "Option::is_none")]
     pub uneven_until_ms: Option<u64>,
 }
