@@ -126,26 +126,16 @@ impl Checkup {
         doubts.extend(failing.into_keys().map(|id| (id.clone(), Doubt::Broken)));
 
         // Unlike stalls, what members have given up outlasts a recovery and a change of the leader.
-        let stated = g.members.iter().filter_map(|(id, m)| {
-            Some((id, &m.statements().filter(|s| !s.given_up.is_empty())?.given_up, works(m)))
-        });
-        let stated: Vec<_> = stated.collect();
-        let mut witnesses: BTreeMap<&Partition, usize> = BTreeMap::new();
-        for (_, given_up, _) in stated.iter().filter(|(.., works)| *works) {
-            given_up.keys().for_each(|p| *witnesses.entry(p).or_default() += 1);
-        }
-        for (id, given_up, works) in stated {
-            let counted = given_up.iter().filter(|(p, _)| {
-                let fails_elsewhere = witnesses.get(p).is_some_and(|n| *n > usize::from(works))
-                    || health.stall(g, p).is_some_and(|stall| stall.is_widespread);
-                let has_moved = g.is_assignable(p) && !g.targets(id, p);
-                has_moved && !fails_elsewhere
+        for (id, m) in &g.members {
+            let counted = m.statements().into_iter().flat_map(|s| &s.given_up).filter(|(p, _)| {
+                let fails_elsewhere = health.stall(g, p).is_some_and(|stall| stall.is_widespread);
+                g.is_assignable(p) && !g.targets(id, p) && !fails_elsewhere
             });
             let mut ends: Vec<u64> = counted.map(|(_, x)| x.until_ms).collect();
             let doubt_ms = (DOUBT_MS * ends.len() as u64).min(GIVEN_UP_MS);
             ends.retain(|until_ms| self.time_ms + GIVEN_UP_MS < until_ms + doubt_ms);
             if !ends.is_empty() {
-                let doubt = if works && ends.len() == 1 { Doubt::Failed } else { Doubt::Broken };
+                let doubt = if works(m) && ends.len() == 1 { Doubt::Failed } else { Doubt::Broken };
                 doubts.insert(id.clone(), doubt);
             }
         }
