@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Why a member is not trusted with more partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Doubt {
-    /// A partition has failed there, which may be that partition's fault.
+    /// It has given up one partition, which may be that partition's fault.
     Failed,
     /// It has given up several partitions that fail nowhere else, or it works on none.
     Broken,
@@ -112,19 +112,13 @@ impl Checkup {
         let health = &self.health;
         let works = |m: &Member| health.works(g, m);
         let mut doubts = BTreeMap::new();
-        let (mut recent, mut failing) = (BTreeSet::new(), BTreeMap::new());
-        for (p, stall) in
-            health.failures(g).filter(|(_, x)| !x.is_widespread && x.evidence == Evidence::Reported)
-        {
-            if let Some(m) = g.members.get(&stall.member).filter(|_| g.targets(&stall.member, p)) {
-                failing.insert(&stall.member, m);
-                recent.extend((self.now < stall.since + DOUBT_MS).then_some(&stall.member));
+        for (p, stall) in health.failures(g) {
+            let id = &stall.member;
+            let counts = !stall.is_widespread && stall.evidence == Evidence::Reported;
+            if counts && g.targets(id, p) && g.members.get(id).is_some_and(|m| !works(m)) {
+                doubts.insert(id.clone(), Doubt::Broken);
             }
         }
-        doubts.extend(recent.into_iter().map(|id| (id.clone(), Doubt::Failed)));
-        failing.retain(|_, m| !works(m));
-        doubts.extend(failing.into_keys().map(|id| (id.clone(), Doubt::Broken)));
-
         // Unlike stalls, what members have given up outlasts a recovery and a change of the leader.
         for (id, m) in &g.members {
             let counted = m.statements().into_iter().flat_map(|s| &s.given_up).filter(|(p, _)| {
