@@ -85,6 +85,11 @@ fn key_name(n: usize) -> KeyName {
     format!("k{n:03}").into()
 }
 
+/// A library does not leave while a grant is on its way to it.
+fn has_grants(w: &ShardHarness, p: &Process) -> bool {
+    w.group().members.get(&p.member.id).is_some_and(|m| !m.assigned.is_empty())
+}
+
 impl Run {
     fn new(plan: Plan) -> Run {
         let topic = plan.has_topic.then_some((TOPIC, plan.keys as i32));
@@ -202,10 +207,6 @@ impl Run {
             Event::Stop(n) => {
                 return self.machines[n].process.iter_mut().for_each(|p| p.hands_over = true);
             }
-            Event::RollBack(n) => match self.machines[n].process.take() {
-                Some(p) => p.member.leave_request(),
-                None => return,
-            },
             Event::Pause => Command::Pause { for_ms: 30_000 },
             Event::Rebalance => Command::Rebalance,
             Event::Drain(draining) => {
@@ -257,7 +258,7 @@ impl Run {
             self.orphans.extend(p.keys.keys());
             machine.starts_at = now + RESTART_MS;
             self.w.send(p.member.leave_request());
-        } else if p.hands_over && p.keys.is_empty() {
+        } else if p.hands_over && p.keys.is_empty() && !has_grants(&self.w, &p) {
             self.w.send(p.member.leave_request());
         } else {
             p.send(&mut self.w, plan);

@@ -51,8 +51,6 @@ pub enum Event {
     Suspend(bool),
     /// This worker hands its keys over, and starts again.
     Stop(usize),
-    /// This worker leaves at once, and is replaced by a release that works.
-    RollBack(usize),
 }
 
 /// What a library does about a handler that keeps failing.
@@ -208,8 +206,9 @@ impl Plan {
             Trouble::CannotPrepare => {
                 vec![(start, Event::AddWorker), (start + 1_000 * r.range(30, 90), Event::Stop(0))]
             }
+            // A rollback: the new processes work.
             _ if seed % 8 == 4 => {
-                (0..workers).map(|n| (ends_at + 200 * n as u64, Event::RollBack(n))).collect()
+                (0..workers).map(|n| (ends_at + 200 * n as u64, Event::Stop(n))).collect()
             }
             _ => Vec::new(),
         };

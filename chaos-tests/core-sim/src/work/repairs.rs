@@ -6,6 +6,7 @@ use super::{
     plan::{BACKOFF_MAX_MS, LOAD_MS, Trouble},
 };
 use baton_checkers::{CheckResult, InvariantViolation, violation};
+use baton_coordinator::health::RECOVERY_MAX_MS;
 use std::collections::BTreeSet;
 
 /// A key works this long after a repair, and is shown as working this long after that.
@@ -14,6 +15,8 @@ const REPAIR_MS: u64 = 15_000;
 const LEAVE_MS: u64 = 45_000;
 /// A key that fails everywhere moves once in this time, after each worker has tried it.
 const MOVE_MS: u64 = 30_000;
+/// Only a give-up shows that the failures of a long-running handler are quick. It takes this long.
+const GIVE_UP_MS: u64 = 5_000;
 
 impl Run {
     pub(super) fn repair(&mut self) -> CheckResult {
@@ -72,8 +75,13 @@ impl Run {
             shown_max_ms -= self.measure(name, REPAIR_MS, each_has_worked)?;
         } else {
             let any_works = |run: &Run| run.samples.iter().any(|s| s.is_worked_on);
-            self.measure("ms until a key works beside broken workers", REPAIR_MS, any_works)?;
+            // If the broken workers have all keys, nothing shows which worker to try.
+            let turns_ms = REPAIR_MS + 2 * MOVE_MS * stay_broken as u64;
+            self.measure("ms until a key works beside broken workers", turns_ms, any_works)?;
             self.measure("ms until each key has left broken workers", LEAVE_MS, each_has_worked)?;
+        }
+        if ends_at < self.plan.during.start + GIVE_UP_MS {
+            shown_max_ms += RECOVERY_MAX_MS;
         }
         let none_fails = |run: &Run| {
             run.w.shard.stalled_groups(None, run.w.now).values().all(|x| x.failing == 0)
