@@ -15,8 +15,8 @@ pub(super) enum Access {
     Doubted,
     NoCapacity,
     GivenUp,
-    /// The member would fail: it cannot prepare anything, or has given the partition up and either
-    /// works on nothing or has had its turn.
+    /// The member would fail: it cannot prepare anything, it works on nothing and the partition is
+    /// failing or given up, or it has had its turn.
     LastChoice,
     /// The member is draining, and still has the partition.
     Draining,
@@ -91,7 +91,9 @@ impl<'a> Constraints<'a> {
             doubt == Some(&Doubt::Probation) && self.failure(p).is_some_and(|x| x.is_widespread);
         let has_given_up = !self.input.accepts(id, p) && owner != Some(id);
         let has_had_turn = || self.checkup.is_some_and(|c| c.has_had_turn(g, id, p));
-        let would_fail = has_given_up && (self.findings.idle.contains(id) || has_had_turn());
+        let is_in_trouble = has_given_up || owner.is_none() && self.failure(p).is_some();
+        let would_fail =
+            is_in_trouble && self.findings.idle.contains(id) || has_given_up && has_had_turn();
         // A move that can wait is harmless, and shows when the member has recovered.
         let cannot_load = owner.is_none() && self.findings.unprepared.contains(id);
         if is_unsafe || would_get_strikes {

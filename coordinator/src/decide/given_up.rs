@@ -30,11 +30,14 @@ pub fn forget_given_up(draft: &mut Draft, time_ms: u64) {
     let Some(g) = draft.share().filter(|_| accepts_statements(draft)) else { return };
     let outage = draft.checkup().and_then(|c| Some((c.outage_end(&g)?, c)));
     for (id, m) in &g.members {
-        let recovered = outage.as_ref().filter(|(end, c)| c.last_recovered(&g, m) <= Some(*end));
+        let Some(Statements { given_up, .. }) = m.statements() else { continue };
+        let recovered = outage.as_ref().filter(|(end, _)| {
+            !m.assigned.is_empty() || given_up.values().all(|x| x.until_ms <= *end)
+        });
         let lasts = |p: &Partition, x: &GivenUp| {
             x.until_ms > time_ms && recovered.is_none_or(|(_, c)| c.health.stall(&g, p).is_some())
         };
-        if m.statements().is_some_and(|s| !s.given_up.iter().all(|(p, x)| lasts(p, x))) {
+        if !given_up.iter().all(|(p, x)| lasts(p, x)) {
             update_statements(draft, id, |s| s.given_up.retain(|p, x| lasts(p, x)));
         }
     }

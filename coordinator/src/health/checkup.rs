@@ -93,17 +93,15 @@ impl Checkup {
             && probe.is_none_or(|stall| stall.error.is_none())
     }
 
-    /// When the member's last give-up ends, among the partitions that work again.
-    pub fn last_recovered(&self, g: &Group, m: &Member) -> Option<u64> {
-        let given_up = m.statements()?.given_up.iter();
-        given_up.filter(|(p, _)| self.health.stall(g, p).is_none()).map(|(_, x)| x.until_ms).max()
-    }
-
-    /// The latest of those ends, if every member with partitions has one and works. The members have
-    /// then failed together, and have recovered.
+    /// If every member with partitions works, and has given up one that works again, the members have
+    /// failed together and have recovered. Returns when the last of those give-ups ends.
     pub fn outage_end(&self, g: &Group) -> Option<u64> {
         let mut owners = g.members.values().filter(|m| !m.assigned.is_empty());
-        let end = |m: &Member| self.last_recovered(g, m).filter(|_| self.health.works(g, m));
+        let end = |m: &Member| {
+            let given_up = &m.statements().filter(|_| self.health.works(g, m))?.given_up;
+            let recovered = given_up.iter().filter(|(p, _)| self.health.stall(g, p).is_none());
+            recovered.map(|(_, x)| x.until_ms).max()
+        };
         owners.try_fold(0, |last, m| Some(end(m)?.max(last))).filter(|_| g.members.len() > 1)
     }
 
