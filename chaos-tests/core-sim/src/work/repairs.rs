@@ -48,7 +48,11 @@ impl Run {
         let start = self.w.now.mono_ms;
         while !is_done(self) {
             if self.w.now.mono_ms >= start + max_ms {
-                violation("worked-on", format!("at {start} ms: more than {max_ms} {name}"))?;
+                let shown = self.w.shard.stalled_groups(None, self.w.now);
+                violation(
+                    "worked-on",
+                    format!("at {start}: more than {max_ms} {name}: {shown:?}"),
+                )?;
             }
             self.tick()?;
         }
