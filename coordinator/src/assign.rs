@@ -224,19 +224,8 @@ pub fn assignor_named(name: &str) -> &'static dyn Assignor {
     *SERVER_ASSIGNORS.iter().find(|a| a.name() == name).unwrap_or(&SERVER_ASSIGNORS[0])
 }
 
-/// Runs the assignor with this name.
-pub fn run_assignor(name: &str, input: &AssignmentInput) -> Assignment {
-    compute_target(name, input).0
-}
-
-/// Runs the assignor with this name. Also returns what a later change is compared with.
-pub fn compute_target(name: &str, input: &AssignmentInput) -> (Assignment, TargetInputs) {
-    let (assignment, inputs, ..) =
-        balance(name, &Group::default(), input, &Measurements::default());
-    (assignment, inputs)
-}
-
-/// The same with the group's health, and with its load if the assignor uses it and any is known.
+/// Runs the assignor with this name and repairs its result. Uses the group's health, and its load if
+/// the assignor asks for it and any is known.
 fn balance<'a>(
     name: &str,
     g: &'a Group,
@@ -278,17 +267,6 @@ fn balance<'a>(
         .moves
         .retain(|x| x.moved.to.as_ref().is_some_and(|to| target[to].contains(&x.moved.partition)));
     (target, inputs, explanation, constraints)
-}
-
-/// Runs an assignor. A panic becomes an error, so that it does not stop the shard.
-pub fn try_assignor(
-    assignor: &str,
-    input: &AssignmentInput,
-) -> Result<(Targets, TargetInputs), String> {
-    catch(assignor, || {
-        let (assignment, inputs) = compute_target(assignor, input);
-        (shared(assignment), inputs)
-    })
 }
 
 /// A target, and what the members prepare under it.

@@ -2,12 +2,14 @@
 //! protocol. The coordinator's tests, the golden traces, the scenarios and the benchmarks all drive
 //! the core through [`ShardHarness`]. Replicas and faults are in the core simulation.
 
+mod assignors;
 mod classic_client;
 mod harness;
 mod http_member;
 mod kafka_member;
 mod requests;
 
+pub use assignors::{compute_target, run_assignor};
 pub use classic_client::{ClassicClient, opaque};
 pub use harness::{GROUP, ShardHarness};
 pub use http_member::HttpMember;

@@ -101,7 +101,7 @@ fn weights_are_balanced_among_many_members() {
         weights: (0..204).map(|p| (Partition::new("t", p), weight(p))).collect(),
         ..AssignmentInput::default()
     };
-    let (out, _) = try_assignor("weighted", &input).expect("a known assignor");
+    let out = run_assignor("weighted", &input);
     let load = |m: usize| {
         out[&MemberId::from(format!("m{m:02}"))]
             .iter()

@@ -5,11 +5,11 @@ use baton_coordinator::{
     assign::{
         ASSIGNOR_NAMES, Assignment, AssignmentInput,
         client::{self, *},
-        run_assignor,
     },
     consumer_protocol::*,
     types::ids::*,
 };
+use baton_shard_harness::run_assignor;
 use baton_testkit::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 

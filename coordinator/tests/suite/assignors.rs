@@ -5,6 +5,7 @@ use baton_coordinator::{
     assign::{preferences::*, spec::*, *},
     types::ids::*,
 };
+use baton_shard_harness::run_assignor;
 use proptest::{prelude::*, sample::Index};
 use std::collections::{BTreeMap, BTreeSet};
 

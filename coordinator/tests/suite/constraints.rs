@@ -1,7 +1,7 @@
 //! Every assignor with every combination of constraints, with weights and two topics.
 
 use crate::common::*;
-use baton_coordinator::assign::{Assignment, assignor_named, compute_target};
+use baton_coordinator::assign::{Assignment, assignor_named};
 
 const MAXIMUMS: u64 = 1;
 const GIVE_UPS: u64 = 2;

@@ -1,7 +1,7 @@
 //! Members with `max_partitions`.
 
 use crate::{common::*, upcoming::*};
-use baton_coordinator::{assign::compute_target, decide::*};
+use baton_coordinator::decide::*;
 
 #[test]
 fn what_does_not_fit_stays_unowned_and_the_overview_says_why() {

@@ -6,9 +6,10 @@ use super::{
 };
 use anyhow::Result;
 use baton_coordinator::{
-    assign::{ASSIGNOR_NAMES, Assignment, AssignmentInput, run_assignor},
+    assign::{ASSIGNOR_NAMES, Assignment, AssignmentInput},
     types::ids::{MemberId, Partition},
 };
+use baton_shard_harness::run_assignor;
 use std::collections::BTreeMap;
 
 /// Runs the assignor that the case names. Topics that do not exist are omitted, as in the

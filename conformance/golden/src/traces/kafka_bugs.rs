@@ -4,7 +4,7 @@
 
 use super::{trace::TraceStep, trace_replay::TraceReplay};
 use baton_coordinator::{
-    assign::{self, Assignment, AssignmentInput},
+    assign::{Assignment, AssignmentInput},
     command::MemberState,
     records::{Reconciled, Record},
     replay,
@@ -13,6 +13,7 @@ use baton_coordinator::{
     types::state::{Group, Member},
     types::topics::Metadata,
 };
+use baton_shard_harness::run_assignor;
 use serde_json::Value;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -362,14 +363,14 @@ impl SubscriptionType {
         let Some(now) = draft else { return Ok(false) };
         let name = now.assignor(default_assignor).to_string();
         let input = AssignmentInput::of(&now, &now.topics, image);
-        let own = shared(assign::run_assignor(&name, &input));
+        let own = shared(run_assignor(&name, &input));
         if filled(&own) != filled(assignment) {
             return Err(format!("the target is {assignment:?}, by itself {name} gives {own:?}"));
         }
         let kafkas = shared(if self.equal {
             assign_with_first_subscription(&name, &input)
         } else {
-            assign::run_assignor(&name, &AssignmentInput { mixed: true, ..input.clone() })
+            run_assignor(&name, &AssignmentInput { mixed: true, ..input.clone() })
         });
         let differs = filled(&own) != filled(&kafkas);
         if differs {
@@ -402,10 +403,7 @@ fn assign_with_first_subscription(name: &str, input: &AssignmentInput) -> Assign
     let first = first_static.or_else(|| input.subscriptions.keys().next());
     let topics = first.and_then(|m| input.subscriptions.get(m)).cloned().unwrap_or_default();
     let all = input.subscriptions.keys().map(|m| (m.clone(), topics.clone())).collect();
-    assign::run_assignor(
-        name,
-        &AssignmentInput { subscriptions: all, mixed: false, ..input.clone() },
-    )
+    run_assignor(name, &AssignmentInput { subscriptions: all, mixed: false, ..input.clone() })
 }
 
 /// The assignment as records contain it.
@@ -472,6 +470,6 @@ mod tests {
             1,
             "a member without a subscription gets partitions"
         );
-        assert_eq!(assign::run_assignor("range", &input)[&MemberId::from("a")].len(), 2);
+        assert_eq!(run_assignor("range", &input)[&MemberId::from("a")].len(), 2);
     }
 }

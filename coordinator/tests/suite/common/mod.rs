@@ -2,7 +2,7 @@
 #![allow(dead_code)]
 
 pub use baton_coordinator::{
-    assign::{AssignmentInput, try_assignor},
+    assign::AssignmentInput,
     command::{classic::*, *},
     consumer_protocol::*,
     decide::offload::*,
