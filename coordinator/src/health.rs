@@ -10,14 +10,15 @@ mod starts;
 mod times;
 
 pub use checkup::{Checkup, Doubt, Findings};
-pub use crashes::{Blame, Cohort, Crashes};
+pub use crashes::{Cohort, Crashes};
+pub use starts::age_ms;
 pub use times::*;
 
 use crate::{
     command::{Heartbeat, StallView, error_line},
     types::{ids::*, shared_map::SharedMap, state::*, statements::GIVEN_UP_MS, upcoming::Upcoming},
 };
-use starts::{Starts, age_ms};
+use starts::Starts;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -66,8 +67,6 @@ pub struct Stall {
     token: Option<FencingToken>,
     /// When this member first reported it.
     moved_at: Millis,
-    /// When the stall was first and last reported under that grant.
-    reported_at: Millis,
     seen_at: Millis,
     recovery_ms: Millis,
 }
@@ -135,7 +134,7 @@ impl Health {
             for (p, x) in &stated.given_up {
                 // The shard's time can lag behind the wall clock, so the grant's age counts too.
                 let grant = g.serving_member(p).and_then(|(_, m)| m.assigned.get(p));
-                let ran_ms = grant.and_then(|grant| age_ms(grant, wall_ms)).unwrap_or(0);
+                let ran_ms = grant.and_then(|grant| age_ms(grant.granted_at, wall_ms)).unwrap_or(0);
                 let ago_ms = (time_ms + GIVEN_UP_MS).saturating_sub(x.until_ms).max(ran_ms);
                 let recovery_ms = RECOVERY_MAX_MS.saturating_sub(ago_ms);
                 if recovery_ms > self.stalls.get(p).map_or(0, |known| known.recovery_ms) {
@@ -173,14 +172,14 @@ impl Health {
         let grant = |p: &Partition| m.assigned.get(p).filter(is_known);
         let token = |p: &Partition| grant(p).map(|x| x.token);
         let mut named = BTreeMap::new();
-        for (p, reason) in h.give_up.iter().filter(|(p, _)| token(p).is_some()) {
-            named.insert(p.clone(), (Some(error_line(reason).into()), None));
-        }
         for report in &h.stalled {
             let error: Option<Arc<str>> = report.error.as_deref().map(Arc::from);
             for p in report.partitions.iter().map(|n| Partition::new(report.topic.clone(), *n)) {
                 named.extend(token(&p).map(|token| (p, (error.clone(), Some(token)))));
             }
+        }
+        for (p, reason) in h.give_up.iter().filter(|(p, _)| token(p).is_some()) {
+            named.insert(p.clone(), (Some(error_line(reason).into()), None));
         }
         let is_unreported = |p: &&Partition| {
             self.stalls.contains_key(p) && grant(p).is_some() && !named.contains_key(*p)
@@ -205,8 +204,7 @@ impl Health {
             |(p, (_, token)): (_, &(_, _))| self.stalls.get(p).is_none_or(|x| x.token != *token);
         let has_stalled = named.iter().any(is_new);
         for (p, (error, token)) in named {
-            let mut stall = Stall { token, ..Stall::new(&h.member, error, now) };
-            self.time_failure(g, &p, &mut stall, h.give_up.contains_key(&p), wall_ms);
+            let stall = Stall { token, ..Stall::new(&h.member, error, now) };
             self.note_stall(g, p, stall, wall_ms);
         }
         let working =
@@ -218,6 +216,8 @@ impl Health {
     /// Merges a report with what is known of the partition.
     fn note_stall(&mut self, g: &Group, p: Partition, mut new: Stall, wall_ms: u64) {
         let grant = &g.members[&new.member].assigned[&p];
+        let age_ms = age_ms(grant.granted_at, wall_ms).unwrap_or(GIVEN_UP_MS);
+        new.recovery_ms = self.recovery_ms(g, &p, &new, age_ms);
         // Once two members have failed at a partition, further failures say nothing about starts.
         let mut is_news = new.error.is_some();
         match self.stalls.get_mut(&p) {
@@ -230,11 +230,11 @@ impl Health {
                 new.since = old.since
             }
             Some(old) if old.error.is_some() == new.error.is_some() => {
-                if old.member == new.member {
-                    new.moved_at = old.moved_at;
-                }
-                is_news &= !old.is_widespread && old.member != new.member;
-                (new.since, new.is_widespread) = (old.since, old.is_widespread || is_news);
+                let has_moved = old.member != new.member;
+                new.since = old.since;
+                new.moved_at = if has_moved { new.moved_at } else { old.moved_at };
+                new.is_widespread = old.is_widespread || is_news && has_moved;
+                is_news &= !old.is_widespread && old.token != Some(grant.token);
             }
             _ => {}
         }
@@ -244,42 +244,28 @@ impl Health {
         self.stalls.insert(p, new);
     }
 
-    /// Sets the time after which a failure counts as over on the next owner. No report says how long
-    /// an attempt took, but the age of the grant limits it, and so does the time that retries took.
-    fn time_failure(
-        &self,
-        g: &Group,
-        p: &Partition,
-        new: &mut Stall,
-        gives_up: bool,
-        wall_ms: u64,
-    ) {
-        let grant = &g.members[&new.member].assigned[p];
+    /// The time after which a failure counts as over on the next owner. No report says how long an
+    /// attempt took, but the age of the grant limits it, and so does the time that retries took.
+    fn recovery_ms(&self, g: &Group, p: &Partition, new: &Stall, age_ms: Millis) -> Millis {
         let twice = |ms: Millis| (2 * ms).clamp(PROOF_MS, RECOVERY_MAX_MS);
         let old = self.stalls.get(p).filter(|old| old.error.is_some());
-        if let Some(old) = old.filter(|old| old.token == Some(grant.token)) {
-            let retries_ms = new.seen_at.saturating_sub(old.reported_at);
-            new.reported_at = old.reported_at;
-            new.recovery_ms = old.recovery_ms;
-            // A new leader may have seen only the end of the retries.
-            if gives_up && retries_ms >= RETRY_MS && old.reported_at >= self.complete_at {
-                // Later retries are mostly backoff, so they can only lower the estimate.
-                let limit =
-                    if old.reported_at == old.since { Millis::MAX } else { old.recovery_ms };
-                new.recovery_ms = twice(retries_ms).min(limit);
-            }
-        } else if let Some(age_ms) = age_ms(grant, wall_ms) {
-            let mut stated = g.members.values().filter_map(|m| m.statements());
-            if new.token.is_some() || age_ms < POLL_MS {
-                // A member that has failed before repeats its error at once.
-                new.recovery_ms = twice(age_ms).max(old.map_or(0, |old| old.recovery_ms));
-            } else if (START_MS..GIVEN_UP_MS).contains(&age_ms)
-                && stated.any(|s| s.given_up.contains_key(p))
-            {
-                // A handler that hangs again and again is reported only after each progress timeout.
-                new.recovery_ms += age_ms;
-            }
+        if let Some(old) = old.filter(|old| old.token == Some(g.owners[p].token)) {
+            // Under later grants, retries are mostly backoff. A new leader may have missed some.
+            let retries_ms = new.since.saturating_sub(old.since);
+            let saw_all =
+                (RETRY_MS..=age_ms).contains(&retries_ms) && old.since >= self.complete_at;
+            let gives_up = new.token.is_none();
+            return if gives_up && saw_all { twice(retries_ms) } else { old.recovery_ms };
         }
+        if new.token.is_some() || age_ms < POLL_MS {
+            // A member that has failed before repeats its error at once.
+            return twice(age_ms).max(old.map_or(0, |old| old.recovery_ms));
+        }
+        // A handler that hangs again and again is reported only after each progress timeout.
+        let mut stated = g.members.values().filter_map(|m| m.statements());
+        let hangs =
+            (START_MS..GIVEN_UP_MS).contains(&age_ms) && stated.any(|s| s.given_up.contains_key(p));
+        RECOVERY_MAX_MS + if hangs { age_ms } else { 0 }
     }
 
     /// Forgets what the group has outlived. `changed` are the members that a batch has named.
@@ -330,7 +316,6 @@ impl Stall {
             evidence: Evidence::Reported,
             token: None,
             moved_at: now,
-            reported_at: now,
             seen_at: now,
             recovery_ms: RECOVERY_MAX_MS,
         }
@@ -339,6 +324,11 @@ impl Stall {
     /// Whether targets treat the partition as failing.
     pub fn counts_as_failure(&self) -> bool {
         self.error.is_some() && self.evidence != Evidence::Pardoned
+    }
+
+    /// Whether it has been failing on this member for so long that another one should try.
+    pub fn has_had_turn(&self, id: &MemberId) -> bool {
+        self.member == *id && self.seen_at >= self.moved_at + TURN_MS
     }
 
     fn applies(&self, g: &Group, p: &Partition) -> bool {
@@ -353,8 +343,8 @@ impl Stall {
 
     /// Whether the stall is over, given that the owner does not report it.
     fn has_ended(&self, grant: &Grant, now: Millis, wall_ms: u64) -> bool {
-        let quiet_ms =
-            now.saturating_sub(self.seen_at).min(age_ms(grant, wall_ms).unwrap_or(Millis::MAX));
+        let age_ms = age_ms(grant.granted_at, wall_ms).unwrap_or(Millis::MAX);
+        let quiet_ms = now.saturating_sub(self.seen_at).min(age_ms);
         self.token == Some(grant.token) || self.error.is_none() || quiet_ms >= self.recovery_ms
     }
 

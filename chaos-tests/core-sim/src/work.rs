@@ -260,6 +260,10 @@ impl Run {
             self.w.send(p.member.leave_request());
         } else if p.hands_over && p.keys.is_empty() && !has_grants(&self.w, &p) {
             self.w.send(p.member.leave_request());
+            // Failures end when a rollback has stopped every worker.
+            if self.w.group().members.is_empty() {
+                self.samples.iter_mut().for_each(|s| s.is_failing = false);
+            }
         } else {
             p.send(&mut self.w, plan);
             machine.process = Some(p);

@@ -15,8 +15,7 @@ pub(super) enum Access {
     Doubted,
     NoCapacity,
     GivenUp,
-    /// The member would fail: it cannot prepare anything, it works on nothing and the partition is
-    /// failing or given up, or it has had its turn.
+    /// The member would fail: it is idle after failures, or it has had its turn.
     LastChoice,
     /// The member is draining, and still has the partition.
     Draining,
@@ -59,7 +58,6 @@ impl<'a> Constraints<'a> {
         self.input.maximums.is_empty()
             && self.input.given_up.is_empty()
             && self.findings == Findings::default()
-            && !self.checkup.is_some_and(|c| c.health.crashes.are_recent(c.now))
     }
 
     /// Whether every member has only partitions that it may have, and no more than its maximum.
@@ -90,15 +88,12 @@ impl<'a> Constraints<'a> {
         let would_get_strikes =
             doubt == Some(&Doubt::Probation) && self.failure(p).is_some_and(|x| x.is_widespread);
         let has_given_up = !self.input.accepts(id, p) && owner != Some(id);
-        let has_had_turn = || self.checkup.is_some_and(|c| c.has_had_turn(g, id, p));
-        let is_in_trouble = has_given_up || owner.is_none() && self.failure(p).is_some();
-        let would_fail =
-            is_in_trouble && self.findings.idle.contains(id) || has_given_up && has_had_turn();
         // A move that can wait is harmless, and shows when the member has recovered.
-        let cannot_load = owner.is_none() && self.findings.unprepared.contains(id);
+        let would_fail = owner.is_none() && self.findings.idle.contains(id)
+            || has_given_up && self.failure(p).is_some_and(|x| x.has_had_turn(id));
         if is_unsafe || would_get_strikes {
             Access::Unsafe
-        } else if (would_fail || cannot_load) && !m.is_some_and(|m| m.assigned.contains_key(p)) {
+        } else if would_fail && !m.is_some_and(|m| m.assigned.contains_key(p)) {
             Access::LastChoice
         } else if has_given_up {
             Access::GivenUp
@@ -127,7 +122,8 @@ impl<'a> Constraints<'a> {
 
     /// Whether a prepared member may work on the partition until its next owner is prepared.
     pub fn may_stand_in(&self, id: &MemberId, p: &Partition) -> bool {
-        self.failure(p).is_none_or(|stall| stall.member != *id)
+        !self.findings.idle.contains(id)
+            && self.failure(p).is_none_or(|stall| stall.member != *id && !stall.is_widespread)
     }
 
     pub fn given_up_until(&self, id: &MemberId, p: &Partition) -> Option<u64> {

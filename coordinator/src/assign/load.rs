@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     command::{LoadMove, Moved},
-    health::Checkup,
+    health::{Checkup, age_ms},
     load::{Measured, Row, Shares},
     types::{ids::*, load::*, state::Group},
 };
@@ -223,12 +223,8 @@ impl<'a> Weighed<'a> {
 
     fn receivers(&self, c: &Constraints) -> Vec<Receiver> {
         // After a restore, revisions are ahead of the clock. Such members count as old.
-        let age = |m: &MemberId| {
-            let joined_ms = self.g.members[m].joined_at.0 / 1_000;
-            (self.measurements.wall_ms + 1_000)
-                .checked_sub(joined_ms)
-                .map_or(u64::MAX, |ms| ms.saturating_sub(1_000))
-        };
+        let wall_ms = self.measurements.wall_ms;
+        let age = |m: &MemberId| age_ms(self.g.members[m].joined_at, wall_ms).unwrap_or(u64::MAX);
         let newcomers = self.members.iter().filter(|m| age(m) < WAIT_MS).count();
         let may_wait = 4 * newcomers <= self.members.len();
         let receiver = |(m, capacity): (&&MemberId, &f32)| Receiver {

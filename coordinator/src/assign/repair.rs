@@ -14,10 +14,7 @@ use super::{
     preferences::{Loads, Zones},
     spec::{GroupSpec, Owners},
 };
-use crate::{
-    health::{Doubt, STRIKES_MS},
-    types::state::TargetInputs,
-};
+use crate::{health::Doubt, types::state::TargetInputs};
 use std::{cmp::Reverse, collections::BTreeSet};
 use tally::{Part, Scale, Tally, Unit};
 
@@ -43,7 +40,10 @@ pub(super) fn repair(
     if c.are_absent() {
         return id_mapping::named(c.input, &proposal.owners);
     }
-    let is_held_back = |id: &&_| c.findings.probes.is_some() || c.findings.doubts.contains_key(*id);
+    let is_held_back = |id: &&_| {
+        let has_given_up = c.checkup.is_some() && c.input.given_up.contains_key(*id);
+        has_given_up || c.findings.probes.is_some() || !c.is_trusted(id)
+    };
     inputs.passed_over = c.input.subscriptions.keys().filter(is_held_back).cloned().collect();
     let (tally, mut parts) = Tally::new(c, proposal);
     // Only topics with equal partition counts are co-partitioned.
@@ -156,11 +156,8 @@ impl<'b> Repair<'_, 'b> {
         // Such a member loses its units by evening out, which respects the limit on moves.
         let has_capacity =
             member.traits.capacity > 0 || is_previous(m, unit) && !self.proposal.is_priced;
-        let is_hopeless = |x: &Part| {
-            let is_better =
-                |y: &Part| !y.is_widespread || y.working.is_some() && x.working.is_none();
-            x.is_widespread && unit.iter().any(is_better)
-        };
+        let rank = |x: &Part| (x.is_widespread, x.working.is_none());
+        let is_hopeless = |x: &Part| x.is_widespread && unit.iter().any(|y| rank(y) < rank(x));
         let of_part = |x: &Part| match self.c.access(member.id, &x.p, has_capacity) {
             access if access != Access::Never && is_hopeless(x) => Access::Yes,
             access => access,
@@ -350,14 +347,8 @@ impl<'b> Repair<'_, 'b> {
     fn note_undone(&self, inputs: &mut TargetInputs) {
         inputs.unplaced = self.unplaced.len() as u64;
         inputs.moves_left = self.has_moves_left || self.has_reserved_room();
-        let Some(checkup) = self.c.checkup else { return };
-        // An even group may not stay even when its failing partitions recover.
-        let failing = self.parts().filter(|(_, x)| x.is_failing);
-        inputs.passed_over.extend(failing.map(|(m, _)| self.tally.members[m].id.clone()));
-        let stated = self.c.g.members.values().filter_map(|m| m.statements());
-        let ends = stated.filter_map(|s| s.given_up.values().map(|x| x.until_ms).max());
-        let has_suspects = self.parts().any(|(_, x)| x.cohort.is_some());
-        let strikes_end = has_suspects.then_some(checkup.time_ms + STRIKES_MS);
-        inputs.uneven_until_ms = ends.chain(strikes_end).min();
+        // An even group may not stay even when its failures and suspicions end.
+        let troubled = self.parts().filter(|(_, x)| x.is_failing || x.cohort.is_some());
+        inputs.passed_over.extend(troubled.map(|(m, _)| self.tally.members[m].id.clone()));
     }
 }

@@ -3,10 +3,10 @@
 use super::suspension;
 use crate::{
     draft::{Draft, Effect},
-    health::{Blame, HealthChange, POLL_MS},
+    health::{HealthChange, POLL_MS},
     records::Record,
     timer::Timer,
-    types::{ids::*, keys::*, state::*},
+    types::{ids::*, state::*},
 };
 use std::sync::Arc;
 
@@ -65,19 +65,11 @@ pub fn record_crash(draft: &mut Draft, crash: Option<Crash>) {
     if threshold > 0 && !numbers.is_empty() && g.keys_count() > 1 && g.pause.is_none() {
         let suspended =
             g.suspensions().filter(|(_, s)| s.until_ms.is_some() && !s.is_trial).count();
-        let blame = crashes.blame(&numbers, threshold, suspended < SUSPENDED_MAX, checkup.now);
+        let blame =
+            crashes.blame(&numbers, threshold, suspended < SUSPENDED_MAX, checkup.now, at_ms);
         suspension::end_automatic(draft, "another member has crashed", |s| s.is_trial);
-        if let Some(Blame { numbers, strikes, for_ms, is_trial }) = blame {
-            let reason = match is_trial {
-                true => format!("on trial, tied with other keys after {strikes} crashes"),
-                false => format!("{strikes} members have crashed while they had this key"),
-            };
-            let until_ms = Some(at_ms + for_ms);
-            suspension::suspend(
-                draft,
-                numbers,
-                Suspension { by: None, reason, at_ms, until_ms, is_trial },
-            );
+        if let Some((numbers, suspension)) = blame {
+            suspension::suspend(draft, numbers, suspension);
         }
     }
     if is_abandoned {

@@ -24,21 +24,11 @@ pub fn update_statements(draft: &mut Draft, id: &MemberId, change: impl FnOnce(&
     draft.add_record(Record::MemberUpdated { member: id.clone(), metadata: Box::new(metadata) });
 }
 
-/// Forgets the given-up partitions whose time ends at `time_ms` or earlier. After an outage, it also
-/// forgets those that work again, unless their member has kept failing for longer than the others.
+/// Forgets the given-up partitions whose time ends at `time_ms` or earlier.
 pub fn forget_given_up(draft: &mut Draft, time_ms: u64) {
     let Some(g) = draft.share().filter(|_| accepts_statements(draft)) else { return };
-    let outage = draft.checkup().and_then(|c| Some((c.outage_end(&g)?, c)));
-    for (id, m) in &g.members {
-        let Some(Statements { given_up, .. }) = m.statements() else { continue };
-        let recovered = outage.as_ref().filter(|(end, _)| {
-            !m.assigned.is_empty() || given_up.values().all(|x| x.until_ms <= *end)
-        });
-        let lasts = |p: &Partition, x: &GivenUp| {
-            x.until_ms > time_ms && recovered.is_none_or(|(_, c)| c.health.stall(&g, p).is_some())
-        };
-        if !given_up.iter().all(|(p, x)| lasts(p, x)) {
-            update_statements(draft, id, |s| s.given_up.retain(|p, x| lasts(p, x)));
-        }
+    let has_passed = |s: &Statements| s.given_up.values().any(|x| x.until_ms <= time_ms);
+    for (id, _) in g.members.iter().filter(|(_, m)| m.statements().is_some_and(has_passed)) {
+        update_statements(draft, id, |s| s.given_up.retain(|_, x| x.until_ms > time_ms));
     }
 }

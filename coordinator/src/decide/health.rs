@@ -3,7 +3,7 @@
 use crate::{
     assign::working_owner,
     draft::{Draft, Effect},
-    health::{Checkup, Doubt, REVIEW_MS, SETTLE_MS},
+    health::{Checkup, REVIEW_MS, SETTLE_MS},
     timer::Timer,
     types::{history_kind::HistoryKind, ids::*, state::*, upcoming::Readiness},
 };
@@ -43,25 +43,21 @@ fn changed_findings(g: &Group, checkup: &Checkup) -> Option<String> {
     if g.members.values().any(|m| m.hands_over() && !m.assigned.is_empty()) {
         return None;
     }
-    if g.target_inputs.uneven_until_ms.is_some_and(|until_ms| until_ms <= checkup.time_ms) {
-        return Some("give-ups or crashes that shaped the target have expired".into());
-    }
-    if g.target_inputs.passed_over.is_empty() || checkup.now < checkup.health.complete_at {
+    if !g.target_inputs.is_provisional() || checkup.now < checkup.health.complete_at {
         return None;
     }
     let Some((before, at)) = &checkup.health.respected else {
         return Some("a new leader has checked the health of the members".into());
     };
     let now = checkup.findings(g);
-    let is_settled = checkup.now >= at + SETTLE_MS;
-    let mut doubts =
-        before.doubts.iter().filter(|(_, doubt)| is_settled || **doubt != Doubt::Failed);
-    if let Some((id, _)) = doubts.find(|(id, doubt)| now.doubts.get(*id) < Some(doubt)) {
+    if let Some((id, _)) =
+        before.doubts.iter().find(|(id, doubt)| now.doubts.get(*id) < Some(doubt))
+    {
         return Some(format!("{id} is no longer failing or on probation"));
     }
     if before.probes == Some(0) && now.probes != Some(0) {
         return Some("working partitions can move again".into());
     }
-    (now.failing != before.failing && is_settled)
-        .then(|| "the number of failing partitions has changed".into())
+    (now.troubles != before.troubles && checkup.now >= at + SETTLE_MS)
+        .then(|| "failures, give-ups or crashes have begun or ended".into())
 }

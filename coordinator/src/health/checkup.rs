@@ -1,7 +1,9 @@
 //! What follows from a group's [`Health`]: whether a partition or its member is to blame.
 
-use super::{DOUBT_MS, Evidence, Health, TURN_MS};
-use crate::types::{ids::*, state::*, statements::GIVEN_UP_MS, upcoming::Readiness};
+use super::{DOUBT_MS, Evidence, Health, Stall, TOGETHER_MS};
+use crate::types::{
+    ids::*, shared::Shared, state::*, statements::GIVEN_UP_MS, upcoming::Readiness,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Why a member is not trusted with more partitions.
@@ -28,12 +30,11 @@ pub struct Checkup {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Findings {
     pub doubts: BTreeMap<MemberId, Doubt>,
-    /// The members that work on nothing, although others do, and have given partitions up.
+    /// The members that work on nothing, and have failed while others work, or have failed all their
+    /// preparations.
     pub idle: BTreeSet<MemberId>,
-    /// The members that work on nothing, and whose preparations have all failed.
-    pub unprepared: BTreeSet<MemberId>,
-    /// The number of failing partitions.
-    pub failing: usize,
+    /// The number of failing partitions and of give-ups in force, plus one during a crash loop.
+    pub troubles: usize,
     /// How many more working partitions may move while starts fail: 1 or 0. None: any number.
     pub probes: Option<usize>,
 }
@@ -47,30 +48,28 @@ impl Checkup {
             .is_some_and(|x| x.evidence == Evidence::Reported && owner() == Some(&x.member))
     }
 
-    /// Whether the partition has been failing on this member for so long that another one should try.
-    pub fn has_had_turn(&self, g: &Group, id: &MemberId, p: &Partition) -> bool {
-        self.health
-            .stall(g, p)
-            .is_some_and(|x| x.member == *id && x.seen_at >= x.moved_at + TURN_MS)
+    pub fn findings(&self, g: &Group) -> Findings {
+        let stated = g.members.values().filter_map(|m| m.statements());
+        let give_ups =
+            stated.flat_map(|s| s.given_up.values()).filter(|x| x.until_ms > self.time_ms);
+        let is_crashing = self.health.crashes.are_recent(self.now);
+        let troubles =
+            self.health.failures(g).count() + give_ups.count() + usize::from(is_crashing);
+        Findings { doubts: self.doubts(g), idle: self.idle(g), troubles, probes: self.probes(g) }
     }
 
-    pub fn findings(&self, g: &Group) -> Findings {
-        let failing = self.health.failures(g).count();
-        let (doubts, probes) = (self.doubts(g), self.probes(g));
-        let mut findings = Findings { doubts, failing, probes, ..Findings::default() };
+    fn idle(&self, g: &Group) -> BTreeSet<MemberId> {
         let (working, idle): (Vec<_>, Vec<_>) =
             g.members.iter().partition(|(_, m)| self.health.works(g, m));
-        for (id, m) in idle {
-            if !working.is_empty() && m.statements().is_some_and(|s| !s.given_up.is_empty()) {
-                findings.idle.insert(id.clone());
-            }
+        let failures = self.failures_by_member(g);
+        let has_failed = |(id, m): &(&MemberId, &Shared<Member>)| {
             let has = |state| m.upcoming.iter().any(|(_, x, _)| x.state == state);
-            let has_failed = has(Readiness::Failed) || self.health.postponed.contains_key(id);
-            if has_failed && !has(Readiness::Prepared) {
-                findings.unprepared.insert(id.clone());
-            }
-        }
-        findings
+            let is_postponed = has(Readiness::Failed) || self.health.postponed.contains_key(id);
+            let has_given_up = m.statements().is_some_and(|s| !s.given_up.is_empty());
+            let fails_alone = !working.is_empty() && (has_given_up || failures.contains_key(id));
+            fails_alone || is_postponed && !has(Readiness::Prepared)
+        };
+        idle.into_iter().filter(has_failed).map(|(id, _)| id.clone()).collect()
     }
 
     /// See [`Findings::probes`].
@@ -93,16 +92,34 @@ impl Checkup {
             && probe.is_none_or(|stall| stall.error.is_none())
     }
 
-    /// If every member with partitions works, and has given up one that works again, the members have
-    /// failed together and have recovered. Returns when the last of those give-ups ends.
-    pub fn outage_end(&self, g: &Group) -> Option<u64> {
-        let mut owners = g.members.values().filter(|m| !m.assigned.is_empty());
-        let end = |m: &Member| {
-            let given_up = &m.statements().filter(|_| self.health.works(g, m))?.given_up;
-            let recovered = given_up.iter().filter(|(p, _)| self.health.stall(g, p).is_none());
-            recovered.map(|(_, x)| x.until_ms).max()
-        };
-        owners.try_fold(0, |last, m| Some(end(m)?.max(last))).filter(|_| g.members.len() > 1)
+    /// Whether every member that has partitions is failing at half of an even share, so that the cause
+    /// lies in none of them. Two members must fail at several partitions: one partition may fail
+    /// wherever it runs, and one member may be broken.
+    pub fn is_outage(&self, g: &Group, topic: &TopicName) -> bool {
+        let members = || g.members.iter().filter(|(_, m)| m.stays() && g.subscribes(m, topic));
+        let enough = g.owners.len().div_ceil(2 * members().count().max(1));
+        let (failures, mut with_several) = (self.failures_by_member(g), 0);
+        for (id, m) in members() {
+            // Old failures do not count at a member that works on other partitions.
+            let works = self.health.works(g, m);
+            let counts =
+                |x: &&&Stall| self.now < TOGETHER_MS + if works { x.since } else { x.seen_at };
+            let failing = failures.get(id).into_iter().flatten().filter(counts).count();
+            if failing < enough.min(m.assigned.len()) {
+                return false;
+            }
+            with_several += usize::from(failing > 1);
+        }
+        with_several > 1
+    }
+
+    /// For each member, the failing partitions that it was the last to fail at.
+    fn failures_by_member<'a>(&'a self, g: &'a Group) -> BTreeMap<&'a MemberId, Vec<&'a Stall>> {
+        let mut failures: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (_, stall) in self.health.failures(g) {
+            failures.entry(&stall.member).or_default().push(stall);
+        }
+        failures
     }
 
     /// A partition that has also failed on another member counts against neither.

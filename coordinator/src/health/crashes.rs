@@ -6,7 +6,7 @@
 use super::{STRIKES_MS, SUSPENSIONS_MS};
 use crate::{
     command::{NamedKeys, Suspects},
-    types::{ids::*, keys::key_partition, state::Group},
+    types::{ids::*, keys::*, state::Group},
 };
 use std::collections::VecDeque;
 
@@ -39,14 +39,6 @@ struct Strikes {
     last: AssignmentRevision,
     first_at: Millis,
     forget_at: Millis,
-}
-
-/// The keys to suspend after a crash.
-pub struct Blame {
-    pub numbers: Vec<i32>,
-    pub strikes: u64,
-    pub for_ms: Millis,
-    pub is_trial: bool,
 }
 
 impl Crashes {
@@ -99,15 +91,16 @@ impl Crashes {
         self.keys.retain(|key| !is_forgotten(key.number));
     }
 
-    /// Chooses among the sorted keys of the member that has just crashed. Without `has_room`, only a
-    /// trial can start.
+    /// Chooses which of the sorted keys of the member that has just crashed to suspend at `at_ms`.
+    /// Without `has_room`, only a trial can start.
     pub fn blame(
         &mut self,
         numbers: &[i32],
         threshold: u64,
         has_room: bool,
         now: Millis,
-    ) -> Option<Blame> {
+        at_ms: u64,
+    ) -> Option<(Vec<i32>, Suspension)> {
         let score = |key: &Strikes| 2 * key.count + key.trials;
         let mut suspects: Vec<&mut Strikes> =
             self.keys.iter_mut().filter(|key| numbers.binary_search(&key.number).is_ok()).collect();
@@ -124,12 +117,13 @@ impl Crashes {
             key.suspensions += usize::from(!is_trial);
             key.forget_at = now + for_ms + STRIKES_MS;
         }
-        Some(Blame {
-            numbers: blamed.iter().map(|key| key.number).collect(),
-            strikes,
-            for_ms,
-            is_trial,
-        })
+        let reason = match is_trial {
+            true => format!("on trial, tied with other keys after {strikes} crashes"),
+            false => format!("{strikes} members have crashed while they had this key"),
+        };
+        let until_ms = Some(at_ms + for_ms);
+        let suspension = Suspension { by: None, reason, at_ms, until_ms, is_trial };
+        Some((blamed.iter().map(|key| key.number).collect(), suspension))
     }
 
     pub fn suspects(&self, g: &Group, now: Millis) -> Option<Suspects> {

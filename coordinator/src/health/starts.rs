@@ -15,10 +15,10 @@ pub(super) struct Starts {
     pub probe: Option<(Partition, FencingToken)>,
 }
 
-/// None after a restore, while revisions are ahead of the clock.
-pub(super) fn age_ms(grant: &Grant, wall_ms: u64) -> Option<Millis> {
-    let granted_ms = grant.granted_at.0 / 1_000;
-    (granted_ms <= wall_ms + PROOF_MS).then(|| wall_ms.saturating_sub(granted_ms))
+/// The time since a grant or a join. None after a restore, while revisions are ahead of the clock.
+pub fn age_ms(revision: AssignmentRevision, wall_ms: u64) -> Option<Millis> {
+    let at_ms = revision.0 / 1_000;
+    (at_ms <= wall_ms + PROOF_MS).then(|| wall_ms.saturating_sub(at_ms))
 }
 
 impl Starts {
@@ -27,7 +27,7 @@ impl Starts {
     }
 
     pub fn note_failure(&mut self, grant: &Grant, wall_ms: u64) {
-        let took_ms = age_ms(grant, wall_ms).filter(|ms| *ms < START_MS).unwrap_or(0);
+        let took_ms = age_ms(grant.granted_at, wall_ms).filter(|ms| *ms < START_MS).unwrap_or(0);
         self.failed = self.failed.max(Some((grant.granted_at, took_ms)));
     }
 
@@ -49,7 +49,7 @@ impl Starts {
         };
         let since = self.watched.get(id).filter(|x| x.0 == grant.token).map_or(now, |x| x.1);
         self.watched.insert(id.clone(), (grant.token, since));
-        let age_ms = age_ms(grant, wall_ms).unwrap_or(now - since);
+        let age_ms = age_ms(grant.granted_at, wall_ms).unwrap_or(now - since);
         // The member may have received a recent grant late.
         if age_ms >= took_ms + PROOF_MS && (age_ms >= START_MS || now >= since + PROOF_MS) {
             // If a later start has failed, another probe follows.

@@ -29,6 +29,8 @@ pub const RECOVERY_MAX_MS: Millis = 75_000;
 /// A partition that every member has given up stays with each for at least this long, so that it
 /// moves at most twice a minute.
 pub const TURN_MS: Millis = 30_000;
+/// Failures that begin within this time can have a common cause.
+pub const TOGETHER_MS: Millis = 60_000;
 /// A member is in doubt for this long for each failure that counts against it, so that a worse
 /// member is tried less often. For give-ups, it runs in the shard's time.
 pub const DOUBT_MS: Millis = 60_000;

@@ -32,8 +32,7 @@ pub struct TargetInputs {
     /// The members that may get more once failures and probations have ended.
     #[serde(default, with = "since_v0_4", skip_serializing_if = "BTreeSet::is_empty")]
     pub passed_over: BTreeSet<MemberId>,
-    /// Set if give-ups or strikes have shaped the target: when they are forgotten, in the shard's
-    /// time.
+    /// Only leaders up to 0.5 set it, if give-ups or strikes have shaped the target.
     #[serde(default, with = "since_v0_4", skip_serializing_if = "Option::is_none")]
     pub uneven_until_ms: Option<u64>,
 }

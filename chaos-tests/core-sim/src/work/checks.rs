@@ -68,8 +68,6 @@ impl Run {
             s.is_healthy = now >= plan.during.start && !plan.is_bad(n) && g.pause.is_none();
             s.is_healthy &= !plan.background.contains(&n);
             (s.is_worked_on, s.is_suspended) = (false, false);
-            // Failures end when a rollback has stopped every worker.
-            s.is_failing &= !(g.members.is_empty() && plan.backoff_max_ms.is_some());
         }
         for (n, key) in self.machines.iter().flat_map(|m| &m.process).flat_map(|p| &p.keys) {
             let s = &mut self.samples[*n];

@@ -123,8 +123,7 @@ impl Process {
             let next = match key.state {
                 State::GivenUp => State::GivenUp,
                 _ if !fails => State::Working,
-                // Without a give-up, only the first error shows that attempts are slow.
-                State::Working if !gives_up && plan.fails(*n, now) && plan.hang_ms > 0 => {
+                State::Working if plan.fails(*n, now) && plan.hang_ms > 0 => {
                     key.loaded_at = now;
                     State::Hanging
                 }

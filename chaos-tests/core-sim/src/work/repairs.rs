@@ -79,9 +79,7 @@ impl Run {
             shown_max_ms -= self.measure(name, REPAIR_MS, each_has_worked)?;
         } else {
             let any_works = |run: &Run| run.samples.iter().any(|s| s.is_worked_on);
-            // If the broken workers have all keys, nothing shows which worker to try.
-            let turns_ms = REPAIR_MS + 2 * MOVE_MS * stay_broken as u64;
-            self.measure("ms until a key works beside broken workers", turns_ms, any_works)?;
+            self.measure("ms until a key works beside broken workers", REPAIR_MS, any_works)?;
             self.measure("ms until each key has left broken workers", LEAVE_MS, each_has_worked)?;
         }
         if ends_at < self.plan.during.start + GIVE_UP_MS {

@@ -74,7 +74,7 @@ pub struct Traits {
     pub capacity: u32,
     pub prepares: bool,
     pub doubt: Option<Doubt>,
-    is_unprepared: bool,
+    is_idle: bool,
 }
 
 /// The members with room, ordered by load.
@@ -99,7 +99,7 @@ impl<'a> Tally<'a> {
                 capacity: proposal.costs.capacities.get(m).copied().unwrap_or(0),
                 prepares: g.members.get(id).is_some_and(|m| m.profile.prepares),
                 doubt: c.findings.doubts.get(id).copied(),
-                is_unprepared: c.findings.unprepared.contains(id),
+                is_idle: c.findings.idle.contains(id),
             };
             let room = input.maximums.get(id).copied().unwrap_or(usize::MAX);
             tally.members.push(Candidate { id, traits, room, loads: [0; 2] });

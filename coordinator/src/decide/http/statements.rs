@@ -8,7 +8,7 @@
 use crate::{
     command::*,
     decide::{
-        given_up::{accepts_statements, update_statements},
+        given_up::{accepts_statements, forget_given_up, update_statements},
         metadata::{Bump, refresh_metadata, revoke},
     },
     draft::Draft,
@@ -77,7 +77,8 @@ fn runs(h: &Heartbeat, p: &Partition) -> bool {
 /// Revokes the partitions, takes those whose work goes on, and lets other members go first. If none
 /// can have a partition, it returns to the member under a new token.
 fn give_up(draft: &mut Draft, h: &Heartbeat, partitions: &[Partition]) {
-    let (id, Some(g)) = (&h.member, draft.group()) else { return };
+    let (id, Some(first), Some(g)) = (&h.member, partitions.first(), draft.group()) else { return };
+    let is_outage = draft.checkup().is_some_and(|c| c.is_outage(g, &first.topic));
     let (cause, keys) = (describe(g, h, partitions), g.key_names(partitions.iter()).into_values());
     // During a pause no target follows that could find another owner.
     if draft.group().is_some_and(|g| g.pause.is_some()) {
@@ -88,9 +89,13 @@ fn give_up(draft: &mut Draft, h: &Heartbeat, partitions: &[Partition]) {
         draft.name_keys(keys);
         let epoch = draft.group().map_or(0, |g| g.epoch);
         let given_up = GivenUp { epoch, until_ms: draft.context.time_ms + GIVEN_UP_MS };
-        update_statements(draft, id, |s| {
-            s.given_up.extend(partitions.iter().map(|p| (p.clone(), given_up)))
-        });
+        // In an outage no move helps, and the group should be balanced when the outage ends.
+        if is_outage {
+            forget_given_up(draft, u64::MAX);
+        } else {
+            let entries = partitions.iter().map(|p| (p.clone(), given_up));
+            update_statements(draft, id, |s| s.given_up.extend(entries));
+        }
     }
     let running: Vec<Partition> = partitions.iter().filter(|p| runs(h, p)).cloned().collect();
     take(draft, id, &running);
