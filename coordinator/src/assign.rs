@@ -346,10 +346,9 @@ mod tests {
         let by_id =
             AssignmentInput { ids: [("a".into(), 2), ("b".into(), 1)].into(), ..by_name.clone() };
         let first = |input: &AssignmentInput| {
-            run_assignor("uniform", input)[&MemberId::from("m")]
-                .iter()
-                .map(|p| p.topic.to_string())
-                .collect::<Vec<_>>()
+            let load = Measurements::default();
+            let target = target_of("uniform", &Group::default(), input.clone(), &load).assignment;
+            Vec::from_iter(target[&MemberId::from("m")].iter().map(|p| p.topic.to_string()))
         };
         assert_eq!(
             (first(&by_name), first(&by_id)),

@@ -122,7 +122,7 @@ impl<'a> Constraints<'a> {
 
     /// Whether a prepared member may work on the partition until its next owner is prepared.
     pub fn may_stand_in(&self, id: &MemberId, p: &Partition) -> bool {
-        !self.findings.idle.contains(id)
+        self.findings.doubts.get(id) < Some(&Doubt::Broken)
             && self.failure(p).is_none_or(|stall| stall.member != *id && !stall.is_widespread)
     }
 
