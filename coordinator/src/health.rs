@@ -91,8 +91,8 @@ pub enum HealthChange {
     Crashes(Arc<Crashes>),
     /// These keys were removed or resumed.
     Forget(BTreeSet<i32>),
-    Respected(Arc<Findings>),
-    Probed(Partition, FencingToken),
+    /// What a provisional target has respected, and its probe.
+    Respected(Arc<Findings>, Option<(Partition, FencingToken)>),
     /// An operator has asked for a rebalance, so members count as repaired.
     Repaired,
 }
@@ -106,9 +106,10 @@ impl Health {
                 self.postponed.insert(id, Postponement { reason, attempts, since });
             }
             HealthChange::Crashes(crashes) => self.crashes = crashes,
-            HealthChange::Respected(findings) => self.respected = Some((findings, now)),
-            HealthChange::Probed(p, token) => {
-                self.starts.probe = self.starts.are_failing().then_some((p, token))
+            HealthChange::Respected(findings, probe) => {
+                self.respected = Some((findings, now));
+                let probe = probe.filter(|_| self.starts.are_failing());
+                self.starts.probe = probe.or(self.starts.probe.take());
             }
             HealthChange::Repaired => {
                 *self.starts = Starts::default();
@@ -170,16 +171,18 @@ impl Health {
         // A heartbeat says nothing about a grant that its sender did not know.
         let is_known = |x: &&Grant| x.granted_at <= h.assignment_revision;
         let grant = |p: &Partition| m.assigned.get(p).filter(is_known);
-        let token = |p: &Partition| grant(p).map(|x| x.token);
+        // A partition can fail while it is being revoked.
+        let revoked = |p: &Partition| m.pending.get(p).map(|x| &x.grant).filter(is_known);
         let mut named = BTreeMap::new();
         for report in &h.stalled {
             let error: Option<Arc<str>> = report.error.as_deref().map(Arc::from);
             for p in report.partitions.iter().map(|n| Partition::new(report.topic.clone(), *n)) {
-                named.extend(token(&p).map(|token| (p, (error.clone(), Some(token)))));
+                named.extend(grant(&p).map(|x| (p, (x, error.clone(), Some(x.token)))));
             }
         }
-        for (p, reason) in h.give_up.iter().filter(|(p, _)| token(p).is_some()) {
-            named.insert(p.clone(), (Some(error_line(reason).into()), None));
+        for (p, reason) in &h.give_up {
+            let error = Some(error_line(reason).into());
+            named.extend(grant(p).or(revoked(p)).map(|x| (p.clone(), (x, error, None))));
         }
         let is_unreported = |p: &&Partition| {
             self.stalls.contains_key(p) && grant(p).is_some() && !named.contains_key(*p)
@@ -200,12 +203,11 @@ impl Health {
                 self.stalls.remove(&p);
             }
         }
-        let is_new =
-            |(p, (_, token)): (_, &(_, _))| self.stalls.get(p).is_none_or(|x| x.token != *token);
-        let has_stalled = named.iter().any(is_new);
-        for (p, (error, token)) in named {
+        let mut has_stalled = false;
+        for (p, (grant, error, token)) in named {
+            has_stalled |= self.stalls.get(&p).is_none_or(|x| x.token != token);
             let stall = Stall { token, ..Stall::new(&h.member, error, now) };
-            self.note_stall(g, p, stall, wall_ms);
+            self.note_stall(g, p, grant, stall, wall_ms);
         }
         let working =
             m.assigned.iter().filter(|(p, x)| is_known(x) && !self.stalls.contains_key(p));
@@ -214,8 +216,7 @@ impl Health {
     }
 
     /// Merges a report with what is known of the partition.
-    fn note_stall(&mut self, g: &Group, p: Partition, mut new: Stall, wall_ms: u64) {
-        let grant = &g.members[&new.member].assigned[&p];
+    fn note_stall(&mut self, g: &Group, p: Partition, grant: &Grant, mut new: Stall, wall_ms: u64) {
         let age_ms = age_ms(grant.granted_at, wall_ms).unwrap_or(GIVEN_UP_MS);
         new.recovery_ms = self.recovery_ms(g, &p, &new, age_ms);
         // Once two members have failed at a partition, further failures say nothing about starts.

@@ -1,7 +1,7 @@
 //! Whether a member may take a partition (`safety.md` 47). `docs/workers/assignors.md` has the order
 //! of precedence.
 
-use super::{Assignment, AssignmentInput};
+use super::AssignmentInput;
 use crate::{
     health::{Checkup, Doubt, Findings, Stall},
     types::{ids::*, state::*},
@@ -58,14 +58,6 @@ impl<'a> Constraints<'a> {
         self.input.maximums.is_empty()
             && self.input.given_up.is_empty()
             && self.findings == Findings::default()
-    }
-
-    /// Whether every member has only partitions that it may have, and no more than its maximum.
-    pub fn allow(&self, target: &Assignment) -> bool {
-        target.iter().all(|(id, own)| {
-            self.input.maximums.get(id).is_none_or(|max| own.len() <= *max)
-                && own.iter().all(|p| self.access(id, p, true) != Access::Never)
-        })
     }
 
     /// Whether the member may take the partition, if it has room.

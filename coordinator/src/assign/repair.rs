@@ -78,8 +78,7 @@ pub(super) fn repair(
         (!units.is_empty() || c.input.subscriptions.contains_key(member.id))
             .then(|| (member.id.clone(), own))
     });
-    let target: Assignment = named.collect();
-    debug_assert!(c.allow(&target), "{target:?} violates a subscription or a maximum");
+    let target = named.collect();
     *c = repair.c;
     target
 }
@@ -209,6 +208,7 @@ impl<'b> Repair<'_, 'b> {
     }
 
     fn put(&mut self, m: usize, unit: Unit<'b>) {
+        debug_assert!(self.tally.has_room(m, unit) && self.access(m, unit) != Access::Never);
         let to = self.c.g.members.get(self.tally.members[m].id);
         if let Some(to) = to.filter(|to| !to.profile.prepares) {
             unit.iter().for_each(|x| _ = self.c.try_stop(to, &x.p));

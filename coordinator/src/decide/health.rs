@@ -3,7 +3,7 @@
 use crate::{
     assign::working_owner,
     draft::{Draft, Effect},
-    health::{Checkup, REVIEW_MS, SETTLE_MS},
+    health::{Checkup, PROOF_MS, REVIEW_MS, SETTLE_MS},
     timer::Timer,
     types::{history_kind::HistoryKind, ids::*, state::*, upcoming::Readiness},
 };
@@ -43,7 +43,9 @@ fn changed_findings(g: &Group, checkup: &Checkup) -> Option<String> {
     if g.members.values().any(|m| m.hands_over() && !m.assigned.is_empty()) {
         return None;
     }
-    if !g.target_inputs.is_provisional() || checkup.now < checkup.health.complete_at {
+    // After an outage, partitions recover one after another, and those that lag need not move.
+    let quiet_at = checkup.health.recovered_at.map_or(0, |at| at + PROOF_MS);
+    if !g.target_inputs.is_provisional() || checkup.now < checkup.health.complete_at.max(quiet_at) {
         return None;
     }
     let Some((before, at)) = &checkup.health.respected else {
@@ -58,6 +60,6 @@ fn changed_findings(g: &Group, checkup: &Checkup) -> Option<String> {
     if before.probes == Some(0) && now.probes != Some(0) {
         return Some("working partitions can move again".into());
     }
-    (now.troubles != before.troubles && checkup.now >= at + SETTLE_MS)
-        .then(|| "failures, give-ups or crashes have begun or ended".into())
+    let is_due = now.failing != before.failing && checkup.now >= at + SETTLE_MS;
+    (is_due || now.expiring < before.expiring).then(|| "failures have begun or ended".into())
 }

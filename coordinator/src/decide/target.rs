@@ -150,12 +150,11 @@ pub fn measurements(draft: &Draft) -> Measurements {
 fn record_target(draft: &mut Draft, record: Record, target: &NextTarget) {
     let Some(outdated) = draft.group().map(OutdatedTopics::of) else { return };
     draft.add_record(record);
-    let respected = target
-        .inputs
-        .is_provisional()
-        .then(|| HealthChange::Respected(target.findings.clone().into()));
-    let probed = target.probe.clone().map(|(p, token)| HealthChange::Probed(p, token));
-    draft.effects.extend(respected.into_iter().chain(probed).map(Effect::NoteHealth));
+    if target.inputs.is_provisional() {
+        let respected =
+            HealthChange::Respected(target.findings.clone().into(), target.probe.clone());
+        draft.effects.push(Effect::NoteHealth(respected));
+    }
     if target.findings.probes == Some(0) {
         draft.effects.push(Effect::ArmIfAbsent(Timer::ReviewHealth, 0));
     }

@@ -33,8 +33,10 @@ pub struct Findings {
     /// The members that work on nothing, and have failed while others work, or have failed all their
     /// preparations.
     pub idle: BTreeSet<MemberId>,
-    /// The number of failing partitions and of give-ups in force, plus one during a crash loop.
-    pub troubles: usize,
+    /// The number of failing partitions.
+    pub failing: usize,
+    /// The number of restrictions that expire: give-ups, and the separation of suspects.
+    pub expiring: usize,
     /// How many more working partitions may move while starts fail: 1 or 0. None: any number.
     pub probes: Option<usize>,
 }
@@ -50,12 +52,11 @@ impl Checkup {
 
     pub fn findings(&self, g: &Group) -> Findings {
         let stated = g.members.values().filter_map(|m| m.statements());
-        let give_ups =
-            stated.flat_map(|s| s.given_up.values()).filter(|x| x.until_ms > self.time_ms);
-        let is_crashing = self.health.crashes.are_recent(self.now);
-        let troubles =
-            self.health.failures(g).count() + give_ups.count() + usize::from(is_crashing);
-        Findings { doubts: self.doubts(g), idle: self.idle(g), troubles, probes: self.probes(g) }
+        let give_ups = stated.flat_map(|s| s.given_up.values());
+        let expiring = give_ups.filter(|x| x.until_ms > self.time_ms).count()
+            + usize::from(self.health.crashes.are_recent(self.now));
+        let (doubts, failing) = (self.doubts(g), self.health.failures(g).count());
+        Findings { doubts, idle: self.idle(g), failing, expiring, probes: self.probes(g) }
     }
 
     fn idle(&self, g: &Group) -> BTreeSet<MemberId> {
@@ -135,16 +136,24 @@ impl Checkup {
             }
         }
         // Unlike stalls, what members have given up outlasts a recovery and a change of the leader.
-        for (id, m) in &g.members {
-            let counted = m.statements().into_iter().flat_map(|s| &s.given_up).filter(|(p, _)| {
-                let fails_elsewhere = health.stall(g, p).is_some_and(|stall| stall.is_widespread);
+        // So it also has to show that a partition which works again has failed on other members.
+        let stated =
+            || g.members.iter().filter_map(|(id, m)| Some((id, m.statements()?, works(m))));
+        let mut witnesses: BTreeMap<&Partition, usize> = BTreeMap::new();
+        for (_, stated, _) in stated().filter(|(.., works)| *works) {
+            stated.given_up.keys().for_each(|p| *witnesses.entry(p).or_default() += 1);
+        }
+        for (id, stated, works) in stated() {
+            let counted = stated.given_up.iter().filter(|(p, _)| {
+                let fails_elsewhere = witnesses.get(p).is_some_and(|n| *n > usize::from(works))
+                    || health.stall(g, p).is_some_and(|stall| stall.is_widespread);
                 g.is_assignable(p) && !g.targets(id, p) && !fails_elsewhere
             });
             let mut ends: Vec<u64> = counted.map(|(_, x)| x.until_ms).collect();
             let doubt_ms = (DOUBT_MS * ends.len() as u64).min(GIVEN_UP_MS);
             ends.retain(|until_ms| self.time_ms + GIVEN_UP_MS < until_ms + doubt_ms);
             if !ends.is_empty() {
-                let doubt = if works(m) && ends.len() == 1 { Doubt::Failed } else { Doubt::Broken };
+                let doubt = if works && ends.len() == 1 { Doubt::Failed } else { Doubt::Broken };
                 doubts.insert(id.clone(), doubt);
             }
         }
