@@ -117,19 +117,18 @@ impl Process {
                 || plan.fails(*n, now)
                 || trouble == Some(Trouble::FailingWorker(self.machine));
             let gives_up = plan.library != Library::RetriesForever;
-            // The library gives up after two more attempts.
-            let retries_ms =
-                GIVE_UP_AFTER_MS + if plan.fails(*n, now) { 2 * plan.hang_ms } else { 0 };
+            let hangs = plan.fails(*n, now) && plan.hang_ms > 0;
+            // Baton times the failures of a library that reports them, so each attempt is slow.
+            let is_timed = hangs && plan.library != Library::Old;
+            let retries_ms = GIVE_UP_AFTER_MS + if is_timed { 2 * plan.hang_ms } else { 0 };
             let next = match key.state {
                 State::GivenUp => State::GivenUp,
                 _ if !fails => State::Working,
-                State::Working if plan.fails(*n, now) && plan.hang_ms > 0 => {
+                State::Working if is_timed => {
                     key.loaded_at = now;
                     State::Hanging
                 }
-                State::Loading | State::Hanging
-                    if plan.fails(*n, now) && now < key.loaded_at + plan.hang_ms =>
-                {
+                State::Loading | State::Hanging if hangs && now < key.loaded_at + plan.hang_ms => {
                     State::Hanging
                 }
                 State::FailingSince(at) if gives_up && now >= at + retries_ms => State::GivenUp,
