@@ -171,7 +171,7 @@ impl Health {
         // A heartbeat says nothing about a grant that its sender did not know.
         let is_known = |x: &&Grant| x.granted_at <= h.assignment_revision;
         let grant = |p: &Partition| m.assigned.get(p).filter(is_known);
-        // A partition can fail while it is being revoked.
+        // A partition can fail for the first time while it is being revoked.
         let revoked = |p: &Partition| m.pending.get(p).map(|x| &x.grant).filter(is_known);
         let mut named = BTreeMap::new();
         for report in &h.stalled {
@@ -181,8 +181,8 @@ impl Health {
             }
         }
         for (p, reason) in &h.give_up {
-            let error = Some(error_line(reason).into());
-            named.extend(grant(p).or(revoked(p)).map(|x| (p.clone(), (x, error, None))));
+            let grant = grant(p).or(revoked(p).filter(|_| !self.stalls.contains_key(p)));
+            named.extend(grant.map(|x| (p.clone(), (x, Some(error_line(reason).into()), None))));
         }
         let is_unreported = |p: &&Partition| {
             self.stalls.contains_key(p) && grant(p).is_some() && !named.contains_key(*p)

@@ -208,6 +208,10 @@ impl Run {
                 return self.machines[n].process.iter_mut().for_each(|p| p.hands_over = true);
             }
             Event::Pause => Command::Pause { for_ms: 30_000 },
+            // A paused group refuses it, so the operator tries again.
+            Event::Rebalance if self.w.group().pause.is_some() => {
+                return self.plan.events.push((self.w.now.mono_ms + 10_000, event));
+            }
             Event::Rebalance => Command::Rebalance,
             Event::Drain(draining) => {
                 self.is_draining = draining;

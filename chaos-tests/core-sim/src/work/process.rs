@@ -124,10 +124,7 @@ impl Process {
             let next = match key.state {
                 State::GivenUp => State::GivenUp,
                 _ if !fails => State::Working,
-                State::Working if is_timed => {
-                    key.loaded_at = now;
-                    State::Hanging
-                }
+                State::Working if is_timed && now < key.loaded_at + plan.hang_ms => State::Hanging,
                 State::Loading | State::Hanging if hangs && now < key.loaded_at + plan.hang_ms => {
                     State::Hanging
                 }
