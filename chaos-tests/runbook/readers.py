@@ -22,7 +22,7 @@ from pathlib import Path
 from cluster import BATON, GATEWAY_PORTS, PATIENCE, Cluster, Node, reserve_ports
 from exhaust import MEMORY_MIB, call, peak_mib, status_mib
 from readers_cases import STATES, Member, all_reads, gets, start_group
-from readers_clients import KINDS, LARGE, Read, Reads, crowd
+from readers_clients import KINDS, LARGE, Read, Reads, crowd, receive
 from readers_kafka import broker, without_kafka
 
 CLIENTS = 100
@@ -83,6 +83,9 @@ def measure(cluster: Cluster, members: list[Member], name: str, read: Read, kind
     # The read that must be served goes to the first address, and is forwarded if possible.
     nodes = nodes[:1] if read.needs_leader else nodes[::-1]
     addresses = [node.options["kafka"] if read.is_kafka else node.http for node in nodes]
+    for node in cluster.nodes:
+        for heartbeat in read.heartbeats:
+            asyncio.run(receive(node.options["kafka"], heartbeat))
     for node in cluster.nodes:
         assert node.process
         # Resets the peak.

@@ -23,6 +23,8 @@ class Read:
     min_bytes: int = 0
     # Whether the other nodes refuse the request instead of forwarding it.
     needs_leader: bool = False
+    # These precede each measurement, because Kafka's members expire after 45 s.
+    heartbeats: tuple["Read", ...] = ()
 
 
 Reads = dict[str, Read]

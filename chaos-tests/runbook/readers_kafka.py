@@ -11,7 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from cluster import PATIENCE, PROGRAMS, Cluster, Node, reserve_port, wait_until
-from exhaust import call, keep_members
+from exhaust import call
 from readers_clients import LARGE, Read, Reads, kafka_read, receive
 
 NO_TAGS = NULL = b"\x00"
@@ -85,23 +85,25 @@ def _start_streams_group(nodes: list[Node]) -> Read:
     subtopology = _compact_string("0") + _compact_array([_compact_string("input")]) + EMPTY * 5
     topology = b"\x01" + _int32(0) + _compact_array([subtopology + NO_TAGS]) + NO_TAGS
     tags = [_compact_string(f"t{n}") + _compact_string("x" * 32_000) + NO_TAGS for n in range(32)]
-    keep_members(nodes[0], LARGE)
+    heartbeats = []
     for n in range(1, 21):
         member = [_compact_string(LARGE), _compact_string(f"m{n}"), _int32(0), _int32(0), NULL * 2]
         process = [_compact_string(f"p{n}"), b"\xff", _compact_array(tags), NULL * 2, b"\x00"]
         heartbeat = _flexible(88, 0, [*member, _int32(60_000), topology, EMPTY * 3, *process])
         describe = _describe(89, 0, LARGE, n * MEGABYTE)
         _join(nodes, heartbeat, describe)
-    return describe
+        heartbeats.append(heartbeat)
+    return replace(describe, heartbeats=tuple(heartbeats))
 
 
 def _start_share_group(nodes: list[Node]) -> Read:
     """A member with a long subscription. Returns the read that describes it."""
     topics = _compact_array([_compact_string(f"{n:x<249}") for n in range(4_100)])
     member = [_compact_string("shared"), _compact_string("m"), _int32(0), NULL]
+    heartbeat = _flexible(76, 1, [*member, topics])
     describe = _describe(77, 1, "shared", MEGABYTE)
-    _join(nodes, _flexible(76, 1, [*member, topics]), describe)
-    return describe
+    _join(nodes, heartbeat, describe)
+    return replace(describe, heartbeats=(heartbeat,))
 
 
 def kafka_groups(cluster: Cluster) -> Reads:
@@ -112,12 +114,10 @@ def kafka_groups(cluster: Cluster) -> Reads:
     topics = _compact_array([_compact_string("input") + _compact_array(numbers) + NO_TAGS])
     groups = _compact_array([_compact_string("shared") + topics + NO_TAGS])
     names = _compact_array([_compact_string(str(n)) for n in range(100_000)])
-    streams = _start_streams_group(cluster.nodes)
     return {
-        # First, because Kafka soon expires the member.
         "SHARE_GROUP_DESCRIBE": _start_share_group(cluster.nodes),
         "DESCRIBE_SHARE_GROUP_OFFSETS": _flexible(90, 0, [groups], MEGABYTE),
-        "STREAMS_GROUP_DESCRIBE": streams,
+        "STREAMS_GROUP_DESCRIBE": _start_streams_group(cluster.nodes),
         "OFFSET_FETCH": replace(fetch, needs_leader=True),
         "OFFSET_FETCH, refused": replace(fetch, min_bytes=0),
         "FIND_COORDINATOR": _flexible(10, 4, [b"\x00", names], MEGABYTE),
