@@ -38,8 +38,8 @@ pub struct Health {
     /// may withdraw the request that has killed it.
     pub preparing: SharedMap<MemberId, Upcoming>,
     starts: Box<Starts>,
-    /// What the last provisional target of this leader has respected, and when.
-    pub respected: Option<(Arc<Findings>, Millis)>,
+    /// The findings for the last provisional target of this leader, and its time.
+    pub target_findings: Option<(Arc<Findings>, Millis)>,
     /// From this time on, a new leader has heard from every member.
     pub complete_at: Millis,
 }
@@ -91,8 +91,8 @@ pub enum HealthChange {
     Crashes(Arc<Crashes>),
     /// These keys were removed or resumed.
     Forget(BTreeSet<i32>),
-    /// What a provisional target has respected, and its probe.
-    Respected(Arc<Findings>, Option<(Partition, FencingToken)>),
+    /// The findings for a provisional target, and its probe.
+    NewTarget(Arc<Findings>, Option<(Partition, FencingToken)>),
     /// An operator has asked for a rebalance, so members count as repaired.
     Repaired,
 }
@@ -106,8 +106,8 @@ impl Health {
                 self.postponed.insert(id, Postponement { reason, attempts, since });
             }
             HealthChange::Crashes(crashes) => self.crashes = crashes,
-            HealthChange::Respected(findings, probe) => {
-                self.respected = Some((findings, now));
+            HealthChange::NewTarget(findings, probe) => {
+                self.target_findings = Some((findings, now));
                 let probe = probe.filter(|_| self.starts.are_failing());
                 self.starts.probe = probe.or(self.starts.probe.take());
             }

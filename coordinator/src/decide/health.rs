@@ -48,7 +48,7 @@ fn changed_findings(g: &Group, checkup: &Checkup) -> Option<String> {
     if !g.target_inputs.is_provisional() || checkup.now < checkup.health.complete_at.max(quiet_at) {
         return None;
     }
-    let Some((before, at)) = &checkup.health.respected else {
+    let Some((before, at)) = &checkup.health.target_findings else {
         return Some("a new leader has checked the health of the members".into());
     };
     let now = checkup.findings(g);

@@ -151,9 +151,8 @@ fn record_target(draft: &mut Draft, record: Record, target: &NextTarget) {
     let Some(outdated) = draft.group().map(OutdatedTopics::of) else { return };
     draft.add_record(record);
     if target.inputs.is_provisional() {
-        let respected =
-            HealthChange::Respected(target.findings.clone().into(), target.probe.clone());
-        draft.effects.push(Effect::NoteHealth(respected));
+        let change = HealthChange::NewTarget(target.findings.clone().into(), target.probe.clone());
+        draft.effects.push(Effect::NoteHealth(change));
     }
     if target.findings.probes == Some(0) {
         draft.effects.push(Effect::ArmIfAbsent(Timer::ReviewHealth, 0));

@@ -86,10 +86,10 @@ impl Checkup {
 
     /// Whether the target holds moves back for a start that may still succeed, or for a new leader.
     pub fn awaits_start(&self, g: &Group) -> bool {
-        let Health { respected, starts, .. } = &self.health;
+        let Health { target_findings, starts, .. } = &self.health;
         let probe = starts.probe.as_ref().and_then(|(p, _)| self.health.stall(g, p));
         !g.target_inputs.passed_over.is_empty()
-            && respected.as_ref().is_none_or(|(findings, _)| findings.probes == Some(0))
+            && target_findings.as_ref().is_none_or(|(findings, _)| findings.probes == Some(0))
             && probe.is_none_or(|stall| stall.error.is_none())
     }
 

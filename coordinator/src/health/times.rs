@@ -1,8 +1,8 @@
 //! The fixed times that decide where a partition goes, in ms. They run on the leader's clock, and
 //! start again under a new leader, unless they say otherwise.
 //!
-//! Two more are elsewhere, because lower layers need them: `GIVEN_UP_MS` in `types/statements.rs`,
-//! which is stored in the shard's time, and the times of `load`, which are part of its measurement.
+//! Elsewhere are `GIVEN_UP_MS` in `types/statements.rs`, which a lower layer needs, the times of
+//! `load`, which are part of its measurement, and the backoff of `schedule_retry`.
 
 use crate::types::ids::Millis;
 
