@@ -98,7 +98,7 @@ impl Checkup {
     /// wherever it runs, and one member may be broken.
     pub fn is_outage(&self, g: &Group, topic: &TopicName) -> bool {
         let members = || g.members.iter().filter(|(_, m)| m.stays() && g.subscribes(m, topic));
-        let enough = (g.owners.len() / members().count().max(1) / 2).max(1);
+        let enough = (g.owners.len() / members().count().max(1) / 2).max(2);
         let (failures, mut with_several) = (self.failures_by_member(g), 0);
         for (id, m) in members() {
             // Old failures do not count at a member that works on other partitions.
