@@ -12,7 +12,7 @@ const HEADER = 3;
 /**
  * Times that both threads read, as whole milliseconds: the end of the lease, and when the event loop
  * of the program ran last. For each owned partition a slot has its token and the time at which its
- * use ends, or 0 if only the lease ends it. One more number says whether heartbeats fail.
+ * use ends, or 0 if it lasts as long as the lease. A flag is set while heartbeats are failing.
  */
 export class SharedTimes {
   readonly #numbers: BigInt64Array;
