@@ -2,7 +2,7 @@
 //! an earlier one.
 //!
 //! Each selection of packages gives the dependencies the features that these packages ask for. The
-//! crate `features/` asks for the same ones everywhere.
+//! crate `xtask/features/` asks for the same ones everywhere.
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
@@ -48,7 +48,7 @@ pub fn check(commands: Vec<Command>) -> Result<()> {
     }
     bail!(
         "these dependencies are compiled again with other features. Add the features to \
-         features/Cargo.toml:\n{}",
+         xtask/features/Cargo.toml:\n{}",
         again.join("\n")
     )
 }
