@@ -133,5 +133,6 @@ fn route(r: Route) -> api::Route {
         partition: r.partition,
         member_id: r.member.map(String::from),
         address: r.address,
+        suspended: r.is_suspended,
     }
 }

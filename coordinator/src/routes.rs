@@ -3,7 +3,7 @@
 //! A route is a hint. It may be outdated when it is used, so the member that gets a request checks
 //! whether it owns the partition.
 
-use crate::types::{ids::*, keys::*, state::*};
+use crate::types::{encoding::since_v0_6, ids::*, keys::*, state::*};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,6 +59,8 @@ pub struct Route {
     /// None while no member works on the partition.
     pub member: Option<MemberId>,
     pub address: Option<String>,
+    #[serde(default, with = "since_v0_6", skip_serializing_if = "std::ops::Not::not")]
+    pub is_suspended: bool,
 }
 
 /// The routes of a group at one of its revisions.
@@ -149,14 +151,17 @@ fn route(g: &Group, p: &Partition) -> Option<Route> {
         key,
         member: serving.map(|(id, _)| id.clone()),
         address: serving.and_then(|(_, m)| m.client.address.clone()),
+        is_suspended: g.suspension(p).is_some(),
     })
 }
 
 /// The partitions of `g` whose routes may differ in `other`.
 fn candidates<'a>(g: &'a Group, other: &'a Group) -> impl Iterator<Item = Partition> + 'a {
     static NO_KEYS: std::sync::LazyLock<KeyTable> = std::sync::LazyLock::new(KeyTable::default);
-    let table = |g: &'a Group| g.keys.as_deref().unwrap_or(&NO_KEYS).all();
-    let keys = table(g).changed_since(table(other)).map(|(number, _)| key_partition(*number));
+    let table = |g: &'a Group| g.keys.as_deref().unwrap_or(&NO_KEYS);
+    let changed = table(g).all().changed_since(table(other).all()).map(|(number, _)| *number);
+    let suspended = table(g).suspended.changed_since(&table(other).suspended);
+    let keys = changed.chain(suspended.map(|(number, _)| *number)).map(key_partition);
     let reach = |m: &'a Member| (&m.client.address, m.epoch == STATIC_LEAVE_EPOCH);
     let moved_members = g
         .members

@@ -331,6 +331,9 @@ pub struct Route {
     pub member_id: Option<String>,
     /// The `address` that the member advertised; null if there is none.
     pub address: Option<String>,
+    /// True while the key is suspended; absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub suspended: bool,
 }
 
 /// Stops at the limit, because a large body of short names would take many times its size.

@@ -273,3 +273,17 @@ fn routes_follow_owners_and_their_addresses() {
     h.request(Command::RemoveMember { member: a.id.clone() }).unwrap();
     assert_eq!(Routes::of(h.group(), &Selection::Key("acme".into())).routes[0].member, None);
 }
+
+#[test]
+fn suspending_and_resuming_a_key_change_its_route() {
+    let (mut h, _) = start(&["acme", "bolt"]);
+    let suspend = KeysChange { suspend: ["acme".into()].into(), ..KeysChange::default() };
+    let resume = KeysChange { resume: ["acme".into()].into(), ..KeysChange::default() };
+    for (change, is_suspended) in [(suspend, true), (resume, false)] {
+        let before = h.group().clone();
+        send(&mut h, change).unwrap();
+        let changes = Routes::changed(&before, h.group(), &Selection::Topic(keys_topic().clone()));
+        let routes: Vec<_> = changes.routes.into_iter().map(|r| (r.key, r.is_suspended)).collect();
+        assert_eq!(routes, [(Some("acme".into()), is_suspended)]);
+    }
+}
