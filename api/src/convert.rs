@@ -254,6 +254,7 @@ pub fn group(v: core::GroupView) -> api::GroupView {
         partition: h.partition.partition,
         key: key_of(&h.partition, &v.keys),
         member_id: h.member.to_string(),
+        incarnation: h.incarnation.map(|i| i.to_string()),
         remaining_ms: h.remaining_ms,
     };
     let stuck = |s: core::StuckView| api::StuckView {

@@ -62,6 +62,9 @@ fn group_problem(e: &G) -> Problem {
             problem(code::LIMIT_REACHED).at_limit("members of the group").after(LIMIT_RETRY_MS)
         }
         G::InvalidRegex { .. } | G::UnsupportedVersion { .. } => problem(code::INVALID_FIELD),
+        G::MayBeAlive { remaining_ms, .. } => {
+            problem(code::MEMBER_MAY_BE_ALIVE).after(*remaining_ms)
+        }
         G::StaleLeave => problem(code::STALE_LEAVE),
         G::NonEmptyGroup { blockers, .. } => {
             problem(code::NON_EMPTY_GROUP).after(blockers.remaining_ms.max(RETRY_MS))

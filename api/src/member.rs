@@ -6,7 +6,7 @@ use crate::{
     convert,
     error::ApiError,
     extract::{InBody, InPath, InQuery},
-    group_request::{refusal, request_group_as},
+    group_request::{refusal, request_group_as, require_level},
     json::Json,
     limits::{LARGE_BODY_MAX, time_limits},
 };
@@ -14,7 +14,8 @@ use axum::{Extension, extract::State, http::StatusCode};
 use baton_api_types::{HeartbeatRequest, HeartbeatResponse, LeaveQuery, MetaQuery};
 use baton_coordinator::{
     command::{Command, Heartbeat, Leave, Request, Response},
-    types::ids::{AssignmentRevision, GroupId, InstanceId, MemberId, TopicName},
+    types::encoding::FeatureLevel,
+    types::ids::{AssignmentRevision, GroupId, Incarnation, InstanceId, MemberId, TopicName},
     types::keys::keys_topic,
     types::state::ClientInfo,
     types::upcoming::Profile,
@@ -113,8 +114,8 @@ fn subscription(
     Ok(Some(topics))
 }
 
-/// Leave (`incarnation` and `assignment_revision`) or removal by an administrator (`force`). Other
-/// combinations are errors.
+/// Leave (`incarnation` and `assignment_revision`) or removal by an administrator (`force` or
+/// `dead`). Other combinations are errors.
 pub async fn delete<B: Backend>(
     State(node): State<B>,
     caller: Caller,
@@ -123,7 +124,14 @@ pub async fn delete<B: Backend>(
 ) -> Result<StatusCode, ApiError> {
     let member = MemberId::from(member);
     let is_static = q.static_member == Some(true);
-    let command = match (q.force.unwrap_or(false), q.incarnation, q.assignment_revision) {
+    let command = match (q.force.unwrap_or(false), &q.incarnation, q.assignment_revision) {
+        _ if q.dead == Some(true) => {
+            let incarnation = dead_incarnation(&q)?;
+            let action = format!("declare member {member} dead (incarnation {incarnation})");
+            caller.require_admin(&action, &group)?;
+            require_level(&node, FeatureLevel::V0_6)?;
+            Command::DeclareDead { member, incarnation }
+        }
         (true, ..) if is_static => {
             return Err(ApiError::invalid_field(
                 "static",
@@ -142,7 +150,7 @@ pub async fn delete<B: Backend>(
         }
         (false, Some(i), Some(r)) => Command::Leave(Leave {
             member,
-            incarnation: caller.bind(convert::incarnation(&i)?),
+            incarnation: caller.bind(convert::incarnation(i)?),
             assignment_revision: AssignmentRevision(r),
             is_static,
         }),
@@ -164,4 +172,17 @@ pub async fn delete<B: Backend>(
         Response::Left | Response::Removed => Ok(StatusCode::NO_CONTENT),
         _ => Err(ApiError::unexpected_response()),
     }
+}
+
+/// The caller has read the incarnation from a description, so it is already bound to its principal.
+fn dead_incarnation(q: &LeaveQuery) -> Result<Incarnation, ApiError> {
+    if q.assignment_revision.is_some() || q.static_member == Some(true) {
+        let detail = "it cannot be combined with assignment_revision or static";
+        return Err(ApiError::invalid_field("dead", detail));
+    }
+    let Some(incarnation) = &q.incarnation else {
+        let detail = "it is required with dead=true; GET /v1/groups/{group} shows it";
+        return Err(ApiError::invalid_field("incarnation", detail));
+    };
+    convert::incarnation(incarnation)
 }

@@ -6,6 +6,7 @@ mod backup;
 pub mod backup_file;
 mod clock;
 mod cluster;
+mod dead;
 mod drain;
 mod focus;
 mod given_up;

@@ -2,7 +2,7 @@
 
 use crate::{
     api::{Api, Exit, Failure},
-    drain,
+    dead, drain,
     group_list::path,
     report::done,
     text::suggest,
@@ -36,6 +36,16 @@ pub enum Command {
         group: String,
         /// The member id
         member: String,
+        /// State that the worker's process has exited, which frees its partitions at once
+        ///
+        /// Confirm this first: a worker that is only frozen or cut off would keep using its
+        /// partitions beside their new owners. The command fails unless the process has been silent
+        /// for 15 s.
+        #[arg(long)]
+        dead: bool,
+        /// The process that has exited, if several have used the member id
+        #[arg(long, requires = "dead", value_name = "ID")]
+        incarnation: Option<String>,
     },
 }
 
@@ -43,7 +53,10 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
     match command {
         Command::Drain { group, member, cancel: true, .. } => drain::cancel(api, &group, &member),
         Command::Drain { group, member, wait, .. } => drain::member(api, &group, &member, wait),
-        Command::Remove { group, member } => {
+        Command::Remove { group, member, dead: true, incarnation } => {
+            dead::declare(api, &group, &member, incarnation)
+        }
+        Command::Remove { group, member, .. } => {
             let member_path = format!("/members/{}?force=true", escape(&member));
             api.send(Method::DELETE, &path(&group, &member_path))?;
             let why = suggest("group why", &[&group]);

@@ -1,5 +1,7 @@
 //! `baton group why`: what a group waits for, since when, and until when at most.
 
+mod delay;
+
 use crate::{
     api::{Api, Exit, Failure},
     clock::now_ms,
@@ -7,7 +9,7 @@ use crate::{
     given_up,
     group_list::{self, Filter, path},
     key_details, load,
-    output::{add_partition, count, duration, key_names, partition_names, partition_noun, print},
+    output::{count, duration, key_names, partition_noun, print},
     stalls,
     text::{printable, suggest},
     warm,
@@ -16,10 +18,13 @@ use baton_api_types::{
     ClusterProblem, ClusterView, GroupProblemCode, GroupState, GroupView, HistoryResponse,
     KEYS_TOPIC, KeyDetails, MemberType, MemberView, StuckView, TopicPartitions,
 };
+use delay::{Delay, delays};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A member may take this long to release a partition before it needs attention.
 const RELEASE_MS: u64 = 10_000;
+/// Only a longer wait is worth the risk of declaring a process dead.
+const LONG_WAIT_MS: u64 = 60_000;
 
 pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
     let problem = listed_problem(api, group)?;
@@ -321,25 +326,28 @@ fn silences(g: &GroupView) -> Vec<String> {
         .map(|(member, d)| {
             format!(
                 "{member} has stopped sending heartbeats: {}.\n  The last one arrived {} ago. If \
-                 it stays silent, it is removed in {}, and other members get its {}s{when}.",
+                 it stays silent, it is removed in {}, and other members get its {}s{when}.{}",
                 d.describe_stalled(),
                 duration(d.since_ms),
                 duration(d.at_most_ms),
                 partition_noun(d.partitions.keys().copied()),
+                advise_dead(g, member, d.since_ms + d.at_most_ms),
             )
         })
         .collect()
 }
 
-fn delays<'a>(stuck: impl Iterator<Item = &'a StuckView>) -> BTreeMap<&'a str, Delay<'a>> {
-    let mut by_member: BTreeMap<&str, Delay> = BTreeMap::new();
-    for s in stuck {
-        let delay = by_member.entry(&s.member_id).or_default();
-        delay.add(&s.topic, s.partition, s.key.as_deref());
-        delay.since_ms = delay.since_ms.max(s.since_ms);
-        delay.at_most_ms = delay.at_most_ms.max(s.at_most_ms);
+/// A line about `--dead` if the wait for a worker is long, and otherwise nothing.
+fn advise_dead(g: &GroupView, member: &str, wait_ms: u64) -> String {
+    let is_kafka = g.members.iter().any(|m| m.member_id == member && m.kind != MemberType::Http);
+    if is_kafka || wait_ms <= LONG_WAIT_MS {
+        return String::new();
     }
-    by_member
+    format!(
+        "\n  If its process has exited, {} ends the wait. Confirm that first: a live worker that \
+         is cut off looks exactly the same.",
+        suggest("member remove --dead", &[&g.group, member])
+    )
 }
 
 /// Members that were asked to release partitions and have not confirmed it.
@@ -371,6 +379,8 @@ fn revocations(g: &GroupView) -> Vec<String> {
             if d.since_ms >= RELEASE_MS {
                 let remove = suggest("member remove", &[&g.group, member]);
                 text += &format!("\n  To speed this up, stop that process or run {remove}.");
+                let session = g.members.iter().find(|m| m.member_id == *member);
+                text += &advise_dead(g, member, session.map_or(0, |m| m.session_remaining_ms));
             }
             text
         })
@@ -390,10 +400,11 @@ fn holds(g: &GroupView) -> Vec<String> {
         .map(|(member, d)| {
             format!(
                 "{member} was removed without leaving and may still use {}{}.\n  They will be free \
-                 in at most {}, when its lease expires.",
+                 in at most {}, when its lease expires.{}",
                 d.describe(),
                 d.next_owners(g, member),
                 duration(d.at_most_ms),
+                advise_dead(g, member, d.at_most_ms),
             )
         })
         .collect()
@@ -432,60 +443,6 @@ fn waiting_phase(g: &GroupView) -> Option<String> {
             ))
         }
         GroupState::Empty | GroupState::Stable | GroupState::Dead => None,
-    }
-}
-
-/// Partitions that one member delays.
-#[derive(Default)]
-struct Delay<'a> {
-    /// By topic: the numbers, with the names of keys.
-    partitions: BTreeMap<&'a str, BTreeMap<i32, Option<&'a str>>>,
-    since_ms: u64,
-    at_most_ms: u64,
-}
-
-impl<'a> Delay<'a> {
-    fn add(&mut self, topic: &'a str, number: i32, key: Option<&'a str>) {
-        self.partitions.entry(topic).or_default().insert(number, key);
-    }
-
-    /// For example `3 partitions (orders 0-2)`.
-    fn describe(&self) -> String {
-        let total = self.partitions.values().map(BTreeMap::len).sum();
-        let mut all = Vec::new();
-        for (topic, numbers) in &self.partitions {
-            numbers.iter().for_each(|(n, key)| add_partition(&mut all, topic, *n, *key));
-        }
-        let each: Vec<String> = all.iter().map(partition_names).collect();
-        let noun = partition_noun(self.partitions.keys().copied());
-        format!("{} ({})", count(total, noun), each.join("; "))
-    }
-
-    /// For example `3 partitions (orders 0-2) are stalled`.
-    fn describe_stalled(&self) -> String {
-        let one = self.partitions.values().map(BTreeMap::len).sum::<usize>() == 1;
-        format!("{} {} stalled", self.describe(), if one { "is" } else { "are" })
-    }
-
-    /// The members that wait for these partitions.
-    fn next_owners(&self, g: &GroupView, except: &str) -> String {
-        let waits = |m: &&MemberView| {
-            m.member_id != except
-                && m.target.iter().any(|t| {
-                    self.partitions
-                        .get(t.topic.as_str())
-                        .is_some_and(|ps| t.partitions.iter().any(|p| ps.contains_key(p)))
-                })
-        };
-        let names: BTreeSet<&str> =
-            g.members.iter().filter(waits).map(|m| m.member_id.as_str()).collect();
-        match names.len() {
-            0 => String::new(),
-            1..=3 => {
-                format!(" for {}", names.into_iter().collect::<Vec<_>>().join(", "))
-            }
-            n => format!(" for {n} members"),
-        }
     }
 }
 

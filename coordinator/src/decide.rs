@@ -41,6 +41,7 @@ pub mod classic;
 mod consumer;
 mod conversion;
 mod crashes;
+mod dead;
 mod describe;
 mod errors;
 mod given_up;
@@ -121,6 +122,9 @@ pub fn decide_request(
         }
         Command::DeleteOffsets { topic } => offsets::delete(draft, group, topic),
         Command::RemoveMember { member } => removal::remove(draft, group, member),
+        Command::DeclareDead { member, incarnation } => {
+            dead::declare(draft, group, member, *incarnation)
+        }
         Command::DeleteGroup { force } => admin::delete_group(draft, group, *force, *force),
         Command::Repair => admin::repair_group(draft, group),
         Command::Rebalance => admin::rebalance(draft, group),

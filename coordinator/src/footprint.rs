@@ -207,6 +207,7 @@ impl<'a> Part<'a> {
             | Record::Resumed
             | Record::Claimants { .. }
             | Record::TombstonesExpired(_)
+            | Record::DeclaredDead { .. }
             | Record::Abandoned { .. }
             | Record::PlaceTaken { .. }
             | Record::Draining { .. } => [None, None],

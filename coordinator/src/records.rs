@@ -184,6 +184,9 @@ pub enum Record {
     Claimants { fingerprints: Vec<u32> },
     /// The group forgets these former processes. From feature level 7 on.
     TombstonesExpired(Box<Tombstones>),
+    /// An administrator stated that this former member's process has exited, so it cannot join
+    /// again. From feature level 8 on.
+    DeclaredDead { member: MemberId, incarnation: Incarnation },
 }
 
 impl Record {

@@ -22,6 +22,7 @@ mod fast_path;
 mod fields;
 mod group_timers;
 mod health;
+mod last_heard;
 mod leader_group;
 mod leader_state;
 mod leadership;

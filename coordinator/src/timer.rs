@@ -154,6 +154,14 @@ pub trait Timing {
     fn hold_remaining(&self, _: &MemberId, _: Incarnation) -> u64 {
         0
     }
+    /// The time since the last request of an HTTP process. None if this leader has had none lately.
+    fn since_heard(&self, _: &MemberId, _: Incarnation) -> Option<u64> {
+        None
+    }
+    /// How long this node has led without a lapse of its lease.
+    fn since_leading(&self) -> u64 {
+        0
+    }
 }
 
 /// For decisions that read no timers.

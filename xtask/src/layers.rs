@@ -153,7 +153,7 @@ const DECIDE_LAYERS: Layers = &[
     &["conversion", "metadata"],
     &["keys", "subscription"],
     &["removal"],
-    &["kafka_member", "kafka_offsets"],
+    &["dead", "kafka_member", "kafka_offsets"],
     // The protocols. None imports another.
     &["classic", "consumer", "http", "streams"],
     &["admin", "describe"],
@@ -178,7 +178,7 @@ const STREAMS_LAYERS: Layers =
 
 const SHARD_LAYERS: Layers = &[
     // The data.
-    &["actions", "bursts", "queued", "timers"],
+    &["actions", "bursts", "last_heard", "queued", "timers"],
     &["leader_group"],
     &["group_timers"],
     &["leader_state"],
@@ -233,6 +233,7 @@ const CLIENT_LAYERS: Layers = &[
     &["admin", "event", "meter", "upcoming"],
     &["offsets"],
     &["guard"],
+    &["service"],
     &["context", "load"],
     &["callbacks", "heartbeat"],
     &["driver", "preparations"],
@@ -254,6 +255,7 @@ const CLI_LAYERS: Layers = &[
     &["focus", "given_up", "group_config", "group_delete"],
     &["load"],
     &["backup", "cluster", "drain", "keys", "offsets", "plan", "topic", "upgrade", "why"],
+    &["dead"],
     &["group", "health", "member", "node"],
 ];
 

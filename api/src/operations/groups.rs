@@ -32,7 +32,12 @@ impl<B: Backend> Operation<B> {
             body: None,
             response: Empty,
             query: &[
-                optional("incarnation", Type::Id, "Leave: the incarnation of the leaving process."),
+                optional(
+                    "incarnation",
+                    Type::Id,
+                    "The incarnation of the leaving process. With `dead`: the incarnation that \
+                     the group's description shows for the member or its holds.",
+                ),
                 optional(
                     "assignment_revision",
                     Type::Count,
@@ -49,6 +54,13 @@ impl<B: Backend> Operation<B> {
                     Type::Boolean,
                     "Remove the member as an administrator; omit the other parameters. Its \
                      partitions are held until it is certain to have stopped.",
+                ),
+                optional(
+                    "dead",
+                    Type::Boolean,
+                    "State as an administrator that the process with this `incarnation` has \
+                     exited, which frees its partitions and holds at once. It must have been \
+                     silent for 15 s. If it is still running, its partitions get two owners.",
                 ),
             ],
         },

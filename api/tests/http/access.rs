@@ -131,6 +131,12 @@ async fn a_role_that_is_too_small_is_refused() {
         (&tokens.ann, "PUT", "/v1/topics/t", &join),
         // These routes are for members too, but not these requests.
         (&tokens.ann, "DELETE", "/v1/groups/g/members/m?force=true", &join),
+        (
+            &tokens.ann,
+            "DELETE",
+            &format!("/v1/groups/g/members/m?dead=true&incarnation={:032}", 7),
+            &join,
+        ),
         (&tokens.ann, "PUT", "/v1/groups/g/offsets", &commit),
     ] {
         let refused = call_with(at, method, path, token, body).await;
@@ -155,6 +161,11 @@ async fn start_for(fake: &Fake, principal: Principal) -> (SocketAddr, &'static s
 fn all_requests() -> Vec<(String, String, &'static str)> {
     let mut all = vec![
         ("DELETE".into(), "/v1/groups/{group}/members/m?force=true".into(), ""),
+        (
+            "DELETE".into(),
+            format!("/v1/groups/{{group}}/members/m?dead=true&incarnation={:032}", 7),
+            "",
+        ),
         ("PUT".into(), "/v1/groups/{group}/offsets".into(), r#"{"offsets":[]}"#),
     ];
     for (path, methods) in openapi_document()["paths"].as_object().unwrap() {

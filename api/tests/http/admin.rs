@@ -171,6 +171,7 @@ pub fn group_view() -> GroupView {
         holds: vec![HoldView {
             partition: Partition::new("t", 0),
             member: "m".into(),
+            incarnation: None,
             remaining_ms: 5,
         }],
         partitions: vec![OwnerView {

@@ -50,6 +50,8 @@ async fn invalid_queries_and_commits_name_the_field_and_do_not_reach_the_node() 
         ),
         ("/v1/groups/g/members/m?assignment_revision=1", "incarnation"),
         ("/v1/groups/g/members/m?force=true&assignment_revision=1", "force"),
+        ("/v1/groups/g/members/m?dead=true", "incarnation"),
+        ("/v1/groups/g/members/m?dead=true&assignment_revision=1", "dead"),
         ("/v1/groups/g/members/m?forced=true", "forced"),
         ("/v1/groups/g/members/m?force=yes", "force"),
         ("/v1/groups/g/members/m?static=true&force=true", "static"),

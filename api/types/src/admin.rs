@@ -330,6 +330,10 @@ pub struct HoldView {
     pub key: Option<String>,
     /// The removed member that may still use the partition.
     pub member_id: String,
+    /// Identifies that member's process, in 32 hexadecimal digits. It can be absent until the
+    /// upgrade to 0.6 has finished.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incarnation: Option<String>,
     /// The partition is free after this time.
     pub remaining_ms: u64,
 }

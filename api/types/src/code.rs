@@ -102,6 +102,9 @@ codes! {
         "Another process uses this member id"
         "Wait, use another member id, or set predecessor_dead if you are sure that the other \
          process is dead."
+    MEMBER_MAY_BE_ALIVE 409 true
+        "The process has not been silent for long enough to be declared dead"
+        "Confirm that the process has exited, then retry after retry_after_ms."
     UNRELEASED_INSTANCE_ID 409 false
         "The instance id belongs to another member"
         "Stop that member, or use another instance id."

@@ -308,7 +308,7 @@ pub struct AssignedPartition {
 /// Query of `DELETE /v1/groups/{group}/members/{member}`; the response has status 204.
 ///
 /// A member that leaves sets `incarnation` and `assignment_revision`. An administrator who removes
-/// a member sets only `force`.
+/// a member sets only `force`, or `dead` and `incarnation`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LeaveQuery {
@@ -322,4 +322,6 @@ pub struct LeaveQuery {
     pub static_member: Option<bool>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub force: Option<bool>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dead: Option<bool>,
 }

@@ -76,6 +76,7 @@ pub const FAULTS: &[&str] = &[
     "checkpoint store damaged",
     "member crashes repeatedly",
     "member killed",
+    "member killed and declared dead",
     "member disconnected: both directions",
     "member disconnected: requests",
     "member disconnected: responses",

@@ -114,7 +114,8 @@ struct Draws {
 
 /// On every second node, a few members are enough to reach the limits for overload.
 pub fn limits_of(node: u64) -> Limits {
-    let usual = Limits::default();
+    // With the usual silence, a session would expire before its process can be declared dead.
+    let usual = Limits { dead_silence_ms: 1_000, ..Limits::default() };
     match node % 2 {
         0 => {
             Limits { step_heartbeats: 2, step_responses: 1, joins_max: 1, burst_joins: 2, ..usual }
@@ -387,6 +388,7 @@ impl Plan {
         match kind {
             14 => Step::Join { group: any },
             15 => Step::Leave { member: any },
+            16 if long % 2 == 0 => Step::DeclareDead { member: any, removes_first: long % 4 == 0 },
             16 => Step::KillMember { member: any },
             17 => Step::DisconnectMember { member: any, how: r.below(3), ms: long },
             18 => Step::PauseMember { member: any, ms: long },

@@ -169,6 +169,9 @@ pub enum Step {
     DeleteGroup { group: u64 },
     /// An administrator removes a member.
     RemoveMember { member: u64 },
+    /// A member is killed and declared dead, perhaps after an ordinary removal. A successor takes
+    /// its id, and the statement is repeated.
+    DeclareDead { member: u64, removes_first: bool },
     /// The session timeout of a group changes.
     SetSession { group: u64, ms: Ms },
     /// A long session is reduced to a quarter, and the leader crashes at once.
@@ -373,6 +376,7 @@ impl Step {
             Step::ExtendTopic { .. } => "topic extended",
             Step::DeleteTopic { .. } => "topic deleted and created again",
             Step::DeleteGroup { .. } => "group deleted",
+            Step::DeclareDead { .. } => "member killed and declared dead",
             Step::RemoveMember { .. } => "member removed by an administrator",
             Step::SetSession { .. } => "session changed",
             Step::LowerSessionAndKillLeader { .. } => "leader killed after a session change",

@@ -239,6 +239,8 @@ pub const REQUIRED_EVENTS: &[&str] = &[
     "session changes while a member is slow",
     "member removed after its session was lowered",
     "administrator removes a member",
+    "member declared dead",
+    "holder declared dead",
     "administrator starts a rebalance",
     "rebalancing paused",
     "tombstones expired",

@@ -75,7 +75,8 @@ pub struct Replicas {
 }
 
 pub fn limits() -> Limits {
-    Limits { history_max: 20, ..Limits::default() }
+    // With the usual silence, a short session would expire before a process can be declared dead.
+    Limits { history_max: 20, dead_silence_ms: 1_000, ..Limits::default() }
 }
 /// With `slow_work` every target is computed outside the shard.
 fn limits_of(plan: &FaultPlan) -> Limits {

@@ -327,3 +327,23 @@ fn nobody_is_advised_to_suspend_a_key_that_has_moved_since_its_failure() {
         "Failing: 1 key\n  acme on old for 12.0 s: no (no error yet from its new owner, eve)"
     );
 }
+
+#[test]
+fn only_a_long_wait_for_a_worker_mentions_declaring_it_dead() {
+    for (ms, is_long) in [(15_000, false), (290_000, true)] {
+        let wait = json!([{
+            "member_id": "eve", "topic": "orders", "partition": 0,
+            "since_ms": 10_000, "at_most_ms": ms, "remaining_ms": ms,
+        }]);
+        let mut revoking = group(json!({ "stuck_because": wait }));
+        revoking.members[0].session_remaining_ms = ms;
+        let mut silent = revoking.clone();
+        silent.members[0].assigned = silent.members[0].target.clone();
+        for mut g in [silent, revoking, group(json!({ "holds": wait }))] {
+            let advice = "`baton member remove --dead billing eve` ends the wait. Confirm";
+            assert_eq!(explain(&g).unwrap().contains(advice), is_long);
+            g.members[0].kind = MemberType::Consumer;
+            assert!(!explain(&g).unwrap().contains("--dead"));
+        }
+    }
+}

@@ -47,7 +47,7 @@ impl Command {
             Keys(K::DeleteOffset { .. }) | RemoveMember { .. } | Repair | Rebalance => {
                 Class::Change
             }
-            Pause { .. } | Resume | Drain(_) => Class::Change,
+            Pause { .. } | Resume | Drain(_) | DeclareDead { .. } => Class::Change,
         }
     }
 

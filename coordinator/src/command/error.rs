@@ -117,6 +117,8 @@ pub enum GroupError {
     GroupHasKeys { count: u64 },
     #[error("the replacement would remove {removed} of {count} keys: nothing was changed")]
     TooManyKeysRemoved { removed: u64, count: u64 },
+    #[error("the process may still be running: {reason}; nothing was changed")]
+    MayBeAlive { reason: String, remaining_ms: u64 },
 }
 
 /// The `limit` of `LimitReached` when the state budget is used up. Its `max` is in bytes.
@@ -130,6 +132,7 @@ impl GroupError {
                 self,
                 Self::MemberIdInUse { .. }
                     | Self::NonEmptyGroup { .. }
+                    | Self::MayBeAlive { .. }
                     | Self::GroupDraining { .. }
                     | Self::SubscribedToTopic { .. }
                     | Self::Quarantined { .. }

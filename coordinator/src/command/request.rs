@@ -38,7 +38,7 @@ impl Request {
     }
 }
 
-/// All requests to a group. Nodes forward them to each other, so a new variant goes after `Load`,
+/// All requests to a group. Nodes forward them to each other, so a new variant goes last, but
 /// before those that `wire` translates.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
 #[serde(remote = "Self")]
@@ -101,6 +101,9 @@ pub enum Command {
         #[serde(default, with = "since_v0_4", skip_serializing_if = "Option::is_none")]
         key: Option<KeyName>,
     },
+    /// An administrator states that this process has exited, which frees its partitions and holds
+    /// at once. From feature level 8 on.
+    DeclareDead { member: MemberId, incarnation: Incarnation },
     /// Kafka's StreamsGroupHeartbeat (KIP-1071): a member joins, sends a heartbeat or leaves.
     #[serde(skip)]
     StreamsHeartbeat(Box<StreamsHeartbeat>),
@@ -117,6 +120,18 @@ impl Command {
             Command::ConsumerGroupHeartbeat(h) => Some(&h.member),
             Command::StreamsHeartbeat(h) => Some(&h.member),
             Command::Classic(ClassicCommand::Heartbeat(h)) => Some(&h.member),
+            _ => None,
+        }
+    }
+
+    /// The process that sends the request, if it is an HTTP member.
+    pub fn http_sender(&self) -> Option<(&MemberId, Incarnation)> {
+        match self {
+            Command::Heartbeat(h) => Some((&h.member, h.incarnation)),
+            Command::Leave(l) => Some((&l.member, l.incarnation)),
+            Command::Commit(commit) | Command::Keys(KeysCommand::Commit { commit, .. }) => {
+                commit.member.as_ref().map(|m| (&m.member, m.incarnation))
+            }
             _ => None,
         }
     }

@@ -315,6 +315,8 @@ pub struct HoldView {
     pub partition: Partition,
     pub member: MemberId,
     pub remaining_ms: u64,
+    #[serde(default, with = "since_v0_6", skip_serializing_if = "Option::is_none")]
+    pub incarnation: Option<Incarnation>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]

@@ -142,6 +142,18 @@ pub fn expire_holds(
     incarnation: Incarnation,
     newest: FencingToken,
 ) {
+    let why = "one session has passed since the removal";
+    release_holds_of(draft, member, incarnation, newest, why);
+}
+
+/// Releases a process's holds up to the token `newest`, in several steps if there are many.
+pub fn release_holds_of(
+    draft: &mut Draft,
+    member: &MemberId,
+    incarnation: Incarnation,
+    newest: FencingToken,
+    why: &str,
+) {
     let Some(g) = draft.group() else { return };
     let ended: Vec<(Partition, FencingToken)> = g
         .holds_of(member, incarnation)
@@ -151,7 +163,7 @@ pub fn expire_holds(
         .collect();
     draft.unfinished = ended.len() >= draft.context.step_max;
     if !ended.is_empty() {
-        release_holds(draft, ended, "one session has passed since the removal");
+        release_holds(draft, ended, why);
         conversion::downgrade(draft, Some("the last held partition was released"));
     }
 }

@@ -55,9 +55,9 @@ pub fn check_request(group: &GroupId, command: &Command, limits: &Limits) -> Che
     id("group", group.as_str())?;
     match command {
         Command::Heartbeat(h) => heartbeat(h, limits),
-        Command::Leave(Leave { member, .. }) | Command::RemoveMember { member } => {
-            id("member_id", member.as_str())
-        }
+        Command::Leave(Leave { member, .. })
+        | Command::RemoveMember { member }
+        | Command::DeclareDead { member, .. } => id("member_id", member.as_str()),
         Command::ConsumerGroupHeartbeat(h) => consumer_heartbeat(h, limits),
         Command::StreamsHeartbeat(h) => streams_heartbeat(h, limits),
         Command::KafkaCommit(c) => {

@@ -151,6 +151,13 @@ fn fence(g: &mut Group, member: &MemberId, incarnation: Incarnation) {
     }
 }
 
+pub(super) fn declared_dead(g: &mut Group, member: &MemberId, incarnation: Incarnation) {
+    g.departed.retain(|(id, i)| id != member || *i != incarnation);
+    if !g.is_fenced(member, incarnation) {
+        fence(g, member, incarnation);
+    }
+}
+
 pub(super) fn claimants_added(g: &mut Group, fingerprints: &[u32]) {
     let all = g.claimants.get_or_insert_default();
     all.extend(fingerprints);

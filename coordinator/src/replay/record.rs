@@ -75,6 +75,7 @@ fn apply_to_group(g: &mut Group, r: &Record, last_token: &mut u64) -> Result<(),
         Record::RemovedKeysExpired { time_ms } => removed_keys_expired(g, *time_ms),
         Record::Claimants { fingerprints } => claimants_added(g, fingerprints),
         Record::TombstonesExpired(expired) => tombstones_expired(g, expired),
+        Record::DeclaredDead { member, incarnation } => declared_dead(g, member, *incarnation),
         Record::Resumed => return resumed(g),
         Record::Draining { members, draining } => {
             for m in members {

@@ -11,6 +11,7 @@ pub(super) struct GroupTimers<'a> {
     pub(super) group: &'a LeaderGroup,
     pub(super) timers: &'a Timers,
     pub(super) now_ms: Millis,
+    pub(super) rearmed_at: Millis,
 }
 
 impl Timing for GroupTimers<'_> {
@@ -38,6 +39,12 @@ impl Timing for GroupTimers<'_> {
             return Some(0);
         }
         self.group.answered_polls.get(member).map(|at| self.now_ms.saturating_sub(*at))
+    }
+    fn since_heard(&self, member: &MemberId, incarnation: Incarnation) -> Option<u64> {
+        self.group.last_heard.get(member, incarnation).map(|at| self.now_ms.saturating_sub(at))
+    }
+    fn since_leading(&self) -> u64 {
+        self.now_ms.saturating_sub(self.rearmed_at)
     }
     fn hold_remaining(&self, member: &MemberId, incarnation: Incarnation) -> u64 {
         let hold = |token| {

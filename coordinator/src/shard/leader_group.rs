@@ -1,7 +1,7 @@
 //! What a leader remembers about one group. A new leader starts without it, and it is dropped with
 //! the group. The group's timers are in `timers`, which orders those of all groups.
 
-use super::{bursts::Burst, queued::QueuedCommand};
+use super::{bursts::Burst, last_heard::LastHeard, queued::QueuedCommand};
 use crate::{
     command::*,
     decide::{classic::VolatileState, offload::JobKind},
@@ -25,6 +25,7 @@ pub(super) struct LeaderGroup {
     /// it must not become a long poll.
     pub(super) released: BTreeSet<MemberId>,
     pub(super) contacts: Contacts,
+    pub(super) last_heard: LastHeard,
     /// When the target was last computed.
     pub(super) assigned_at: Option<Millis>,
     pub(super) burst: Burst,
@@ -61,6 +62,7 @@ impl LeaderGroup {
         answered_polls: BTreeMap::new(),
         released: BTreeSet::new(),
         contacts: Contacts::NEW,
+        last_heard: LastHeard::NEW,
         assigned_at: None,
         burst: Burst::NONE,
         checked_revision: None,

@@ -166,7 +166,13 @@ impl LeaderState {
         });
     }
     pub(super) fn timing<'a>(&'a self, id: &'a GroupId, now_ms: Millis) -> GroupTimers<'a> {
-        GroupTimers { id, group: self.group(id), timers: &self.timers, now_ms }
+        GroupTimers {
+            id,
+            group: self.group(id),
+            timers: &self.timers,
+            now_ms,
+            rearmed_at: self.rearmed_at,
+        }
     }
     pub(super) fn queue_timer(&mut self, group: &GroupId, timer: Timer, now: Now) {
         self.enqueue_internal(group, CommandSource::Timer(timer), now);

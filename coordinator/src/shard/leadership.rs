@@ -12,6 +12,7 @@ use super::{
     long_polls::{end_earlier_long_poll, end_long_poll, wake_long_polls},
     queued::{CommandSource, QueuedCommand},
     responses::reply,
+    sessions::note_sender,
     takeover::note_heartbeat,
     timer_updates::{arm_group, assignor_failed, follow_group, refresh_group, sweep_retention},
     timers::Timers,
@@ -162,6 +163,7 @@ impl Shard {
         if let Err(error) = decide::check_request(&request.group, &request.command, &self.limits) {
             return reply(&mut self.out, Some(ticket), Err(error));
         }
+        note_sender(l, &self.state, &request, now);
         note_heartbeat(l, &self.state, &request, now);
         if self.metadata.feature_level >= FeatureLevel::V0_4 {
             health::note_report(l, &self.state, &request, now);

@@ -38,6 +38,18 @@ pub(super) fn renew_session(
     let timer = Timer::ExpireSession { member: member.clone() };
     let from = arrived.max(leader.rearmed_at);
     leader.timers.arm(group, timer, from + m.session_enforced_ms);
+    if !m.is_kafka() {
+        leader.group_mut(group).last_heard.note(member, m.incarnation, arrived);
+    }
+}
+
+/// Notes that a known process is alive, even if its request renews no session.
+pub(super) fn note_sender(leader: &mut LeaderState, state: &ShardState, r: &Request, now: Now) {
+    if let Some((member, incarnation)) = r.command.http_sender()
+        && state.groups.get(&r.group).is_some_and(|g| g.has_process(member, incarnation))
+    {
+        leader.group_mut(&r.group).last_heard.note(member, incarnation, now.mono_ms);
+    }
 }
 
 /// The session timeout of a dynamic Kafka member. None for members that keep their partitions without

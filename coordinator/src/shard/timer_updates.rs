@@ -315,6 +315,7 @@ pub(super) fn members_of(records: &[Record]) -> BTreeSet<MemberId> {
             | Record::Suspended { .. }
             | Record::Claimants { .. }
             | Record::TombstonesExpired(_)
+            | Record::DeclaredDead { .. }
             | Record::Abandoned { .. }
             | Record::RemovedKeysExpired { .. }
             | Record::Topics { .. }

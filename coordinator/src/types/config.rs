@@ -210,6 +210,8 @@ pub struct Limits {
     pub history_max: usize,
     /// How long a leader knows a tombstone before it may expire.
     pub tombstone_ms: u64,
+    /// How long a process must be silent before an administrator can declare it dead.
+    pub dead_silence_ms: u64,
     /// The assignors that members may request. The first is the default.
     pub assignors: Vec<String>,
     /// If a group has at least this number of members and partitions together, a job computes its
@@ -242,6 +244,7 @@ impl Default for Limits {
             subscription_max: 100_000,
             history_max: 1_000,
             tombstone_ms: 3_600_000,
+            dead_silence_ms: 15_000,
             assignors: ASSIGNOR_NAMES.map(String::from).to_vec(),
             offload_from: 5_000,
             entry_bytes: 256 << 10,

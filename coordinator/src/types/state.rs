@@ -324,6 +324,11 @@ impl Group {
         let m = self.members.get(&owner.member).filter(|m| m.epoch != STATIC_LEAVE_EPOCH)?;
         Some((&owner.member, m))
     }
+    /// Whether this process is a member, or was removed and still has holds.
+    pub fn has_process(&self, member: &MemberId, incarnation: Incarnation) -> bool {
+        self.members.get(member).is_some_and(|m| m.incarnation == incarnation)
+            || self.holds_of(member, incarnation).next().is_some()
+    }
     /// The holds of one process.
     pub fn holds_of<'a>(
         &'a self,

@@ -14,6 +14,7 @@ mod constraints;
 mod consumer_protocol;
 mod conversion;
 mod copies;
+mod dead;
 mod diagnostics;
 mod drains;
 mod entry_builder;

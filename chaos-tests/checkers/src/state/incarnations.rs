@@ -45,6 +45,9 @@ impl StateChecker {
                     self.fenced.insert((group.clone(), member.clone(), i));
                 }
             }
+            Record::DeclaredDead { member, incarnation } => {
+                self.fenced.insert((group.clone(), member.clone(), *incarnation));
+            }
             Record::TombstonesExpired(expired) => {
                 self.fenced.retain(|(g, m, i)| {
                     g != group || !expired.fenced.contains(&fingerprint(m, *i))

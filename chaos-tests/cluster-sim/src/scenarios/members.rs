@@ -43,6 +43,10 @@ pub async fn run_scenario(cluster: &Arc<Cluster>, step: Step) -> bool {
             NetSim::current().unclog_node(host);
             true
         }
+        Step::DeclareDead { member, removes_first } => {
+            let Some((name, _)) = pick_member(cluster, member) else { return false };
+            declare_dead(cluster, &name, removes_first).await.is_some()
+        }
         Step::ProposePoisonRecord { .. } => propose_poison_record(cluster).await,
         Step::ResetOffsets { group: g, to } => {
             reset_offsets(cluster, g % cluster.plan.groups, to).await
@@ -98,6 +102,36 @@ async fn replace_static_member(cluster: &Arc<Cluster>, g: u64, how: u64, ms: Ms)
     }
     pause(thread_rng().gen_range(1..800)).await;
     members::start_instance(cluster, g, &instance, how == 2);
+}
+
+/// Returns None unless the statement was accepted.
+async fn declare_dead(cluster: &Arc<Cluster>, name: &str, removes_first: bool) -> Option<()> {
+    members::kill(cluster, name);
+    let dead = cluster.observed().processes.get(name)?.clone();
+    let group_path = format!("/v1/groups/{}", dead.group);
+    let (_, view) = ask(cluster, "GET", group_path.clone(), None).await?;
+    // The statement must be true, and the description could show a duplicate.
+    let shares_id = |p: &members::Process| p.member_id == dead.member_id && p.host != dead.host;
+    if cluster.observed().processes.values().any(shares_id) {
+        return None;
+    }
+    let member = view["members"].as_array()?.iter().find(|m| m["member_id"] == dead.member_id)?;
+    let member_path = format!("{group_path}/members/{}", dead.member_id);
+    let statement =
+        format!("{member_path}?dead=true&incarnation={}", member["incarnation"].as_str()?);
+    cluster.observed().processes.get_mut(name)?.removed = true;
+    if removes_first {
+        delete(cluster, format!("{member_path}?force=true")).await;
+    }
+    members::start_duplicate(cluster, name);
+    let mut is_accepted = false;
+    for _ in 0..5 {
+        pause(thread_rng().gen_range(500..2_000)).await;
+        let status = delete(cluster, statement.clone()).await;
+        cluster.event(format!("an administrator declares {name} dead: {status:?}"));
+        is_accepted |= status == Some(204);
+    }
+    is_accepted.then_some(())
 }
 
 async fn revive_replaced_member(cluster: &Arc<Cluster>, member: (String, NodeId), ms: Ms) -> bool {

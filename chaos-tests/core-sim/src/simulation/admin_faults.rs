@@ -9,6 +9,9 @@ use baton_coordinator::{
     types::{config::Setting, topics::Layout},
 };
 
+/// How often an administrator looks for a dead process, per million steps.
+const DECLARE_DEAD_PPM: u64 = 10_000;
+
 impl Simulation {
     pub(super) fn change_metadata(&mut self, c: MetaCommand) {
         if self.metadata.apply(&c).is_err() {
@@ -82,6 +85,9 @@ impl Simulation {
                 self.send_admin_call(&g, Command::RemoveMember { member });
             }
         }
+        if self.admin_rng.ppm(DECLARE_DEAD_PPM) {
+            self.declare_dead(&g);
+        }
         if plan.preferences && self.rng.ppm(1_000) {
             self.change_assignor_input(&g);
         }
@@ -100,6 +106,26 @@ impl Simulation {
                 let soon = self.now + self.rng.range(100, 2_500);
                 self.schedule(soon, Event::CrashLeader);
             }
+        }
+    }
+
+    /// Declares a process dead that has really exited. The request and its copies arrive at any
+    /// time, even after a successor has taken the member id (`safety.md` 49).
+    fn declare_dead(&mut self, g: &GroupId) {
+        let Some(group) = self.replicas.newest().shard.group(g) else { return };
+        let dead: Vec<(MemberId, Incarnation)> = self
+            .processes
+            .iter()
+            .filter(|p| !p.alive() && p.group == *g && group.has_process(&p.id, p.incarnation))
+            .map(|p| (p.id.clone(), p.incarnation))
+            .collect();
+        let Some((member, incarnation)) = self.admin_rng.pick(&dead).cloned() else { return };
+        for longest_delay in [100, 5_000, 30_000] {
+            let command = Command::DeclareDead { member: member.clone(), incarnation };
+            let call = self.new_call(None, command);
+            self.calls[call].group = g.clone();
+            let at = self.now + TICK + self.admin_rng.below(longest_delay);
+            self.schedule(at, Event::Request { node: None, call });
         }
     }
 

@@ -103,6 +103,15 @@ impl Simulation {
             }
             Record::Keys(change) => self.record_changed_keys(n, b, change),
             Record::TombstonesExpired(_) => self.event_counts.hit("tombstones expired"),
+            Record::DeclaredDead { member, .. } => {
+                let was_member =
+                    changes.removed.iter().any(|(g, m, _)| *g == b.group && m == member);
+                self.event_counts.hit(if was_member {
+                    "member declared dead"
+                } else {
+                    "holder declared dead"
+                });
+            }
             Record::PlaceTaken { .. } => self.event_counts.hit("place taken during a pause"),
             Record::OffsetsExpired { partitions } => {
                 let removed = changes

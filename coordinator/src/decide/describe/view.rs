@@ -183,6 +183,7 @@ pub fn group_view(
         partition: p.clone(),
         member: h.member.clone(),
         remaining_ms: times.hold_remaining(&h.member, h.incarnation),
+        incarnation: Some(h.incarnation),
     });
     let (mut partitions, assignor) = match g.kind() {
         GroupKind::Consumer => (free_partitions(g, &g.topics), g.assignor(default_assignor)),
