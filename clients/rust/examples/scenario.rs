@@ -1,11 +1,14 @@
 //! The Rust worker of `clients/scenarios`, whose README describes what it prints.
 
-use baton_client::{Builder, Error, Guard, KeyHash, ListenerError, Lost, Member, Upcoming};
+use baton_client::{
+    Builder, Error, Guard, KeyHash, ListenerError, Lost, Member, Service, Upcoming,
+};
 use std::{
     env, fs,
     io::Write,
     path::Path,
     process::ExitCode,
+    sync::atomic::{AtomicU32, Ordering::SeqCst},
     time::{Duration, Instant},
 };
 
@@ -39,6 +42,11 @@ async fn run() -> Result<(), Error> {
     let builder = configure();
     if name == "warm" {
         return builder.prepare(prepare).work(work_warm).run().await;
+    }
+    if name == "serve" {
+        let service = Service::default();
+        tokio::spawn(accept_requests(service.clone()));
+        return builder.work(move |guard| publish(guard, service.clone())).run().await;
     }
     if name == "ready" {
         let member = builder.prepare(prepare).work(work_warm).spawn().await?;
@@ -94,6 +102,7 @@ fn configure() -> Builder<()> {
     builder = set(builder, variable("PREPARE_CONCURRENCY"), Builder::prepare_concurrency);
     builder = set(builder, milliseconds("MAX_BACKOFF_MS"), Builder::max_backoff);
     builder = set(builder, milliseconds("PROGRESS_TIMEOUT_MS"), Builder::progress_timeout);
+    builder = set(builder, milliseconds("REBALANCE_TIMEOUT_MS"), Builder::rebalance_timeout);
     builder = set(builder, milliseconds("SHUTDOWN_TIMEOUT_MS"), Builder::shutdown_timeout);
     set(builder, milliseconds("FINISH_TIMEOUT_MS"), Builder::finish_timeout)
 }
@@ -137,6 +146,50 @@ async fn work_warm(guard: Guard, mut state: State) -> Result<(), ListenerError> 
     println!("start {} {}", state.partition, guard.token());
     println!("state {} {} {}", state.partition, state.size, journal_size());
     repeat(&guard, interval()).await
+}
+
+async fn publish(guard: Guard, service: Service<u32>) -> Result<(), ListenerError> {
+    static CALLS: AtomicU32 = AtomicU32::new(1);
+    let call = CALLS.fetch_add(1, SeqCst);
+    let p = guard.partition().partition;
+    println!("start {p} {}", guard.token());
+    while Path::new("hold").exists() {
+        tokio::time::sleep(POLL).await;
+    }
+    service.publish(&guard, call);
+    println!("published {p} {call}");
+    if Path::new("return").exists() {
+        return Ok(());
+    }
+    repeat(&guard, interval()).await
+}
+
+async fn accept_requests(service: Service<u32>) -> std::io::Result<()> {
+    loop {
+        for file in fs::read_dir(".")? {
+            let name = file?.file_name();
+            if let Some(id) = name.to_string_lossy().strip_prefix("request-") {
+                fs::remove_file(&name)?;
+                tokio::spawn(serve(service.clone(), id.into()));
+            }
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+async fn serve(service: Service<u32>, id: String) {
+    let Ok(request) = service.serve_partition(&env::var("TOPIC").unwrap_or_default(), 0) else {
+        return println!("refused {id}");
+    };
+    println!("admitted {id} {}", *request);
+    let is_told = |action| Path::new(&format!("{action}-{id}")).exists();
+    while !is_told("finish") && !is_told("raise") {
+        tokio::time::sleep(POLL).await;
+    }
+    println!("finished {id} {}", request.guard().check().map_or("lost", |_| "ok"));
+    if is_told("raise") {
+        panic!("the request is invalid");
+    }
 }
 
 fn journal_size() -> u64 {

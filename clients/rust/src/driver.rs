@@ -400,7 +400,7 @@ impl MemberDriver {
                     let _ = self.calls.send(ListenerCall::Assigned(guards));
                 }
                 Effect::Revoke(granted) => {
-                    s.table.ask_to_end(&granted);
+                    s.table.begin_release(&granted);
                     let _ = self.calls.send(ListenerCall::Revoked(granted));
                 }
                 Effect::Stop(granted) => {

@@ -1,10 +1,12 @@
 //! Guards: a worker checks its guard before each use of a partition. All guards of a member share
 //! one table, which the driver updates.
 
+mod requests;
 mod stalls;
 mod table;
 
 pub use crate::offsets::Offset;
+pub(crate) use requests::Admission;
 pub(crate) use table::Table;
 
 use crate::{
@@ -15,6 +17,7 @@ use crate::{
     partition::{Granted, Partition},
 };
 use baton_api_types::CommittedOffset;
+use requests::Requests;
 use stalls::Stalls;
 use std::{
     fmt,
@@ -58,7 +61,7 @@ struct Cell {
     stopped: AtomicBool,
     /// Deadline of this partition, if the lease is no longer renewed for it.
     cap: AtomicU64,
-    /// The partition has to be given back.
+    /// The handler has been asked to stop.
     ending: AtomicBool,
     ending_notify: Notify,
     /// A check has seen the deadline pass.
@@ -69,6 +72,8 @@ struct Cell {
     called_at: AtomicU64,
     /// The number of calls of `run_blocking` whose work is not over.
     blocking: AtomicUsize,
+    requests: Mutex<Requests>,
+    /// Blocking work or the last request has finished.
     idle_notify: Notify,
     meter: Meter,
 }
@@ -89,14 +94,15 @@ impl Cell {
             progressed: AtomicU64::new(Nanos::MAX),
             called_at: AtomicU64::new(Nanos::MAX),
             blocking: AtomicUsize::new(0),
+            requests: Mutex::default(),
             idle_notify: Notify::new(),
             meter,
         })
     }
     /// The member hands out no more guards, and the work has to end.
     fn close(&self) {
+        self.begin_release();
         self.open.store(false, SeqCst);
-        self.ask_to_end();
     }
     fn ask_to_end(&self) {
         self.ending.store(true, SeqCst);
@@ -105,6 +111,7 @@ impl Cell {
     fn stop(&self) {
         self.stopped.store(true, SeqCst);
         self.close();
+        self.ask_to_end();
     }
 }
 
@@ -178,8 +185,9 @@ impl Guard {
         let is_over = self.cell.stopped.load(SeqCst) || (self.lease.fences && now >= cap);
         if is_over { Err(Lost) } else { Ok(self.cell.token) }
     }
-    /// Whether the work may go on. False as soon as the partition has to be given back, which is
-    /// before the end of [`check`](Self::check).
+    /// Whether the handler may keep working. It becomes false when the handler must stop, while
+    /// [`check`](Self::check) may still succeed. A release first waits for running
+    /// [requests](crate::Service).
     pub fn is_active(&self) -> bool {
         !self.cell.ending.load(SeqCst) && self.check().is_ok()
     }
@@ -225,10 +233,13 @@ impl Guard {
     }
     /// Returns when no work of [`run_blocking`](Self::run_blocking) runs.
     pub(crate) async fn idle(&self) {
+        self.wait_while(|| self.cell.blocking.load(SeqCst) > 0).await
+    }
+    async fn wait_while(&self, is_busy: impl Fn() -> bool) {
         loop {
             // It receives `notify_waiters` from its creation on.
             let notified = self.cell.idle_notify.notified();
-            if self.cell.blocking.load(SeqCst) == 0 {
+            if !is_busy() {
                 return;
             }
             notified.await;
@@ -274,6 +285,7 @@ impl Guard {
         let now = clock::now();
         self.cell.progressed.store(now, SeqCst);
         self.cell.called_at.store(now, SeqCst);
+        self.allow_publishing();
         if self.lease.stalls().note_start(&self.resource(), self.token(), now) {
             self.lease.stall_notify.notify_one();
         }

@@ -47,6 +47,7 @@ mod readiness;
 mod router;
 #[cfg(not(madsim))]
 mod run;
+mod service;
 #[cfg(all(unix, not(madsim)))]
 mod signals;
 mod upcoming;
@@ -66,10 +67,11 @@ pub use machine::StopReason;
 pub use member::{EndReason, Event, Listener, ListenerError, Member};
 pub use partition::{Granted, Partition};
 #[cfg(not(madsim))]
-pub use router::{NotOwner, Router, RouterBuilder};
+pub use router::{Router, RouterBuilder};
 #[cfg(not(madsim))]
 #[doc(hidden)]
 pub use run::LONG_POLL;
 #[cfg(not(madsim))]
 pub use run::{run, run_keys, singleton};
+pub use service::{NotOwner, Request, Service};
 pub use upcoming::Upcoming;

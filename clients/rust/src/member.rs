@@ -242,14 +242,18 @@ impl Member {
         }
     }
     /// The guard of a partition, if the member owns it now and `on_assigned` has returned, or
-    /// `work` has its prepared state.
+    /// `work` has its prepared state. As with [`key_guard`](Self::key_guard), a release does not
+    /// wait for the caller.
     pub fn guard(&self, topic: &str, partition: i32) -> Option<Guard> {
         self.context.table.guard(&Partition::new(topic, partition))
     }
     /// The guard of a key, if the member owns it now with a valid lease and has not been asked to
-    /// give it back.
+    /// release it.
+    ///
+    /// A release does not wait for the caller, so the next owner can start while the guard is in
+    /// use. To serve requests, use a [`Service`](crate::Service).
     pub fn key_guard(&self, key: &str) -> Option<Guard> {
-        self.context.table.key_guard(key).filter(Guard::is_active)
+        self.context.table.key_guard(key).filter(Guard::is_kept)
     }
     /// [`Admin::add_keys`] for the member's group.
     pub async fn add_keys<S: Into<String>>(

@@ -12,6 +12,7 @@ use crate::{
     lease_thread::Task,
     log::{Log, with_sources},
     member::Member,
+    service::NotOwner,
 };
 use baton_api_types::{KeyHash, Problem, Route, RoutesResponse, code};
 use routes::Routes;
@@ -23,11 +24,6 @@ use tokio::{
 
 /// The pause before a retry doubles from the first value to the second.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
-
-/// The error for [`Router::call`] if the service has responded with status 421.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the process does not own the key")]
-pub struct NotOwner;
 
 /// Settings of a router.
 pub struct RouterBuilder {
@@ -72,12 +68,13 @@ impl RouterBuilder {
         let (sender, routes) = watch::channel(Routes::new(topic.as_ref().map(|(_, hash)| *hash)));
         let log = Log::new(&settings.group, false);
         let task = Task(tokio::spawn(routes::follow(http.clone(), path.clone(), sender, log)));
-        Ok(Router { http, path, routes, timeout, _task: task })
+        Ok(Router { group: settings.group, http, path, routes, timeout, _task: task })
     }
 }
 
 /// Knows the owners of a group's keys, and follows their changes until it is dropped.
 pub struct Router {
+    group: String,
     http: HttpClient,
     /// Ends with `?` or `&`.
     path: String,
@@ -123,14 +120,15 @@ impl Router {
         loop {
             let address = self.find(key, began).await?;
             let route = self.routes.borrow().get(key);
-            let error = match send(address).await {
+            let error = match send(address.clone()).await {
                 Err(error) if is_misdirected(&*error) => error,
                 result => return result,
             };
             self.wait_for_change(key, &route, pause.min(self.time_left(began))).await;
             if self.time_left(began).is_zero() {
-                let (limit, cause) = (self.timeout, with_sources(&*error));
-                let text = format!("no owner of {key:?} responded within {limit:?}: {cause}");
+                let state = self.describe_failure(key, route, &address, &*error);
+                let text =
+                    format!("no owner of {key:?} responded within {:?}: {state}", self.timeout);
                 return Err(io::Error::new(io::ErrorKind::TimedOut, text).into());
             }
             pause = (2 * pause).min(PAUSES.1);
@@ -153,13 +151,52 @@ impl Router {
             }
             self.wait_for_change(key, &known, PAUSES.1.min(self.time_left(began))).await;
             if self.time_left(began).is_zero() {
-                let text = format!("{key:?} had no owner for {:?}", self.timeout);
+                let route = self.routes.borrow().get(key).unwrap_or(route);
+                let (state, action) = self.describe_unowned(&route);
+                let text = format!("{key:?} {state} (waited for {:?})", self.timeout);
                 return Err(Error::Refused(Box::new(Problem {
-                    action: "Start a member of the group, or run `baton group why`.".into(),
+                    action,
                     ..Problem::new(code::UNAVAILABLE, text)
                 })));
             }
         }
+    }
+
+    /// The state of a key without an owner, and what to do about it.
+    fn describe_unowned(&self, route: &Route) -> (&str, String) {
+        let group = &self.group;
+        if route.suspended {
+            ("is suspended", format!("Resume it with `baton keys resume {group} KEY`."))
+        } else {
+            ("has no owner", format!("Start a member, or run `baton group why {group}`."))
+        }
+    }
+
+    /// The state of a key after the last attempt, which followed the route `tried`.
+    fn describe_failure(
+        &self,
+        key: &str,
+        tried: Option<Route>,
+        address: &str,
+        error: &(dyn std::error::Error + 'static),
+    ) -> String {
+        let current = self.routes.borrow().get(key);
+        if let Some(route) = current.filter(|r| r.suspended || r.member_id.is_none()) {
+            let (state, action) = self.describe_unowned(&route);
+            return format!("the key {state}. {action}");
+        }
+        let owner = match tried.and_then(|route| route.member_id) {
+            Some(member) => format!("its owner {member:?} at {address:?}"),
+            None => format!("its owner at {address:?}"),
+        };
+        if successors(Some(error), |e| e.source()).any(|e| e.is::<NotOwner>()) {
+            return format!(
+                "{owner} refuses it. The handler may be loading or failing, or the lease may have \
+                 expired. Run `baton group why {}`.",
+                self.group
+            );
+        }
+        format!("{owner} cannot be reached: {}", with_sources(error))
     }
 
     /// Asks for a key that the table lacks, because it may be new.

@@ -27,7 +27,7 @@ use std::{
 use tokio::{
     select,
     sync::{Notify, mpsc},
-    time::sleep,
+    time::{sleep, timeout},
 };
 
 /// From this failure in a row under one grant, the member gives the partition up.
@@ -38,6 +38,8 @@ const WORKED_MIN: Duration = Duration::from_secs(60);
 const STREAK_RETENTION: Nanos = 60_000 * MS;
 /// The member waits this long for functions of lost partitions before it joins again.
 const LOST_LIMIT_MS: u64 = 10_000;
+/// A retry that has waited this long for running requests counts as another failure.
+const REQUESTS_LIMIT: Duration = Duration::from_secs(10);
 
 impl<L: Listener> Builder<L> {
     /// Runs this function for each partition, as long as this process owns it. It replaces the
@@ -91,6 +93,13 @@ impl Handler {
         guard: &Guard,
         attempt: Option<Attempt>,
     ) -> Result<(), ListenerError> {
+        if guard.has_requests() {
+            let drained = timeout(REQUESTS_LIMIT, guard.drained()).await;
+            drained.map_err(|_| "requests are still running after the handler failed")?;
+            if !guard.is_kept() {
+                return Err(Lost.into());
+            }
+        }
         match self {
             Handler::Plain(function) => {
                 guard.note_start();
@@ -259,6 +268,8 @@ impl Functions {
                     () = guard.timed(work) => {}
                 }
             }
+            guard.withdraw_state();
+            guard.drained().await;
             guard.idle().await;
             drop(ending);
         });
@@ -271,8 +282,13 @@ impl Functions {
                 Some(running) => {
                     running.asked = Some(callback);
                     if callback == Callback::Lost {
-                        self.lost
-                            .push_back((clock::now() + LOST_LIMIT_MS * MS, (partition, token)));
+                        let mut until = clock::now() + LOST_LIMIT_MS * MS;
+                        if running.guard.has_requests() {
+                            // A request cannot be cancelled, and rejoining confirms the release.
+                            until = until.max(running.guard.deadline());
+                        }
+                        let place = self.lost.partition_point(|(other, _)| *other <= until);
+                        self.lost.insert(place, (until, (partition, token)));
                     }
                 }
                 None => self.report(callback, (partition, token)),
@@ -349,9 +365,11 @@ async fn repeat(
         }
         let began = clock::now();
         let result = catch(handler.call(context, guard, attempt.take())).await;
-        if matches!(handler, Handler::Prepared(_)) && !matches!(result, Ok(Ok(()))) {
-            // The state is gone.
-            guard.set_open(false);
+        if !matches!(result, Ok(Ok(()))) {
+            guard.withdraw_state();
+            if matches!(handler, Handler::Prepared(_)) {
+                guard.set_open(false);
+            }
         }
         guard.idle().await;
         guard.stop_progress_timeout();
@@ -364,7 +382,7 @@ async fn repeat(
             Ok(Err(error)) => (with_sources(&*error), error.is::<Lost>()),
             Err(panic) => (panic, false),
         };
-        if !guard.is_active() {
+        if !guard.is_kept() {
             if !is_loss {
                 context.log.warn(&format!("the function of {guard} failed as it stopped: {error}"));
             }
@@ -385,7 +403,11 @@ async fn repeat(
         let reason = format!("failed {failures} times: {error}");
         // After a fence has refused the token, no retry can succeed.
         let must_keep = context.is_cut_off.load(SeqCst) && !is_loss;
-        if failures >= FAILURES_MAX && !must_keep && context.give_up(granted, reason, true).await {
+        let has_stopped = !guard.has_requests();
+        if failures >= FAILURES_MAX
+            && !must_keep
+            && context.give_up(granted, reason, has_stopped).await
+        {
             return;
         }
     }

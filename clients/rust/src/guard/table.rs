@@ -143,10 +143,10 @@ impl Table {
         granted.iter().filter_map(current).collect()
     }
     /// Tells the work to end, without waiting for the program's runtime.
-    pub fn ask_to_end(&self, granted: &[Granted]) {
+    pub fn begin_release(&self, granted: &[Granted]) {
         let cells = self.cells();
         let current = |(p, token): &Granted| cells.get(p).filter(|cell| cell.token == *token);
-        granted.iter().filter_map(current).for_each(|cell| cell.ask_to_end());
+        granted.iter().filter_map(current).for_each(|cell| cell.begin_release());
     }
     /// Whether a guard of a present grant has seen the deadline pass since the last call.
     pub fn take_lapse(&self) -> bool {
@@ -158,7 +158,7 @@ impl Table {
     pub fn take_stalled(&self, since: Nanos, now: Nanos) -> Vec<Guard> {
         let restart = |last| (last < since).then_some(now);
         let is_stalled = |cell: &Cell| {
-            !cell.ending.load(SeqCst)
+            !cell.requests().is_releasing
                 && cell.progressed.fetch_update(SeqCst, SeqCst, restart).is_ok()
         };
         let cells = self.cells();
