@@ -13,9 +13,8 @@
 //! topics in the order of their ids. Stickiness refers to the previous target, not to the
 //! partitions that members own now (KIP-848).
 
-pub mod client;
 mod constraints;
-mod id_mapping;
+pub mod id_mapping;
 pub mod load;
 pub mod preferences;
 pub mod rack_aware;

@@ -16,7 +16,7 @@ use crate::{
     packages::run,
     release::{self, FOLDER, TARGETS},
     skip,
-    test::clients::RUNBOOK,
+    test::clients::SOAK,
 };
 use anyhow::{Context, Result};
 use std::{env, path::PathBuf, process::Command};
@@ -40,7 +40,7 @@ pub fn check(old_commit: &str) -> Result<()> {
         None => build_commit(old_commit, "release")?.join("release/baton"),
     };
     let mut script = Command::new("python3");
-    script.arg(format!("{RUNBOOK}/kube.py"));
+    script.arg(format!("{SOAK}/kube.py"));
     script.args(["--kubeconfig", &kubeconfig, "--load", &load, "--old-commit", old_commit]);
     run(script.arg("--image").arg(image).arg("--old-image").arg(old_image))
 }

@@ -4,6 +4,7 @@
 
 mod assignors;
 mod classic_client;
+pub mod client_assignors;
 mod harness;
 mod http_member;
 mod kafka_member;

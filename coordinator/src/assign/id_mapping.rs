@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The group in numbers. Omits topics that do not exist, and from the previous target everything
 /// that no longer exists.
-pub(super) fn spec(input: &AssignmentInput) -> GroupSpec {
+pub fn spec(input: &AssignmentInput) -> GroupSpec {
     let topics = in_order(input);
     let counts: Vec<u32> = topics.iter().map(|(_, n)| u32::try_from(*n).unwrap_or(0)).collect();
     let topic_numbers: BTreeMap<&TopicName, u32> =
@@ -168,7 +168,7 @@ pub(super) fn partitions(input: &AssignmentInput) -> impl Iterator<Item = Partit
 }
 
 /// The assignment by name. Contains all members, also those without partitions.
-pub(super) fn named(input: &AssignmentInput, owners: &Owners) -> Assignment {
+pub fn named(input: &AssignmentInput, owners: &Owners) -> Assignment {
     let mut lists: Vec<Vec<Partition>> = vec![Vec::new(); input.subscriptions.len()];
     for (p, owner) in partitions(input).zip(&owners.0).filter(|(_, owner)| **owner != UNASSIGNED) {
         lists[*owner as usize].push(p);

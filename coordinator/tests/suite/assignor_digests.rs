@@ -2,13 +2,11 @@
 //! partitions in all groups, and nodes with different versions would compute different targets. A
 //! changed digest is an intended change that needs an entry in the changelog.
 use baton_coordinator::{
-    assign::{
-        ASSIGNOR_NAMES, Assignment, AssignmentInput,
-        client::{self, *},
-    },
+    assign::{ASSIGNOR_NAMES, Assignment, AssignmentInput},
     consumer_protocol::*,
     types::ids::*,
 };
+use baton_shard_harness::client_assignors::{self, *};
 use baton_shard_harness::run_assignor;
 use baton_testkit::Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -187,7 +185,8 @@ fn client_assignors_have_the_same_results_as_before() {
                 for m in input.members.values() {
                     add(digest, &m.subscription.user_data.clone().unwrap_or_default());
                 }
-                let out = client::assign(assignor.name(), &input).expect("a known assignor");
+                let out =
+                    client_assignors::assign(assignor.name(), &input).expect("a known assignor");
                 add_all(digest, &out);
                 // Absent members return with their last assignment.
                 before.extend(out);

@@ -1,14 +1,8 @@
 //! Properties of the client-side assignors: valid for any reported partitions, balanced, sticky,
 //! and independent of the order of topics and partitions. The cooperative one never assigns a
 //! partition before its owner has released it.
-use baton_coordinator::{
-    assign::{
-        Assignment,
-        client::{self, *},
-    },
-    consumer_protocol::*,
-    types::ids::*,
-};
+use baton_coordinator::{assign::Assignment, consumer_protocol::*, types::ids::*};
+use baton_shard_harness::client_assignors::{self, *};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -95,7 +89,7 @@ fn next_round(group: &ClientGroup, out: &Assignment, generation: i32) -> ClientG
 }
 
 fn run(name: &str, group: &ClientGroup) -> Assignment {
-    client::assign(name, group).expect("a known assignor")
+    client_assignors::assign(name, group).expect("a known assignor")
 }
 
 /// Checks that the assignment is disjoint and contains only existing partitions of subscribed
@@ -242,9 +236,12 @@ proptest! {
 
 #[test]
 fn unknown_assignor_is_rejected_and_an_empty_group_gets_nothing() {
-    assert_eq!(client::assign("no-such", &ClientGroup::default()), None);
+    assert_eq!(client_assignors::assign("no-such", &ClientGroup::default()), None);
     for name in ALL {
-        assert_eq!(client::assign(name, &ClientGroup::default()), Some(Assignment::new()));
+        assert_eq!(
+            client_assignors::assign(name, &ClientGroup::default()),
+            Some(Assignment::new())
+        );
     }
 }
 

@@ -6,7 +6,7 @@ use crate::{
     cargo::{cargo, target_dir},
     releases,
     test::{
-        clients::{RUNBOOK, install_python_packages},
+        clients::{SOAK, install_python_packages},
         services::Service,
     },
 };
@@ -38,7 +38,7 @@ fn prepare_script(name: &str) -> Result<Command> {
     cargo("build --release -p baton-server")?;
     install_python_packages(false)?;
     let mut script = Command::new(target_dir().join("python/bin/python"));
-    script.arg(format!("{RUNBOOK}/{name}.py"));
+    script.arg(format!("{SOAK}/{name}.py"));
     script.arg("--baton").arg(target_dir().join("release/baton"));
     Ok(script)
 }

@@ -1,19 +1,21 @@
 //! `cargo xtask soak runbook`: breaks clusters as `docs/operations/runbook.md` describes, and
 //! repairs them with the commands of the page.
 
-use crate::{cargo::cargo, test::clients::RUNBOOK};
+use crate::{cargo::cargo, test::clients::SOAK};
 use anyhow::{Context, Result, bail};
 use std::process::Command;
+
+const RUNBOOK: &str = "chaos-tests/runbook";
 
 pub fn run() -> Result<()> {
     cargo("build -p baton-server -p baton-kafka-clients")?;
     python(Command::new("python3").arg(format!("{RUNBOOK}/drill.py")))
 }
 
-/// Runs another script of the folder.
+/// Runs a script in `chaos-tests/soak/`.
 pub fn script(name: &str) -> Result<()> {
     cargo("build -p baton-server")?;
-    python(Command::new("python3").arg(format!("{RUNBOOK}/{name}.py")))
+    python(Command::new("python3").arg(format!("{SOAK}/{name}.py")))
 }
 
 pub fn python(command: &mut Command) -> Result<()> {

@@ -25,7 +25,8 @@ const GO: &str = "clients/go";
 const GO_WORKER: &str = "clients/scenarios/workers/go";
 const JAVA: &str = "clients/java";
 const SCENARIOS: &str = "clients/scenarios";
-pub const RUNBOOK: &str = "chaos-tests/runbook";
+const CHAOS_TESTS: &str = "chaos-tests";
+pub const SOAK: &str = "chaos-tests/soak";
 const CHURN: &str = "conformance/clients/churn";
 
 /// One case of `cargo xtask soak churn`.
@@ -111,7 +112,7 @@ const SUITES: &[Suite] = &[
         uses_services: false,
         prepare: |_, _| Ok(()),
         // One case of `cargo xtask soak readers`.
-        tests: |_| vec![command(RUNBOOK, "python3", "-B readers.py --small")],
+        tests: |_| vec![command(SOAK, "python3", "-B readers.py --small")],
     },
     Suite {
         name: "scenarios",
@@ -276,12 +277,12 @@ pub fn install_python_packages(soak: bool) -> Result<()> {
 
 fn prepare_python(report: &Report, soak: bool) -> Result<()> {
     install_python_packages(soak)?;
-    for directory in [PYTHON, SCENARIOS, RUNBOOK, "bench"] {
+    for directory in [PYTHON, SCENARIOS, CHAOS_TESTS, "bench"] {
         lint(report, python(directory, "ruff format --check ."));
         lint(report, python(directory, "ruff check ."));
     }
     lint(report, python(PYTHON, "mypy"));
-    lint(report, python(RUNBOOK, "mypy ."));
+    lint(report, python(CHAOS_TESTS, "mypy runbook soak"));
     Ok(())
 }
 

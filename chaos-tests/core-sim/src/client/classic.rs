@@ -5,11 +5,11 @@
 
 use super::*;
 use baton_coordinator::{
-    assign::client::{self, ClientGroup, ClientMember, ClientTopic},
     command::classic::*,
     consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription},
     types::classic::*,
 };
+use baton_shard_harness::client_assignors::{self, ClientGroup, ClientMember, ClientTopic};
 
 impl KafkaClient {
     /// The name of the assignor.
@@ -20,7 +20,8 @@ impl KafkaClient {
         let cooperative = self.protocol == ClientProtocol::Cooperative;
         let owned: Vec<Partition> =
             if cooperative { self.owned.keys().cloned().collect() } else { Vec::new() };
-        let assignor = client::CLIENT_ASSIGNORS.iter().find(|a| a.name() == self.strategy());
+        let assignor =
+            client_assignors::CLIENT_ASSIGNORS.iter().find(|a| a.name() == self.strategy());
         let generation = if cooperative { self.assigned_epoch } else { -1 };
         let user_data = assignor.and_then(|a| a.user_data(&owned, generation));
         ConsumerProtocolSubscription {
@@ -119,7 +120,8 @@ impl KafkaClient {
             .map(|(t, (_, n))| (t.clone(), ClientTopic { partitions: *n, racks: Vec::new() }))
             .collect();
         let assignment =
-            client::assign(self.strategy(), &ClientGroup { members, topics }).unwrap_or_default();
+            client_assignors::assign(self.strategy(), &ClientGroup { members, topics })
+                .unwrap_or_default();
         let encoded = |m: &MemberId| {
             let partitions =
                 assignment.get(m).map(|ps| ps.iter().cloned().collect()).unwrap_or_default();

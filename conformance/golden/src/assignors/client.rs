@@ -6,9 +6,11 @@ use super::{
 };
 use anyhow::Result;
 use baton_coordinator::{
-    assign::client::{self, CLIENT_ASSIGNORS, ClientGroup, ClientMember, ClientTopic},
     consumer_protocol::{ConsumerProtocolSubscription, NO_GENERATION},
     types::ids::Partition,
+};
+use baton_shard_harness::client_assignors::{
+    self, CLIENT_ASSIGNORS, ClientGroup, ClientMember, ClientTopic,
 };
 use std::collections::BTreeSet;
 
@@ -33,7 +35,7 @@ pub fn run(case: &Case) -> Result<AssignorResult> {
             })
             .collect(),
     };
-    let given = client::assign(&case.assignor, &group);
+    let given = client_assignors::assign(&case.assignor, &group);
     Ok(given.map_or(AssignorResult::Unknown, |a| {
         AssignorResult::Assignment(
             a.into_iter()

@@ -7,12 +7,14 @@
 
 use super::*;
 use baton_coordinator::{
-    assign::client::{self, CLIENT_ASSIGNORS, ClientGroup, ClientMember, ClientTopic},
     command::classic::*,
     consumer_protocol::{
         ConsumerProtocolAssignment, ConsumerProtocolSubscription, NO_GENERATION, VERSION_MAX,
     },
     types::classic::*,
+};
+use baton_shard_harness::client_assignors::{
+    self, CLIENT_ASSIGNORS, ClientGroup, ClientMember, ClientTopic,
 };
 
 #[derive(Clone, Debug, PartialEq)]
@@ -164,7 +166,7 @@ impl Classic {
         ));
         let strategy = j.protocol.as_deref().unwrap_or("");
         b.log(format!("computes the assignment of generation {} with {strategy}", j.generation));
-        let Some(assignments) = client::assign(strategy, &group) else {
+        let Some(assignments) = client_assignors::assign(strategy, &group) else {
             b.log(format!("unknown strategy {strategy:?}"));
             return BTreeMap::new();
         };

@@ -2,7 +2,7 @@
 
 use super::{ParseError, Words, duration};
 use crate::{Ms, parse::words::TIME};
-use baton_coordinator::assign::client::CLIENT_ASSIGNORS;
+use baton_shard_harness::client_assignors::CLIENT_ASSIGNORS;
 use std::{collections::BTreeSet, fmt};
 
 /// The protocol of a member.

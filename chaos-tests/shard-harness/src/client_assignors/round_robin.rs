@@ -2,7 +2,7 @@
 //! in turn, static members first. Members that do not subscribe to the topic are skipped.
 
 use super::{ClientAssignor, ClientGroup, subscribers};
-use crate::assign::spec::{GroupSpec, Owners, UNASSIGNED};
+use baton_coordinator::assign::spec::{GroupSpec, Owners, UNASSIGNED};
 
 pub struct RoundRobin;
 

@@ -5,7 +5,7 @@
 //! assignment more even. If the result is not more even, the moves are undone.
 
 use super::{super::racks::Racks, super::subscribers, claims::Claims, movements::Movements};
-use crate::assign::spec::{GroupSpec, Owners, UNASSIGNED};
+use baton_coordinator::assign::spec::{GroupSpec, Owners, UNASSIGNED};
 use std::collections::BTreeSet;
 
 /// After this many passes that do not make the assignment more even, no move is reversed any more.

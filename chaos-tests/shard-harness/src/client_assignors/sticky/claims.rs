@@ -1,10 +1,8 @@
 //! The partitions that members claim to own, and how conflicts between them are resolved.
 
-use crate::{
-    assign::{
-        client::ClientGroup,
-        spec::{GroupSpec, Owners, UNASSIGNED},
-    },
+use crate::client_assignors::ClientGroup;
+use baton_coordinator::{
+    assign::spec::{GroupSpec, Owners, UNASSIGNED},
     consumer_protocol::NO_GENERATION,
     types::ids::Partition,
 };

@@ -1,8 +1,7 @@
 //! The assignors of Kafka's classic clients.
 //!
 //! In a classic group the assigning member computes the assignment, and the coordinator only
-//! distributes it, so the coordinator never calls this module. The tests' model clients do, and
-//! `docs/internals/assignors.md` offers it to programs that play the assigning member.
+//! distributes it. The tests' model clients play that member.
 //!
 //! These assignors resemble the server's, but members report what they own in their subscriptions
 //! and user data.
@@ -12,11 +11,11 @@ pub mod range;
 pub mod round_robin;
 pub mod sticky;
 
-use super::{
+use baton_coordinator::assign::{
     Assignment, AssignmentInput, id_mapping,
     spec::{GroupSpec, Owners},
 };
-use crate::{consumer_protocol::ConsumerProtocolSubscription, types::ids::*};
+use baton_coordinator::{consumer_protocol::ConsumerProtocolSubscription, types::ids::*};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A member as the assigning member sees it.
@@ -41,7 +40,7 @@ pub struct ClientGroup {
     pub topics: BTreeMap<TopicName, ClientTopic>,
 }
 
-/// A client-side assignor, with the same properties as [`Assignor`](super::Assignor). One
+/// A client-side assignor, with the same properties as [`Assignor`](baton_coordinator::assign::Assignor). One
 /// exception: `cooperative-sticky` needs two rounds, and leaves a partition that changes its owner
 /// unassigned in the first.
 pub trait ClientAssignor: Sync {

@@ -5,7 +5,7 @@
 //! Topics with equal numbers of partitions and equal subscribers stay co-partitioned.
 
 use super::{ClientAssignor, ClientGroup, racks::Racks, subscribers};
-use crate::assign::spec::{GroupSpec, Owners, UNASSIGNED};
+use baton_coordinator::assign::spec::{GroupSpec, Owners, UNASSIGNED};
 use std::collections::BTreeMap;
 
 pub struct ClientRange;

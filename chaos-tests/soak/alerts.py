@@ -6,12 +6,15 @@ Every wait is shortened. deploy/alerts.test.yml tests the real durations.
 import json
 import re
 import signal
+import sys
 import threading
 import time
 import urllib.request
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "runbook"))
 
 import tenants
 from cluster import ROOT, Cluster, program, reserve_port, run_cases, wait_until

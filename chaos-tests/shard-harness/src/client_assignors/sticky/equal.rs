@@ -6,7 +6,7 @@
 //! rack, and a first round assigns partitions by rack.
 
 use super::{super::racks::Racks, claims::Claims};
-use crate::assign::spec::{GroupSpec, Owners, UNASSIGNED};
+use baton_coordinator::assign::spec::{GroupSpec, Owners, UNASSIGNED};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The owners, and the partitions that change their owner.

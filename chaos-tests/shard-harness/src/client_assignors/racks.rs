@@ -1,7 +1,7 @@
 //! The racks of members and partitions, as numbers.
 
 use super::ClientGroup;
-use crate::assign::spec::GroupSpec;
+use baton_coordinator::assign::spec::GroupSpec;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct Racks {

@@ -11,7 +11,7 @@ mod movements;
 mod unequal;
 
 use super::{ClientAssignor, ClientGroup, ClientMember, racks::Racks};
-use crate::{
+use baton_coordinator::{
     assign::spec::{GroupSpec, Owners, UNASSIGNED},
     consumer_protocol::{CooperativeData, NO_GENERATION, StickyData},
     types::ids::Partition,
