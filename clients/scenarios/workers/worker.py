@@ -1,12 +1,13 @@
 """The worker program of ../README.md with plain functions. `worker_asyncio.py` shares its parts."""
 
 import asyncio
+import itertools
 import os
 import signal
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from importlib import import_module
 from pathlib import Path
@@ -17,6 +18,7 @@ from baton_client import kafka, postgres
 INTERVAL = int(os.environ.get("INTERVAL_MS", 100)) / 1_000
 MONTH = 30 * 86_400
 POLL = 0.05
+CALLS = itertools.count(1)
 JOURNAL = os.environ.get("JOURNAL")
 LARGE_RESULT = "select pg_sleep(0.01), repeat('x', 1000000) from generate_series(1, 300)"
 
@@ -37,6 +39,7 @@ OPTIONS = {
     "address": os.environ.get("ADDRESS"),
     "instance_id": os.environ.get("INSTANCE_ID"),
     **seconds("progress_timeout", "PROGRESS_TIMEOUT_MS"),
+    **seconds("rebalance_timeout", "REBALANCE_TIMEOUT_MS"),
     **seconds("shutdown_timeout", "SHUTDOWN_TIMEOUT_MS"),
     **seconds("finish_timeout", "FINISH_TIMEOUT_MS"),
     **seconds("max_backoff", "MAX_BACKOFF_MS"),
@@ -333,6 +336,64 @@ def probe(member):
         yield
 
 
+def publish(guard: baton.Guard, call: int) -> bool:
+    """Returns whether the handler continues."""
+    guard.publish(call)
+    say("published", guard.partition, call)
+    return not Path("return").exists()
+
+
+def publishing(guard: baton.Guard) -> None:
+    call = next(CALLS)
+    while is_held():
+        time.sleep(POLL)
+    if publish(guard, call):
+        loop(guard)
+
+
+def take_requests() -> Iterator[str]:
+    for file in Path().glob("request-*[0-9]"):
+        file.unlink()
+        yield file.name.removeprefix("request-")
+
+
+def serve_request(member: baton.Member, number: str) -> Iterator[None]:
+    """Yields whenever the request has to wait."""
+    try:
+        with suppress(ArithmeticError), member.serve_of(os.environ["TOPIC"], 0) as request:
+            say("admitted", number, request.state)
+            while not any(Path(f"{end}-{number}").exists() for end in ("finish", "raise")):
+                yield
+            try:
+                request.guard.check()
+                say("finished", number, "ok")
+            except baton.Lost:
+                say("finished", number, "lost")
+            if Path(f"raise-{number}").exists():
+                raise ArithmeticError
+    except baton.NotOwner:
+        say("refused", number)
+
+
+def serve() -> None:
+    def respond(number: str) -> None:
+        for _ in serve_request(member, number):
+            time.sleep(POLL)
+
+    def accept() -> None:
+        while True:
+            for number in take_requests():
+                threading.Thread(target=respond, args=[number], daemon=True).start()
+            time.sleep(POLL)
+
+    stop = []
+    signal.signal(signal.SIGTERM, lambda *_: stop.append(True))
+    with baton.Member(work, **OPTIONS) as member:
+        threading.Thread(target=accept, daemon=True).start()
+        while not stop:
+            time.sleep(POLL)
+
+
 def report_readiness() -> None:
     """Watches the member of `run` in the background."""
 
@@ -358,6 +419,7 @@ HANDLERS = {
     "hog": hog,
     "offsets": offsets,
     "probe": monthly,
+    "serve": publishing,
     "burn": lambda guard: repeat(compute, guard),
     "count": lambda guard: repeat(add_load, guard),
     "fence": fence,
@@ -400,6 +462,8 @@ if __name__ == "__main__":
             baton.run(warm, prepare=prepare, discard=discard, **OPTIONS)
         elif sys.argv[1] == "ending":
             ending()
+        elif sys.argv[1] == "serve":
+            serve()
         elif sys.argv[1] == "probe":
             with baton.Member(work, **OPTIONS) as embedded:
                 for _ in probe(embedded):

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import signal
 import sys
 from collections.abc import Callable
 from contextlib import asynccontextmanager, suppress
@@ -178,6 +179,31 @@ async def probe():
             await asyncio.sleep(POLL)
 
 
+async def publishing(guard: baton.Guard) -> None:
+    call = next(plain.CALLS)
+    while plain.is_held():  # noqa: ASYNC110
+        await asyncio.sleep(POLL)
+    if plain.publish(guard, call):
+        await loop(guard)
+
+
+async def serve() -> None:
+    async def respond(number: str) -> None:
+        for _ in plain.serve_request(member, number):
+            await asyncio.sleep(POLL)
+
+    async def accept() -> None:
+        while True:
+            tasks.extend(asyncio.create_task(respond(n)) for n in plain.take_requests())
+            await asyncio.sleep(POLL)
+
+    stop = asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
+    async with baton.Member(work, **OPTIONS) as member:
+        tasks = [asyncio.create_task(accept())]
+        await stop.wait()
+
+
 HANDLERS = {
     "loop": loop,
     "monthly": monthly,
@@ -189,6 +215,7 @@ HANDLERS = {
     "hog": hog,
     "offsets": offsets,
     "probe": monthly,
+    "serve": publishing,
     "burn": lambda guard: repeat(plain.compute, guard),
     "count": lambda guard: repeat(plain.add_load, guard),
     "fence": fence,
@@ -210,6 +237,8 @@ with plain.exiting_on_error():
         baton.run(warm, prepare=prepare, discard=discard, **OPTIONS)
     elif sys.argv[1] == "ending":
         asyncio.run(ending())
+    elif sys.argv[1] == "serve":
+        asyncio.run(serve())
     elif sys.argv[1] == "probe":
         asyncio.run(probe())
     else:

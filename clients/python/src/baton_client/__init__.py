@@ -34,6 +34,7 @@ from ._loading import Upcoming
 from ._member import Member, Options, connected, ready
 from ._router import Router
 from ._run import run, singleton
+from ._serving import Request
 
 __all__ = [
     "BatonError",
@@ -58,6 +59,7 @@ __all__ = [
     "OffsetRefused",
     "Options",
     "Refused",
+    "Request",
     "Router",
     "Upcoming",
     "connected",

@@ -51,7 +51,10 @@ class MemberEnded(BatonError, RuntimeError):
 
 
 class NotOwner(BatonError):
-    """Raise it in the `send` of `Router.call` if the service does not own the key (status 421)."""
+    """The process is not serving the key, which corresponds to HTTP status 421.
+
+    `Member.serve` raises it. Raise it in `send` to make `Router.call` retry.
+    """
 
     code = "NOT_OWNER"
 

@@ -10,6 +10,7 @@ from concurrent.futures import Future, wait
 from typing import Protocol, TypeAlias
 
 from . import _clock
+from ._admission import Admission
 from ._cpu import CpuTime
 from ._errors import BatonError, InvalidSetting, Lost, NoAnswer
 from ._machine import Granted, Json, Partition
@@ -57,6 +58,7 @@ class Guard(Waitable):
         # The lease thread sets these two and `_is_ending`: it must not take the lock of an event.
         self._cap = NEVER
         self._is_stopped = False
+        self._admission = Admission()
         # In a member with `prepare`: whether the handler has got its state.
         self._is_loaded = False
         # Whether it has been loading or failing. Only then does the lease thread follow its calls.
@@ -79,8 +81,16 @@ class Guard(Waitable):
 
     @property
     def active(self) -> bool:
-        """False as soon as the partition must be released."""
+        """False as soon as the handler must stop."""
         return not self._is_ending and self._is_valid()
+
+    def publish(self, state: object) -> None:
+        """Lets `Member.serve` admit requests, and gives them `state`.
+
+        Call it in the handler, once the state is up to date. Another call replaces the state for
+        later requests. The state stays published until the handler fails or a release begins.
+        """
+        self._admission.publish(state)
 
     def progress(self) -> None:
         """Reports that the work advances. A handler that does not call it within the member's
@@ -134,6 +144,11 @@ class Guard(Waitable):
     @property
     def _granted(self) -> Granted:
         return (self.topic, self.partition), self.token
+
+    @property
+    def _is_releasing(self) -> bool:
+        """Unlike `_is_ending`, it is already true while a release waits for requests."""
+        return self._is_ending or self._admission.is_closed
 
     @property
     def _subject(self) -> Subject:

@@ -292,7 +292,7 @@ class LeaseKeeper:
             reason = self._given_up.pop(guard)
             if self._machine.give_up(guard._granted, reason, False, now):
                 self._say(logging.ERROR, f"giving up {guard}: {printable(reason)}")
-            elif not guard._is_ending:
+            elif not guard._is_releasing:
                 self._say(
                     logging.ERROR, f"keeping {guard}: this cluster cannot move a single partition"
                 )
@@ -444,7 +444,9 @@ class LeaseKeeper:
         elif isinstance(effect, Revoke):
             guards = [self.guards[partition] for partition, _ in effect.granted]
             for guard in guards:
-                guard._is_ending = True
+                guard._admission.close()
+                if not guard._admission.has_requests:
+                    guard._is_ending = True
             listener.post(partial(listener.on_revoked, guards))
         elif isinstance(effect, Lose):
             guards = self._stop(effect.granted)

@@ -11,6 +11,7 @@ import socket
 import threading
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import wait
+from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar, overload
 
 from . import _calls
@@ -25,6 +26,7 @@ from ._loading import Upcoming
 from ._log import log
 from ._machine import Config
 from ._preparer import Preparing
+from ._serving import Request, serve
 from ._supervisor import EXIT_SECONDS, Supervisor
 from ._work import RETRY_MAX_SECONDS, Work
 
@@ -55,7 +57,7 @@ class Options(ConnectionOptions, total=False):
     assignor: str | None
     """The assignor that this member asks for. The group uses the one that most members ask for."""
     rebalance_timeout: float
-    """How long a handler has to return when its partition moves. Default: 60."""
+    """How long requests and the handler have to finish when a partition moves. Default: 60."""
     stall_timeout: float
     """How long the lease is renewed while the event loop is blocked. Default: 30."""
     progress_timeout: float | None
@@ -213,21 +215,43 @@ class Member:
         _members.add(self)
         self._supervisor.ended.add_done_callback(lambda _: _members.discard(self))
 
+    def serve(self, key: str) -> AbstractContextManager[Request]:
+        """Admits one request for a key: `with member.serve(key) as request:`.
+
+        A release or a retry of the key's handler waits until the block exits. An expired lease does
+        not wait, so writes still need a fence. An exception in the block does not fail the handler.
+
+        Entering raises `NotOwner` unless this process owns the key, the handler has called
+        `Guard.publish`, and no release has begun. Respond with status 421 in that case. It never
+        waits for the key, so it works in threads, asyncio and gevent.
+        """
+        return serve(self._keeper.guards_by_key.get(key), key)
+
+    def serve_of(self, topic: str, partition: int) -> AbstractContextManager[Request]:
+        """`serve` for a partition of a topic."""
+        return serve(self._keeper.guards.get((topic, partition)), f"{topic}:{partition}")
+
     @property
     def guards(self) -> list[Guard]:
-        """The partitions that this process owns now."""
-        return [guard for guard in self._keeper.guards.copy().values() if guard.active]
+        """The partitions that this process owns now.
+
+        A release does not wait for the caller. To handle a request, use `serve`.
+        """
+        guards = self._keeper.guards.copy().values()
+        return [guard for guard in guards if guard.active and not guard._is_releasing]
 
     def guard(self, key: str) -> Guard | None:
         """The key's guard, if this process owns the key now and has not been asked to give it back.
 
-        For request handlers, on any thread. The key's handler may not have started yet. With
-        `prepare` it is None until the handler has got its state.
+        A release does not wait for the caller. To handle a request, use `serve`.
+
+        Any thread may call it. The key's handler may not have started yet. With `prepare`, the
+        result is None until the handler has received its state.
         """
         return self._if_ready(self._keeper.guards_by_key.get(key))
 
     def guard_of(self, topic: str, partition: int) -> Guard | None:
-        """`guard` for a partition of a topic."""
+        """`guard` for a partition of a topic. A release waits only for callers of `serve_of`."""
         return self._if_ready(self._keeper.guards.get((topic, partition)))
 
     def add_keys(self, names: str | Iterable[str], weight: int | None = None) -> KeysChange:
@@ -290,9 +314,9 @@ class Member:
         Other members get them at once. With `prepare`, the handlers continue until their successors
         are prepared, or until only `finish_timeout` is left.
 
-        Returns False if a handler has not returned in time; its partition is free when the lease
-        expires. Called in a handler, or in the event loop that runs the handlers, it would wait
-        for itself: there it starts the leave and returns False at once.
+        Returns False if a handler or a request has not finished in time; its partition is free when
+        the lease expires. In a handler, or in the event loop that runs the handlers, it only starts
+        the leave and returns False. Do not call it inside `serve`, where it would wait for itself.
         """
         if self._process != os.getpid():
             return True  # The parent process continues. This one owns nothing.
@@ -331,7 +355,7 @@ class Member:
         return timeout
 
     def _if_ready(self, guard: Guard | None) -> Guard | None:
-        if guard is None or not guard.active:
+        if guard is None or not guard.active or guard._is_releasing:
             return None
         return guard if guard._is_loaded or self._supervisor.preparer is None else None
 

@@ -45,7 +45,7 @@ class Meter:
         self._since = now
         rates = []
         for guard in guards:
-            if not guard._is_ending:
+            if not guard._is_releasing:
                 used = guard._take_load() if is_own else guard._cpu.take()
                 seconds = (now - max(since, guard._began or since)) / _clock.SECOND
                 rates.append((used / max(seconds, PERIOD_MIN_SECONDS), guard))

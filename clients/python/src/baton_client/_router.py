@@ -6,6 +6,7 @@ import asyncio
 import errno
 import inspect
 import os
+import shlex
 import socket
 import ssl
 import threading
@@ -13,7 +14,7 @@ import time
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar
 from urllib.error import URLError
 from urllib.parse import urlencode
 
@@ -45,6 +46,11 @@ _CONNECTION_ERRORS = {
 _UNREACHABLE = (errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EHOSTDOWN, errno.ETIMEDOUT)
 
 
+class _Owner(NamedTuple):
+    member_id: str | None
+    address: str
+
+
 class Router:
     """Routes requests to the members of a group. Threads and tasks may share it.
 
@@ -72,11 +78,11 @@ class Router:
 
     def address(self, key: str, timeout: float = TIMEOUT_SECONDS) -> str:
         """The address of the key's owner. Waits while it has none, then raises `NoRoute`."""
-        return _finish(self._address(_Blocking(), key, time.monotonic() + timeout))
+        return _finish(self._owner(_Blocking(), key, time.monotonic() + timeout)).address
 
     async def address_async(self, key: str, timeout: float = TIMEOUT_SECONDS) -> str:
         """`address` for asyncio."""
-        return await self._address(_Async(), key, time.monotonic() + timeout)
+        return (await self._owner(_Async(), key, time.monotonic() + timeout)).address
 
     def call(self, key: str, send: Callable[[str], T], timeout: float = TIMEOUT_SECONDS) -> T:
         """Returns `send(address)`. Retries if it raises `NotOwner` or a connection error.
@@ -119,24 +125,23 @@ class Router:
         end, pause = time.monotonic() + timeout, PAUSE_MIN_SECONDS
         while True:
             known = self._find(key)
-            address = await self._address(io, key, end)
+            owner = await self._owner(io, key, end)
             try:
-                return await io.send(send, address)
+                return await io.send(send, owner.address)
             except Exception as error:
                 if not _is_misdirected(error) and not _is_connection_error(error):
                     raise
                 await self._wait_for_change(io, key, known, min(time.monotonic() + pause, end))
                 if time.monotonic() >= end:
-                    text = f"no owner of {key!r} accepted the request within {timeout:g} s"
-                    raise NoRoute(f"{text}; {address} failed with {error!r}") from error
+                    raise self._timed_out(self._describe_attempt(key, owner, error)) from error
             pause = min(2 * pause, PAUSE_MAX_SECONDS)
 
-    async def _address(self, io: _Io, key: str, end: float) -> str:
+    async def _owner(self, io: _Io, key: str, end: float) -> _Owner:
         while True:
             known = self._find(key)
             route = known or await io.run(partial(self._look_up, key, end))
             if route.address is not None:
-                return route.address
+                return _Owner(route.member_id, route.address)
             if route.member_id is not None:
                 raise InvalidSetting(
                     f"member {route.member_id} owns {key!r} and has no address: start it with the "
@@ -144,8 +149,32 @@ class Router:
                     code="NO_ADDRESS",
                 )
             if (now := time.monotonic()) >= end:
-                raise NoRoute(f"{key!r} has no owner in group {self._group}: is a member running?")
+                raise self._timed_out(self._describe_unowned(key, route))
             await self._wait_for_change(io, key, known, min(now + PAUSE_MAX_SECONDS, end))
+
+    def _describe_unowned(self, key: str, route: Route) -> str:
+        group = shlex.quote(self._group)
+        if route.is_suspended:
+            return f"{key!r} is suspended: run `baton keys resume {group} {shlex.quote(key)}`"
+        return f"{key!r} has no owner: start a member, or run `baton group why {group}`"
+
+    def _describe_attempt(self, key: str, owner: _Owner, error: Exception) -> str:
+        # The route may have changed since the attempt.
+        route = self._find(key)
+        if route is not None and (route.is_suspended or route.member_id is None):
+            return self._describe_unowned(key, route)
+        subject = f"member {owner.member_id} at {owner.address} owns {key!r}"
+        if not _is_misdirected(error):
+            return f"{subject} but cannot be reached: {error!r}"
+        return (
+            f"{subject} but refuses requests for it. Its handler may be loading or failing, or its "
+            f"lease has expired: run `baton group why {shlex.quote(self._group)}`"
+        )
+
+    def _timed_out(self, state: str) -> NoRoute:
+        if failure := self._table.failure:
+            return NoRoute(f"{state}. The route may be out of date: {failure}")
+        return NoRoute(state)
 
     def _find(self, key: str) -> Route | None:
         """None if the table does not know."""

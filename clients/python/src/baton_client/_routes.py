@@ -34,10 +34,11 @@ FAILURES_TO_WARN = 3
 class Route(NamedTuple):
     member_id: str | None
     address: str | None
+    is_suspended: bool = False
 
     @staticmethod
     def parse(route: Json) -> Route:
-        return Route(route["member_id"], route["address"])
+        return Route(route["member_id"], route["address"], route.get("suspended", False))
 
 
 NO_OWNER = Route(None, None)
@@ -51,6 +52,8 @@ class Table:
         # By key, or by partition of the topic.
         self.routes: dict[str | int, Route] = {}
         self.partitions: int | None = None
+        # Why the routes may be out of date.
+        self.failure: str | None = None
         # Called after each change.
         self.waiters: set[Callable[[], object]] = set()
         self._path, self._topic = path, topic
@@ -82,6 +85,7 @@ class Table:
                 if error.code == "UNKNOWN_GROUP":
                     self._apply({"complete": True, "revision": None, "routes": []})
                 else:
+                    self.failure = str(error)
                     level = logging.WARNING if failures == FAILURES_TO_WARN else logging.DEBUG
                     log.log(level, "cannot read %s, retrying: %s", self._path, printable(error))
             pause = min(PAUSE_MIN_SECONDS * 2 ** min(failures - 1, 8), PAUSE_MAX_SECONDS)
@@ -109,6 +113,7 @@ class Table:
             routes[route["key" if self._topic is None else "partition"]] = Route.parse(route)
         self.routes, self.partitions = routes, found.get("partitions")
         self._revision = found["revision"]
+        self.failure = None
         self._wake()
 
     def _wake(self) -> None:

@@ -147,7 +147,7 @@ class Supervisor:
         if self._progress_timeout is not None:
             limit = time.monotonic() - self._progress_timeout
             for guard, work in self._work.items():
-                if work.is_in_handler and guard._progressed < limit and not guard._is_ending:
+                if work.is_in_handler and guard._progressed < limit and not guard._is_releasing:
                     guard.progress()
                     self._give_up_hung(work, f"no progress for {self._progress_timeout:g} s")
 
@@ -257,11 +257,12 @@ class Supervisor:
 
     def _give_up_if_waiting(self, work: Work) -> None:
         if self._waiting.get(work.guard._subject) is work:
-            self._give_up_hung(work, "the handler from a previous grant is still running")
+            blocker = self._stuck[work.guard._subject].blocker
+            self._give_up_hung(work, f"{blocker} from a previous grant is still running")
 
     def on_revoked(self, guards: list[Guard]) -> None:
         for guard in self._paced(guards):
-            self._work[guard].stop(self._cancel_timeout)
+            self._work[guard].release(self._cancel_timeout)
 
     def on_lost(self, guards: list[Guard], reason: str, held_until: int) -> None:
         self.say(logging.WARNING, f"lost {names(guards)} ({reason})")
@@ -285,9 +286,10 @@ class Supervisor:
     def _move_on(self, guard: Guard) -> None:
         if guard in self._work:
             log.error(
-                "%s: the handler is still running after the partition was lost. This process "
-                "works on the partition again only after it has returned",
+                "%s: %s is still running after the partition was lost. Until it returns, this "
+                "process cannot work on the partition again",
                 guard,
+                self._work[guard].blocker,
             )
             self.keeper.finish(guard)
 

@@ -25,13 +25,16 @@ RETRY_MAX_SECONDS = 10.0
 WORKED_SECONDS = 60.0
 # An owned partition that waits longer for its state is named in the log.
 LOADING_WARNING_SECONDS = 30.0
+# A retry that waits this long for requests counts as another failure.
+DRAIN_SECONDS = 10.0
 
 
 class Work:
     """Its state belongs to the supervisor's thread; a call reports to it through `post`.
 
     A handler that returns leaves the partition with this process, without work. In a member with
-    `prepare`, each call begins by waiting for its state.
+    `prepare`, each call begins by waiting for its state. A retry and a release both wait for
+    running requests.
     """
 
     def __init__(self, guard: Guard, supervisor: Supervisor, pause: float) -> None:
@@ -56,16 +59,29 @@ class Work:
         self._called_at: int | None = None
         self._is_stopping = False
         self._has_ended = False
+        # The retry or the stop that is waiting for requests to finish.
+        self._deferred: Callable[[], None] | None = None
+        self._admission = guard._admission
+        self._admission.on_drained = partial(supervisor.post, self._on_drained)
 
     @property
     def is_in_handler(self) -> bool:
         return self.is_calling and not self._is_loading
 
+    @property
+    def blocker(self) -> str:
+        """What keeps stopped work from ending, for messages."""
+        return "a request" if self._admission.has_requests else "the handler"
+
     def begin(self) -> None:
-        if self.guard._is_ending:
+        if self.guard._is_releasing:
+            return
+        self._began = self.guard._progressed = time.monotonic()
+        if self._admission.has_requests:
+            self._deferred = retry = partial(self.begin)
+            self._supervisor.later(DRAIN_SECONDS, partial(self._fail_if_deferred, retry))
             return
         self.is_calling = True
-        self._began = self.guard._progressed = time.monotonic()
         if (preparer := self._supervisor.preparer) is None:
             self._call_handler()
             return
@@ -84,9 +100,31 @@ class Work:
         if self._is_loading and self._began == began:
             log.warning("%s: stalled, prepare has not returned", self.guard)
 
+    def _fail_if_deferred(self, retry: Callable[[], None]) -> None:
+        if self._deferred is retry:
+            self._deferred = None
+            self._retry_after(TimeoutError("requests are still running after the handler failed"))
+
+    def release(self, seconds: float) -> None:
+        """Calls `stop` once the running requests have finished."""
+        self._admission.withdraw_state()
+        if self._admission.has_requests:
+            self._deferred = partial(self.stop, seconds)
+        else:
+            self.stop(seconds)
+
+    def _on_drained(self) -> None:
+        if (deferred := self._deferred) is not None and not self._admission.has_requests:
+            self._deferred = None
+            deferred()
+        self._end_if_idle()
+
     def stop(self, seconds: float) -> None:
         """Asks the handler to end. One that waits for this has `seconds` before it is cancelled."""
         self._is_stopping = True
+        self._deferred = None
+        self._admission.close()
+        self._admission.withdraw_state()
         self.guard._wake()
         if self._is_loading or not self.is_calling:
             # `prepare` has no guard, so the release does not wait for it.
@@ -111,6 +149,8 @@ class Work:
         self._supervisor.post(partial(self._on_call_awaits, start))
 
     def call_ended(self, error: BaseException | None) -> None:
+        if error is not None:
+            self._admission.withdraw_state()  # At once, because the supervisor may be busy.
         self._supervisor.post(partial(self._on_call_ended, error))
 
     def job_started(self) -> None:
@@ -132,6 +172,7 @@ class Work:
         self._called_at = _clock.now()
         guard._began = guard._began or self._called_at
         supervisor.keeper.note_start(guard)
+        self._admission.expect_state()
 
         def start() -> object:
             if not guard.active:
@@ -171,17 +212,18 @@ class Work:
     def _on_call_ended(self, error: BaseException | None) -> None:
         self.is_calling, self._task = False, None
         self._close_loading()
-        if error is not None and not self.guard._is_ending:
+        if error is not None and not self.guard._is_releasing:
             self._retry_after(error)
         elif error is not None and not isinstance(error, Lost | asyncio.CancelledError):
             log.warning("%s: the handler failed while stopping", self.guard, exc_info=error)
-        elif not self.guard._is_ending:
+        elif not self.guard._is_releasing:
             self._supervisor.keeper.note_success(self.guard)
         self._called_at = None
         self._end_if_idle()
 
     def _retry_after(self, error: BaseException) -> None:
         self.guard._is_loaded = False
+        self._admission.withdraw_state()
         self.report_failure(describe(error))
         now = time.monotonic()
         if now - self._began > WORKED_SECONDS:
@@ -204,8 +246,10 @@ class Work:
         self._end_if_idle()
 
     def _end_if_idle(self) -> None:
-        if self._is_stopping and not (self.is_calling or self._jobs or self._has_ended):
+        is_busy = self.is_calling or self._jobs or self._admission.has_requests
+        if self._is_stopping and not is_busy and not self._has_ended:
             self._has_ended = True
+            self._admission.on_drained = None
             self._supervisor.on_work_ended(self)
 
 
