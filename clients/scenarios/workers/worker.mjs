@@ -1,9 +1,10 @@
 // The Node.js worker of the scenarios. ../README.md describes what it does.
 import { execFileSync } from 'node:child_process';
-import { appendFileSync, existsSync, open, openSync, readFileSync, rmSync, statSync } from 'node:fs';
+import { appendFileSync, existsSync, open, openSync } from 'node:fs';
+import { readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
 import { promisify } from 'node:util';
-import { BatonError, Lost, Member, partitionOf, run, sleep } from 'baton-client';
+import { BatonError, Lost, Member, NotOwner, partitionOf, run, sleep } from 'baton-client';
 import { consume } from 'baton-client/kafka';
 import { fence, fenced, register } from 'baton-client/postgres';
 
@@ -24,6 +25,7 @@ const options = {
   address: env.ADDRESS,
   maxPartitions: number('MAX_PARTITIONS'),
   prepareConcurrency: number('PREPARE_CONCURRENCY'),
+  rebalanceTimeout: number('REBALANCE_TIMEOUT_MS'),
   shutdownTimeout: number('SHUTDOWN_TIMEOUT_MS'),
   finishTimeout: number('FINISH_TIMEOUT_MS'),
   maxBackoff: number('MAX_BACKOFF_MS'),
@@ -224,6 +226,50 @@ async function reportReadiness(handler) {
   await member.ended;
 }
 
+let calls = 0;
+
+async function publishing(guard) {
+  const call = ++calls;
+  while (existsSync('hold')) await pause(POLL_MS);
+  guard.publish(call);
+  print('published', guard.partition, call);
+  if (!existsSync('return')) await loop(guard);
+}
+
+async function respond(member, id) {
+  try {
+    await member.serveOf(env.TOPIC, 0, async (state, guard) => {
+      print('admitted', id, state);
+      while (!existsSync(`finish-${id}`) && !existsSync(`raise-${id}`)) {
+        await pause(POLL_MS, undefined, { ref: false });
+      }
+      try {
+        guard.check();
+        print('finished', id, 'ok');
+      } catch {
+        print('finished', id, 'lost');
+      }
+      if (existsSync(`raise-${id}`)) throw new RangeError('the request has failed');
+    });
+  } catch (error) {
+    if (error instanceof NotOwner) print('refused', id);
+    else if (!(error instanceof RangeError)) throw error;
+  }
+}
+
+async function serve(handler) {
+  const stop = new AbortController();
+  process.on('SIGTERM', () => stop.abort());
+  const member = new Member(handler, { ...options, signal: stop.signal });
+  setInterval(() => {
+    for (const file of readdirSync('.').filter((name) => /^request-\d+$/.test(name))) {
+      rmSync(file);
+      void respond(member, file.slice('request-'.length));
+    }
+  }, POLL_MS).unref();
+  await member.ended;
+}
+
 async function ending() {
   const member = new Member(() => undefined, options);
   print('ended', member.hasEnded);
@@ -258,6 +304,7 @@ const handlers = {
   burn: (guard) => repeat(guard, () => compute(guard.partition === 0 ? 10 : 0)),
   count: (guard) => repeat(guard, () => guard.addLoad(guard.partition === 0 ? 100 : 1)),
   fence: fencing,
+  serve: publishing,
 };
 
 const name = process.argv[2];
@@ -267,6 +314,7 @@ const handler = (guard, state) => {
 };
 try {
   if (name === 'probe') await probe(handler);
+  else if (name === 'serve') await serve(handler);
   else if (name === 'ready') await reportReadiness(handler);
   else if (name === 'ending') await ending();
   else if (name === 'warm') await run(handler, { ...options, prepare, discard });

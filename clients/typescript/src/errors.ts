@@ -36,7 +36,10 @@ export class Lost extends BatonError {
   }
 }
 
-/** For `Router.call`: the process that got the request does not own the key, as with status 421. */
+/**
+ * The process is not serving the key, which corresponds to HTTP status 421. `Member.serve` rejects
+ * with it. Throw it in `send` to make `Router.call` retry.
+ */
 export class NotOwner extends BatonError {
   override name = 'NotOwner';
 

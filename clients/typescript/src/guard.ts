@@ -1,4 +1,5 @@
 import { inspect } from 'node:util';
+import { Admission } from './admission.js';
 import { now, STEP } from './clock.js';
 import { hasMark, invalidSetting, Lost, mark } from './errors.js';
 
@@ -32,6 +33,8 @@ export class Guard {
   progressed = performance.now();
   /** Final, even if a late renewal extends the lease: the handler may have quit. @internal */
   hasExpired = false;
+  /** @internal */
+  readonly admission = new Admission();
 
   constructor(
     owner: Owner,
@@ -61,9 +64,18 @@ export class Guard {
     return this.token;
   }
 
-  /** False as soon as the partition must be released. */
+  /** False as soon as the handler must stop. */
   get active(): boolean {
     return !this.signal.aborted && this.#isValid();
+  }
+
+  /**
+   * Lets `Member.serve` admit requests, and gives them `state`. Call it in the handler, once the
+   * state is up to date. Another call replaces the state for later requests. The state stays
+   * published until the handler fails or a release begins.
+   */
+  publish(state: unknown): void {
+    this.admission.publish(state);
   }
 
   /**
@@ -85,7 +97,7 @@ export class Guard {
     this.#owner.addLoad?.(this, n);
   }
 
-  /** Aborted when the partition must be released. Pass it to what can be cancelled. */
+  /** Aborted when the handler must stop. Pass it to anything that can be cancelled. */
   get signal(): AbortSignal {
     return this.#ending.signal;
   }
@@ -113,6 +125,7 @@ export class Guard {
 
   /** Asks the handler to return. */
   stop(reason: Error): void {
+    this.admission.close();
     this.#ending.abort(reason);
   }
 

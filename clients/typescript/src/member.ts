@@ -3,6 +3,7 @@ import { hostname } from 'node:os';
 // Not the global timers, which a program or its test framework can replace.
 import { clearInterval, setInterval } from 'node:timers';
 import { Worker } from 'node:worker_threads';
+import { notServing } from './admission.js';
 import { now, sharedClock, STEP } from './clock.js';
 import { adopt, BatonError, describe, hasMark, invalidSetting, Lost, mark } from './errors.js';
 import { sleep, TIMER_MAX, type Guard, type Owner } from './guard.js';
@@ -32,6 +33,9 @@ const ENDED: Answer = {
  * With the option `prepare` it also gets the state, and owns it from then on.
  */
 export type Handler<State = void> = (guard: Guard, state: State) => unknown;
+
+/** Handles one request. `Published` is the type that the handler passes to `Guard.publish`. */
+type Request<Published, Result> = (state: Published, guard: Guard) => Result | PromiseLike<Result>;
 
 /** A member of a group. It renews its lease on a thread of its own, so the program may be busy. */
 export class Member<State = void> {
@@ -116,7 +120,7 @@ export class Member<State = void> {
     });
     this.#thread = startThread(workerData);
     let joined: () => void = () => undefined;
-    this.ended = this.#serve(Math.min(LOOP_INTERVAL, workerData.stallTimeout / 4), () => {
+    this.ended = this.#followThread(Math.min(LOOP_INTERVAL, workerData.stallTimeout / 4), () => {
       joined();
     });
     this.joined = new Promise((resolve, reject) => {
@@ -133,20 +137,45 @@ export class Member<State = void> {
     return Function.prototype[Symbol.hasInstance].call(this, value);
   }
 
-  /** The keys and partitions that this process owns now. */
+  /**
+   * Calls `request` with the key's published state, and resolves to its result. A release or a retry
+   * of the key's handler waits until it has settled. An expired lease does not wait, so writes still
+   * need a fence. An error in `request` does not fail the handler.
+   *
+   * Rejects with `NotOwner` unless this process owns the key, the handler has called
+   * `Guard.publish`, and no release has begun. Respond with status 421 in that case.
+   */
+  serve<Published, Result>(key: string, request: Request<Published, Result>): Promise<Result> {
+    return admit(this.guard(key), key, request);
+  }
+
+  /** Like `serve`, for a partition of a topic. */
+  serveOf<Published, Result>(
+    topic: string,
+    partition: number,
+    request: Request<Published, Result>,
+  ): Promise<Result> {
+    return admit(this.guardOf(topic, partition), `${topic}:${partition}`, request);
+  }
+
+  /**
+   * The keys and partitions that this process owns now. A release does not wait for the caller. To
+   * handle a request, use `serve`.
+   */
   get guards(): Guard[] {
     return this.#handlers.guards;
   }
 
   /**
    * The guard of a key, if this process owns the key now and has not been asked to give it back. With
-   * `prepare`, only once the handler has its state.
+   * `prepare`, only once the handler has its state. A release does not wait for the caller. To
+   * handle a request, use `serve`.
    */
   guard(key: string): Guard | undefined {
     return typeof key === 'string' ? this.#handlers.guard(key) : undefined;
   }
 
-  /** As `guard`, for a partition of a topic. */
+  /** Like `guard`, for a partition of a topic. A release waits only for callers of `serveOf`. */
   guardOf(topic: string, partition: number): Guard | undefined {
     return this.#handlers.guard({ topic, partition });
   }
@@ -190,6 +219,7 @@ export class Member<State = void> {
    * milliseconds; the partitions are then free when the lease has expired. Called by a handler, it
    * starts the leave and resolves to false at once, because the leave waits for that handler. With
    * `prepare`, the handlers work on until their successors are prepared or `finishTimeout` is left.
+   * Do not await it inside `serve`, where it would wait for itself.
    */
   async leave(timeout = this.#shutdownTimeout): Promise<boolean> {
     if (!(timeout >= 0)) throw invalidSetting('the leave timeout must be a non-negative number');
@@ -233,7 +263,7 @@ export class Member<State = void> {
   }
 
   /** Carries out what the lease thread reports, until the member ends. */
-  async #serve(interval: number, joined: () => void): Promise<void> {
+  async #followThread(interval: number, joined: () => void): Promise<void> {
     const beat = setInterval(() => {
       this.#times.loopRan = now();
       this.#handlers.watch();
@@ -279,7 +309,7 @@ export class Member<State = void> {
     if (running.length > 0) {
       this.log.write(
         'warn',
-        `${list(running)}: lost, the member stopped but the handler is still running`,
+        `${list(running)}: lost, the member stopped but a request or the handler is still running`,
       );
     } else if (!this.#hasLeft) {
       this.log.write('warn', 'the member stopped without leaving, so its session must expire');
@@ -338,6 +368,15 @@ export class Member<State = void> {
   #post(message: ToThread): void {
     this.#thread.postMessage(message);
   }
+}
+
+async function admit<Published, Result>(
+  guard: Guard | undefined,
+  name: string,
+  request: Request<Published, Result>,
+): Promise<Result> {
+  if (!guard) throw notServing(name);
+  return guard.admission.admit(name, (state) => request(state as Published, guard));
 }
 
 function startThread(workerData: ThreadData): Worker {

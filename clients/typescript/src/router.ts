@@ -32,6 +32,11 @@ interface Route {
   partition: number;
   member_id: string | null;
   address: string | null;
+  suspended?: boolean;
+}
+interface Owner {
+  memberId: string;
+  address: string;
 }
 interface Routes {
   revision: number;
@@ -77,7 +82,7 @@ export class Router {
 
   /** The address of the key's owner. Waits while the key has none. */
   async address(key: string, options: { timeout?: number } = {}): Promise<string> {
-    return this.#find(key, deadlineOf(options.timeout));
+    return (await this.#find(key, deadlineOf(options.timeout))).address;
   }
 
   /**
@@ -91,15 +96,15 @@ export class Router {
   ): Promise<T> {
     const end = deadlineOf(options.timeout);
     for (let pause = PAUSE_MIN; ; pause = Math.min(2 * pause, PAUSE_MAX)) {
-      const address = await this.#find(key, end);
+      const owner = await this.#find(key, end);
+      const { address } = owner;
       try {
         return await send(address);
       } catch (cause) {
         if (!isMisdirected(cause) && !isConnectionError(cause)) throw cause;
         await this.#wait(pause, end, () => (this.#route(key)?.address ?? address) !== address);
         if (performance.now() < end) continue;
-        const text = `no owner of ${key} accepted the request in time: ${address}`;
-        throw new BatonError('NO_OWNER', `${text}: ${describe(cause)}`, { cause });
+        throw this.#timedOut(this.#describeAttempt(key, owner, cause), { cause });
       }
     }
   }
@@ -115,7 +120,7 @@ export class Router {
     return this.#closing.signal.aborted;
   }
 
-  async #find(key: string, end: number): Promise<string> {
+  async #find(key: string, end: number): Promise<Owner> {
     if (this.#topic === undefined) checkKey(key);
     else if (typeof key !== 'string') throw invalidSetting('a key must be a string');
     await this.#wait(ATTEMPT_MS, end, () => this.#hasPolled);
@@ -123,16 +128,52 @@ export class Router {
       if (this.#isClosed) throw new BatonError('ROUTER_CLOSED', 'the router is closed');
       const route = this.#route(key) ?? (await this.#findMissing(key, end));
       if (route?.member_id) {
-        if (route.address) return route.address;
+        if (route.address) return { memberId: route.member_id, address: route.address };
         const text = `${route.member_id} owns ${key}, but joined without the address option`;
         throw new BatonError('NO_ADDRESS', text);
       }
       if (performance.now() >= end) {
-        const reason = this.#failure ? `: ${this.#failure.message}` : '';
-        throw new BatonError('NO_OWNER', `no owner of ${key} was found in time${reason}`);
+        if (route || (this.#hasPolled && !this.#outage)) {
+          throw this.#timedOut(this.#describeUnowned(key, route));
+        }
+        const reason = this.#outage ?? 'no node has responded';
+        throw new BatonError('NO_OWNER', `no owner of ${key} was found in time: ${reason}`);
       }
       await this.#wait(PAUSE_MAX, end, () => Boolean(this.#route(key)?.member_id));
     }
+  }
+
+  /** Why the routes cannot be read, if they cannot. */
+  get #outage(): string | undefined {
+    return this.#failure?.code === 'UNKNOWN_GROUP' ? undefined : this.#failure?.message;
+  }
+
+  #describeUnowned(key: string, route: Route | undefined): string {
+    const group = shellWord(this.group);
+    return route?.suspended
+      ? `${key} is suspended: run \`baton keys resume ${group} ${shellWord(key)}\``
+      : `${key} has no owner: start a member, or run \`baton group why ${group}\``;
+  }
+
+  #describeAttempt(key: string, owner: Owner, error: unknown): string {
+    // The route may have changed since the attempt.
+    const route = this.#route(key);
+    if (route && (route.suspended || !route.member_id)) return this.#describeUnowned(key, route);
+    const subject = `member ${owner.memberId} at ${owner.address} owns ${key}`;
+    if (!isMisdirected(error)) {
+      // The message of `fetch` itself is only "fetch failed".
+      const { cause } = Object(error) as { cause?: unknown };
+      return `${subject} but cannot be reached: ${describe(cause ?? error)}`;
+    }
+    return (
+      `${subject} but refuses requests for it. Its handler may be loading or failing, or its ` +
+      `lease has expired: run \`baton group why ${shellWord(this.group)}\``
+    );
+  }
+
+  #timedOut(state: string, options?: { cause: unknown }): BatonError {
+    const doubt = this.#outage ? `. The route may be out of date: ${this.#outage}` : '';
+    return new BatonError('NO_OWNER', state + doubt, options);
   }
 
   #route(key: string): Route | undefined {
@@ -224,6 +265,11 @@ export class Router {
     for (const route of routes) this.#table.set(route.key ?? route.partition, route);
     this.#partitions = partitions;
   }
+}
+
+/** Quotes a name for a command that the user may copy. */
+function shellWord(name: string): string {
+  return /^[\w@%+=:,./-]+$/.test(name) ? name : `'${name.replaceAll("'", "'\\''")}'`;
 }
 
 function deadlineOf(timeout = TIMEOUT_MS): number {

@@ -19,6 +19,8 @@ import { shortenError } from './stalls.js';
 const LOST_HANDLER_MS = 10_000;
 /** An owned partition that waits longer for its state is named in the log. */
 const LOADING_WARNING_MS = 30_000;
+/** A retry that waits this long for requests counts as another failure. */
+const DRAIN_MS = 10_000;
 /** A failure after this much work counts as the first one. */
 const WORKED_MS = 60_000;
 /** A partition that returns within this time after its pause continues its backoff. */
@@ -38,7 +40,7 @@ interface Work {
   slot: number;
   /** The last pause after a failure, without jitter, and its end as `performance.now`. */
   backoff: { pause: number; until: number };
-  /** `waiting` while the handler from a previous grant still runs. */
+  /** `waiting` while a request or the handler from a previous grant still runs. */
   state: 'waiting' | 'running' | 'ended';
   /** Set when the machine has ended the grant. */
   stop?: 'revoked' | 'lost';
@@ -158,7 +160,7 @@ export class Handlers {
         work.guard.stop(new Lost('the lease was renewed too late'));
         this.#giveUpIdle(work, 'the lease was renewed too late');
       } else if (work.state === 'waiting' && ms > LOST_HANDLER_MS) {
-        this.#giveUpIdle(work, 'the handler from a previous grant has not returned');
+        this.#giveUpIdle(work, 'a request or the handler from a previous grant has not returned');
       } else if (work.state === 'running' && !work.lacksState && ms > progressTimeout) {
         this.#giveUpIdle(work, `no progress for ${progressTimeout / 1_000} s`);
       } else if (work.state === 'running' && work.lacksState && ms > LOADING_WARNING_MS) {
@@ -169,7 +171,7 @@ export class Handlers {
     }
   }
 
-  /** The member has ended. Returns the partitions whose handlers still run. */
+  /** The member has ended. Returns the partitions whose handlers or requests still run. */
   abandon(): Grant[] {
     clearTimeout(this.#report);
     this.context.preparations?.abandon();
@@ -177,14 +179,17 @@ export class Handlers {
     const all = [...this.#work.values()];
     const reason = new Lost('the member has ended');
     for (const { guard } of all) guard.stop(reason);
-    return all.filter(({ state }) => state === 'running').map(({ guard }) => grantOf(guard));
+    return all
+      .filter(({ state, guard }) => state === 'running' || guard.admission.hasRequests)
+      .map(({ guard }) => grantOf(guard));
   }
 
   #start([topic, partition, token, key]: Grant, slot: number, hasStalled: boolean): void {
     const guard = new Guard(this.context.owner, topic, partition, token, key);
     const name = idOf(guard);
-    // The handler of an earlier grant may still run. Two of them must not work at once.
-    const previous = Promise.resolve(this.#work.get(name)?.ended);
+    // The handler or requests of an earlier grant may still run. Two grants must not work at once.
+    const earlier = this.#work.get(name);
+    const previous = earlier ? untilIdle(earlier) : Promise.resolve();
     const former = this.#backoffs.get(name);
     this.#backoffs.delete(name);
     const isRecent = former && performance.now() < former.until + BACKOFF_RETENTION_MS;
@@ -217,7 +222,8 @@ export class Handlers {
       // A pause is no lack of progress.
       guard.progressed = Math.max(performance.now(), backoff.until);
       if (wait > 0) await sleep(wait, guard.signal);
-      if (!guard.active) return;
+      if (guard.admission.hasRequests) await waitForRequests(guard);
+      if (hasToStop(guard)) return;
       const began = performance.now();
       const failure = await attempt(() => this.#call(work));
       if (!failure) {
@@ -225,6 +231,7 @@ export class Handlers {
           this.#note({ kind: 'success', granted: grantOf(guard) });
         return;
       }
+      guard.admission.withdrawState();
       work.lacksState = this.context.preparations !== undefined;
       const { error } = failure;
       if (hasToStop(guard)) {
@@ -252,6 +259,9 @@ export class Handlers {
   #call(work: Work): unknown {
     const { handler, preparations } = this.context;
     const { guard, early } = work;
+    if (guard.admission.hasRequests) {
+      throw new Error('requests are still running after the handler failed');
+    }
     if (!preparations) {
       this.#noteStart(work);
       return handler(guard);
@@ -266,6 +276,7 @@ export class Handlers {
   }
 
   #noteStart(work: Work): void {
+    work.guard.admission.expectState();
     this.context.loads.begin(work.slot, now());
     work.calledAt = performance.now();
     if (work.hasStalled) this.#note({ kind: 'start', granted: grantOf(work.guard) });
@@ -315,7 +326,10 @@ export class Handlers {
     }
   }
 
-  /** Asks handlers to return. Confirms each when it has, and a lost one after a limit too. */
+  /**
+   * Asks handlers to return: at once after a loss, and otherwise when their requests have finished.
+   * Confirms each partition when nothing uses it, or when a lost partition reaches the time limit.
+   */
   #stop(all: Grant[], stop: 'revoked' | 'lost'): void {
     const reason =
       stop === 'lost'
@@ -327,12 +341,15 @@ export class Handlers {
       const work = this.#work.get(name);
       if (work?.guard.token !== token) continue;
       work.stop = stop;
-      work.guard.stop(reason);
+      const { guard } = work;
+      guard.admission.close();
+      if (stop === 'lost') guard.stop(reason);
+      else guard.admission.afterRequests(guard.stop.bind(guard, reason));
       if (work.giveUp) this.#backoffs.set(name, work.backoff);
       // A handler that has not begun will not begin.
       if (work.state === 'waiting') this.#confirm(work);
       else open.add(work);
-      void work.ended.then(() => {
+      void untilIdle(work).then(() => {
         if (open.delete(work)) this.#confirm(work);
         if (this.#work.get(name) === work) this.#work.delete(name);
       });
@@ -340,10 +357,11 @@ export class Handlers {
     if (stop === 'revoked') return;
     setTimeout(() => {
       for (const work of open) {
+        const blocker = work.guard.admission.hasRequests ? 'a request' : 'the handler';
         this.#log(
           'error',
           work,
-          'the handler is still running after the loss, which blocks a new grant',
+          `${blocker} is still running after the loss, which blocks a new grant`,
         );
         this.#confirm(work);
       }
@@ -390,9 +408,9 @@ export async function attempt(call: () => unknown): Promise<{ error: unknown } |
   }
 }
 
-/** After a loss, `check` fails before the signal aborts. */
+/** True even before the signal aborts: after a loss, and while a release waits for requests. */
 export function hasToStop(guard: Guard): boolean {
-  return !guard.active;
+  return !guard.active || guard.admission.isClosed;
 }
 
 /** Whether an error only says that the partition is no longer to be used. */
@@ -403,7 +421,21 @@ export function isCancellation(error: unknown, guard: Guard): boolean {
 
 /** Whether requests may reach the partition. */
 function isReady({ guard, lacksState }: Work): boolean {
-  return !lacksState && guard.active;
+  return !lacksState && !hasToStop(guard);
+}
+
+/** Resolves when the handler and the requests of stopped work have finished. */
+async function untilIdle({ ended, guard }: Work): Promise<void> {
+  await ended;
+  await guard.admission.drained();
+}
+
+/** Delays a retry until the requests have finished, but at most for `DRAIN_MS`. */
+async function waitForRequests(guard: Guard): Promise<void> {
+  // This wait does not count toward the progress timeout.
+  guard.progressed = performance.now() + DRAIN_MS;
+  await Promise.race([guard.admission.drained(), sleep(DRAIN_MS, guard.signal)]);
+  guard.progress();
 }
 
 function refuseGenerator(value: unknown): void {

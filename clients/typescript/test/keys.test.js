@@ -186,6 +186,27 @@ test('a singleton job runs in one member, and refuses a group with keys', option
   await assert.rejects(singleton(idle, 'taken', more), { code: 'INVALID_FIELD' });
 });
 
+test('published state is replaced until a release begins', options, async (t) => {
+  new TestGuard().publish('accepted');
+  const m = member(t, 'published', {}, (guard) => guard.publish('first'));
+  const served = (key = 'acme') => m.serve(key, (state) => state);
+  await m.addKeys('acme');
+  await until(() => m.guard('acme'));
+  await assert.rejects(served('unknown'), NotOwner);
+  const { signal } = await m.serve('acme', async (state, guard) => {
+    guard.publish('second');
+    assert.deepEqual([state, await served()], ['first', 'second']);
+    await m.removeKeys('acme');
+    await until(() => !m.guard('acme'));
+    guard.publish('late');
+    await assert.rejects(served(), NotOwner);
+    await guard.commit(7);
+    assert.deepEqual([guard.active, m.guards], [true, []]);
+    return guard;
+  });
+  assert.ok(signal.aborted);
+});
+
 test('the example serves every call while its server is replaced', options, async (t) => {
   await new Keys('counters', connection).add(NAMES);
   const first = node(t, 'examples/counters.mjs', 'serve', '0');

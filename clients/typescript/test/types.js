@@ -34,6 +34,7 @@ async function bill(tenant: Guard): Promise<void> {
   rows[0].other;
 }
 export const connected: boolean = new Member(bill, options).connected;
+export const served: Promise<number> = new Member(bill, options).serve('k', async (state: string, guard) => state.length + guard.token);
 bill(new TestGuard()).catch((error: unknown) => error instanceof BatonError && error.code.length);
 // @ts-expect-error The options have their type.
 run(bill, { group: 'g', topic: 't', maxFailures: 'many' });
