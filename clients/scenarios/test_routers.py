@@ -108,6 +108,40 @@ def test_the_polls_of_released_routers_fit_into_15_seconds(server, name):
         assert json.load(response)["routes"] == []
 
 
+class RefusingOwner(Responder):
+    def do_POST(self) -> None:
+        self.respond(421, b"{}", [("connection", "close")])
+
+
+@pytest.mark.packages("python")
+def test_a_timeout_names_the_state_of_the_key(
+    server: Server, start: Callable[..., Process], counters: Callable[..., Process], name: str
+) -> None:
+    def start_owner(group: str, address: str) -> str:
+        server.set_session(group, 60_000)
+        start("python", ["worker.py"], "monthly", GROUP=group, TOPIC="", ADDRESS=address)
+        return wait_until(lambda: server.owners(group).get(0))
+
+    groups = [f"{name}-{number}" for number in range(4)]
+    for group in groups:
+        server.set_keys(group, ["acme"])
+    suspended, unowned, refusing, unreachable = groups
+    wait_until(lambda: server.call("PATCH", f"/v1/groups/{suspended}/keys", {"suspend": ["acme"]}))
+    closed = f"127.0.0.1:{reserve_port()}"
+    with Listener(RefusingOwner) as owner:
+        member = start_owner(refusing, owner.address)
+        expected = {
+            suspended: ["is suspended", f"baton keys resume {suspended} acme"],
+            unowned: ["has no owner", f"baton group why {unowned}"],
+            refusing: ["refuses", member, owner.address, f"baton group why {refusing}"],
+            unreachable: ["cannot be reached", start_owner(unreachable, closed), closed],
+        }
+        callers = [counters("call", "acme", GROUP=group, TIMEOUT_MS=8_000) for group in groups]
+        for group, caller in zip(groups, callers, strict=True):
+            assert caller.process.wait(90) == 1
+            assert [phrase for phrase in expected[group] if phrase not in caller.log] == []
+
+
 class Owner(Responder):
     """Fails in the way that the key names. It does so twice, because some clients retry once."""
 
