@@ -1,14 +1,18 @@
 """Runs the examples of README.md and docs/ with the installed packages."""
 
+import json
 import os
 import re
 import urllib.request
+from collections.abc import Callable
+from typing import Any
 
 import pytest
 
 from cluster import Server, server_binary
 from kafka_broker import Broker
 from libraries import for_soak, run
+from processes import Process
 from testkit import ROOT, reserve_port, wait_until
 
 pytestmark = pytest.mark.packages("python", "node")
@@ -45,7 +49,7 @@ def run_command(server, part, **environment):
     line = next(line for line in COMMANDS if part in line)
     line = re.sub(r"\bbaton |cargo run -- ", lambda _: '"$BATON" ', line, count=1)
     environment |= {"BATON": server_binary(), "BATON_SERVERS": server.address}
-    return run("sh", "-c", line, env=os.environ | environment)
+    return run("sh", "-c", line, env=os.environ | environment, cwd=ROOT)
 
 
 @pytest.fixture(scope="module")
@@ -161,6 +165,39 @@ def test_the_worker_for_a_topic(example):
     process = example("orders.py")
     wait_until(lambda: "working on orders:11" in process.output)
     process.stop()
+
+
+def test_the_routing_guide_quotes_the_example() -> None:
+    guide = (ROOT / "docs/workers/routing.md").read_text()
+    program = (ROOT / "clients/python/examples/counters.py").read_text()
+    excerpts = re.findall(r"```python\n(.*?)```", guide, re.S)
+    assert excerpts and [code for code in excerpts if f"\n{code}\n\n" not in program] == []
+
+
+def test_the_routed_service_keeps_counting_when_a_server_stops(
+    pages_server: Server, start: Callable[..., Process], database: Any
+) -> None:
+    def start_line(line: str) -> Process:
+        variables, arguments = line.split("python clients/python/examples/counters.py")
+        arguments = re.sub(r"\d+", lambda _: str(reserve_port()), arguments)
+        settings = dict(variable.split("=") for variable in variables.split())
+        settings |= {"BATON_SERVERS": pages_server.addresses, "DATABASE_URL": database.url}
+        return start("python", ["counters.py"], *arguments.split(), **settings)
+
+    def counts() -> list[int]:
+        assert not caller.process.poll()
+        return [json.loads(line)["count"] for line in caller.output.splitlines()]
+
+    run_command(pages_server, "clients/counters.sql", DATABASE_URL=database.url)
+    run_command(pages_server, "keys add counters")
+    first, second, caller = (start_line(line) for line in COMMANDS if "/counters.py" in line)
+    wait_until(lambda: len(counts()) >= 3 and "granted" in first.log and "granted" in second.log)
+    first.stop()
+    goal = len(counts()) + 4
+    wait_until(lambda: len(counts()) >= goal)
+    caller.stop()
+    second.stop()
+    assert counts() == [number // 3 + 1 for number in range(len(counts()))]
 
 
 def test_the_route_of_a_key(pages_server):
