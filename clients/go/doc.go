@@ -16,6 +16,6 @@
 // late write of a former owner. Package [baton/postgres] does that for PostgreSQL.
 //
 // [Join] starts a member inside a larger program, [Warm] loads state before a key moves, [Keys]
-// changes the keys of a group, and a [Router] finds their owners. Package [baton/batontest] has
-// guards for unit tests.
+// changes the keys of a group, a [Router] finds their owners, and [Serve] runs a request in the
+// owner. Package [baton/batontest] has guards for unit tests.
 package baton

@@ -27,11 +27,13 @@ var (
 	ErrNoAnswer = &Error{Code: "NO_ANSWER", Message: "no node responded"}
 	// ErrMemberEnded: the member has left its group.
 	ErrMemberEnded = &Error{Code: "MEMBER_ENDED", Message: "the member has ended"}
-	// ErrShutdownTimeout: handlers were still running when [Options.ShutdownTimeout] was over.
+	// ErrShutdownTimeout: handlers or requests were still running after [Options.ShutdownTimeout].
 	ErrShutdownTimeout = &Error{Code: "SHUTDOWN_TIMEOUT", Message: "handlers did not return in time"}
-	// ErrNotOwner is for the function of [Router.Call] to return if the receiver does not own the key.
+	// ErrNotOwner: [Serve] has refused a request. Return it from the function passed to
+	// [Router.Call] to have the request retried.
 	ErrNotOwner = &Error{Code: "NOT_OWNER", Message: "the process does not own the key"}
-	// ErrNoOwner: a [Router] has found no owner in time.
+	// ErrNoOwner: a [Router] has timed out. The message says whether the key is suspended or
+	// unowned, or whether its owner refuses requests or cannot be reached.
 	ErrNoOwner = &Error{Code: "NO_OWNER", Message: "the key has no owner"}
 	// ErrNoAddress: the owner of the key has joined without [Options.Address].
 	ErrNoAddress = &Error{Code: "NO_ADDRESS", Message: "the owner has no address"}

@@ -33,6 +33,7 @@ type Guard struct {
 	hasExpired atomic.Bool
 	progressed atomic.Int64
 	load       loadCounter
+	admission  admission
 }
 
 type guardKey struct{}
@@ -108,8 +109,15 @@ func (g *Guard) remaining() time.Duration {
 	return max(min(deadline, time.Duration(g.end.Load()))-clock.Now(), 0)
 }
 
-// Active is false as soon as the partition must be released.
+// Active is false once the handler must return. It stays true while a release waits for requests.
 func (g *Guard) Active() bool { return g.Remaining() > 0 && g.ctx.Err() == nil }
+
+// Publish makes state available to requests; see [Serve]. Call it from the handler once the state is
+// up to date. Another call replaces the state for later requests.
+//
+// The state stays published until the handler fails or the release begins, even if the handler
+// returns nil earlier. Publish has no effect during a release, or between a failure and the retry.
+func (g *Guard) Publish(state any) { g.admission.publish(state) }
 
 // Progress reports that the work continues; see [Options.ProgressTimeout].
 func (g *Guard) Progress() { g.progressed.Store(int64(clock.Now())) }

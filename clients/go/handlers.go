@@ -98,19 +98,38 @@ func (h *handlers) setEnd(grants []machine.Grant, end time.Duration) {
 	}
 }
 
-// stop asks handlers to return. Each is confirmed when it has.
+// stop refuses new requests, and asks each handler to return once its running requests have
+// finished. After a loss, it asks immediately.
 func (h *handlers) stop(grants []machine.Grant, cause *Error) {
 	for _, w := range h.of(grants) {
 		w.stopped = cause
-		w.cancel(cause)
+		w.guard.admission.close()
 		if w.reason != "" {
 			h.backoffs[idOf(w.guard.place)] = w.backoff
 		}
-		// A handler that has not begun will not begin.
-		if w.hasEnded || w.phase.CompareAndSwap(waiting, skipped) {
-			h.confirm(w)
+		if !w.guard.admission.hasRequests() {
+			h.stopHandler(w)
+			continue
 		}
+		if cause == ErrLost {
+			w.cancel(cause)
+		}
+		go func() {
+			w.guard.admission.waitUntilIdle()
+			h.post(func() { h.stopHandler(w) })
+		}()
 	}
+}
+
+// stopHandler continues a release that has no running requests.
+func (h *handlers) stopHandler(w *work) {
+	w.isDrained = true
+	w.cancel(w.stopped)
+	// A handler that has not begun will not begin.
+	if w.hasEnded || w.phase.CompareAndSwap(waiting, skipped) {
+		h.confirm(w)
+	}
+	h.forgetIfOver(w)
 }
 
 func (h *handlers) lose(grants []machine.Grant, reason string) {
@@ -123,7 +142,7 @@ func (h *handlers) lose(grants []machine.Grant, reason string) {
 	h.after(lostHandlerTimeout, func() {
 		for _, w := range all {
 			if !w.isConfirmed {
-				h.log.about(placesOf(w), slog.LevelError, "the handler is still running after the loss, which blocks a new grant")
+				h.log.about(placesOf(w), slog.LevelError, "a request or the handler is still running after the loss, which blocks a new grant")
 				h.confirm(w)
 			}
 		}
@@ -133,7 +152,7 @@ func (h *handlers) lose(grants []machine.Grant, reason string) {
 // ended is posted by the goroutine of the work.
 func (h *handlers) ended(w *work) {
 	w.hasEnded = true
-	if w.stopped != nil {
+	if w.isDrained {
 		h.confirm(w)
 	}
 	h.forgetIfOver(w)
@@ -148,7 +167,7 @@ func (h *handlers) confirm(w *work) {
 }
 
 func (h *handlers) forgetIfOver(w *work) {
-	if id := idOf(w.guard.place); w.hasEnded && w.isReported && h.all[id] == w {
+	if id := idOf(w.guard.place); w.hasEnded && w.isDrained && w.isReported && h.all[id] == w {
 		delete(h.all, id)
 		h.published.Delete(id)
 	}
@@ -224,6 +243,10 @@ func (h *handlers) watch(now time.Duration) {
 		h.scheduleReport()
 	}
 	for _, w := range h.all {
+		if w.stopped != nil && w.guard.hasExpired.Load() {
+			// An expired guard does not wait for requests, even if the lease was renewed later.
+			w.cancel(ErrLost)
+		}
 		if w.stopped != nil || w.guard.remaining() == 0 {
 			continue
 		}
@@ -233,7 +256,7 @@ func (h *handlers) watch(now time.Duration) {
 			w.cancel(ErrLost)
 			h.giveUpIdle(w, "the lease was renewed too late")
 		case phase == waiting && idle > lostHandlerTimeout:
-			h.giveUpIdle(w, "the handler from a previous grant has not returned")
+			h.giveUpIdle(w, "a request or the handler from a previous grant has not returned")
 		case phase == running && !w.lacksState.Load() && limit > 0 && idle > limit:
 			h.giveUpIdle(w, fmt.Sprintf("no progress for %s", limit))
 		case phase == running && w.lacksState.Load() && idle > loadingWarning:
@@ -244,12 +267,13 @@ func (h *handlers) watch(now time.Duration) {
 	}
 }
 
-// abandon ends all guards, and returns the partitions whose handlers still run.
+// abandon ends all guards, and returns the partitions whose handlers or requests still run.
 func (h *handlers) abandon() (left []hook.Place) {
 	for _, w := range h.all {
 		w.guard.end.Store(0)
+		w.guard.admission.close()
 		w.cancel(ErrLost)
-		if w.phase.Load() == running {
+		if w.phase.Load() == running || w.guard.admission.hasRequests() {
 			left = append(left, w.guard.place)
 		}
 	}

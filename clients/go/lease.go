@@ -203,8 +203,8 @@ func (l *lease) end() {
 	}
 	l.preparations.waitForDiscards(ctx)
 	if len(running) > 0 && l.err == nil {
-		l.log.about(running, slog.LevelWarn, "lost", "reason", "the member stopped but the handler is still running")
-		l.err = ErrShutdownTimeout.with("%d handlers did not return within %s", len(running), l.options.ShutdownTimeout)
+		l.log.about(running, slog.LevelWarn, "lost", "reason", "the member stopped but a request or the handler is still running")
+		l.err = ErrShutdownTimeout.with("%d handlers or their requests did not return within %s", len(running), l.options.ShutdownTimeout)
 	}
 	l.cancel(ErrMemberEnded)
 }

@@ -124,10 +124,12 @@ func (m *Member) Ready() bool {
 // Guard returns the guard of a key, or nil unless this process owns the key and has not been asked
 // to give it back. For a [Warm] member it is also nil until the handler has its state.
 //
-// The member does not wait for work outside handlers when it gives a key back.
+// A release does not wait for callers of Guard, so the next owner can start while they still run.
+// Use [Serve] for requests.
 func (m *Member) Guard(key string) *Guard { return m.guard(hook.Place{Key: key}) }
 
-// GuardOf is like [Member.Guard], for a partition of a topic.
+// GuardOf is like [Member.Guard], for a partition of a topic. A release does not wait for its
+// callers: use [ServeOf] for requests.
 func (m *Member) GuardOf(topic string, partition int) *Guard {
 	return m.guard(hook.Place{Topic: topic, Partition: partition})
 }
@@ -139,7 +141,8 @@ func (m *Member) guard(id hook.Place) *Guard {
 	return nil
 }
 
-// Guards returns the keys and partitions that this process works on, in no particular order.
+// Guards returns the keys and partitions that this process works on, in no particular order. A
+// release does not wait for its callers: use [Serve] for requests.
 func (m *Member) Guards() []*Guard {
 	var guards []*Guard
 	m.ready.Range(func(_, w any) bool {

@@ -139,6 +139,8 @@ func TestWithANode(t *testing.T) {
 		"goexit":                goexitIsAFailure,
 		"shutdown timeout":      hungHandlerEndsTheMemberWithAnError,
 		"blocked log":           blockedLogStopsNothing,
+		"published state":       requestsGetTheNewestStateOfTheirType,
+		"running requests":      noRequestRunsOnceTheHandlerMustStop,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, c) })
 	}

@@ -39,6 +39,7 @@ type route struct {
 	Partition int
 	MemberID  string `json:"member_id"`
 	Address   string
+	Suspended bool
 }
 
 type routes struct {
@@ -52,6 +53,7 @@ type routes struct {
 // A Router finds the owner of a key for a program that sends requests to it. It keeps the routes of
 // a group current until it is closed, and is safe for concurrent use.
 type Router struct {
+	group   string
 	options RouterOptions
 	client  *transport.Client
 	path    string
@@ -79,7 +81,7 @@ func NewRouter(group string, options RouterOptions) (*Router, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Router{options: options, client: client, path: transport.GroupPath(group) + "/routes?"}
+	r := &Router{group: group, options: options, client: client, path: transport.GroupPath(group) + "/routes?"}
 	r.table, r.changed = map[string]route{}, make(chan struct{})
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	go r.follow()
@@ -92,9 +94,14 @@ func (r *Router) Close() { r.cancel() }
 // Address returns the [Options.Address] of the key's owner. While the key has none, it waits until
 // ctx ends, or for 30 s if ctx has no deadline.
 func (r *Router) Address(ctx context.Context, key string) (string, error) {
+	owner, err := r.findOwner(ctx, key)
+	return owner.Address, err
+}
+
+func (r *Router) findOwner(ctx context.Context, key string) (route, error) {
 	if r.options.Topic == "" {
 		if err := checkName("a key", key); err != nil {
-			return "", err
+			return route{}, err
 		}
 	}
 	ctx, cancel := withRouteTimeout(ctx)
@@ -104,19 +111,19 @@ func (r *Router) Address(ctx context.Context, key string) (string, error) {
 		found, failure := r.find(ctx, key)
 		switch {
 		case found.Address != "":
-			return found.Address, nil
+			return found, nil
 		case found.MemberID != "":
-			return "", ErrNoAddress.with("%s owns %q, but joined without an address", found.MemberID, key)
+			return route{}, ErrNoAddress.with("%s owns %q, but joined without an address", found.MemberID, key)
 		case failure != nil && failure.Code == "UNKNOWN_GROUP" && r.options.Topic == "":
-			return "", ErrUnknownKey.with("the group does not have the key %q", key)
+			return route{}, ErrUnknownKey.with("the group does not have the key %q", key)
 		case failure != nil && !failure.Retriable && failure.Code != "UNKNOWN_GROUP":
-			return "", errorOf(failure)
+			return route{}, errorOf(failure)
 		case ctx.Err() != nil:
-			return "", ErrNoOwner.with("no owner of %q was found: %w", key, errors.Join(ctx.Err(), errorOf(failure)))
+			return route{}, r.explainNoOwner(key, found, failure, ctx.Err())
 		}
 		r.wait(ctx, routePauseMax, func() bool { return r.route(key).MemberID != "" })
 	}
-	return "", ErrRouterClosed
+	return route{}, ErrRouterClosed
 }
 
 // Call calls send with the address of the key's owner. If send returns [ErrNotOwner] or the error of
@@ -126,16 +133,16 @@ func (r *Router) Call(ctx context.Context, key string, send func(address string)
 	ctx, cancel := withRouteTimeout(ctx)
 	defer cancel()
 	for pause := routePauseMin; ; pause = min(2*pause, routePauseMax) {
-		address, err := r.Address(ctx, key)
+		owner, err := r.findOwner(ctx, key)
 		if err != nil {
 			return err
 		}
-		if err = send(address); !errors.Is(err, ErrNotOwner) && !isConnectionError(err) {
+		if err = send(owner.Address); !errors.Is(err, ErrNotOwner) && !isConnectionError(err) {
 			return err
 		}
-		r.wait(ctx, pause, func() bool { next := r.route(key).Address; return next != "" && next != address })
+		r.wait(ctx, pause, func() bool { next := r.route(key).Address; return next != "" && next != owner.Address })
 		if ctx.Err() != nil {
-			return ErrNoOwner.with("%s did not accept the request for %q: %w", address, key, errors.Join(err, ctx.Err()))
+			return r.explainAttempt(key, owner, errors.Join(err, ctx.Err()))
 		}
 	}
 }

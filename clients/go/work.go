@@ -22,11 +22,15 @@ const (
 	workedMin = time.Minute
 	// A partition that returns within backoffRetention after its pause continues its backoff.
 	backoffRetention = time.Minute
+	// A retry that waits longer than requestsTimeout for running requests counts as a failure.
+	requestsTimeout = 10 * time.Second
 )
+
+var errRequestsRunning = errors.New("requests are still running after the handler failed")
 
 // The phases of a work.
 const (
-	// waiting: the handler from a previous grant still runs.
+	// waiting: a request or the handler from a previous grant still runs.
 	waiting int32 = iota
 	running
 	skipped
@@ -54,6 +58,8 @@ type work struct {
 	backoff   backoff
 	// stopped is ErrRevoked or ErrLost once the machine has ended the grant.
 	stopped *Error
+	// isDrained is true once the grant has ended and its last request has finished.
+	isDrained bool
 	// reason is why another member should get the partition.
 	reason                            string
 	isGivingUp, hasWarned             bool
@@ -73,7 +79,7 @@ func withJitter(pause time.Duration) time.Duration {
 
 // isReady reports whether requests may reach the partition.
 func (w *work) isReady() bool {
-	return !w.lacksState.Load() && w.guard.ctx.Err() == nil && w.guard.validity() > 0
+	return !w.lacksState.Load() && !w.guard.admission.isClosed() && w.guard.validity() > 0
 }
 
 // run waits for the previous work, since two handlers of a partition must not run at once. early is
@@ -81,6 +87,7 @@ func (w *work) isReady() bool {
 func (w *work) run(previous *work, b backoff, early *loading) {
 	if previous != nil {
 		<-previous.done
+		previous.guard.admission.waitUntilIdle()
 	}
 	if w.phase.CompareAndSwap(waiting, running) {
 		w.retry(b, &early)
@@ -99,9 +106,15 @@ func (w *work) retry(b backoff, early **loading) {
 		if !Sleep(g.ctx, b.until-clock.Now()) {
 			return
 		}
-		began, load := clock.Now(), *early
-		*early = nil
-		err := w.call(load)
+		err := w.waitForRequests()
+		if g.admission.isClosed() || g.validity() == 0 {
+			return
+		}
+		began := clock.Now()
+		if err == nil {
+			err = w.call(*early)
+			*early = nil
+		}
 		ran := w.runningTime()
 		w.calledAt.Store(0)
 		if err == nil {
@@ -111,7 +124,7 @@ func (w *work) retry(b backoff, early **loading) {
 			return
 		}
 		w.lacksState.Store(l.program.prepare != nil)
-		if !g.Active() {
+		if !g.Active() || g.admission.isClosed() {
 			if !isCancellation(err) {
 				l.log.about(placesOf(w), slog.LevelWarn, "the handler failed while stopping", errorAttributes(err)...)
 			}
@@ -135,6 +148,26 @@ func (w *work) retry(b backoff, early **loading) {
 				l.handlers.giveUp(w, fmt.Sprintf("failed %d times: %s", count, text))
 			}
 		})
+	}
+}
+
+// waitForRequests waits for the requests that still use the state of a failed call.
+func (w *work) waitForRequests() error {
+	g := w.guard
+	idle := g.admission.whenIdle()
+	if idle == nil {
+		return nil
+	}
+	// The wait does not count towards the progress timeout.
+	g.progressed.Store(int64(clock.Now() + requestsTimeout))
+	defer g.Progress()
+	select {
+	case <-idle:
+		return nil
+	case <-g.ctx.Done():
+		return g.ctx.Err()
+	case <-time.After(requestsTimeout):
+		return errRequestsRunning
 	}
 }
 
@@ -172,7 +205,12 @@ func (w *work) callWith(state any) error {
 	if w.hasStalled.Load() {
 		l.post(func() { l.stalls.noteStart(w.grant, now) })
 	}
-	return protect(func() error { return l.program.work(w.guard.ctx, w.guard, state) })
+	w.guard.admission.expectState()
+	err := protect(func() error { return l.program.work(w.guard.ctx, w.guard, state) })
+	if err != nil {
+		w.guard.admission.withdrawState()
+	}
+	return err
 }
 
 // runningTime is how long the handler has run in its current call.

@@ -161,6 +161,8 @@ def install_go(folder: Path) -> Installation:
     shutil.copytree(WORKERS / "go", project / "worker")
     for file in ("go.mod", "go.sum"):
         shutil.move(project / "worker" / file, project)
+    store = project / "counters" / "store.go"
+    store.write_text(store.read_text().replace('// _ "github.com/', '_ "github.com/'))
     readme = (CLIENTS / "go" / "README.md").read_text(encoding="utf-8")
     for code, name in re.findall(r"```go\n(// (\w+)\.go\n.*?)```", readme, re.S):
         (project / name).mkdir()

@@ -171,7 +171,7 @@ func ending(ctx context.Context, options baton.Options) error {
 }
 
 var handlers = map[string]baton.Handler{
-	"compute": compute, "step": step,
+	"compute": compute, "step": step, "serve": publish,
 	"loop": loop, "monthly": monthly, "probe": monthly, "blocking": blocking, "hog": hog,
 	"offsets": offsets, "burn": burn, "count": count, "fence": fencing,
 	"return": func(context.Context, *baton.Guard) error { return nil },
@@ -248,6 +248,7 @@ func run(ctx context.Context, name string) error {
 		ProgressTimeout:    millis("PROGRESS_TIMEOUT_MS"),
 		ShutdownTimeout:    millis("SHUTDOWN_TIMEOUT_MS"),
 		FinishTimeout:      millis("FINISH_TIMEOUT_MS"),
+		RebalanceTimeout:   millis("REBALANCE_TIMEOUT_MS"),
 		MaxBackoff:         millis("MAX_BACKOFF_MS"),
 	}
 	if !options.Keys {
@@ -268,6 +269,9 @@ func run(ctx context.Context, name string) error {
 	})
 	if err != nil {
 		return err
+	}
+	if name == "serve" {
+		go acceptRequests(member)
 	}
 	if name == "probe" {
 		go func() {

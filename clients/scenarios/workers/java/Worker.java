@@ -45,6 +45,11 @@ public final class Worker {
         case "warm" -> Member.run(options(), new Warm());
         case "ready" -> reportReadiness();
         case "probe" -> probe(handler);
+        case "serve" -> {
+          Member member = Member.start(options(), handler);
+          closeAtShutdown(member);
+          Serving.acceptRequests(member);
+        }
         default -> Member.run(options(), handler);
       }
       variable("LINGER").ifPresent(on -> print("returned", 0));
@@ -97,6 +102,7 @@ public final class Worker {
     millis("PROGRESS_TIMEOUT_MS").ifPresent(b::setProgressTimeout);
     millis("SHUTDOWN_TIMEOUT_MS").ifPresent(b::setShutdownTimeout);
     millis("FINISH_TIMEOUT_MS").ifPresent(b::setFinishTimeout);
+    millis("REBALANCE_TIMEOUT_MS").ifPresent(b::setRebalanceTimeout);
     millis("MAX_BACKOFF_MS").ifPresent(b::setMaxBackoff);
     return b.build();
   }
@@ -128,6 +134,7 @@ public final class Worker {
         }
         print("saved", g.partition());
       });
+      case "serve" -> Serving.publish(guard);
       case "hog" -> hog(guard);
       case "offsets" -> offsets(guard);
       case "burn" -> repeat(guard, TURN, Worker::burn);
@@ -144,7 +151,7 @@ public final class Worker {
     print("end", guard.partition());
   }
 
-  private static void loop(Guard guard) throws Exception {
+  static void loop(Guard guard) throws Exception {
     repeat(guard, millis("INTERVAL_MS").orElse(TURN), Worker::use);
   }
 

@@ -5,6 +5,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import baton.client.internal.Clock;
 import baton.client.internal.Machine;
 import java.time.Duration;
+import java.util.Objects;
 import java.util.OptionalLong;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
@@ -34,6 +35,7 @@ public final class Guard {
   final Place place;
   final Owner owner;
   final Interruption interruption = new Interruption();
+  final Admission admission = new Admission();
   final DoubleAdder load = new DoubleAdder();
   volatile boolean countsLoad;
   /** When the use ends even if the lease is renewed. */
@@ -109,7 +111,7 @@ public final class Guard {
     return hasExpired ? Duration.ZERO : Duration.ofNanos(left);
   }
 
-  /** Returns false as soon as the partition must be released. */
+  /** Returns false once the handler must return. A release first waits for running requests. */
   public boolean isActive() {
     noteCall();
     return mayContinue();
@@ -156,6 +158,17 @@ public final class Guard {
     }
     interruption.consume();
     return false;
+  }
+
+  /**
+   * Makes the state available to {@linkplain Member#serve(String, Class) requests}. Call it from
+   * the handler once the state is up to date. Another call replaces the state for later requests.
+   *
+   * <p>The state stays published until the handler fails or the release begins, even if the handler
+   * returns earlier. A call has no effect during a release, or between a failure and the retry.
+   */
+  public void publish(Object state) {
+    admission.publish(Objects.requireNonNull(state, "the published state must not be null"));
   }
 
   /** Reports that the work continues; see {@link MemberOptions.Builder#setProgressTimeout}. */

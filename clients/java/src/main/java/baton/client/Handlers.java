@@ -60,23 +60,52 @@ final class Handlers {
     of(grants).forEach(w -> w.guard.end = end);
   }
 
-  /** Asks handlers to return. Each is confirmed when it has. */
+  /**
+   * Refuses new requests, and asks each handler to return once its running requests have finished.
+   * After a loss, it asks immediately.
+   */
   void stop(List<Grant> grants, boolean areLost) {
-    List<Work> finishing = new ArrayList<>();
+    List<Work> due = new ArrayList<>();
     for (Work w : of(grants)) {
       w.isStopped = true;
       w.isLost = areLost;
-      if (w.guard.isConsulted && w.guard.mayContinue() && !areLost && !w.isGivingUp) {
+      if (w.reason != null) {
+        backoffs.put(w.guard.place.id(), w.backoff);
+      }
+      w.guard.admission.close();
+      w.isDrained = !w.guard.admission.hasRequests();
+      if (!w.isDrained) {
+        w.guard.admission.whenIdle().thenRun(lease.watched(() -> lease.post(() -> drained(w))));
+      }
+      if (w.isDrained || areLost) {
+        due.add(w);
+      }
+    }
+    askToReturn(due);
+  }
+
+  private void drained(Work w) {
+    w.isDrained = true;
+    if (!w.isAskedToReturn) {
+      askToReturn(List.of(w));
+    }
+    if (w.hasEnded) {
+      ended(w);
+    }
+  }
+
+  private void askToReturn(List<Work> works) {
+    List<Work> finishing = new ArrayList<>();
+    for (Work w : works) {
+      w.isAskedToReturn = true;
+      if (w.guard.isConsulted && w.guard.mayContinue() && !w.isLost && !w.isGivingUp) {
         w.guard.stopGracefully();
         finishing.add(w);
       } else {
         w.guard.stop();
       }
-      if (w.reason != null) {
-        backoffs.put(w.guard.place.id(), w.backoff);
-      }
       // A handler that has not begun will not begin.
-      if (w.hasEnded || w.phase.compareAndSet(Phase.WAITING, Phase.OVER)) {
+      if ((w.hasEnded && w.isDrained) || w.phase.compareAndSet(Phase.WAITING, Phase.OVER)) {
         confirm(w);
       }
     }
@@ -111,15 +140,15 @@ final class Handlers {
     stop(grants, true);
     lease.after(LOST_HANDLER_TIMEOUT, () -> {
       List<Work> hung = lost.stream().filter(w -> !w.isConfirmed).toList();
-      lease.log.about(
-          places(hung), Level.ERROR, "the handler is still running, which blocks a new grant");
+      lease.log.about(places(hung), Level.ERROR,
+          "a request or the handler is still running, which blocks a new grant");
       hung.forEach(this::confirm);
     });
   }
 
   void ended(Work w) {
     w.hasEnded = true;
-    if (w.isStopped) {
+    if (w.isDrained) {
       confirm(w);
     }
     forgetIfOver(w);
@@ -177,6 +206,10 @@ final class Handlers {
     }
     Duration limit = lease.options.progressTimeout;
     for (Work w : all.values()) {
+      if (w.isStopped && !w.isAskedToReturn && w.guard.hasExpired) {
+        // An expired guard does not wait for requests, even if the lease was renewed later.
+        askToReturn(List.of(w));
+      }
       if (w.isStopped || w.isGivingUp || w.guard.nanosLeft() == 0) {
         continue;
       }
@@ -186,7 +219,7 @@ final class Handlers {
         w.guard.stop();
         giveUpIdle(w, "the lease was renewed too late");
       } else if (w.isBlocked() && idle > LOST_HANDLER_TIMEOUT) {
-        giveUpIdle(w, "the handler from a previous grant has not returned");
+        giveUpIdle(w, "a request or the handler from a previous grant has not returned");
       } else if (phase == Phase.RUNNING && w.hasState && limit != null && idle > limit.toNanos()) {
         giveUpIdle(w, "no progress for " + limit.toMillis() + " ms");
       } else if (phase == Phase.RUNNING && !w.hasState && idle > LOADING_WARNING) {
@@ -197,10 +230,17 @@ final class Handlers {
     }
   }
 
-  /** Ends all guards, and returns the partitions whose handlers still run. */
+  boolean hasRequests() {
+    return all.values().stream().anyMatch(w -> w.guard.admission.hasRequests());
+  }
+
+  /** Ends all guards, and returns the partitions whose handlers or requests still run. */
   List<Place> abandon() {
     all.values().forEach(w -> w.guard.end = 0);
-    var running = all.values().stream().filter(w -> w.phase.get() == Phase.RUNNING).toList();
+    all.values().forEach(w -> w.guard.admission.close());
+    var running = all.values().stream()
+        .filter(w -> w.phase.get() == Phase.RUNNING || w.guard.admission.hasRequests())
+        .toList();
     all.values().forEach(w -> w.guard.stop());
     return places(running);
   }
@@ -222,6 +262,7 @@ final class Handlers {
       lease.log.about(place, Level.ERROR, "given up: " + w.reason);
     } else if (w.guard.hasExpired) {
       // The grant is valid and stays here, so the work continues with a new guard.
+      w.guard.admission.close();
       w.guard.stop();
       startOne(w.grant, w.guard.end);
     } else {
@@ -243,7 +284,7 @@ final class Handlers {
   }
 
   private void forgetIfOver(Work w) {
-    if (w.hasEnded && w.isReported) {
+    if (w.hasEnded && w.isDrained && w.isReported) {
       all.remove(w.guard.place.id(), w);
     }
   }

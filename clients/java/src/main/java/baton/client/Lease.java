@@ -227,9 +227,9 @@ final class Lease implements Guard.Owner {
     handlers.abandon();
     preparations.abandon();
     long end = min(abandonAt, Clock.after(options.shutdownTimeout));
-    while (runningHandlers.get() > 0) {
+    while (runningHandlers.get() > 0 || handlers.hasRequests()) {
       if (Clock.now() > end) {
-        log.about(handlers.abandon(), Level.ERROR, "lost, and the handler has not returned");
+        log.about(handlers.abandon(), Level.ERROR, "lost, and a request or handler still runs");
         return false;
       }
       Thread.sleep(50);
@@ -304,7 +304,8 @@ final class Lease implements Guard.Owner {
     offsets.close();
     List<Place> running = handlers.abandon();
     hasTimedOut = !running.isEmpty();
-    log.about(running, Level.WARNING, "lost: the member stopped before the handler returned");
+    log.about(running, Level.WARNING,
+        "lost: the member stopped before the handler returned or its requests finished");
     preparations.abandon();
     if (error != null) {
       log.write(Level.ERROR, "the member has ended: " + error.getMessage());

@@ -85,15 +85,49 @@ public final class Member implements AutoCloseable {
   }
 
   /**
+   * Admits one request for a key, with the state that its handler has {@linkplain Guard#publish
+   * published}. It never blocks. Requests run concurrently, so the state must be thread-safe.
+   *
+   * <pre>{@code
+   * try (var request = member.serve(key, Counter.class)) {
+   *   return request.state().increment(request.guard());
+   * }
+   * }</pre>
+   *
+   * <p>A release waits for running requests before it asks the handler to return, and a failed
+   * handler's retry waits for them too. A loss does not wait, so call {@link Guard#check} or use a
+   * fence for every side effect. An exception in a request does not fail the handler.
+   *
+   * @throws NotOwnerException if this process does not own the key, no state is published, or the
+   *     key's release has begun. An HTTP service should then respond with 421
+   * @throws BatonException with INVALID_SETTING if the state has a different type
+   */
+  public <S> AdmittedRequest<S> serve(String key, Class<S> type) {
+    Objects.requireNonNull(type);
+    return new AdmittedRequest<>(guard(key).orElseThrow(NotOwnerException::new), type);
+  }
+
+  /** Like {@link #serve(String, Class)}, for a partition of a topic. */
+  public <S> AdmittedRequest<S> serve(String topic, int partition, Class<S> type) {
+    Objects.requireNonNull(type);
+    return new AdmittedRequest<>(guard(topic, partition).orElseThrow(NotOwnerException::new), type);
+  }
+
+  /**
    * Returns the guard of a key, if this process owns it and has not been asked to give it back. A
-   * {@link WarmHandler} must also have its state. The member does not wait for work outside
-   * handlers when it gives a key back.
+   * {@link WarmHandler} must also have its state.
+   *
+   * <p>A release does not wait for callers of this method, so the next owner can start while they
+   * still run. Use {@link #serve(String, Class)} for requests.
    */
   public Optional<Guard> guard(String key) {
     return guardOf(key);
   }
 
-  /** Is like {@link #guard(String)}, for a partition of a topic. */
+  /**
+   * Like {@link #guard(String)}, for a partition of a topic. A release does not wait for its
+   * callers: use {@link #serve(String, int, Class)} for requests.
+   */
   public Optional<Guard> guard(String topic, int partition) {
     return guardOf(new Partition(topic, partition));
   }
@@ -105,7 +139,10 @@ public final class Member implements AutoCloseable {
         .map(w -> w.guard);
   }
 
-  /** Returns the keys and partitions that this process works on, in no particular order. */
+  /**
+   * Returns the keys and partitions that this process works on, in no particular order. A release
+   * does not wait for callers of this method: use {@link #serve(String, Class)} for requests.
+   */
   public List<Guard> guards() {
     var all = supervisor.lease.handlers.all.values();
     return all.stream().filter(Work::isReady).map(w -> w.guard).toList();
@@ -125,7 +162,8 @@ public final class Member implements AutoCloseable {
 
   /**
    * Stops the handlers and leaves the group. It waits for that, at most for the shutdown timeout
-   * and despite interruptions. Inside a handler it only starts the leave.
+   * and despite interruptions. Inside a handler it only starts the leave. Do not call it inside a
+   * request, because it would wait for that request.
    */
   @Override
   public void close() {

@@ -1,6 +1,9 @@
 package baton.client;
 
-/** Makes {@link Router#call} retry, because the receiver does not own the key. */
+/**
+ * {@link Member#serve(String, Class)} has refused a request. Throw it from a sender to make {@link
+ * Router#call} retry.
+ */
 public final class NotOwnerException extends BatonException {
   private static final long serialVersionUID = 1;
 

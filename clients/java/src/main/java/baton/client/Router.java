@@ -43,16 +43,17 @@ public final class Router implements AutoCloseable {
     T send(String address) throws IOException, InterruptedException;
   }
 
-  /** Both are null while the key has no owner. */
-  private record Route(String memberId, String address) {
+  /** The member id and the address are null while the key has no owner. */
+  private record Route(String memberId, String address, boolean isSuspended) {
     Route(Json route) {
-      this(route.text("member_id"), route.text("address"));
+      this(route.text("member_id"), route.text("address"), route.is("suspended"));
     }
   }
 
-  private static final Route UNKNOWN = new Route(null, null);
+  private static final Route UNKNOWN = new Route(null, null, false);
 
   private final Client client;
+  private final String group;
   private final String path;
   private final String topic;
   private final Hash hash;
@@ -69,6 +70,7 @@ public final class Router implements AutoCloseable {
   private volatile CountDownLatch changed = new CountDownLatch(1);
 
   private Router(Builder b) {
+    group = b.group;
     path = Client.groupPath(b.group) + "/routes?";
     topic = b.topic;
     hash = b.hash;
@@ -89,7 +91,7 @@ public final class Router implements AutoCloseable {
    * @throws BatonException with UNKNOWN_KEY, NO_OWNER, NO_ADDRESS or ROUTER_CLOSED
    */
   public String address(String key) throws InterruptedException {
-    return address(key, Clock.after(timeout));
+    return findOwner(key, Clock.after(timeout)).address;
   }
 
   /**
@@ -102,7 +104,8 @@ public final class Router implements AutoCloseable {
   public <T> T call(String key, Sender<T> sender) throws IOException, InterruptedException {
     long end = Clock.after(timeout);
     for (long pause = PAUSE_MIN_MS; ; pause = Math.min(2 * pause, PAUSE_MAX_MS)) {
-      String address = address(key, end);
+      Route owner = findOwner(key, end);
+      String address = owner.address;
       try {
         return sender.send(address);
       } catch (IOException | RuntimeException e) {
@@ -111,7 +114,7 @@ public final class Router implements AutoCloseable {
         }
         await(pause, end, () -> !address.equals(Objects.toString(route(key).address, address)));
         if (Clock.now() >= end) {
-          throw new BatonException("NO_OWNER", address + " rejects requests for " + key, e);
+          throw new BatonException("NO_OWNER", explainAttempt(key, owner, e), e);
         }
       }
     }
@@ -125,7 +128,7 @@ public final class Router implements AutoCloseable {
     changed.countDown();
   }
 
-  private String address(String key, long end) throws InterruptedException {
+  private Route findOwner(String key, long end) throws InterruptedException {
     if (topic == null) {
       Checks.name("a key", key);
     }
@@ -140,7 +143,7 @@ public final class Router implements AutoCloseable {
         failure = e;
       }
       if (route.address != null) {
-        return route.address;
+        return route;
       } else if (route.memberId != null) {
         throw new BatonException("NO_ADDRESS", "the owner of " + key + " has no address");
       } else if (failure != null && failure.is("UNKNOWN_GROUP") && isNew) {
@@ -148,11 +151,42 @@ public final class Router implements AutoCloseable {
       } else if (failure != null && !failure.isRetriable() && !failure.is("UNKNOWN_GROUP")) {
         throw new BatonException(failure);
       } else if (Clock.now() >= end) {
-        throw new BatonException("NO_OWNER", "no owner of " + key + " was found in time", failure);
+        throw new BatonException("NO_OWNER", explainNoOwner(key, route, failure), failure);
       }
       await(PAUSE_MAX_MS, end, () -> route(key).memberId != null);
     }
     throw new BatonException("ROUTER_CLOSED", "the router is closed");
+  }
+
+  private String explainNoOwner(String key, Route route, Failure failure) {
+    if (route.isSuspended) {
+      return key + " is suspended: run `baton keys resume " + quoteForShell(group) + " "
+          + quoteForShell(key) + "`";
+    }
+    if (failure != null && !failure.is("UNKNOWN_GROUP")) {
+      return key + " has no owner that the router knows of, and it cannot read the routes: "
+          + failure.getMessage();
+    }
+    return key + " has no owner: start a member, or run `baton group why " + quoteForShell(group)
+        + "`";
+  }
+
+  private String explainAttempt(String key, Route owner, Exception error) {
+    // The route may have changed since the attempt.
+    Route current = route(key);
+    if (current.isSuspended || (current != UNKNOWN && current.memberId == null)) {
+      return explainNoOwner(key, current, lastFailure);
+    }
+    String subject = "member " + owner.memberId + " at " + owner.address + " owns " + key;
+    if (error instanceof NotOwnerException) {
+      return subject + " but refuses requests for it. Its handler may be loading or failing, or "
+          + "its lease has expired: run `baton group why " + quoteForShell(group) + "`";
+    }
+    return subject + " but cannot be reached: " + error;
+  }
+
+  private static String quoteForShell(String word) {
+    return word.matches("[\\w@%+=:,./-]+") ? word : "'" + word.replace("'", "'\\''") + "'";
   }
 
   private Route lookUp(String key) throws Failure, InterruptedException {

@@ -7,7 +7,10 @@ import java.lang.System.Logger.Level;
 import java.nio.channels.ClosedByInterruptException;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Predicate;
 
@@ -16,6 +19,8 @@ final class Work {
   /** A failure after this much work counts as the first one. */
   private static final long WORKED_MIN = 60_000_000_000L;
   private static final long RETRY_MIN = 1_000_000_000;
+  /** A retry that waits longer for running requests counts as a failure. */
+  private static final long REQUESTS_TIMEOUT = 10_000_000_000L;
 
   enum Phase { WAITING, RUNNING, OVER }
 
@@ -33,6 +38,9 @@ final class Work {
 
   // These belong to the loop.
   boolean isStopped, isLost, isGivingUp, hasWarned, hasEnded, isConfirmed, isReported;
+  /** Whether the grant has ended and its last request has finished. */
+  boolean isDrained;
+  boolean isAskedToReturn;
   /** Why another member should get the partition. */
   String reason;
   /** The CPU time of the thread at the last load report. */
@@ -69,7 +77,12 @@ final class Work {
 
   /** Whether requests may reach the partition. */
   boolean isReady() {
-    return hasState && guard.mayContinue();
+    return hasState && isKept();
+  }
+
+  /** Whether the grant is valid and its release has not begun. */
+  private boolean isKept() {
+    return !guard.admission.isClosed() && guard.mayContinue();
   }
 
   /** Whether the handler has a processor or waits for one. */
@@ -90,9 +103,11 @@ final class Work {
     return !previous.isDone();
   }
 
-  /** Two handlers of a partition must not run at once. */
+  /** A handler must not run beside an earlier grant's handler or requests. */
   void startAfter(Work earlier) {
-    previous = earlier == null ? CompletableFuture.completedFuture(null) : earlier.done;
+    previous = earlier == null
+        ? CompletableFuture.completedFuture(null)
+        : earlier.done.thenCompose(unused -> earlier.guard.admission.whenIdle());
     previous.thenRun(lease.watched(this::start));
   }
 
@@ -136,16 +151,17 @@ final class Work {
         // The failed call may have left its thread interrupted.
         Thread.interrupted();
         guard.isConsulted = false;
-        if (guard.pause(Duration.ofNanos(began - Clock.now()))) {
+        if (guard.pause(Duration.ofNanos(began - Clock.now())) && awaitRequests()) {
           call();
         }
-        if (hasStalled && guard.mayContinue()) {
+        if (hasStalled && isKept()) {
           lease.post(() -> lease.stalls.noteSuccess(grant));
         }
         return;
       } catch (Throwable error) {
+        guard.admission.withdrawState();
         hasState = !lease.program.prepares();
-        if (!guard.mayContinue()) {
+        if (!isKept()) {
           if (!isCancellation(error)) {
             String message = "the handler failed while stopping: " + error;
             lease.log.failure(guard.place, Level.WARNING, message, error);
@@ -173,6 +189,20 @@ final class Work {
         }
       }
     }
+  }
+
+  /** Waits for the requests that use a failed call's state. Returns whether a call may start. */
+  private boolean awaitRequests()
+      throws InterruptedException, ExecutionException, TimeoutException {
+    // The wait does not count towards the progress timeout.
+    guard.progressed = Clock.now() + REQUESTS_TIMEOUT;
+    try {
+      guard.admission.whenIdle().get(REQUESTS_TIMEOUT, TimeUnit.NANOSECONDS);
+    } catch (TimeoutException e) {
+      throw new TimeoutException("requests are still running after the handler failed");
+    }
+    guard.progress();
+    return isKept();
   }
 
   /** Calls the handler once. A state is used once, so each further call has a new one. */
@@ -207,6 +237,7 @@ final class Work {
   }
 
   private void noteStart() {
+    guard.admission.expectState();
     calledAt = Clock.now();
     if (hasStalled) {
       lease.post(() -> lease.stalls.noteStart(grant, Clock.now()));
