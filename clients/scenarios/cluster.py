@@ -50,14 +50,13 @@ def server_binary():
 class Server:
     """`baton dev`. `address` is that of its first node, `addresses` those of all, by host name."""
 
-    def __init__(self, folder, nodes=1, options=()):
+    def __init__(self, folder, nodes=1, options=(), port=0):
         self.folder = Path(folder)
         log = self.folder / "dev.log"
         command = [server_binary(), "dev", "--nodes", str(nodes), "--data", self.folder / "data"]
+        command += ["--http-port", str(port), *options]
         with log.open("w") as output:
-            self.process = subprocess.Popen(
-                [*WITH_PARENT, *command, "--http-port", "0", *options], stdout=output, stderr=output
-            )
+            self.process = subprocess.Popen([*WITH_PARENT, *command], stdout=output, stderr=output)
         try:
             wait_until(lambda: READY.search(log.read_text()) or self.process.poll() is not None)
             assert self.process.poll() is None, "`baton dev` has exited"

@@ -6,12 +6,13 @@ import signal
 import tempfile
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from cluster import Server, new_database, skip
 from install import install_missing, load
-from libraries import COUNTERS, IS_SOAK, LIBRARIES, Unavailable, for_soak
+from libraries import CLIENTS, COUNTERS, IS_SOAK, LIBRARIES, Unavailable, for_soak
 from processes import Process
 
 # A background job ignores Ctrl-C, and the workers would inherit that.
@@ -140,3 +141,10 @@ def database(name):
     with new_database(name) as url, psycopg.connect(url, autocommit=True) as connection:
         connection.url = url
         yield connection
+
+
+@pytest.fixture
+def counter_tables(database: Any) -> Any:
+    """A `database` with the tables of the example `counters`."""
+    database.execute((CLIENTS / "counters.sql").read_text())
+    return database
