@@ -88,7 +88,8 @@ export class Guard {
 
   /**
    * Counts work on this partition for the assignor `load`: bytes, rows or requests. From the first
-   * call on, the member reports these counts instead of CPU time. It is harmless after the grant.
+   * call on, the member reports these counts instead of CPU time. After the grant has ended, calls
+   * are ignored.
    */
   addLoad(n = 1): void {
     if (!(Number.isFinite(n) && n >= 0)) {
@@ -102,19 +103,19 @@ export class Guard {
     return this.#ending.signal;
   }
 
-  /** The name of the key or partition in a fence. Each group has tokens of its own. */
+  /** The name of the key or partition in a fence. Each group has its own fencing tokens. */
   get resource(): string {
     // No topic starts with `@`, and the last slash always ends the group's name.
     const name = this.key?.replaceAll('%', '%25').replaceAll('/', '%2F');
     return `${this.#owner.group}/${name === undefined ? this.toString() : `@${name}`}`;
   }
 
-  /** Stores how far the work is. Throws `Lost` if another process owns the partition. */
+  /** Stores the handler's position. Throws `Lost` if another process owns the partition. */
   commit(offset: number, options: { metadata?: string; timeout?: number } = {}): Promise<void> {
     return this.#owner.commit(this, offset, options.metadata ?? '', options.timeout ?? 5_000);
   }
 
-  /** The offset that was committed last, by this owner or an earlier one. */
+  /** The last offset that any owner has committed, or undefined. */
   committed(options: { timeout?: number } = {}): Promise<number | undefined> {
     return this.#owner.committed(this, options.timeout ?? 5_000);
   }
@@ -141,8 +142,8 @@ export class Guard {
 }
 
 /**
- * Waits for any length of time, but at most until the signal aborts. With `guard.signal` it resolves
- * to `guard.active`, with another signal to whether that one has not aborted.
+ * Waits for any length of time, waking early if the signal aborts. With `guard.signal`, it resolves
+ * to `guard.active`. With any other signal, it resolves to `!signal.aborted`.
  */
 export function sleep(ms: number, signal: AbortSignal): Promise<boolean> {
   const guard = (signal as { [GUARD_OF_SIGNAL]?: Guard })[GUARD_OF_SIGNAL];

@@ -22,7 +22,7 @@ const UNKNOWN_START =
   'with fromBeginning, pass startOffset, or a restart before that record can skip records';
 
 export interface ConsumeOptions extends Options {
-  /** The offset at which a partition without a stored one starts. Default: the consumer decides. */
+  /** Where a partition starts if it has no stored offset. Default: the consumer decides. */
   startOffset?: ((partition: Guard) => number | Promise<number>) | undefined;
 }
 
@@ -39,11 +39,11 @@ interface Reading extends Position {
  * aborts or, without one, until SIGTERM or Ctrl-C.
  *
  * A partition continues at its stored offset. Without one, its start is stored before the first
- * record is handled. An error of `handle` ends the call, and the next owner gets the record again.
- * An error that the client does not recover from ends it with KAFKA_ERROR.
+ * record is handled. If `handle` throws, `consume` rejects, and the next owner gets the record again.
+ * If the client cannot recover from an error, `consume` rejects with KAFKA_ERROR.
  *
- * The consumer is connected. One of kafkajs is also subscribed, with a group id that no other
- * process has.
+ * Pass a connected consumer. A kafkajs consumer must also be subscribed, with a group id that is
+ * unique to this process.
  */
 export async function consume<R extends { offset: string | number }>(
   consumer: KafkaJs<R> | RdKafka<R>,

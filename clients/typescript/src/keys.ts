@@ -19,7 +19,7 @@ export interface KeysChange {
   addedCount: number;
   removed: string[];
   removedCount: number;
-  /** Existing keys that got another weight. */
+  /** Existing keys whose weight changed. */
   reweighted: string[];
   reweightedCount: number;
 }
@@ -49,7 +49,7 @@ export class Keys {
     this.#path = `${groupPath(group)}/keys`;
   }
 
-  /** Adds keys, and creates the group if necessary. An existing key only gets the weight. */
+  /** Adds keys, creating the group if necessary. For an existing key, it only updates the weight. */
   async add(names: Names, options: { weight?: number | undefined } = {}): Promise<KeysChange> {
     const { weight } = options;
     // JSON would turn NaN into null, which means no weight.

@@ -5,7 +5,7 @@ import type { Grant } from './shared.js';
 /** A line names at most so many keys and ranges of partitions. */
 const RANGES_MAX = 20;
 
-/** Receives one string for each event. `console` and the usual logging libraries fit. */
+/** Receives one string for each event. Works with `console` and common logging libraries. */
 export interface Logger {
   info(message: string): unknown;
   warn(message: string): unknown;

@@ -37,12 +37,12 @@ export type Handler<State = void> = (guard: Guard, state: State) => unknown;
 /** Handles one request. `Published` is the type that the handler passes to `Guard.publish`. */
 type Request<Published, Result> = (state: Published, guard: Guard) => Result | PromiseLike<Result>;
 
-/** A member of a group. It renews its lease on a thread of its own, so the program may be busy. */
+/** A member of a group. A separate thread renews its lease, even while the program is busy. */
 export class Member<State = void> {
   readonly group: string;
   /** Resolves when the member has joined its group for the first time. */
   readonly joined: Promise<void>;
-  /** Resolves when the member has left, and rejects if it has ended by an error. */
+  /** Resolves when the member has left, and rejects if an error has stopped it. */
   readonly ended: Promise<void>;
   /** @internal */
   readonly log: Log;
@@ -167,7 +167,7 @@ export class Member<State = void> {
   }
 
   /**
-   * The guard of a key, if this process owns the key now and has not been asked to give it back. With
+   * The guard of a key, if this process owns the key now and has not been asked to release it. With
    * `prepare`, only once the handler has its state. A release does not wait for the caller. To
    * handle a request, use `serve`.
    */
@@ -180,13 +180,13 @@ export class Member<State = void> {
     return this.#handlers.guard({ topic, partition });
   }
 
-  /** As `Keys.add`, for the member's group. */
+  /** Like `Keys.add`, for the member's group. */
   async addKeys(names: Names, options: { weight?: number | undefined } = {}): Promise<KeysChange> {
     this.#keys ??= new Keys(this.group, this.#options);
     return this.#keys.add(names, options);
   }
 
-  /** As `Keys.remove`, for the member's group. */
+  /** Like `Keys.remove`, for the member's group. */
   async removeKeys(names: Names): Promise<KeysChange> {
     this.#keys ??= new Keys(this.group, this.#options);
     return this.#keys.remove(names);
@@ -215,10 +215,10 @@ export class Member<State = void> {
   }
 
   /**
-   * Gives all partitions back and leaves. Resolves to false if that is not done within `timeout`
+   * Releases all partitions and leaves. Resolves to false if that is not done within `timeout`
    * milliseconds; the partitions are then free when the lease has expired. Called by a handler, it
    * starts the leave and resolves to false at once, because the leave waits for that handler. With
-   * `prepare`, the handlers work on until their successors are prepared or `finishTimeout` is left.
+   * `prepare`, the handlers continue until their successors are prepared or `finishTimeout` is left.
    * Do not await it inside `serve`, where it would wait for itself.
    */
   async leave(timeout = this.#shutdownTimeout): Promise<boolean> {

@@ -40,7 +40,7 @@ class Queue<T extends Place> {
         resolve(answer);
       };
       const timer = setTimeout(() => {
-        const late = `no server responded within ${timeout} ms`;
+        const late = `no node responded within ${timeout} ms`;
         const last = this.#failure;
         finish(
           last ? { failure: { ...last, message: `${late}: ${last.message}` } } : noAnswer(late),

@@ -42,7 +42,7 @@ export interface Options<State = void> extends Connection {
   rack?: string | undefined;
   /** The assignor that this member votes for. Default: the group's. */
   assignor?: string | undefined;
-  /** How long a handler has to return when its partition moves. Default: 60,000. */
+  /** How long requests and the handler have to finish when a partition moves. Default: 60,000. */
   rebalanceTimeout?: number | undefined;
   /** If the event loop is blocked for longer, the lease is not renewed. Default: 30,000. */
   stallTimeout?: number | undefined;
@@ -56,8 +56,8 @@ export interface Options<State = void> extends Connection {
   /** The longest pause before a failed handler or `prepare` is called again. Default: 10,000. */
   maxBackoff?: number | undefined;
   /**
-   * Loads a partition while its present owner still works on it. The handler gets the result as its
-   * second argument. That state is stale by then: register the token, catch up, then work.
+   * Loads a partition while its current owner still works on it. The handler gets the result as its
+   * second argument. That state is stale by then: register at the fence, catch up, then work.
    */
   prepare?: ((upcoming: Upcoming) => State | PromiseLike<State>) | undefined;
   /** Called once for each result of `prepare` that no handler gets. */
@@ -67,15 +67,15 @@ export interface Options<State = void> extends Connection {
   /** How long the member has to stop after SIGTERM, `signal` or `leave()`. Default: 25,000. */
   shutdownTimeout?: number | undefined;
   /**
-   * A member with `prepare` that stops waits for its successors until only this much of
-   * `shutdownTimeout` is left for the handlers. Default: 40 % of it, at most 10,000.
+   * With `prepare`, the part of `shutdownTimeout` that is reserved for requests and handlers to
+   * finish. Until then, the member waits for its successors. Default: 40 %, at most 10,000.
    */
   finishTimeout?: number | undefined;
   /** The maximum number of keys and partitions for this process. Default: no limit. */
   maxPartitions?: number | undefined;
   /** Receives grants, releases, losses and failures. Default: stderr. */
   logger?: Logger | undefined;
-  /** The member leaves when it aborts. */
+  /** The member leaves when this signal aborts. */
   signal?: AbortSignal | undefined;
 }
 

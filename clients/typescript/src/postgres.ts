@@ -28,14 +28,14 @@ export type Transaction =
 
 export interface FenceOptions {
   /**
-   * PostgreSQL closes the connection if the transaction is idle for so many milliseconds, as it is
+   * PostgreSQL closes the connection if the transaction is idle for this many milliseconds, as it is
    * in a frozen process. Default: 5,000.
    */
   idleTimeout?: number | undefined;
 }
 export interface RegisterOptions {
   /**
-   * The time that transactions of former owners get to finish before they are terminated, in
+   * How long former owners' transactions have to finish before they are terminated, in
    * milliseconds. Default: 5,000.
    */
   timeout?: number | undefined;

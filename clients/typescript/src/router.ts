@@ -109,7 +109,7 @@ export class Router {
     }
   }
 
-  /** Stops following the routes. Calls that wait, and later ones, reject with ROUTER_CLOSED. */
+  /** Stops following the routes. Pending and later calls reject with ROUTER_CLOSED. */
   close(): void {
     this.#closing.abort();
     this.#client.close();

@@ -6,7 +6,7 @@ const SAME_CTRL_C_MS = 200;
 
 /**
  * Runs `handler` for each key or partition that this process owns, until SIGTERM, Ctrl-C or
- * `options.signal`. A second Ctrl-C exits at once. Rejects if the member has ended by an error.
+ * `options.signal`. A second Ctrl-C exits at once. Rejects if an error stops the member.
  */
 export async function run<State = void>(
   handler: Handler<State>,
@@ -17,7 +17,7 @@ export async function run<State = void>(
 
 /**
  * Like `run`, but `handler` runs in exactly one of the processes that use this name. Rejects with
- * INVALID_FIELD if the group of this name has other keys.
+ * INVALID_FIELD if the group with this name has other keys.
  */
 export async function singleton<State = void>(
   handler: Handler<State>,

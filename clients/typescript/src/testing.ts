@@ -28,12 +28,12 @@ export class TestGuard extends Guard {
     return this.#owner.load;
   }
 
-  /** The partition has to be given back: `signal` aborts, and `check` still succeeds. */
+  /** Asks the handler to stop: `signal` aborts, and `check` still succeeds. */
   askBack(): void {
     this.stop(new Error('the partition must be released'));
   }
 
-  /** The partition goes to another process: `check` throws `Lost`. */
+  /** Simulates a lost partition: `check` throws `Lost`. */
   takeAway(): void {
     this.#owner.owns = false;
     this.stop(new Lost('the partition is lost'));

@@ -4,8 +4,8 @@ import { hasMark, mark } from './errors.js';
 const UPCOMING = Symbol.for('baton-client.Upcoming');
 
 /**
- * A key or partition that this process prepares while another one may still work on it. It is no
- * permission to use it: it has no token, and what is loaded for it is stale when the handler starts.
+ * A key or partition that this process prepares while another process may still own it. It is not a
+ * guard: it has no fencing token, and the loaded state is stale by the time the handler starts.
  */
 export class Upcoming {
   readonly #ending = new AbortController();

@@ -19,7 +19,7 @@ File: TypeAlias = str | os.PathLike[str]
 
 
 class ConnectionOptions(TypedDict, total=False):
-    """The options of `Keys` and `Router`, which a member has too."""
+    """How a `Member`, a `Router` or `Keys` connects to Baton."""
 
     servers: str | Sequence[str] | None
     """Addresses of nodes, as `host:port` or URLs. Default: BATON_SERVERS, then 127.0.0.1:7600."""

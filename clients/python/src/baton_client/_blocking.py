@@ -108,7 +108,7 @@ class Caller:
             except NoAnswer as error:
                 cause = f": {error}"
             await sleep(min(RETRY_SECONDS, left))
-        raise NoAnswer(f"no server responded within {timeout:.3g} s{cause}")
+        raise NoAnswer(f"no node responded within {timeout:.3g} s{cause}")
 
 
 def _close_all(idle: deque[tuple[int, Client]]) -> None:

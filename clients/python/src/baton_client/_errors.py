@@ -31,7 +31,7 @@ class MissingFile(InvalidSetting, FileNotFoundError):
 
 
 class NoAnswer(BatonError, TimeoutError):
-    """No server answered in time. The request may or may not have been carried out."""
+    """No node responded in time. The request may or may not have been carried out."""
 
     code = "NO_ANSWER"
 
@@ -60,7 +60,7 @@ class NotOwner(BatonError):
 
 
 class NoRoute(BatonError, TimeoutError):
-    """A router has found no owner in time, or none that took the request."""
+    """No owner accepted a router's request in time. The message says why."""
 
     code = "NO_OWNER"
 

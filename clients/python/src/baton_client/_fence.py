@@ -151,7 +151,7 @@ def lock(guard: Guard, idle_timeout: float | None) -> Steps[int]:
 def lock_in_transaction(guard: Guard, idle_timeout: float | None) -> Steps[None]:
     transaction = yield from lock(guard, idle_timeout)
     if (yield Statement(_STATUS, (transaction,))) != ["in progress"]:
-        raise NotInTransaction(f"`fence` of {guard} needs an open transaction: begin one first")
+        raise NotInTransaction(f"`fence` for {guard} needs an open transaction: begin one first")
 
 
 def verify(guard: Guard, idle_timeout: float | None, transaction: int) -> Steps[None]:
@@ -165,14 +165,14 @@ def verify(guard: Guard, idle_timeout: float | None, transaction: int) -> Steps[
         if not _is_error(error, _IN_FAILED_TRANSACTION):
             raise
         raise NotCommitted(
-            f"a transaction of {guard} was rolled back: the block caught an SQL error. "
+            f"a transaction for {guard} was rolled back: the block caught an SQL error. "
             "To continue after an error, wrap the statement in a savepoint"
         ) from None
     if status == ["committed"]:
         # The block has committed by itself. What followed may not have the lock.
         yield from lock(guard, idle_timeout)
     elif status != ["in progress"]:
-        raise NotCommitted(f"the block rolled back a transaction of {guard}")
+        raise NotCommitted(f"the block rolled back a transaction for {guard}")
 
 
 def is_sqlalchemy(database: object) -> bool:

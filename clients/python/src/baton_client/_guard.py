@@ -73,7 +73,7 @@ class Guard(Waitable):
     def check(self) -> int:
         """The fencing token, if this process may use the partition now. Raises `Lost` otherwise.
 
-        After it has raised once, it always does.
+        Once it has raised, every later call raises too.
         """
         if not self._is_valid():
             raise Lost(f"this process no longer owns {self}")
@@ -93,7 +93,7 @@ class Guard(Waitable):
         self._admission.publish(state)
 
     def progress(self) -> None:
-        """Reports that the work advances. A handler that does not call it within the member's
+        """Reports progress. A handler that does not call it within the member's
         `progress_timeout` loses its partition to another process."""
         self._progressed = time.monotonic()
 
@@ -116,18 +116,18 @@ class Guard(Waitable):
 
     @property
     def resource(self) -> str:
-        """The name of the key or partition in a fence. Each group has tokens of its own."""
+        """The name of the key or partition in a fence. Each group has its own fencing tokens."""
         if self.key is not None:
             # No topic starts with "@", and the last slash always ends the group's name.
             return f"{self._owner.group}/@{self.key.replace('%', '%25').replace('/', '%2F')}"
         return f"{self._owner.group}/{self}"
 
     def commit(self, offset: int, metadata: str = "", timeout: float = 5.0) -> None:
-        """Stores how far the work is. Raises `Lost` if another process owns the partition."""
+        """Stores the handler's position. Raises `Lost` if another process owns the partition."""
         self._call(self._commit(offset, metadata), timeout)
 
     def committed(self, timeout: float = 5.0) -> int | None:
-        """The offset that was committed last, by this owner or an earlier one."""
+        """The last offset that any owner has committed, or None."""
         return self._call(self._read(), timeout).get("offset")
 
     async def commit_async(self, offset: int, metadata: str = "", timeout: float = 5.0) -> None:
@@ -215,7 +215,7 @@ class Guard(Waitable):
 def _outcome(request: Read | Commit, result: Future[Json | BatonError], timeout: float) -> Json:
     if not result.done():
         cause = f": {request.cause}" if request.cause else ""
-        raise NoAnswer(f"no server responded within {timeout:g} s{cause}")
+        raise NoAnswer(f"no node responded within {timeout:g} s{cause}")
     if isinstance(outcome := result.result(), BatonError):
         raise outcome
     return outcome

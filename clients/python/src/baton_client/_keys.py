@@ -55,8 +55,8 @@ class KeyInfo:
 class Keys:
     """The keys of a group, for a program that need not be a member. Threads may share it.
 
-    A change applies as a whole or not at all, and creates the group. It is retried until `timeout`;
-    if an earlier attempt has succeeded unnoticed, the result reports no change.
+    Each change is atomic, and creates the group if necessary. It is retried until `timeout`. If a
+    successful attempt's response is lost, the result reports no change.
     """
 
     def __init__(self, group: str, **options: Unpack[ConnectionOptions]) -> None:
@@ -75,13 +75,13 @@ class Keys:
         weight: int | None = None,
         timeout: float = TIMEOUT_SECONDS,
     ) -> KeysChange:
-        """Adds one key or several. An existing key only gets the `weight`, if one is given."""
+        """Adds one or more keys. For an existing key, it only updates the `weight`, if given."""
         extra = {} if weight is None else {"weight": weight}
         added = [{"key": name, **extra} for name in _names(names)]
         return self._change("PATCH", "", "add", added, timeout)
 
     def remove(self, names: str | Iterable[str], timeout: float = TIMEOUT_SECONDS) -> KeysChange:
-        """Removes one key or several, with their offsets. Unknown names are ignored."""
+        """Removes one or more keys, with their offsets. Unknown names are ignored."""
         return self._change("PATCH", "", "remove", _names(names), timeout)
 
     def replace(

@@ -417,7 +417,7 @@ class LeaseKeeper:
             await sleep(RETRY_SECONDS)
         self._say(
             logging.WARNING,
-            f"no server accepted the leave ({printable(cause)}). The partitions are released when "
+            f"no node accepted the leave ({printable(cause)}). The partitions are released when "
             "the session expires",
         )
 

@@ -20,9 +20,9 @@ OnEnd = Callable[[BaseException | None], None]
 
 
 class Upcoming(Waitable):
-    """A key or partition to prepare. Another process may still work on it, so this is no guard.
+    """A key or partition to prepare. It is not a guard: another process may still own it.
 
-    It is `active` until its state is discarded, or until the handler that got the state has ended.
+    It is `active` until its state is discarded, or until the handler that received it has exited.
     """
 
     def __init__(

@@ -87,7 +87,7 @@ class Member:
 
     `handler` is called with a `Guard` for each partition that this process owns. A plain function
     runs on a thread of its own. A coroutine runs as a task in the event loop that creates the
-    member, or in one of the library's if there is none.
+    member, or in the library's own event loop if none is running.
 
     The handler has to return when its partition moves: `Guard.wait` returns False, or its task is
     cancelled. If it returns earlier, it is finished. Any other exit is a failure, and it is called
@@ -95,8 +95,8 @@ class Member:
 
     With `prepare`, a partition stays with its owner until `prepare(upcoming)` has returned here,
     and the handler is called as `handler(guard, state)` with the result. That state is stale: the
-    handler registers its token at the fence, then catches up. `discard(state)` is called for each
-    state that no handler gets.
+    handler must register its fencing token and then catch up. `discard(state)` is called for each
+    state that no handler receives.
     """
 
     @overload
@@ -241,7 +241,7 @@ class Member:
         return [guard for guard in guards if guard.active and not guard._is_releasing]
 
     def guard(self, key: str) -> Guard | None:
-        """The key's guard, if this process owns the key now and has not been asked to give it back.
+        """The key's guard, if this process owns the key now and has not been asked to release it.
 
         A release does not wait for the caller. To handle a request, use `serve`.
 
@@ -309,7 +309,7 @@ class Member:
         return True
 
     def leave(self, timeout: float | None = None) -> bool:
-        """Gives all partitions back and leaves, within `timeout` or `shutdown_timeout`.
+        """Releases all partitions and leaves the group, within `timeout` or `shutdown_timeout`.
 
         Other members get them at once. With `prepare`, the handlers continue until their successors
         are prepared, or until only `finish_timeout` is left.

@@ -167,7 +167,7 @@ class Positions(Generic[L]):
         owned = [p for p in self.assigned.values() if p.guard.topic == topic]
         for position in owned:
             if position.guard.partition not in in_kafka:
-                position.fail(f"the topic has {len(in_kafka)} partitions there")
+                position.fail(f"the topic has {len(in_kafka)} partitions in Kafka")
                 self._is_stale = True
             elif position.offset is None and time.monotonic() - position.since > SILENCE_SECONDS:
                 position.fail("the consumer cannot determine its starting offset")

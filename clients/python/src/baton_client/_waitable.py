@@ -31,11 +31,11 @@ class Waitable:
 
     @property
     def active(self) -> bool:
-        """False as soon as the work on it has to end."""
+        """False as soon as the work must stop."""
         return not self._is_ending
 
     def wait(self, seconds: float | None) -> bool:
-        """Sleeps, but at most until `active` is False. Returns `active`.
+        """Sleeps, waking early if `active` becomes False. Returns `active`.
 
         It blocks the thread. An async handler uses `wait_async`.
         """
@@ -62,7 +62,7 @@ class Waitable:
     async def to_thread(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """`asyncio.to_thread`, except that a cancellation waits until the function has returned.
 
-        So the handler does not clean up what the function still uses.
+        This keeps the handler from cleaning up resources that the function is still using.
         """
         call = partial(contextvars.copy_context().run, function, *args, **kwargs)
         running = asyncio.get_running_loop().run_in_executor(None, call)

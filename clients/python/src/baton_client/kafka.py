@@ -1,7 +1,7 @@
-"""Reads the partitions of this process from Kafka. Baton owns the group, and any client reads.
+"""Reads this process's partitions with your Kafka consumer, while Baton manages the group.
 
 The consumer gets its partitions with `assign`, so it joins no group in Kafka. Offsets are stored in
-Baton under the token of the partition: a former owner cannot move them.
+Baton under the partition's fencing token, so a former owner cannot change them.
 
 Works with confluent-kafka and kafka-python. `kafka_async` is for aiokafka.
 """
@@ -51,9 +51,9 @@ def consume(
 ) -> None:
     """Calls `handle(record, partition)` for each record, until SIGTERM, Ctrl-C or `stop`.
 
-    A partition continues at the offset that its last owner has stored. Without one, the consumer
-    decides, as `auto.offset.reset` says. An error of `handle` or a lasting error of the consumer
-    ends the call, and the next owner gets the record again.
+    A partition resumes at the offset that its last owner stored. If there is no stored offset, the
+    consumer's `auto.offset.reset` applies. If `handle` raises or the consumer keeps failing,
+    `consume` raises, and the next owner gets the record again.
     """
     _calls.check_handler(handle)
     refuse_prepare(options)

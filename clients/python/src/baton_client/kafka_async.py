@@ -1,4 +1,4 @@
-"""The adapter of `kafka` for asyncio. Works with aiokafka."""
+"""The asyncio version of `baton_client.kafka`. Works with aiokafka."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ async def consume(
     stop: Stop | None = None,
     **options: Unpack[Options],
 ) -> None:
-    """`kafka.consume` for asyncio. The consumer is started, and has no topics yet."""
+    """`kafka.consume` for asyncio. Pass a consumer that is started but not subscribed."""
     _calls.check_handler(handle)
     refuse_prepare(options)
     positions = Positions[asyncio.Lock]()

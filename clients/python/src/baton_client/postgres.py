@@ -36,8 +36,8 @@ from baton_fence where resource = %s and token = %s for share"""
 def register(connection: Any, guard: Guard, timeout: float = REGISTER_SECONDS) -> None:
     """Makes this process the owner in the database, and commits. Call it before the first read.
 
-    From then on, no former owner can commit a fenced transaction. One that is still open after
-    `timeout` seconds has its session terminated. Raises `Lost` if there is a newer owner.
+    From then on, no former owner can commit a fenced transaction. If such a transaction stays open
+    for `timeout` seconds, its session is terminated. Raises `Lost` if there is a newer owner.
     """
     with nullcontext() if _fence.is_orm(connection) else turn(connection):
         _run(connection, _fence.register(guard, timeout))

@@ -1,4 +1,4 @@
-"""The fence of `postgres` for asyncio.
+"""The asyncio version of `baton_client.postgres`.
 
 Works with psycopg's AsyncConnection and with asyncpg; `register` and `fence` also with SQLAlchemy's
 AsyncSession and AsyncConnection.

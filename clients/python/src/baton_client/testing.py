@@ -1,4 +1,4 @@
-"""For the unit tests of a function that works on a partition. No server is needed."""
+"""Helpers for unit-testing a handler without a server."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def guard(
     *,
     key: str | None = None,
 ) -> Guard:
-    """A guard of a partition, or of `key`, that this process owns until `take_away`."""
+    """A guard for a partition or `key` that this process owns until `take_away`."""
     owner = _Owner(group)
     owner.guard = Guard(owner, topic if key is None else KEYS_TOPIC, partition, token, key)
     return owner.guard
@@ -61,18 +61,18 @@ def upcoming(
 
 
 def cancel(upcoming: Upcoming) -> None:
-    """The state is not needed any more: `wait` returns False."""
+    """Simulates a cancelled move: `wait` returns False."""
     upcoming._wake()
 
 
 def take_away(guard: Guard) -> None:
-    """The partition goes to another process: `check` raises `Lost`, and `wait` returns False."""
+    """Simulates a lost partition: `check` raises `Lost`, and `wait` returns False."""
     guard._is_stopped = True
     guard._wake()
 
 
 def ask_back(guard: Guard) -> None:
-    """The partition has to be given back: `wait` returns False, and `check` still succeeds."""
+    """Asks the handler to stop: `wait` returns False, and `check` still succeeds."""
     guard._wake()
 
 

@@ -150,7 +150,9 @@ export class RdKafkaReader<R extends { offset: string | number }> implements Rea
     await call<Offset[]>((done) => consumer.committed(places, REQUEST_MS, done)).then(
       note,
       (error: unknown) => {
-        this.sink.warn(`auto.offset.reset applies, group.id has no offsets: ${describe(error)}`);
+        this.sink.warn(
+          `cannot read the offsets of group.id, so auto.offset.reset applies: ${describe(error)}`,
+        );
       },
     );
     const rest = places.filter(({ topic, partition }) => !starts.has(key(topic, partition)));
