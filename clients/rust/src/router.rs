@@ -152,7 +152,7 @@ impl Router {
             self.wait_for_change(key, &known, PAUSES.1.min(self.time_left(began))).await;
             if self.time_left(began).is_zero() {
                 let route = self.routes.borrow().get(key).unwrap_or(route);
-                let (state, action) = self.describe_unowned(&route);
+                let (state, action) = self.describe_unowned(key, &route);
                 let text = format!("{key:?} {state} (waited for {:?})", self.timeout);
                 return Err(Error::Refused(Box::new(Problem {
                     action,
@@ -163,10 +163,10 @@ impl Router {
     }
 
     /// The state of a key without an owner, and what to do about it.
-    fn describe_unowned(&self, route: &Route) -> (&str, String) {
-        let group = &self.group;
+    fn describe_unowned(&self, key: &str, route: &Route) -> (&str, String) {
+        let group = quote(&self.group);
         if route.suspended {
-            ("is suspended", format!("Resume it with `baton keys resume {group} KEY`."))
+            ("is suspended", format!("Resume it with `baton keys resume {group} {}`.", quote(key)))
         } else {
             ("has no owner", format!("Start a member, or run `baton group why {group}`."))
         }
@@ -182,7 +182,7 @@ impl Router {
     ) -> String {
         let current = self.routes.borrow().get(key);
         if let Some(route) = current.filter(|r| r.suspended || r.member_id.is_none()) {
-            let (state, action) = self.describe_unowned(&route);
+            let (state, action) = self.describe_unowned(key, &route);
             return format!("the key {state}. {action}");
         }
         let owner = match tried.and_then(|route| route.member_id) {
@@ -193,7 +193,7 @@ impl Router {
             return format!(
                 "{owner} refuses it. The handler may be loading or failing, or the lease may have \
                  expired. Run `baton group why {}`.",
-                self.group
+                quote(&self.group)
             );
         }
         format!("{owner} cannot be reached: {}", with_sources(error))
@@ -223,6 +223,14 @@ impl Router {
     fn time_left(&self, began: Instant) -> Duration {
         self.timeout.saturating_sub(began.elapsed())
     }
+}
+
+/// Quotes a name for a shell command in a message.
+fn quote(name: &str) -> String {
+    if name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
+        return name.into();
+    }
+    format!("'{}'", name.replace('\'', r"'\''"))
 }
 
 /// Whether another attempt may reach the owner.

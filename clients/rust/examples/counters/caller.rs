@@ -9,7 +9,8 @@ use tokio::{
 };
 
 pub async fn call(group: &str, keys: &[String]) -> Result<(), ListenerError> {
-    let router = Router::from_env(group).spawn().await?;
+    let timeout_ms = env::var("TIMEOUT_MS").map_or(Ok(30_000), |text| text.parse())?;
+    let router = Router::from_env(group).timeout(Duration::from_millis(timeout_ms)).spawn().await?;
     for key in keys.iter().cycle() {
         println!("{}", router.call(key, |address| post(address, key)).await?);
         sleep(Duration::from_millis(10)).await;
