@@ -18,7 +18,7 @@ type Connection struct {
 	Servers []string
 	// CA is the PEM file of the CA that signed the servers' certificates. Default: BATON_CA.
 	CA string
-	// Token is the API token. It wins over TokenFile. Default: BATON_TOKEN.
+	// Token is the API token. It takes precedence over TokenFile. Default: BATON_TOKEN.
 	Token string
 	// TokenFile contains the API token, and is read before each request. Default: BATON_TOKEN_FILE.
 	TokenFile string

@@ -2,7 +2,7 @@
 // or the partitions of its topics, and no two of them own the same one.
 //
 // [Run] calls a [Handler] in a goroutine of its own for each key that this process owns. The
-// handler's context ends when the key has to be given back:
+// handler's context is cancelled when the key must be released:
 //
 //	options := baton.Options{Group: "billing", Keys: true}
 //	err := baton.Run(ctx, options, func(ctx context.Context, tenant *baton.Guard) error {
@@ -13,7 +13,7 @@
 //	})
 //
 // A process can be paused at any point, so only a store that compares fencing tokens can refuse the
-// late write of a former owner. Package [baton/postgres] does that for PostgreSQL.
+// late write of a previous owner. Package [baton/postgres] does that for PostgreSQL.
 //
 // [Join] starts a member inside a larger program, [Warm] loads state before a key moves, [Keys]
 // changes the keys of a group, a [Router] finds their owners, and [Serve] runs a request in the

@@ -6,7 +6,7 @@ import (
 	"baton/internal/transport"
 )
 
-// An Error has the error code of the server, or one of this library. [errors.Is] compares codes.
+// An Error has an error code from the server or from this library. [errors.Is] compares codes.
 type Error struct {
 	Code    string
 	Message string
@@ -18,10 +18,10 @@ type Error struct {
 var (
 	// ErrLost: this process may no longer use the partition.
 	ErrLost = &Error{Code: "LOST", Message: "this process no longer owns the partition"}
-	// ErrRevoked is the cause with which a handler's context ends when its partition has to be
-	// given back. The guard stays valid until the handler returns.
+	// ErrRevoked is the cause with which a handler's context is cancelled when its partition must be
+	// released. The guard stays valid until the handler returns.
 	ErrRevoked = &Error{Code: "REVOKED", Message: "the partition must be released"}
-	// ErrInvalidSetting: an option or an argument cannot work.
+	// ErrInvalidSetting: an option or an argument is invalid.
 	ErrInvalidSetting = &Error{Code: "INVALID_SETTING", Message: "a setting is invalid"}
 	// ErrNoAnswer: no node responded in time. The request may have been carried out.
 	ErrNoAnswer = &Error{Code: "NO_ANSWER", Message: "no node responded"}

@@ -21,7 +21,7 @@ const offsetTimeout = 5 * time.Second
 // use.
 //
 // Call [Guard.Check] before every side effect. The token grows with each grant, so a store that
-// remembers the highest one can refuse every former owner.
+// remembers the highest token can reject every previous owner.
 type Guard struct {
 	place hook.Place
 	token int64
@@ -72,7 +72,7 @@ func (g *Guard) Token() int64 { return g.token }
 // String returns the key, or topic:partition.
 func (g *Guard) String() string { return nameOf(g.place) }
 
-// Context is the context of the handler. Use it for work that starts elsewhere, such as a request.
+// Context is the handler's context. Use it for work that starts elsewhere, such as a request.
 func (g *Guard) Context() context.Context { return g.ctx }
 
 // Check returns the fencing token if this process may use the partition now. Otherwise it returns
@@ -143,10 +143,11 @@ func (g *Guard) Resource() string {
 	return g.place.Group + "/" + g.String()
 }
 
-// Commit stores how far the work is. It returns [ErrLost] if another process owns the partition, and
-// gives up after 5 s unless ctx has a deadline.
+// Commit stores the handler's position. It returns [ErrLost] if another process owns the partition,
+// and times out after 5 s unless ctx has a deadline.
 //
-// A context that ends with [ErrRevoked] does not cancel it, so a handler can commit its last offset.
+// Cancelling ctx with [ErrRevoked] does not abort the commit, so a handler can commit its last
+// offset.
 func (g *Guard) Commit(ctx context.Context, offset int64) error {
 	return g.CommitWithMetadata(ctx, offset, "")
 }
@@ -180,9 +181,9 @@ func offsetDeadline(ctx context.Context) time.Time {
 	return time.Now().Add(offsetTimeout)
 }
 
-// Sleep waits for d or until ctx ends, and reports whether the work may go on. With a handler's
-// context that is [Guard.Active], which also notices a lease that expired while the process was
-// paused.
+// Sleep waits for d or until ctx is done, and reports whether the work may continue. With a
+// handler's context that is [Guard.Active], which also notices a lease that expired while the
+// process was paused.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

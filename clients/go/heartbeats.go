@@ -113,7 +113,7 @@ func (l *lease) followMajority() {
 // stopIfReplaced ends a lease that a new cluster does not know: it grants the partitions to others.
 func (l *lease) stopIfReplaced() {
 	if l.client.IsReplaced() {
-		l.log.write(slog.LevelError, "the cluster has been replaced, so this member ends its lease")
+		l.log.write(slog.LevelError, "the cluster has been replaced, so this member drops its lease")
 		l.client.StayUntil(l.Deadline())
 		l.machine.Expire(clock.Now())
 	} else if l.client.SuspectsReplacement() {
@@ -179,7 +179,7 @@ func (l *lease) leave(ctx context.Context) {
 		}
 	}
 	if f != nil && f.Code != "UNKNOWN_MEMBER" && f.Code != "UNKNOWN_GROUP" {
-		l.Warn("could not leave the group, so the session must expire", "code", f.Code, "error", f.Message())
+		l.Warn("could not leave the group, so the member stays until its session expires", "code", f.Code, "error", f.Message())
 	}
 }
 

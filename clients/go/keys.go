@@ -17,8 +17,8 @@ const (
 	keysAttemptPerName = 250 * time.Microsecond
 )
 
-// Keys changes and lists the keys of a group, in a program that need not be a member. Each change is
-// atomic, and is retried for 30 s or until its context ends. Keys is safe for concurrent use.
+// Keys changes and lists the keys of a group, in a program that need not be a member. Each change
+// is atomic, and is retried for 30 s or until its context is done. Keys is safe for concurrent use.
 type Keys struct {
 	client *transport.Client
 	path   string
@@ -32,7 +32,7 @@ type KeysChange struct {
 	AddedCount   int      `json:"added_count"`
 	Removed      []string `json:"removed"`
 	RemovedCount int      `json:"removed_count"`
-	// Reweighted are existing keys that got another weight.
+	// Reweighted are existing keys whose weight has changed.
 	Reweighted      []string `json:"reweighted"`
 	ReweightedCount int      `json:"reweighted_count"`
 }
@@ -64,7 +64,7 @@ func (k *Keys) Add(ctx context.Context, names ...string) (KeysChange, error) {
 	return k.add(ctx, nil, names)
 }
 
-// AddWeighted is like [Keys.Add], and also gives existing keys the weight.
+// AddWeighted is like [Keys.Add], and sets the weight of both new and existing keys.
 func (k *Keys) AddWeighted(ctx context.Context, weight int, names ...string) (KeysChange, error) {
 	return k.add(ctx, &weight, names)
 }

@@ -199,7 +199,7 @@ func (l *lease) end() {
 	if l.machine.CanLeave() {
 		l.leave(ctx)
 	} else if l.err == nil {
-		l.Warn("stopped without leaving, so the session must expire")
+		l.Warn("stopped without leaving the group, so its partitions wait for the session timeout")
 	}
 	l.preparations.waitForDiscards(ctx)
 	if len(running) > 0 && l.err == nil {

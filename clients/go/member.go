@@ -8,8 +8,9 @@ import (
 	"baton/internal/hook"
 )
 
-// A Handler works on one key or partition until ctx ends. The cause is [ErrRevoked] or [ErrLost].
-// The next owner starts when the handler has returned, so it must wait for goroutines of its own.
+// A Handler works on one key or partition until ctx is done. The cause is [ErrRevoked] or
+// [ErrLost]. The next owner starts when the handler has returned, so it must wait for goroutines of
+// its own.
 //
 // If it returns nil earlier, the partition stays with this process without work. After an error or a
 // panic it is called again, after 1 s, 2 s and so on up to [Options.MaxBackoff], and another process
@@ -31,9 +32,9 @@ func (h Handler) program() program {
 	return program{work: func(ctx context.Context, g *Guard, _ any) error { return h(ctx, g) }}
 }
 
-// Run calls handler for each key or partition that this process owns, until ctx ends. It then waits
-// for the handlers, leaves the group and returns nil. It retries while Baton is unreachable or
-// refuses the member, and logs why.
+// Run calls handler for each key or partition that this process owns, until ctx is done. It then
+// waits for the handlers, leaves the group and returns nil. It retries while Baton is unreachable
+// or refuses the member, and logs why.
 //
 // The errors are [ErrInvalidSetting] and [ErrShutdownTimeout].
 func Run(ctx context.Context, options Options, handler Handler) error {
@@ -56,7 +57,7 @@ func JoinSingleton(ctx context.Context, options Options, handler Handler) (*Memb
 	return start(ctx, options, p)
 }
 
-// Join is like [Run], but returns at once. The member leaves when ctx ends; call [Member.Wait]
+// Join is like [Run], but returns at once. The member leaves when ctx is done; call [Member.Wait]
 // before the program exits.
 func Join(ctx context.Context, options Options, handler Handler) (*Member, error) {
 	return start(ctx, options, handler.program())
@@ -121,8 +122,8 @@ func (m *Member) Ready() bool {
 	return m.Connected() && (!m.lease.readiness.isInDoubt(clock.Now()) || len(m.Guards()) > 0)
 }
 
-// Guard returns the guard of a key, or nil unless this process owns the key and has not been asked
-// to give it back. For a [Warm] member it is also nil until the handler has its state.
+// Guard returns the guard of a key, or nil unless this process owns the key and its release has not
+// begun. For a [Warm] member it is also nil until the handler has its state.
 //
 // A release does not wait for callers of Guard, so the next owner can start while they still run.
 // Use [Serve] for requests.

@@ -30,7 +30,8 @@ type Options struct {
 	Address string
 	// MemberID is the name of this process in the group. Default: HOST-PID-RANDOM.
 	MemberID string
-	// InstanceID makes the member static: its partitions wait for one session while it restarts.
+	// InstanceID makes the member static: its partitions wait for one session timeout while it
+	// restarts.
 	InstanceID string
 	// Rack is the rack or zone of this process, for standbys and for assignors that use it.
 	Rack string
@@ -38,11 +39,11 @@ type Options struct {
 	Assignor string
 	// MaxPartitions limits the keys and partitions of this process. Default: no limit.
 	MaxPartitions int
-	// MaxFailures is how often a handler may fail in a row before another process gets its
+	// MaxFailures is how many times a handler may fail in a row before another process gets its
 	// partition. Default: 3.
 	MaxFailures int
-	// RebalanceTimeout is how long a handler has to return when its partition moves.
-	// Default: 60 s.
+	// RebalanceTimeout is how long running requests and the handler have to finish when a partition
+	// moves. Default: 60 s.
 	RebalanceTimeout time.Duration
 	// ProgressTimeout gives a partition to another process if its handler does not call
 	// [Guard.Progress] for this long. Default: no limit.
@@ -50,10 +51,11 @@ type Options struct {
 	// ShutdownTimeout is how long the member has to stop after its context is done.
 	// Default: 25 s.
 	ShutdownTimeout time.Duration
-	// FinishTimeout is the part of ShutdownTimeout that a [Warm] member keeps for its handlers. It
-	// waits for its successors during the rest. Default: 40 % of it, at most 10 s.
+	// FinishTimeout is the part of ShutdownTimeout that a [Warm] member reserves for stopping its
+	// handlers. Until then, it waits for its successors to prepare. Default: 40 % of ShutdownTimeout,
+	// at most 10 s.
 	FinishTimeout time.Duration
-	// PrepareConcurrency limits the calls of [Warm.Prepare] for partitions that others own.
+	// PrepareConcurrency limits the concurrent calls of [Warm.Prepare] for partitions that others own.
 	// Default: 4.
 	PrepareConcurrency int
 	// MaxBackoff is the longest pause before a failed handler or [Warm.Prepare] is called again.

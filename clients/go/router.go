@@ -88,11 +88,11 @@ func NewRouter(group string, options RouterOptions) (*Router, error) {
 	return r, nil
 }
 
-// Close stops following the routes. Calls that wait, and later ones, return [ErrRouterClosed].
+// Close stops following the routes. Pending and later calls return [ErrRouterClosed].
 func (r *Router) Close() { r.cancel() }
 
-// Address returns the [Options.Address] of the key's owner. While the key has none, it waits until
-// ctx ends, or for 30 s if ctx has no deadline.
+// Address returns the [Options.Address] of the key's owner. While the key has no owner, it waits
+// until ctx is done, or for 30 s if ctx has no deadline.
 func (r *Router) Address(ctx context.Context, key string) (string, error) {
 	owner, err := r.findOwner(ctx, key)
 	return owner.Address, err
@@ -113,7 +113,7 @@ func (r *Router) findOwner(ctx context.Context, key string) (route, error) {
 		case found.Address != "":
 			return found, nil
 		case found.MemberID != "":
-			return route{}, ErrNoAddress.with("%s owns %q, but joined without an address", found.MemberID, key)
+			return route{}, ErrNoAddress.with("%s owns %q, but joined without an address: set Options.Address", found.MemberID, key)
 		case failure != nil && failure.Code == "UNKNOWN_GROUP" && r.options.Topic == "":
 			return route{}, ErrUnknownKey.with("the group does not have the key %q", key)
 		case failure != nil && !failure.Retriable && failure.Code != "UNKNOWN_GROUP":

@@ -7,15 +7,15 @@ import (
 	"baton/internal/hook"
 )
 
-// Warm is a worker that loads the state S of a partition while the present owner still works on it,
-// so that the partition moves without a gap. When it stops, it works on until its successors are
-// prepared.
+// Warm is a worker that loads the state S of a partition while the current owner still works on it,
+// so that the partition moves without a gap. During a shutdown, it keeps working until its
+// successors are prepared.
 type Warm[S any] struct {
-	// Prepare loads a partition and must not write to it. Its context ends when it has failed, when
-	// the state is discarded, or when the handler that got the state has returned.
+	// Prepare loads a partition and must not write to it. Its context is cancelled when Prepare fails,
+	// when the state is discarded, or when the handler that got the state has returned.
 	Prepare func(ctx context.Context, upcoming *Upcoming) (S, error)
-	// Work is the [Handler], and owns the state. That is stale by then: register the token, catch
-	// up, then work. Each retry gets a new state.
+	// Work is the [Handler], and owns the state. The state may be stale by then: register the token,
+	// catch up, then work. Each retry gets a new state.
 	Work func(ctx context.Context, guard *Guard, state S) error
 	// Discard, if set, is called once for each state that Work does not get.
 	Discard func(state S)
@@ -46,8 +46,8 @@ func (w Warm[S]) Join(ctx context.Context, options Options) (*Member, error) {
 	return start(ctx, options, p)
 }
 
-// An Upcoming is a key or partition that this process prepares while another one may still work on
-// it. It is no permission to use it, and has no token.
+// An Upcoming is a key or partition that this process prepares while another process may still work
+// on it. It does not permit using the partition, and has no fencing token.
 type Upcoming struct {
 	place   hook.Place
 	standby atomic.Bool
@@ -81,5 +81,6 @@ func (u *Upcoming) String() string { return nameOf(u.place) }
 // disappears.
 func (u *Upcoming) Standby() bool { return u.standby.Load() }
 
-// Source is the [Options.Address] of the process that works on it, to copy state from, or empty.
+// Source is the [Options.Address] of the partition's current owner, or empty. Use it to copy state
+// from that process.
 func (u *Upcoming) Source() string { return *u.source.Load() }

@@ -47,7 +47,7 @@ func NewGrant(o Options) *Grant {
 	return g
 }
 
-// AskBack ends the context with [baton.ErrRevoked]. Check still succeeds.
+// AskBack cancels the context with [baton.ErrRevoked]. Check still succeeds.
 func (g *Grant) AskBack() { g.cancel(baton.ErrRevoked) }
 
 // TakeAway gives the partition to another process: Check and Commit return [baton.ErrLost].

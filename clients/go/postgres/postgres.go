@@ -2,9 +2,9 @@
 // commit. It works with database/sql and any driver whose errors have a method SQLState, such as
 // pgx and lib/pq, and with pgx's own interface.
 //
-// [baton.Guard.Check] alone is not enough. A process can be paused after it, and write when another
-// process has long taken over. The table baton_fence has the newest token of each partition. A new
-// owner registers its token before it reads, and each transaction locks the row until it ends.
+// [baton.Guard.Check] alone is not enough. A process can be paused after it, and write long after
+// another process has taken over. The table baton_fence has the newest token of each partition. A
+// new owner registers its token before it reads, and each transaction locks the row until it ends.
 //
 // Two things keep a paused process from holding that lock forever. PostgreSQL closes a connection
 // that is idle in a fenced transaction. And each such transaction holds an advisory lock as a
@@ -32,7 +32,7 @@ const Table = `create table if not exists baton_fence (
 
 // The errors of the fence, besides [baton.ErrLost], for [errors.Is].
 var (
-	// ErrNotCommitted: the function of [Fenced] has returned nil, but its work is not committed
+	// ErrNotCommitted: the function passed to [Fenced] has returned nil, but its work is not committed
 	// under the fence.
 	ErrNotCommitted = &baton.Error{Code: "NOT_COMMITTED", Message: "the work is not committed"}
 	// ErrNotInTransaction: [Fence] or [FencePgx] was given a pool, or a connection without a transaction.
@@ -48,7 +48,7 @@ type Option func(*limits)
 // closes its connection. Default: 5 s.
 func IdleTimeout(d time.Duration) Option { return func(l *limits) { l.idle = d } }
 
-// RegisterTimeout is the time that transactions of former owners get to finish before [Register]
+// RegisterTimeout is the time that transactions of previous owners get to finish before [Register]
 // terminates them. Default: 5 s.
 func RegisterTimeout(d time.Duration) Option { return func(l *limits) { l.register = d } }
 
@@ -92,9 +92,9 @@ func queryOf[R Row](run func(context.Context, string, ...any) R) query {
 	return func(ctx context.Context, sql string, args ...any) Row { return run(ctx, sql, args...) }
 }
 
-// Register makes this process the owner in the database. Call it before the first read. From then
-// on, no former owner can commit a fenced transaction. It returns [baton.ErrLost] if there is a newer
-// owner.
+// Register records this process as the owner in the database. Call it before the first read. From
+// then on, no previous owner can commit a fenced transaction. It returns [baton.ErrLost] if there
+// is a newer owner.
 func Register(ctx context.Context, db *sql.DB, guard *baton.Guard, options ...Option) error {
 	return register(ctx, queryOf(db.QueryRowContext), guard, options)
 }
@@ -130,8 +130,8 @@ func fence(ctx context.Context, q query, guard *baton.Guard, options []Option) e
 const commitTimeout = 30 * time.Second
 
 // Fenced runs work in a transaction, and returns nil only if that is committed under the guard's
-// token. It rolls back if work returns an error or panics, or if ctx ends before the commit begins.
-// work must not commit or roll back.
+// token. It rolls back if work returns an error or panics, or if ctx is done before the commit
+// begins. work must not commit or roll back.
 func Fenced(ctx context.Context, db *sql.DB, guard *baton.Guard, work func(*sql.Tx) error, options ...Option) error {
 	// A handler may return a cancellation without a log line, which would hide a lost final write.
 	if err := ctx.Err(); err != nil {

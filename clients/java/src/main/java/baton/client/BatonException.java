@@ -2,7 +2,7 @@ package baton.client;
 
 import baton.client.internal.Failure;
 
-/** An error with the code of the server, such as FORBIDDEN, or with one of this library. */
+/** An error with a code from the server, such as FORBIDDEN, or from this library. */
 public class BatonException extends RuntimeException {
   private static final long serialVersionUID = 1;
 

@@ -8,7 +8,7 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.Locale;
 
-/** How to reach Baton. What is not set comes from the {@code BATON_*} environment variables. */
+/** How to reach Baton. Unset options come from the {@code BATON_*} environment variables. */
 public final class ConnectionOptions {
   private final String servers;
   private final Path ca;
@@ -33,7 +33,7 @@ public final class ConnectionOptions {
     return new Builder();
   }
 
-  /** Returns the options that the environment gives. */
+  /** Returns the options from the environment variables. */
   public static ConnectionOptions getDefaultInstance() {
     return newBuilder().build();
   }
@@ -89,7 +89,7 @@ public final class ConnectionOptions {
       return this;
     }
 
-    /** The API token. It wins over a token file. Default: BATON_TOKEN. */
+    /** The API token. It takes precedence over a token file. Default: BATON_TOKEN. */
     public Builder setToken(String apiToken) {
       token = apiToken;
       return this;

@@ -60,7 +60,7 @@ public final class FakeGuard {
     guard.stop();
   }
 
-  /** Ends the guard, as if another process had taken over. */
+  /** Invalidates the guard, as if another process had taken over. */
   public void lose() {
     guard.end = 0;
     guard.stop();

@@ -15,7 +15,7 @@ import java.util.concurrent.atomic.DoubleAdder;
  * The permission to use one key or partition, under one grant. It is thread-safe.
  *
  * <p>Call {@link #check} before every side effect. The token grows with each grant, so a store that
- * remembers the highest one can refuse every former owner.
+ * remembers the highest token can reject every previous owner.
  */
 public final class Guard {
   private static final Duration OFFSET_TIMEOUT = Duration.ofSeconds(5);
@@ -88,7 +88,7 @@ public final class Guard {
    * Returns the fencing token if this process may use the partition now. That includes the time in
    * which a handler finishes after it was asked to return.
    *
-   * @throws LostException otherwise, and from then on
+   * @throws LostException if the grant is lost; every later call throws too
    */
   public long check() {
     if (remaining().isZero()) {
@@ -123,8 +123,8 @@ public final class Guard {
   }
 
   /**
-   * Waits, and returns false as soon as the partition must be released. That takes the place of
-   * the interruption, so the handler can finish with blocking calls.
+   * Waits, and returns false as soon as the partition must be released. The thread is then not
+   * interrupted, so the handler can make blocking calls while it finishes.
    *
    * @throws InterruptedException if something else interrupts the thread
    */
@@ -188,7 +188,7 @@ public final class Guard {
   }
 
   /**
-   * Stores how far the work is. It is retried for 5 s, and an interruption does not cancel it.
+   * Stores the handler's position. It is retried for 5 s, and an interruption does not cancel it.
    *
    * @throws LostException if another process owns the partition
    * @throws BatonException with the server's code, or NO_ANSWER if the outcome is unknown
@@ -197,7 +197,7 @@ public final class Guard {
     commit(offset, "", OFFSET_TIMEOUT);
   }
 
-  /** Is like {@link #commit(long)}, with up to 4,096 bytes of text and another time limit. */
+  /** Like {@link #commit(long)}, with up to 4,096 bytes of text and a custom timeout. */
   public void commit(long offset, String metadata, Duration timeout) {
     // Commits share a request, which one malformed value would fail for all of them.
     if (metadata.getBytes(UTF_8).length > 4_096) {

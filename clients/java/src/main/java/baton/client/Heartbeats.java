@@ -74,7 +74,8 @@ final class Heartbeats {
       }
     } catch (Failure | InterruptedException e) {
       if (!(e instanceof Failure f && (f.is("UNKNOWN_MEMBER") || f.is("UNKNOWN_GROUP")))) {
-        lease.log.warn("could not leave the group, so the session must expire: " + e.getMessage());
+        lease.log.warn("could not leave the group, so the member stays until its session expires: "
+            + e.getMessage());
       }
     }
   }
@@ -135,7 +136,7 @@ final class Heartbeats {
   /** A new cluster does not know this lease, and grants the partitions to others. */
   private void stopIfReplaced() {
     if (lease.client.replacement().isConfirmed()) {
-      lease.log.write(Level.ERROR, "the cluster has been replaced, so this member ends its lease");
+      lease.log.write(Level.ERROR, "the cluster has been replaced, so this member drops its lease");
       staysUntil = lease.deadline();
       lease.machine.expire(Clock.now());
     } else if (lease.client.replacement().isSuspected()) {

@@ -24,7 +24,7 @@ public final class Keys {
       long count, List<String> added, long addedCount, List<String> removed, long removedCount,
       List<String> reweighted, long reweightedCount) {}
 
-  /** A key with its owner. Without one, the member id and the address are null. */
+  /** A key with its owner. Without an owner, the member id and the address are null. */
   public record Info(
       String key, long weight, String state, String memberId, String address, long token,
       OptionalLong offset) {}
@@ -32,7 +32,7 @@ public final class Keys {
   private final Client client;
   private final String path;
 
-  /** Reaches Baton as the environment variables say. */
+  /** Takes the connection options from the environment variables. */
   public Keys(String group) {
     this(group, ConnectionOptions.getDefaultInstance());
   }
@@ -48,7 +48,7 @@ public final class Keys {
     return addWith(names, null);
   }
 
-  /** Is like {@link #add(Collection)}, and also gives existing keys the weight. */
+  /** Like {@link #add(Collection)}, and sets the weight of both new and existing keys. */
   public Change add(Collection<String> names, int weight) throws InterruptedException {
     return addWith(names, weight);
   }

@@ -312,7 +312,7 @@ final class Lease implements Guard.Owner {
     } else if (machine.canLeave()) {
       heartbeats.leave(abandonAt);
     } else {
-      log.warn("stopped without leaving, so the session must expire");
+      log.warn("stopped without leaving the group, so its partitions wait for the session timeout");
     }
     preparations.awaitDiscards(error == null ? abandonAt : Clock.after(options.shutdownTimeout));
     client.disconnect();

@@ -13,7 +13,7 @@ import java.util.Optional;
  * while Baton is unreachable or refuses it, and logs why. It is thread-safe.
  *
  * <p>{@link #run} is for a program that is only a worker, and {@link #start} for a part of a larger
- * one. Both throw a {@link BatonException} with the code INVALID_SETTING if an option cannot work.
+ * one. Both throw a {@link BatonException} with the code INVALID_SETTING if an option is invalid.
  */
 public final class Member implements AutoCloseable {
   final Supervisor supervisor;
@@ -24,8 +24,8 @@ public final class Member implements AutoCloseable {
 
   /**
    * Works until SIGTERM, Ctrl-C or an interruption, leaves the group and returns. A second Ctrl-C
-   * ends the process at once. After a signal, other threads are cut off once the shutdown timeout
-   * has passed and the calling thread has been gone for 5 s.
+   * exits immediately. After a signal, the process exits even if other threads are running, once
+   * the shutdown timeout has passed and 5 s have passed since the calling thread ended.
    *
    * @throws BatonException with SHUTDOWN_TIMEOUT if a handler has not returned in time
    */
@@ -33,15 +33,16 @@ public final class Member implements AutoCloseable {
     Runs.untilSignal(() -> start(options, handler));
   }
 
-  /** Is like {@link #run(MemberOptions, Handler)}, with state that is loaded ahead. */
+  /**
+   * Like {@link #run(MemberOptions, Handler)}, with state that is loaded before a partition moves.
+   */
   public static void run(MemberOptions options, WarmHandler<?> handler) {
     Runs.untilSignal(() -> start(options, handler));
   }
 
   /**
-   * Is like {@link #run(MemberOptions, Handler)}, but the handler runs in exactly one process of
-   * the group. It needs no keys or topics, and fails with INVALID_FIELD in a group that has
-   * other keys.
+   * Like {@link #run(MemberOptions, Handler)}, but the handler runs in exactly one process of the
+   * group. It needs no keys or topics, and fails with INVALID_FIELD in a group that has other keys.
    */
   public static void runSingleton(MemberOptions options, Handler handler) {
     Runs.untilSignal(() -> startSingleton(options, handler));
@@ -52,12 +53,15 @@ public final class Member implements AutoCloseable {
     return new Member(options, Program.of(handler, false));
   }
 
-  /** Is like {@link #start(MemberOptions, Handler)}, with state that is loaded ahead. */
+  /**
+   * Like {@link #start(MemberOptions, Handler)}, with state that is loaded before a partition
+   * moves.
+   */
   public static Member start(MemberOptions options, WarmHandler<?> handler) {
     return new Member(options, new Program<>(Objects.requireNonNull(handler), true, false));
   }
 
-  /** Is like {@link #runSingleton}, but joins in the background. */
+  /** Like {@link #runSingleton}, but joins in the background. */
   public static Member startSingleton(MemberOptions options, Handler handler) {
     return new Member(options, Program.of(handler, true));
   }
@@ -68,7 +72,8 @@ public final class Member implements AutoCloseable {
   }
 
   /**
-   * Returns whether the member is connected and able to take partitions: for readiness.
+   * Returns whether the member is connected and able to take partitions. Use it for a readiness
+   * probe.
    *
    * <p>A member that has no working or prepared partition is not ready during its first calls of
    * {@link WarmHandler#prepare}, or after prepare has failed. It is ready again when a call
@@ -79,7 +84,7 @@ public final class Member implements AutoCloseable {
     return isConnected() && (!isInDoubt || !guards().isEmpty());
   }
 
-  /** Returns whether the member has left or failed: for liveness. */
+  /** Returns whether the member has left or failed. Use it for a liveness probe. */
   public boolean hasEnded() {
     return supervisor.done.getCount() == 0;
   }
@@ -114,8 +119,8 @@ public final class Member implements AutoCloseable {
   }
 
   /**
-   * Returns the guard of a key, if this process owns it and has not been asked to give it back. A
-   * {@link WarmHandler} must also have its state.
+   * Returns the guard of a key, if this process owns it and its release has not begun. A {@link
+   * WarmHandler} must also have its state.
    *
    * <p>A release does not wait for callers of this method, so the next owner can start while they
    * still run. Use {@link #serve(String, Class)} for requests.
@@ -151,7 +156,7 @@ public final class Member implements AutoCloseable {
   /**
    * Waits until the member has ended.
    *
-   * @throws BatonException if it has ended by itself
+   * @throws BatonException if the member has failed
    */
   public void awaitTermination() throws InterruptedException {
     supervisor.done.await();
@@ -161,8 +166,8 @@ public final class Member implements AutoCloseable {
   }
 
   /**
-   * Stops the handlers and leaves the group. It waits for that, at most for the shutdown timeout
-   * and despite interruptions. Inside a handler it only starts the leave. Do not call it inside a
+   * Stops the handlers and leaves the group. It blocks for up to the shutdown timeout, even if the
+   * thread is interrupted. Inside a handler it only starts the leave. Do not call it inside a
    * request, because it would wait for that request.
    */
   @Override

@@ -90,7 +90,10 @@ public final class MemberOptions {
         "prepares", prepares ? true : null);
   }
 
-  /** Builds {@link MemberOptions}. A wrong value is a {@link BatonException}: INVALID_SETTING. */
+  /**
+   * Builds {@link MemberOptions}. An invalid value throws a {@link BatonException} with the code
+   * INVALID_SETTING.
+   */
   public static final class Builder {
     private ConnectionOptions connection;
     private String group;
@@ -150,7 +153,7 @@ public final class MemberOptions {
       return this;
     }
 
-    /** Makes the member static: its partitions wait for one session while it restarts. */
+    /** Makes the member static: its partitions wait for one session timeout while it restarts. */
     public Builder setInstanceId(String value) {
       instanceId = Checks.optionalName("the instance id", value);
       return this;
@@ -186,13 +189,19 @@ public final class MemberOptions {
       return this;
     }
 
-    /** Limits the calls of {@link WarmHandler#prepare} for incoming partitions. Default: 4. */
+    /**
+     * Limits the concurrent calls of {@link WarmHandler#prepare} for incoming partitions. Default:
+     * 4.
+     */
     public Builder setPrepareConcurrency(int value) {
       prepareConcurrency = Checks.count("prepareConcurrency", value);
       return this;
     }
 
-    /** How long a handler has to return when its partition moves. Default: 60 s. */
+    /**
+     * How long running requests and the handler have to finish when a partition moves. Default:
+     * 60 s.
+     */
     public Builder setRebalanceTimeout(Duration value) {
       rebalanceTimeout = Checks.duration("rebalanceTimeout", value);
       return this;
@@ -211,8 +220,9 @@ public final class MemberOptions {
     }
 
     /**
-     * The part of the shutdown timeout in which no successor is awaited. Default: 40 % of it, at
-     * most 10 s.
+     * The part of the shutdown timeout that a member with a {@link WarmHandler} reserves for
+     * stopping its handlers. Until then, it waits for its successors to prepare. Default: 40 % of
+     * the shutdown timeout, at most 10 s.
      */
     public Builder setFinishTimeout(Duration value) {
       finishTimeout = Checks.duration("finishTimeout", value);
@@ -231,8 +241,8 @@ public final class MemberOptions {
 
     /**
      * Creates the threads for handlers, prepare and discard. Default: virtual threads if the
-     * runtime has them, except for prepare. These are not time-sliced, so long computations need
-     * platform threads.
+     * runtime has them, except for prepare. Virtual threads are not time-sliced, so long
+     * computations need platform threads.
      */
     public Builder setThreadFactory(ThreadFactory value) {
       threadFactory = Objects.requireNonNull(value);

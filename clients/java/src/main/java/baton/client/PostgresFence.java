@@ -12,11 +12,11 @@ import java.util.List;
 import javax.sql.DataSource;
 
 /**
- * Keeps a former owner from writing to PostgreSQL, even one that was frozen after {@link
+ * Keeps a previous owner from writing to PostgreSQL, even one that was frozen after {@link
  * Guard#check}. It is immutable, and works with any JDBC driver or pool.
  *
  * <p>Create {@link #TABLE} once. A new owner calls {@link #register} before it reads. From then on,
- * no former owner can commit a transaction that uses {@link #fenced} or {@link #fence}.
+ * no previous owner can commit a transaction that uses {@link #fenced} or {@link #fence}.
  */
 public final class PostgresFence {
   /** The statement that creates the fence's table. */
@@ -94,7 +94,7 @@ public final class PostgresFence {
     return newBuilder().build();
   }
 
-  /** Is like {@link #register(Connection, Guard)}, on a connection from the pool. */
+  /** Like {@link #register(Connection, Guard)}, on a connection from the pool. */
   public void register(DataSource pool, Guard guard) throws SQLException {
     try (Connection connection = pool.getConnection()) {
       register(connection, guard);
@@ -102,8 +102,8 @@ public final class PostgresFence {
   }
 
   /**
-   * Stores the guard's token. It waits for transactions of former owners, terminates their
-   * backends, and waits once more. It first commits what is open on the connection.
+   * Stores the guard's token. It waits for transactions of previous owners, terminates their
+   * backends, and waits once more. It first commits the connection's open transaction, if any.
    *
    * @throws LostException if a later owner has registered
    * @throws BatonException with FENCE_BLOCKED if a session that it cannot terminate holds the lock
@@ -125,7 +125,7 @@ public final class PostgresFence {
     }
   }
 
-  /** Is like {@link #fenced(Connection, Guard, Transaction)}, on a connection from the pool. */
+  /** Like {@link #fenced(Connection, Guard, Transaction)}, on a connection from the pool. */
   public <T> T fenced(DataSource pool, Guard guard, Transaction<T> work) throws SQLException {
     try (Connection connection = pool.getConnection()) {
       return fenced(connection, guard, work);
@@ -290,13 +290,15 @@ public final class PostgresFence {
 
     private Builder() {}
 
-    /** How long register waits for former owners before it terminates them. Default: 5 s. */
+    /** How long register waits for previous owners before it terminates them. Default: 5 s. */
     public Builder setRegisterTimeout(Duration value) {
       registerTimeout = Checks.duration("registerTimeout", value);
       return this;
     }
 
-    /** PostgreSQL closes a connection whose fenced transaction idles so long. Default: 5 s. */
+    /**
+     * PostgreSQL closes a connection whose fenced transaction is idle for this long. Default: 5 s.
+     */
     public Builder setIdleTimeout(Duration value) {
       idleTimeout = Checks.duration("idleTimeout", value);
       return this;

@@ -86,7 +86,7 @@ public final class Router implements AutoCloseable {
   }
 
   /**
-   * Returns the address of the key's owner, and waits while it has none.
+   * Returns the address of the key's owner, and waits while the key has no owner.
    *
    * @throws BatonException with UNKNOWN_KEY, NO_OWNER, NO_ADDRESS or ROUTER_CLOSED
    */
@@ -98,7 +98,8 @@ public final class Router implements AutoCloseable {
    * Calls the sender with the address of the key's owner. After a {@link NotOwnerException} or a
    * connection error it is retried, so <b>a request can arrive twice</b>.
    *
-   * @throws IOException any other one of the sender, such as a response timeout or a parse error
+   * @throws IOException if the sender fails in another way, such as a response timeout or a parse
+   *     error
    * @throws BatonException as {@link #address} does
    */
   public <T> T call(String key, Sender<T> sender) throws IOException, InterruptedException {
@@ -120,7 +121,7 @@ public final class Router implements AutoCloseable {
     }
   }
 
-  /** Stops following the routes. Calls that wait, and later ones, fail with ROUTER_CLOSED. */
+  /** Stops following the routes. Pending and later calls fail with ROUTER_CLOSED. */
   @Override
   public synchronized void close() {
     isClosed = true;
@@ -145,7 +146,8 @@ public final class Router implements AutoCloseable {
       if (route.address != null) {
         return route;
       } else if (route.memberId != null) {
-        throw new BatonException("NO_ADDRESS", "the owner of " + key + " has no address");
+        throw new BatonException("NO_ADDRESS", "the owner of " + key + " has no address: "
+            + "start it with MemberOptions.Builder.setAddress");
       } else if (failure != null && failure.is("UNKNOWN_GROUP") && isNew) {
         throw new BatonException("UNKNOWN_KEY", "the group does not have the key " + key);
       } else if (failure != null && !failure.isRetriable() && !failure.is("UNKNOWN_GROUP")) {
@@ -293,7 +295,7 @@ public final class Router implements AutoCloseable {
       return this;
     }
 
-    /** How long to look for an owner. Default: 30 s, longer than a crashed one's session. */
+    /** How long to look for an owner. Default: 30 s, longer than a crashed owner's session. */
     public Builder setTimeout(Duration value) {
       timeout = Checks.duration("timeout", value);
       return this;

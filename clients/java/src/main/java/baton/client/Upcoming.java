@@ -2,7 +2,7 @@ package baton.client;
 
 import java.util.Optional;
 
-/** A key or partition that this process prepares. It is no permission to use it. */
+/** A key or partition that this process prepares. It does not permit using the partition. */
 public final class Upcoming {
   final Place place;
   volatile boolean isStandby;
@@ -29,7 +29,10 @@ public final class Upcoming {
     return place.partition().number();
   }
 
-  /** Returns true while this process gets the partition only if its owner disappears. */
+  /**
+   * Returns true while no move is planned: this process gets the partition only if its owner
+   * disappears.
+   */
   public boolean isStandby() {
     return isStandby;
   }

@@ -12,6 +12,6 @@
  *
  * <p>Start with {@link baton.client.Member}. {@link baton.client.Keys} changes a group's keys,
  * {@link baton.client.Router} finds their owners, and {@link baton.client.PostgresFence} keeps a
- * former owner from writing.
+ * previous owner from writing.
  */
 package baton.client;
