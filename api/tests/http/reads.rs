@@ -22,7 +22,8 @@ async fn start_full_server() -> (SocketAddr, Fake) {
         inner.read_budget = ReadBudget::with_share(1);
         inner.read_size = LARGE;
         let address = Some("x".repeat(1 << 20));
-        inner.routes.routes = vec![Route { partition: 0, key: None, member: None, address }; 16];
+        inner.routes.routes =
+            vec![Route { partition: 0, key: None, member: None, address, is_suspended: false }; 16];
     }
     (start(&fake).await, fake)
 }

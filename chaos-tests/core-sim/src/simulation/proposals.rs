@@ -35,6 +35,12 @@ struct ProposedChanges {
     rebalances: Vec<(GroupId, bool)>,
 }
 
+impl ProposedChanges {
+    fn removes(&self, group: &GroupId, member: &MemberId) -> bool {
+        self.removed.iter().any(|(g, m, _)| g == group && m == member)
+    }
+}
+
 impl Simulation {
     pub(super) fn propose(&mut self, n: usize, entry: LogEntry) -> CheckResult {
         // Every fourth entry is enough to cover all kinds of records.
@@ -103,15 +109,10 @@ impl Simulation {
             }
             Record::Keys(change) => self.record_changed_keys(n, b, change),
             Record::TombstonesExpired(_) => self.event_counts.hit("tombstones expired"),
-            Record::DeclaredDead { member, .. } => {
-                let was_member =
-                    changes.removed.iter().any(|(g, m, _)| *g == b.group && m == member);
-                self.event_counts.hit(if was_member {
-                    "member declared dead"
-                } else {
-                    "holder declared dead"
-                });
+            Record::DeclaredDead { member, .. } if changes.removes(&b.group, member) => {
+                self.event_counts.hit("member declared dead")
             }
+            Record::DeclaredDead { .. } => self.event_counts.hit("holder declared dead"),
             Record::PlaceTaken { .. } => self.event_counts.hit("place taken during a pause"),
             Record::OffsetsExpired { partitions } => {
                 let removed = changes
