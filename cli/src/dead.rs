@@ -7,7 +7,7 @@ use crate::{
     text::printable,
     why::silent_members,
 };
-use baton_api_types::GroupView;
+use baton_api_types::{GroupView, MemberView};
 use baton_client::http::{Method, escape};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -48,6 +48,13 @@ fn find_incarnation(g: &GroupView, member: &str) -> Result<String, Failure> {
         && (candidates.is_empty() || silent_members(g).contains(member))
     {
         candidates.insert(&current.incarnation, "the current member");
+    }
+    let has_instance = |m: &&MemberView| m.instance_id.as_deref() == Some(member);
+    if candidates.is_empty()
+        && let Some(m) = g.members.iter().find(has_instance)
+    {
+        let message = format!("{member} is an instance id: name its member, {}", m.member_id);
+        return Err(Failure::with_exit(Exit::NotFound, printable(&message)));
     }
     let member = printable(member);
     if candidates.len() > 1 {

@@ -38,7 +38,7 @@ pub enum Command {
         member: String,
         /// State that the worker's process has exited, which frees its partitions at once
         ///
-        /// Confirm this first: a worker that is only frozen or cut off would keep using its
+        /// Confirm this first: a worker that is frozen, stuck or cut off would keep using its
         /// partitions beside their new owners. The command fails unless the process has been silent
         /// for 15 s.
         #[arg(long)]

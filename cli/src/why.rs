@@ -345,7 +345,7 @@ fn advise_dead(g: &GroupView, member: &str, wait_ms: u64) -> String {
     }
     format!(
         "\n  If its process has exited, {} ends the wait. Confirm that first: a live worker that \
-         is cut off looks exactly the same.",
+         is stuck or cut off looks exactly the same.",
         suggest("member remove --dead", &[&g.group, member])
     )
 }

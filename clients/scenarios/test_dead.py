@@ -47,6 +47,7 @@ def test_only_a_dead_process_loses_its_partitions(server, start, name):
     reuse_id(removed)
     wait_until(lambda: baton("group", "why", name).stdout.count("--dead") == 3)
 
+    assert "is an instance id" in declare("static").stderr
     for member in lost:
         wait_until(lambda member=member: declare(member).returncode == 0)
     wait_until(lambda: survivor.working() == {0, 1, 2, 3})

@@ -208,3 +208,19 @@ def test_a_request_that_blocks_every_retry_moves_the_partition(
     wait_until(lambda: "requests are still running after the handler failed" in owner.log)
     successor.wait_for("start")
     assert finish(owner, running) == "lost" and count_events(owner, "start") == 1
+
+
+@for_soak
+def test_a_removed_member_does_not_rejoin_while_a_request_runs(
+    server: Server, worker: Worker, name: str
+) -> None:
+    server.declare(name, 1)
+    server.set_session(name, 300_000)
+    process = worker("serve")
+    process.wait_for("published")
+    running = admit(process)
+    server.call("DELETE", f"{owner_path(server, name)}?force=true")
+    process.wait_for("end")
+    assert refuses(process, 300) and server.describe(name)["holds"]
+    finish(process, running)
+    process.wait_for("published", 2)

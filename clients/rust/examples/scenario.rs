@@ -168,16 +168,18 @@ async fn accept_requests(service: Service<u32>) -> std::io::Result<()> {
     loop {
         for file in fs::read_dir(".")? {
             let name = file?.file_name();
-            if let Some(id) = name.to_string_lossy().strip_prefix("request-") {
+            if let Some(id) = name.to_string_lossy().strip_prefix("request-")
+                && let Ok(id) = id.parse()
+            {
                 fs::remove_file(&name)?;
-                tokio::spawn(serve(service.clone(), id.into()));
+                tokio::spawn(serve(service.clone(), id));
             }
         }
         tokio::time::sleep(POLL).await;
     }
 }
 
-async fn serve(service: Service<u32>, id: String) {
+async fn serve(service: Service<u32>, id: u32) {
     let Ok(request) = service.serve_partition(&env::var("TOPIC").unwrap_or_default(), 0) else {
         return println!("refused {id}");
     };

@@ -181,11 +181,17 @@ impl Router {
         error: &(dyn std::error::Error + 'static),
     ) -> String {
         let current = self.routes.borrow().get(key);
-        if let Some(route) = current.filter(|r| r.suspended || r.member_id.is_none()) {
-            let (state, action) = self.describe_unowned(key, &route);
+        if let Some(route) = current.as_ref().filter(|r| r.suspended || r.member_id.is_none()) {
+            let (state, action) = self.describe_unowned(key, route);
             return format!("the key {state}. {action}");
         }
-        let owner = match tried.and_then(|route| route.member_id) {
+        let tried = tried.and_then(|route| route.member_id);
+        if let Some(new) = current.and_then(|route| route.member_id)
+            && tried.as_ref().is_some_and(|old| *old != new)
+        {
+            return format!("the key has moved to {new:?} since the last attempt. Retry the call.");
+        }
+        let owner = match tried {
             Some(member) => format!("its owner {member:?} at {address:?}"),
             None => format!("its owner at {address:?}"),
         };

@@ -286,6 +286,11 @@ impl Functions {
                         if running.guard.has_requests() {
                             // A request cannot be cancelled, and rejoining confirms the release.
                             until = until.max(running.guard.deadline());
+                            let text = format!(
+                                "{} is lost; waiting for its running requests",
+                                running.guard
+                            );
+                            self.context.log.warn(&text);
                         }
                         let place = self.lost.partition_point(|(other, _)| *other <= until);
                         self.lost.insert(place, (until, (partition, token)));
@@ -330,9 +335,8 @@ impl Functions {
             let Some(running) = self.running.remove(&partition) else { continue };
             running.cancel.notify_one();
             self.context.log.error(&format!(
-                "the function of {} still runs {} s after the partition was lost",
-                running.guard,
-                LOST_LIMIT_MS / 1_000
+                "{}: the handler or a request still runs after the partition was lost",
+                running.guard
             ));
             self.stuck.insert(running.guard.resource(), (token, None));
             self.report(Callback::Lost, (partition, token));
