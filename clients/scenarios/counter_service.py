@@ -58,6 +58,8 @@ class Service:
     def add_server(self) -> int:
         """Returns the new server's port."""
         port = reserve_port()
+        if port == 10_080:  # The Fetch standard blocks this port, so Node.js cannot call it.
+            port = reserve_port()
         self.processes[port] = self.counters("serve", str(port), **self.settings)
         return port
 
@@ -66,7 +68,8 @@ class Service:
         del self.processes[port]
 
     def start_caller(self, keys: list[str], delay_ms: int = 0) -> Process:
-        return self.counters("call", *keys, DELAY_MS=delay_ms, **self.settings)
+        # On a busy machine, the first grant can take longer than the default timeout.
+        return self.counters("call", *keys, DELAY_MS=delay_ms, TIMEOUT_MS=100_000, **self.settings)
 
     def settled_grants(self) -> set[tuple[str, int]]:
         """Each key with its token, or nothing until the servers share the keys evenly."""

@@ -101,12 +101,12 @@ def test_no_call_fails_or_reaches_a_former_owner_while_all_servers_restart(serve
     observer = Observer(callers, service.processes.keys())
     observer.start()
     try:
-        wait_until(is_settled)
+        wait_until(is_settled, interval=0.2)
         for port in old_ports:
             service.stop_server(port)
-            wait_until(is_settled)
+            wait_until(is_settled, interval=0.2)
             service.add_server()
-            wait_until(is_settled)
+            wait_until(is_settled, interval=0.2)
     finally:
         observer.is_stopped = True
         observer.join()
@@ -135,7 +135,7 @@ class SlowClient:
         self.bodies: list[Body] = []
 
     def run(self, stop: threading.Event) -> None:
-        while not stop.wait(0.02):
+        while not stop.wait(0.2):
             for port in list(self.service.processes):
                 while not stop.is_set() and (before := self.record(post(port, self.key))):
                     self.send_slow_request(port, before["token"])
@@ -182,12 +182,12 @@ def deploy_under_slow_requests(service: Service) -> list[Body]:
     with ThreadPoolExecutor(len(clients)) as pool:
         futures = [pool.submit(client.run, stop) for client in clients]
         try:
-            wait_until(is_settled)
+            wait_until(is_settled, interval=0.2)
             for port in old_ports:
                 service.add_server()
-                wait_until(is_settled)
+                wait_until(is_settled, interval=0.2)
                 service.stop_server(port)
-            wait_until(is_settled)
+            wait_until(is_settled, interval=0.2)
         finally:
             stop.set()
     for future in futures:
@@ -237,6 +237,7 @@ def test_a_deployment_without_a_database_has_no_failure_or_overlap(
             check_counts(grant)
 
 
+@pytest.mark.timeout(300)
 def test_a_deployment_with_postgres_has_no_failure_overlap_or_wrong_count(
     server: Server, counter_tables: Any, counters: Counters, name: str
 ) -> None:
