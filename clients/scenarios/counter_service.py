@@ -58,8 +58,6 @@ class Service:
     def add_server(self) -> int:
         """Returns the new server's port."""
         port = reserve_port()
-        if port == 10_080:  # The Fetch standard blocks this port, so Node.js cannot call it.
-            port = reserve_port()
         self.processes[port] = self.counters("serve", str(port), **self.settings)
         return port
 

@@ -57,7 +57,8 @@ _single_ports = chain.from_iterable(map(reserve_ports, repeat(BLOCK)))
 
 
 def reserve_port() -> int:
-    return next(_single_ports)
+    # The Fetch standard blocks this port, so Node.js could not call a server on it.
+    return next(port for port in _single_ports if port != 10_080)
 
 
 def _try_reserve(ports: range) -> bool:
