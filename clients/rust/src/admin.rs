@@ -34,7 +34,7 @@ impl Admin {
     pub fn new<S: Into<String>>(nodes: impl IntoIterator<Item = S>) -> Result<Admin, Error> {
         Admin::with_credentials(nodes, &Credentials::default())
     }
-    /// As `new`, for a cluster with TLS or authentication.
+    /// Like `new`, for a cluster with TLS or authentication.
     pub fn with_credentials<S: Into<String>>(
         nodes: impl IntoIterator<Item = S>,
         credentials: &Credentials,
@@ -43,9 +43,8 @@ impl Admin {
         Ok(Admin { http: HttpClient::new(nodes, credentials)? })
     }
 
-    /// Sends a request, and repeats it if that does no harm. Returns the status and the body, which
-    /// is null if empty. Error responses are returned as well; `Err` means that there is no response
-    /// of a node.
+    /// Sends a request, and retries it if that is safe. Returns the status and the body, which
+    /// is null if empty. Error responses are returned as well; `Err` means that no node responded.
     pub async fn call(
         &self,
         method: Method,
@@ -85,8 +84,8 @@ impl Admin {
             .map(|_| ())
     }
 
-    /// Adds keys, and creates the group if necessary. Existing keys only get the weight, if one is
-    /// set. Only the assignor `weighted` uses weights.
+    /// Adds keys, and creates the group if necessary. For an existing key, only the weight changes,
+    /// if one is given. Only the `weighted` and `load` assignors use weights.
     pub async fn add_keys<S: Into<String>>(
         &self,
         group: &str,
@@ -97,7 +96,7 @@ impl Admin {
         let body = json(&KeysPatch { add, ..KeysPatch::default() })?;
         self.change_keys(Method::PATCH, keys_path(group), body).await
     }
-    /// Removes keys with their offsets. Names that are no keys are ignored.
+    /// Removes keys and their offsets. Unknown names are ignored.
     pub async fn remove_keys<S: Into<String>>(
         &self,
         group: &str,

@@ -82,19 +82,19 @@ impl Settings {
 }
 
 impl<L> Builder<L> {
-    /// For a cluster with TLS or authentication.
+    /// Sets the credentials for a cluster with TLS or authentication.
     pub fn credentials(mut self, credentials: Credentials) -> Self {
         self.settings.credentials = credentials;
         self
     }
-    /// Reads the API token from this file for each request, so that it can be rotated. It replaces
-    /// the token of the credentials.
+    /// Reads the API token from this file for each request, so that it can be rotated. It overrides
+    /// the API token in the credentials.
     pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.settings.token_file = Some(path.into());
         self
     }
     /// Uses only the cluster with this id, which `baton cluster` shows. The member then does not
-    /// follow to a restored or recreated cluster, which has another id.
+    /// switch to a restored or recreated cluster, which has a different id.
     pub fn cluster(mut self, id: impl Into<String>) -> Self {
         self.settings.cluster = Some(id.into());
         self
@@ -104,18 +104,19 @@ impl<L> Builder<L> {
         self.settings.config.topics = topics.into_iter().map(Into::into).collect();
         self
     }
-    /// Subscribes to the named keys of the group, instead of or beside topics.
+    /// Subscribes to the group's named keys, instead of or in addition to topics.
     pub fn keys(mut self) -> Self {
         self.settings.join_options.keys = true;
         self
     }
     /// Makes the group's name its only key, so that the work runs in exactly one process. The member
-    /// ends if the group has other keys.
+    /// stops if the group has other keys.
     pub fn singleton(mut self) -> Self {
         self.settings.join_options.singleton = true;
         self.keys()
     }
-    /// Where this process takes requests, for example `10.0.3.4:8080`. Routers return this text.
+    /// The address at which this process serves requests, for example `10.0.3.4:8080`. Routers
+    /// return this text.
     pub fn address(mut self, address: impl Into<String>) -> Self {
         self.settings.join_options.address = Some(address.into());
         self
@@ -137,7 +138,7 @@ impl<L> Builder<L> {
         self.settings.config.instance_id = Some(id.into());
         self
     }
-    /// The zone of the process, for the assignor `rack-aware`.
+    /// The process's zone, for the `rack-aware` assignor.
     pub fn rack(mut self, rack: impl Into<String>) -> Self {
         self.settings.config.rack = Some(rack.into());
         self
@@ -154,8 +155,9 @@ impl<L> Builder<L> {
         self
     }
     /// Enables long polls: the server delays a response until something changes, at most this long
-    /// and at most a fifth of the lease. Rebalances are faster then, and a quick takeover after a
-    /// crash needs them. Off by default; [`Member::from_env`](crate::Member::from_env) enables them.
+    /// and at most a fifth of the lease. Long polls speed up rebalances, and quick takeover after a
+    /// crash requires them. Off by default; [`Member::from_env`](crate::Member::from_env) enables
+    /// them.
     pub fn long_poll(mut self, wait: Duration) -> Self {
         self.settings.config.long_poll_ms = wait.as_millis() as u64;
         self
@@ -165,7 +167,7 @@ impl<L> Builder<L> {
         self.settings.config.request_timeout_ms = (limit.as_millis() as u64).max(1);
         self
     }
-    /// Time limit for the leave request with its retries; default 5 s.
+    /// Time limit for the leave request and its retries; default 5 s.
     pub fn leave_timeout(mut self, limit: Duration) -> Self {
         self.settings.leave_timeout = limit;
         self
@@ -175,9 +177,9 @@ impl<L> Builder<L> {
         self.settings.shutdown_timeout = limit;
         self
     }
-    /// A member with [`prepare`](Builder::prepare) that leaves keeps working until its successors are
-    /// prepared, but leaves its handlers at least this part of the shutdown timeout; default 40 % of
-    /// it, at most 10 s.
+    /// How much of the shutdown timeout is reserved for handlers to finish; default 40 %, at most
+    /// 10 s. Before that, a leaving member with [`prepare`](Builder::prepare) keeps working until
+    /// its successors are prepared.
     pub fn finish_timeout(mut self, limit: Duration) -> Self {
         self.settings.finish_timeout = Some(limit);
         self
@@ -187,7 +189,8 @@ impl<L> Builder<L> {
         self.settings.prepare_concurrency = limit;
         self
     }
-    /// The most partitions and keys that this member owns. What fits on no member stays unowned.
+    /// The maximum number of partitions and keys that this member owns. A partition stays unowned
+    /// if no member has room for it.
     pub fn max_partitions(mut self, limit: u32) -> Self {
         self.settings.join_options.max_partitions = Some(limit);
         self
@@ -198,8 +201,8 @@ impl<L> Builder<L> {
         self.settings.stall_timeout = limit;
         self
     }
-    /// Gives a partition up if its [`work`](Self::work) function runs this long without a call of
-    /// [`Guard::progress`](crate::Guard::progress). The time in `prepare` does not count. Off by
+    /// Gives up a partition if its [handler](Self::work) runs this long without calling
+    /// [`Guard::progress`](crate::Guard::progress). Time spent in `prepare` does not count. Off by
     /// default.
     pub fn progress_timeout(mut self, limit: Duration) -> Self {
         self.settings.progress_timeout = Some(limit);
@@ -232,7 +235,7 @@ impl<L> Builder<L> {
 }
 
 impl<L: Listener> Builder<L> {
-    /// Sets the listener for changes of the assignment. It replaces `prepare` and `work`.
+    /// Sets the listener for assignment changes. It replaces `prepare` and `work`.
     pub fn listener<M: Listener>(mut self, listener: M) -> Builder<M> {
         self.settings.join_options.prepares = false;
         Builder { settings: self.settings, listener }

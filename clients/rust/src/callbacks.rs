@@ -1,9 +1,9 @@
 //! The listener of a member, and how it is called: one callback at a time and in order.
 //!
-//! A callback that fails concerns only the partitions that it fails for. If it was called for
-//! several, it is called again for each of them alone. A partition that the listener cannot prepare
-//! stays with this member, without guards: another member would probably fail at it too, and it
-//! would end one worker after the other. The member tries again, later each time.
+//! A failed callback affects only the partitions that caused the failure. If it was called for
+//! several partitions, it is retried for each one separately. A partition that the listener cannot
+//! prepare stays with this member, without guards: another member would probably fail on it too,
+//! and it would take down one worker after another. The member retries with backoff.
 //!
 //! If nothing that the member has can be prepared, the fault may be on this machine. Then the
 //! member gives all partitions up, and others get them. If the cluster does not support that, the
@@ -28,12 +28,13 @@ use std::{
 };
 use tokio::{select, sync::mpsc, time::sleep};
 
-/// How often the member tries each of its partitions before it gives them all up. Once it has
+/// How many times the member tries each of its partitions before it gives them all up. Once it has
 /// stepped aside, one try is enough.
 const TRIES_MAX: u32 = 5;
-/// After so many pauses a callback that still runs is reported, and again when the time has doubled.
+/// A callback that is still running after this many pauses is reported, and again whenever its
+/// running time has doubled.
 const SLOW_PAUSES: u32 = 30;
-/// The time that a member steps aside at first, in pauses. It doubles each time until a partition
+/// How long a member steps aside the first time, in pauses. It doubles each time until a partition
 /// can be prepared.
 const ASIDE_PAUSES: u32 = 30;
 const ASIDE_DOUBLINGS: u32 = 4;
@@ -41,17 +42,17 @@ const ASIDE_DOUBLINGS: u32 = 4;
 /// Why a listener cannot prepare partitions.
 pub type ListenerError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Callbacks for changes of the assignment. They run one at a time and in order. The member renews
+/// Callbacks for assignment changes. They run one at a time and in order. The member renews
 /// its lease meanwhile.
 pub trait Listener: Send + Sync + 'static {
     /// The member owns these partitions from now on. [`Member::guard`] and [`Member::assignment`]
     /// return them once this has returned, so register tokens and open resources here.
     ///
-    /// If it panics, `on_lost` is called for the same partitions, and then this again for each of
-    /// them alone. One that cannot be prepared stays without work, and the others continue. The
-    /// member logs the reason, reports [`Event::Notice`](crate::Event::Notice) and tries again, at
-    /// least once per [`max_backoff`](crate::Builder::max_backoff). If it can prepare none of its
-    /// partitions, it gives them up, so that other members get them.
+    /// If it panics, `on_lost` is called for the same partitions, and then this method is retried
+    /// for each one separately. A partition that cannot be prepared stays idle, and the others
+    /// continue. The member logs the reason, reports [`Event::Notice`](crate::Event::Notice) and
+    /// tries again, at least once per [`max_backoff`](crate::Builder::max_backoff). If it can
+    /// prepare none of its partitions, it gives them up, so that other members get them.
     ///
     /// [`Member::guard`]: crate::Member::guard
     /// [`Member::assignment`]: crate::Member::assignment
@@ -59,8 +60,8 @@ pub trait Listener: Send + Sync + 'static {
         let _ = granted;
         async {}
     }
-    /// As [`on_assigned`](Self::on_assigned), with an error instead of a panic. The member calls
-    /// only this method.
+    /// Like [`on_assigned`](Self::on_assigned), but returns an error instead of panicking. The
+    /// member calls only this method.
     fn try_on_assigned(
         &self,
         granted: &[Guard],
@@ -72,11 +73,11 @@ pub trait Listener: Send + Sync + 'static {
     }
     /// The member must release these partitions. Finish the work and commit offsets here: existing
     /// guards stay valid until this returns or the lease expires, and only then can other members
-    /// get the partitions. `Member::guard` and `Member::assignment` do not return them any more. If
-    /// it takes longer than the rebalance timeout, the member is removed.
+    /// get the partitions. `Member::guard` and `Member::assignment` no longer return them. If this
+    /// method takes longer than the rebalance timeout, the member is removed.
     ///
-    /// If it panics, it is called again for each of the partitions alone. Where it panics again,
-    /// the use of the partition ends at once.
+    /// If it panics, it is called again for each partition separately. If it panics again, that
+    /// partition's guards become invalid immediately.
     fn on_revoked(&self, revoked: &[Guard]) -> impl Future<Output = ()> + Send {
         let _ = revoked;
         async {}
@@ -87,7 +88,7 @@ pub trait Listener: Send + Sync + 'static {
         let _ = lost;
         async {}
     }
-    /// Carries out the calls. Only the client has other ways to do it.
+    /// Runs the callbacks. Only this library overrides it.
     #[doc(hidden)]
     fn serve(self, queue: CallQueue) -> impl Future<Output = ()> + Send
     where
@@ -197,7 +198,7 @@ impl<L: Listener> Callbacks<L> {
         }
     }
 
-    /// The driver has ended if it takes no report. Then there is no further call.
+    /// Sending fails only if the driver has exited, in which case no more calls arrive.
     fn report(&self, report: Report) {
         let _ = self.reports.send(report);
     }
@@ -217,7 +218,7 @@ impl<L: Listener> Callbacks<L> {
             return self.record_failure(guard, 1, &error).await;
         }
         self.context.log.warn(&format!(
-            "the listener failed to prepare {} partitions, trying each of them alone: {error}",
+            "the listener failed to prepare {} partitions, retrying each one separately: {error}",
             guards.len()
         ));
         for guard in guards {
@@ -241,7 +242,7 @@ impl<L: Listener> Callbacks<L> {
         Err(error)
     }
 
-    /// Tries the partition again that has waited longest.
+    /// Retries the partition that has waited longest.
     async fn retry(&mut self) {
         let Some((partition, found)) = self.unprepared.iter().min_by_key(|(_, u)| u.retry_at)
         else {
@@ -269,11 +270,11 @@ impl<L: Listener> Callbacks<L> {
         let pause = self.backoff.pause_after(tries);
         let retry_at = after(pause);
         let partition = guard.partition().clone();
-        // Fewer messages, the longer it lasts.
+        // Log less often as the failures continue.
         if tries.is_power_of_two() {
             self.context.notice(format!(
-                "the listener cannot prepare {guard}: {error}. No member works on it; the next \
-                 attempt follows in {:.1} s",
+                "the listener cannot prepare {guard}: {error}. No member is working on it; \
+                 retrying in {:.1} s",
                 pause.as_secs_f64()
             ));
         }
@@ -302,7 +303,7 @@ impl<L: Listener> Callbacks<L> {
         results.contains(&true)
     }
 
-    /// Calls `on_revoked`. Where it fails, the guards are invalid from now on.
+    /// Calls `on_revoked`. If it fails for a partition, that partition's guards become invalid.
     async fn revoke(&self, guards: &[Guard]) {
         let revoke = async |guards: &[Guard]| {
             let call = async { self.listener.on_revoked(guards).await };
@@ -344,7 +345,7 @@ impl<L: Listener> Callbacks<L> {
             pause = Duration::from_nanos(clock::now().saturating_sub(began));
             self.context.notice(format!(
                 "{callback} has run for {} s. Until it returns, the member can neither start nor \
-                 give back other partitions",
+                 release other partitions",
                 pause.as_secs()
             ));
         }

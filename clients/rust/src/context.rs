@@ -55,7 +55,7 @@ impl MemberContext {
         let Some(hook) = &self.hook else { return };
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| hook(&event))) {
             let error = panic_message(&*panic);
-            self.log.error(&format!("the function for events has panicked: {error}"));
+            self.log.error(&format!("the event callback panicked: {error}"));
         }
     }
     /// Reports something that keeps the member from working.

@@ -3,10 +3,10 @@
 /// How a client authenticates, and which nodes it trusts.
 #[derive(Clone, Default)]
 pub struct Credentials {
-    /// PEM file with the CA of the nodes. Connections use TLS if it is set, or if the addresses
-    /// start with `https://`. The default are the CAs of the operating system.
+    /// PEM file with the nodes' CA. Connections use TLS if it is set, or if the addresses
+    /// start with `https://`. Defaults to the operating system's CAs.
     pub ca: Option<std::path::PathBuf>,
-    /// The token of the principal.
+    /// The principal's API token.
     pub token: Option<String>,
 }
 

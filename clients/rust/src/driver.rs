@@ -125,8 +125,8 @@ impl MemberDriver {
                 }
                 Departure::Aside(pause) => {
                     let text = format!(
-                        "the listener can prepare none of the partitions of this member; it has \
-                         left the group and joins again in {} s",
+                        "the listener cannot prepare any of this member's partitions; it has \
+                         left the group and will rejoin in {} s",
                         pause.as_secs()
                     );
                     self.context.notice(text);

@@ -31,7 +31,7 @@ impl Error {
             _ => None,
         }
     }
-    /// Whether the member has ended, so that only a new one can continue.
+    /// Whether the member has ended, in which case the program must start a new member.
     pub fn is_ended(&self) -> bool {
         match self {
             Error::Closed => true,

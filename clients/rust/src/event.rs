@@ -26,7 +26,7 @@ pub enum Event {
         at: Nanos,
         deadline: Nanos,
     },
-    /// The cluster rejects the member with an error that a retry does not solve.
+    /// The cluster rejects the member with an error that retrying will not fix.
     Refused {
         at: Nanos,
         code: String,
@@ -46,10 +46,10 @@ pub enum EndReason {
     /// The program called [`Member::leave`](crate::Member::leave).
     #[error("the member has left")]
     Left,
-    /// The program dropped the member, or its async runtime has ended.
+    /// The program dropped the member, or its async runtime has shut down.
     #[error("the member was dropped")]
     Dropped,
-    /// The client library failed. Report it, and start the program again.
+    /// The client library failed. Report it, and restart the program.
     #[error("the member has failed: {0}")]
     Failed(String),
     /// The cluster refuses the member as a singleton, for example because the group has other keys.

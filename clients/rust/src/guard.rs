@@ -191,7 +191,7 @@ impl Guard {
     pub fn is_active(&self) -> bool {
         !self.cell.ending.load(SeqCst) && self.check().is_ok()
     }
-    /// Returns when the partition has to be given back. Finish the work then.
+    /// Returns when the partition must be released. The handler should then finish its work.
     pub async fn ended(&self) {
         let notified = self.cell.ending_notify.notified();
         tokio::pin!(notified);
@@ -201,7 +201,7 @@ impl Guard {
             notified.await;
         }
     }
-    /// Sleeps, but at most until the partition has to be given back. Returns
+    /// Sleeps, but wakes early if the partition must be released. Returns
     /// [`is_active`](Self::is_active).
     pub async fn sleep(&self, time: Duration) -> bool {
         select! { biased;
@@ -211,7 +211,8 @@ impl Guard {
         self.is_active()
     }
     /// Runs blocking work on tokio's blocking pool. The partition is not released while the work
-    /// runs, even if this future is dropped. A panic of the work continues in the caller.
+    /// runs, even if this future is dropped. If the work panics, the panic propagates to the
+    /// caller.
     ///
     /// Fails without starting the work if [`check`](Self::check) fails.
     #[cfg(not(madsim))]
@@ -245,13 +246,13 @@ impl Guard {
             notified.await;
         }
     }
-    /// Reports that the handler makes progress, for the
+    /// Reports that the handler is making progress, for the
     /// [`progress_timeout`](crate::Builder::progress_timeout).
     pub fn progress(&self) {
         let renew = |last| (last != Nanos::MAX).then(clock::now);
         let _ = self.cell.progressed.fetch_update(SeqCst, SeqCst, renew);
     }
-    /// Adds bytes, rows or requests to the load of the partition, for the assignor `load`. From
+    /// Adds bytes, rows or requests to the partition's load, for the `load` assignor. From
     /// the first call on, the member reports these instead of its CPU time. All members of a group
     /// have to count the same thing.
     pub fn add_load(&self, amount: u64) {
@@ -306,7 +307,7 @@ impl Guard {
             self.lease.stall_notify.notify_one();
         }
     }
-    /// Commits an offset under the token of this grant, and retries until `limit`. If the server
+    /// Commits an offset under this grant's fencing token, and retries until `limit`. If the server
     /// rejects it, [`Error::code`] says why.
     pub async fn commit(&self, offset: i64, limit: Duration) -> Result<(), Error> {
         self.lease.offsets.commit_one(self.offset(offset), &self.to_string(), limit).await
@@ -319,8 +320,8 @@ impl Guard {
         let Partition { topic, partition } = &self.partition;
         Ok(self.lease.offsets.fetch(Some(topic), Some(*partition), limit).await?.pop())
     }
-    /// The name of the partition in a fence. It contains the group, because each group has tokens of
-    /// its own. A key is `group/@name`, with `%` and `/` in the name percent-encoded.
+    /// The name of the partition in a fence. It contains the group, because each group has its own
+    /// fencing tokens. A key is `group/@name`, with `%` and `/` in the name percent-encoded.
     pub fn resource(&self) -> String {
         let group = &self.lease.group;
         match self.key() {
@@ -328,11 +329,11 @@ impl Guard {
             None => format!("{group}/{}", self.partition),
         }
     }
-    /// When the permission ends without another renewal, in nanoseconds of CLOCK_BOOTTIME.
+    /// When the permission expires unless it is renewed, in nanoseconds of CLOCK_BOOTTIME.
     pub fn deadline(&self) -> Nanos {
         self.lease.deadline.load(SeqCst).min(self.cell.cap.load(SeqCst))
     }
-    /// An offset to commit under the token of this grant.
+    /// An offset to commit under this grant's fencing token.
     pub fn offset(&self, offset: i64) -> Offset {
         Offset { partition: self.partition.clone(), token: self.cell.token, offset, metadata: None }
     }

@@ -1,12 +1,13 @@
-//! Rust client of Baton: joins a group, renews the lease and provides the assigned partitions with
+//! Rust client for Baton: joins a group, renews the lease and provides the assigned partitions with
 //! their fencing tokens.
 //!
 //! A partition has one owner at a time only if the program does two things: it calls
-//! [`Guard::check`] before *each* use of a partition, and it passes the token to the sink.
-//! [`run_keys`] and [`run`] are the shortest ways to a worker; `examples/worker.rs` shows a member
-//! in a larger program.
+//! [`Guard::check`] before *each* use of a partition, and it passes the fencing token to the sink.
+//! [`run_keys`] and [`run`] are the simplest ways to write a worker; `examples/worker.rs` shows a
+//! member in a larger program.
 //!
-//! `machine` contains the rules, without clock and network. `driver` runs it on the lease thread.
+//! `machine` contains the rules, and uses no clock or network. `driver` runs it on the lease
+//! thread.
 pub mod admin;
 mod backoff;
 mod builder;

@@ -38,7 +38,7 @@ impl Log {
     pub fn failure(&self, key: &str, text: &str) {
         let mut causes = self.causes.lock().unwrap_or_else(PoisonError::into_inner);
         if causes.len() < CAUSES_MAX && causes.insert(key.into()) {
-            self.warn(&format!("a heartbeat failed and is retried: {text}"));
+            self.warn(&format!("a heartbeat failed, retrying: {text}"));
         }
     }
     /// A heartbeat has succeeded.

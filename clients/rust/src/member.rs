@@ -114,7 +114,7 @@ fn validate(s: &Settings) -> Result<(), Error> {
     } else if s.config.member_id.is_empty() {
         "the member id is empty"
     } else if s.config.topics.iter().any(|topic| topic == KEYS_TOPIC) {
-        "@keys is not a topic: use the option `keys`"
+        "@keys is not a topic: use the `keys` option"
     } else if s.stall_timeout.is_zero() || s.progress_timeout.is_some_and(|t| t.is_zero()) {
         "the stall timeout and the progress timeout must be above zero"
     } else if s.backoff.max.is_zero() {
@@ -232,7 +232,7 @@ impl Member {
     /// Returns when the member has ended, with the reason. The future does not borrow the member, so
     /// a program can keep it beyond [`leave`](Self::leave).
     ///
-    /// A member that cannot reach the cluster or is refused does not end: it tries again. Only
+    /// A member that cannot reach the cluster or is refused does not end: it keeps retrying. Only
     /// a refused [`singleton`](Builder::singleton) ends.
     pub fn ended(&self) -> impl Future<Output = EndReason> + Send + use<> {
         let mut ended = self.ended.clone();
@@ -273,7 +273,7 @@ impl Member {
     fn admin(&self) -> Admin {
         Admin { http: self.context.offsets.http.clone() }
     }
-    /// The guards of all partitions that the member owns now, as [`guard`](Self::guard).
+    /// The guards of all partitions that the member currently owns; see [`guard`](Self::guard).
     pub fn assignment(&self) -> Vec<Guard> {
         self.context.table.guards()
     }
@@ -292,7 +292,7 @@ impl Member {
     }
 
     /// Returns the committed offsets of all topics, of one topic or of one partition. Partitions
-    /// without a committed offset are missing in the result.
+    /// without a committed offset are omitted from the result.
     pub async fn fetch(
         &self,
         topic: Option<&str>,
@@ -312,8 +312,8 @@ impl Member {
         self.request_leave(self.leave_limit).await
     }
 
-    /// [`leave`](Self::leave) for a process that will be ended after this time. Then all guards are
-    /// invalid, and what is still in use is free when the session expires.
+    /// [`leave`](Self::leave) for a process that will be terminated after `limit`. At that point
+    /// all guards become invalid, and partitions still in use are freed when the session expires.
     pub async fn leave_within(self, limit: Duration) -> Result<(), Error> {
         timeout(limit, self.request_leave(limit)).await.unwrap_or_else(|_| {
             Err(Error::Invalid(format!("partitions are still in use after {} s", limit.as_secs())))
@@ -326,12 +326,12 @@ impl Member {
         result.await.map_err(|_| Error::Closed)?
     }
 
-    /// Gives a partition up that this process cannot work on, and says why. The listener is called
-    /// as for any revocation. Another member gets the partition, and this one not for ten minutes.
-    /// If no other member can have it, it returns under a new guard.
+    /// Gives up a partition that this process cannot work on, with a reason. The listener is called
+    /// as for any revocation. Another member gets the partition, and this member does not get it
+    /// back for ten minutes. If no other member can take it, it returns under a new guard.
     ///
     /// Returns false if the member keeps the partition, because the cluster does not support this
-    /// yet, or because the guard is not valid any more.
+    /// yet, or because the guard is no longer valid.
     pub async fn give_up(&self, guard: &Guard, reason: impl Into<String>) -> bool {
         let reason = reason.into();
         if guard.is_active() {

@@ -17,8 +17,8 @@ use std::{
     time::Duration,
 };
 
-/// An offset to commit. It has the token of the grant under which the work was done, so that the
-/// coordinator rejects late commits of an earlier grant.
+/// An offset to commit. It carries the fencing token of the grant under which the work was done, so
+/// that the coordinator rejects late commits from an earlier grant.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Offset {
     pub partition: Partition,
@@ -101,8 +101,8 @@ impl Offsets {
         let Some(code) = result.code else { return Ok(()) };
         Err(Error::Refused(Box::new(Problem {
             kind: format!("urn:baton:problem:{}", code.to_ascii_lowercase().replace('_', "-")),
-            title: "The offset is not committed".into(),
-            detail: format!("offset {} of {name} is rejected with {code}", offset.offset),
+            title: "The offset was not committed".into(),
+            detail: format!("offset {} of {name} was rejected with {code}", offset.offset),
             action: "Check the offset, and that the member still owns the partition".into(),
             code,
             ..Problem::new(code::INVALID_FIELD, "")

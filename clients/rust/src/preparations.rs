@@ -237,7 +237,7 @@ impl Preparations {
         // Fewer messages, the longer it lasts.
         if let Some(attempt) = entry.attempt.take().filter(|_| entry.failures.is_power_of_two()) {
             self.context.notice(format!(
-                "cannot prepare {}: {error}. The next attempt follows in {:.1} s",
+                "cannot prepare {}: {error}. Retrying in {:.1} s",
                 attempt.scope.0,
                 pause.as_secs_f64()
             ));

@@ -12,14 +12,14 @@ use futures_util::FutureExt;
 use std::{future::Future, sync::Arc};
 
 impl<L: Listener> Builder<L> {
-    /// Runs this function before a partition moves here, while its present owner still works. The
-    /// `work` function, which has to follow, gets its result as a second argument.
+    /// Runs this function before a partition moves here, while its current owner is still working.
+    /// Call `work` next to set the handler, which receives the result as its second argument.
     ///
-    /// The state is stale by then: `work` first registers its token at the fence, then catches up.
-    /// A state is used once, and dropped if the partition does not come. If the function fails, it
-    /// is called again later, and the move is postponed unless the owner is shutting down. For a
-    /// partition that comes unprepared, and after a failure of `work`, it runs as the first part of
-    /// the work.
+    /// The state is stale by then: the handler must register its fencing token at the fence, then
+    /// catch up. A state is used once, and dropped if the partition does not move here. If
+    /// `prepare` fails, it is called again later, and the move is postponed unless the owner is
+    /// shutting down. If a partition arrives unprepared, or its handler has failed, `prepare` runs
+    /// right before the handler.
     ///
     /// When the member leaves, it keeps working until its successors are prepared; see
     /// [`finish_timeout`](Self::finish_timeout).
@@ -58,7 +58,7 @@ where
     R: Future<Output = Result<S, ListenerError>> + Send + 'static,
     S: Send + 'static,
 {
-    /// As `work` without `prepare`. The function also gets the prepared state.
+    /// Like `work` without `prepare`, but the handler also receives the prepared state.
     pub fn work<F, W>(self, function: F) -> Builder<PreparedWork>
     where
         F: Fn(Guard, S) -> W + Send + Sync + 'static,

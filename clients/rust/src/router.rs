@@ -44,17 +44,17 @@ impl RouterBuilder {
         self.timeout = limit;
         self
     }
-    /// As [`Builder::credentials`](crate::Builder::credentials).
+    /// See [`Builder::credentials`](crate::Builder::credentials).
     pub fn credentials(mut self, credentials: Credentials) -> Self {
         self.settings.credentials = credentials;
         self
     }
-    /// As [`Builder::token_file`](crate::Builder::token_file).
+    /// See [`Builder::token_file`](crate::Builder::token_file).
     pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.settings.token_file = Some(path.into());
         self
     }
-    /// As [`Builder::cluster`](crate::Builder::cluster).
+    /// See [`Builder::cluster`](crate::Builder::cluster).
     pub fn cluster(mut self, id: impl Into<String>) -> Self {
         self.settings.cluster = Some(id.into());
         self
@@ -91,7 +91,7 @@ impl Router {
     ) -> RouterBuilder {
         Router::with(Member::builder(nodes, group).settings)
     }
-    /// Configures a router from the environment, as [`Member::from_env`].
+    /// Configures a router from the environment, like [`Member::from_env`].
     pub fn from_env(group: impl Into<String>) -> RouterBuilder {
         Router::with(Member::from_env(group).settings)
     }
@@ -106,8 +106,8 @@ impl Router {
     }
 
     /// Calls `send` with the address of the key's owner, and returns its result. Retries until the
-    /// timeout if the error is or has the source [`NotOwner`] or a connection error. So after a
-    /// broken connection a request can arrive twice. `send` needs a time limit of its own.
+    /// timeout if the error or one of its sources is [`NotOwner`] or a connection error. A request
+    /// can therefore arrive twice after a broken connection. `send` must enforce its own timeout.
     pub async fn call<T, F>(
         &self,
         key: &str,
@@ -145,7 +145,7 @@ impl Router {
             if let Some(owner) = route.member_id {
                 return route.address.ok_or_else(|| {
                     Error::Invalid(format!(
-                        "{owner:?} owns {key:?}, but has no address: set its option `address`"
+                        "{owner:?} owns {key:?}, but has no address: set its `address` option"
                     ))
                 });
             }

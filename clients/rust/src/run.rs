@@ -20,9 +20,9 @@ use tokio::select;
 pub const LONG_POLL: Duration = Duration::from_secs(2);
 
 /// Runs `work` for each partition of `topic` that this process owns, until SIGTERM or Ctrl-C. Then
-/// it gives the partitions back, and others get them at once.
+/// it releases the partitions, and other members get them at once.
 ///
-/// [`Builder::work`] says when the function is called and when it has to return. The addresses of
+/// [`Builder::work`] says when the handler is called and when it has to return. The addresses of
 /// the nodes and the credentials come from the environment ([`Member::from_env`]). For other
 /// options use [`Builder::run`].
 ///
@@ -52,7 +52,7 @@ where
     Member::from_env(group).topics([topic]).work(work).run().await
 }
 
-/// As [`run`], for each key of the group. [`Guard::key`] is its name.
+/// Like [`run`], for each key of the group. [`Guard::key`] is its name.
 pub async fn run_keys<F, W>(group: impl Into<String>, work: F) -> Result<(), Error>
 where
     F: Fn(Guard) -> W + Send + Sync + 'static,
@@ -61,7 +61,7 @@ where
     Member::from_env(group).keys().work(work).run().await
 }
 
-/// As [`run`], for a job that runs in exactly one of the processes that use this name.
+/// Like [`run`], for a job that runs in exactly one of the processes that use this name.
 pub async fn singleton<F, W>(name: impl Into<String>, work: F) -> Result<(), Error>
 where
     F: Fn(Guard) -> W + Send + Sync + 'static,
@@ -71,14 +71,14 @@ where
 }
 
 impl Admin {
-    /// A client with the settings of the command line, as [`Member::from_env`].
+    /// A client configured from the environment, like [`Member::from_env`].
     pub fn from_env() -> Result<Admin, Error> {
         Ok(Admin { http: Member::from_env("").settings.http()? })
     }
 }
 
 impl Member {
-    /// Configures a member with long polls, and with the settings of the command line:
+    /// Configures a member with long polls, and from the same environment variables as the CLI:
     /// `BATON_SERVERS`, `BATON_CLUSTER`, `BATON_CA`, and `BATON_TOKEN_FILE` or else `BATON_TOKEN`.
     pub fn from_env(group: impl Into<String>) -> Builder<()> {
         let group = group.into();

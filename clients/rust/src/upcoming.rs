@@ -11,8 +11,8 @@ use std::{
 };
 use tokio::{select, sync::Notify, time::sleep};
 
-/// What a [`prepare`](crate::Builder::prepare) function is called for. Another member may be working
-/// on the partition, so there is no token: read, but do not write.
+/// The partition or key passed to a [`prepare`](crate::Builder::prepare) function. Another member
+/// may be working on the partition, so there is no fencing token: read, but do not write.
 #[derive(Clone, Debug)]
 pub struct Upcoming(Arc<Shared>);
 
@@ -42,7 +42,7 @@ impl Upcoming {
     pub fn is_standby(&self) -> bool {
         self.0.is_standby.load(SeqCst)
     }
-    /// The [`address`](crate::Builder::address) of the present owner, to copy state from.
+    /// The [`address`](crate::Builder::address) of the current owner, to copy state from.
     pub fn source(&self) -> Option<&str> {
         self.0.source.as_deref()
     }
@@ -59,7 +59,7 @@ impl Upcoming {
             notified.await;
         }
     }
-    /// Sleeps, but at most until the end. Returns [`is_active`](Self::is_active).
+    /// Sleeps, but wakes early if this becomes inactive. Returns [`is_active`](Self::is_active).
     pub async fn sleep(&self, time: Duration) -> bool {
         select! { biased;
             () = self.ended() => {}

@@ -1,6 +1,7 @@
-//! Runs one function for each partition that the member owns.
+//! Runs one handler for each partition that the member owns.
 //!
-//! Each function ends, fails and is confirmed alone: one that hangs delays no other partition.
+//! Each handler exits, fails and is confirmed independently: a handler that hangs delays no other
+//! partition.
 
 use crate::{
     backoff::Backoff,
@@ -36,24 +37,24 @@ const FAILURES_MAX: u32 = 3;
 const WORKED_MIN: Duration = Duration::from_secs(60);
 /// A partition that returns within this time after its pause continues its backoff.
 const STREAK_RETENTION: Nanos = 60_000 * MS;
-/// The member waits this long for functions of lost partitions before it joins again.
+/// The member waits this long for the handlers of lost partitions before it rejoins.
 const LOST_LIMIT_MS: u64 = 10_000;
 /// A retry that has waited this long for running requests counts as another failure.
 const REQUESTS_LIMIT: Duration = Duration::from_secs(10);
 
 impl<L: Listener> Builder<L> {
-    /// Runs this function for each partition, as long as this process owns it. It replaces the
+    /// Runs this handler for each partition, as long as this process owns it. It replaces the
     /// listener.
     ///
-    /// The function has to end when [`Guard::sleep`] returns false or [`Guard::ended`] returns:
+    /// The handler must return when [`Guard::sleep`] returns false or [`Guard::ended`] returns:
     /// only then do others get the partition. If it returns earlier, the partition stays with this
-    /// member, without work. If it fails or panics, it is called again after 1 s, then 2 s, up to
+    /// member, but is idle. If it fails or panics, it is called again after 1 s, then 2 s, up to
     /// [`max_backoff`](Self::max_backoff). After three failures in a row, the member gives the
     /// partition up, and another member gets it. While heartbeats fail, the member keeps retrying
     /// instead, unless the error is [`Lost`].
     ///
     /// Use [`Guard::run_blocking`] for blocking work. The release does not wait for tasks and threads
-    /// that the function starts in other ways.
+    /// that the handler starts in other ways.
     pub fn work<F, W>(self, function: F) -> Builder<Work<F>>
     where
         F: Fn(Guard) -> W + Send + Sync + 'static,
@@ -145,23 +146,23 @@ pub(crate) fn serve(handler: Handler, queue: CallQueue) -> BoxFuture<'static, ()
     functions.run(calls, endings, progress_queue).boxed()
 }
 
-/// A function that has not ended.
+/// A handler that is still running.
 struct Running {
     guard: Guard,
-    /// Drops the function at its next await.
+    /// Drops the handler at its next await.
     cancel: Arc<Notify>,
     /// What the driver waits for.
     asked: Option<Callback>,
 }
 
-/// The failures in a row of a partition's function. They outlast the grant.
+/// The consecutive failures of a partition's handler. They outlast the grant.
 #[derive(Clone, Copy, Default)]
 struct Streak {
     failures: u32,
     retry_at: Nanos,
 }
 
-/// Tells that a function and its blocking work have ended.
+/// Signals that a handler and its blocking work have ended.
 struct Ending {
     guard: Guard,
     streak: Streak,
@@ -182,9 +183,9 @@ struct Functions {
     backoff: Backoff,
     ended: mpsc::UnboundedSender<(Guard, Streak)>,
     running: BTreeMap<Partition, Running>,
-    /// Lost grants whose functions were running, with the time until which the member waits.
+    /// Lost grants whose handlers were running, with the time until which the member waits.
     lost: VecDeque<(Nanos, Granted)>,
-    /// Functions that did not end after a loss, with the later grant that waits for them. By
+    /// Handlers that did not exit after a loss, with the later grant that waits for them. By
     /// resource, because the number of a key can pass to another one.
     stuck: BTreeMap<String, (u64, Option<Guard>)>,
     /// By resource.
@@ -275,7 +276,7 @@ impl Functions {
         });
     }
 
-    /// The driver waits until the functions have ended. Their guards tell them.
+    /// The driver waits until the handlers have exited. Their guards tell them to stop.
     fn ask(&mut self, callback: Callback, granted: Vec<Granted>) {
         for (partition, token) in granted {
             match self.running.get_mut(&partition).filter(|r| r.guard.token() == token) {
@@ -323,8 +324,8 @@ impl Functions {
         }
     }
 
-    /// Does not wait any longer for functions of lost partitions. The member refuses these
-    /// partitions until the functions have ended.
+    /// Stops waiting for the handlers of lost partitions. The member refuses these
+    /// partitions until the handlers have exited.
     fn abandon_lost(&mut self) {
         let now = clock::now();
         while let Some((_, (partition, token))) = self.lost.pop_front_if(|(until, _)| *until <= now)
@@ -335,7 +336,7 @@ impl Functions {
             let Some(running) = self.running.remove(&partition) else { continue };
             running.cancel.notify_one();
             self.context.log.error(&format!(
-                "{}: the handler or a request still runs after the partition was lost",
+                "{}: the handler or a request is still running after the partition was lost",
                 running.guard
             ));
             self.stuck.insert(running.guard.resource(), (token, None));
@@ -349,7 +350,7 @@ impl Functions {
     }
 }
 
-/// Calls the function until it succeeds, the partition has to be given back, or the member has given
+/// Calls the handler until it succeeds, the partition must be released, or the member has given
 /// it up.
 async fn repeat(
     handler: &Handler,
@@ -388,7 +389,7 @@ async fn repeat(
         };
         if !guard.is_kept() {
             if !is_loss {
-                context.log.warn(&format!("the function of {guard} failed as it stopped: {error}"));
+                context.log.warn(&format!("{guard}: the handler failed while stopping: {error}"));
             }
             return;
         }
@@ -401,7 +402,7 @@ async fn repeat(
         ending.streak.failures += 1;
         let pause = backoff.pause_after(ending.streak.failures);
         ending.streak.retry_at = clock::now().saturating_add(clock::nanos(pause));
-        let text = format!("the function of {guard} has failed {failures} times in a row: {error}");
+        let text = format!("the handler for {guard} has failed {failures} times in a row: {error}");
         context.notice(text);
         let granted = (guard.partition().clone(), guard.token());
         let reason = format!("failed {failures} times: {error}");

@@ -108,7 +108,7 @@ impl Failure {
                 return Some(Failure::lasting(not_baton(address, "a web page", "")));
             }
             if is_cut(body) {
-                return Some(Failure::lost(address, "the response breaks off"));
+                return Some(Failure::lost(address, "the response was truncated"));
             }
             let is_foreign = !head.headers.contains_key(CLUSTER_HEADER) && lacks_result(path, body);
             return is_foreign.then(|| Failure::lasting(not_baton(address, "unexpected data", "")));
@@ -117,8 +117,8 @@ impl Failure {
             return None;
         }
         let retry_after = retry_after(&head.headers);
-        let wait = retry_after.map_or(String::new(), |r| format!(" and asks to wait {r:?}"));
-        let e = format!("a proxy responds with status {status}{wait}");
+        let wait = retry_after.map_or(String::new(), |r| format!(" and asked to wait {r:?}"));
+        let e = format!("a proxy responded with status {status}{wait}");
         let failure = match status {
             // The request did not arrive as a whole, or is not passed on.
             StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => {
@@ -162,7 +162,7 @@ fn lacks_result(path: &str, body: &[u8]) -> bool {
 fn not_baton(address: &Address, found: &str, advice: &str) -> Error {
     let host = &address.host;
     Error::Unreadable(format!(
-        "{host} responds with {found}, which does not come from Baton{advice}. Check the address, \
+        "{host} responded with {found}, which did not come from Baton{advice}. Check the address, \
          and the proxy if there is one"
     ))
 }
@@ -231,8 +231,8 @@ impl Attempts {
             Ok(reply) => self.refused(reply)?,
             Err(f) if f.is_uncertain && !self.can_repeat => {
                 return Err(Error::Unreachable(format!(
-                    "{}. The outcome is unknown: look whether the request took effect before you \
-                     repeat it",
+                    "{}. The outcome is unknown: check whether the request took effect before you \
+                     retry it",
                     f.what()
                 )));
             }

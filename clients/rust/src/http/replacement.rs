@@ -18,7 +18,8 @@ struct Sighting {
     cluster: u128,
     first: Nanos,
     last: Nanos,
-    /// A response of another cluster closes the connections, so each further one is on a new one.
+    /// A response from another cluster closes the connections, so every later response uses a new
+    /// connection.
     connections: u64,
 }
 

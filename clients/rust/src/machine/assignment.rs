@@ -73,7 +73,7 @@ impl MemberStateMachine {
 
     /// Moves the member towards the newest assignment: revokes partitions that are not in it and
     /// grants new ones. The assignment is applied when all revocations and losses are complete, or
-    /// at once if the coordinator learns of each of them alone.
+    /// at once if the coordinator learns of each one separately.
     pub(super) fn apply_assignment_step(&mut self, now: Nanos) {
         let assignment = std::mem::take(&mut self.assignment);
         self.revoke_where(|p, o| o.state == Use::Active && assignment.get(p) != Some(&o.token));
