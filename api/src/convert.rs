@@ -63,7 +63,7 @@ fn key_of(p: &Partition, keys: &KeyNames) -> Option<String> {
     keys.get(&p.partition).filter(|_| p.topic.is_keys()).map(KeyName::to_string)
 }
 
-/// As [`by_topic`], with the names of keys.
+/// Like [`by_topic`], but includes key names.
 fn with_keys(set: &BTreeSet<Partition>, keys: &KeyNames) -> Vec<api::TopicPartitions> {
     let mut topics = by_topic(set);
     if let Some(t) = topics.iter_mut().find(|t| t.topic == api::KEYS_TOPIC) {

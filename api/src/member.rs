@@ -95,8 +95,8 @@ fn check_capacity(capacity: u64) -> Result<u32, ApiError> {
     })
 }
 
-/// Only a member that sets `keys` gets any. Another one would not know their names, and would fence
-/// them by number.
+/// Only a member that sets `keys` gets keys. Any other member would not know their names, and would
+/// fence them by number.
 fn subscription(
     topics: Option<Vec<String>>,
     keys: bool,

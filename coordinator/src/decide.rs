@@ -267,7 +267,7 @@ fn assign_withheld(draft: &mut Draft, group: &GroupId) {
 fn refresh_group(draft: &mut Draft, group: &GroupId) {
     let is_delayed = draft.context.timing.remaining(&Timer::EndInitialDelay).is_some();
     match draft.group().map(Group::kind) {
-        // Its heartbeats apply the changes, but they may all wait in long polls.
+        // The group's heartbeats apply the changes, but they may all wait in long polls.
         Some(GroupKind::Streams(_)) if !is_delayed => streams::compute_target(draft),
         Some(GroupKind::Streams(_)) => {}
         Some(GroupKind::Consumer | GroupKind::Classic(_)) => {

@@ -87,7 +87,7 @@ pub struct Draft<'a> {
     pub regexes_to_resolve: Option<BTreeSet<String>>,
     /// A step has reached `step_max`: the command continues in the next entry, before its response.
     pub unfinished: bool,
-    /// They apply even if the request is refused.
+    /// These effects apply even if the request is refused.
     pub effects: Vec<Effect>,
     /// What the records add to the group.
     pub growth: Growth,
@@ -233,13 +233,13 @@ impl<'a> Draft<'a> {
     pub fn add_history(&mut self, kind: HistoryKind, cause: String, member: Option<&MemberId>) {
         self.write(HistoryRecord { kind, cause, member: member.cloned(), ..self.history_record() });
     }
-    /// Lets the history record that was just added name these keys.
+    /// Attaches these keys to the history record that was just added.
     pub fn name_keys(&mut self, keys: impl Iterator<Item = KeyName>) {
         if let Some(Record::History(h)) = self.records.last_mut() {
             h.keys = keys.take(NAMED_KEYS_MAX).collect();
         }
     }
-    /// Lets the history record that was just added name these planned moves.
+    /// Attaches these planned moves to the history record that was just added.
     pub fn name_planned(&mut self, moves: Vec<Moved>) {
         if let Some(Record::History(h)) = self.records.last_mut() {
             h.planned = moves;
@@ -248,7 +248,8 @@ impl<'a> Draft<'a> {
     fn history_record(&self) -> HistoryRecord {
         HistoryRecord { at_ms: self.context.wall_us / 1000, ..HistoryRecord::default() }
     }
-    /// Adds a history record with the moves since the last one. Further records take the excess.
+    /// Adds a history record with the moves since the last one. Excess moves go into further
+    /// records.
     fn write(&mut self, mut h: HistoryRecord) {
         // A revocation moves nothing yet.
         let is_cause = h.kind != HistoryKind::Revoking;
@@ -278,7 +279,7 @@ impl<'a> Draft<'a> {
     pub fn is_changed(&self) -> bool {
         !self.records.is_empty() || self.violation.is_some()
     }
-    /// The result of the draft, or the violation because of which it must be refused.
+    /// The result of the draft, or the violation for which it must be refused.
     pub fn finish(mut self) -> Result<FinishedDraft, Violation> {
         if self.moves.count > 0 {
             self.add_history(HistoryKind::Moved, "partitions changed their owner".into(), None);
@@ -308,11 +309,11 @@ pub enum Effect {
     /// Start the timer unless it is running.
     ArmIfAbsent(Timer, u64),
     Cancel(Timer),
-    /// Renew the session of a member whose request is no accepted heartbeat.
+    /// Renew the session of a member whose request is not an accepted heartbeat.
     RenewSession(MemberId),
     /// Replace what the leader remembers of a streams group.
     RememberStreams(Box<StreamsMemory>),
-    /// These partitions move away from these members by load.
+    /// These partitions move away from these members to balance load.
     NoteMoves(Vec<(LoadId, MemberId)>),
     NoteHealth(HealthChange),
 }

@@ -62,16 +62,18 @@
 //!
 //! [`consumer_protocol`] decodes what classic clients embed in their requests. [`footprint`]
 //! estimates the memory that a group takes, and [`budget`] decides whether it may grow.
-//! [`load`] is what a leader remembers of measured load. [`routes`] tells callers which member works
-//! on a key or a partition.
+//! [`load`] is what a leader remembers of measured load, and [`health`] what it knows about stalled
+//! partitions and crashed members. [`routes`] tells callers which member works on a key or a
+//! partition.
 //!
 //! # Where revocation is confirmed
 //!
-//! A partition leaves its owner in one of two ways:
+//! A partition leaves its owner in one of three ways:
 //!
 //! | the member | decided by | tests in `tests/suite/` |
 //! |---|---|---|
 //! | confirms the revocation | [`reconcile::confirmed_revocations`] | `reconcile.rs` |
+//! | has it taken away (rule 14) | module `http::statements` in [`decide`] | `statements.rs` |
 //! | leaves, expires or is removed | module `removal` in [`decide`] | `holds.rs`, `sessions.rs` |
 //!
 //! Then [`reconcile::reconcile`] may grant it to the next member. [`invariants::one_owner`] is checked

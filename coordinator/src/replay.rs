@@ -35,7 +35,7 @@ pub enum BatchOutcome {
     Quarantined(String),
 }
 
-/// A change of a group's history. The caller of replay stores history records on disk, so that they
+/// A change to a group's history. The caller of replay stores history records on disk, so that they
 /// take no memory (`safety.md` 29). The records of one group are numbered.
 #[derive(Clone, Debug, PartialEq)]
 pub enum HistoryChange {
@@ -44,7 +44,7 @@ pub enum HistoryChange {
         number: u64,
         record: HistoryRecord,
     },
-    /// The records from `first` to below `next` were dropped.
+    /// The records in `first..next` were dropped.
     Dropped {
         group: GroupId,
         first: u64,
@@ -52,7 +52,7 @@ pub enum HistoryChange {
     },
 }
 
-/// Applies one entry and returns the outcome of each batch. Changes of histories are appended to
+/// Applies one entry and returns the outcome of each batch. History changes are appended to
 /// `history` in order.
 pub fn apply_entry(
     state: &mut ShardState,

@@ -36,7 +36,7 @@ pub enum DecodeError {
     TooShort,
     #[error("a length exceeds the message")]
     Length,
-    #[error("a field is null that must not be")]
+    #[error("a non-nullable field is null")]
     Null,
     #[error("a string is not UTF-8")]
     Utf8,

@@ -37,7 +37,7 @@ use std::{
     time::Duration,
 };
 
-/// Fewer partitions in a heartbeat cost less than the lock of the shard.
+/// Below this count, keeping a heartbeat's partitions is cheaper than locking the shard.
 const MANY_OWNED: usize = 8;
 
 impl Node {
@@ -75,14 +75,14 @@ impl Node {
         }
     }
 
-    /// The connection of a Kafka member to this node has ended. `silent_for`: the time since the
-    /// member was heard on it. If this node leads the group and the member does not return, the
-    /// member counts as dead before its session ends.
+    /// Reports that a Kafka member's connection to this node has closed. `silent_for`: the time
+    /// since the member was last heard from on it. If this node leads the group and the member does
+    /// not return, the member counts as dead before its session expires.
     pub fn connection_ended(&self, group: GroupId, member: MemberId, silent_for: Duration) {
         let shard = shard_of(&group, self.0.config.shards);
         let heard_at = self.0.now().saturating_sub(silent_for.as_millis() as Millis);
         if let Some(queue) = lock(&self.0.shards[usize::from(shard)].requests).clone() {
-            // If the queue is full, the session ends at its time.
+            // If the queue is full, the session expires at the usual time.
             let _ = queue.try_send(ShardMessage::ConnectionEnded { group, member, heard_at });
         }
     }
@@ -145,7 +145,7 @@ impl Node {
         Box::pin(async move { self.0.list_groups().await })
     }
 
-    /// As [`list_groups`](Node::list_groups), for one page.
+    /// Like [`list_groups`](Node::list_groups), for one page.
     pub fn list_page(
         &self,
         page: GroupPage,
@@ -204,13 +204,13 @@ impl Node {
         self.0.cluster()
     }
 
-    /// Replaces what keeps groups from working outside Baton, as this node sees it. All nodes show
-    /// it with the cluster.
+    /// Sets the problems outside Baton that keep groups from working, as seen by this node. All
+    /// nodes show them in the cluster view.
     pub fn set_problems(&self, problems: Vec<ClusterProblem>) {
         *lock(&self.0.problems) = problems;
     }
 
-    /// When no quorum answered for the shard of the group since the start of this node.
+    /// The periods in which the group's shard had no quorum, since this node started.
     pub fn outages(&self, group: &GroupId) -> Vec<Outage> {
         self.0.outages(self.0.raft_group_of(group))
     }
@@ -249,7 +249,7 @@ impl Node {
         Box::pin(async move { self.0.request_as_leader(request, deadline).await })
     }
 
-    /// Continues a change of the nodes of the cluster. The inner error says why it is refused.
+    /// Continues a cluster membership change. The inner error says why it is refused.
     /// Repeat the call until the change is done.
     pub fn change_nodes(
         &self,
@@ -345,7 +345,7 @@ impl Node {
         crate::random::random_id()
     }
 
-    /// Replaces the profile of this node. All nodes show it with the cluster.
+    /// Replaces this node's profile. All nodes show it in the cluster view.
     pub fn set_profile(&self, profile: NodeProfile) {
         *lock(&self.0.profile) = profile;
     }

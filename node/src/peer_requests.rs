@@ -18,7 +18,7 @@ use std::{
 /// How long this node works on a forwarded request that states no limit.
 const DEFAULT_WAIT_MS: u64 = 60_000;
 
-/// The longest time, for joins of Kafka members that wait for the others.
+/// The upper limit, for joins of Kafka members that wait for the others.
 const MAX_WAIT_MS: u64 = 3_600_000;
 
 /// How long the sender of a forwarded request waits. Its budget does not include a long poll.

@@ -183,7 +183,7 @@ impl Class {
                 let disconnections = state.disconnections;
                 tracing::warn!(
                     disconnections,
-                    "disconnecting a stalled reader, because others wait"
+                    "disconnecting a stalled reader because others are waiting"
                 );
             }
         }

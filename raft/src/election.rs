@@ -22,7 +22,7 @@ use crate::quorum::QuorumContact;
 /// the timer of openraft.
 const MAX_ELECTIONS: u32 = 8;
 
-/// Last contact of this node with the leader of a group.
+/// This node's last contact with a group's leader.
 #[derive(Default)]
 pub struct LeaderContact {
     last: Mutex<LastContact>,
@@ -33,8 +33,8 @@ pub struct LeaderContact {
 }
 #[derive(Default)]
 struct LastContact {
-    /// `None` if the leader was never heard since this node started. Only the timer of openraft
-    /// starts elections then.
+    /// `None` if the leader has not been heard from since this node started. Only the timer of
+    /// openraft starts elections then.
     at: Option<Instant>,
     /// The newest known leader.
     leader: Option<NodeId>,
@@ -57,7 +57,7 @@ pub struct ElectionContext {
 }
 
 impl LeaderContact {
-    /// Resets the timeout: the leader was heard, or this node must not start an election.
+    /// Resets the timeout: the leader was heard from, or this node must not start an election.
     pub fn record_contact(&self, now: Instant) {
         let mut last = self.last();
         (last.at, last.elections) = (Some(now), 0);
@@ -107,7 +107,7 @@ impl LeaderContact {
 }
 
 impl GroupHandle {
-    /// Notes that this node has had everything that its leader had at some time since the start.
+    /// Notes that this node has caught up with its leader at least once since it started.
     pub fn note_caught_up(&self) {
         self.leader_contact().caught_up.get_or_init(Instant::now);
     }

@@ -224,10 +224,10 @@ impl GroupLogStore {
         rx.await.map_err(|_| stopped())?
     }
 
-    /// Verifies at start that this log can have led to the state on disk (`safety.md` 28).
-    /// Checkpoints and own snapshots never contain entries that are not durable in the log. If one
-    /// is beyond the end of the log, the log has lost entries. The only exception is an announced
-    /// snapshot of the leader.
+    /// Verifies at startup that this log could have led to the state on disk (`safety.md` 28).
+    /// Checkpoints and local snapshots never contain entries that are not durable in the log. If
+    /// one is beyond the end of the log, the log has lost entries. The only exception is an
+    /// announced snapshot of the leader.
     pub fn verify_state(&self, state: Option<LogId>) -> Result<(), RaftStartError> {
         let mut cache = self.lock();
         cache.committed_at_start = cache.last_committed().max(state);

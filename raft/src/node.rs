@@ -1,4 +1,4 @@
-//! All Raft groups of one process: starts and stops them, and passes messages of peers to them.
+//! All Raft groups of one process: starts and stops them, and passes messages from peers to them.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -93,7 +93,7 @@ fn openraft_config(c: &RaftConfig) -> Result<Config, RaftStartError> {
     config.validate().map_err(|e| RaftStartError::Config(e.to_string()))
 }
 
-/// Handles one Raft message of a peer and returns the reply.
+/// Handles one Raft message from a peer and returns the reply.
 async fn handle(
     shared: Arc<Shared>,
     from: NodeId,
@@ -315,8 +315,8 @@ impl RaftNode {
         mark_used(&self.shared.writer).await
     }
 
-    /// Starts a group with the log and snapshot that this node has of it. Does nothing if the group
-    /// is running.
+    /// Starts a group with the log and snapshot that this node has for it. Does nothing if the
+    /// group is running.
     pub fn add_group(
         &self,
         no: GroupNo,
@@ -433,7 +433,7 @@ impl RaftNode {
         self.call_on(false, to, body, timeout).await
     }
 
-    /// As [`call`](Self::call). With `bulk`, a large reply does not delay Raft's messages.
+    /// Like [`call`](Self::call). With `bulk`, a large reply does not delay Raft's messages.
     pub async fn call_on(
         &self,
         bulk: bool,

@@ -67,13 +67,13 @@ pub struct StateMachineAdapter {
     /// Copies of the snapshot that are being sent.
     copies: Arc<Copies>,
     /// Runs everything that openraft asks for. Applying an entry or waiting for a lock may take
-    /// longer than the Raft thread may stand.
+    /// longer than the Raft thread can afford to block.
     executor: Executor,
 }
 
 /// Maximum number of entries that are passed to `executor` together.
 const APPLY_BATCH: usize = 64;
-/// Interval between two checks whether the last snapshot is complete.
+/// How often to check whether the last snapshot is complete.
 const CLOSE_INTERVAL: Duration = Duration::from_millis(20);
 
 fn store_failed() -> io::Error {
@@ -269,7 +269,7 @@ impl StateMachineAdapter {
         let data = verified.await?.map_err(|e| {
             io::Error::new(e.kind(), format!("group {}: the snapshot is damaged: {e}", self.group))
         })?;
-        // Must be durable before the file has its final name: a start accepts a snapshot beyond the
+        // Must be durable before the file has its final name: startup accepts a snapshot beyond the
         // end of the log only with this announcement (`safety.md` 28).
         self.log.announce_snapshot(meta.last_log_id).await?;
         crate::failpoint!("installation announced", self.group);

@@ -46,7 +46,7 @@ pub fn open(dir: &Path, node_id: u64) -> Result<Arc<dyn RefusalStore>> {
     let peers = read(&path)?.map(|bytes| serde_json::from_slice(&bytes)).transpose();
     let peers = peers.with_context(|| {
         format!(
-            "{} is damaged; make sure that no refused node runs, then delete it",
+            "{} is damaged; make sure that no refused node is running, then delete it",
             path.display()
         )
     })?;

@@ -96,7 +96,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
         &json,
         &format!(
             "{} is complete. Topics: {}. Groups with offsets: {}.{}\n\n\
-         1. Make sure that no node of the lost cluster runs, and never start one again.\n\
+         1. Make sure that no node of the lost cluster is running, and never start one again.\n\
          2. Start the node with the lowest id on {}, and the others on empty data directories.\n   \
             All need the same --peers, and no --join.\n\n\
          The cluster assigns partitions {} s after that start, when the lost cluster's leases have \

@@ -197,7 +197,7 @@ pub fn add_singleton(
     let (g, none) = (require_group(draft, group)?, KeyTable::default());
     let (table, name) = (g.keys.as_deref().unwrap_or(&none), KeyName::from(group.as_str()));
     if g.has_kafka_members() || table.all().values().any(|key| key.name != name) {
-        let detail = "the group of this name has keys or Kafka members: choose another name";
+        let detail = "a group with this name has keys or Kafka members: choose another name";
         return invalid("singleton", detail);
     }
     let change = KeysChange { add: [(name, None)].into(), ..KeysChange::default() };

@@ -1,7 +1,7 @@
 //! Members that leave, expire or are removed, and what happens to their partitions.
 //!
 //! A partition is free at once if its member has stopped using it: the member said so, or its lease
-//! has ended. Otherwise the partition is held for one enforced session (`safety.md` 12).
+//! has expired. Otherwise the partition is held for one enforced session (`safety.md` 12).
 
 use super::{
     conversion,
@@ -34,7 +34,7 @@ pub struct Removal {
 }
 
 impl Removal {
-    /// The member uses none of its partitions any more.
+    /// The member no longer uses any of its partitions.
     pub fn stopped(m: &Member) -> Removal {
         Removal { freed: partitions_of(m), held: Vec::new(), fence: false }
     }
@@ -83,7 +83,7 @@ pub fn expire_session(draft: &mut Draft, group: &GroupId, member: &MemberId) {
     remove_and_rebalance(draft, group, member, removal, HistoryKind::Expired, cause);
 }
 
-/// The text of the history for a Kafka member that has lost its connection.
+/// The history text for a Kafka member that has lost its connection.
 pub fn disconnected(member: &MemberId, after_ms: u64) -> String {
     format!("the connection of {member} closed, and it did not return within {after_ms} ms")
 }
@@ -134,8 +134,8 @@ pub fn expire_rebalance(
     }
 }
 
-/// The holds of a removed process have lasted one enforced session: its lease has ended. Holds with
-/// a token above `newest` belong to a later removal.
+/// The holds of a removed process have lasted one enforced session: its lease has expired. Holds
+/// with a token above `newest` belong to a later removal.
 pub fn expire_holds(
     draft: &mut Draft,
     member: &MemberId,
@@ -183,7 +183,7 @@ pub fn remove_and_rebalance(
     rebalance_after_removal(draft, group, member, consumer, kind, cause, crash);
 }
 
-/// Removes one member. Returns whether it was no classic member.
+/// Removes one member. Returns true unless it was a classic member.
 pub fn remove_member(draft: &mut Draft, member: &MemberId, removal: Removal) -> bool {
     let (regex, consumer) =
         draft.member(member).map_or((None, false), |m| (m.regex.clone(), !m.is_classic()));
@@ -214,8 +214,8 @@ pub fn replace_http_member(draft: &mut Draft, holder: &MemberId, new: &MemberId)
     );
 }
 
-/// Starts one rebalance for all members removed by a command. `consumer`: one of them was no classic
-/// member.
+/// Starts one rebalance for all members removed by a command. `consumer`: one of them was not a
+/// classic member.
 ///
 /// The new target is computed now if the group has HTTP members, which may wait in a long
 /// poll. Otherwise the next heartbeat computes it.

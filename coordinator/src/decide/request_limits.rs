@@ -131,13 +131,13 @@ fn keys_change(c: &KeysChange) -> Check {
     c.resume.iter().try_for_each(|key| id("resume", key.as_str()))?;
     text("reason", &c.reason, NAME_MAX)?;
     if let Some(key) = c.suspend.intersection(&c.resume).next() {
-        return Err(invalid("suspend", format!("\"{key}\" is also to be resumed")));
+        return Err(invalid("suspend", format!("\"{key}\" is also being resumed")));
     }
     c.add.iter().try_for_each(|(key, weight)| {
         id(field, key.as_str())?;
         let detail = match weight.filter(|w| !(1..=WEIGHT_MAX).contains(w)) {
             Some(w) => format!("the weight {w} of \"{key}\" is not in 1 to {WEIGHT_MAX}"),
-            None if c.remove.contains(key) => format!("\"{key}\" is also to be removed"),
+            None if c.remove.contains(key) => format!("\"{key}\" is also being removed"),
             None => return Ok(()),
         };
         Err(invalid(field, detail))

@@ -26,8 +26,8 @@ pub fn used_assignor(g: &Group, limits: &Limits) -> &'static dyn Assignor {
     assignor_named(g.assignor(limits.default_assignor()))
 }
 
-/// Whether the next target will use another assignor than the last one, although no new target is
-/// due.
+/// Whether the next target will use a different assignor from the last one, although no new target
+/// is due.
 pub fn assignor_changed(g: &Group, limits: &Limits) -> bool {
     let last = &g.target_inputs.assignor;
     let is_due = g.epoch > g.target_epoch || g.members.is_empty();
@@ -162,7 +162,7 @@ fn record_target(draft: &mut Draft, record: Record, target: &NextTarget) {
     explain_withheld(draft);
 }
 
-/// Records the target of a streams group for the present group epoch.
+/// Records the target of a streams group for the current group epoch.
 pub fn record_task_target(draft: &mut Draft) {
     let Some(g) = group_to_assign(draft) else { return };
     let Some(s) = g.as_streams() else { return };
@@ -231,7 +231,7 @@ pub fn apply_moves_by_load(draft: &mut Draft, epoch: Epoch, target: &NextTarget)
 ///
 /// If the group epoch has grown since, the target is still newer than the recorded one. Members
 /// that left since are omitted; reconciliation respects changed subscriptions. A static member
-/// that returned since under another member id receives the part of its old id, because its return
+/// that returned since under another member id receives its old id's partitions, because its return
 /// raises no epoch. If an input has changed since the start of the job, the next target follows.
 pub fn apply_computed_target(draft: &mut Draft, epoch: Epoch, target: &NextTarget) {
     let NextTarget { assignment, inputs, instances, .. } = target;

@@ -20,7 +20,7 @@ const DELAY_MAX_MS: Millis = 10_000;
 pub(super) struct Burst {
     /// When the last join was applied. None until the poll after its replay.
     joined_at: Option<Millis>,
-    /// The last epoch with another cause than a join. Its target never waits: partitions may be
+    /// The last epoch with a cause other than a join. Its target never waits: partitions may be
     /// without an owner.
     urgent_epoch: Epoch,
 }
@@ -42,7 +42,7 @@ impl Burst {
         }
     }
 
-    /// Replay has no clock, so the next poll tells the time.
+    /// Replay has no clock, so the next poll supplies the time.
     pub(super) fn poll(&mut self, now: Millis) {
         self.joined_at.get_or_insert(now);
     }

@@ -33,8 +33,8 @@ struct Attempt<'a> {
     saved: SavedValues,
     /// The command has taken its first steps in earlier entries.
     continues: bool,
-    /// When the request arrived. A session must not end while its heartbeat takes several entries, so
-    /// it then starts with the last of them.
+    /// When the request arrived. A session must not expire while its heartbeat takes several
+    /// entries, so it then starts with the last of them.
     arrived: Millis,
     /// The draft is checked when the entry is closed, not after this command.
     check_later: bool,
@@ -49,7 +49,7 @@ struct Attempt<'a> {
 
 impl Attempt<'_> {
     /// Renews the session of the member, if it has sent an accepted heartbeat. A long poll that is
-    /// decided again renews none: the member may be silent since.
+    /// decided again does not renew it: the member may have gone silent since.
     fn renew_session(&self, view: &mut LeaderView, g: Option<&Group>, response: Option<&Response>) {
         if !self.command.is_repeated || self.continues {
             renew_session(view.leader, &self.command.group, self.arrived, g, response);

@@ -57,7 +57,8 @@ pub(super) fn decide_queue(view: &mut LeaderView, budget: Budget, now: Now) {
     let mut rejected = check_drafts(view, &mut builder);
     mark_unfinished(view.leader, &builder, queue.iter().chain(&rejected).chain(&waiting));
     // A large change takes several entries, and so do many small ones. The commands of other groups
-    // go first in the next one, so that they do not wait for all. Within a group the order stays.
+    // go first in the next one, so that they do not wait for all. Within a group order is
+    // preserved.
     let filled = builder.batches.keys().filter(|_| builder.is_full(view.limits));
     let continued: BTreeSet<&GroupId> =
         builder.unfinished.iter().chain(&rejected).map(|w| &w.group).chain(filled).collect();
@@ -121,7 +122,7 @@ fn decide_if_possible(
     if builder.waits_for_unfinished(w) {
         return false;
     }
-    // A group has at most one batch in flight. Every command for it waits, also a heartbeat that
+    // A group has at most one batch in flight. Every command for it waits, even a heartbeat that
     // changes nothing (`safety.md` 1).
     let blocked = builder.blocked.contains(&w.group) || view.leader.is_in_flight(&w.group);
     if blocked || builder.is_full(view.limits) || !decide_command(view, builder, w) {

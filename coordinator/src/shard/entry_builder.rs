@@ -220,8 +220,8 @@ impl EntryBuilder {
     pub(super) fn is_full(&self, limits: &Limits) -> bool {
         self.weight * 200 >= limits.entry_bytes
     }
-    /// The entry with what waits for it. None if there is nothing to write; `persist_time` writes
-    /// an entry without records.
+    /// The entry and everything that is waiting for it. None if there is nothing to write;
+    /// `persist_time` writes an entry without records.
     pub(super) fn close(
         self,
         leader: &mut LeaderState,
@@ -263,8 +263,8 @@ fn reporting_member(command: &Command) -> Option<&MemberId> {
     }
 }
 
-/// Returns the first broken invariant of a draft as an error. Nothing enters the log that breaks
-/// one.
+/// Returns the first broken invariant of a draft as an error. Nothing that breaks an invariant
+/// enters the log.
 pub(super) fn check_invariants(draft: FinishedDraft) -> Result<FinishedDraft, String> {
     match draft.group.as_deref().map(invariants::check_group).unwrap_or_default().first() {
         None => Ok(draft),
@@ -275,7 +275,7 @@ pub(super) fn check_invariants(draft: FinishedDraft) -> Result<FinishedDraft, St
 /// A group is quarantined after this number of refused batches in a row.
 const REFUSED_MAX: u32 = 3;
 
-/// Refuses a command whose draft breaks an invariant. This is always a bug of the coordinator.
+/// Refuses a command whose draft breaks an invariant. This is always a bug in the coordinator.
 /// `group` is the applied group.
 pub(super) fn refuse_broken(
     view: &mut LeaderView,

@@ -67,7 +67,7 @@ impl Shard {
             refresh_group(l, id, g, &self.metadata, &self.limits, now);
         }
     }
-    /// Queues a sweep for every group with offsets of a deleted topic, also without members.
+    /// Queues a sweep for every group with offsets of a deleted topic, even if it is empty.
     fn forget_offsets(&mut self, deleted: &BTreeSet<TopicName>, now: Now) {
         let Some(l) = &mut self.leader_state else { return };
         let has_offsets = |g: &Group, t: &TopicName| {
@@ -259,7 +259,7 @@ impl Shard {
         }
     }
 
-    /// Brings timers, long polls and classic groups up to the batches replayed since the last poll.
+    /// Updates timers, long polls and classic groups for the batches replayed since the last poll.
     pub(super) fn follow_replayed_batches(&mut self, now: Now) {
         let Some(l) = &mut self.leader_state else { return };
         restart_armed_timers(l, now);

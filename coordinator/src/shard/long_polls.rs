@@ -26,14 +26,15 @@ use std::{
 /// The end of an HTTP member's wait, rounded down so that many long polls end together. They then
 /// share a lease check, and the messages to the nodes that forwarded them.
 ///
-/// The wait loses a twelfth at most: a client library takes a response that is early by a tenth for
-/// one of a server without long polls. The largest step fits the libraries' default of 1.8 to 2 s.
+/// Rounding shortens the wait by at most a twelfth: if a response is early by a tenth, a client
+/// library assumes that the server does not support long polls. The largest step fits the
+/// libraries' default of 1.8 to 2 s.
 fn round_down(arrived: Millis, wait_ms: Millis) -> Millis {
     let step = [150, 75, 25].into_iter().find(|step| 12 * step <= wait_ms).unwrap_or(1);
     (arrived + wait_ms) / step * step
 }
 
-/// Until when the response to a heartbeat may wait. None if it has news for the member, or if
+/// The time until which a heartbeat's response may wait. None if it has news for the member, or if
 /// nobody asked for a wait. `g` is the group after the decision.
 pub(super) fn long_poll_until(
     w: &QueuedCommand,
@@ -52,7 +53,7 @@ pub(super) fn long_poll_until(
 
 impl QueuedCommand {
     /// The heartbeat of a long poll, as it is decided again: its response may change, but it
-    /// reports nothing any more (`safety.md` 36). If the wait is over, its response does not wait
+    /// no longer reports anything (`safety.md` 36). If the wait is over, its response does not wait
     /// again.
     fn again(mut self, is_over: bool) -> Self {
         (self.is_repeated, self.budget_ms, self.min_meta_revision) = (true, None, 0);
@@ -66,8 +67,8 @@ impl QueuedCommand {
     }
 
     /// Drops the effects that renew the session. The session of a long poll began when its
-    /// heartbeat arrived: a member that is silent since must not live longer because its group
-    /// changes.
+    /// heartbeat arrived: a member that has been silent since must not live longer because its
+    /// group changes.
     pub(super) fn without_renewal(&self, effects: &mut Vec<Effect>) {
         if self.is_repeated {
             let renews = |e: &Effect| {
@@ -156,7 +157,7 @@ pub(super) fn end_earlier_long_poll(
 /// Decides the long polls of a changed group again, because there may be news for their members.
 /// `changed` are the members that the batch names.
 ///
-/// In a large group, members that only get a new epoch go on waiting. Otherwise each join would
+/// In a large group, members that only get a new epoch keep waiting. Otherwise each join would
 /// cost a record and a response for every member at once, and other groups would wait. Members
 /// whose partitions change are woken a step at a time, and each step's batch wakes the next. This
 /// keeps new heartbeats from timing out behind thousands of long polls.
@@ -205,9 +206,9 @@ pub(super) fn wake_long_polls(
 /// When the partitions of a member change next.
 #[derive(PartialEq)]
 enum NextStep {
-    /// It has exactly those of its target.
+    /// It has exactly its target partitions.
     None,
-    /// When another member releases one of its target.
+    /// When another member releases one of its target partitions.
     AfterRelease,
     /// It gains or loses partitions with its next heartbeat, which therefore writes a record.
     Move,
@@ -268,8 +269,8 @@ impl LeaderState {
 }
 
 impl Shard {
-    /// The client of a Kafka member waits for another response too, which Kafka's clients get in
-    /// order: the response to the member's heartbeat waits no longer.
+    /// Ends a Kafka member's long poll because its client is also waiting for another response, and
+    /// Kafka clients receive responses in order.
     pub fn release(&mut self, group: &GroupId, member: &MemberId, now: Now) {
         let Some(l) = &mut self.leader_state else { return };
         if l.group(group).long_polls.contains_key(member) {

@@ -112,7 +112,7 @@ impl Shard {
                 respond_or_wait(l, &mut self.out, pending);
             }
         }
-        // What the lost batch began starts again.
+        // Restart whatever the lost batch had begun.
         for w in l.queue.iter().filter(|w| rejected.contains(&w.group)) {
             w.ticket.map(|ticket| l.continuing.remove(&ticket));
         }
@@ -130,7 +130,7 @@ impl Shard {
     pub fn snapshot(&self) -> Vec<u8> {
         encoding::encode(FeatureLevel::NEWEST, &self.state)
     }
-    /// Replaces the state by a snapshot, with the errors of [`restore`](Shard::restore). A leader
+    /// Replaces the state with a snapshot, with the errors of [`restore`](Shard::restore). A leader
     /// steps down.
     pub fn install(&mut self, snapshot: &[u8]) -> Result<(), String> {
         let (_, state) =
@@ -138,7 +138,7 @@ impl Shard {
         self.replace_state(state);
         Ok(())
     }
-    /// Replaces the state by one that was read from a checkpoint. A leader steps down.
+    /// Replaces the state with one that was read from a checkpoint. A leader steps down.
     pub fn replace_state(&mut self, state: ShardState) {
         self.step_down();
         self.group_bytes =
@@ -159,7 +159,7 @@ impl Shard {
     pub fn mark_all_changed(&mut self) {
         self.changed.extend(self.state.groups.keys().cloned());
     }
-    /// The changes of histories since the last call, in order. The caller stores the records.
+    /// The history changes since the last call, in order. The caller stores the records.
     pub fn take_history(&mut self) -> Vec<HistoryChange> {
         std::mem::take(&mut self.history)
     }

@@ -1,6 +1,6 @@
 //! Encoding of everything that nodes store or send to each other.
 //!
-//! Each encoded value starts with its [`FeatureLevel`]. A node reads the previous level and writes
+//! Each encoded value starts with its [`FeatureLevel`]. A node reads every earlier level and writes
 //! the level that the cluster has agreed on, so nodes of two releases work together during an
 //! upgrade (`safety.md` 27).
 

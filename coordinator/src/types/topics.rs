@@ -239,7 +239,7 @@ impl Metadata {
         match settings.keys().find(|s| !s.is_known_at(self.feature_level)) {
             Some(new) => Err(MetaError::Invalid {
                 field: new.name().into(),
-                detail: "possible after `baton upgrade finish`".into(),
+                detail: "it can be set only after `baton upgrade finish`".into(),
             }),
             None => Ok(()),
         }
@@ -446,7 +446,7 @@ impl Layout {
         let most = usize::try_from(partitions).unwrap_or(0);
         for (field, given) in [("zones", self.zones.len()), ("weights", self.weights.len())] {
             if given > most {
-                return invalid(field, format!("{given} are given for {partitions} partitions"));
+                return invalid(field, format!("got {given} entries for {partitions} partitions"));
             }
         }
         if let Some((p, zones)) = self.zones.iter().enumerate().find(|(_, z)| {

@@ -13,14 +13,10 @@ const WRITE_TRANSACTIONS: &str = "WRITE on all transactional ids";
 
 /// Logs that the account lacks a right. `seen` says where.
 pub fn warn_of_missing(right: &'static str, seen: &str) {
-    let text = format!("the --upstream-user account lacks {right}: grant it at the upstream");
+    let text = format!("the --upstream-user account lacks {right}: grant it in Kafka");
     warnings::show(right, None, text);
     if warnings::is_due(right) {
-        tracing::warn!(
-            right,
-            seen,
-            "the --upstream-user account lacks an ACL: grant it at the upstream"
-        );
+        tracing::warn!(right, seen, "the --upstream-user account lacks an ACL: grant it in Kafka");
     }
 }
 

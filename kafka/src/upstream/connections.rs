@@ -123,7 +123,7 @@ impl Connections {
         let client = self.connect(&broker).await?;
         if !is_wanted() {
             broker.keep(client);
-            return Err(RequestFailure::NotSent(format!("{address} was ready too late")));
+            return Err(RequestFailure::NotSent(format!("{address} was not ready in time")));
         }
         self.send(&broker, client, REQUEST_TIMEOUT, CLIENT_ID, request, version).await
     }

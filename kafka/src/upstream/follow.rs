@@ -159,7 +159,7 @@ async fn change(node: &Node, commands: Vec<MetaCommand>) {
         .await;
     let (topics, error) = failed.into_inner().unwrap_or_default();
     let Some(error) = error else { return warnings::end("topics") };
-    let text = "cannot import upstream topics, retrying: members get no partitions of them";
+    let text = "cannot import upstream topics, retrying: members get none of their partitions";
     if warnings::is_due("topics") {
         tracing::warn!(topics, %error, "{text}");
     }

@@ -46,7 +46,7 @@ pub async fn watch(gateway: Arc<Gateway>, node: Node) {
 fn describe_left_out(topics: usize, max: usize) -> String {
     format!(
         "the Kafka cluster has {topics} more topics than the {max} that Baton follows: groups of \
-         the consumer protocol get no partitions of them. Delete unused topics"
+         the consumer protocol get none of their partitions. Delete unused topics"
     )
 }
 

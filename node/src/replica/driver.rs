@@ -1,7 +1,7 @@
 //! The driver of a shard: one task that passes requests to the shard and executes its actions.
 //!
-//! The driver never waits for a proposal, because only replay tells its outcome (`safety.md` 4). A
-//! response leaves only after a lease check in the term in which it was decided (`safety.md` 3).
+//! The driver never waits for a proposal, because only replay reveals its outcome (`safety.md` 4).
+//! A response leaves only after a lease check in the term in which it was decided (`safety.md` 3).
 
 mod actions;
 mod callers;
@@ -226,7 +226,7 @@ impl ShardDriver {
 
     /// One step of the loop. Returns whether the shard has more to do.
     fn handle_event(&mut self, event: Event, now: Now) -> bool {
-        // The tasks of the responses that leave now run before the next ones leave.
+        // Let the tasks that receive these responses run before more responses are sent.
         let must_yield = matches!(event, Event::LeaseChecked(_)) && self.decided.has_backlog();
         match event {
             Event::LeaseChecked(result) => self.finish_lease_check(result, now),

@@ -114,7 +114,7 @@ impl SharedShard {
         })
     }
 
-    /// Replaces the whole state, for example by one from a checkpoint.
+    /// Replaces the whole state, for example with one from a checkpoint.
     fn replace_state(&self, state: ShardState, level: FeatureLevel, history: Sizes) {
         let sequence = state.sequence;
         // The last change of some group had a history record, so the highest difference is right.
@@ -152,7 +152,7 @@ impl SharedShard {
         FeatureLevel(self.feature_level.load(Ordering::Acquire))
     }
 
-    /// The shard's time at a wall-clock time in ms, nearly. Only its leader knows it exactly.
+    /// The shard's approximate time at a wall-clock time in ms. Only its leader knows it exactly.
     pub fn time_at(&self, wall_ms: u64) -> u64 {
         wall_ms.saturating_sub(self.clock_offset_ms.load(Ordering::Acquire))
     }

@@ -33,7 +33,7 @@ pub async fn call(
     }
 }
 
-/// As `call`, but an error means that the peer has not answered.
+/// Like `call`, but an error means that the peer has not answered.
 pub async fn exchange(
     inner: &Inner,
     to: NodeId,
@@ -67,7 +67,7 @@ pub async fn exchange(
     }
 }
 
-/// The error for a response that does not fit the request.
+/// The error for a response that does not match the request.
 pub fn unexpected_response(from: NodeId) -> String {
     format!("node {from} sent an unexpected response: report this as a bug")
 }

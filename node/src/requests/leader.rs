@@ -249,7 +249,7 @@ impl Inner {
         certainly_within(valid_for, began, now)
     }
 
-    /// Proposes a change of the metadata as the leader. Returns the committed result, which can be
+    /// Proposes a metadata change as the leader. Returns the committed result, which can be
     /// a refusal.
     pub async fn propose_meta(
         &self,
@@ -321,7 +321,7 @@ async fn wait_or_release(
             decided = &mut response => return decided,
             Ok(()) = is_over => {}
         }
-        // If the queue is closed, the response tells it.
+        // If the queue is closed, the response reports that.
         let _ = queue.send(ShardMessage::Release { group, member }).await;
     }
     response.await

@@ -1,6 +1,6 @@
 //! Routing of requests to the node that leads the shard or the meta group.
 //!
-//! A request is sent once. It is repeated only if it was certainly not executed (`safety.md` 5).
+//! A request is sent once. It is retried only if it was certainly not executed (`safety.md` 5).
 
 use crate::{
     errors::{MetaRequestError, RequestError},
@@ -27,7 +27,7 @@ use baton_coordinator::{
 use baton_raft::{BoxFuture, GroupHandle, NodeId};
 use std::{sync::Arc, time::Duration};
 
-/// How long a request that was not executed is repeated.
+/// How long a request that was not executed is retried.
 const RETRY_MS: Millis = 1_500;
 
 impl Inner {
@@ -103,7 +103,7 @@ impl Inner {
         }
     }
 
-    /// Lets the leader execute a request, which may be this node. Also returns whether it has
+    /// Executes a request on the leader, which may be this node. Also returns whether the leader
     /// answered. Kafka members have long polls only on this node.
     async fn ask_leader(
         &self,
@@ -229,7 +229,7 @@ impl Inner {
     }
 
     /// The HTTP address of the leader for the caller's next attempt. None if that is the node that
-    /// has just not answered.
+    /// has just failed to answer.
     fn leader_to_retry(&self, no: RaftGroup, silent: Option<NodeId>) -> Option<String> {
         let leader = self.leader(no).filter(|l| Some(*l) != silent);
         leader.and_then(|n| self.http(n))
@@ -237,7 +237,7 @@ impl Inner {
 }
 
 impl Node {
-    /// As [`metadata`](Node::metadata), for a response. Fails if the metadata is outvoted.
+    /// Like [`metadata`](Node::metadata), for a response. Fails if the metadata is outvoted.
     pub fn served_metadata(&self) -> Result<Arc<Metadata>, MetaRequestError> {
         self.0.check_metadata_in_use()?;
         Ok(self.metadata())

@@ -10,7 +10,7 @@ use super::GroupHandle;
 use crate::api::NodeId;
 use crate::types::LogId;
 
-/// Time between two looks at how far a new node is.
+/// How often to poll a learner's progress.
 const REPLICATION_INTERVAL: Duration = Duration::from_millis(20);
 
 impl GroupHandle {

@@ -28,7 +28,7 @@ pub fn find_program(program: &OsStr) -> Result<(), (u8, &'static str)> {
     } else if candidates.iter().any(|path| path.exists()) {
         Err((NOT_EXECUTABLE, "is not an executable file; check its permissions"))
     } else {
-        Err((NOT_FOUND, "was not found; check PATH, or use `sh -c` for a line of shell"))
+        Err((NOT_FOUND, "was not found; check PATH, or use `sh -c` for a shell command"))
     }
 }
 

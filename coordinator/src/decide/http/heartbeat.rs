@@ -166,8 +166,8 @@ fn renew(draft: &mut Draft, group: &GroupId, h: &Heartbeat) -> Result<Vec<Partit
     if h.assignment_revision > m.assignment_revision {
         return Err(revision_ahead(m.assignment_revision));
     }
-    // An earlier epoch of the same incarnation is no reason to fence it: the response has the full
-    // state, and the assignment revision decides what the heartbeat confirms.
+    // An earlier epoch of the same incarnation is not a reason to fence it: the response has the
+    // full state, and the assignment revision decides what the heartbeat confirms.
     let mut confirmed = reconcile::confirmed_revocations(m, h);
     confirmed.truncate(draft.context.step_max);
     Ok(confirmed)

@@ -58,8 +58,8 @@ pub fn record_statements(draft: &mut Draft, group: &GroupId, h: &Heartbeat) {
     }
 }
 
-/// The partitions that the heartbeat gives up and whose grants its sender knew. Those that are
-/// revoked already count only if their work goes on.
+/// The partitions that the heartbeat gives up and whose grants its sender knew. Partitions that are
+/// already revoked count only if work on them continues.
 fn newly_given_up(m: &Member, h: &Heartbeat) -> Vec<Partition> {
     let is_known = |x: &Grant| x.granted_at <= h.assignment_revision;
     let is_new = |p: &&Partition| match m.pending.get(p) {
@@ -74,8 +74,8 @@ fn runs(h: &Heartbeat, p: &Partition) -> bool {
     h.owned.as_ref().is_none_or(|owned| owned.contains(p))
 }
 
-/// Revokes the partitions, takes those whose work goes on, and lets other members go first. If none
-/// can have a partition, it returns to the member under a new token.
+/// Revokes the partitions, takes those still being worked on, and gives other members priority. If
+/// no other member can own a partition, it returns to the member under a new token.
 fn give_up(draft: &mut Draft, h: &Heartbeat, partitions: &[Partition]) {
     let (id, Some(first), Some(g)) = (&h.member, partitions.first(), draft.group()) else { return };
     let is_outage = draft.checkup().is_some_and(|c| c.is_outage(g, &first.topic));
@@ -114,7 +114,7 @@ fn describe(g: &Group, h: &Heartbeat, partitions: &[Partition]) -> String {
     format!("{} gives up {}: {reason}", h.member, g.labels(partitions))
 }
 
-/// Takes partitions from a member: their lease is not renewed any more. They are free when the
+/// Takes partitions from a member: their lease is no longer renewed. They are free when the
 /// member confirms that it has stopped, or one enforced session from now.
 fn take(draft: &mut Draft, id: &MemberId, partitions: &[Partition]) {
     let at = AssignmentRevision(draft.next_token(0));
@@ -131,7 +131,7 @@ fn take(draft: &mut Draft, id: &MemberId, partitions: &[Partition]) {
     }
     let revoked = partitions.iter().filter(|p| m.assigned.contains_key(p)).cloned().collect();
     update_statements(draft, id, |s| s.taken.extend(taken));
-    // The new revision tells the member, also if it waits in a long poll.
+    // The new revision notifies the member, even if it is waiting in a long poll.
     revoke(draft, id.clone(), revoked);
 }
 

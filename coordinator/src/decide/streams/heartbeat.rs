@@ -128,16 +128,16 @@ fn validate(h: &StreamsHeartbeat) -> Result<(), GroupError> {
         0 if h.topology.is_none() => invalid("topology_metadata", "required when a member joins"),
         0 if h.process.is_none() => invalid("process_id", "required when a member joins"),
         0 if lists.iter().any(|l| l.as_ref().is_none_or(|l| !l.is_empty())) => {
-            invalid("tasks", "a member that joins sends three empty lists")
+            invalid("tasks", "a joining member must send three empty lists")
         }
         e if e > 0 && h.topology.is_some() => {
-            invalid("topology_metadata", "only a member that joins sends it")
+            invalid("topology_metadata", "only a joining member may send it")
         }
         _ if has_lists != 0 && has_lists != lists.len() => {
             invalid("tasks", "send the lists of active, standby and warm-up tasks together")
         }
         _ if has_duplicate(h.offsets.as_ref()) || has_duplicate(h.end_offsets.as_ref()) => {
-            invalid("task_offsets", "a task is named twice")
+            invalid("task_offsets", "a task is listed twice")
         }
         _ => h.topology.as_ref().map_or(Ok(()), topology::check),
     }
@@ -148,8 +148,8 @@ fn has_duplicate(offsets: Option<&Vec<(Partition, i64)>>) -> bool {
     offsets.iter().map(|(t, _)| t).collect::<std::collections::BTreeSet<_>>().len() < offsets.len()
 }
 
-/// Whether the tasks that a request reports are among those of the member. Only then an earlier
-/// epoch is that of a retry.
+/// Whether the tasks that a request reports are all assigned to the member. An earlier epoch counts
+/// as a retry only in that case.
 fn reports_only_assigned(h: &StreamsHeartbeat, m: &Member) -> bool {
     let (Some(active), Some(standby), Some(warmup)) = (&h.active, &h.standby, &h.warmup) else {
         return false;
@@ -204,7 +204,7 @@ fn adopt_topology(
         // A member with an earlier topology waits. Its response says so.
         (Some(new), Some(old)) if new.epoch >= old.epoch && *new != **old => invalid(
             "topology_metadata",
-            "the members of the group run another topology: stop all of them before you start \
+            "the group's members run a different topology: stop all of them before you start \
                  the new version of the application",
         ),
         (_, Some(old)) => Ok(old.clone()),

@@ -126,7 +126,7 @@ fn check(code: i16) -> Result<(), String> {
     match code {
         NONE => Ok(()),
         GROUP_AUTHORIZATION_FAILED => Err("Baton's account (--upstream-user) lacks the DESCRIBE \
-                                           ACL on this group: grant it at the upstream"
+                                           ACL on this group: grant it in Kafka"
             .into()),
         _ if RETRIABLE.contains(&code) => {
             Err("the group's coordinator at the upstream is not available".into())

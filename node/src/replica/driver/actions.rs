@@ -61,7 +61,7 @@ impl ShardDriver {
         is_unfinished
     }
 
-    /// The level of new entries: that of the cluster, but never below that of an earlier entry.
+    /// The level of new entries: the cluster's level, but never below an earlier entry's.
     fn feature_level(&self) -> FeatureLevel {
         self.meta.image().feature_level.max(self.shared.feature_level())
     }

@@ -118,7 +118,7 @@ impl ShardDriver {
 
 /// Waits until this node has applied everything that was committed before its term.
 ///
-/// After a second catch-up in one term the shard could take an entry that it proposed before the
+/// After a second catch-up in one term the shard could mistake an entry that it proposed before the
 /// first one for a new entry. The catch-up therefore waits for all of these entries too.
 async fn wait_until_applied(
     group: GroupHandle,

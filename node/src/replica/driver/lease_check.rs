@@ -34,7 +34,7 @@ impl ShardDriver {
         self.checked_responses = self.decided.take_batch(now.mono_ms);
         self.check_timers = timers_due;
         let group = self.group.clone();
-        // A task of its own, or each of its waits would last until the end of a step of the shard.
+        // Use a separate task, or each await would last until the shard's current step ends.
         let check = tokio::spawn(async move {
             match tokio::time::timeout(CHECK_TIMEOUT, group.check_lease()).await {
                 Ok(Ok(term)) => Ok(term),
