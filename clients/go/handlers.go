@@ -139,10 +139,20 @@ func (h *handlers) lose(grants []machine.Grant, reason string) {
 		h.log.about(placesOf(all...), slog.LevelWarn, "lost", "reason", cmp.Or(lossReasons[reason], reason))
 	}
 	h.stop(grants, ErrLost)
+	// Rejoining frees the partitions, so it waits for requests until the old lease expires.
+	heldUntil := h.Deadline()
+	if reason == "taken" {
+		heldUntil = 0 // The partition's own lease has expired already.
+	}
 	h.after(lostHandlerTimeout, func() {
 		for _, w := range all {
-			if !w.isConfirmed {
-				h.log.about(placesOf(w), slog.LevelError, "a request or the handler is still running after the loss, which blocks a new grant")
+			switch {
+			case w.isConfirmed:
+			case w.guard.admission.hasRequests():
+				h.log.about(placesOf(w), slog.LevelError, "a request is still running after the loss, which blocks a new grant")
+				h.after(heldUntil-clock.Now(), func() { h.confirm(w) })
+			default:
+				h.log.about(placesOf(w), slog.LevelError, "the handler is still running after the loss, which blocks a new grant")
 				h.confirm(w)
 			}
 		}

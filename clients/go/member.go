@@ -34,7 +34,8 @@ func (h Handler) program() program {
 
 // Run calls handler for each key or partition that this process owns, until ctx is done. It then
 // waits for the handlers, leaves the group and returns nil. It retries while Baton is unreachable
-// or refuses the member, and logs why.
+// or refuses the member, and logs why. If no node accepts the leave, it logs a warning and still
+// returns nil. The partitions may then stall until the session expires.
 //
 // The errors are [ErrInvalidSetting] and [ErrShutdownTimeout].
 func Run(ctx context.Context, options Options, handler Handler) error {

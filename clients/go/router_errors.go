@@ -30,6 +30,8 @@ func (r *Router) explainAttempt(key string, owner route, cause error) error {
 	switch {
 	case current.Suspended || (current.MemberID == "" && failure == nil):
 		return r.explainNoOwner(key, current, failure, cause)
+	case current.MemberID != "" && current.MemberID != owner.MemberID:
+		return ErrNoOwner.with("%q has moved to member %s since the last attempt: %w", key, current.MemberID, cause)
 	case errors.Is(cause, ErrNotOwner):
 		return ErrNoOwner.with("member %s at %s owns %q but refuses requests for it. Its handler may be "+
 			"loading or failing, or its lease has expired; run `baton group why %s`: %w",

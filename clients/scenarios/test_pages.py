@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import signal
 import urllib.request
 from collections.abc import Callable
 from typing import Any
@@ -10,6 +11,7 @@ from typing import Any
 import pytest
 
 from cluster import Server, server_binary
+from ingress import Ingress
 from kafka_broker import Broker
 from libraries import for_soak, run
 from processes import Process
@@ -241,6 +243,24 @@ def test_fastapi(pages_server, example):
     wait_until(lambda: len(set(pages_server.owners("billing").values())) == 2)
     wait_until(lambda: status(port, "/ready") == 200 and process.events("working"))
     process.stop()
+    assert pages_server.owners("billing") == {}
+
+
+@for_soak
+def test_uvicorn_accepts_requests_until_the_member_has_left(
+    pages_server: Server, example: Callable[..., Process]
+) -> None:
+    port = reserve_port()
+    with Ingress(pages_server.address) as ingress:
+        process = example("service.py", PORT=port, BATON_SERVERS=ingress.url)
+        wait_until(lambda: pages_server.owners("billing") and status(port, "/docs") == 200)
+        refusals = ingress.pages["DELETE"] = [(503, "{}")] * 1_000
+        process.signal(signal.SIGTERM)
+        wait_until(lambda: len(refusals) < 1_000)
+        assert status(port, "/docs") == 200
+        ingress.pages.clear()
+        # uvicorn raises the signal again after its shutdown.
+        assert process.process.wait(60) == -signal.SIGTERM
     assert pages_server.owners("billing") == {}
 
 

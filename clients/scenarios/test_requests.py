@@ -1,6 +1,7 @@
 """Requests get the state that a handler publishes, and a release or a retry waits for them."""
 
 import itertools
+import re
 import signal
 from collections.abc import Callable
 
@@ -222,5 +223,6 @@ def test_a_removed_member_does_not_rejoin_while_a_request_runs(
     server.call("DELETE", f"{owner_path(server, name)}?force=true")
     process.wait_for("end")
     assert refuses(process, 300) and server.describe(name)["holds"]
+    wait_until(lambda: re.search("a request is still running|its running requests", process.log))
     finish(process, running)
     process.wait_for("published", 2)

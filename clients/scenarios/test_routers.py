@@ -3,6 +3,7 @@
 import json
 import socket
 import struct
+import threading
 import time
 import urllib.request
 from collections import Counter
@@ -140,6 +141,39 @@ def test_a_timeout_names_the_state_of_the_key(
         for group, caller in zip(groups, callers, strict=True):
             assert caller.process.wait(90) == 1
             assert [phrase for phrase in expected[group] if phrase not in caller.log] == []
+
+
+@pytest.mark.packages("python")
+def test_a_timeout_names_the_new_owner_of_a_key_that_moved_during_the_attempt(
+    server: Server, start: Callable[..., Process], counters: Callable[..., Process], name: str
+) -> None:
+    arrived = threading.Event()
+    may_respond = threading.Event()
+
+    class SlowOwner(RefusingOwner):
+        def do_POST(self) -> None:
+            arrived.set()
+            may_respond.wait(60)
+            super().do_POST()
+
+    server.set_keys(name, ["acme"])
+    server.set_session(name, 60_000)
+    with Listener(SlowOwner) as owner, Ingress(server.address) as ingress:
+        for _ in range(2):
+            start("python", ["worker.py"], "monthly", GROUP=name, TOPIC="", ADDRESS=owner.address)
+        wait_until(lambda: len(server.describe(name)["members"]) == 2)
+        old = wait_until(lambda: server.owners(name).get(0))
+        caller = counters("call", "acme", BATON_SERVERS=ingress.url, TIMEOUT_MS=6_000)
+        wait_until(arrived.is_set)
+        deadline = time.monotonic() + 6
+        wait_until(lambda: server.call("POST", f"/v1/groups/{name}/members/{old}/drain"))
+        (new,) = wait_until(lambda: set(server.owners(name).values()) - {old})
+        # The second poll from now has the new route, and the third shows that it was applied.
+        polls = ingress.accepted + 3
+        wait_until(lambda: ingress.accepted >= polls and time.monotonic() > deadline)
+        may_respond.set()
+        assert caller.process.wait(60) == 1
+    assert "has moved" in caller.log and new in caller.log and old not in caller.log
 
 
 class Owner(Responder):

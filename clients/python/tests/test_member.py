@@ -1,6 +1,7 @@
 """Members against a real server."""
 
 import asyncio
+import json
 import os
 import signal
 import subprocess
@@ -10,6 +11,8 @@ import threading
 import time
 
 import pytest
+from cluster import Server
+from ingress import Ingress
 from testkit import WITH_PARENT, reserve_port, wait_until
 
 import baton_client as baton
@@ -276,6 +279,19 @@ def test_a_worker_without_a_topic_or_a_server_says_so(server, caplog):
         wait_until(lambda text=text: text in caplog.text)
         assert member.leave()
     assert caplog.text.count("topic nothing does not exist") == 1
+
+
+@pytest.mark.parametrize(("status", "code"), [(503, "NO_LEADER"), (403, "FORBIDDEN")])
+def test_leave_returns_false_if_no_node_accepts_it(
+    server: Server, caplog: pytest.LogCaptureFixture, status: int, code: str
+) -> None:
+    with Ingress(server.address) as ingress:
+        problem = {"status": status, "code": code, "detail": "refused", "retriable": status == 503}
+        ingress.pages["DELETE"] = [(status, json.dumps(problem))] * 1_000
+        member = baton.Member(print, group=f"stays-{status}", topic="tenants", servers=ingress.url)
+        assert member.joined(60)
+        assert not member.leave(60)
+    assert member.has_ended and "no node accepted the leave" in caplog.text
 
 
 def test_wrong_settings_are_named(server):

@@ -220,6 +220,9 @@ export class Member<State = void> {
    * starts the leave and resolves to false at once, because the leave waits for that handler. With
    * `prepare`, the handlers continue until their successors are prepared or `finishTimeout` is left.
    * Do not await it inside `serve`, where it would wait for itself.
+   *
+   * If no node accepts the leave, it logs a warning and still resolves to true. The partitions may
+   * then stall until the session expires.
    */
   async leave(timeout = this.#shutdownTimeout): Promise<boolean> {
     if (!(timeout >= 0)) throw invalidSetting('the leave timeout must be a non-negative number');

@@ -159,6 +159,9 @@ export class Router {
     // The route may have changed since the attempt.
     const route = this.#route(key);
     if (route && (route.suspended || !route.member_id)) return this.#describeUnowned(key, route);
+    if (route?.member_id && route.member_id !== owner.memberId) {
+      return `${key} has moved to member ${route.member_id} since the last attempt`;
+    }
     const subject = `member ${owner.memberId} at ${owner.address} owns ${key}`;
     if (!isMisdirected(error)) {
       // The message of `fetch` itself is only "fetch failed".

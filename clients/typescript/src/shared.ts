@@ -132,7 +132,7 @@ export type ToThread =
 export type Change =
   | { kind: 'grant'; grants: { granted: Grant; slot: number; isStalled: boolean }[] }
   | { kind: 'revoke'; granted: Grant[] }
-  | { kind: 'lose'; granted: Grant[]; reason: string }
+  | { kind: 'lose'; heldUntil: number; granted: Grant[]; reason: string }
   | { kind: 'prepare'; preparations: Preparation[] }
   | { kind: 'use' | 'discard'; ids: PreparationId[] }
   /** `done` is false if the cluster cannot move a single partition, or if its use has ended. */

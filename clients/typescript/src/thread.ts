@@ -240,7 +240,13 @@ function apply(effect: Effect): void {
         setEnd(granted, -1);
         lost.add(name(granted));
       }
-      post({ kind: 'lose', granted: effect[1].map(withKey), reason: effect[2] });
+      post({
+        kind: 'lose',
+        granted: effect[1].map(withKey),
+        reason: effect[2],
+        // A taken partition's own lease has expired already.
+        heldUntil: effect[2] === 'taken' ? -1 : times.deadline,
+      });
       break;
     case 'cap':
       for (const granted of effect[1]) setEnd(granted, effect[2]);

@@ -136,7 +136,7 @@ export class Handlers {
           'warn',
           `${list(change.granted)}: lost, ${LOSSES[change.reason] ?? change.reason}`,
         );
-        this.#stop(change.granted, 'lost');
+        this.#stop(change.granted, 'lost', change.heldUntil);
         break;
       case 'givenUp':
         for (const result of change.results) this.#givenUp(result, result.done);
@@ -330,7 +330,7 @@ export class Handlers {
    * Asks handlers to return: at once after a loss, and otherwise when their requests have finished.
    * Confirms each partition when nothing uses it, or when a lost partition reaches the time limit.
    */
-  #stop(all: Grant[], stop: 'revoked' | 'lost'): void {
+  #stop(all: Grant[], stop: 'revoked' | 'lost', heldUntil = -1): void {
     const reason =
       stop === 'lost'
         ? new Lost('the partition is lost')
@@ -363,9 +363,12 @@ export class Handlers {
           work,
           `${blocker} is still running after the loss, which blocks a new grant`,
         );
-        this.#confirm(work);
+        // Rejoining frees the partition, so it waits for requests until the old lease expires.
+        const ms = work.guard.admission.hasRequests ? Math.max(heldUntil - now(), 0) : 0;
+        setTimeout(() => {
+          if (open.delete(work)) this.#confirm(work);
+        }, ms).unref();
       }
-      open.clear();
     }, LOST_HANDLER_MS).unref();
   }
 

@@ -97,6 +97,7 @@ class LeaseKeeper:
         self.due = NEVER
         self._late_turns = 0
         self.has_own_load = False
+        self.is_leave_accepted = False
         self.guards: dict[Partition, Guard] = {}
         self.guards_by_key: dict[str, Guard] = {}
         # The state machine knows keys only as partitions. These two have the rest: the fields that
@@ -411,9 +412,13 @@ class LeaseKeeper:
             except NoAnswer as error:
                 cause = str(error)
             else:
-                if response.status < 500 and response.status != 429:
+                is_gone = response.body.get("code") in ("UNKNOWN_MEMBER", "UNKNOWN_GROUP")
+                if response.status < 300 or is_gone:
+                    self.is_leave_accepted = True
                     return
                 cause = str(response.body.get("detail"))
+                if response.status < 500 and response.status != 429:
+                    break
             await sleep(RETRY_SECONDS)
         self._say(
             logging.WARNING,

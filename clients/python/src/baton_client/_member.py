@@ -314,9 +314,10 @@ class Member:
         Other members get them at once. With `prepare`, the handlers continue until their successors
         are prepared, or until only `finish_timeout` is left.
 
-        Returns False if a handler or a request has not finished in time; its partition is free when
-        the lease expires. In a handler, or in the event loop that runs the handlers, it only starts
-        the leave and returns False. Do not call it inside `serve`, where it would wait for itself.
+        Returns False if a handler or a request has not finished in time, or if the member had
+        joined and no node accepted the leave. Its partitions may then stall until its session
+        expires. In a handler, or in the event loop that runs the handlers, it only starts the leave
+        and returns False. Do not call it inside `serve`, where it would wait for itself.
         """
         if self._process != os.getpid():
             return True  # The parent process continues. This one owns nothing.
@@ -365,7 +366,7 @@ class Member:
 
     def _has_left(self, timeout: float) -> bool:
         if self._supervisor.ended.done():
-            return True
+            return self._keeper.is_leave_accepted or not self._supervisor.joined.is_set()
         self._has_timed_out = True
         log.warning("group %s: the member has not finished leaving after %g s", self.group, timeout)
         return False

@@ -163,6 +163,8 @@ class Router:
         route = self._find(key)
         if route is not None and (route.is_suspended or route.member_id is None):
             return self._describe_unowned(key, route)
+        if route is not None and route.member_id != owner.member_id:
+            return f"{key!r} has moved to member {route.member_id} since the last attempt"
         subject = f"member {owner.member_id} at {owner.address} owns {key!r}"
         if not _is_misdirected(error):
             return f"{subject} but cannot be reached: {error!r}"

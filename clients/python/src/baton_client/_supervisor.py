@@ -30,7 +30,7 @@ from ._preparer import Preparer, Preparing
 from ._upcoming import Prepare, UpcomingEffect, Use
 from ._work import Work
 
-# After a loss the member joins again even if a handler still runs. Its guard fails, so it is safe.
+# After a loss, running work is logged at this time. The member waits at least as long to rejoin.
 LOST_HANDLER_SECONDS = 10.0
 # A given-up partition continues its backoff if it returns within this time after its pause.
 BACKOFF_RETENTION_SECONDS = 60.0
@@ -272,6 +272,7 @@ class Supervisor:
             if (work := self._work.get(guard)) is not None:
                 self._stuck.setdefault(guard._subject, work)
                 work.stop(0)
+                self.later(LOST_HANDLER_SECONDS, partial(self._log_if_running, guard))
                 self.later(seconds, partial(self._move_on, guard))
 
     def _paced(self, guards: list[Guard]) -> Iterator[Guard]:
@@ -283,7 +284,7 @@ class Supervisor:
                 time.sleep(0.005)
                 self._ran = _clock.now()
 
-    def _move_on(self, guard: Guard) -> None:
+    def _log_if_running(self, guard: Guard) -> None:
         if guard in self._work:
             log.error(
                 "%s: %s is still running after the partition was lost. Until it returns, this "
@@ -291,6 +292,9 @@ class Supervisor:
                 guard,
                 self._work[guard].blocker,
             )
+
+    def _move_on(self, guard: Guard) -> None:
+        if guard in self._work:
             self.keeper.finish(guard)
 
     def on_ended(self, error: BaseException | None) -> None:

@@ -2,6 +2,7 @@ package baton.client;
 
 import baton.client.Work.Backoff;
 import baton.client.Work.Phase;
+import baton.client.internal.Clock;
 import baton.client.internal.Effect.Grant;
 import baton.client.internal.Machine;
 import java.lang.System.Logger.Level;
@@ -138,11 +139,20 @@ final class Handlers {
     setEnd(grants, 0);
     lease.log.about(places(lost), Level.WARNING, "lost: " + LOSS_REASONS.get(reason));
     stop(grants, true);
+    // Rejoining frees the partitions, so it waits for requests until the old lease expires. A taken
+    // partition's own lease has expired already.
+    long heldUntil = reason.equals("taken") ? 0 : lease.deadline();
     lease.after(LOST_HANDLER_TIMEOUT, () -> {
-      List<Work> hung = lost.stream().filter(w -> !w.isConfirmed).toList();
+      List<Work> hung = lost.stream().filter(w -> !w.isConfirmed && w.isDrained).toList();
       lease.log.about(places(hung), Level.ERROR,
-          "a request or the handler is still running, which blocks a new grant");
+          "the handler is still running after the loss, which blocks a new grant");
       hung.forEach(this::confirm);
+      List<Work> serving = lost.stream().filter(w -> !w.isConfirmed).toList();
+      lease.log.about(places(serving), Level.ERROR,
+          "a request is still running after the loss, which blocks a new grant");
+      if (!serving.isEmpty()) {
+        lease.after(Math.max(heldUntil - Clock.now(), 0), () -> serving.forEach(this::confirm));
+      }
     });
   }
 

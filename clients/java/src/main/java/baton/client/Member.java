@@ -169,6 +169,9 @@ public final class Member implements AutoCloseable {
    * Stops the handlers and leaves the group. It blocks for up to the shutdown timeout, even if the
    * thread is interrupted. Inside a handler it only starts the leave. Do not call it inside a
    * request, because it would wait for that request.
+   *
+   * <p>If no node accepts the leave, it logs a warning and returns normally. The partitions may
+   * then stall until the session expires.
    */
   @Override
   public void close() {

@@ -179,6 +179,9 @@ public final class Router implements AutoCloseable {
     if (current.isSuspended || (current != UNKNOWN && current.memberId == null)) {
       return explainNoOwner(key, current, lastFailure);
     }
+    if (current.memberId != null && !current.memberId.equals(owner.memberId)) {
+      return key + " has moved to member " + current.memberId + " since the last attempt";
+    }
     String subject = "member " + owner.memberId + " at " + owner.address + " owns " + key;
     if (error instanceof NotOwnerException) {
       return subject + " but refuses requests for it. Its handler may be loading or failing, or "
