@@ -83,6 +83,11 @@ pub struct Router {
     _task: Task<()>,
 }
 
+struct Owner {
+    member: String,
+    address: String,
+}
+
 impl Router {
     /// Configures a router for `group`. `nodes` are the HTTP addresses of one or more nodes.
     pub fn builder<S: Into<String>>(
@@ -102,7 +107,7 @@ impl Router {
     /// The address of the key's owner. Waits while the key has none. If the group does not have the
     /// key, [`Error::code`] is `UNKNOWN_KEY`.
     pub async fn address(&self, key: &str) -> Result<String, Error> {
-        self.find(key, Instant::now()).await
+        Ok(self.find(key, Instant::now()).await?.address)
     }
 
     /// Calls `send` with the address of the key's owner, and returns its result. Retries until the
@@ -118,15 +123,15 @@ impl Router {
     {
         let (began, mut pause) = (Instant::now(), PAUSES.0);
         loop {
-            let address = self.find(key, began).await?;
+            let owner = self.find(key, began).await?;
             let route = self.routes.borrow().get(key);
-            let error = match send(address.clone()).await {
+            let error = match send(owner.address.clone()).await {
                 Err(error) if is_misdirected(&*error) => error,
                 result => return result,
             };
             self.wait_for_change(key, &route, pause.min(self.time_left(began))).await;
             if self.time_left(began).is_zero() {
-                let state = self.describe_failure(key, route, &address, &*error);
+                let state = self.describe_failure(key, &owner, &*error);
                 let text =
                     format!("no owner of {key:?} responded within {:?}: {state}", self.timeout);
                 return Err(io::Error::new(io::ErrorKind::TimedOut, text).into());
@@ -135,7 +140,7 @@ impl Router {
         }
     }
 
-    async fn find(&self, key: &str, began: Instant) -> Result<String, Error> {
+    async fn find(&self, key: &str, began: Instant) -> Result<Owner, Error> {
         loop {
             let known = self.routes.borrow().get(key);
             let route = match known.clone() {
@@ -143,11 +148,12 @@ impl Router {
                 None => self.look_up(key, self.time_left(began)).await?,
             };
             if let Some(owner) = route.member_id {
-                return route.address.ok_or_else(|| {
+                let address = route.address.ok_or_else(|| {
                     Error::Invalid(format!(
                         "{owner:?} owns {key:?}, but has no address: set its `address` option"
                     ))
-                });
+                })?;
+                return Ok(Owner { member: owner, address });
             }
             self.wait_for_change(key, &known, PAUSES.1.min(self.time_left(began))).await;
             if self.time_left(began).is_zero() {
@@ -172,12 +178,11 @@ impl Router {
         }
     }
 
-    /// The state of a key after the last attempt, which followed the route `tried`.
+    /// The state of a key after the last attempt, which went to `tried`.
     fn describe_failure(
         &self,
         key: &str,
-        tried: Option<Route>,
-        address: &str,
+        tried: &Owner,
         error: &(dyn std::error::Error + 'static),
     ) -> String {
         let current = self.routes.borrow().get(key);
@@ -185,16 +190,12 @@ impl Router {
             let (state, action) = self.describe_unowned(key, route);
             return format!("the key {state}. {action}");
         }
-        let tried = tried.and_then(|route| route.member_id);
-        if let Some(new) = current.and_then(|route| route.member_id)
-            && tried.as_ref().is_some_and(|old| *old != new)
+        if let Some(new) =
+            current.and_then(|route| route.member_id).filter(|id| *id != tried.member)
         {
-            return format!("the key has moved to {new:?} since the last attempt. Retry the call.");
+            return format!("the key has moved to member {new:?} since the last attempt");
         }
-        let owner = match tried {
-            Some(member) => format!("its owner {member:?} at {address:?}"),
-            None => format!("its owner at {address:?}"),
-        };
+        let owner = format!("its owner {:?} at {:?}", tried.member, tried.address);
         if successors(Some(error), |e| e.source()).any(|e| e.is::<NotOwner>()) {
             return format!(
                 "{owner} refuses it. The handler may be loading or failing, or the lease may have \
