@@ -6,6 +6,7 @@
 mod anonymous;
 mod buffered;
 mod configs;
+mod coordinators;
 mod hidden;
 mod internal_topics;
 mod old_versions;
@@ -27,16 +28,15 @@ use crate::{
         DecodeError, Message, RequestHeader, api, encode,
         messages::{
             ApiVersionsRequest, DescribeLogDirsResponse,
-            DescribeLogDirsResponseDescribeLogDirsResult, FindCoordinatorRequest,
-            ListTransactionsResponse, MetadataRequest, MetadataResponse, first_flexible,
+            DescribeLogDirsResponseDescribeLogDirsResult, ListTransactionsResponse,
+            MetadataRequest, MetadataResponse, first_flexible,
         },
         write_response_header,
     },
     entry::Entry,
-    find_coordinator,
     frames::{BUFFERED_FRAME_MAX, ConnectionError, FRAME_MAX, FrameReader, with_length},
     gateway::Gateway,
-    groups::{GroupRequest, Heartbeats, RESPONSE_FACTOR},
+    groups::{GroupRequest, Heartbeats},
     metadata,
     sasl::Authentication,
     splice,
@@ -80,6 +80,7 @@ struct Session<'a> {
     /// The upstream broker of this listener. `None`: the listener of the node.
     broker: Option<i32>,
     entry: Entry,
+    opened: Instant,
     authentication: Mutex<Authentication>,
     heartbeats: Arc<Heartbeats>,
     /// The socket of a client without TLS.
@@ -114,6 +115,7 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin + Any>(
         client_host,
         broker,
         entry,
+        opened: Instant::now(),
         authentication,
         heartbeats: Arc::default(),
         socket,
@@ -243,7 +245,11 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         }
         match key {
             api::API_VERSIONS => self.api_versions().await,
-            api::FIND_COORDINATOR if gateway.coordinates_groups() => self.find_coordinator().await,
+            api::FIND_COORDINATOR
+                if gateway.coordinates_groups() || self.session.may_miss_move(version) =>
+            {
+                self.find_coordinator().await
+            }
             api::METADATA if !self.reaches_upstream() => self.known_metadata().await,
             // Tools ask all brokers and add up the results.
             api::DESCRIBE_LOG_DIRS if self.session.broker.is_none() => {
@@ -415,31 +421,6 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         let cluster = upstream.metadata.cluster_id.as_deref();
         let (body, version) = versions::answer(offered, header.version, body, cluster, id);
         self.answer_with(&RequestHeader { version, ..header }, first_flexible, &body).await
-    }
-
-    /// Groups are coordinated by Baton, transactions by the upstream.
-    async fn find_coordinator(&mut self) -> Result<(), ConnectionError> {
-        let frame = self.read_frame(BUFFERED_FRAME_MAX).await?;
-        let (header, body) = RequestHeader::read(&frame, FindCoordinatorRequest::FIRST_FLEXIBLE)?;
-        let claim = self.admit_read(RESPONSE_FACTOR * body.len()).await?;
-        let request = FindCoordinatorRequest::decode(body, header.version)?;
-        let gateway = self.session.gateway;
-        let denied = self.denied_coordinators(&request, header.version, body).await?;
-        let upstream = gateway.upstream();
-        let brokers = self.session.brokers(header.key, header.version, &upstream);
-        let hides_nodes = self.session.hides_nodes(header.key, header.version);
-        let ids = brokers.iter().map(|b| b.node_id).collect();
-        let id_of = |group: &str| match gateway.groups.coordinator(group)? {
-            _ if hides_nodes => find_coordinator::coordinating_broker(group, &ids),
-            node => Some(upstream.id_of_node(node)),
-        };
-        let response =
-            find_coordinator::respond(&request, header.version, id_of, &brokers, &denied);
-        let Some(body) = response.map(|response| encode(&response, header.version)) else {
-            drop(claim);
-            return self.pass_buffered(&frame, Pending::Passed(header.key, header.version)).await;
-        };
-        self.answer_read(&header, FindCoordinatorRequest::FIRST_FLEXIBLE, body, claim).await
     }
 
     /// Passes a message of the authentication that has no header.

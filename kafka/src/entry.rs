@@ -159,6 +159,11 @@ impl Entry {
         Self { place: Some(place), ..self }
     }
 
+    /// Whether the client learns a port for each broker, rather than a host name.
+    pub fn learns_ports(&self) -> bool {
+        self.domain.is_none()
+    }
+
     /// Keeps the connection from being closed for another client.
     pub fn busy(&self) -> Option<Busy> {
         self.place.as_ref().map(Slot::busy)

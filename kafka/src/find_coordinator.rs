@@ -21,18 +21,15 @@ pub fn coordinating_broker(group: &str, brokers: &BTreeSet<i32>) -> Option<i32> 
     brokers.iter().nth(shard_of(&group.into(), count).into()).copied()
 }
 
-/// The response, or `None` if the upstream has to answer. `brokers` are the addresses that the client
-/// may learn, and `denied` has groups that it may not describe. `id_of` finds a coordinator.
+/// The response to a request for groups. `brokers` are the addresses that the client may learn,
+/// and `denied` has groups that it may not describe. `id_of` finds a coordinator.
 pub fn respond(
     request: &FindCoordinatorRequest,
     version: i16,
     id_of: impl Fn(&str) -> Option<i32>,
     brokers: &[MetadataResponseBroker],
     denied: &Denied,
-) -> Option<FindCoordinatorResponse> {
-    if request.key_type != GROUP {
-        return None;
-    }
+) -> FindCoordinatorResponse {
     let unavailable = |group: &String, error_code, message: &str| Coordinator {
         key: group.clone(),
         node_id: -1,
@@ -62,15 +59,15 @@ pub fn respond(
     };
     if version >= 4 {
         let coordinators = request.coordinator_keys.iter().map(coordinator).collect();
-        return Some(FindCoordinatorResponse { coordinators, ..Default::default() });
+        return FindCoordinatorResponse { coordinators, ..Default::default() };
     }
     let c = coordinator(&request.key);
-    Some(FindCoordinatorResponse {
+    FindCoordinatorResponse {
         error_code: c.error_code,
         error_message: c.error_message,
         node_id: c.node_id,
         host: c.host,
         port: c.port,
         ..Default::default()
-    })
+    }
 }

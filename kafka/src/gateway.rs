@@ -2,6 +2,7 @@
 
 use crate::{
     connection,
+    coordinator_resets::CoordinatorResets,
     entry::{Entry, EntryConfig},
     frames::ConnectionError,
     groups::GroupService,
@@ -96,6 +97,7 @@ pub struct Gateway {
     pub topics_changed: Notify,
     connections: Arc<Pool>,
     pub relay: Relay,
+    pub(crate) coordinator_resets: CoordinatorResets,
     /// Distributes the clients of the node itself over the brokers.
     turn: AtomicUsize,
 }
@@ -110,6 +112,7 @@ impl Gateway {
             upstream: RwLock::default(),
             topics_changed: Notify::new(),
             relay: Relay::default(),
+            coordinator_resets: CoordinatorResets::default(),
             turn: AtomicUsize::new(0),
         })
     }
@@ -134,6 +137,7 @@ impl Gateway {
     pub fn set_live_nodes(&self, nodes: &BTreeMap<u64, NodeAddress>) {
         if self.upstream().nodes() != nodes {
             self.change_upstream(|u| u.set_live_nodes(nodes.clone()));
+            self.coordinator_resets.clear();
         }
     }
 

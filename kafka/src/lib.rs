@@ -17,6 +17,7 @@
 
 pub mod codec;
 mod connection;
+mod coordinator_resets;
 mod entry;
 pub mod error_codes;
 mod find_coordinator;

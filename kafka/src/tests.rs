@@ -4,6 +4,7 @@ mod brokers;
 mod budget;
 mod closed;
 mod configs;
+mod lost_node;
 mod names;
 mod rights;
 mod streams;
@@ -148,7 +149,8 @@ async fn setup_for(
     upstream.bootstrap = vec![format!("localhost:{}", broker.port)];
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let listen = listener.local_addr().expect("bound");
-    let nodes = BTreeMap::from([(1, NodeAddress { host: "baton".into(), port: 9000 })]);
+    let node = |id, host: &str| (id, NodeAddress { host: host.into(), port: 9000 });
+    let nodes = BTreeMap::from([node(1, "baton"), node(2, "away")]);
     let config = GatewayConfig {
         connections_max: crate::CONNECTIONS_MAX,
         budget: Default::default(),
@@ -162,7 +164,7 @@ async fn setup_for(
         authenticator,
     };
     let gateway = Gateway::new(config, groups);
-    gateway.set_live_nodes(&gateway.config.nodes);
+    gateway.set_live_nodes(&[node(1, "baton")].into());
     let mut watcher = Watcher::new(gateway.clone());
     assert!(watcher.ask().await.is_some());
     let (end, ended) = unbounded_channel();

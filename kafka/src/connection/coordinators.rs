@@ -1,0 +1,76 @@
+//! FindCoordinator.
+
+use super::{Pending, Requests, Session};
+use crate::{
+    codec::{
+        Message, RequestHeader, encode,
+        messages::{FindCoordinatorRequest, FindCoordinatorResponse},
+    },
+    coordinator_resets::{Asker, LIBRDKAFKA_VERSION, build_reset},
+    find_coordinator::{self, GROUP},
+    frames::{BUFFERED_FRAME_MAX, ConnectionError},
+    groups::RESPONSE_FACTOR,
+};
+use std::time::Instant;
+use tokio::io::AsyncRead;
+
+impl<R: AsyncRead + Unpin> Requests<'_, R> {
+    /// Groups are coordinated by Baton, transactions by the upstream.
+    pub(super) async fn find_coordinator(&mut self) -> Result<(), ConnectionError> {
+        let frame = self.read_frame(BUFFERED_FRAME_MAX).await?;
+        let (header, body) = RequestHeader::read(&frame, FindCoordinatorRequest::FIRST_FLEXIBLE)?;
+        let claim = self.admit_read(RESPONSE_FACTOR * body.len()).await?;
+        let request = FindCoordinatorRequest::decode(body, header.version)?;
+        let gateway = self.session.gateway;
+        if request.key_type != GROUP || !gateway.coordinates_groups() {
+            drop(claim);
+            return match self.session.take_reset(&request, header.version) {
+                Some(reset) => self.answer(&header, &reset).await,
+                None => {
+                    self.pass_buffered(&frame, Pending::Passed(header.key, header.version)).await
+                }
+            };
+        }
+        let denied = self.denied_coordinators(&request, header.version, body).await?;
+        let upstream = gateway.upstream();
+        let brokers = self.session.brokers(header.key, header.version, &upstream);
+        let hides_nodes = self.session.hides_nodes(header.key, header.version);
+        let ids = brokers.iter().map(|b| b.node_id).collect();
+        let id_of = |group: &str| match gateway.groups.coordinator(group)? {
+            _ if hides_nodes => find_coordinator::coordinating_broker(group, &ids),
+            node => Some(upstream.id_of_node(node)),
+        };
+        let response =
+            find_coordinator::respond(&request, header.version, id_of, &brokers, &denied);
+        let body = encode(&response, header.version);
+        self.answer_read(&header, FindCoordinatorRequest::FIRST_FLEXIBLE, body, claim).await
+    }
+}
+
+impl Session<'_> {
+    /// Whether the client may be librdkafka, and may be dialing a node that is away. Applications
+    /// can give librdkafka any name, so the request's version counts too.
+    pub(super) fn may_miss_move(&self, version: i16) -> bool {
+        version <= LIBRDKAFKA_VERSION
+            && self.heartbeats.may_time_out()
+            && self.entry.learns_ports()
+            && self.gateway.upstream().nodes().len() < self.gateway.config.nodes.len()
+    }
+
+    /// The [reset](crate::coordinator_resets) that replaces the upstream's response, if one is due.
+    fn take_reset(
+        &self,
+        request: &FindCoordinatorRequest,
+        version: i16,
+    ) -> Option<FindCoordinatorResponse> {
+        let upstream = self.gateway.upstream();
+        let live_node = upstream.nodes().values().next()?;
+        let asker = match request.key_type {
+            GROUP => Asker::Connection(self.opened),
+            _ => Asker::Producer(&request.key),
+        };
+        let is_due = self.may_miss_move(version)
+            && self.gateway.coordinator_resets.take_due(&asker, Instant::now());
+        is_due.then(|| build_reset(request.key_type, live_node))
+    }
+}

@@ -1,0 +1,110 @@
+//! Makes librdkafka follow a coordinator whose address has moved to another node.
+//!
+//! With one port per broker, a broker keeps its id but gets a new address when its node is lost.
+//! librdkafka has a separate connection to each coordinator, and updates that connection's address
+//! only when the id changes. It keeps asking for the coordinator, and keeps dialing the lost node.
+//!
+//! So while a node is away, Baton first answers with a *reset*, which makes the client forget its
+//! coordinator. The client asks again after 0.5 s, and that request reaches the upstream. Baton
+//! cannot tell which address a client has, so clients that were not affected get a reset too.
+//!
+//! One reset may not suffice: the next answer can come from a node that has not noticed the loss
+//! yet. Resets therefore recur, at doubling intervals so that a slow client gets through as well.
+
+use crate::{
+    codec::messages::FindCoordinatorResponse, error_codes::COORDINATOR_NOT_AVAILABLE,
+    find_coordinator::GROUP, upstream::NodeAddress,
+};
+use std::{
+    collections::BTreeMap,
+    hash::{DefaultHasher, Hash, Hasher},
+    sync::{Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+/// The newest version of FindCoordinator that librdkafka sends.
+pub const LIBRDKAFKA_VERSION: i16 = 2;
+/// Long enough for a client to ask the other nodes and return to this one.
+const FIRST_INTERVAL: Duration = Duration::from_secs(2);
+/// Forgetting a client costs it only one more reset.
+const CLIENTS_MAX: usize = 100_000;
+const UNKNOWN_BROKER: i32 = i32::MAX;
+
+/// What identifies the client that asks for a coordinator.
+#[derive(Hash)]
+pub enum Asker<'a> {
+    /// A transactional id. Its producer asks on any of its connections.
+    Producer(&'a str),
+    /// When a connection was opened. A group id does not tell the members apart.
+    Connection(Instant),
+}
+
+/// The time of each client's last reset, and the interval until its next one.
+#[derive(Default)]
+pub struct CoordinatorResets(Mutex<BTreeMap<u64, (Instant, Duration)>>);
+
+impl CoordinatorResets {
+    /// Makes a reset due for every client.
+    pub fn clear(&self) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+
+    /// Returns whether a reset is due, and if so counts it as sent.
+    pub fn take_due(&self, asker: &Asker<'_>, now: Instant) -> bool {
+        let mut hasher = DefaultHasher::new();
+        asker.hash(&mut hasher);
+        let client = hasher.finish();
+        let mut clients = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let interval = match clients.get(&client) {
+            Some((last, interval)) if now < *last + *interval => return false,
+            Some((_, interval)) => 2 * *interval,
+            None => FIRST_INTERVAL,
+        };
+        if clients.len() >= CLIENTS_MAX {
+            clients.clear();
+        }
+        clients.insert(client, (now, interval));
+        true
+    }
+}
+
+/// The response that makes librdkafka forget a coordinator.
+///
+/// A consumer takes the address from the next response, so a retriable error is enough. A producer
+/// takes it from its Metadata, which it refreshes if the response names an unknown broker. Any
+/// other client reaches a broker through `live_node`, and asks again if that is the wrong one.
+pub fn build_reset(key_type: i8, live_node: &NodeAddress) -> FindCoordinatorResponse {
+    if key_type == GROUP {
+        return FindCoordinatorResponse {
+            error_code: COORDINATOR_NOT_AVAILABLE,
+            error_message: Some("the coordinator may have a new address: retry".into()),
+            node_id: -1,
+            port: -1,
+            ..Default::default()
+        };
+    }
+    FindCoordinatorResponse {
+        node_id: UNKNOWN_BROKER,
+        host: live_node.host.clone(),
+        port: live_node.port.into(),
+        ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn resets_recur_at_doubling_intervals_until_the_nodes_change() {
+        let resets = CoordinatorResets::default();
+        let start = Instant::now();
+        let is_due =
+            |id, second| resets.take_due(&Asker::Producer(id), start + Duration::from_secs(second));
+        let seconds: Vec<u64> = (0..20).filter(|second| is_due("a", *second)).collect();
+        assert_eq!(seconds, [0, 2, 6, 14]);
+        assert!(is_due("b", 20));
+        resets.clear();
+        assert!(is_due("a", 20));
+    }
+}
