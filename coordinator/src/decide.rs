@@ -114,6 +114,7 @@ pub fn decide_request(
         Command::Classic(c) => in_consumer_group::request(draft, group, c),
         Command::StreamsHeartbeat(h) => streams::heartbeat(draft, group, h),
         Command::DescribeStreams => streams::describe(draft, group),
+        Command::InheritEpoch { epoch } => Ok(admin::inherit_epoch(draft, group, *epoch)),
         Command::KafkaCommit(c) => kafka_offsets::commit(draft, group, c),
         Command::KafkaFetch(f) => kafka_offsets::fetch(draft, group, f),
         Command::Keys(c) => decide_keys(draft, group, c),

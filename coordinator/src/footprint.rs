@@ -192,6 +192,7 @@ impl<'a> Part<'a> {
             | Record::Regranted { .. }
             | Record::HoldReleased { .. }
             | Record::Epoch { .. }
+            | Record::EpochInherited { .. }
             | Record::RebalanceCompleted
             | Record::Target { .. }
             | Record::TargetChanged(_)

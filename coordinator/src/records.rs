@@ -187,6 +187,8 @@ pub enum Record {
     /// An administrator stated that this former member's process has exited, so it cannot join
     /// again. From feature level 8 on.
     DeclaredDead { member: MemberId, incarnation: Incarnation },
+    /// Generations and epochs continue above Kafka's. From feature level 8 on.
+    EpochInherited { epoch: Epoch },
 }
 
 impl Record {

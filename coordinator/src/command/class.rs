@@ -14,7 +14,7 @@ enum Class {
     ClassicJoin,
     /// Any other request with which a member stays or leaves.
     Membership,
-    /// Stores offsets or keys. `restores`: it needs no fencing token, as in a backup.
+    /// Stores offsets, keys or an epoch. `restores`: it needs no fencing token, as in a backup.
     Store {
         creates: bool,
         restores: bool,
@@ -40,7 +40,7 @@ impl Command {
             Keys(K::Commit { commit: c, .. }) => {
                 Class::Store { creates: false, restores: c.member.is_none() }
             }
-            KafkaCommit(_) | Classic(C::Commit(_)) => {
+            KafkaCommit(_) | Classic(C::Commit(_)) | InheritEpoch { .. } => {
                 Class::Store { creates: true, restores: false }
             }
             DeleteOffsets { .. } | DeleteGroup { .. } | Keys(K::DeleteGroup) => Class::Change,

@@ -110,6 +110,10 @@ pub enum Command {
     /// Kafka's StreamsGroupDescribe: returns the topology and the tasks of a streams group.
     #[serde(skip)]
     DescribeStreams,
+    /// Continues above the generation or epoch that the group has reached in Kafka. Only the
+    /// leader's own gateway sends it. It has no effect below feature level 8.
+    #[serde(skip)]
+    InheritEpoch { epoch: Epoch },
 }
 
 impl Command {

@@ -91,6 +91,7 @@ pub fn check_request(group: &GroupId, command: &Command, limits: &Limits) -> Che
         | Command::Resume
         | Command::Describe
         | Command::DescribeStreams
+        | Command::InheritEpoch { .. }
         | Command::History { .. } => Ok(()),
     }
 }

@@ -66,7 +66,12 @@ fn opened(g: &mut Group, time_ms: u64) -> Result<(), Violation> {
             "a group with members, holds or a generation was opened as a classic one",
         ));
     }
-    g.classic = Some(Box::new(ClassicGroup { empty_since_ms: time_ms, ..ClassicGroup::default() }));
+    let generation = g.inherited_epoch.unwrap_or(0);
+    g.classic = Some(Box::new(ClassicGroup {
+        generation,
+        empty_since_ms: time_ms,
+        ..ClassicGroup::default()
+    }));
     reset_epochs(g);
     Ok(())
 }
@@ -301,10 +306,11 @@ fn downgraded(g: &mut Group, new: &DowngradedGroup) -> Result<(), Violation> {
     Ok(())
 }
 
-/// An empty group that changes its protocol starts again at epoch 1. Offsets, history and fenced
-/// incarnations stay.
+/// An empty group that changes its protocol starts again at its first epoch. Offsets, history and
+/// fenced incarnations stay.
 fn reset_epochs(g: &mut Group) {
-    (g.epoch, g.target_epoch) = (1, 1);
+    g.epoch = g.first_epoch();
+    g.target_epoch = g.epoch;
     g.pause = None;
     g.streams = None;
     g.target.clear();

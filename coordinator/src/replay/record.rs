@@ -55,6 +55,7 @@ fn apply_to_group(g: &mut Group, r: &Record, last_token: &mut u64) -> Result<(),
         }
         Record::HoldReleased { partition, token } => return hold_released(g, partition, *token),
         Record::Epoch { epoch, time_ms } => return epoch_raised(g, *epoch, *time_ms),
+        Record::EpochInherited { epoch } => epoch_inherited(g, *epoch),
         Record::RebalanceCompleted => return rebalance_completed(g),
         Record::Target { epoch, assignment, inputs } => {
             return target_computed(g, *epoch, assignment, inputs);
@@ -101,6 +102,18 @@ fn apply_to_group(g: &mut Group, r: &Record, last_token: &mut u64) -> Result<(),
         Record::Paused(pause) => g.pause = Some(*pause),
     }
     Ok(())
+}
+
+fn epoch_inherited(g: &mut Group, epoch: Epoch) {
+    g.inherited_epoch = Some(epoch);
+    // A group with HTTP members gets there with its next epoch.
+    if g.members_count() == 0 {
+        g.epoch = g.epoch.max(epoch);
+        g.target_epoch = g.epoch;
+        if let Some(classic) = &mut g.classic {
+            classic.generation = classic.generation.max(epoch);
+        }
+    }
 }
 
 fn history_added(g: &mut Group, h: &HistoryRecord) {

@@ -331,6 +331,7 @@ pub(super) fn members_of(records: &[Record]) -> BTreeSet<MemberId> {
             | Record::Resumed
             | Record::PlaceTaken { .. }
             | Record::Draining { .. }
+            | Record::EpochInherited { .. }
             | Record::RebalanceCompleted
             | Record::Instance { .. }
             | Record::StaticMemberLeft { .. }

@@ -4,7 +4,7 @@
 use super::{
     classic::{ClassicGroup, ClassicPhase},
     config::GroupConfig,
-    encoding::{since_level_2, since_v0_2, since_v0_3, since_v0_4, since_v0_5},
+    encoding::{since_level_2, since_v0_2, since_v0_3, since_v0_4, since_v0_5, since_v0_6},
     group_encoding,
     history::HistoryMark,
     ids::*,
@@ -133,6 +133,10 @@ pub struct Group {
     /// first. They outlast the tombstones. None until the first record of them.
     #[serde(default, with = "since_v0_5", skip_serializing_if = "Option::is_none")]
     pub claimants: Option<Shared<Vec<u32>>>,
+    /// The highest generation or epoch that members saw before Baton took the group over from
+    /// Kafka. The group counts on from here, even after a change of protocol (`safety.md` 32).
+    #[serde(default, with = "since_v0_6", skip_serializing_if = "Option::is_none")]
+    pub inherited_epoch: Option<Epoch>,
 }
 
 /// The owner of a partition.
@@ -220,6 +224,7 @@ impl Group {
             abandoned_at_ms: None,
             removed_keys: SharedMap::default(),
             claimants: None,
+            inherited_epoch: None,
         }
     }
     /// The state of the group in the terms of its protocol.
@@ -245,7 +250,14 @@ impl Group {
     /// Whether the group has never had a member. The consumer protocol treats such a group as
     /// nonexistent, even if it has offsets.
     pub fn is_blank(&self) -> bool {
-        !self.is_classic() && self.members.is_empty() && self.holds.is_empty() && self.epoch == 1
+        !self.is_classic()
+            && self.members.is_empty()
+            && self.holds.is_empty()
+            && self.epoch == self.first_epoch()
+    }
+    /// The group's epoch before its first member joins.
+    pub fn first_epoch(&self) -> Epoch {
+        self.inherited_epoch.unwrap_or(1)
     }
     /// The number of members and of partitions of their topics together.
     pub fn size(&self) -> usize {

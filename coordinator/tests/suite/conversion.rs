@@ -2,6 +2,7 @@
 
 mod downgrade;
 mod group_reset;
+mod inherited_epoch;
 mod random_walks;
 mod static_members;
 mod topics;

@@ -34,6 +34,8 @@ enum Phase {
 pub struct MigratingMember {
     phase: Phase,
     rebalance_timeout: Option<Duration>,
+    /// The highest generation or member epoch that it has had at the upstream.
+    epoch: i32,
     classic: classic::Generation,
     /// `None` for a classic member.
     reports: Option<consumer::Reports>,
@@ -72,6 +74,14 @@ pub trait Migrates: Request {
 impl MigratingMember {
     pub fn has_stopped(&self) -> bool {
         self.phase == Phase::Stopped
+    }
+
+    pub fn highest_epoch(&self) -> i32 {
+        self.epoch
+    }
+
+    fn note_epoch(&mut self, epoch: i32) {
+        self.epoch = self.epoch.max(epoch);
     }
 
     /// A new process has the instance id of this static member, which sends no leave (KIP-345).

@@ -262,7 +262,7 @@ async fn the_upstream_coordinates_a_group_until_all_members_use_baton() {
     let heartbeat = HeartbeatRequest {
         group_id: "g".into(),
         member_id: "consumer-1".into(),
-        generation_id: 1,
+        generation_id: 11,
         ..Default::default()
     };
     assert_eq!(call(&groups, 3, &heartbeat).await.error_code, 0);
@@ -279,7 +279,7 @@ async fn the_upstream_coordinates_a_group_until_all_members_use_baton() {
     assert_eq!(commit(&groups, "consumer-1", 1, 7).await, 0, "still in the name of the member");
     join.member_id = "consumer-1".into();
     let joined = call(&groups, 5, &join).await;
-    assert_eq!((joined.error_code, joined.generation_id), (0, 1));
+    assert_eq!((joined.error_code, joined.generation_id), (0, 13), "above the upstream's");
     assert_ne!(joined.member_id, "consumer-1");
     assert!(upstream.group().consumers.is_empty() && upstream.group().lock_owner.is_some());
     assert_eq!(upstream.group().offsets, [(0, 7)].into());

@@ -14,7 +14,7 @@ use crate::{
     health::HealthChange,
     invariants,
     records::Record,
-    types::{history_kind::HistoryKind, ids::*, state::STATIC_LEAVE_EPOCH},
+    types::{encoding::FeatureLevel, history_kind::HistoryKind, ids::*, state::STATIC_LEAVE_EPOCH},
 };
 
 /// Deletes an empty group. Holds prevent the deletion unless `force` is set, which gives up the
@@ -87,4 +87,18 @@ pub fn rebalance(draft: &mut Draft, group: &GroupId) -> Result<Response, GroupEr
     start_rebalance(draft, group, HistoryKind::Rebalance, draft.rebalance_request(), None);
     update_target(draft);
     Ok(Response::RebalanceStarted { epoch: require_group(draft, group)?.epoch })
+}
+
+/// Lets a group that Baton takes over continue above Kafka's generation (`safety.md` 32).
+pub fn inherit_epoch(draft: &mut Draft, group: &GroupId, epoch: Epoch) -> Response {
+    // The number comes from the members' requests, and must leave room to count on.
+    let epoch = epoch.min(Epoch::MAX / 2);
+    let inherited = draft.group().and_then(|g| g.inherited_epoch).unwrap_or(0);
+    if epoch > inherited && draft.context.metadata.feature_level >= FeatureLevel::V0_6 {
+        if draft.group().is_none() {
+            draft.create_group(group);
+        }
+        draft.add_record(Record::EpochInherited { epoch });
+    }
+    Response::RebalanceStarted { epoch }
 }

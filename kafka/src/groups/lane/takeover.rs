@@ -3,8 +3,8 @@
 //! 1. The members keep reading until each has applied its assignment.
 //! 2. Each is [asked to stop](crate::groups::migration). Its commits still go to the upstream in its
 //!    name.
-//! 3. When all have stopped, Baton removes them at the upstream. They join Baton as new members, and
-//!    the first join locks the group.
+//! 3. When all have stopped, Baton stores their generation and removes them at the upstream. They
+//!    join Baton as new members, and the first join locks the group.
 //!
 //! If another client joins at the upstream meanwhile, the members get their partitions back.
 
@@ -14,7 +14,10 @@ use crate::{
     groups::{lock::GroupAtUpstream, migration::MigratingMember},
     upstream::warnings::{self, MIGRATION},
 };
-use baton_coordinator::types::{history::list_members, ids::MemberId};
+use baton_coordinator::{
+    command::Command,
+    types::{history::list_members, ids::MemberId},
+};
 use std::{
     collections::BTreeSet,
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -137,10 +140,20 @@ impl Lane {
             self.show_wait(&format!("these members to release their partitions: {active}"));
             return Ok(false);
         }
+        self.inherit_epoch(&described).await?;
         self.upstream.remove(self.group.as_str(), &described.members).await?;
         state.must_lock = true;
         let classic = described.members.iter().filter(|m| m.is_classic).count();
         self.members.removed.store(classic, Relaxed);
         Ok(true)
+    }
+
+    /// Stores the members' generation while the upstream still has them, because a later leader
+    /// could not learn it.
+    async fn inherit_epoch(&self, described: &GroupAtUpstream) -> Result<(), LaneError> {
+        let seen = self.members.known().values().map(MigratingMember::highest_epoch).max();
+        // Each removal starts an epoch, which the remaining members may still see.
+        let epoch = seen.unwrap_or(0).saturating_add(described.members.len() as i32);
+        self.accept(Some(Command::InheritEpoch { epoch })).await.map(drop)
     }
 }

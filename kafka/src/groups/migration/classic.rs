@@ -21,6 +21,13 @@ pub struct Generation {
     local: Option<ConsumerProtocolAssignment>,
 }
 
+impl MigratingMember {
+    fn note_generation(&mut self, generation: i32) {
+        self.classic.number = generation;
+        self.note_epoch(generation);
+    }
+}
+
 /// The strategy of a member that keeps partitions while it joins.
 fn strategy_to_empty(join: &JoinGroupRequest) -> Option<&str> {
     let first = join.protocols.first().filter(|_| join.protocol_type == CONSUMER_PROTOCOL_TYPE)?;
@@ -63,13 +70,13 @@ impl Migrates for JoinGroupRequest {
 
     fn follow(&self, response: &mut JoinGroupResponse, m: &mut MigratingMember, _: Situation) {
         m.note_timeout(self.rebalance_timeout_ms);
-        m.classic.number = response.generation_id;
+        m.note_generation(response.generation_id);
     }
 }
 
 impl Migrates for SyncGroupRequest {
     fn route(&self, m: &mut MigratingMember, _: Situation) -> Route<SyncGroupResponse> {
-        m.classic.number = self.generation_id;
+        m.note_generation(self.generation_id);
         let Some(assignment) = &m.classic.local else { return Route::Upstream };
         Route::Respond(SyncGroupResponse {
             protocol_type: self.protocol_type.clone(),
@@ -95,7 +102,7 @@ impl Migrates for SyncGroupRequest {
 
 impl Migrates for HeartbeatRequest {
     fn route(&self, m: &mut MigratingMember, _: Situation) -> Route<HeartbeatResponse> {
-        m.classic.number = self.generation_id;
+        m.note_generation(self.generation_id);
         Route::Upstream
     }
 

@@ -100,6 +100,7 @@ impl MigratingMember {
 
 impl Migrates for Heartbeat {
     fn route(&self, m: &mut MigratingMember, s: Situation) -> Route<Response> {
+        m.note_epoch(self.member_epoch);
         if self.member_epoch == 0 && s.is_takeover {
             m.follow_report(self, s);
             return Route::Hold;
@@ -122,6 +123,7 @@ impl Migrates for Heartbeat {
             m.phase = Phase::Stopped;
             return;
         }
+        m.note_epoch(response.member_epoch);
         m.note_timeout(self.rebalance_timeout_ms);
         m.follow_report(self, s);
         let is_idle =
