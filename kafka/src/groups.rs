@@ -12,6 +12,7 @@ mod configs;
 mod consumer;
 mod describe;
 mod forwarded;
+mod http_workers;
 mod lane;
 mod lanes;
 mod lock;

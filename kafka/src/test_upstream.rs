@@ -207,6 +207,7 @@ impl FakeUpstream {
             api::OFFSET_DELETE => {
                 encode(group.delete_offsets(Message::decode(body, version)?), version)
             }
+            api::DELETE_GROUPS => encode(group::refuse_deletion(), version),
             api::LIST_GROUPS => encode(ListGroupsResponse::default(), version),
             api::END_TXN => encode(EndTxnResponse::default(), version),
             api::DESCRIBE_GROUPS => {

@@ -3,7 +3,8 @@
 use super::{
     errors::*,
     offsets::{
-        METADATA_MAX, accept, commit_to_empty_group, commit_without_token, offset_view, put_offsets,
+        METADATA_MAX, accept, check_kafka_join, commit_to_empty_group, commit_without_token,
+        offset_view, put_offsets,
     },
 };
 use crate::{
@@ -56,6 +57,10 @@ fn commit_without_group(
     offsets: &[CommitOffset],
 ) -> Result<Response, GroupError> {
     if draft.context.limits.external_offsets && draft.group().is_none_or(|g| g.holds.is_empty()) {
+        // HTTP members resume from the offsets in Baton, which this commit would not change.
+        if let Some(g) = draft.group() {
+            check_kafka_join(draft.context.limits, g)?;
+        }
         return Ok(Response::Committed(commit_without_token(draft, offsets, |_| {})));
     }
     commit_to_empty_group(draft, offsets, |draft| {

@@ -33,13 +33,15 @@ impl NodeGroups {
                 let error_code = COORDINATOR_NOT_AVAILABLE;
                 return ListGroupsResponse { error_code, ..Default::default() };
             };
+            let own = self.without_hidden(own);
             let own: BTreeSet<&str> = own.iter().map(|g| g.group.as_str()).collect();
             upstream_groups.into_iter().filter(|g| !own.contains(&*g.group_id)).collect()
         } else {
             let is_asked = |filter: &[String], value: &str| {
                 filter.is_empty() || filter.iter().any(|f| f.eq_ignore_ascii_case(value))
             };
-            let groups = self.node.led_groups().into_iter().map(listed).filter(|g| {
+            let led = self.without_hidden(self.node.led_groups());
+            let groups = led.into_iter().map(listed).filter(|g| {
                 is_asked(&request.states_filter, &g.group_state)
                     && is_asked(&request.types_filter, &g.group_type)
             });
@@ -61,17 +63,26 @@ impl NodeGroups {
                 results.push(Deleted { group_id, error_code, error_message });
                 continue;
             }
-            let deleted = self.request(&group_id, Command::DeleteGroup { force: false }).await;
-            let (error_code, error_message) = match deleted {
-                // The upstream has the offsets, also those of groups without members.
-                Ok(_) => self.lanes.delete_group(&group_id, true).await,
-                Err(e) if is_unknown(&e) => self.lanes.delete_group(&group_id, false).await,
-                Err(e) => (error_code(&e), Some(e.to_string())),
-            };
+            let (error_code, error_message) = self.delete_group(&group_id).await;
             let error_message = error_message.filter(|_| error_code != NONE);
             results.push(Deleted { group_id, error_code, error_message });
         }
         DeleteGroupsResponse { results, ..Default::default() }
+    }
+
+    async fn delete_group(&self, group: &str) -> (i16, Option<String>) {
+        if let Err(e) = self.check_leader(group).await {
+            return (e.code(), Some(e.to_string()));
+        }
+        if self.is_hidden(group) {
+            return self.lanes.delete_group(group, false).await;
+        }
+        match self.request(group, Command::DeleteGroup { force: false }).await {
+            // The upstream has the offsets, also those of groups without members.
+            Ok(_) => self.lanes.delete_group(group, true).await,
+            Err(e) if is_unknown(&e) => self.lanes.delete_group(group, false).await,
+            Err(e) => (error_code(&e), Some(e.to_string())),
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 //! protocol as dead, and so do tools that know only this request.
 
 use super::{
+    http_workers::keep_upstream_topics,
     lane::{Coordinator, LaneError},
     member_ids::client_instance,
     read_sizes::distinct,
@@ -49,8 +50,12 @@ impl NodeGroups {
         {
             return Err((GROUP_ID_NOT_FOUND, "the upstream coordinates the group".into()));
         }
+        if self.is_hidden(group) {
+            let message = format!("group {group} uses no Kafka topic: run `baton group describe`");
+            return Err((GROUP_ID_NOT_FOUND, message));
+        }
         match self.request(group, Command::Describe).await {
-            Ok(Response::Group(view)) => Ok(*view),
+            Ok(Response::Group(view)) => Ok(keep_upstream_topics(*view, &self.node.metadata())),
             Ok(_) => Err((UNEXPECTED, "unexpected response: report this as a bug".into())),
             Err(e) => Err((error_code(&e), e.to_string())),
         }

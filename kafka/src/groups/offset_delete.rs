@@ -25,6 +25,9 @@ impl NodeGroups {
         if let Err(e) = caller.check(&request.group_id) {
             return refuse(e.code());
         }
+        if let Err(e) = self.check_upstream_offsets(&request.group_id).await {
+            return refuse(e.code());
+        }
         let (mut allowed, mut denied) = (Vec::new(), Vec::new());
         for t in request.topics {
             match caller.topic_error(0, &t.name) {

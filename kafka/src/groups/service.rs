@@ -255,7 +255,8 @@ impl GroupService for NodeGroups {
 
     fn all_groups(&self) -> ListFuture<'_> {
         Box::pin(async {
-            Some(self.node.list_groups().await.ok()?.into_iter().map(listed).collect())
+            let groups = self.without_hidden(self.node.list_groups().await.ok()?);
+            Some(groups.into_iter().map(listed).collect())
         })
     }
 

@@ -4,6 +4,7 @@ mod anonymous;
 mod brokers;
 mod commits;
 mod edges;
+mod http_workers;
 mod locks;
 mod long_polls;
 mod principals;

@@ -212,3 +212,10 @@ fn joined(member_id: String, replaced: Option<String>) -> JoinGroupResponse {
     let leader = replaced.unwrap_or_else(|| member_id.clone());
     JoinGroupResponse { generation_id: 1, leader, member_id, ..Default::default() }
 }
+
+/// The response to the deletion of a group that the upstream does not have.
+pub(super) fn refuse_deletion() -> DeleteGroupsResponse {
+    let error_code = GROUP_ID_NOT_FOUND;
+    let result = DeleteGroupsResponseDeletableGroupResult { error_code, ..Default::default() };
+    DeleteGroupsResponse { results: vec![result], ..Default::default() }
+}
