@@ -56,6 +56,16 @@ const PARTS: &[Part] = &[
     Part { name: "state", what: "size of state/ after 30 minutes of commits", run: state },
     Part { name: "clients", what: "Kafka clients, also without connections", run: clients },
     Part { name: "churn", what: "no overlap or stall in 320 Kafka groups", run: churn },
+    Part {
+        name: "lost-node",
+        what: "Kafka clients commit while a node stays away",
+        run: || with_kafka_clients("lost-node"),
+    },
+    Part {
+        name: "procedures",
+        what: "moving Kafka Connect, rolling back, and Kafka's tools",
+        run: || with_kafka_clients("procedures"),
+    },
     Part { name: "timing", what: "no Kafka client is slower through Baton", run: timing },
     Part { name: "answers", what: "edge cases of group requests, as in Kafka", run: answers },
     Part { name: "lag", what: "lag as in kafka-consumer-groups, and its failures", run: lag },

@@ -11,6 +11,7 @@ import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.regex.Pattern;
 import org.apache.kafka.clients.consumer.ConsumerRebalanceListener;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.consumer.SubscriptionPattern;
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -25,6 +26,47 @@ public class Member {
     private static final StringDeserializer TEXT = new StringDeserializer();
 
     public static void main(String[] args) {
+        switch (args[0]) {
+            case "transactions" -> produceInTransactions(args);
+            case "share" -> consumeShared(args);
+            default -> consume(args);
+        }
+    }
+
+    private static void produceInTransactions(String[] args) {
+        Properties config = connection(args[1]);
+        config.put("transactional.id", args[2]);
+        StringSerializer text = new StringSerializer();
+        try (KafkaProducer<String, String> producer = new KafkaProducer<>(config, text, text)) {
+            producer.initTransactions();
+            Scanner lines = new Scanner(System.in);
+            while (lines.hasNextLine() && lines.nextLine().equals("commit")) {
+                producer.beginTransaction();
+                producer.send(new ProducerRecord<>(args[3], "x"));
+                producer.commitTransaction();
+                System.out.println("done");
+            }
+        }
+    }
+
+    private static void consumeShared(String[] args) {
+        Properties config = connection(args[1]);
+        config.put("group.id", args[2]);
+        ConcurrentLinkedQueue<String> commands = readCommands();
+        try (var consumer = new KafkaShareConsumer<>(config, TEXT, TEXT)) {
+            consumer.subscribe(List.of(args[3]));
+            while (!commands.contains("close")) {
+                var records = consumer.poll(Duration.ofMillis(100));
+                records.forEach(r -> System.out.println("record " + r.value()));
+                if (!records.isEmpty() && commands.remove("commit")) {
+                    var errors = consumer.commitSync().values().stream();
+                    System.out.println(errors.allMatch(e -> e.isEmpty()) ? "done" : "failed");
+                }
+            }
+        }
+    }
+
+    private static void consume(String[] args) {
         String instance = System.getenv("INSTANCE");
         Properties config = connection(args[1]);
         config.put("group.protocol", args[0]);
@@ -36,6 +78,9 @@ public class Member {
             config.put("group.instance.id", instance);
         } else if (args[0].equals("classic")) {
             config.put("session.timeout.ms", "10000");
+        }
+        if (System.getenv("DEFAULTS") != null) {
+            config.keySet().removeAll(List.of("metadata.max.age.ms", "session.timeout.ms"));
         }
         if (System.getenv("COMMIT_MS") != null) {
             config.put("enable.auto.commit", "true");

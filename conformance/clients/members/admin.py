@@ -15,10 +15,11 @@ from confluent_kafka import (
     Producer,
     TopicPartition,
 )
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
 
 bootstrap = {"bootstrap.servers": sys.argv[1]}
-if ca := os.environ.get("KAFKA_CA"):
+# Only Baton has a host name and a certificate.
+if (ca := os.environ.get("KAFKA_CA")) and not sys.argv[1].startswith("127."):
     bootstrap |= {"security.protocol": "ssl", "ssl.ca.location": ca}
 admin = AdminClient(bootstrap)
 producer = Producer({**bootstrap, "enable.idempotence": True})
@@ -27,6 +28,17 @@ reader = Consumer({**bootstrap, "group.id": "check", "enable.auto.commit": False
 
 def create(topic, partitions):
     admin.create_topics([NewTopic(topic, int(partitions), 1)])[topic].result()
+
+
+def grow(topic, partitions):
+    admin.create_partitions([NewPartitions(topic, int(partitions))])[topic].result()
+    while len(producer.list_topics(topic, 10).topics[topic].partitions) < int(partitions):
+        time.sleep(0.1)
+
+
+def append(topic, partition, value):
+    producer.produce(topic, value, partition=int(partition))
+    assert producer.flush(30) == 0, "the record is not acknowledged"
 
 
 def end_offset(topic, partition):

@@ -21,6 +21,9 @@ type generation struct {
 
 func (m *member) runKafkaGo() {
 	dialer := &kafka.Dialer{Timeout: 10 * time.Second, TLS: tlsConfig()}
+	if hasDefaults {
+		m.session = 0
+	}
 	subscribes()
 	group, err := kafka.NewConsumerGroup(kafka.ConsumerGroupConfig{
 		ID:             m.group,

@@ -29,6 +29,8 @@ type member struct {
 	assigned map[int32]bool
 }
 
+var hasDefaults = os.Getenv("DEFAULTS") != ""
+
 func check(action string, err error) {
 	if err != nil {
 		log.Fatal(action, ": ", err)
@@ -117,6 +119,10 @@ func main() {
 	if m.instance != "" {
 		m.session = 45 * time.Second
 	}
+	if m.protocol == "transactions" {
+		m.runTransactions(args[0])
+		return
+	}
 	switch args[0] {
 	case "franz-go":
 		m.runFranz()
@@ -147,14 +153,18 @@ func (m *member) runFranz() {
 		kgo.ConsumeTopics(m.topic),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.DisableAutoCommit(),
-		kgo.SessionTimeout(m.session),
-		kgo.HeartbeatInterval(time.Second),
-		kgo.FetchMaxWait(500 * time.Millisecond),
-		kgo.MetadataMinAge(time.Second),
-		kgo.MetadataMaxAge(2 * time.Second),
 		kgo.OnPartitionsAssigned(changed(true)),
 		kgo.OnPartitionsRevoked(changed(false)),
 		kgo.OnPartitionsLost(changed(false)),
+	}
+	if !hasDefaults {
+		options = append(options,
+			kgo.SessionTimeout(m.session),
+			kgo.HeartbeatInterval(time.Second),
+			kgo.FetchMaxWait(500*time.Millisecond),
+			kgo.MetadataMinAge(time.Second),
+			kgo.MetadataMaxAge(2*time.Second),
+		)
 	}
 	if config := tlsConfig(); config != nil {
 		options = append(options, kgo.DialTLSConfig(config))
@@ -256,8 +266,10 @@ func (m *member) runSarama() {
 	config.Version = sarama.V3_6_0_0
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
 	config.Consumer.Offsets.AutoCommit.Enable = false
-	config.Consumer.Group.Session.Timeout = m.session
-	config.Consumer.Group.Heartbeat.Interval = time.Second
+	if !hasDefaults {
+		config.Consumer.Group.Session.Timeout = m.session
+		config.Consumer.Group.Heartbeat.Interval = time.Second
+	}
 	config.Consumer.Group.InstanceId = m.instance
 	if os.Getenv("ONE_IN_FLIGHT") != "" {
 		config.Net.MaxOpenRequests = 1
@@ -335,15 +347,7 @@ func (m *member) commitSarama(session sarama.ConsumerGroupSession, messages []*s
 }
 
 func (m *member) copySarama(messages []*sarama.ConsumerMessage, isCommitted bool) {
-	config := saramaConfig()
-	config.Version = sarama.V3_6_0_0
-	config.Producer.Idempotent = true
-	config.Producer.Return.Successes = true
-	config.Producer.RequiredAcks = sarama.WaitForAll
-	config.Producer.Transaction.ID = m.group + "-copy"
-	config.Net.MaxOpenRequests = 1
-	producer, err := sarama.NewSyncProducer(m.bootstrap, config)
-	check("producer", err)
+	producer := m.saramaProducer()
 	check("begin", producer.BeginTxn())
 	for _, message := range messages {
 		copied := &sarama.ProducerMessage{Topic: m.topic + "-copy", Value: sarama.ByteEncoder(message.Value)}

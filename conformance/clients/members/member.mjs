@@ -10,7 +10,7 @@ const [client, protocol, bootstrap, group, topic] = process.argv.slice(2)
 const brokers = bootstrap.split(',')
 const instance = process.env.INSTANCE
 const sessionTimeout = instance ? 45_000 : 10_000
-const heartbeatInterval = 1_000
+const timing = process.env.DEFAULTS ? {} : { sessionTimeout, heartbeatInterval: 1_000 }
 const maxWaitTime = 100
 const transactionalId = `${group}-copy`
 // With this CA the clients use TLS.
@@ -41,7 +41,7 @@ const clients = {
   async kafkajs() {
     const { Kafka, logLevel } = await import('kafkajs')
     const kafka = new Kafka({ brokers, ssl: ca && { ca }, logLevel: logLevel.ERROR })
-    const consumer = kafka.consumer({ groupId: group, sessionTimeout, heartbeatInterval })
+    const consumer = kafka.consumer({ groupId: group, ...timing })
     consumer.on(consumer.events.GROUP_JOIN, e => assign(e.payload.memberAssignment[topic] ?? []))
     consumer.on(consumer.events.REBALANCING, () => assign([]))
     await consumer.connect()
@@ -88,7 +88,7 @@ const clients = {
       // take 90 s to start.
       retries: 150,
       ...(instance ? { groupInstanceId: instance } : {}),
-      ...(protocol === 'classic' ? { sessionTimeout, heartbeatInterval } : {})
+      ...(protocol === 'classic' ? timing : {})
     })
     const stream = await consumer.consume({
       topics: [topic],
@@ -137,11 +137,55 @@ const clients = {
   }
 }
 
-const member = await clients[client]()
+/** Transactional producers with default settings. Each returns how to begin a transaction. */
+const producers = {
+  async kafkajs() {
+    const { Kafka, logLevel } = await import('kafkajs')
+    const kafka = new Kafka({ brokers, ssl: ca && { ca }, logLevel: logLevel.ERROR })
+    const producer = kafka.producer({ transactionalId, idempotent: true, maxInFlightRequests: 1 })
+    await producer.connect()
+    return () => producer.transaction()
+  },
+
+  async 'platformatic-kafka'() {
+    const { Producer } = await import('@platformatic/kafka')
+    const producer = new Producer({
+      ...(ca ? { tls: { ca }, tlsServerName: true } : {}),
+      clientId: 'member',
+      bootstrapBrokers: brokers,
+      transactionalId,
+      idempotent: true
+    })
+    return () => producer.beginTransaction({ producerId: -1n, producerEpoch: -1 })
+  }
+}
+
+/** Each commit is one transaction. A producer is replaced after an error. */
+async function transactions() {
+  let begin
+  return {
+    commit: async () => {
+      try {
+        begin ??= await producers[client]()
+        const transaction = await begin()
+        const messages = [{ topic, value: Buffer.from('x') }]
+        await transaction.send(client === 'kafkajs' ? { topic, messages } : { messages })
+        await transaction.commit()
+      } catch (error) {
+        begin = undefined
+        throw error
+      }
+    },
+    close: () => {}
+  }
+}
+
+const isProducer = protocol === 'transactions'
+const member = await (isProducer ? transactions() : clients[client]())
 for await (const command of createInterface({ input: process.stdin })) {
   if (command === 'close') break
   try {
-    if (records.length > 0) {
+    if (isProducer || records.length > 0) {
       await (command === 'commit' ? member.commit() : member.copy(command === 'copy'))
     }
     records = []

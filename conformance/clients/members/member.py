@@ -9,10 +9,13 @@ import sys
 import threading
 import time
 
+from transactions import PRODUCERS
+
 commands = []
 assigned = set()
 # With this CA the clients use TLS.
 ca = os.environ.get("KAFKA_CA")
+has_defaults = "DEFAULTS" in os.environ
 one_in_flight = "ONE_IN_FLIGHT" in os.environ
 
 
@@ -66,10 +69,11 @@ class Librdkafka:
             "group.protocol": protocol,
             "auto.offset.reset": "earliest",
             "enable.auto.commit": False,
-            "topic.metadata.refresh.interval.ms": 2000,
         }
-        if protocol == "classic":
-            config["session.timeout.ms"] = session_ms
+        if not has_defaults:
+            config["topic.metadata.refresh.interval.ms"] = 2000
+            if protocol == "classic":
+                config["session.timeout.ms"] = session_ms
         if instance:
             config["group.instance.id"] = instance
         if one_in_flight:
@@ -139,16 +143,31 @@ class Librdkafka:
         self.consumer.close()
 
 
+class LibrdkafkaShare(Librdkafka):
+    def __init__(self, bootstrap, group, topic):
+        from confluent_kafka import ShareConsumer
+
+        self.consumer = ShareConsumer({**self.connection(bootstrap), "group.id": group})
+        self.consumer.subscribe([topic])
+
+    async def poll(self):
+        return [message.value() for message in self.consumer.poll(0.1) if not message.error()]
+
+    async def commit(self):
+        if errors := [error for error in self.consumer.commit_sync().values() if error]:
+            raise RuntimeError(errors)
+
+
 def settings(bootstrap, group, instance, session_ms):
     """The settings that kafka-python and aiokafka have in common."""
+    timing = {"session_timeout_ms": session_ms, "metadata_max_age_ms": 2000}
     return {
         "bootstrap_servers": bootstrap,
         "group_id": group,
         "group_instance_id": instance,
         "auto_offset_reset": "earliest",
         "enable_auto_commit": False,
-        "session_timeout_ms": session_ms,
-        "metadata_max_age_ms": 2000,
+        **({} if has_defaults else timing),
     }
 
 
@@ -272,7 +291,12 @@ async def main(client, protocol, bootstrap, group, topic):
     threading.Thread(target=read_commands, daemon=True).start()
     instance = os.environ.get("INSTANCE")
     session_ms = 45_000 if instance else 10_000
-    member = CLIENTS[client](protocol, bootstrap, group, topic, instance, session_ms)
+    if protocol == "transactions":
+        member = PRODUCERS[client](bootstrap, group, topic, ca)
+    elif protocol == "share":
+        member = LibrdkafkaShare(bootstrap, group, topic)
+    else:
+        member = CLIENTS[client](protocol, bootstrap, group, topic, instance, session_ms)
     values = []
     while True:
         records = await member.poll()

@@ -66,11 +66,23 @@ impl Baton {
         let (mut hosts, addresses) = Host::with_kafka(port, &kafka.to_string());
         for host in &mut hosts {
             host.baton = binary.into();
+        }
+        Self::start_on(hosts, port, addresses.join(","), env)
+    }
+
+    /// Starts nodes that already have their Kafka settings.
+    pub fn start_on(
+        mut hosts: Vec<Host>,
+        port: u16,
+        addresses: String,
+        env: &[(&str, &str)],
+    ) -> Self {
+        for host in &mut hosts {
             host.env.extend(env.iter().map(|(name, value)| ((*name).into(), (*value).into())));
         }
         let cluster =
             ProcessCluster::start_on(&format!("kafka-{port}"), 1, SESSION, hosts, "127.0.0.1");
-        Self { cluster, port, addresses: addresses.join(",") }
+        Self { cluster, port, addresses }
     }
 
     /// The address that clients learn for the broker with the id 1, which is at the second node.

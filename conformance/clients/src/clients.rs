@@ -5,12 +5,12 @@ use crate::{
     baton::Baton,
     kafka::Kafka,
     languages::{BOTH, CLASSIC, CLIENTS, Client},
-    one_port,
+    lost_node, one_port,
     scenarios::{Case, FROM_KAFKA, SCENARIOS, Scenario, Target, Upstream},
     secured, together, versions,
 };
 use anyhow::{Result, ensure};
-use std::{fmt::Write as _, fs, path::Path, time::Duration};
+use std::{fmt::Write as _, fs, path::PathBuf, time::Duration};
 
 /// Runs only the groups with several clients.
 const TOGETHER: &str = "together";
@@ -151,8 +151,7 @@ fn run_clients(options: &Options) -> Result<()> {
         }
     }
     if is_complete {
-        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/kafka/clients.md");
-        fs::write(file, document(&alone, &together))?;
+        fs::write(page(), document(&alone, &together, &lost_node::read_table()?))?;
     }
     // Again at the end, because the nodes and clients have printed a lot since.
     let failures: Vec<String> = alone.iter().chain(&together).flat_map(Row::failures).collect();
@@ -183,11 +182,15 @@ fn run_scenario(
     Ok(())
 }
 
+pub(crate) fn page() -> PathBuf {
+    baton_testkit::workspace_root().join("docs/kafka/clients.md")
+}
+
 /// The document with all results.
-fn document(alone: &[Row], together: &[Row]) -> String {
+fn document(alone: &[Row], together: &[Row], lost_node: &str) -> String {
     let steps: Vec<&str> = SCENARIOS.iter().flat_map(|s| s.steps).copied().collect();
     let mut text = format!(
-        "{INTRODUCTION}\n{}\n{FAILURES}\n{}\n{NOTES}\n",
+        "{INTRODUCTION}\n{}\n{FAILURES}\n{}\n{LOST_NODE}\n{lost_node}\n\n{NOTES}\n",
         table("| Kafka | client | version | protocol |", &steps, alone),
         table("| Kafka | clients in one group | protocol |", &together::STEPS, together),
     );
@@ -215,6 +218,23 @@ const FAILURES: &str = "\
 
 These groups keep running while each Baton node is killed in turn, and then Kafka.
 ";
+const LOST_NODE: &str = "\
+### A node stays away
+
+Each node in turn is killed, and stays down until every client commits again. The table shows the
+longest time without a commit, in seconds, on a busy machine with two cores. It covers both
+[address schemes](addresses.md); *proxy* means `--upstream-groups`. Kafka coordinates all of these
+groups. `cargo xtask soak lost-node` generates the table.
+
+A lost node may cost a client 15 s beyond its own timeouts. These clients have such a timeout:
+
+- **kafkajs** consumers retry the lost coordinator for up to 40 s.
+- **kafka-go** rejoins as a new member, and waits 30 s for its old session to expire.
+- **kafka-python** producers hang until the application replaces them, here after 10 s.
+
+If a node's host vanishes without closing its connections, clients first wait for their request
+timeouts.
+";
 const NOTES: &str = "\
 ## Known issues
 
@@ -230,6 +250,9 @@ const NOTES: &str = "\
   `poll`. This also happens without Baton.
 - **kafka-python:** `poll` can raise `KafkaConnectionError` if a node or broker is down while the
   client looks for its coordinator. Call `poll` again.
+- **kafka-python:** a transaction hangs forever if its coordinator is unreachable when the client
+  sends a request. Run transactions under a timeout, and then create a new producer.
+- **kafkajs** cannot abort a transaction whose commit has failed. Create a new producer.
 - **Sarama:** `Commit` reports no error if another node has become the coordinator. The next
   `Commit` resends the offsets. If the coordinator is killed, Sarama ends its session and rejoins.
 - **Sarama and kafkajs:** while a heartbeat is outstanding, Sarama does not commit and kafkajs does

@@ -192,6 +192,12 @@ pub fn streams_jars() -> Result<PathBuf> {
     fetch("streams", &[("org.apache.kafka", "kafka-streams", DEFAULT_VERSION), LOG])
 }
 
+/// The folder with the jars of Kafka Connect and its file connectors.
+pub fn connect_jars() -> Result<PathBuf> {
+    let artifact = |name| ("org.apache.kafka", name, "4.1.0");
+    fetch("connect", &[artifact("connect-runtime"), artifact("connect-file"), LOG])
+}
+
 /// Group, name and version of an artifact.
 type Artifact<'a> = (&'a str, &'a str, &'a str);
 const LOG: Artifact<'_> = ("org.slf4j", "slf4j-simple", "1.7.36");

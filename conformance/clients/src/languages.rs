@@ -142,7 +142,7 @@ impl Client {
         let mut command = match self.language {
             Language::Python => {
                 let mut command = Command::new(python()?);
-                command.arg(sources().join("member.py"));
+                command.arg("-B").arg(sources().join("member.py"));
                 command
             }
             Language::Java => {
@@ -280,7 +280,7 @@ pub fn go_module(client: &str) -> String {
 }
 
 fn go_program() -> Result<PathBuf> {
-    build_go("go", &sources(), &["member.go", "kafka_go.go"])
+    build_go("go", &sources(), &["member.go", "kafka_go.go", "transactions.go"])
 }
 
 fn build_go(name: &str, folder: &Path, files: &[&str]) -> Result<PathBuf> {

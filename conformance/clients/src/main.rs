@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail};
 use baton_kafka_clients::{
     churn, clients, disconnects, held,
     kafka::{self, Kafka},
-    lag, locks, rebalances, streams, suites, timing, versions,
+    lag, locks, lost_node, procedures, rebalances, streams, suites, timing, versions,
 };
 use baton_testkit::reserve_ports;
 use clap::Parser;
@@ -69,6 +69,14 @@ Checks that Baton's locks let no offset expire, and cause no stack trace in the 
 
 Runs the integration tests of franz-go and kafka-go, directly and through Baton.
 
+       cargo run -p baton-kafka-clients -- lost-node [--client NAME] [--step SETUP] [--port PORT]
+
+Measures how long each client cannot commit when a node is killed and stays away.
+
+       cargo run -p baton-kafka-clients -- procedures
+
+Follows docs/kafka/migrate.md, and runs kafka-consumer-groups beside HTTP workers.
+
        cargo run -p baton-kafka-clients -- held
 
 Runs clients that have to log in again, or give up, while their heartbeats are held.";
@@ -109,6 +117,8 @@ fn main() -> Result<()> {
             let options = client_options(rest)?;
             suites::run(&options.client, options.port)
         }
+        Some((command, rest)) if command == "lost-node" => lost_node::run(&client_options(rest)?),
+        Some((command, [])) if command == "procedures" => procedures::run(),
         Some((command, [])) if command == "held" => held::run(reserve_ports(3).start),
         _ => bail!("{USAGE}"),
     }

@@ -90,9 +90,9 @@ pub struct Member {
     pub changed_at: u64,
     pub subscribed_at: Option<u64>,
     /// The records since the last call of [`read_all_records`].
-    records: Vec<u64>,
+    pub records: Vec<u64>,
     /// Whether the last command has succeeded. `None`: it still runs.
-    has_succeeded: Option<bool>,
+    pub has_succeeded: Option<bool>,
     /// What the process has printed as errors.
     errors: Vec<String>,
 }
@@ -122,7 +122,7 @@ impl Member {
     }
 
     /// Reads what the process has printed.
-    fn update(&mut self) -> Result<()> {
+    pub fn update(&mut self) -> Result<()> {
         while let Ok(line) = self.lines.try_recv() {
             self.handle_event(&line);
         }
@@ -181,7 +181,7 @@ impl Member {
     }
 
     /// The client, its partitions and its last errors.
-    fn describe(&self) -> String {
+    pub fn describe(&self) -> String {
         let says_something = |line: &&String| line.chars().any(char::is_alphabetic);
         let mut last: Vec<&str> =
             self.errors.iter().filter(says_something).rev().take(12).map(|e| e.trim()).collect();
@@ -189,7 +189,9 @@ impl Member {
         format!("{} has {:?} and has printed [{}]", self.name, self.partitions(), last.join(" | "))
     }
 
-    fn send(&mut self, command: &str) -> Result<()> {
+    /// Starts a command.
+    pub fn send(&mut self, command: &str) -> Result<()> {
+        self.has_succeeded = None;
         let input = self.process.child.stdin.as_mut().context("the process has an input")?;
         Ok(writeln!(input, "{command}")?)
     }
@@ -209,7 +211,6 @@ impl Member {
 
     /// Executes a command that may fail. Returns whether it has succeeded.
     fn attempt(&mut self, command: &str) -> Result<bool> {
-        self.has_succeeded = None;
         self.send(command)?;
         let is_done = |members: &mut [Member]| members[0].has_succeeded.is_some();
         wait_until(slice::from_mut(self), &format!("{command} is done"), is_done)?;

@@ -5,21 +5,21 @@
 
 use crate::{
     admin::Admin,
+    baton::Baton,
     kafka::Kafka,
     languages::{BOTH, CLIENTS, run_series, succeed},
     scenarios::{Case, SCENARIOS, Target},
 };
 use anyhow::{Result, bail};
 use baton_process_tests::{
-    Host, ProcessCluster,
+    Host,
     launcher::{TempDir, baton},
 };
 use std::{env, fs, path::Path, process::Command, time::Duration};
 
 /// The CA that the member programs trust.
-const CA: &str = "KAFKA_CA";
+pub const CA: &str = "KAFKA_CA";
 const DOMAIN: &str = "kafka.test";
-const SESSION: Duration = Duration::from_secs(15);
 
 /// Runs the scenario in which members come and go, for each client whose name contains `client`.
 pub fn run(version: &str, kafka_port: u16, client: &str) -> Result<()> {
@@ -29,7 +29,8 @@ pub fn run(version: &str, kafka_port: u16, client: &str) -> Result<()> {
     }
 }
 
-fn run_again_with_names() -> Result<()> {
+/// Runs this program again, with [`CA`] set.
+pub fn run_again_with_names() -> Result<()> {
     if !Command::new("unshare").args(["--mount", "true"]).status().is_ok_and(|s| s.success()) {
         return baton_testkit::skip("one port is not tested, that needs root")
             .map_err(anyhow::Error::msg);
@@ -52,11 +53,11 @@ fn run_again_with_names() -> Result<()> {
         .args(env::args_os().skip(1))
         .env(CA, dir.join("ca.pem"));
     let status = run_series(&mut again)?;
-    if status.success() { Ok(()) } else { bail!("a client does not work through one port") }
+    if status.success() { Ok(()) } else { bail!("a client has failed") }
 }
 
 /// Starts three nodes that Kafka clients reach at different addresses, but at the same port.
-fn start_baton(kafka: &Kafka, port: u16, ca: &Path) -> ProcessCluster {
+pub fn start_baton(kafka: &Kafka, port: u16, ca: &Path, env: &[(&str, &str)]) -> Baton {
     let (mut hosts, _) = Host::with_kafka(port, &kafka.address.to_string());
     let file = |name: &str| ca.with_file_name(name).to_string_lossy().into_owned();
     for (n, host) in (1..).zip(&mut hosts) {
@@ -69,14 +70,14 @@ fn start_baton(kafka: &Kafka, port: u16, ca: &Path) -> ProcessCluster {
         ];
         host.env.extend(settings.map(|(name, value)| (name.into(), value)));
     }
-    ProcessCluster::start_on("one-port", 1, SESSION, hosts, "127.0.0.1")
+    Baton::start_on(hosts, port, format!("bootstrap.{DOMAIN}:{port}"), env)
 }
 
 fn run_clients(version: &str, kafka_port: u16, client: &str, ca: &Path) -> Result<()> {
     let kafka = Kafka::start(version, kafka_port, &[])?;
     let port = kafka_port + 8;
-    let cluster = start_baton(&kafka, port, ca);
-    let addresses = format!("bootstrap.{DOMAIN}:{port}");
+    let cluster = start_baton(&kafka, port, ca, &[]);
+    let addresses = cluster.addresses.clone();
     let admin = Admin::start(&addresses)?;
     let target = Target { addresses, protocols: BOTH, upstream: None };
     let mut failed = Vec::new();
