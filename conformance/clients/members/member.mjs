@@ -137,7 +137,7 @@ const clients = {
   }
 }
 
-/** Transactional producers with default settings. Each returns how to begin a transaction. */
+/** Transactional producers. Each returns how to begin a transaction. */
 const producers = {
   async kafkajs() {
     const { Kafka, logLevel } = await import('kafkajs')
@@ -150,7 +150,8 @@ const producers = {
   async 'platformatic-kafka'() {
     const { Producer } = await import('@platformatic/kafka')
     const producer = new Producer({
-      ...(ca ? { tls: { ca }, tlsServerName: true } : {}),
+      // With one port per broker, the default would retry a lost node forever.
+      ...(ca ? { tls: { ca }, tlsServerName: true } : { retries: 3 }),
       clientId: 'member',
       bootstrapBrokers: brokers,
       transactionalId,

@@ -232,8 +232,9 @@ A lost node may cost a client 15 s beyond its own timeouts. These clients have s
 - **kafka-go** rejoins as a new member, and waits 30 s for its old session to expire.
 - **kafka-python** producers hang until the application replaces them, here after 10 s.
 
-If a node's host vanishes without closing its connections, clients first wait for their request
-timeouts.
+The producers of kafka-python, kafkajs and @platformatic/kafka recover only with the workarounds
+under [Known issues](#known-issues). If a node's host vanishes without closing its connections,
+clients first wait for their request timeouts.
 ";
 const NOTES: &str = "\
 ## Known issues
@@ -242,6 +243,9 @@ const NOTES: &str = "\
   started earlier, although the partition has a new owner. This also happens without Baton, but with
   the consumer protocol Kafka's next owner usually starts later. A short `maxWaitTime` makes it
   rare. With the classic protocol, the client also keeps fetching until it has rejoined.
+- **@platformatic/kafka**, one port per broker: a transactional producer can retry a lost node
+  forever, because it does not refresh its coordinator's address. Set `retries: 3` and create a new
+  producer after an error, or use one port.
 - **kafkajs** fetches its previous partitions if its connection closes while it rejoins. This also
   happens without Baton.
 - **kafkajs** retries a killed coordinator until it runs out of retries, 40 s by default. Until it
