@@ -204,7 +204,7 @@ impl<'a> Draft<'a> {
     }
     /// Raises the group epoch and records the reason in the history.
     pub fn bump_epoch(&mut self, kind: HistoryKind, cause: String, member: Option<&MemberId>) {
-        let epoch = self.group().map_or(1, |g| g.epoch.max(g.first_epoch())) + 1;
+        let epoch = self.group().map_or(1, |g| g.epoch.max(g.inherited_epoch.unwrap_or(0))) + 1;
         let epoch = epoch.max(self.context.metadata.floors.group_epoch);
         self.add_record(Record::Epoch { epoch, time_ms: self.context.time_ms });
         self.add_history(kind, cause, member);
