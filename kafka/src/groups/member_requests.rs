@@ -175,6 +175,12 @@ impl MemberRequest for JoinGroupRequest {
     }
 }
 
+/// Classic members do not expect a loading coordinator in the response to a heartbeat or a sync.
+/// aiokafka treats that error as fatal.
+fn avoid_loading(code: i16) -> i16 {
+    if code == COORDINATOR_LOAD_IN_PROGRESS { COORDINATOR_NOT_AVAILABLE } else { code }
+}
+
 impl MemberRequest for SyncGroupRequest {
     const UPSTREAM_VERSION: i16 = 5;
     async fn answer(self, groups: &NodeGroups, caller: &Caller) -> Self::Response {
@@ -190,7 +196,7 @@ impl MemberRequest for SyncGroupRequest {
         response.error_code
     }
     fn refuse(&self, error_code: i16) -> SyncGroupResponse {
-        SyncGroupResponse { error_code, ..Default::default() }
+        SyncGroupResponse { error_code: avoid_loading(error_code), ..Default::default() }
     }
 }
 
@@ -209,7 +215,7 @@ impl MemberRequest for HeartbeatRequest {
         response.error_code
     }
     fn refuse(&self, error_code: i16) -> HeartbeatResponse {
-        HeartbeatResponse { error_code, ..Default::default() }
+        HeartbeatResponse { error_code: avoid_loading(error_code), ..Default::default() }
     }
 }
 

@@ -3,11 +3,13 @@
 use super::{call, call_on, classic_join, commit, commit_request, heartbeat, join, start};
 use crate::{
     codec::{api, messages::*},
+    error_codes::COORDINATOR_NOT_AVAILABLE,
     groups::{Heartbeats, NodeGroups},
     test_upstream::TOPIC,
+    upstream::UpstreamConfig,
 };
 use baton_coordinator::types::config::Setting;
-use baton_testkit::eventually_async;
+use baton_testkit::{eventually_async, reserve_address};
 use std::sync::Arc;
 
 async fn is_listed(groups: &NodeGroups) -> bool {
@@ -131,4 +133,16 @@ async fn a_join_that_is_abandoned_during_a_takeover_adds_no_member() {
     eventually_async("the takeover ends", async || groups.lanes.of("g").is_idle()).await;
     assert!(!groups.node.has_kafka_members(&"g".into()));
     assert_eq!(call(&groups, 5, &join).await.error_code, 25, "a retry has to drop its member id");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_classic_member_retries_while_its_upstream_coordinator_cannot_be_found() {
+    let (started, _upstream) = start().await;
+    let unreachable = UpstreamConfig { bootstrap: vec![reserve_address()], ..Default::default() };
+    let groups = NodeGroups::new(started.node.clone(), 1, unreachable);
+    let group_id = "g".repeat(260);
+    let sync = SyncGroupRequest { group_id: group_id.clone(), ..Default::default() };
+    assert_eq!(call(&groups, 3, &sync).await.error_code, COORDINATOR_NOT_AVAILABLE);
+    let heartbeat = HeartbeatRequest { group_id, ..Default::default() };
+    assert_eq!(call(&groups, 3, &heartbeat).await.error_code, COORDINATOR_NOT_AVAILABLE);
 }
