@@ -1,7 +1,7 @@
 """Baton beside etcd: three nodes each, default settings, the same work, one after the other.
 
-Measures CPU time and memory when idle and with 1,000 sessions, and the gap in writes after the
-leader is killed. Needs `etcd` on PATH. Data goes to TMPDIR.
+Measures CPU time and memory when idle and with 1,000 sessions, the gap in writes after the leader
+is killed, and the rate of commits. Needs `etcd` on PATH. Data goes to TMPDIR.
 
 CPU time and memory are sums over the nodes. Resident memory counts the binary's pages once for each
 node, while PSS divides them among all processes that share them.
@@ -35,6 +35,7 @@ ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT / "clients" / "scenarios"))
 
 from beside_etcd_clusters import KEEP_ALIVE_SECONDS, NODES, SESSIONS, Baton, Cluster, Etcd  # noqa: E402
+from beside_etcd_commits import measure_rate  # noqa: E402
 from beside_etcd_wire import FAILURES, C  # noqa: E402
 
 T = TypeVar("T")
@@ -48,6 +49,9 @@ ATTEMPT_SECONDS = 0.25
 PAUSE_SECONDS = 0.005
 # The number of writes before and after the leader is killed.
 WRITES = 20
+# The number of writers, and of the groups that they are spread over.
+COMMIT_CASES = [(1, 1), (32, 1), (128, 1), (32, 32), (128, 32)]
+COMMIT_SECONDS = 1
 
 
 async def measure_usage(cluster: Cluster[C], title: str) -> Column:
@@ -148,6 +152,33 @@ async def measure_system(kind: type[Cluster[Any]], binary: Path, rounds: int) ->
     return column | {title: f"{statistics.median(gaps):.3f} ({min(gaps):.3f} to {max(gaps):.3f})"}
 
 
+async def measure_commits(baton: Path, etcd: Path, rounds: int) -> list[list[str]]:
+    """The systems take turns, because the speed of a shared machine varies. Returns table rows."""
+
+    async def run_round(cluster: Cluster[Any], count: int, groups: int) -> float:
+        writers = []
+        for group in range(groups):
+            opening = cluster.open_writers(f"offsets-{group}", count // groups)
+            writers += await asyncio.wait_for(opening, STEP_LIMIT_SECONDS)
+        return measure_rate(writers, COMMIT_SECONDS)
+
+    clusters: list[Cluster[Any]] = [Baton(baton), Etcd(etcd)]
+    rows = []
+    with clusters[0].run_nodes(), clusters[1].run_nodes():
+        for cluster in clusters:
+            await asyncio.wait_for(cluster.wait_until_ready(), STEP_LIMIT_SECONDS)
+        await asyncio.sleep(2 * SETTLE_SECONDS)
+        for count, groups in COMMIT_CASES:
+            print(f"commits: {count} writers in {groups} groups", file=sys.stderr)
+            pairs = []
+            for _ in range(rounds):
+                pairs.append([await run_round(cluster, count, groups) for cluster in clusters])
+            rates = [f"{statistics.median(column):,.0f}" for column in zip(*pairs, strict=True)]
+            ratio = statistics.median(ours / theirs for ours, theirs in pairs)
+            rows.append([str(count), str(groups), *rates, f"{ratio:.2f}"])
+    return rows
+
+
 def read_version(binary: Path) -> str:
     output = subprocess.check_output([binary, "--version"], text=True)
     return output.partition("\n")[0].replace(" Version:", "")
@@ -160,7 +191,9 @@ def print_row(*cells: str) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("baton", type=Path, help="the server binary")
-    parser.add_argument("--rounds", type=int, default=5, help="leaders to kill; default: 5")
+    parser.add_argument(
+        "--rounds", type=int, default=5, help="leaders to kill, and rounds of commits; default: 5"
+    )
     arguments = parser.parse_args()
     if arguments.rounds < 1:
         parser.error("there must be at least 1 round")
@@ -179,6 +212,7 @@ def main() -> None:
     try:
         ours = asyncio.run(measure_system(Baton, baton, arguments.rounds))
         theirs = asyncio.run(measure_system(Etcd, etcd, arguments.rounds))
+        commits = asyncio.run(measure_commits(baton, etcd, arguments.rounds))
     except RuntimeError as error:
         sys.exit(str(error))
     except KeyboardInterrupt:
@@ -188,6 +222,11 @@ def main() -> None:
     print_row("---", "---", "---")
     for title in ours:
         print_row(title, ours[title], theirs[title])
+    print("\nCommits per second\n")
+    print_row("writers", "groups", *versions, "ratio")
+    print_row(*["---"] * 5)
+    for row in commits:
+        print_row(*row)
 
 
 if __name__ == "__main__":

@@ -12,12 +12,15 @@ from typing import Any, Generic, TypeVar
 
 from testkit import reserve_ports
 
+from beside_etcd_commits import KeyWriter, OffsetWriter, Writer
 from beside_etcd_wire import FAILURES, C, Grpc, Http, RetriableError, decode_message, encode_message
 from processes import Process
 
 T = TypeVar("T")
 NODES = 3
 SESSIONS = 1_000
+WRITERS_MAX = 128
+INCARNATION = secrets.token_hex(16)
 # Baton's default session timeout. etcd's library renews a lease three times in this period.
 SESSION_SECONDS = 15
 KEEP_ALIVE_SECONDS = SESSION_SECONDS / 3
@@ -51,6 +54,10 @@ class Cluster(ABC, Generic[C]):
     @abstractmethod
     async def hold_session(self, number: int) -> None:
         """Opens a session and renews it until cancelled. Raises an error if it is lost."""
+
+    @abstractmethod
+    async def open_writers(self, group: str, count: int) -> list[Writer]:
+        """Connects writers to the group's leader, each for its own partition or key."""
 
     @contextmanager
     def run_nodes(self) -> Iterator[None]:
@@ -131,6 +138,21 @@ class Baton(Cluster[Http]):
 
         return await self.retry_request(self.ports[0], ask_node)
 
+    async def open_writers(self, group: str, count: int) -> list[Writer]:
+        async def join(connection: Http) -> list[Writer]:
+            await connection.call("PUT", "/v1/topics/work", {"partitions": WRITERS_MAX})
+            # Repeating the join renews the session, and returns the same assignment.
+            body = {"incarnation": INCARNATION, "member_epoch": 0, "subscribed_topics": ["work"]}
+            path = f"/v1/groups/{group}/members/m/heartbeat"
+            if not (topics := (await connection.call("POST", path, body))["assignment"]):
+                raise RetriableError("the leader does not know the topic yet")
+            return [
+                OffsetWriter(connection.leader_port, group, INCARNATION, p["partition"], p["token"])
+                for p in topics[0]["partitions"][:count]
+            ]
+
+        return await self.retry_request(self.ports[0], join)
+
     async def hold_session(self, number: int) -> None:
         port, path = self.ports[number % NODES], f"/v1/groups/idle/members/m{number}/heartbeat"
         state = {"incarnation": secrets.token_hex(16), "member_epoch": 0, "assignment_revision": 0}
@@ -190,6 +212,10 @@ class Etcd(Cluster[Grpc]):
                 if leader_id == member_id:
                     return node
             await asyncio.sleep(0.1)
+
+    async def open_writers(self, group: str, count: int) -> list[Writer]:
+        port = self.ports[await self.find_leader()]
+        return [KeyWriter(port, f"{group}/work/{number}") for number in range(count)]
 
     async def hold_session(self, number: int) -> None:
         key = b"idle/%d" % number

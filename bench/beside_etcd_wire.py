@@ -72,24 +72,12 @@ class Grpc(Connection):
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         super().__init__(reader, writer)
         self._stream = -1
-        writer.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
-        self._write_frame(SETTINGS, 0, 0, b"")
-        self._write_frame(WINDOW_UPDATE, 0, 0, struct.pack(">I", 1 << 30))
+        writer.write(PREFACE)
 
     async def call(self, method: str, fields: Fields, last: bool = True) -> dict[int, Any]:
         """Opens a stream and returns its first response. It stays open unless `last` is set."""
         self._stream += 2
-        headers = {
-            ":method": "POST",
-            ":scheme": "http",
-            ":path": f"/etcdserverpb.{method}",
-            ":authority": "localhost",
-            "content-type": "application/grpc",
-            "te": "trailers",
-        }
-        # HPACK literals, each shorter than 127 bytes.
-        block = "".join(f"\0{chr(len(k))}{k}{chr(len(v))}{v}" for k, v in headers.items())
-        self._write_frame(HEADERS, END_HEADERS, self._stream, block.encode())
+        self._write_frame(HEADERS, END_HEADERS, self._stream, encode_headers(method))
         return await self.send(fields, last)
 
     async def send(self, fields: Fields, last: bool = False) -> dict[int, Any]:
@@ -105,8 +93,8 @@ class Grpc(Connection):
         while True:
             length, kind, flags, stream = struct.unpack(">3sBBI", await self._reader.readexactly(9))
             data = await self._reader.readexactly(int.from_bytes(length, "big"))
-            if kind in (SETTINGS, PING) and not flags & ACK:
-                self._write_frame(kind, ACK, 0, data if kind == PING else b"")
+            if reply := acknowledge(kind, flags, data):
+                self._writer.write(reply)
             elif kind == GOAWAY:
                 raise ConnectionError("etcd is closing the connection")
             elif stream == self._stream and kind == DATA:
@@ -115,8 +103,40 @@ class Grpc(Connection):
                 raise RetriableError("etcd ended the call without a response")
 
     def _write_frame(self, kind: int, flags: int, stream: int, data: bytes) -> None:
-        head = struct.pack(">3sBBI", len(data).to_bytes(3, "big"), kind, flags, stream)
-        self._writer.write(head + data)
+        self._writer.write(encode_frame(kind, flags, stream, data))
+
+
+def encode_frame(kind: int, flags: int, stream: int, data: bytes) -> bytes:
+    return struct.pack(">IBI", len(data) << 8 | kind, flags, stream) + data
+
+
+def acknowledge(kind: int, flags: int, data: bytes) -> bytes:
+    """The reply that a frame requires, if any."""
+    if kind in (SETTINGS, PING) and not flags & ACK:
+        return encode_frame(kind, ACK, 0, data if kind == PING else b"")
+    return b""
+
+
+def encode_headers(method: str) -> bytes:
+    headers = {
+        ":method": "POST",
+        ":scheme": "http",
+        ":path": f"/etcdserverpb.{method}",
+        ":authority": "localhost",
+        "content-type": "application/grpc",
+        "te": "trailers",
+    }
+    # HPACK literals that enter the header table, each shorter than 127 bytes.
+    return "".join(f"\x40{chr(len(k))}{k}{chr(len(v))}{v}" for k, v in headers.items()).encode()
+
+
+# Refers to the six headers that entered the table last.
+SAME_HEADERS = bytes(0x80 | index for index in range(67, 61, -1))
+PREFACE = (
+    b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+    + encode_frame(SETTINGS, 0, 0, b"")
+    + encode_frame(WINDOW_UPDATE, 0, 0, struct.pack(">I", 1 << 30))
+)
 
 
 def encode_varint(number: int) -> bytes:

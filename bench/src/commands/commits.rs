@@ -1,8 +1,8 @@
 //! Commits of offsets, directly at Kafka and through Baton.
 //!
-//! Each client is the only member of its group and commits all partitions of one topic, as soon as
-//! the last commit is answered. The brokers and three nodes run with their default settings. The
-//! load generator shares the machine with them, so the rounds alternate.
+//! Each client commits its ten partitions as soon as its last commit is answered. The clients have a
+//! group each, or share one. The brokers and three nodes run with their default settings. The load
+//! generator shares the machine with them, so the rounds alternate.
 
 use crate::{
     cluster::{ask, cpu_ms},
@@ -22,14 +22,14 @@ use baton_kafka_clients::kafka::Kafka;
 use std::time::{Duration, Instant};
 use tokio::{task::JoinSet, time::sleep};
 
-const PARTITIONS: i32 = 10;
+const PARTITIONS: usize = 10;
 const CLIENTS: usize = 32;
 const ROUNDS: usize = 5;
 const ROUND: Duration = Duration::from_secs(3);
 const WARM_UP_ROUND: Duration = Duration::from_secs(6);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The only member of a group, and its connection to the coordinator.
+/// A member, and its connection to the coordinator.
 struct Committer {
     client: Client,
     commit: OffsetCommitRequest,
@@ -37,10 +37,10 @@ struct Committer {
 }
 
 impl Committer {
-    async fn join(bootstrap: String, group: String) -> Result<Self> {
+    async fn join(bootstrap: String, group: String, number: usize) -> Result<Self> {
         let began = Instant::now();
         loop {
-            match Self::try_join(&bootstrap, &group).await {
+            match Self::try_join(&bootstrap, &group, number).await {
                 Ok(member) => return Ok(member),
                 Err(e) if began.elapsed() > JOIN_TIMEOUT => return Err(e),
                 Err(_) => sleep(Duration::from_millis(200)).await,
@@ -48,7 +48,7 @@ impl Committer {
         }
     }
 
-    async fn try_join(bootstrap: &str, group: &str) -> Result<Self> {
+    async fn try_join(bootstrap: &str, group: &str, number: usize) -> Result<Self> {
         let mut client = Client::connect(bootstrap, &UpstreamConfig::default()).await?;
         let find = FindCoordinatorRequest { key: group.into(), ..Default::default() };
         let found = client.request(&find, 3).await?;
@@ -56,34 +56,22 @@ impl Committer {
             bail!("no coordinator: code {}", found.error_code);
         }
         let address = format!("{}:{}", found.host, found.port);
-        let partition = |partition_index| OffsetCommitRequestPartition {
-            partition_index,
-            ..Default::default()
-        };
-        let partitions = (0..PARTITIONS).map(partition).collect();
-        let topic = OffsetCommitRequestTopic { name: TOPIC.into(), topic_id: 0, partitions };
         let mut member = Self {
             client: Client::connect(&address, &UpstreamConfig::default()).await?,
             commit: OffsetCommitRequest {
                 group_id: group.into(),
-                member_id: format!("{group}-member"),
+                member_id: format!("member-{number}"),
                 generation_id_or_member_epoch: 0,
-                topics: vec![topic],
                 ..Default::default()
             },
             owned: Vec::new(),
         };
-        let began = Instant::now();
-        while member.owned.iter().map(|t| t.partitions.len()).sum::<usize>() < PARTITIONS as usize {
-            if began.elapsed() > Duration::from_secs(10) {
-                bail!("{group} has no partitions");
-            }
-            member.heartbeat().await?;
-            sleep(Duration::from_millis(20)).await;
-        }
         member.heartbeat().await?;
-        member.commit().await?;
         Ok(member)
+    }
+
+    fn partitions(&self) -> impl Iterator<Item = i32> {
+        self.owned.iter().flat_map(|t| t.partitions.iter().copied())
     }
 
     async fn heartbeat(&mut self) -> Result<()> {
@@ -105,6 +93,13 @@ impl Committer {
             let topics = assignment.topic_partitions.into_iter();
             self.owned =
                 topics.map(|t| Owned { topic_id: t.topic_id, partitions: t.partitions }).collect();
+            let partition = |partition_index| OffsetCommitRequestPartition {
+                partition_index,
+                ..Default::default()
+            };
+            let partitions = self.partitions().map(partition).collect();
+            self.commit.topics =
+                vec![OffsetCommitRequestTopic { name: TOPIC.into(), topic_id: 0, partitions }];
         }
         Ok(())
     }
@@ -149,13 +144,27 @@ struct Side {
 }
 
 impl Side {
-    async fn new(name: &str, bootstrap: &str, pids: Vec<u32>) -> Result<Self> {
+    async fn new(name: &str, bootstrap: &str, pids: Vec<u32>, groups: usize) -> Result<Self> {
         let (mut joining, mut members) = (JoinSet::new(), Vec::new());
         for n in 0..CLIENTS {
-            joining.spawn(Committer::join(bootstrap.into(), format!("commits-{name}-{n}")));
+            joining.spawn(Committer::join(
+                bootstrap.into(),
+                format!("commits-{name}-{}", n % groups),
+                n,
+            ));
         }
         while let Some(joined) = joining.join_next().await {
             members.push(joined??);
+        }
+        let began = Instant::now();
+        while members.iter().any(|m| m.partitions().count() != PARTITIONS) {
+            if began.elapsed() > JOIN_TIMEOUT {
+                bail!("the members at {name} have not received their partitions");
+            }
+            for member in &mut members {
+                member.heartbeat().await?;
+            }
+            sleep(Duration::from_millis(20)).await;
         }
         Ok(Self { pids, members, results: Results::default() })
     }
@@ -202,23 +211,27 @@ pub struct Options {
     /// Number of Kafka brokers
     #[arg(default_value_t = 1)]
     brokers: u16,
+    /// Put all clients into one group
+    #[arg(long)]
+    one_group: bool,
 }
 
-pub fn run(Options { brokers }: Options) -> Result<()> {
+pub fn run(Options { brokers, one_group }: Options) -> Result<()> {
+    let groups = if one_group { 1 } else { CLIENTS };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let Servers { kafka: brokers, baton, addresses } =
-        Servers::start(brokers, PARTITIONS as usize)?;
+        Servers::start(brokers, PARTITIONS * CLIENTS / groups)?;
     let upstream = brokers[0].address.to_string();
     // The members of one side send no heartbeat while those of the other one are measured.
-    for n in 0..CLIENTS {
+    for n in 0..groups {
         let path = format!("/v1/groups/commits-baton-{n}/config");
         ask(&baton.http[0], "PATCH", &path, r#"{"consumer.session.timeout.ms":60000}"#)?;
     }
     let pids = (1..=3).map(|n| baton.pid(n)).collect();
     runtime.block_on(async {
         let mut sides = [
-            Side::new("kafka", &upstream, brokers.iter().map(Kafka::pid).collect()).await?,
-            Side::new("baton", &addresses[0], pids).await?,
+            Side::new("kafka", &upstream, brokers.iter().map(Kafka::pid).collect(), groups).await?,
+            Side::new("baton", &addresses[0], pids, groups).await?,
         ];
         let mut warm_up = WarmUp::default();
         while !warm_up.is_done() {
