@@ -269,6 +269,10 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             {
                 self.group_request().await
             }
+            api::ADD_OFFSETS_TO_TXN => {
+                self.pass(length, key, version, true).await?;
+                self.wake_stuck_producer(version).await
+            }
             api::SASL_HANDSHAKE | api::SASL_AUTHENTICATE => self.sasl(length, key, version).await,
             api::PRODUCE => {
                 let expects_response = self.expects_response(length, version).await?;

@@ -22,7 +22,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The newest version of FindCoordinator that librdkafka sends.
+/// librdkafka sends no newer version of FindCoordinator or AddOffsetsToTxn.
 pub const LIBRDKAFKA_VERSION: i16 = 2;
 /// Long enough for a client to ask the other nodes and return to this one.
 const FIRST_INTERVAL: Duration = Duration::from_secs(2);

@@ -25,6 +25,7 @@ use crate::codec::messages::{ApiVersionsResponse, MetadataResponse, MetadataResp
 use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard, PoisonError},
+    time::Instant,
 };
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -40,6 +41,8 @@ pub struct Upstream {
     pub advertised: Vec<MetadataResponseBroker>,
     /// The live nodes of Baton.
     nodes: BTreeMap<u64, NodeAddress>,
+    /// When a node last stopped being one of them.
+    pub node_lost_at: Option<Instant>,
     /// The ports for brokers that every node has, beyond the first [`SLOTS`].
     more_slots: u16,
     /// The supported versions of each broker that this node has asked.
@@ -181,6 +184,9 @@ impl Upstream {
     }
     /// Replaces the live nodes of Baton.
     pub fn set_live_nodes(&mut self, nodes: BTreeMap<u64, NodeAddress>) {
+        if self.nodes.keys().any(|node| !nodes.contains_key(node)) {
+            self.node_lost_at = Some(Instant::now());
+        }
         self.nodes = nodes;
         self.advertise();
     }

@@ -1,4 +1,4 @@
-//! FindCoordinator.
+//! How clients find their coordinators, also after a node is lost.
 
 use super::{Pending, Requests, Session};
 use crate::{
@@ -11,10 +11,40 @@ use crate::{
     frames::{BUFFERED_FRAME_MAX, ConnectionError},
     groups::RESPONSE_FACTOR,
 };
-use std::time::Instant;
-use tokio::io::AsyncRead;
+use std::{
+    io,
+    time::{Duration, Instant},
+};
+use tokio::{io::AsyncRead, time::timeout};
+
+/// librdkafka repeats a lookup only if its request has waited for a second.
+const STUCK_AFTER: Duration = Duration::from_secs(2);
+/// How long librdkafka caches a group's coordinator by default.
+const CACHED_FOR: Duration = Duration::from_secs(900);
 
 impl<R: AsyncRead + Unpin> Requests<'_, R> {
+    /// Closes the connection if librdkafka falls silent after AddOffsetsToTxn, and a node was lost.
+    ///
+    /// The producer sends its offsets to the group's cached coordinator next. If that node has left
+    /// Metadata, the producer looks for another only when one of its connections changes state. A
+    /// producer that is merely slow reconnects, and its transaction continues.
+    pub(super) async fn wake_stuck_producer(
+        &mut self,
+        version: i16,
+    ) -> Result<(), ConnectionError> {
+        if version > LIBRDKAFKA_VERSION || !self.session.heartbeats.may_time_out() {
+            return Ok(());
+        }
+        self.flush_responses().await?;
+        while timeout(STUCK_AFTER, self.client.peek(4)).await.is_err() {
+            let lost_at = self.session.gateway.upstream().node_lost_at;
+            if lost_at.is_some_and(|at| at.elapsed() < CACHED_FOR) {
+                return Err(io::Error::other("the producer may be waiting for a lost node").into());
+            }
+        }
+        Ok(())
+    }
+
     /// Groups are coordinated by Baton, transactions by the upstream.
     pub(super) async fn find_coordinator(&mut self) -> Result<(), ConnectionError> {
         let frame = self.read_frame(BUFFERED_FRAME_MAX).await?;
