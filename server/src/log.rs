@@ -199,8 +199,13 @@ mod tests {
         let lines = manifest.lines().take_while(|line| *line != "[dev-dependencies]");
         let crates = lines.filter_map(|line| line.strip_prefix("baton-"));
         let names = crates.filter_map(|rest| rest.split(['.', ' ']).next()).chain(["server"]);
-        let folder = |name: &str| name.replace("api-", "api/").replace("client", "clients/rust");
-        let mut paths: Vec<_> = names.map(|name| root.join(folder(name)).join("src")).collect();
+        let folder = |name: &str| match name {
+            "api-types" => root.join("api/types"),
+            "client" => root.join("clients/rust"),
+            "features" => root.join("xtask/features"),
+            _ => root.join(name),
+        };
+        let mut paths: Vec<_> = names.map(|name| folder(name).join("src")).collect();
         let prints = regex::Regex::new(r"^[^/`]*\b(e?print(ln)?|dbg)!\(").expect("valid");
         while let Some(path) = paths.pop() {
             if path.is_dir() {

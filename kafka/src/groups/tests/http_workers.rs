@@ -193,7 +193,6 @@ impl Workers {
 
     async fn check_all_requests(&self) {
         for (key, _) in self.groups.versions() {
-            println!("API {key}, {:?}, running: {}", self.topics, self.is_running);
             match key {
                 api::LIST_GROUPS => self.check_lists().await,
                 api::DESCRIBE_GROUPS => self.check_classic_description().await,
@@ -214,7 +213,7 @@ impl Workers {
                 | api::DELETE_SHARE_GROUP_OFFSETS => {}
                 _ => {
                     let code = self.send_refused(key).await;
-                    assert!(code != NONE && !RETRIABLE.contains(&code), "code {code}");
+                    assert!(code != NONE && !RETRIABLE.contains(&code), "API {key}: code {code}");
                 }
             }
             assert_eq!(self.count_offsets(), Some(self.topics.len()));
