@@ -14,9 +14,13 @@ use tokio::time::Instant;
 use crate::api::{GroupNo, GroupStatus, NodeId, ProposeError};
 use crate::election::{ElectionContext, LeaderContact};
 use crate::log_store::GroupLogStore;
+use crate::runtime::Executor;
 use crate::types::{Payload, Raft, TypeConfig};
 
+mod changes;
 mod members;
+
+use changes::ChangeWatch;
 
 type Watch<T> = openraft::alias::WatchReceiverOf<TypeConfig, T>;
 type ServerMetrics = openraft::metrics::RaftServerMetrics<TypeConfig>;
@@ -67,27 +71,10 @@ struct LogSize {
 
 /// One Raft group on this node. Clones share the group. Each clone observes
 /// [`changed`](GroupHandle::changed) independently.
+#[derive(Clone)]
 pub struct GroupHandle {
     pub(crate) shared: Arc<Shared>,
-    changes: tokio::sync::Mutex<ChangeWatch>,
-}
-
-struct ChangeWatch {
-    watch: ServerWatch,
-    /// [`changed`](GroupHandle::changed) has reported that the group stopped.
-    stop_reported: bool,
-}
-
-impl ChangeWatch {
-    fn new(raft: &Raft) -> tokio::sync::Mutex<ChangeWatch> {
-        tokio::sync::Mutex::new(ChangeWatch { watch: raft.server_metrics(), stop_reported: false })
-    }
-}
-
-impl Clone for GroupHandle {
-    fn clone(&self) -> GroupHandle {
-        GroupHandle { shared: self.shared.clone(), changes: ChangeWatch::new(&self.shared.raft) }
-    }
+    changes: ChangeWatch,
 }
 
 /// Converts an openraft index, which starts at 0, to a position of this crate, which starts at 1.
@@ -103,11 +90,13 @@ impl GroupHandle {
         store: GroupLogStore,
         lease_age: Duration,
         leader_contact: Arc<LeaderContact>,
+        raft_thread: &Executor,
     ) -> GroupHandle {
         leader_contact.quorum.set_metrics(raft.metrics());
         let lease = LinearizerOption::new(Some(lease_age), false).with_wait_timeout(Duration::ZERO);
-        let (server, all, changes) =
-            (raft.server_metrics(), raft.metrics(), ChangeWatch::new(&raft));
+        let server = raft.server_metrics();
+        let all = raft.metrics();
+        let changes = ChangeWatch::start(raft.server_metrics(), raft_thread);
         GroupHandle {
             shared: Arc::new(Shared {
                 no,
@@ -407,11 +396,7 @@ impl GroupHandle {
     /// Waits until leader, term, role or membership changes. Changes since the last call on this
     /// handle count too. Returns one last time when the group has stopped, and never after that.
     pub async fn changed(&self) {
-        let mut changes = self.changes.lock().await;
-        if changes.stop_reported {
-            std::future::pending::<()>().await;
-        }
-        changes.stop_reported = changes.watch.changed().await.is_err();
+        self.changes.changed().await
     }
 
     /// Waits until the entry in flight is applied, and the next one with the commands that have

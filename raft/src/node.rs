@@ -361,6 +361,7 @@ impl RaftNode {
                 store,
                 Duration::from_millis(s.config.lease_age_ms),
                 leader_contact,
+                &s.thread.executor,
             );
             handle.follow_verdicts(|group| s.config.refusal_store.was_outvoted(group));
             lock(&s.logs).remove(&no);
