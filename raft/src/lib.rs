@@ -49,6 +49,7 @@ mod state_machine;
 #[cfg(all(test, not(madsim)))]
 mod stored_formats;
 mod stored_group;
+pub mod tick;
 mod types;
 
 pub use api::{

@@ -171,7 +171,7 @@ pub async fn run(
     loop {
         tokio::select! { biased;
             _ = health.changed.notified() => {}
-            _ = tokio::time::sleep(pause) => {}
+            _ = crate::tick::sleep(pause) => {}
         }
         let Some(groups) = groups() else { return };
         full_since = full_since.filter(|_| health.has_full_disk());

@@ -282,7 +282,7 @@ pub async fn send_positions(
     receivers: impl Fn() -> Option<Vec<NodeId>>,
 ) {
     loop {
-        tokio::time::sleep(POSITIONS_INTERVAL).await;
+        crate::tick::sleep(POSITIONS_INTERVAL).await;
         let Some(receivers) = receivers() else { return };
         // An error means that the log has failed, which is reported elsewhere.
         let Ok(statement) = restore_guard.make_statement().await else { return };

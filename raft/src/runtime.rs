@@ -1,6 +1,7 @@
 //! The async runtime that openraft runs on: tokio, or the simulator under `--cfg madsim`.
 
 use std::pin::Pin;
+use std::time::Duration;
 
 mod executor;
 #[cfg(madsim)]
@@ -14,6 +15,14 @@ pub use executor::{Executor, RaftThread};
 pub type Rt = self::tokio::BootRuntime;
 #[cfg(madsim)]
 pub type Rt = self::madsim::SimRuntime;
+
+/// Reads the clock of leases.
+pub fn since_boot() -> Duration {
+    #[cfg(madsim)]
+    return Duration::from_nanos(crate::faults::now_ns());
+    #[cfg(not(madsim))]
+    <self::tokio::BootInstant as openraft::Instant>::now().0
+}
 
 /// The future of a function that other crates call and that does much.
 ///

@@ -18,7 +18,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// the node stops.
 pub async fn follow(inner: Arc<Inner>) {
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        baton_raft::tick::sleep(INTERVAL).await;
         let (Some(meta), Some(raft)) = (inner.group(META), inner.raft.get()) else { continue };
         meta.members().iter().for_each(|(node, address)| raft.set_address(*node, address));
         // All nodes may have moved together. Then only the settings know where they are.

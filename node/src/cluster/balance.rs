@@ -38,11 +38,12 @@ pub async fn exchange_status(inner: Arc<Inner>) {
                 // An error means that the node stops.
                 let _ = exchange.await;
             }
-            tokio::time::sleep(STATUS_INTERVAL).await;
+            baton_raft::tick::sleep(STATUS_INTERVAL).await;
         };
+        let earliest = tokio::time::Instant::now() + MIN_STATUS_INTERVAL;
         let early = async {
-            tokio::time::sleep(MIN_STATUS_INTERVAL).await;
             inner.status_wanted.notified().await;
+            tokio::time::sleep_until(earliest).await;
         };
         tokio::select! { biased;
             () = regular => {}
@@ -90,7 +91,7 @@ async fn accepts_leaderships(inner: &Inner, node: NodeId) -> bool {
 /// Distributes the leaderships evenly over the nodes, until this node stops.
 pub async fn balance(inner: Arc<Inner>) {
     loop {
-        tokio::time::sleep(BALANCE_INTERVAL).await;
+        baton_raft::tick::sleep(BALANCE_INTERVAL).await;
         // A draining node may have been elected since.
         if inner.draining.load(Ordering::Acquire) && led_groups(&inner).next().is_some() {
             drain(&inner).await;

@@ -24,7 +24,7 @@ impl Inner {
 pub async fn trim_history(inner: Arc<Inner>) {
     let mut warn_at = 0;
     loop {
-        tokio::time::sleep(TRIM_INTERVAL).await;
+        baton_raft::tick::sleep(TRIM_INTERVAL).await;
         let share = inner.history_budget() / u64::from(inner.config.shards);
         if inner.meta.image().feature_level < FeatureLevel::V0_5 {
             if inner.now() >= warn_at && inner.history_bytes().any(|bytes| bytes > share) {

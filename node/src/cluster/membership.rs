@@ -204,7 +204,7 @@ pub async fn place_shards(inner: Arc<Inner>) {
         return;
     }
     loop {
-        tokio::time::sleep(PLACE_INTERVAL).await;
+        baton_raft::tick::sleep(PLACE_INTERVAL).await;
         let Some(meta) = inner.group(META) else { continue };
         let mut nodes = meta.members();
         let Some(cluster) = meta.settled_voters() else { continue };

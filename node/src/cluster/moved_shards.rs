@@ -22,7 +22,7 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Removes the data of shards that have moved away, until the node stops.
 pub async fn remove_moved(inner: Arc<Inner>) {
     loop {
-        tokio::time::sleep(REMOVAL_INTERVAL).await;
+        baton_raft::tick::sleep(REMOVAL_INTERVAL).await;
         if !inner.data_is_on_members() {
             continue;
         }

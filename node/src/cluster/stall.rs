@@ -16,7 +16,7 @@ use std::{sync::Arc, time::Duration};
 /// Turns of the watchdog without progress after which the node is stalled.
 const TURNS: u64 = 8;
 
-/// The progress of a shard's loop, which takes a step at least every 100 ms.
+/// The progress of a shard's loop, which takes a step at every tick.
 #[derive(Clone, Copy, Default)]
 struct Loop {
     steps: u64,
@@ -33,7 +33,7 @@ pub async fn watch(inner: Arc<Inner>, raft: RaftNode) {
         disk_turns += 1;
         if tokio::time::timeout(turn, disk.as_mut()).await.is_ok() {
             (disk, disk_turns) = (Box::pin(raft.log_writer_answers()), 0);
-            tokio::time::sleep(turn).await;
+            baton_raft::tick::sleep(turn).await;
         }
         for (known, shard) in loops.iter_mut().zip(&inner.shards) {
             let (steps, is_in_step) = shard.longest_step.progress();

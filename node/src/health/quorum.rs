@@ -25,7 +25,7 @@ use std::{
 
 const REMOVED: &str =
     "this node was removed from the cluster: stop its process, and never start it again";
-const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = baton_raft::tick::TICK;
 /// Time for the first elections after a start. Only then a missing quorum is logged.
 const START_MS: Millis = 5_000;
 /// Checks between two reports of the same state of the disks. A group may have started meanwhile.
@@ -233,7 +233,7 @@ async fn catch_up_with_metadata(inner: Arc<Inner>) {
         {
             return group.note_caught_up();
         }
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        baton_raft::tick::sleep(CHECK_INTERVAL).await;
     }
 }
 
@@ -277,7 +277,7 @@ pub async fn log_changes(inner: Arc<Inner>) {
     let mut loss = Some(Loss { since: start, reported: false });
     let mut report_from = start + START_MS;
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        baton_raft::tick::sleep(CHECK_INTERVAL).await;
         let now = inner.now();
         disks.update(&inner);
         inner.note_outages();

@@ -79,7 +79,7 @@ pub async fn raise_feature_level(inner: Arc<Inner>) {
     loop {
         let current = inner.meta.image().feature_level;
         let is_new = current == FeatureLevel::OLDEST;
-        tokio::time::sleep(if is_new { FIRST_CHECK_INTERVAL } else { CHECK_INTERVAL }).await;
+        baton_raft::tick::sleep(if is_new { FIRST_CHECK_INTERVAL } else { CHECK_INTERVAL }).await;
         let Some((level, begins_at)) = next_level(&inner) else { continue };
         if inner.leader(META) != Some(inner.config.node) {
             continue;

@@ -127,7 +127,7 @@ impl EventReader {
             if self.has_backlog {
                 tokio::task::yield_now().await;
             } else {
-                tokio::time::sleep(INTERVAL).await;
+                baton_raft::tick::sleep(INTERVAL).await;
                 self.since_cluster += 1;
                 self.idle += 1;
             }

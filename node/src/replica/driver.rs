@@ -25,7 +25,10 @@ use baton_coordinator::{
         topics::Metadata,
     },
 };
-use baton_raft::GroupHandle;
+use baton_raft::{
+    GroupHandle,
+    tick::{self, TICK_MS},
+};
 use callers::Caller;
 use decided::Decided;
 use std::{
@@ -39,8 +42,8 @@ use tokio::{sync::mpsc, time::Instant};
 
 /// Requests that can wait for the driver of one shard.
 pub const QUEUE_CAPACITY: usize = 4_096;
-/// The longest sleep of the loop.
-const MAX_SLEEP_MS: Millis = 100;
+/// How soon a failed catch-up or lease check is retried.
+const RETRY_MS: Millis = 50;
 const CALLER_SWEEP_INTERVAL_MS: Millis = 1_000;
 
 /// A response that waits for its lease check.
@@ -199,7 +202,9 @@ impl ShardDriver {
             // Resetting the alarm is expensive. An alarm that is too early only costs one iteration.
             let sleep = self.sleep_duration(now.mono_ms);
             if now.mono_ms >= alarm_at || now.mono_ms + sleep < alarm_at {
-                alarm.as_mut().reset(Instant::now() + Duration::from_millis(sleep));
+                // Whole milliseconds would miss the wake-up that the other loops share.
+                let exact = Duration::from_millis(sleep).min(tick::until_next());
+                alarm.as_mut().reset(Instant::now() + exact);
                 alarm_at = now.mono_ms + sleep;
             }
             event = tokio::select! {
@@ -250,16 +255,18 @@ impl ShardDriver {
 
     /// How long the loop may sleep.
     fn sleep_duration(&self, now: Millis) -> Millis {
-        // Without a timer the loops of all shards wake together, which costs less when idle.
-        let tick = match self.ended_polls.is_empty() {
-            true => MAX_SLEEP_MS - now % MAX_SLEEP_MS,
-            false => self.next_refusals.saturating_sub(now),
+        let tick = if !self.ended_polls.is_empty() {
+            self.next_refusals.saturating_sub(now)
+        } else if self.lapsed || now < self.catch_up_retry {
+            RETRY_MS
+        } else {
+            TICK_MS - now % TICK_MS
         };
         let timer = self.shared.shard().poll_timeout();
         let until_timer = timer.map_or(tick, |due| due.saturating_sub(now).min(tick));
         // A due timer may have to wait for a lease check. The loop must not spin during that time.
         let shortest = if self.lease_check.is_some() || self.lapsed { 20 } else { 1 };
-        until_timer.clamp(shortest, MAX_SLEEP_MS)
+        until_timer.clamp(shortest, TICK_MS)
     }
 
     fn handle_message(&mut self, message: ShardMessage, now: Now) {

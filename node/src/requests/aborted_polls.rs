@@ -10,10 +10,7 @@ use crate::{
     messages::peer::PeerRequest,
     replica::queue::ShardMessage,
     requests::forward,
-    state::{
-        inner::{Inner, Node},
-        pauses::TICK_MS,
-    },
+    state::inner::{Inner, Node},
 };
 use baton_coordinator::{
     command::AbortedPoll,
@@ -85,7 +82,6 @@ pub async fn watch_pauses(inner: Arc<Inner>) {
     loop {
         let now = inner.now();
         lock(&inner.pauses).tick(now);
-        // Waking together with the loops of the shards costs less.
-        tokio::time::sleep(Duration::from_millis(TICK_MS - now % TICK_MS)).await;
+        tokio::time::sleep(baton_raft::tick::until_next()).await;
     }
 }

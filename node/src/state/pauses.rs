@@ -2,7 +2,6 @@
 
 use baton_coordinator::types::ids::Millis;
 
-pub const TICK_MS: Millis = 100;
 /// A longer time between two ticks is a pause.
 const PAUSE_MS: Millis = 500;
 /// The time that a node gets to catch up on what arrived during a pause.

@@ -18,7 +18,7 @@ pub struct BootRuntime(TokioRuntime);
 
 /// Time since boot, including suspended time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct BootInstant(Duration);
+pub struct BootInstant(pub(super) Duration);
 
 /// Counts suspended time.
 #[cfg(not(target_vendor = "apple"))]

@@ -21,7 +21,6 @@ use baton_coordinator::{
     },
 };
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use tokio::time::sleep;
 
 /// Time between two reads of all groups. After a slow read it is [`REST`] times its duration.
 const INTERVAL_MS: Millis = 10_000;
@@ -66,7 +65,7 @@ fn is_used(topic: &TopicOffsets, subscribed: &BTreeSet<TopicName>) -> bool {
 pub async fn refresh_regularly(inner: Arc<Inner>) {
     let (mut due, mut shards) = (0, Vec::new());
     loop {
-        sleep(Duration::from_secs(1)).await;
+        baton_raft::tick::sleep(Duration::from_secs(1)).await;
         let (began, led) = (inner.now(), inner.led_shards());
         if inner.is_stalled() || began < due && led == shards {
             continue;

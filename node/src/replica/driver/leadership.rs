@@ -1,6 +1,6 @@
 //! Changes of leadership: when the shard starts and stops serving requests on this node.
 
-use super::{Proposals, ShardDriver, lease_lost};
+use super::{Proposals, RETRY_MS, ShardDriver, lease_lost};
 use crate::{
     locks::lock,
     replica::{latency::between, state_machine::SharedShard},
@@ -97,7 +97,7 @@ impl ShardDriver {
             || !self.clock.peers.are_compared(now.mono_ms)
             || self.shared.stopped().is_some()
         {
-            self.catch_up_retry = now.mono_ms + 50;
+            self.catch_up_retry = now.mono_ms + RETRY_MS;
             return;
         }
         self.proposals.failed_term.store(0, Ordering::Release);

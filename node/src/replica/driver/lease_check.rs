@@ -1,17 +1,14 @@
 //! Lease checks: they release responses, fire timers and detect a lapse (`safety.md` 3, 19).
 
-use super::{ShardDriver, lease_lost};
+use super::{RETRY_MS, ShardDriver, lease_lost};
 use crate::{locks::lock, replica::state_machine::LeaseCheck};
 use baton_coordinator::{
     shard::Now,
     types::ids::{Millis, Term},
 };
+use baton_raft::tick::TICK_MS;
 use std::time::Duration;
 
-/// An idle leader checks its lease at this interval, so that it notices a lapse.
-const CHECK_INTERVAL_MS: Millis = 250;
-/// The interval while the lease has lapsed.
-const LAPSED_CHECK_INTERVAL_MS: Millis = 50;
 const CHECK_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// A longer time without a successful check counts as a lapse. The process may have been suspended.
 const MAX_CHECK_GAP_MS: Millis = 1_500;
@@ -23,7 +20,8 @@ impl ShardDriver {
             let shard = self.shared.shard();
             (shard.leading_term().is_some(), shard.poll_timeout().is_some_and(|d| d <= now.mono_ms))
         };
-        let interval = if self.lapsed { LAPSED_CHECK_INTERVAL_MS } else { CHECK_INTERVAL_MS };
+        // An idle leader checks its lease at every tick, so that it notices a lapse.
+        let interval = if self.lapsed { RETRY_MS } else { TICK_MS - self.check_began % TICK_MS };
         let needed = !self.decided.is_empty()
             || (timers_due && !self.lapsed)
             || now.mono_ms >= self.check_began + interval;
