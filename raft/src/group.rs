@@ -27,7 +27,7 @@ type ServerMetrics = openraft::metrics::RaftServerMetrics<TypeConfig>;
 type ServerWatch = Watch<ServerMetrics>;
 
 /// The group on whose data all others depend.
-const META: GroupNo = 0;
+pub(crate) const META: GroupNo = 0;
 /// Maximum time for the requests that a leader has taken before it transfers its leadership.
 const FINISH_TIMEOUT: Duration = Duration::from_millis(50);
 /// Time to decide a request, and time to check the lease for its response.

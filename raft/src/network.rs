@@ -6,9 +6,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::{Stream, StreamExt};
+use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::v2::RaftNetworkV2;
-use openraft::network::{Backoff, RPCOption, RaftNetworkFactory};
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, stream_append_sequential};
 use openraft::raft::{
     AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -18,6 +20,7 @@ use tokio::time::Instant;
 
 use crate::api::{GroupNo, NodeId, PeerError};
 use crate::election::LeaderContact;
+use crate::group::META;
 use crate::peer::Peers;
 use crate::restore_guard::RestoreGuard;
 use crate::snapshot::SnapshotData;
@@ -25,6 +28,7 @@ use crate::types::{LogId, Snapshot, TypeConfig, Vote, decode, encode};
 
 mod copy;
 mod incoming;
+mod notices;
 mod parts;
 mod receive;
 mod replica;
@@ -205,14 +209,30 @@ impl PeerClient {
     }
 }
 
+type Appended = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
+
 impl RaftNetworkV2<TypeConfig> for PeerClient {
     type SnapshotData = SnapshotData;
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        requests: S,
+        o: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Appended>, RPCError<TypeConfig>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    {
+        // Requests on every node wait for the meta group's entries, so its notices are not delayed.
+        let requests =
+            if self.group == META { requests.boxed() } else { notices::merge(requests).boxed() };
+        stream_append_sequential(self, requests, o)
+    }
 
     async fn append_entries(
         &mut self,
         q: AppendEntriesRequest<TypeConfig>,
         o: RPCOption,
-    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Appended {
         let mut body = encode(&q).map_err(Failure::local)?;
         // Before the request: a conflict that precedes the acknowledgement proves nothing.
         let acknowledged = self.leader_contact.quorum.acknowledged(self.to, q.vote);
