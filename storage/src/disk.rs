@@ -161,7 +161,7 @@ impl DiskFile for RealFile {
     /// Waits while the disk is full if the bytes replace others. Their space was allocated before,
     /// but a file system that copies on write needs new space for them.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let replaces = offset + bytes.len() as u64 <= self.len()?;
+        let replaces = || Ok(offset + bytes.len() as u64 <= self.len()?);
         let wait = || std::thread::sleep(FULL_DISK_RETRY);
         write_with_room(replaces, wait, || self.0.write_all_at(bytes, offset))
     }
@@ -172,15 +172,15 @@ impl DiskFile for RealFile {
 
 const FULL_DISK_RETRY: Duration = Duration::from_millis(500);
 
-/// Writes, and with `repeat` tries again after each `wait` while the disk is full.
+/// Writes. While the disk is full and `repeat` returns true, retries after each `wait`.
 fn write_with_room(
-    repeat: bool,
+    repeat: impl Fn() -> io::Result<bool>,
     wait: impl Fn(),
     mut write: impl FnMut() -> io::Result<()>,
 ) -> io::Result<()> {
     loop {
         match write().map_err(as_full) {
-            Err(e) if repeat && e.kind() == io::ErrorKind::StorageFull => wait(),
+            Err(e) if e.kind() == io::ErrorKind::StorageFull && repeat()? => wait(),
             other => return other,
         }
     }
@@ -195,7 +195,7 @@ mod tests {
     fn used_up_quota_is_a_full_disk() {
         for code in [libc::EDQUOT, libc::ENOSPC] {
             let write = || Err(io::Error::from_raw_os_error(code));
-            let error = write_with_room(false, || panic!("it waits"), write).unwrap_err();
+            let error = write_with_room(|| Ok(false), || panic!("it waits"), write).unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::StorageFull, "{error}");
         }
     }
@@ -206,7 +206,7 @@ mod tests {
         let wait = || waited.set(waited.get() + 1);
         let codes = [libc::ENOSPC, libc::EDQUOT, libc::EIO];
         let write = || Err(io::Error::from_raw_os_error(codes[waited.get()]));
-        let error = write_with_room(true, wait, write).unwrap_err();
+        let error = write_with_room(|| Ok(true), wait, write).unwrap_err();
         assert_eq!((waited.get(), error.raw_os_error()), (2, Some(libc::EIO)));
     }
 

@@ -10,6 +10,9 @@ use std::io;
 pub const NAME: &str = "spare.tmp";
 /// Bytes for each sync: syncing a whole segment at once would delay a concurrent commit.
 const PIECE: u64 = 1 << 20;
+/// Bytes for each write. The kernel caches a file in pieces as large as the writes that created
+/// them, and a commit costs less CPU time in a small piece.
+static ZEROS: [u8; 16 << 10] = [0; _];
 
 /// The next segment while it is being allocated.
 #[derive(Debug)]
@@ -67,10 +70,12 @@ impl<F: DiskFile> Spare<F> {
             None => disk.create(NAME)?,
         };
         let end = o.segment_bytes.min(self.written.saturating_add(bytes.max(1)));
-        let zeros = vec![0; PIECE.min(o.segment_bytes) as usize];
         while self.written < end {
             let piece = PIECE.min(o.segment_bytes - self.written);
-            file.write_at(self.written, &zeros[..piece as usize])?;
+            for offset in (0..piece).step_by(ZEROS.len()) {
+                let length = ZEROS.len().min((piece - offset) as usize);
+                file.write_at(self.written + offset, &ZEROS[..length])?;
+            }
             self.written += piece;
             if self.written < o.segment_bytes {
                 file.sync_data()?;
