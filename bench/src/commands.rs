@@ -3,8 +3,8 @@
 pub mod balance;
 pub mod commits;
 pub mod core;
+pub mod handover;
 pub mod kafka;
 pub mod many_topics;
-pub mod serving;
 pub mod state;
 pub mod workers;

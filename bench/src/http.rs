@@ -1,6 +1,6 @@
-//! The load generator of `serving`: persistent connections with one request in flight each.
+//! Persistent HTTP connections with one request in flight each.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use baton_api_types::LEADER_HEADER;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -12,11 +12,7 @@ use hyper_util::rt::TokioIo;
 use std::{
     io,
     net::SocketAddrV4,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering::Relaxed},
-    },
-    time::{Duration, Instant},
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
 };
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -65,47 +61,5 @@ impl Connection {
         let leader = head.headers.get(LEADER_HEADER).and_then(|value| value.to_str().ok());
         self.leader = leader.map(String::from);
         Ok((head.status.as_u16(), body.collect().await?.to_bytes()))
-    }
-}
-
-/// Sends requests for a fixed time.
-pub struct LoadGenerator;
-impl LoadGenerator {
-    /// Returns the number of responses with status 200. Every connection cycles through the
-    /// requests and starts at a different one. Any other status is an error.
-    pub async fn run(
-        method: &'static str,
-        address: &str,
-        connections: usize,
-        time: Duration,
-        requests: Vec<(String, String)>,
-    ) -> Result<u64> {
-        let requests: Arc<Vec<(String, Bytes)>> =
-            Arc::new(requests.into_iter().map(|(p, b)| (p, Bytes::from(b))).collect());
-        let end = Instant::now() + time;
-        let tasks: Vec<_> = (0..connections)
-            .map(|c| {
-                let (address, requests) = (address.to_string(), requests.clone());
-                tokio::spawn(async move {
-                    let mut connection = Connection::open(&address).await?;
-                    let (mut done, mut next) = (0u64, c * requests.len() / connections);
-                    while Instant::now() < end {
-                        let (path, body) = &requests[next % requests.len()];
-                        let (status, answer) = connection.send(method, path, body.clone()).await?;
-                        if status != 200 {
-                            bail!("{method} {path}: {status} {}", String::from_utf8_lossy(&answer));
-                        }
-                        done += 1;
-                        next += 1;
-                    }
-                    Ok(done)
-                })
-            })
-            .collect();
-        let mut sum = 0;
-        for t in tasks {
-            sum += t.await??;
-        }
-        Ok(sum)
     }
 }

@@ -26,8 +26,8 @@ enum Command {
     Balance(commands::balance::Options),
     /// Memory of a member in the core
     Core(commands::core::Options),
-    /// Offset commits and hand-overs over HTTP
-    Serving(commands::serving::Options),
+    /// How long a partition takes to move between two workers
+    Handover(commands::handover::Options),
     /// Workers that send what the client libraries send: joining at once, or with keys
     Workers(commands::workers::Options),
     /// Size of state/ and CPU time under continuous commits
@@ -46,7 +46,7 @@ pub fn main() -> Result<()> {
     match Command::parse() {
         Command::Balance(options) => commands::balance::run(options)?,
         Command::Core(options) => commands::core::run(options),
-        Command::Serving(options) => commands::serving::run(options)?,
+        Command::Handover(options) => commands::handover::run(options)?,
         Command::Workers(options) => commands::workers::run(options)?,
         Command::State(options) => commands::state::run(options)?,
         Command::Kafka(options) => commands::kafka::run(options)?,
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn typos_are_refused() {
-        for line in ["baton-bench servng", "baton-bench serving typo"] {
+        for line in ["baton-bench handovr", "baton-bench handover typo"] {
             assert!(parse_line(line).is_err(), "{line}");
         }
     }
