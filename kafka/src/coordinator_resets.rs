@@ -1,4 +1,4 @@
-//! Makes librdkafka follow a coordinator whose address has moved to another node.
+//! Makes librdkafka and franz-go follow a coordinator whose address has moved to another node.
 //!
 //! With one port per broker, a broker keeps its id but gets a new address when its node is lost.
 //! librdkafka has a separate connection to each coordinator, and updates that connection's address
@@ -10,71 +10,116 @@
 //!
 //! One reset may not suffice: the next answer can come from a node that has not noticed the loss
 //! yet. Resets therefore recur, at doubling intervals so that a slow client gets through as well.
+//!
+//! franz-go takes a coordinator's address from its Metadata, which it does not refresh when it cannot
+//! reach the coordinator. It gets a reset only if it repeats a lookup, because a reset right after a
+//! failed connection attempt fails the application's call.
 
 use crate::{
-    codec::messages::FindCoordinatorResponse, error_codes::COORDINATOR_NOT_AVAILABLE,
-    find_coordinator::GROUP, upstream::NodeAddress,
+    codec::messages::{FindCoordinatorRequest, FindCoordinatorResponse, MetadataResponseBroker},
+    error_codes::COORDINATOR_NOT_AVAILABLE,
+    find_coordinator,
+    groups::Denied,
+    upstream::NodeAddress,
 };
 use std::{
     collections::BTreeMap,
     hash::{DefaultHasher, Hash, Hasher},
-    sync::{Mutex, PoisonError},
+    net::IpAddr,
+    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
 /// librdkafka sends no newer version of FindCoordinator or AddOffsetsToTxn.
 pub const LIBRDKAFKA_VERSION: i16 = 2;
-/// Long enough for a client to ask the other nodes and return to this one.
-const FIRST_INTERVAL: Duration = Duration::from_secs(2);
-/// Forgetting a client costs it only one more reset.
+/// Long enough for librdkafka to ask the other nodes and return to this one.
+const LIBRDKAFKA_INTERVAL: Duration = Duration::from_secs(2);
+/// The same for franz-go, which backs off for up to 5 s.
+const FRANZ_GO_INTERVAL: Duration = Duration::from_secs(20);
+/// Forgetting a client costs it only one more lookup.
 const CLIENTS_MAX: usize = 100_000;
 const UNKNOWN_BROKER: i32 = i32::MAX;
 
 /// What identifies the client that asks for a coordinator.
 #[derive(Hash)]
 pub enum Asker<'a> {
-    /// A transactional id. Its producer asks on any of its connections.
+    /// A librdkafka producer's transactional id. It asks on any of its connections.
     Producer(&'a str),
-    /// When a connection was opened. A group id does not tell the members apart.
+    /// When a librdkafka consumer's connection was opened. A group id does not tell members apart.
     Connection(Instant),
+    /// franz-go's host, and its transactional id or group id. It asks on any of its connections.
+    FranzGo(IpAddr, &'a str),
 }
 
-/// The time of each client's last reset, and the interval until its next one.
+impl Asker<'_> {
+    fn id(&self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        self.hash(&mut hasher);
+        hasher.finish()
+    }
+
+    fn first_interval(&self) -> Duration {
+        match self {
+            Self::Producer(_) | Self::Connection(_) => LIBRDKAFKA_INTERVAL,
+            Self::FranzGo(..) => FRANZ_GO_INTERVAL,
+        }
+    }
+}
+
 #[derive(Default)]
-pub struct CoordinatorResets(Mutex<BTreeMap<u64, (Instant, Duration)>>);
+pub struct CoordinatorResets {
+    /// The time of each client's last reset, and the interval until its next one.
+    resets: Mutex<BTreeMap<u64, (Instant, Duration)>>,
+    /// The time of each franz-go client's last lookup.
+    lookups: Mutex<BTreeMap<u64, Instant>>,
+}
 
 impl CoordinatorResets {
     /// Makes a reset due for every client.
     pub fn clear(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        lock_with_room(&self.resets).clear();
+    }
+
+    /// Records a lookup, and returns whether it repeats a recent one.
+    pub fn note_lookup(&self, asker: &Asker<'_>, now: Instant) -> bool {
+        let last = lock_with_room(&self.lookups).insert(asker.id(), now);
+        last.is_some_and(|last| now < last + asker.first_interval())
     }
 
     /// Returns whether a reset is due, and if so counts it as sent.
     pub fn take_due(&self, asker: &Asker<'_>, now: Instant) -> bool {
-        let mut hasher = DefaultHasher::new();
-        asker.hash(&mut hasher);
-        let client = hasher.finish();
-        let mut clients = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let interval = match clients.get(&client) {
+        let mut resets = lock_with_room(&self.resets);
+        let interval = match resets.get(&asker.id()) {
             Some((last, interval)) if now < *last + *interval => return false,
             Some((_, interval)) => 2 * *interval,
-            None => FIRST_INTERVAL,
+            None => asker.first_interval(),
         };
-        if clients.len() >= CLIENTS_MAX {
-            clients.clear();
-        }
-        clients.insert(client, (now, interval));
+        resets.insert(asker.id(), (now, interval));
         true
     }
 }
 
-/// The response that makes librdkafka forget a coordinator.
+fn lock_with_room<T>(clients: &Mutex<BTreeMap<u64, T>>) -> MutexGuard<'_, BTreeMap<u64, T>> {
+    let mut clients = clients.lock().unwrap_or_else(PoisonError::into_inner);
+    if clients.len() >= CLIENTS_MAX {
+        clients.clear();
+    }
+    clients
+}
+
+/// The response that makes a client forget its coordinator's address.
 ///
-/// A consumer takes the address from the next response, so a retriable error is enough. A producer
-/// takes it from its Metadata, which it refreshes if the response names an unknown broker. Any
-/// other client reaches a broker through `live_node`, and asks again if that is the wrong one.
-pub fn build_reset(key_type: i8, live_node: &NodeAddress) -> FindCoordinatorResponse {
-    if key_type == GROUP {
+/// A librdkafka consumer takes the address from the next response, so a retriable error is enough.
+/// The others take it from their Metadata, which they refresh if the response names an unknown
+/// broker. A client that only resembles librdkafka reaches a broker through `live_node`, and asks
+/// again if that is the wrong one.
+pub fn build_reset(
+    asker: &Asker<'_>,
+    request: &FindCoordinatorRequest,
+    version: i16,
+    live_node: &NodeAddress,
+) -> FindCoordinatorResponse {
+    if let Asker::Connection(_) = asker {
         return FindCoordinatorResponse {
             error_code: COORDINATOR_NOT_AVAILABLE,
             error_message: Some("the coordinator may have a new address: retry".into()),
@@ -83,12 +128,14 @@ pub fn build_reset(key_type: i8, live_node: &NodeAddress) -> FindCoordinatorResp
             ..Default::default()
         };
     }
-    FindCoordinatorResponse {
+    let unknown = MetadataResponseBroker {
         node_id: UNKNOWN_BROKER,
         host: live_node.host.clone(),
         port: live_node.port.into(),
-        ..Default::default()
-    }
+        rack: None,
+    };
+    let id_of = |_: &str| Some(UNKNOWN_BROKER);
+    find_coordinator::respond(request, version, id_of, &[unknown], &Denied::default())
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         &mut self,
         version: i16,
     ) -> Result<(), ConnectionError> {
-        if version > LIBRDKAFKA_VERSION || !self.session.heartbeats.may_time_out() {
+        if !self.session.may_be_librdkafka(version) {
             return Ok(());
         }
         self.flush_responses().await?;
@@ -78,13 +78,15 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
 }
 
 impl Session<'_> {
-    /// Whether the client may be librdkafka, and may be dialing a node that is away. Applications
-    /// can give librdkafka any name, so the request's version counts too.
+    /// Applications can give librdkafka any name, so the request's version counts too.
+    fn may_be_librdkafka(&self, version: i16) -> bool {
+        version <= LIBRDKAFKA_VERSION && self.heartbeats.may_time_out()
+    }
+
+    /// Whether the client would keep dialing a lost node.
     pub(super) fn may_miss_move(&self, version: i16) -> bool {
-        version <= LIBRDKAFKA_VERSION
-            && self.heartbeats.may_time_out()
-            && self.entry.learns_ports()
-            && self.gateway.upstream().nodes().len() < self.gateway.config.nodes.len()
+        self.entry.learns_ports()
+            && (self.may_be_librdkafka(version) || self.heartbeats.is_franz_go())
     }
 
     /// The [reset](crate::coordinator_resets) that replaces the upstream's response, if one is due.
@@ -93,14 +95,27 @@ impl Session<'_> {
         request: &FindCoordinatorRequest,
         version: i16,
     ) -> Option<FindCoordinatorResponse> {
+        if !self.may_miss_move(version) {
+            return None;
+        }
+        let resets = &self.gateway.coordinator_resets;
+        let now = Instant::now();
+        let key = request.coordinator_keys.first().unwrap_or(&request.key);
+        let asker = if self.heartbeats.is_franz_go() {
+            let asker = Asker::FranzGo(self.client_host, key);
+            // Its first lookups come before this node has noticed the loss.
+            resets.note_lookup(&asker, now).then_some(asker)?
+        } else if request.key_type == GROUP {
+            Asker::Connection(self.opened)
+        } else {
+            Asker::Producer(key)
+        };
         let upstream = self.gateway.upstream();
         let live_node = upstream.nodes().values().next()?;
-        let asker = match request.key_type {
-            GROUP => Asker::Connection(self.opened),
-            _ => Asker::Producer(&request.key),
-        };
-        let is_due = self.may_miss_move(version)
-            && self.gateway.coordinator_resets.take_due(&asker, Instant::now());
-        is_due.then(|| build_reset(request.key_type, live_node))
+        let is_node_away = upstream.nodes().len() < self.gateway.config.nodes.len();
+        // Only admin clients ask for several keys, and a reset would grow with their number.
+        let is_due =
+            is_node_away && request.coordinator_keys.len() <= 1 && resets.take_due(&asker, now);
+        is_due.then(|| build_reset(&asker, request, version, live_node))
     }
 }

@@ -151,6 +151,9 @@ impl Heartbeats {
     pub fn may_time_out(&self) -> bool {
         matches!(self.habit(), Habit::GivesUp | Habit::Stops) && !self.is_anonymous()
     }
+    pub fn is_franz_go(&self) -> bool {
+        self.habit() == Habit::Pauses
+    }
     fn habit(&self) -> Habit {
         *locked(&self.habit)
     }

@@ -1,15 +1,15 @@
-//! FindCoordinator while node 2 is away.
+//! How clients find their coordinators while node 2 is away.
 
 use super::{Setup, connect, setup, setup_for};
 use crate::{
-    codec::messages::{ApiVersionsRequest, FindCoordinatorRequest},
+    codec::messages::{AddOffsetsToTxnRequest, ApiVersionsRequest, FindCoordinatorRequest},
     error_codes::{COORDINATOR_NOT_AVAILABLE, NONE},
     find_coordinator::GROUP,
     groups::UpstreamGroups,
     upstream::{Client, UpstreamConfig},
 };
 use baton_testkit::eventually_async;
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 const TRANSACTION: i8 = 1;
 const BROKER: (i16, i32) = (NONE, 1);
@@ -23,13 +23,17 @@ async fn connect_as(s: &Setup, name: &str) -> Client {
 
 /// Returns the error code and the coordinator's id.
 async fn find(client: &mut Client, key_type: i8, version: i16) -> (i16, i32) {
-    let request = FindCoordinatorRequest { key: "k".into(), key_type, ..Default::default() };
+    let request =
+        FindCoordinatorRequest { key: "k".into(), key_type, coordinator_keys: vec!["k".into()] };
     let found = client.request(&request, version).await.expect("a response");
-    (found.error_code, found.node_id)
+    match found.coordinators.first() {
+        Some(coordinator) => (coordinator.error_code, coordinator.node_id),
+        None => (found.error_code, found.node_id),
+    }
 }
 
 #[tokio::test]
-async fn only_librdkafka_has_to_forget_its_transaction_coordinator() {
+async fn only_librdkafka_gets_a_reset_at_its_first_lookup() {
     let s = setup(None).await;
     for (name, version) in [("", 2), ("sarama", 2), ("kafka-python", 2), ("kgo", 2), ("other", 3)] {
         let mut client = connect_as(&s, name).await;
@@ -51,6 +55,19 @@ async fn only_librdkafka_has_to_forget_its_transaction_coordinator() {
 }
 
 #[tokio::test]
+async fn franz_go_gets_a_reset_if_it_repeats_a_lookup_while_a_node_is_away() {
+    for (key_type, version) in [(GROUP, 3), (GROUP, 6), (TRANSACTION, 3), (TRANSACTION, 6)] {
+        let s = setup_for(Arc::new(UpstreamGroups), UpstreamConfig::default(), None, None).await;
+        let ask = async |version| find(&mut connect_as(&s, "kgo").await, key_type, version).await;
+        let survivors = s.gateway.upstream().nodes().clone();
+        s.gateway.set_live_nodes(&s.gateway.config.nodes);
+        assert_eq!([ask(3).await, ask(3).await], [BROKER, BROKER]);
+        s.gateway.set_live_nodes(&survivors);
+        assert_eq!([ask(version).await, ask(3).await], [(NONE, i32::MAX), BROKER]);
+    }
+}
+
+#[tokio::test]
 async fn each_member_has_to_forget_a_group_coordinator_that_is_a_broker() {
     let s = setup_for(Arc::new(UpstreamGroups), UpstreamConfig::default(), None, None).await;
     for _ in 0..2 {
@@ -61,4 +78,26 @@ async fn each_member_has_to_forget_a_group_coordinator_that_is_a_broker() {
         })
         .await;
     }
+}
+
+#[tokio::test]
+async fn only_a_silent_librdkafka_producer_is_disconnected_and_only_after_a_loss() {
+    let s = setup(None).await;
+    let add_offsets = async |name| {
+        let mut client = connect_as(&s, name).await;
+        client.request(&AddOffsetsToTxnRequest::default(), 0).await.expect("a response");
+        client
+    };
+    let mut other = add_offsets("sarama").await;
+    let mut active = add_offsets("librdkafka").await;
+    find(&mut active, GROUP, 2).await;
+    let mut silent = add_offsets("librdkafka").await;
+    tokio::time::sleep(Duration::from_millis(2_500)).await;
+    assert!(silent.is_open());
+
+    let survivors = s.gateway.upstream().nodes().clone();
+    s.gateway.set_live_nodes(&s.gateway.config.nodes);
+    s.gateway.set_live_nodes(&survivors);
+    eventually_async("the silent producer is disconnected", async || !silent.is_open()).await;
+    assert!(other.is_open() && active.is_open());
 }
