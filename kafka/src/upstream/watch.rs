@@ -73,7 +73,8 @@ async fn follow_nodes(gateway: Arc<Gateway>, node: Node) {
         let cluster = node.cluster();
         gateway.relay.follow(&cluster, gateway.config.listen.port());
         let is_starting = check < STARTUP_CHECKS;
-        let alive = cluster.nodes.iter().filter(|n| (n.alive || is_starting) && !n.draining);
+        let serving = cluster.nodes.iter().filter(|n| !n.draining);
+        let alive = serving.filter(|n| is_starting || n.alive && !node.is_unreachable(n.id));
         gateway.set_live_nodes(&gateway.config.addresses_of(alive.map(|n| n.id)));
         node.set_problems(warnings::shown());
         sleep(INTERVAL).await;

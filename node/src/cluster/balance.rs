@@ -3,13 +3,14 @@
 //! Safety does not depend on this module, because Raft executes every transfer.
 
 use crate::{
+    locks::lock,
     messages::{
         peer::{PeerRequest, PeerResponse},
         status::NodeStatus,
     },
     placement,
     raft_group::RaftGroup,
-    requests::forward,
+    requests::forward::{self, PeerCallError},
     state::inner::Inner,
 };
 use baton_raft::NodeId;
@@ -77,6 +78,11 @@ pub async fn ping(
 ) -> Option<NodeStatus> {
     let sent = inner.now();
     let response = forward::call(inner, node, &PeerRequest::Ping(own), timeout).await;
+    if let Err(PeerCallError::NotExecuted(_)) = response
+        && let Some(peer) = lock(&inner.peers).get_mut(&node)
+    {
+        peer.is_unreachable = true;
+    }
     let Ok(PeerResponse::Pong(status)) = response else { return None };
     inner.compare_clock(node, status.details.wall_us, sent);
     inner.receive_status(node, status.clone());

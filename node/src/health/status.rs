@@ -87,7 +87,7 @@ impl Inner {
         let silence = silence.map(|time| time.as_millis() as Millis);
         let at = silence.map_or(0, |ms| self.now().saturating_sub(ms).max(1));
         let answers = silence.is_some_and(|ms| ms <= ANSWERS_MS);
-        let peer = PeerStatus { status, at, received: self.now(), answers };
+        let peer = PeerStatus { status, at, received: self.now(), answers, is_unreachable: false };
         self.follow_moves(from, &peer);
         self.compare_checksums(from, &peer.status.details.checksums);
         lock(&self.peers).insert(from, peer);

@@ -48,6 +48,8 @@ pub struct PeerStatus {
     pub received: Millis,
     /// False if the peer has not answered the last status of this node.
     pub answers: bool,
+    /// True if the last status could not even be delivered, as when the peer's port is closed.
+    pub is_unreachable: bool,
 }
 
 /// The last search for groups that need attention, which all event streams share.
@@ -280,6 +282,11 @@ impl PeerStatus {
 }
 
 impl Node {
+    /// Whether this node cannot connect to a peer. A crashed peer still counts as alive for a while.
+    pub fn is_unreachable(&self, peer: NodeId) -> bool {
+        lock(&self.0.peers).get(&peer).is_some_and(|p| p.is_unreachable)
+    }
+
     /// The metadata that this node has applied. It can be older than that of the leader.
     pub fn metadata(&self) -> Arc<Metadata> {
         self.0.meta.image()

@@ -105,6 +105,20 @@ async fn later_process_of_a_node_replaces_the_earlier_one() {
     w.stop_all().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stopped_node_is_unreachable_until_it_returns() {
+    let mut w = NodeHarness::start(3).await;
+    declare(w.any(1), 6).await;
+    wait_until_found(&w).await;
+    w.stop(3).await;
+    let node = w.nodes[&1].clone();
+    let unreachable = || [1, 2, 3].map(|id| node.is_unreachable(id));
+    eventually_async("node 3 is away", async || unreachable() == [false, false, true]).await;
+    w.start_node(3).await;
+    eventually_async("node 3 is back", async || unreachable() == [false; 3]).await;
+    w.stop_all().await;
+}
+
 /// A node whose outgoing connections alone work: nobody reaches it at the address that it announces.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_that_cannot_be_reached_is_not_spare() {
