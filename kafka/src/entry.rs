@@ -66,17 +66,6 @@ impl Domain {
         };
         upstream.metadata.brokers.iter().map(rename).collect()
     }
-
-    /// The live nodes of Baton.
-    fn nodes(&self, upstream: &Upstream) -> Vec<MetadataResponseBroker> {
-        let broker = |node: &u64| MetadataResponseBroker {
-            node_id: upstream.id_of_node(*node),
-            host: self.node(*node).host,
-            port: self.port.into(),
-            rack: None,
-        };
-        upstream.nodes().keys().map(broker).collect()
-    }
 }
 
 /// Finds the accounts at the upstream that belong to the certificates of clients.
@@ -180,11 +169,26 @@ impl Entry {
             (None, api::DESCRIBE_CLUSTER) => upstream.advertised_brokers().into(),
             (Some(domain), api::DESCRIBE_CLUSTER) => domain.brokers(upstream).into(),
             (Some(domain), api::METADATA | api::FIND_COORDINATOR) => {
-                [domain.brokers(upstream), domain.nodes(upstream)].concat().into()
+                let nodes = upstream.nodes().iter();
+                let nodes = nodes.map(|(id, address)| self.node_as_broker(upstream, *id, address));
+                domain.brokers(upstream).into_iter().chain(nodes).collect()
             }
             // The other responses contain no addresses.
             _ => (&upstream.advertised).into(),
         }
+    }
+
+    /// How a node appears in this client's Metadata. `address` is for clients that learn ports.
+    pub fn node_as_broker(
+        &self,
+        upstream: &Upstream,
+        node: u64,
+        address: &NodeAddress,
+    ) -> MetadataResponseBroker {
+        let NodeAddress { host, port } =
+            self.domain.as_ref().map_or_else(|| address.clone(), |domain| domain.node(node));
+        let node_id = upstream.id_of_node(node);
+        MetadataResponseBroker { node_id, host, port: port.into(), rack: None }
     }
 
     /// The id by which the client knows what it has reached. `own` is the node that has accepted the

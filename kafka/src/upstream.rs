@@ -25,7 +25,7 @@ use crate::codec::messages::{ApiVersionsResponse, MetadataResponse, MetadataResp
 use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard, PoisonError},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -41,8 +41,8 @@ pub struct Upstream {
     pub advertised: Vec<MetadataResponseBroker>,
     /// The live nodes of Baton.
     nodes: BTreeMap<u64, NodeAddress>,
-    /// When a node last stopped being one of them.
-    pub node_lost_at: Option<Instant>,
+    /// When each node last stopped being live, and its address at that time.
+    losses: BTreeMap<u64, (Instant, NodeAddress)>,
     /// The ports for brokers that every node has, beyond the first [`SLOTS`].
     more_slots: u16,
     /// The supported versions of each broker that this node has asked.
@@ -184,11 +184,16 @@ impl Upstream {
     }
     /// Replaces the live nodes of Baton.
     pub fn set_live_nodes(&mut self, nodes: BTreeMap<u64, NodeAddress>) {
-        if self.nodes.keys().any(|node| !nodes.contains_key(node)) {
-            self.node_lost_at = Some(Instant::now());
+        for (node, address) in self.nodes.iter().filter(|(node, _)| !nodes.contains_key(node)) {
+            self.losses.insert(*node, (Instant::now(), address.clone()));
         }
         self.nodes = nodes;
         self.advertise();
+    }
+    /// The nodes that were lost or drained within this time, including those that have returned.
+    pub fn nodes_lost_within(&self, time: Duration) -> impl Iterator<Item = (u64, &NodeAddress)> {
+        let recent = self.losses.iter().filter(move |(_, (at, _))| at.elapsed() < time);
+        recent.map(|(node, (_, address))| (*node, address))
     }
 }
 

@@ -36,7 +36,13 @@ impl Session<'_> {
         upstream: &'a Upstream,
     ) -> Cow<'a, [MetadataResponseBroker]> {
         let key = if self.hides_nodes(key, version) { api::DESCRIBE_CLUSTER } else { key };
-        self.entry.brokers(key, upstream)
+        let mut brokers = self.entry.brokers(key, upstream);
+        if key == api::METADATA {
+            for node in self.lingering_nodes(upstream) {
+                brokers.to_mut().push(node);
+            }
+        }
+        brokers
     }
 }
 

@@ -4,12 +4,13 @@ use super::{Pending, Requests, Session};
 use crate::{
     codec::{
         Message, RequestHeader, encode,
-        messages::{FindCoordinatorRequest, FindCoordinatorResponse},
+        messages::{FindCoordinatorRequest, FindCoordinatorResponse, MetadataResponseBroker},
     },
     coordinator_resets::{Asker, LIBRDKAFKA_VERSION, build_reset},
     find_coordinator::{self, GROUP},
     frames::{BUFFERED_FRAME_MAX, ConnectionError},
     groups::RESPONSE_FACTOR,
+    upstream::Upstream,
 };
 use std::{
     io,
@@ -21,6 +22,8 @@ use tokio::{io::AsyncRead, time::timeout};
 const STUCK_AFTER: Duration = Duration::from_secs(2);
 /// How long librdkafka caches a group's coordinator by default.
 const CACHED_FOR: Duration = Duration::from_secs(900);
+/// Two heartbeat intervals, and about as long as Kafka lists a broker that has crashed.
+const LISTED_FOR: Duration = Duration::from_secs(10);
 
 impl<R: AsyncRead + Unpin> Requests<'_, R> {
     /// Closes the connection if librdkafka falls silent after AddOffsetsToTxn, and a node was lost.
@@ -37,8 +40,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         }
         self.flush_responses().await?;
         while timeout(STUCK_AFTER, self.client.peek(4)).await.is_err() {
-            let lost_at = self.session.gateway.upstream().node_lost_at;
-            if lost_at.is_some_and(|at| at.elapsed() < CACHED_FOR) {
+            if self.session.gateway.upstream().nodes_lost_within(CACHED_FOR).next().is_some() {
                 return Err(io::Error::other("the producer may be waiting for a lost node").into());
             }
         }
@@ -78,6 +80,22 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
 }
 
 impl Session<'_> {
+    /// The nodes that have just gone away, but that stay in this client's Metadata.
+    ///
+    /// @platformatic/kafka looks for another coordinator only after a request to its coordinator has
+    /// failed. If that node leaves Metadata first, the client sends no request and waits forever.
+    pub(super) fn lingering_nodes(&self, upstream: &Upstream) -> Vec<MetadataResponseBroker> {
+        // That client does not send its name on every connection.
+        if self.heartbeats.is_recognized() {
+            return Vec::new();
+        }
+        upstream
+            .nodes_lost_within(LISTED_FOR)
+            .filter(|(node, _)| !upstream.nodes().contains_key(node))
+            .map(|(node, address)| self.entry.node_as_broker(upstream, node, address))
+            .collect()
+    }
+
     /// Applications can give librdkafka any name, so the request's version counts too.
     fn may_be_librdkafka(&self, version: i16) -> bool {
         version <= LIBRDKAFKA_VERSION && self.heartbeats.may_time_out()

@@ -151,6 +151,10 @@ impl Heartbeats {
     pub fn may_time_out(&self) -> bool {
         matches!(self.habit(), Habit::GivesUp | Habit::Stops) && !self.is_anonymous()
     }
+    /// Whether this is one of the clients whose heartbeats Baton can hold.
+    pub fn is_recognized(&self) -> bool {
+        self.habit() != Habit::Stops
+    }
     pub fn is_franz_go(&self) -> bool {
         self.habit() == Habit::Pauses
     }

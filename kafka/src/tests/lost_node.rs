@@ -2,7 +2,9 @@
 
 use super::{Setup, connect, setup, setup_for};
 use crate::{
-    codec::messages::{AddOffsetsToTxnRequest, ApiVersionsRequest, FindCoordinatorRequest},
+    codec::messages::{
+        AddOffsetsToTxnRequest, ApiVersionsRequest, FindCoordinatorRequest, MetadataRequest,
+    },
     error_codes::{COORDINATOR_NOT_AVAILABLE, NONE},
     find_coordinator::GROUP,
     groups::UpstreamGroups,
@@ -100,4 +102,23 @@ async fn only_a_silent_librdkafka_producer_is_disconnected_and_only_after_a_loss
     s.gateway.set_live_nodes(&survivors);
     eventually_async("the silent producer is disconnected", async || !silent.is_open()).await;
     assert!(other.is_open() && active.is_open());
+}
+
+#[tokio::test]
+async fn a_lost_node_lingers_in_the_metadata_of_unrecognized_clients() {
+    let s = setup(None).await;
+    let listed = async |name| {
+        let mut client = connect_as(&s, name).await;
+        let metadata = client.request(&MetadataRequest::default(), 12).await.expect("a response");
+        Vec::from_iter(metadata.brokers.iter().map(|b| format!("{}={}", b.node_id, b.host)))
+    };
+    let survivors = s.gateway.upstream().nodes().clone();
+    for name in ["", "platformatic-kafka"] {
+        s.gateway.set_live_nodes(&s.gateway.config.nodes);
+        assert_eq!(listed(name).await, ["1=away", "1000001=baton", "1000002=away"]);
+        s.gateway.set_live_nodes(&survivors);
+        assert_eq!(listed(name).await, ["1=baton", "1000001=baton", "1000002=away"]);
+    }
+    assert_eq!(listed("librdkafka").await, ["1=baton", "1000001=baton"]);
+    eventually_async("the node is left out", async || listed("").await.len() == 2).await;
 }
