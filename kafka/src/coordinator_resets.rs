@@ -11,9 +11,8 @@
 //! One reset may not suffice: the next answer can come from a node that has not noticed the loss
 //! yet. Resets therefore recur, at doubling intervals so that a slow client gets through as well.
 //!
-//! franz-go takes a coordinator's address from its Metadata, which it does not refresh when it cannot
-//! reach the coordinator. It gets a reset only if it repeats a lookup, because a reset right after a
-//! failed connection attempt fails the application's call.
+//! franz-go needs a reset too. It takes a coordinator's address from its Metadata, which it does not
+//! refresh when it cannot reach the coordinator.
 
 use crate::{
     codec::messages::{FindCoordinatorRequest, FindCoordinatorResponse, MetadataResponseBroker},
@@ -26,7 +25,7 @@ use std::{
     collections::BTreeMap,
     hash::{DefaultHasher, Hash, Hasher},
     net::IpAddr,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -36,7 +35,7 @@ pub const LIBRDKAFKA_VERSION: i16 = 2;
 const LIBRDKAFKA_INTERVAL: Duration = Duration::from_secs(2);
 /// The same for franz-go, which backs off for up to 5 s.
 const FRANZ_GO_INTERVAL: Duration = Duration::from_secs(20);
-/// Forgetting a client costs it only one more lookup.
+/// Forgetting a client costs it only one more reset.
 const CLIENTS_MAX: usize = 100_000;
 const UNKNOWN_BROKER: i32 = i32::MAX;
 
@@ -51,60 +50,34 @@ pub enum Asker<'a> {
     FranzGo(IpAddr, &'a str),
 }
 
-impl Asker<'_> {
-    fn id(&self) -> u64 {
-        let mut hasher = DefaultHasher::new();
-        self.hash(&mut hasher);
-        hasher.finish()
-    }
-
-    fn first_interval(&self) -> Duration {
-        match self {
-            Self::Producer(_) | Self::Connection(_) => LIBRDKAFKA_INTERVAL,
-            Self::FranzGo(..) => FRANZ_GO_INTERVAL,
-        }
-    }
-}
-
+/// The time of each client's last reset, and the interval until its next one.
 #[derive(Default)]
-pub struct CoordinatorResets {
-    /// The time of each client's last reset, and the interval until its next one.
-    resets: Mutex<BTreeMap<u64, (Instant, Duration)>>,
-    /// The time of each franz-go client's last lookup.
-    lookups: Mutex<BTreeMap<u64, Instant>>,
-}
+pub struct CoordinatorResets(Mutex<BTreeMap<u64, (Instant, Duration)>>);
 
 impl CoordinatorResets {
     /// Makes a reset due for every client.
     pub fn clear(&self) {
-        lock_with_room(&self.resets).clear();
-    }
-
-    /// Records a lookup, and returns whether it repeats a recent one.
-    pub fn note_lookup(&self, asker: &Asker<'_>, now: Instant) -> bool {
-        let last = lock_with_room(&self.lookups).insert(asker.id(), now);
-        last.is_some_and(|last| now < last + asker.first_interval())
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
     /// Returns whether a reset is due, and if so counts it as sent.
     pub fn take_due(&self, asker: &Asker<'_>, now: Instant) -> bool {
-        let mut resets = lock_with_room(&self.resets);
-        let interval = match resets.get(&asker.id()) {
+        let mut hasher = DefaultHasher::new();
+        asker.hash(&mut hasher);
+        let client = hasher.finish();
+        let mut clients = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let interval = match clients.get(&client) {
             Some((last, interval)) if now < *last + *interval => return false,
             Some((_, interval)) => 2 * *interval,
-            None => asker.first_interval(),
+            None if matches!(asker, Asker::FranzGo(..)) => FRANZ_GO_INTERVAL,
+            None => LIBRDKAFKA_INTERVAL,
         };
-        resets.insert(asker.id(), (now, interval));
+        if clients.len() >= CLIENTS_MAX {
+            clients.clear();
+        }
+        clients.insert(client, (now, interval));
         true
     }
-}
-
-fn lock_with_room<T>(clients: &Mutex<BTreeMap<u64, T>>) -> MutexGuard<'_, BTreeMap<u64, T>> {
-    let mut clients = clients.lock().unwrap_or_else(PoisonError::into_inner);
-    if clients.len() >= CLIENTS_MAX {
-        clients.clear();
-    }
-    clients
 }
 
 /// The response that makes a client forget its coordinator's address.

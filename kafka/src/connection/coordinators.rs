@@ -85,7 +85,8 @@ impl Session<'_> {
     /// @platformatic/kafka looks for another coordinator only after a request to its coordinator has
     /// failed. If that node leaves Metadata first, the client sends no request and waits forever.
     pub(super) fn lingering_nodes(&self, upstream: &Upstream) -> Vec<MetadataResponseBroker> {
-        // That client does not send its name on every connection.
+        // That client does not send its name on every connection. Sarama does the opposite: it keeps
+        // dialing its coordinator until the node leaves Metadata.
         if self.heartbeats.is_recognized() {
             return Vec::new();
         }
@@ -101,10 +102,11 @@ impl Session<'_> {
         version <= LIBRDKAFKA_VERSION && self.heartbeats.may_time_out()
     }
 
-    /// Whether the client would keep dialing a lost node.
+    /// Whether the client may be dialing a node that is away.
     pub(super) fn may_miss_move(&self, version: i16) -> bool {
         self.entry.learns_ports()
             && (self.may_be_librdkafka(version) || self.heartbeats.is_franz_go())
+            && self.gateway.upstream().nodes().len() < self.gateway.config.nodes.len()
     }
 
     /// The [reset](crate::coordinator_resets) that replaces the upstream's response, if one is due.
@@ -113,27 +115,19 @@ impl Session<'_> {
         request: &FindCoordinatorRequest,
         version: i16,
     ) -> Option<FindCoordinatorResponse> {
-        if !self.may_miss_move(version) {
+        // Only admin clients ask for several keys, and a reset would grow with their number.
+        if !self.may_miss_move(version) || request.coordinator_keys.len() > 1 {
             return None;
         }
-        let resets = &self.gateway.coordinator_resets;
-        let now = Instant::now();
-        let key = request.coordinator_keys.first().unwrap_or(&request.key);
-        let asker = if self.heartbeats.is_franz_go() {
-            let asker = Asker::FranzGo(self.client_host, key);
-            // Its first lookups come before this node has noticed the loss.
-            resets.note_lookup(&asker, now).then_some(asker)?
-        } else if request.key_type == GROUP {
-            Asker::Connection(self.opened)
-        } else {
-            Asker::Producer(key)
-        };
         let upstream = self.gateway.upstream();
         let live_node = upstream.nodes().values().next()?;
-        let is_node_away = upstream.nodes().len() < self.gateway.config.nodes.len();
-        // Only admin clients ask for several keys, and a reset would grow with their number.
-        let is_due =
-            is_node_away && request.coordinator_keys.len() <= 1 && resets.take_due(&asker, now);
+        let key = request.coordinator_keys.first().unwrap_or(&request.key);
+        let asker = match request.key_type {
+            _ if self.heartbeats.is_franz_go() => Asker::FranzGo(self.client_host, key),
+            GROUP => Asker::Connection(self.opened),
+            _ => Asker::Producer(key),
+        };
+        let is_due = self.gateway.coordinator_resets.take_due(&asker, Instant::now());
         is_due.then(|| build_reset(&asker, request, version, live_node))
     }
 }

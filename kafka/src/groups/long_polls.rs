@@ -79,6 +79,7 @@ impl Habit {
 pub struct Heartbeats {
     habit: Mutex<Habit>,
     has_name: AtomicBool,
+    is_sarama: AtomicBool,
     /// Another request has arrived, or the connection has ended: long polls end at once.
     interrupted: watch::Sender<bool>,
     has_ended: AtomicBool,
@@ -141,6 +142,7 @@ impl Heartbeats {
         // Older versions of Sarama send the name after other requests, or never. All connections of
         // a client must count the same.
         self.has_name.store(!matches!(name, "" | "sarama"), Relaxed);
+        self.is_sarama.fetch_or(name == "sarama", Relaxed);
     }
     /// Whether nothing tells which client this is. Its heartbeats are never long polls.
     pub fn is_anonymous(&self) -> bool {
@@ -151,9 +153,9 @@ impl Heartbeats {
     pub fn may_time_out(&self) -> bool {
         matches!(self.habit(), Habit::GivesUp | Habit::Stops) && !self.is_anonymous()
     }
-    /// Whether this is one of the clients whose heartbeats Baton can hold.
+    /// Whether this is Sarama, or a client whose heartbeats Baton can hold.
     pub fn is_recognized(&self) -> bool {
-        self.habit() != Habit::Stops
+        self.is_sarama.load(Relaxed) || self.habit() != Habit::Stops
     }
     pub fn is_franz_go(&self) -> bool {
         self.habit() == Habit::Pauses

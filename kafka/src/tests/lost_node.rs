@@ -35,9 +35,9 @@ async fn find(client: &mut Client, key_type: i8, version: i16) -> (i16, i32) {
 }
 
 #[tokio::test]
-async fn only_librdkafka_gets_a_reset_at_its_first_lookup() {
+async fn librdkafka_has_to_forget_its_transaction_coordinator() {
     let s = setup(None).await;
-    for (name, version) in [("", 2), ("sarama", 2), ("kafka-python", 2), ("kgo", 2), ("other", 3)] {
+    for (name, version) in [("", 2), ("sarama", 2), ("kafka-python", 2), ("other", 3)] {
         let mut client = connect_as(&s, name).await;
         assert_eq!(find(&mut client, TRANSACTION, version).await, BROKER, "{name}");
     }
@@ -57,13 +57,13 @@ async fn only_librdkafka_gets_a_reset_at_its_first_lookup() {
 }
 
 #[tokio::test]
-async fn franz_go_gets_a_reset_if_it_repeats_a_lookup_while_a_node_is_away() {
+async fn franz_go_gets_one_reset_while_a_node_is_away() {
     for (key_type, version) in [(GROUP, 3), (GROUP, 6), (TRANSACTION, 3), (TRANSACTION, 6)] {
         let s = setup_for(Arc::new(UpstreamGroups), UpstreamConfig::default(), None, None).await;
         let ask = async |version| find(&mut connect_as(&s, "kgo").await, key_type, version).await;
         let survivors = s.gateway.upstream().nodes().clone();
         s.gateway.set_live_nodes(&s.gateway.config.nodes);
-        assert_eq!([ask(3).await, ask(3).await], [BROKER, BROKER]);
+        assert_eq!(ask(3).await, BROKER);
         s.gateway.set_live_nodes(&survivors);
         assert_eq!([ask(version).await, ask(3).await], [(NONE, i32::MAX), BROKER]);
     }
@@ -119,6 +119,8 @@ async fn a_lost_node_lingers_in_the_metadata_of_unrecognized_clients() {
         s.gateway.set_live_nodes(&survivors);
         assert_eq!(listed(name).await, ["1=baton", "1000001=baton", "1000002=away"]);
     }
-    assert_eq!(listed("librdkafka").await, ["1=baton", "1000001=baton"]);
+    for name in ["librdkafka", "sarama"] {
+        assert_eq!(listed(name).await, ["1=baton", "1000001=baton"]);
+    }
     eventually_async("the node is left out", async || listed("").await.len() == 2).await;
 }

@@ -25,10 +25,7 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tokio::{
-    sync::watch,
-    time::{sleep, timeout},
-};
+use tokio::{sync::watch, time::timeout};
 
 /// Interval between two checks of the nodes of Baton, and minimum time between two requests.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -77,7 +74,8 @@ async fn follow_nodes(gateway: Arc<Gateway>, node: Node) {
         let alive = serving.filter(|n| is_starting || n.alive && !node.is_unreachable(n.id));
         gateway.set_live_nodes(&gateway.config.addresses_of(alive.map(|n| n.id)));
         node.set_problems(warnings::shown());
-        sleep(INTERVAL).await;
+        // Clients back off further with every attempt at a lost node.
+        let _ = timeout(INTERVAL, node.wait_for_lost_peer()).await;
     }
 }
 

@@ -80,8 +80,10 @@ pub async fn ping(
     let response = forward::call(inner, node, &PeerRequest::Ping(own), timeout).await;
     if let Err(PeerCallError::NotExecuted(_)) = response
         && let Some(peer) = lock(&inner.peers).get_mut(&node)
+        && !peer.is_unreachable
     {
         peer.is_unreachable = true;
+        inner.peer_lost.notify_one();
     }
     let Ok(PeerResponse::Pong(status)) = response else { return None };
     inner.compare_clock(node, status.details.wall_us, sent);

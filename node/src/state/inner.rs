@@ -87,6 +87,8 @@ pub struct Inner {
     pub transferring: tokio::sync::Mutex<()>,
     /// Requests a status of all peers now.
     pub status_wanted: Notify,
+    /// A peer has become unreachable.
+    pub peer_lost: Notify,
     /// The cluster knows the data directory of this node.
     pub registered: AtomicBool,
     pub tasks: Mutex<Vec<JoinHandle<()>>>,
@@ -128,6 +130,7 @@ impl Inner {
             stall: Mutex::default(),
             transferring: tokio::sync::Mutex::default(),
             status_wanted: Notify::new(),
+            peer_lost: Notify::new(),
             registered: AtomicBool::new(false),
             tasks: Mutex::default(),
             failure: Mutex::default(),
@@ -285,6 +288,11 @@ impl Node {
     /// Whether this node cannot connect to a peer. A crashed peer still counts as alive for a while.
     pub fn is_unreachable(&self, peer: NodeId) -> bool {
         lock(&self.0.peers).get(&peer).is_some_and(|p| p.is_unreachable)
+    }
+
+    /// Returns when a peer has become unreachable. Only one task may wait for this.
+    pub async fn wait_for_lost_peer(&self) {
+        self.0.peer_lost.notified().await;
     }
 
     /// The metadata that this node has applied. It can be older than that of the leader.

@@ -112,6 +112,7 @@ async fn stopped_node_is_unreachable_until_it_returns() {
     wait_until_found(&w).await;
     w.stop(3).await;
     let node = w.nodes[&1].clone();
+    tokio::time::timeout(PATIENCE, node.wait_for_lost_peer()).await.expect("a notification");
     let unreachable = || [1, 2, 3].map(|id| node.is_unreachable(id));
     eventually_async("node 3 is away", async || unreachable() == [false, false, true]).await;
     w.start_node(3).await;
