@@ -41,6 +41,8 @@ pub struct Upstream {
     pub advertised: Vec<MetadataResponseBroker>,
     /// The live nodes of Baton.
     nodes: BTreeMap<u64, NodeAddress>,
+    /// The nodes that the brokers are spread over, alive or not. If it is empty, the live nodes.
+    members: Vec<u64>,
     /// When each node last stopped being live, and its address at that time.
     losses: BTreeMap<u64, (Instant, NodeAddress)>,
     /// The ports for brokers that every node has, beyond the first [`SLOTS`].
@@ -170,7 +172,8 @@ impl Upstream {
 
     fn advertise(&mut self) {
         let room = SLOTS + self.more_slots;
-        self.advertised = brokers::advertised(&self.metadata.brokers, &self.nodes, room);
+        self.advertised =
+            brokers::advertised(&self.metadata.brokers, &self.nodes, &self.members, room);
     }
 
     /// Sets the nodes of Baton that the configuration names, alive or not, and the first port of
@@ -181,6 +184,10 @@ impl Upstream {
     }
     pub fn nodes(&self) -> &BTreeMap<u64, NodeAddress> {
         &self.nodes
+    }
+    fn set_members(&mut self, members: Vec<u64>) {
+        self.members = members;
+        self.advertise();
     }
     /// Replaces the live nodes of Baton.
     pub fn set_live_nodes(&mut self, nodes: BTreeMap<u64, NodeAddress>) {

@@ -67,17 +67,22 @@ pub fn slots(brokers: impl IntoIterator<Item = i32>, room: u16) -> BTreeMap<i32,
 
 /// The brokers as clients see them: those of the upstream at addresses of Baton, then the nodes of
 /// Baton, which have no partitions. `nodes` are those that are alive.
+///
+/// A broker's home is one of `members`, and it moves only while that node is away. kafkajs can lose
+/// its assignment if an address changes while it rejoins.
 pub fn advertised(
     upstream: &[MetadataResponseBroker],
     nodes: &BTreeMap<u64, NodeAddress>,
+    members: &[u64],
     room: u16,
 ) -> Vec<MetadataResponseBroker> {
     let slots = slots(upstream.iter().map(|b| b.node_id), room);
-    let homes: Vec<&NodeAddress> = nodes.values().collect();
+    let live: Vec<u64> = nodes.keys().copied().collect();
     let mut brokers = Vec::new();
     for broker in upstream {
         let Some(slot) = slots.get(&broker.node_id) else { continue };
-        let Some(home) = homes.get(usize::from(*slot) % homes.len().max(1)) else { continue };
+        let choose = |ids: &[u64]| nodes.get(ids.get(usize::from(*slot) % ids.len().max(1))?);
+        let Some(home) = choose(members).or_else(|| choose(&live)) else { continue };
         brokers.push(MetadataResponseBroker {
             host: home.host.clone(),
             port: i32::from(home.port) + 1 + i32::from(*slot),
@@ -124,11 +129,26 @@ mod tests {
     }
 
     #[test]
+    fn only_the_brokers_of_a_lost_node_move() {
+        let upstream = Vec::from_iter((0..6).map(broker));
+        let homes = |live: &[u64]| {
+            let node = |n: &u64| (*n, NodeAddress { host: n.to_string(), port: 9092 });
+            let brokers =
+                advertised(&upstream, &live.iter().map(node).collect(), &[1, 2, 3], SLOTS);
+            brokers[..6].iter().map(|b| b.host.as_str()).collect::<String>()
+        };
+        assert_eq!(homes(&[1, 2, 3]), "123123");
+        assert_eq!(homes(&[2, 3]), "223323");
+        assert_eq!(homes(&[1, 3]), "133113");
+        assert_eq!(homes(&[1, 2]), "121122");
+    }
+
+    #[test]
     fn brokers_are_spread_over_the_live_nodes() {
         let node = |n: u64| (n, NodeAddress { host: format!("n{n}"), port: 9092 });
         let addresses = |second, nodes: &[u64]| {
             let nodes = nodes.iter().copied().map(node).collect();
-            let brokers = advertised(&[broker(1), broker(second)], &nodes, SLOTS);
+            let brokers = advertised(&[broker(1), broker(second)], &nodes, &[], SLOTS);
             brokers
                 .iter()
                 .map(|b| format!("{}={}:{}", b.node_id, b.host, b.port))

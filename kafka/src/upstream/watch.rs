@@ -69,6 +69,14 @@ async fn follow_nodes(gateway: Arc<Gateway>, node: Node) {
     for check in 0.. {
         let cluster = node.cluster();
         gateway.relay.follow(&cluster, gateway.config.listen.port());
+        let members = gateway.config.addresses_of(cluster.nodes.iter().map(|n| n.id));
+        let members: Vec<u64> = members.into_keys().collect();
+        // All nodes must name the same addresses, and earlier versions count only the live nodes.
+        if node.metadata().feature_level >= FeatureLevel::V0_6
+            && gateway.upstream().members != members
+        {
+            gateway.change_upstream(|upstream| upstream.set_members(members));
+        }
         let is_starting = check < STARTUP_CHECKS;
         let serving = cluster.nodes.iter().filter(|n| !n.draining);
         let alive = serving.filter(|n| is_starting || n.alive && !node.is_unreachable(n.id));
