@@ -133,6 +133,7 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin + Any>(
         rights: Rights::new(),
         claim: None,
         unflushed: 0,
+        is_sending_offsets: false,
     };
     let end = tokio::select! { biased;
         end = requests.run() => end,
@@ -160,6 +161,8 @@ struct Requests<'a, R> {
     claim: Option<Claim>,
     /// Bytes of Baton's own responses since the last `flush_responses`.
     unflushed: usize,
+    /// The client may be librdkafka, between AddOffsetsToTxn and EndTxn.
+    is_sending_offsets: bool,
 }
 
 impl<R: AsyncRead + Unpin> Requests<'_, R> {
@@ -269,9 +272,9 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             {
                 self.group_request().await
             }
-            api::ADD_OFFSETS_TO_TXN => {
+            api::ADD_OFFSETS_TO_TXN | api::ADD_PARTITIONS_TO_TXN | api::END_TXN => {
                 self.pass(length, key, version, true).await?;
-                self.wake_stuck_producer(version).await
+                self.wake_stuck_producer(key, version).await
             }
             api::SASL_HANDSHAKE | api::SASL_AUTHENTICATE => self.sasl(length, key, version).await,
             api::PRODUCE => {

@@ -3,7 +3,7 @@
 use super::{Pending, Requests, Session};
 use crate::{
     codec::{
-        Message, RequestHeader, encode,
+        Message, RequestHeader, api, encode,
         messages::{FindCoordinatorRequest, FindCoordinatorResponse, MetadataResponseBroker},
     },
     coordinator_resets::{Asker, LIBRDKAFKA_VERSION, build_reset},
@@ -33,9 +33,18 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
     /// producer that is merely slow reconnects, and its transaction continues.
     pub(super) async fn wake_stuck_producer(
         &mut self,
+        key: i16,
         version: i16,
     ) -> Result<(), ConnectionError> {
-        if !self.session.may_be_librdkafka(version) {
+        match key {
+            api::ADD_OFFSETS_TO_TXN => {
+                self.is_sending_offsets = self.session.may_be_librdkafka(version);
+            }
+            api::END_TXN => self.is_sending_offsets = false,
+            // It adds partitions in the background, even while it is stuck.
+            _ => {}
+        }
+        if !self.is_sending_offsets {
             return Ok(());
         }
         self.flush_responses().await?;

@@ -1,17 +1,20 @@
 //! How clients find their coordinators while node 2 is away.
 
-use super::{Setup, connect, setup, setup_for};
+use super::{Setup, connect, request_frame, setup, setup_for};
 use crate::{
-    codec::messages::{
-        AddOffsetsToTxnRequest, ApiVersionsRequest, FindCoordinatorRequest, MetadataRequest,
+    codec::{
+        RequestHeader, api,
+        messages::{ApiVersionsRequest, FindCoordinatorRequest, MetadataRequest},
     },
     error_codes::{COORDINATOR_NOT_AVAILABLE, NONE},
     find_coordinator::GROUP,
+    frames::{FRAME_MAX, FrameReader, with_length},
     groups::UpstreamGroups,
     upstream::{Client, UpstreamConfig},
 };
 use baton_testkit::eventually_async;
 use std::{sync::Arc, time::Duration};
+use tokio::{io::AsyncWriteExt, net::TcpStream};
 
 const TRANSACTION: i8 = 1;
 const BROKER: (i16, i32) = (NONE, 1);
@@ -21,6 +24,22 @@ async fn connect_as(s: &Setup, name: &str) -> Client {
     let versions = ApiVersionsRequest { client_software_name: name.into(), ..Default::default() };
     client.request(&versions, 3).await.expect("a response");
     client
+}
+
+/// Connects and sends requests without bodies, which the gateway passes on unread.
+async fn send_empty_requests(s: &Setup, name: &str, keys: &[i16]) -> Client {
+    let mut stream = TcpStream::connect(&s.address).await.expect("listening");
+    let versions = ApiVersionsRequest { client_software_name: name.into(), ..Default::default() };
+    let mut frames = vec![request_frame(&versions, 3, 0)];
+    for &key in keys {
+        let header = RequestHeader { key, version: 0, correlation_id: 0, client_id: None };
+        frames.push(with_length(|out| header.write(i16::MAX, out)));
+    }
+    for frame in frames {
+        stream.write_all(&frame).await.expect("connected");
+        FrameReader::new(&mut stream).frame(FRAME_MAX).await.expect("a response");
+    }
+    Client::over(Box::new(stream))
 }
 
 /// Returns the error code and the coordinator's id.
@@ -85,15 +104,10 @@ async fn each_member_has_to_forget_a_group_coordinator_that_is_a_broker() {
 #[tokio::test]
 async fn only_a_silent_librdkafka_producer_is_disconnected_and_only_after_a_loss() {
     let s = setup(None).await;
-    let add_offsets = async |name| {
-        let mut client = connect_as(&s, name).await;
-        client.request(&AddOffsetsToTxnRequest::default(), 0).await.expect("a response");
-        client
-    };
-    let mut other = add_offsets("sarama").await;
-    let mut active = add_offsets("librdkafka").await;
-    find(&mut active, GROUP, 2).await;
-    let mut silent = add_offsets("librdkafka").await;
+    let transaction = [api::ADD_OFFSETS_TO_TXN, api::ADD_PARTITIONS_TO_TXN, api::END_TXN];
+    let mut other = send_empty_requests(&s, "sarama", &transaction[..2]).await;
+    let mut active = send_empty_requests(&s, "librdkafka", &transaction).await;
+    let mut silent = send_empty_requests(&s, "librdkafka", &transaction[..2]).await;
     tokio::time::sleep(Duration::from_millis(2_500)).await;
     assert!(silent.is_open());
 
