@@ -7,6 +7,7 @@ import os
 import sys
 import time
 from collections import Counter
+from functools import cache
 
 from confluent_kafka import (
     Consumer,
@@ -23,11 +24,22 @@ if (ca := os.environ.get("KAFKA_CA")) and not sys.argv[1].startswith("127."):
     bootstrap |= {"security.protocol": "ssl", "ssl.ca.location": ca}
 admin = AdminClient(bootstrap)
 producer = Producer({**bootstrap, "enable.idempotence": True})
-reader = Consumer({**bootstrap, "group.id": "check", "enable.auto.commit": False})
+
+
+@cache
+def reader():
+    """Starts on first use, because a consumer makes Kafka create `__consumer_offsets`."""
+    return Consumer({**bootstrap, "group.id": "check", "enable.auto.commit": False})
 
 
 def create(topic, partitions):
     admin.create_topics([NewTopic(topic, int(partitions), 1)])[topic].result()
+
+
+def create_on(broker, topic, partitions):
+    replicas = [[int(broker)]] * int(partitions)
+    new = NewTopic(topic, len(replicas), replica_assignment=replicas)
+    admin.create_topics([new])[topic].result()
 
 
 def grow(topic, partitions):
@@ -46,12 +58,12 @@ def end_offset(topic, partition):
     end = time.monotonic() + 30
     while True:
         try:
-            return reader.get_watermark_offsets(TopicPartition(topic, partition), 10)[1]
+            return reader().get_watermark_offsets(TopicPartition(topic, partition), 10)[1]
         except KafkaException:
             if time.monotonic() > end:
                 raise
             # Otherwise librdkafka believes for ever that a new topic has no partitions.
-            reader.list_topics(topic, 10)
+            reader().list_topics(topic, 10)
             time.sleep(0.2)
 
 
@@ -88,15 +100,15 @@ def check_copy(topic, count):
     """Reads the committed records of a topic: each number below `count` once."""
     from confluent_kafka import OFFSET_BEGINNING
 
-    reader.assign([TopicPartition(topic, 0, OFFSET_BEGINNING)])
+    reader().assign([TopicPartition(topic, 0, OFFSET_BEGINNING)])
     values = []
     while len(values) < int(count):
-        message = reader.poll(10)
+        message = reader().poll(10)
         assert message is not None, f"{len(values)} of {count} records"
         assert not message.error(), message.error()
         values.append(int(message.value()))
-    message = reader.poll(1)
-    reader.unassign()
+    message = reader().poll(1)
+    reader().unassign()
     assert message is None, f"more than {count} records"
     assert sorted(values) == list(range(int(count))), "records are missing, others are there twice"
 
@@ -112,11 +124,11 @@ def counted(topic, total):
     from confluent_kafka import OFFSET_BEGINNING
 
     if not counts:
-        reader.assign([TopicPartition(topic, 0, OFFSET_BEGINNING)])
+        reader().assign([TopicPartition(topic, 0, OFFSET_BEGINNING)])
     end = time.monotonic() + 240
     while (sum_of_all := sum(counts.values())) < int(total):
         assert time.monotonic() < end, f"{sum_of_all} of {total} words are counted"
-        message = reader.poll(1)
+        message = reader().poll(1)
         if message is None or message.error():
             continue
         word, count = message.key().decode(), int(message.value())
@@ -129,7 +141,7 @@ def counted(topic, total):
 def counted_all(topic, total):
     """The same for the last numbers. There must be no other counts afterwards."""
     counted(topic, total)
-    message = reader.poll(5)
+    message = reader().poll(5)
     assert message is None or message.error(), f"more than {total} words are counted"
     expected = Counter(str(i)[-2:] for i in range(int(total)))
     assert counts == expected, f"the counts are {counts}"

@@ -150,13 +150,14 @@ const producers = {
   async 'platformatic-kafka'() {
     const { Producer } = await import('@platformatic/kafka')
     const producer = new Producer({
-      // With one port per broker, the default would retry a lost node forever.
-      ...(ca ? { tls: { ca }, tlsServerName: true } : { retries: 3 }),
+      ...(ca ? { tls: { ca }, tlsServerName: true } : {}),
       clientId: 'member',
       bootstrapBrokers: brokers,
       transactionalId,
       idempotent: true
     })
+    // With one port per broker, it would retry the address of a lost node forever.
+    if (!ca) producer.on('client:performWithRetry:retry', () => producer.clearMetadata())
     return () => producer.beginTransaction({ producerId: -1n, producerEpoch: -1 })
   }
 }

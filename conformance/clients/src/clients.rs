@@ -224,7 +224,8 @@ const LOST_NODE: &str = "\
 Each node in turn is killed, and stays down until every client commits again. The table shows the
 longest time without a commit, in seconds, on a busy machine with two cores. It covers both
 [address schemes](addresses.md); *proxy* means `--upstream-groups`. Kafka coordinates all of these
-groups. `cargo xtask soak lost-node` generates the table.
+groups, and has three brokers. The time for share groups includes assigning a new partition.
+`cargo xtask soak lost-node` generates the table.
 
 A lost node may cost a client 15 s beyond its own timeouts. These clients have such a timeout:
 
@@ -244,10 +245,12 @@ const NOTES: &str = "\
   the consumer protocol Kafka's next owner usually starts later. A short `maxWaitTime` makes it
   rare. With the classic protocol, the client also keeps fetching until it has rejoined.
 - **@platformatic/kafka**, one port per broker: a transactional producer can retry a lost node
-  forever, because it does not refresh its coordinator's address. Set `retries: 3` and create a new
-  producer after an error, or use one port.
-- **kafkajs** fetches its previous partitions if its connection closes while it rejoins. This also
-  happens without Baton.
+  forever, because it does not refresh its coordinator's address. With Kafka alone, the new
+  coordinator has an address that the client already knows. Use one port, or add this line:
+  `producer.on('client:performWithRetry:retry', () => producer.clearMetadata())`.
+- **kafkajs** fetches its previous partitions if its connection closes while it rejoins, and its
+  commits fail until the next rebalance. This also happens without Baton. With one port per broker,
+  a broker's return to a restarted node can cause it too.
 - **kafkajs** retries a killed coordinator until it runs out of retries, 40 s by default. Until it
   has rejoined, `commitOffsets` either fails or silently does nothing.
 - **kafka-python:** a member ends up without partitions if a rebalance outlasts the timeout of
@@ -255,8 +258,10 @@ const NOTES: &str = "\
 - **kafka-python:** `poll` can raise `KafkaConnectionError` if a node or broker is down while the
   client looks for its coordinator. Call `poll` again.
 - **kafka-python:** a transaction hangs forever if its coordinator is unreachable when the client
-  sends a request. Run transactions under a timeout, and then create a new producer.
-- **kafkajs** cannot abort a transaction whose commit has failed. Create a new producer.
+  sends a request. Run transactions under a timeout, and then create a new producer. This also
+  happens without Baton.
+- **kafkajs** cannot abort a transaction whose commit has failed. Create a new producer. This also
+  happens without Baton.
 - **Sarama:** `Commit` reports no error if another node has become the coordinator. The next
   `Commit` resends the offsets. If the coordinator is killed, Sarama ends its session and rejoins.
 - **Sarama and kafkajs:** while a heartbeat is outstanding, Sarama does not commit and kafkajs does

@@ -116,7 +116,7 @@ impl Drop for Kafka {
 }
 
 /// Options of Java for a quick start.
-const SMALL_JVM: &[&str] = &["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"];
+pub(crate) const SMALL_JVM: &[&str] = &["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"];
 
 fn run_broker(jvm: &[&str], jars: &Path, data_dir: &Path) -> Result<Process> {
     let log = fs::File::create(data_dir.join("server.log"))?;

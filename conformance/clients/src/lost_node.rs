@@ -4,7 +4,7 @@ use crate::{
     admin::Admin,
     baton::Baton,
     clients::{Options, page},
-    kafka::{DEFAULT_VERSION, Kafka},
+    kafka::{DEFAULT_VERSION, Kafka, SMALL_JVM},
     languages::{CLIENTS, Client},
     member::{Member, Owners, TIMEOUT},
     one_port::{self, CA},
@@ -155,18 +155,24 @@ fn kinds_of_work(client: &Client) -> impl Iterator<Item = &'static str> {
 type Pauses = BTreeMap<(&'static str, &'static str), Option<Duration>>;
 
 fn run_setup(setup: &str, options: &Options) -> Result<Pauses> {
-    // On a busy machine, the broker must not be fenced while the clients start.
+    // On a busy machine, a broker must not be fenced while the clients start.
     let settings = ["broker.session.timeout.ms=120000".into()];
-    let kafka = Kafka::start(DEFAULT_VERSION, options.port, &settings)?;
+    let brokers = Kafka::start_cluster(DEFAULT_VERSION, options.port, 3, SMALL_JVM, &settings)?;
+    let kafka = &brokers[0];
     let admin = Admin::start(&kafka.address.to_string())?;
+    // Node 1 serves broker 3. Its loss takes the clients' coordinators but not their partitions, so
+    // no failed read or write makes them refresh their Metadata.
+    for topic in ["__consumer_offsets", "__transaction_state"] {
+        admin.execute(&format!("create_on 3 {topic} 5"))?;
+    }
     for topic in ["input", "output", "shared"] {
-        admin.execute(&format!("create {topic} 1"))?;
+        admin.execute(&format!("create_on 1 {topic} 1"))?;
     }
     let env = [("BATON_UPSTREAM_GROUPS", if setup.ends_with("proxy") { "true" } else { "false" })];
     let mut baton = if setup.starts_with("ports") {
         Baton::start_at(kafka.address, options.port + 8, &env)
     } else {
-        one_port::start_baton(&kafka, options.port + 8, Path::new(&env::var(CA)?), &env)
+        one_port::start_baton(kafka, options.port + 8, Path::new(&env::var(CA)?), &env)
     };
     let mut committers = Vec::new();
     for client in CLIENTS.iter().filter(|c| c.name.contains(&options.client)) {

@@ -39,9 +39,8 @@ pub fn run_again_with_names() -> Result<()> {
     let baton = |args: &[&str]| succeed(baton(&["certificate"]).args(args).arg("--out").arg(&*dir));
     baton(&["ca"])?;
     baton(&["node", DOMAIN, &format!("*.{DOMAIN}"), "--ca", &dir.to_string_lossy()])?;
-    let host = |n: u8| {
-        format!("127.0.0.{n} {DOMAIN} bootstrap.{DOMAIN} b1.{DOMAIN}\n127.0.0.{n} n{n}.{DOMAIN}\n")
-    };
+    let shared = ["bootstrap", "b1", "b2", "b3"].map(|name| format!("{name}.{DOMAIN}")).join(" ");
+    let host = |n: u8| format!("127.0.0.{n} {DOMAIN} {shared}\n127.0.0.{n} n{n}.{DOMAIN}\n");
     let hosts = dir.join("hosts");
     let known = fs::read_to_string("/etc/hosts")?;
     fs::write(&hosts, format!("{known}\n{}", [1, 2, 3].map(host).concat()))?;
