@@ -209,7 +209,6 @@ impl FakeUpstream {
             }
             api::DELETE_GROUPS => encode(group::refuse_deletion(), version),
             api::LIST_GROUPS => encode(ListGroupsResponse::default(), version),
-            api::ADD_OFFSETS_TO_TXN | api::ADD_PARTITIONS_TO_TXN => Vec::new(),
             api::END_TXN => encode(EndTxnResponse::default(), version),
             api::DESCRIBE_GROUPS => {
                 let asked = DescribeGroupsRequest::decode(body, version)?.groups;

@@ -28,6 +28,8 @@ async fn connect_as(s: &Setup, name: &str) -> Client {
 
 /// Connects and sends requests without bodies, which the gateway passes on unread.
 async fn send_empty_requests(s: &Setup, name: &str, keys: &[i16]) -> Client {
+    // Makes the upstream echo the requests that it does not know.
+    *s.broker.offered.lock().expect("no panic") = vec![(api::PRODUCE, 0, 9)];
     let mut stream = TcpStream::connect(&s.address).await.expect("listening");
     let versions = ApiVersionsRequest { client_software_name: name.into(), ..Default::default() };
     let mut frames = vec![request_frame(&versions, 3, 0)];
