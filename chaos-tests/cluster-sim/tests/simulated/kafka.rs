@@ -9,7 +9,12 @@ const RUNS: u64 = 20;
 #[test]
 fn no_commit_takes_effect_after_the_next_owner_has_read_the_offset() {
     let (mut refused, mut crashes, mut outdated, mut merged) = (0, 0, 0, 0);
-    for seed in seeds_of_test(RUNS) {
+    let seeds = seeds_of_test(RUNS);
+    // A short batch continues until each of these events has occurred.
+    for seed in seeds.start..seeds.end.max(seeds.start + RUNS) {
+        if seed >= seeds.end && refused > 0 && crashes > 0 && outdated > 0 && merged > 0 {
+            break;
+        }
         let run = run_kafka_seed(seed, 0);
         println!("seed {seed}: {run:?}");
         assert_eq!(run.violation, None, "seed {seed}");
