@@ -119,8 +119,8 @@ fn next_segment_is_synced_in_pieces_of_one_megabyte() {
     let mut wal = open_log(&disk, 3 << 20);
     disk.crash_at(0);
     assert!(wal.prepare(usize::MAX).expect("made"));
-    // One creation, three writes and syncs, and the header before the last sync.
-    assert_eq!(disk.ops(), 1 + 3 * 2 + 1);
+    // One creation, three times 64 writes and a sync, and the header before the last sync.
+    assert_eq!(disk.ops(), 1 + 3 * (64 + 1) + 1);
 }
 
 /// The first part is in a removed segment.
