@@ -115,7 +115,7 @@ async fn stopped_node_is_unreachable_until_it_returns() {
     tokio::time::timeout(PATIENCE, node.wait_for_lost_peer()).await.expect("a notification");
     let unreachable = || [1, 2, 3].map(|id| node.is_unreachable(id));
     eventually_async("node 3 is away", async || unreachable() == [false, false, true]).await;
-    w.start_node(3).await;
+    w.start_node(3).await.unwrap();
     eventually_async("node 3 is back", async || unreachable() == [false; 3]).await;
     w.stop_all().await;
 }
