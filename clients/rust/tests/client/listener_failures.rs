@@ -213,7 +213,10 @@ async fn a_program_learns_why_its_member_has_ended() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_function_for_events_that_panics_does_not_end_the_member() {
     let node = node(Log::default(), Arc::default()).await;
-    let member = Member::builder([node], "g").topics(["t"]).on_event(|e| panic!("{e:?}"));
+    // `panic!` prints a backtrace, which can outlast the lease on a busy machine.
+    let member = Member::builder([node], "g")
+        .topics(["t"])
+        .on_event(|e| std::panic::resume_unwind(Box::new(format!("{e:?}"))));
     let member = member.spawn().await.unwrap();
     let log = Log::default();
     wait_until_owned(&member, &log, &[0, 1, 2, 3]).await;
