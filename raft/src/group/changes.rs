@@ -3,27 +3,31 @@
 //! openraft's server metrics also change with every message from the leader. A task on the Raft
 //! thread filters those out, so that a heartbeat wakes no other thread.
 
-use openraft::async_runtime::watch::WatchReceiver;
-use tokio::sync::{Mutex, watch};
+use openraft::alias::WatchSenderOf;
+use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
+use openraft::type_config::TypeConfigExt;
+use tokio::sync::Mutex;
 
-use super::ServerWatch;
+use super::{ServerWatch, Watch};
 use crate::runtime::Executor;
+use crate::types::TypeConfig;
 
 pub(super) struct ChangeWatch {
     /// Never read, so that a clone misses no change that precedes its first call.
-    unread: watch::Receiver<()>,
+    unread: Watch<()>,
     /// None once the stop of the group has been reported.
-    receiver: Mutex<Option<watch::Receiver<()>>>,
+    receiver: Mutex<Option<Watch<()>>>,
 }
 
 impl ChangeWatch {
     pub fn start(metrics: ServerWatch, raft_thread: &Executor) -> ChangeWatch {
-        let (changes, unread) = watch::channel(());
+        // tokio's channel wakes its receivers in an order that a simulation's seed does not fix.
+        let (changes, unread) = TypeConfig::watch_channel(());
         raft_thread.spawn(filter_changes(metrics, changes));
         ChangeWatch::new(unread)
     }
 
-    fn new(unread: watch::Receiver<()>) -> ChangeWatch {
+    fn new(unread: Watch<()>) -> ChangeWatch {
         ChangeWatch { receiver: Mutex::new(Some(unread.clone())), unread }
     }
 
@@ -43,7 +47,7 @@ impl Clone for ChangeWatch {
 }
 
 /// Runs until the group stops.
-async fn filter_changes(mut metrics: ServerWatch, changes: watch::Sender<()>) {
+async fn filter_changes(mut metrics: ServerWatch, changes: WatchSenderOf<TypeConfig, ()>) {
     let mut known = None;
     loop {
         let current = {
@@ -53,7 +57,7 @@ async fn filter_changes(mut metrics: ServerWatch, changes: watch::Sender<()>) {
         };
         if current != known {
             known = current;
-            changes.send_replace(());
+            changes.send_if_modified(|()| true);
         }
         if metrics.changed().await.is_err() {
             return;
