@@ -118,7 +118,7 @@ async fn answer(
         PeerRequest::Gateway(message) => inner.answer_gateway_call(message).await,
         PeerRequest::Lag(query) => PeerResponse::Lag(inner.answer_lag_query(query).await),
         PeerRequest::Routes(query) => {
-            let found = inner.hosted_routes(&query).await.transpose();
+            let found = inner.settled_routes(&query).await.transpose();
             found.map_or(PeerResponse::TooLarge, PeerResponse::Routes)
         }
         PeerRequest::PollAborted(aborted) => {

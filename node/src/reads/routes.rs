@@ -30,6 +30,9 @@ use std::{sync::Arc, time::Duration};
 const QUORUM_CHECK_MS: Millis = 2_000;
 /// Time for another node to respond, in addition to the wait.
 const FORWARD_MS: Millis = 5_000;
+/// How long and how often a replica looks for a missing key while the leader changes.
+const CATCH_UP_MS: Millis = 1_000;
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
 
 /// None: the query asks only for a small response, and this one would be larger.
 type Found = Result<Option<Routes>, GroupError>;
@@ -52,7 +55,7 @@ impl Inner {
                 result if lacks_key(&query, &result) => self.forward_routes(leader, query).await,
                 result => result,
             },
-            None => self.hosted_routes(&query).await,
+            None => self.settled_routes(&query).await,
         };
         result.map_err(|error| match error {
             GroupError::Unavailable { reason } => {
@@ -77,8 +80,23 @@ impl Inner {
         Err(GroupError::Unavailable { reason })
     }
 
+    /// The routes in this node's replica, for a caller that will ask no other node. While the leader
+    /// changes, the replica may lack a key that was just added, so it gets a moment to catch up.
+    pub async fn settled_routes(&self, query: &RoutesQuery) -> Found {
+        let shared = &self.shards[usize::from(shard_of(&query.group, self.config.shards))];
+        let end = self.now() + CATCH_UP_MS;
+        loop {
+            let is_leading = shared.shard().leading_term().is_some();
+            let result = self.hosted_routes(query).await;
+            if is_leading || !lacks_key(query, &result) || self.now() >= end {
+                return result;
+            }
+            tokio::time::sleep(CATCH_UP_INTERVAL).await;
+        }
+    }
+
     /// The routes in this node's replica.
-    pub async fn hosted_routes(&self, query: &RoutesQuery) -> Found {
+    async fn hosted_routes(&self, query: &RoutesQuery) -> Found {
         let RoutesQuery { group, selection, wait_ms, .. } = query;
         let max = if query.only_if_small { SMALL_READ_MAX / ITEM_BYTES } else { usize::MAX };
         let end = self.now() + wait_ms;
