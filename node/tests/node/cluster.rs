@@ -192,10 +192,10 @@ async fn form_cluster_with_disk_failure(operation: u64) -> bool {
 /// After its restart, node 3 must not count as a node that has lost its disk (`safety.md` 22).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_that_dies_during_cluster_formation_restarts() {
-    // The first 6 operations create the first segment. The mark of use, the next segment and the
+    // The first 69 operations create the first segment. The mark of use, the next segment and the
     // first votes follow.
     let mut formed = 0;
-    for [a, b, c, d] in [[6, 7, 8, 9], [10, 11, 12, 13], [14, 15, 16, 18]] {
+    for [a, b, c, d] in [[69, 70, 71, 72], [136, 137, 138, 139], [140, 141, 142, 144]] {
         let (a, b, c, d) = tokio::join!(
             form_cluster_with_disk_failure(a),
             form_cluster_with_disk_failure(b),

@@ -59,8 +59,8 @@ async fn block_shard(node: &Node) -> mpsc::Sender<()> {
         });
     });
     is_locked.recv().unwrap();
-    // The driver uses its shard at least every 100 ms.
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    // The driver uses its shard at least once per tick.
+    tokio::time::sleep(2 * baton_raft::tick::TICK).await;
     blocked
 }
 
