@@ -176,6 +176,14 @@ pub enum PeerError {
     OutcomeUnknown(String),
 }
 
+/// When followers learn that an entry is committed, and so when their readers see it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CommitNotice {
+    Immediate,
+    /// Up to 15 ms later, which saves messages if more entries follow.
+    Deferred,
+}
+
 /// Why a proposal has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("proposal failed: {reason}")]

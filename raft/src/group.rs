@@ -11,7 +11,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, RaftError};
 use tokio::time::Instant;
 
-use crate::api::{GroupNo, GroupStatus, NodeId, ProposeError};
+use crate::api::{CommitNotice, GroupNo, GroupStatus, NodeId, ProposeError};
 use crate::election::{ElectionContext, LeaderContact};
 use crate::log_store::GroupLogStore;
 use crate::runtime::Executor;
@@ -27,7 +27,7 @@ type ServerMetrics = openraft::metrics::RaftServerMetrics<TypeConfig>;
 type ServerWatch = Watch<ServerMetrics>;
 
 /// The group on whose data all others depend.
-pub(crate) const META: GroupNo = 0;
+const META: GroupNo = 0;
 /// Maximum time for the requests that a leader has taken before it transfers its leadership.
 const FINISH_TIMEOUT: Duration = Duration::from_millis(50);
 /// Time to decide a request, and time to check the lease for its response.
@@ -148,6 +148,15 @@ impl GroupHandle {
     ///
     /// [`ProposeError::outcome_unknown`] states whether the entry may still be committed.
     pub async fn propose(&self, payload: Vec<u8>) -> Result<(u64, Vec<u8>), ProposeError> {
+        self.propose_with(payload, CommitNotice::Immediate).await
+    }
+
+    /// Like [`propose`](GroupHandle::propose), but chooses when followers learn of the commit.
+    pub async fn propose_with(
+        &self,
+        payload: Vec<u8>,
+        notice: CommitNotice,
+    ) -> Result<(u64, Vec<u8>), ProposeError> {
         let refuse = |reason: &str| {
             Err(ProposeError { leader: None, reason: reason.into(), outcome_unknown: false })
         };
@@ -159,8 +168,8 @@ impl GroupHandle {
         }
         self.shared.store.wait_for_log_space().await;
         let _proposing = self.shared.proposals.read().await;
-        match self.shared.raft.client_write(Payload(payload.into())).await {
-            Ok(done) => Ok((done.log_id.index + 1, done.data.0.to_vec())),
+        match self.shared.raft.client_write(Payload { bytes: payload.into(), notice }).await {
+            Ok(done) => Ok((done.log_id.index + 1, done.data.bytes.to_vec())),
             Err(e) => Err(ProposeError {
                 leader: e.forward_to_leader().and_then(|f| f.leader_id),
                 reason: e.to_string(),

@@ -53,8 +53,8 @@ pub mod tick;
 mod types;
 
 pub use api::{
-    ForwardHandler, FrozenChanges, GroupNo, GroupStatus, NoLease, NodeId, PeerError, ProposeError,
-    RaftConfig, RaftStartError, StateMachine,
+    CommitNotice, ForwardHandler, FrozenChanges, GroupNo, GroupStatus, NoLease, NodeId, PeerError,
+    ProposeError, RaftConfig, RaftStartError, StateMachine,
 };
 pub use checkpoint::{Changes, CheckpointReader};
 pub use checkpoint_store::CheckpointStore;
@@ -80,7 +80,7 @@ pub mod internal {
 
     /// Wraps the payload of a log entry.
     pub fn payload(bytes: Vec<u8>) -> crate::types::Payload {
-        crate::types::Payload(bytes.into())
+        crate::types::Payload::new(bytes.into())
     }
     /// Takes the checkpoint of a group out of the store.
     pub fn group_checkpoint(

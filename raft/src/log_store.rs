@@ -103,7 +103,7 @@ struct Cache {
 /// The memory of an entry in a map, whose nodes are half full.
 fn cached_size(entry: &Entry) -> u64 {
     let payload =
-        if let EntryPayload::Normal(payload) = &entry.payload { payload.0.len() } else { 0 };
+        if let EntryPayload::Normal(payload) = &entry.payload { payload.bytes.len() } else { 0 };
     (2 * size_of::<Entry>() + payload) as u64
 }
 
@@ -318,7 +318,7 @@ impl RaftLogReader<TypeConfig> for GroupLogStore {
             .take_while(|entry| {
                 let fits = bytes < MESSAGE_BYTES;
                 bytes += match &entry.payload {
-                    EntryPayload::Normal(payload) => payload.0.len(),
+                    EntryPayload::Normal(payload) => payload.bytes.len(),
                     EntryPayload::Blank | EntryPayload::Membership(_) => 0,
                 };
                 fits

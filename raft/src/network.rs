@@ -20,7 +20,6 @@ use tokio::time::Instant;
 
 use crate::api::{GroupNo, NodeId, PeerError};
 use crate::election::LeaderContact;
-use crate::group::META;
 use crate::peer::Peers;
 use crate::restore_guard::RestoreGuard;
 use crate::snapshot::SnapshotData;
@@ -222,10 +221,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        // Requests on every node wait for the meta group's entries, so its notices are not delayed.
-        let requests =
-            if self.group == META { requests.boxed() } else { notices::merge(requests).boxed() };
-        stream_append_sequential(self, requests, o)
+        stream_append_sequential(self, notices::merge(requests).boxed(), o)
     }
 
     async fn append_entries(

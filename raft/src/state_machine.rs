@@ -198,7 +198,7 @@ impl StateMachineAdapter {
             let (file, meta, data) = (self.file.clone(), meta.clone(), data.clone());
             let saved = Rt::spawn_blocking(move || match data {
                 SnapshotData::Stored(stored) => file.adopt(&meta, &stored),
-                SnapshotData::Whole(dump) => file.save(&meta, &dump.0),
+                SnapshotData::Whole(dump) => file.save(&meta, &dump.bytes),
             });
             match saved.await? {
                 Err(e) if e.kind() == io::ErrorKind::StorageFull => {
@@ -230,7 +230,9 @@ impl StateMachineAdapter {
                 let (index, term) = (entry.log_id.index + 1, entry.log_id.leader_id.term);
                 let reply = match entry.payload {
                     EntryPayload::Blank => Vec::new(),
-                    EntryPayload::Normal(payload) => state.machine.apply(index, term, &payload.0),
+                    EntryPayload::Normal(payload) => {
+                        state.machine.apply(index, term, &payload.bytes)
+                    }
                     EntryPayload::Membership(m) => {
                         state.membership = StoredMembership::new(Some(entry.log_id), m);
                         Vec::new()
@@ -242,7 +244,7 @@ impl StateMachineAdapter {
             };
             crate::failpoint!("entry applied, nobody told", self.group);
             if let Some(responder) = responder {
-                responder.send(Payload(reply.into()));
+                responder.send(Payload::new(reply.into()));
             }
             // Each entry may take long. Other tasks run in between.
             #[cfg(not(madsim))]

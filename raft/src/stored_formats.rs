@@ -42,7 +42,7 @@ fn raft_types_have_their_pinned_bytes() {
     );
     let id = LogId::new(LeaderId::new(2, 1).to_committed(), 3);
     let vote = Vote::new_committed(2, 1);
-    let entry = Entry { log_id: id, payload: EntryPayload::Normal(Payload(Arc::new([5]))) };
+    let entry = Entry { log_id: id, payload: EntryPayload::Normal(Payload::new(Arc::new([5]))) };
     macro_rules! values {
         ($t:ty: $($value:expr),* $(,)?) => { formats.values::<$t>(
             stringify!($t),

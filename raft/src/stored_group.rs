@@ -91,7 +91,7 @@ impl StoredGroup {
         }
         for entry in self.entries {
             if let EntryPayload::Normal(payload) = entry.payload {
-                machine.apply(entry.log_id.index + 1, entry.log_id.leader_id.term, &payload.0);
+                machine.apply(entry.log_id.index + 1, entry.log_id.leader_id.term, &payload.bytes);
             }
         }
         Ok(())

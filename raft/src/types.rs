@@ -6,26 +6,38 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
+use crate::api::CommitNotice;
+
 /// Opaque bytes of a proposal or a reply. Cheap to clone, because the log cache shares them.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Payload(pub Arc<[u8]>);
+pub struct Payload {
+    pub bytes: Arc<[u8]>,
+    /// Neither stored nor sent, so only the proposing node knows it.
+    pub notice: CommitNotice,
+}
+
+impl Payload {
+    pub fn new(bytes: Arc<[u8]>) -> Self {
+        Self { bytes, notice: CommitNotice::Immediate }
+    }
+}
 
 impl fmt::Debug for Payload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} bytes", self.0.len())
+        write!(f, "{} bytes", self.bytes.len())
     }
 }
 
 impl fmt::Display for Payload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} bytes", self.0.len())
+        write!(f, "{} bytes", self.bytes.len())
     }
 }
 
 // Written explicitly, because the derived code serializes a slice byte by byte.
 impl Serialize for Payload {
     fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
-        s.serialize_bytes(&self.0)
+        s.serialize_bytes(&self.bytes)
     }
 }
 
@@ -38,10 +50,10 @@ impl<'de> Deserialize<'de> for Payload {
                 f.write_str("bytes")
             }
             fn visit_bytes<E: de::Error>(self, v: &[u8]) -> Result<Payload, E> {
-                Ok(Payload(v.into()))
+                Ok(Payload::new(v.into()))
             }
             fn visit_byte_buf<E: de::Error>(self, v: Vec<u8>) -> Result<Payload, E> {
-                Ok(Payload(v.into()))
+                Ok(Payload::new(v.into()))
             }
         }
         d.deserialize_bytes(Bytes)

@@ -26,7 +26,7 @@ impl Cache {
 
     fn checksum(&self, id: LogId) -> Option<u32> {
         match &self.entries.get(&id.index).filter(|entry| entry.log_id == id)?.payload {
-            EntryPayload::Normal(payload) => Some(crc32c::crc32c(&payload.0)),
+            EntryPayload::Normal(payload) => Some(crc32c::crc32c(&payload.bytes)),
             EntryPayload::Blank | EntryPayload::Membership(_) => Some(0),
         }
     }

@@ -10,7 +10,10 @@ fn id(term: u64, index: u64) -> LogId {
     LogId::new(LeaderId::new(term, 1).to_committed(), index)
 }
 fn entry(index: u64) -> Entry {
-    Entry { log_id: id(2, index), payload: EntryPayload::Normal(Payload(vec![index as u8].into())) }
+    Entry {
+        log_id: id(2, index),
+        payload: EntryPayload::Normal(Payload::new(vec![index as u8].into())),
+    }
 }
 fn slot(which: u8, at: LogId) -> (u8, Vec<u8>) {
     (which, encode(&at).unwrap())

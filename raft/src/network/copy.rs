@@ -176,7 +176,7 @@ impl PeerClient {
         // Copying and encoding take long.
         let body = Rt::spawn_blocking(move || {
             let dump = match &snapshot {
-                SnapshotData::Stored(stored) => Payload(stored.dump()?.into()),
+                SnapshotData::Stored(stored) => Payload::new(stored.dump()?.into()),
                 SnapshotData::Whole(dump) => dump.clone(),
             };
             encode(&(vote, meta, dump))

@@ -3,17 +3,19 @@
 //! After every commit, openraft sends each follower a *notice*: a request without entries. The next
 //! entry would wait for its response, and the follower would apply entries one by one. So a notice
 //! waits briefly for a request that replaces it, and entries advance the position only in steps.
+//! Both apply only to entries that are proposed with [`CommitNotice::Deferred`].
 //!
 //! This is safe because a follower may always be told a lower commit position. Heartbeats never
-//! wait, because no request follows them in their stream.
+//! wait, because each is the first request of its stream.
 
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, stream};
-use openraft::raft::AppendEntriesRequest;
+use openraft::{EntryPayload, raft::AppendEntriesRequest};
 use tokio::time::{Instant, timeout};
 
-use crate::types::{LogId, TypeConfig};
+use crate::api::CommitNotice;
+use crate::types::{Entry, LogId, TypeConfig};
 
 type Append = AppendEntriesRequest<TypeConfig>;
 
@@ -23,77 +25,115 @@ const NOTICE_DELAY: Duration = Duration::from_millis(5);
 const STEP_INTERVAL: Duration = Duration::from_millis(10);
 
 pub fn merge(requests: impl Stream<Item = Append> + Unpin) -> impl Stream<Item = Append> {
-    let merged = stream::unfold(requests.fuse(), |mut requests| async move {
+    stream::unfold((requests.fuse(), Sent::default()), |(mut requests, mut sent)| async move {
         let mut request = requests.next().await?;
         if request.entries.is_empty()
+            && sent.may_defer()
             && let Ok(Some(next)) = timeout(NOTICE_DELAY, requests.next()).await
         {
             request = next;
         }
-        Some((request, requests))
-    });
-    let mut position = SentPosition::default();
-    merged.map(move |request| position.hold_back(request, Instant::now()))
+        Some((sent.hold_back(request, Instant::now()), (requests, sent)))
+    })
 }
 
-/// The commit position of the last step, and when it was sent.
+/// What one stream has sent to its follower.
 #[derive(Default)]
-struct SentPosition(Option<(Option<LogId>, Instant)>);
+struct Sent {
+    /// The commit position of the last step, and when it was sent.
+    step: Option<(Option<LogId>, Instant)>,
+    /// The last entry that may need an immediate notice.
+    urgent: Option<LogId>,
+}
 
-impl SentPosition {
+impl Sent {
+    fn may_defer(&self) -> bool {
+        self.step.is_some_and(|(position, _)| position >= self.urgent)
+    }
+
     fn hold_back(&mut self, mut request: Append, now: Instant) -> Append {
+        if let Some(entry) = request.entries.iter().rfind(|entry| !is_deferred(entry)) {
+            self.urgent = Some(entry.log_id);
+        } else if self.step.is_none() {
+            // The entries of earlier streams are unknown.
+            self.urgent = request.prev_log_id;
+        }
         // The commit of the last entry causes another request, which makes up for this one.
         let more_follows = request.entries.last().map(|e| e.log_id) > request.leader_commit;
-        match self.0 {
-            Some((sent, at)) if more_follows && now < at + STEP_INTERVAL => {
+        match self.step {
+            Some((sent, at)) if more_follows && self.may_defer() && now < at + STEP_INTERVAL => {
                 request.leader_commit = sent;
             }
-            _ => self.0 = Some((request.leader_commit, now)),
+            _ => self.step = Some((request.leader_commit, now)),
         }
         request
     }
 }
 
+fn is_deferred(entry: &Entry) -> bool {
+    matches!(&entry.payload, EntryPayload::Normal(p) if p.notice == CommitNotice::Deferred)
+}
+
 #[cfg(all(test, not(madsim)))]
 mod tests {
     use super::*;
-    use crate::types::{Entry, Vote};
+    use crate::types::{Payload, Vote};
+    use CommitNotice::{Deferred, Immediate};
     use futures_util::FutureExt;
-    use openraft::{entry::RaftEntry, testing::log_id};
+    use openraft::testing::log_id;
 
-    fn append(entry: Option<u64>, commit: u64) -> Append {
-        let id = |index| log_id::<TypeConfig>(1, 1, index);
-        Append {
-            vote: Vote::new_committed(1, 1),
-            prev_log_id: None,
-            entries: entry.map(|index| Entry::new_blank(id(index))).into_iter().collect(),
-            leader_commit: Some(id(commit)),
+    fn id(index: u64) -> LogId {
+        log_id::<TypeConfig>(1, 1, index)
+    }
+
+    fn notice(commit: u64) -> Append {
+        let (vote, position) = (Vote::new_committed(1, 1), Some(id(commit)));
+        Append { vote, prev_log_id: position, entries: Vec::new(), leader_commit: position }
+    }
+
+    fn entry(index: u64, kind: CommitNotice, commit: u64) -> Append {
+        let payload = EntryPayload::Normal(Payload { bytes: [].into(), notice: kind });
+        let entries = vec![Entry { log_id: id(index), payload }];
+        Append { prev_log_id: Some(id(index - 1)), entries, ..notice(commit) }
+    }
+
+    #[tokio::test]
+    async fn entries_replace_only_a_deferred_notice_and_the_last_notice_is_sent() {
+        for (kind, expected) in [(Deferred, &[1, 1, 0][..]), (Immediate, &[1, 0, 1, 0])] {
+            let requests = [entry(2, kind, 1), notice(2), entry(3, Deferred, 2), notice(3)];
+            let sent = merge(stream::iter(requests).chain(stream::pending())).take(expected.len());
+            assert_eq!(sent.map(|r| r.entries.len()).collect::<Vec<_>>().await, expected);
         }
     }
 
     #[tokio::test]
-    async fn entries_replace_a_notice_but_the_last_notice_is_sent() {
-        let requests = stream::iter([append(None, 1), append(Some(2), 1), append(None, 2)]);
-        let sent = merge(requests.chain(stream::pending())).take(2);
-        let sent = sent.map(|r| (r.entries.len(), r.leader_commit.unwrap().index));
-        assert_eq!(sent.collect::<Vec<_>>().await, [(1, 1), (0, 2)]);
-    }
-
-    #[tokio::test]
-    async fn a_heartbeat_does_not_wait() {
-        assert_eq!(merge(stream::iter([append(None, 1)])).count().now_or_never(), Some(1));
+    async fn heartbeats_and_notices_of_urgent_or_unknown_entries_do_not_wait() {
+        for requests in [
+            vec![notice(1)],
+            vec![entry(2, Immediate, 1), notice(2)],
+            vec![entry(2, Immediate, 1), entry(3, Deferred, 1), notice(3)],
+            vec![entry(3, Deferred, 1), notice(2)],
+        ] {
+            let count = requests.len();
+            let sent = merge(stream::iter(requests).chain(stream::pending())).take(count);
+            assert_eq!(sent.count().now_or_never(), Some(count));
+        }
     }
 
     #[test]
-    fn the_position_is_held_back_only_briefly_and_only_if_more_follows() {
-        let start = Instant::now();
-        let mut position = SentPosition::default();
-        for (ms, entry, commit, sent) in
-            [(0, Some(2), 1, 1), (9, Some(3), 2, 1), (10, Some(4), 3, 3), (11, Some(5), 5, 5)]
-        {
-            let now = start + Duration::from_millis(ms);
-            let request = position.hold_back(append(entry, commit), now);
-            assert_eq!(request.leader_commit.unwrap().index, sent);
+    fn the_position_is_held_back_briefly_if_more_follows_and_nothing_is_urgent() {
+        let (start, mut sent) = (Instant::now(), Sent::default());
+        for (ms, request, position) in [
+            (0, entry(2, Deferred, 1), 1),
+            (9, entry(3, Deferred, 2), 1),
+            (10, entry(4, Deferred, 3), 3),
+            (11, entry(5, Deferred, 5), 5),
+            (12, entry(6, Immediate, 5), 5),
+            (13, entry(7, Deferred, 6), 6),
+            (14, entry(8, Deferred, 7), 6),
+        ] {
+            let request = sent.hold_back(request, start + Duration::from_millis(ms));
+            assert_eq!(request.leader_commit, Some(id(position)), "at {ms} ms");
         }
     }
 }

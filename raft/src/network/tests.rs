@@ -172,7 +172,7 @@ impl Follower {
                 entries: entries
                     .map(|i| Entry {
                         log_id: id(i),
-                        payload: EntryPayload::Normal(Payload([7].into())),
+                        payload: EntryPayload::Normal(Payload::new([7].into())),
                     })
                     .collect(),
                 leader_commit: committed.map(id),
@@ -185,7 +185,7 @@ impl Follower {
     /// Sends an empty snapshot in one message. Returns the vote of the reply.
     fn install(&self, vote: Vote, last: u64) -> tokio::task::JoinHandle<Result<Vote, String>> {
         type Response = openraft::raft::SnapshotResponse<TypeConfig>;
-        let reply = self.send::<Response>(SNAPSHOT, &(vote, meta(last), Payload([].into())));
+        let reply = self.send::<Response>(SNAPSHOT, &(vote, meta(last), Payload::new([].into())));
         tokio::spawn(async { reply.await.unwrap().map(|response| response.vote) })
     }
 }
@@ -410,7 +410,7 @@ async fn peers_of_earlier_versions_get_whole_messages() {
             prev_log_id: Some(id(5)),
             entries: vec![Entry {
                 log_id: id(6),
-                payload: EntryPayload::Normal(Payload(vec![7; 2 << 20].into())),
+                payload: EntryPayload::Normal(Payload::new(vec![7; 2 << 20].into())),
             }],
             leader_commit: None,
         };

@@ -224,7 +224,7 @@ impl SnapshotData {
             SnapshotData::Stored(stored) => {
                 Box::new(BufReader::with_capacity(BLOCK / 16, FileReader(stored, stored.pairs_at)))
             }
-            SnapshotData::Whole(dump) => Box::new(&dump.0[..]),
+            SnapshotData::Whole(dump) => Box::new(&dump.bytes[..]),
         };
         std::iter::from_fn(move || read_pair(&mut input).transpose())
     }
@@ -248,7 +248,7 @@ mod tests {
     fn truncated_pairs_are_rejected() {
         let dump = b"\0\0\0\x01a\0\0\0\0\0\0\0\x01b\0\0\0\x02cd";
         for end in 0..=dump.len() {
-            let data = SnapshotData::Whole(Payload(dump[..end].to_vec().into()));
+            let data = SnapshotData::Whole(Payload::new(dump[..end].to_vec().into()));
             assert_eq!(data.verify_pairs().is_ok(), [0, 9, dump.len()].contains(&end), "{end}");
         }
     }
@@ -265,7 +265,7 @@ mod tests {
             writer.finish().unwrap();
             let (meta, stored) = StoredSnapshot::open(Arc::new(Mutex::new(file))).unwrap();
             assert_eq!((meta, stored.verify().is_ok()), (SnapshotMeta::default(), true));
-            let whole = SnapshotData::Whole(Payload(stored.dump().unwrap().into()));
+            let whole = SnapshotData::Whole(Payload::new(stored.dump().unwrap().into()));
             for data in [SnapshotData::Stored(stored.clone()), whole] {
                 assert!(data.pairs().map(Result::unwrap).eq(pairs.clone()), "{sizes:?}");
             }

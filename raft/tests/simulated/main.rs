@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use baton_raft::{GroupHandle, RaftConfig, RaftNode};
+use baton_raft::{CommitNotice, GroupHandle, RaftConfig, RaftNode};
 use baton_storage::wal::GroupLog;
 use baton_storage::{SimDisk, SimKv};
 use common::{Machine, State};
@@ -200,7 +200,9 @@ impl SimulatedCluster {
                 observed.proposals += 1;
                 format!("{id} {}", observed.proposals).into_bytes()
             };
-            if let Ok((index, _)) = group.propose(payload.clone()).await {
+            let notice =
+                if random(0, 4) == 0 { CommitNotice::Immediate } else { CommitNotice::Deferred };
+            if let Ok((index, _)) = group.propose_with(payload.clone(), notice).await {
                 self.event("acked", &[id, index]);
                 self.observed().acknowledged.push(payload);
             }

@@ -88,6 +88,8 @@ async fn a_broker_coordinates_and_lists_the_groups_of_anonymous_clients() {
     let committed = client.request(&commit_request(&member, generation, 5), 5).await;
     assert_eq!(committed.expect("answered").topics[0].partitions[0].error_code, 0);
     assert_eq!(s.upstream.group().offsets, [(0, 5)].into());
+    let is_replicated = async || s.gateway.groups.all_groups().await.is_some_and(|g| !g.is_empty());
+    eventually_async("the follower has the group", is_replicated).await;
 
     for (name, versions, expected) in [
         ("", [8, 2, 2], (1, false, 1)),

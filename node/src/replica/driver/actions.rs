@@ -5,10 +5,11 @@ use crate::replica::latency::between;
 use baton_coordinator::{
     command::GroupError,
     decide::offload::{Job, JobResult},
-    records::LogEntry,
+    records::{LogEntry, only_offsets},
     shard::{Action, Now},
     types::{encoding::FeatureLevel, ids::Millis},
 };
+use baton_raft::CommitNotice;
 use std::sync::atomic::Ordering;
 
 /// After this time the loop of the shard lets other tasks run.
@@ -72,6 +73,7 @@ impl ShardDriver {
         #[cfg(madsim)]
         let entry = poison(entry);
         let (term, payload) = (entry.term, entry.encode(self.feature_level()));
+        let notice = commit_notice(&entry);
         self.proposals.pending.fetch_add(1, Ordering::AcqRel);
         let (group, proposals, shared, clock, began) = (
             self.group.clone(),
@@ -82,7 +84,7 @@ impl ShardDriver {
         );
         tokio::spawn(async move {
             baton_raft::failpoint!("entry about to be proposed", group.number());
-            match group.propose(payload).await {
+            match group.propose_with(payload, notice).await {
                 Ok(_) => shared.latency.commit.record(between(began, clock.mono_ms())),
                 Err(error) => {
                     tracing::debug!(group = group.number(), %error, "proposal failed");
@@ -119,6 +121,16 @@ impl ShardDriver {
     }
 }
 
+/// Offsets are read at the leader. Followers serve lists, routes and events, where a client expects
+/// to see the change that it has just made.
+fn commit_notice(entry: &LogEntry) -> CommitNotice {
+    if entry.batches.iter().all(|batch| only_offsets(&batch.records)) {
+        CommitNotice::Deferred
+    } else {
+        CommitNotice::Immediate
+    }
+}
+
 /// Adds a record that breaks an invariant to the batch of the group that the simulation has chosen,
 /// as a leader with a bug would.
 #[cfg(madsim)]
@@ -136,4 +148,23 @@ fn poison(mut entry: LogEntry) -> LogEntry {
         });
     }
     entry
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use baton_coordinator::records::{Batch, Record};
+
+    #[test]
+    fn only_offsets_may_reach_a_follower_late() {
+        let notice = |batches: Vec<Vec<Record>>| {
+            let batch = |records| Batch { group: "g".into(), base_revision: 0, records };
+            let batches = batches.into_iter().map(batch).collect();
+            commit_notice(&LogEntry { batches, ..Default::default() })
+        };
+        let offsets = || Record::OffsetsRemoved { topic: "t".into() };
+        assert_eq!(notice(vec![vec![offsets()], vec![offsets()]]), CommitNotice::Deferred);
+        assert_eq!(notice(vec![vec![Record::Created, offsets()]]), CommitNotice::Immediate);
+        assert_eq!(notice(vec![vec![offsets()], vec![Record::Deleted]]), CommitNotice::Immediate);
+    }
 }
