@@ -1,4 +1,4 @@
-"""Baton beside etcd: three nodes each, default settings, the same work, one after the other.
+"""Baton beside etcd: three nodes each, default settings, the same work.
 
 Measures CPU time and memory when idle and with 1,000 sessions, the gap in writes after the leader
 is killed, and the rate of commits. Needs `etcd` on PATH. Data goes to TMPDIR.
@@ -25,7 +25,7 @@ import statistics
 import subprocess
 import sys
 from collections.abc import AsyncGenerator, Awaitable
-from contextlib import aclosing, closing
+from contextlib import aclosing, asynccontextmanager, closing
 from itertools import pairwise
 from pathlib import Path
 from time import monotonic
@@ -141,8 +141,7 @@ async def measure_system(kind: type[Cluster[Any]], binary: Path, rounds: int) ->
     cluster = kind(binary)
     with cluster.run_nodes():
         await run_step("starting a cluster", cluster.wait_until_ready())
-        column = await run_step("idle", measure_usage(cluster, "idle"))
-        column |= await run_step("sessions", measure_sessions(cluster))
+        column = await run_step("sessions", measure_sessions(cluster))
     # The writes get a new cluster, because the expiring sessions would disturb them.
     cluster = kind(binary)
     with cluster.run_nodes():
@@ -152,8 +151,25 @@ async def measure_system(kind: type[Cluster[Any]], binary: Path, rounds: int) ->
     return column | {title: f"{statistics.median(gaps):.3f} ({min(gaps):.3f} to {max(gaps):.3f})"}
 
 
+@asynccontextmanager
+async def run_both(baton: Path, etcd: Path) -> AsyncGenerator[list[Cluster[Any]], None]:
+    clusters: list[Cluster[Any]] = [Baton(baton), Etcd(etcd)]
+    with clusters[0].run_nodes(), clusters[1].run_nodes():
+        for cluster in clusters:
+            await asyncio.wait_for(cluster.wait_until_ready(), STEP_LIMIT_SECONDS)
+        await asyncio.sleep(2 * SETTLE_SECONDS)
+        yield clusters
+
+
+async def measure_idle(baton: Path, etcd: Path) -> list[Column]:
+    """The systems share one window, because the speed of a shared machine varies."""
+    print("idle", file=sys.stderr)
+    async with run_both(baton, etcd) as clusters:
+        return await asyncio.gather(*(measure_usage(cluster, "idle") for cluster in clusters))
+
+
 async def measure_commits(baton: Path, etcd: Path, rounds: int) -> list[list[str]]:
-    """The systems take turns, because the speed of a shared machine varies. Returns table rows."""
+    """The systems take turns. Returns table rows."""
 
     async def run_round(cluster: Cluster[Any], count: int, groups: int) -> float:
         writers = []
@@ -162,12 +178,8 @@ async def measure_commits(baton: Path, etcd: Path, rounds: int) -> list[list[str
             writers += await asyncio.wait_for(opening, STEP_LIMIT_SECONDS)
         return measure_rate(writers, COMMIT_SECONDS)
 
-    clusters: list[Cluster[Any]] = [Baton(baton), Etcd(etcd)]
     rows = []
-    with clusters[0].run_nodes(), clusters[1].run_nodes():
-        for cluster in clusters:
-            await asyncio.wait_for(cluster.wait_until_ready(), STEP_LIMIT_SECONDS)
-        await asyncio.sleep(2 * SETTLE_SECONDS)
+    async with run_both(baton, etcd) as clusters:
         for count, groups in COMMIT_CASES:
             print(f"commits: {count} writers in {groups} groups", file=sys.stderr)
             pairs = []
@@ -210,8 +222,9 @@ def main() -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     versions, load = (read_version(baton), read_version(etcd)), os.getloadavg()[0]
     try:
-        ours = asyncio.run(measure_system(Baton, baton, arguments.rounds))
-        theirs = asyncio.run(measure_system(Etcd, etcd, arguments.rounds))
+        ours, theirs = asyncio.run(measure_idle(baton, etcd))
+        ours |= asyncio.run(measure_system(Baton, baton, arguments.rounds))
+        theirs |= asyncio.run(measure_system(Etcd, etcd, arguments.rounds))
         commits = asyncio.run(measure_commits(baton, etcd, arguments.rounds))
     except RuntimeError as error:
         sys.exit(str(error))
