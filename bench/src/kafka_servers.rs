@@ -1,7 +1,7 @@
 //! Apache Kafka with one topic, and three nodes of Baton in front of it.
 
 use crate::cluster::ask;
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use baton_kafka_clients::kafka::{self, DEFAULT_VERSION, Kafka};
 use baton_process_tests::{Host, ProcessCluster, launcher::try_output};
 use baton_testkit::{PATIENCE, reserve_ports, try_eventually};
@@ -20,7 +20,7 @@ pub struct Servers {
 }
 
 impl Servers {
-    /// Returns when every node knows the topic.
+    /// Returns when every node knows the topic, and leaders have stopped moving.
     pub fn start(brokers: u16, partitions: usize) -> Result<Self> {
         let port = reserve_ports(brokers).start;
         let kafka = Kafka::start_cluster(DEFAULT_VERSION, port, brokers, JVM, &[])?;
@@ -34,9 +34,20 @@ impl Servers {
         let path = format!("/v1/topics/{TOPIC}");
         for address in &baton.http {
             try_eventually("Baton knows the topic", PATIENCE, || ask(address, "GET", &path, ""))?;
+            try_eventually("the leaders are balanced", PATIENCE, || check_leaders(address))?;
         }
         Ok(Self { kafka, baton, addresses })
     }
+}
+
+fn check_leaders(address: &str) -> Result<()> {
+    let cluster = ask(address, "GET", "/v1/cluster", "")?;
+    let shards = cluster["shards"].as_array().context("the cluster lists no shards")?;
+    let mut led = [1, 2, 3].map(|node| shards.iter().filter(|s| s["leader"] == node).count());
+    led.sort();
+    let is_even = led.iter().sum::<usize>() == shards.len() && led[2] <= led[0] + 1;
+    ensure!(is_even, "the nodes lead {led:?} shards");
+    Ok(())
 }
 
 pub fn create_topic(bootstrap: &str, topic: &str, partitions: usize) -> Result<()> {
