@@ -100,11 +100,13 @@ struct Cache {
     bytes: u64,
 }
 
+fn payload_size(entry: &Entry) -> usize {
+    if let EntryPayload::Normal(payload) = &entry.payload { payload.bytes.len() } else { 0 }
+}
+
 /// The memory of an entry in a map, whose nodes are half full.
 fn cached_size(entry: &Entry) -> u64 {
-    let payload =
-        if let EntryPayload::Normal(payload) = &entry.payload { payload.bytes.len() } else { 0 };
-    (2 * size_of::<Entry>() + payload) as u64
+    (2 * size_of::<Entry>() + payload_size(entry)) as u64
 }
 
 impl Cache {
@@ -168,6 +170,19 @@ impl GroupLogStore {
     /// Admits a proposal of this size. `None`: the disk is full.
     pub(crate) fn admit(&self, bytes: usize) -> Option<Admission<'_>> {
         self.writer.health().admit(1, bytes)
+    }
+
+    /// Admits the entries of a leader's message of this size. A new leader resends entries while it
+    /// searches for the end of this log, and those need no space.
+    pub(crate) fn admit_message(&self, entries: &[Entry], bytes: usize) -> Option<Admission<'_>> {
+        let cache = self.lock();
+        let has = |id: LogId| match cache.entries.get(&id.index) {
+            Some(own) => own.log_id == id,
+            None => cache.purged.is_some_and(|purged| id.index <= purged.index),
+        };
+        let (resent, new) = entries.split_at(entries.partition_point(|entry| has(entry.log_id)));
+        let resent_bytes = resent.iter().map(payload_size).sum();
+        self.writer.health().admit(new.len(), bytes.saturating_sub(resent_bytes))
     }
 
     /// Waits while the log is larger than its limit.
@@ -317,10 +332,7 @@ impl RaftLogReader<TypeConfig> for GroupLogStore {
         Ok(entries
             .take_while(|entry| {
                 let fits = bytes < MESSAGE_BYTES;
-                bytes += match &entry.payload {
-                    EntryPayload::Normal(payload) => payload.bytes.len(),
-                    EntryPayload::Blank | EntryPayload::Membership(_) => 0,
-                };
+                bytes += payload_size(entry);
                 fits
             })
             .cloned()

@@ -17,7 +17,7 @@ use crate::snapshot::{SnapshotData, SnapshotFile, StoredSnapshot};
 use crate::types::{Raft, Snapshot, TypeConfig, Vote};
 
 /// Limit for a message with log entries, as for whole messages.
-pub(super) const MAX_MESSAGE: u64 = 256 << 20;
+const MAX_MESSAGE: u64 = 256 << 20;
 /// A received file is synced at these intervals, so that the log of the node never waits for a long
 /// sync.
 const SYNC_BYTES: u64 = 16 << 20;

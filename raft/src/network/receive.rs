@@ -8,7 +8,7 @@ use openraft::errors::RaftError;
 use openraft::raft::{AppendEntriesRequest, SnapshotResponse, VoteResponse};
 use tokio::time::Instant;
 
-use super::incoming::{Incoming, MAX_MESSAGE};
+use super::incoming::Incoming;
 use super::parts::Part;
 use super::replica::Replica;
 use super::wire::{AppendResponse, VoteRequest};
@@ -54,8 +54,8 @@ pub async fn handle(replica: &Replica, kind: u8, body: &[u8], health: &LogHealth
         SNAPSHOT_PART | SNAPSHOT | SNAPSHOT_END if health.has_full_disk() => refuse(DISK_FULL),
         MESSAGE_PART => {
             let part: Part = request!();
-            // Saves the transfer of a message that `append` would refuse.
-            if health.admit(1, part.length.min(MAX_MESSAGE) as usize).is_none() {
+            // Saves the transfer if `append` would refuse any entry.
+            if health.admit(1, 0).is_none() {
                 return refuse(DISK_FULL);
             }
             let bytes = bytes_after(&part, body).unwrap_or_default();
@@ -144,7 +144,7 @@ async fn append(replica: &Replica, body: &[u8], health: &LogHealth) -> Vec<u8> {
     let (quorum, _admission) = if request.entries.is_empty() {
         (bytes_after(&request, body), None)
     } else {
-        let Some(admission) = health.admit(request.entries.len(), body.len()) else {
+        let Some(admission) = replica.store.admit_message(&request.entries, body.len()) else {
             return refuse(DISK_FULL);
         };
         health.wait_for_log_space().await;

@@ -2,7 +2,7 @@
 
 use crate::common::*;
 use baton_coordinator::{command::*, types::topics::MetaCommand};
-use baton_node::RequestError;
+use baton_node::{Node, RequestError};
 use baton_testkit::eventually_async;
 
 fn set_full(w: &NodeHarness, nodes: impl IntoIterator<Item = u64>, full: bool) {
@@ -126,5 +126,40 @@ async fn node_with_the_only_full_disk_gives_its_leaderships_away() {
     }
     set_full(&w, [full], false);
     w.wait_until_ready().await;
+    w.stop_all().await;
+}
+
+/// A new leader probes with old entries, which are larger than the free space here.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn follower_with_a_full_disk_needs_no_space_for_entries_that_it_has() {
+    let mut w = NodeHarness::start(3).await;
+    declare(w.any(0), 30).await;
+    let full = w.leader_of("g").await % 3 + 1;
+    set_full(&w, [full], true);
+    let applied = |node: &Node| metric(node, "baton_raft_applied_index", "");
+    let is_full = || metric(&w.nodes[&full], "baton_disk_full", "") > 0.0;
+    for offset in 0.. {
+        let misses_entry = is_full();
+        ask_until_available(w.any(0), "g", admin_commit(30, offset, &"x".repeat(4_000))).await;
+        if misses_entry {
+            break;
+        }
+        eventually_async("the follower keeps up", async || {
+            let own = applied(&w.nodes[&full]);
+            let keeps_up = w.nodes.values().all(|node| applied(node) <= own);
+            if keeps_up || is_full() { Ok(()) } else { Err(own) }
+        })
+        .await;
+    }
+    // The follower stops first, or it would catch up with the old leader.
+    let next = full % 3 + 1;
+    for id in [full, next, next % 3 + 1] {
+        w.stop(id).await;
+    }
+    w.restart(full).await.unwrap();
+    w.restart(next).await.unwrap();
+    let fetched = ask_until_available(w.any(0), "g", fetch_offsets()).await;
+    assert!(matches!(fetched, Response::Offsets(_)), "{fetched:?}");
+    set_full(&w, [full], false);
     w.stop_all().await;
 }
