@@ -105,6 +105,10 @@ fn find_by_tests(is_chosen: impl Fn(&str) -> bool) -> Result<()> {
             .output()
             .context("cargo cannot be started")?;
         let text = String::from_utf8_lossy(&output.stdout);
+        if !text.contains("test result: ") {
+            let errors = String::from_utf8_lossy(&output.stderr);
+            bail!("`cargo {command}` did not finish with bug {}:\n{errors}", bug.number);
+        }
         if output.status.success() || !text.contains("test result: FAILED") {
             bail!("bug {} ({}) is not detected by `cargo {command}`", bug.number, bug.what);
         }
