@@ -63,7 +63,7 @@ def test_the_page_of_a_proxy_is_logged_once(server, worker, name):
     with Ingress(server.address) as ingress:
         ingress.status = 403
         process = worker("loop", BATON_SERVERS=ingress.url)
-        wait_until(lambda: ingress.refused >= 4)
+        wait_until(lambda: ingress.refused >= 4 and " 403" in process.log)
         lines = process.log.replace(ingress.url.rpartition(":")[2], "").replace(name, "")
         assert sum(" 403" in line for line in lines.splitlines()) == 1
         ingress.status = None
