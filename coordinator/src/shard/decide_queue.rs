@@ -98,9 +98,9 @@ fn decide_if_possible(
     builder: &mut EntryBuilder,
     w: &Arc<QueuedCommand>,
 ) -> bool {
-    // This does not wait for the group's entry in flight: a later request may cancel the new timer,
-    // and the old expiry would then look valid.
-    if view.leader.timer_was_renewed(w) {
+    // An outdated expiry is dropped even if its group must wait, because it could look valid again
+    // in a later pass (`safety.md` 19).
+    if view.leader.timer_was_renewed(w) || builder.timer_was_cancelled(w) {
         return true;
     }
     let is_late = || w.budget_ms.is_some_and(|b| builder.now.mono_ms > w.arrived + b);

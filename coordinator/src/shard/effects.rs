@@ -46,7 +46,10 @@ pub(super) fn apply_effects(
                     arm(view.leader, builder, id, timer, after_ms);
                 }
             }
-            Effect::Cancel(timer) => view.leader.timers.cancel(id, &timer),
+            Effect::Cancel(timer) => {
+                view.leader.timers.cancel(id, &timer);
+                builder.cancelled.insert((id.clone(), timer));
+            }
             Effect::RenewSession(member) => {
                 if let Some(m) = g.and_then(|g| g.members.get(&member)) {
                     let timer = Timer::ExpireSession { member };

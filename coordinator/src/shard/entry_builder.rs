@@ -18,6 +18,7 @@ use crate::{
     invariants,
     records::{ClassicRecord, *},
     replay,
+    timer::Timer,
     types::{classic::Opaque, config::Limits, ids::*, state::*},
 };
 use std::{
@@ -37,6 +38,8 @@ pub(super) struct EntryBuilder {
     pub(super) replies: Vec<PendingResponse>,
     /// Timers that start again when the entry is applied.
     pub(super) armed: Vec<ArmedTimer>,
+    /// Timers that these decisions have cancelled. Their expiries may already be in the queue.
+    pub(super) cancelled: BTreeSet<(GroupId, Timer)>,
     /// Groups whose further commands wait for the next entry.
     pub(super) blocked: BTreeSet<GroupId>,
     /// Commands that continue in the next entry.
@@ -90,6 +93,7 @@ impl EntryBuilder {
             batches: BTreeMap::new(),
             replies: Vec::new(),
             armed: Vec::new(),
+            cancelled: BTreeSet::new(),
             blocked: BTreeSet::new(),
             unfinished: VecDeque::new(),
             weight: 0,
@@ -120,6 +124,11 @@ impl EntryBuilder {
     /// after a classic transition, which cannot be decided again.
     pub(super) fn may_check_later(&self, id: &GroupId) -> bool {
         !self.check_each_command && (self.is_unchecked(id) || !self.batches.contains_key(id))
+    }
+    /// Whether the command is the expiry of a timer that an earlier command has cancelled.
+    pub(super) fn timer_was_cancelled(&self, w: &QueuedCommand) -> bool {
+        let CommandSource::Timer(timer) = &w.source else { return false };
+        self.cancelled.contains(&(w.group.clone(), timer.clone()))
     }
     /// Whether the command must wait for an unfinished one. Others may be decided between its steps,
     /// but not a request of the same member: what the first one reports would be outdated.

@@ -4,6 +4,7 @@ mod downgrade;
 mod group_reset;
 mod inherited_epoch;
 mod random_walks;
+mod slow_entries;
 mod static_members;
 mod topics;
 mod upgrade;

@@ -1,0 +1,93 @@
+//! A classic member's request arrives in time, but its timer expires while the request waits for an
+//! entry in flight (`safety.md` 19).
+
+use super::*;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Limit {
+    Join,
+    Sync,
+    Session,
+}
+
+/// A consumer group with the member m, and a classic member that has 1 s left to meet `limit`.
+fn group_near(limit: Limit) -> (ShardHarness, ClassicClient) {
+    let mut w = harness(|_| {});
+    let mut a = ClassicClient::consumer(1);
+    consumer_heartbeat(&mut w, "m", 0, Some(&[]));
+    w.request_member_id(&mut a);
+    a.joined(w.request(a.join()));
+    if limit != Limit::Sync {
+        synced_partitions(&mut w, &a);
+    }
+    if limit == Limit::Session {
+        w.advance(a.session_ms - 1_000);
+        return (w, a);
+    }
+    if limit == Limit::Join {
+        consumer_heartbeat(&mut w, "n", 0, Some(&[]));
+        w.request(consumer_request("n", -1, None)).unwrap();
+    }
+    for _ in 1..a.rebalance_ms / 1_000 {
+        let _ = w.request(a.heartbeat());
+        w.advance(1_000);
+    }
+    (w, a)
+}
+
+/// Whether the member is still in the group after an entry that takes 2 s. With `converts`, that
+/// entry makes the group a classic one, and the next entry converts it back.
+fn survives(limit: Limit, converts: bool, sends_request: bool) -> bool {
+    let (mut w, a) = group_near(limit);
+    w.auto_commit = false;
+    let slow = if converts {
+        consumer_request("m", -1, None)
+    } else {
+        Command::KafkaCommit(KafkaCommit {
+            version: 9,
+            member: "m".into(),
+            instance_id: None,
+            epoch: w.member("m").epoch,
+            offsets: vec![commit_offset("t", 0, 1)],
+        })
+    };
+    let slow = w.submit(slow, 0);
+    w.run();
+    assert_eq!(w.response(slow), None, "the entry is in flight");
+    if sends_request {
+        let request = match limit {
+            // A conversion starts a rebalance, so the member must join before it can sync.
+            Limit::Sync if !converts => a.sync(&[]),
+            Limit::Join | Limit::Sync => a.join(),
+            Limit::Session if converts => a.join(),
+            Limit::Session => a.heartbeat(),
+        };
+        w.submit(request, 0);
+    }
+    if converts {
+        w.submit(consumer_request("late", 0, Some(&[])), 0);
+    }
+    w.advance(2_000);
+    w.commit_all();
+    w.group().has_member(&a.id)
+}
+
+#[test]
+fn a_request_that_arrived_in_time_keeps_its_member() {
+    let mut removed = Vec::new();
+    for limit in [Limit::Join, Limit::Sync, Limit::Session] {
+        for converts in [false, true] {
+            if !survives(limit, converts, true) {
+                removed.push((limit, converts));
+            }
+        }
+    }
+    assert_eq!(removed, []);
+}
+
+#[test]
+fn a_silent_member_is_removed_after_the_entry() {
+    for limit in [Limit::Join, Limit::Sync, Limit::Session] {
+        assert!(!survives(limit, false, false), "{limit:?}");
+    }
+}
