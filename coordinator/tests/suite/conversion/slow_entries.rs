@@ -56,10 +56,10 @@ fn survives(limit: Limit, converts: bool, sends_request: bool) -> bool {
     assert_eq!(w.response(slow), None, "the entry is in flight");
     if sends_request {
         let request = match limit {
-            // A conversion starts a rebalance, so the member must join before it can sync.
-            Limit::Sync if !converts => a.sync(&[]),
-            Limit::Join | Limit::Sync => a.join(),
-            Limit::Session if converts => a.join(),
+            // A conversion starts a rebalance, so the member must rejoin.
+            _ if converts => a.join(),
+            Limit::Join => a.join(),
+            Limit::Sync => a.sync(&[]),
             Limit::Session => a.heartbeat(),
         };
         w.submit(request, 0);
