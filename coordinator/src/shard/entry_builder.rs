@@ -44,6 +44,8 @@ pub(super) struct EntryBuilder {
     pub(super) blocked: BTreeSet<GroupId>,
     /// Commands that continue in the next entry.
     pub(super) unfinished: VecDeque<Arc<QueuedCommand>>,
+    /// Groups in which a request waits for an unfinished command.
+    held_back: BTreeSet<GroupId>,
     /// The size of all records, in records of average size.
     pub(super) weight: usize,
     /// The budget after the commands of this entry, and the bytes that they add to each group.
@@ -96,6 +98,7 @@ impl EntryBuilder {
             cancelled: BTreeSet::new(),
             blocked: BTreeSet::new(),
             unfinished: VecDeque::new(),
+            held_back: BTreeSet::new(),
             weight: 0,
             budget,
             grown: BTreeMap::new(),
@@ -132,16 +135,27 @@ impl EntryBuilder {
     }
     /// Whether the command must wait for an unfinished one. Others may be decided between its steps,
     /// but not a request of the same member: what the first one reports would be outdated.
-    pub(super) fn waits_for_unfinished(&self, w: &QueuedCommand) -> bool {
-        let CommandSource::Request(later) = &w.source else { return false };
-        self.unfinished.iter().filter(|first| first.group == w.group).any(|first| {
+    ///
+    /// Once a request waits, so do the expiries behind it, because it may restart or cancel their
+    /// timers (`safety.md` 19).
+    pub(super) fn waits_for_unfinished(&mut self, w: &QueuedCommand) -> bool {
+        let later = match &w.source {
+            CommandSource::Request(later) => later,
+            CommandSource::Timer(_) => return self.held_back.contains(&w.group),
+            CommandSource::JobOutput(_) => return false,
+        };
+        let waits = self.unfinished.iter().filter(|first| first.group == w.group).any(|first| {
             let CommandSource::Request(first) = &first.source else { return false };
             match (reporting_member(first), reporting_member(later)) {
                 (Some(first), Some(later)) => first == later,
                 (_, None) => matches!(later, Command::Classic(_)),
                 (None, _) => false,
             }
-        })
+        });
+        if waits {
+            self.held_back.insert(w.group.clone());
+        }
+        waits
     }
     /// Remembers a command that must be decided again if the draft breaks an invariant.
     pub(super) fn remember(&mut self, w: &Arc<QueuedCommand>, saved: SavedValues) {

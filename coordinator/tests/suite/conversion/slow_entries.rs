@@ -10,9 +10,24 @@ enum Limit {
     Session,
 }
 
+const LIMITS: [Limit; 3] = [Limit::Join, Limit::Sync, Limit::Session];
+
+impl Limit {
+    /// The request that meets the limit.
+    fn request(self, a: &ClassicClient) -> Command {
+        match self {
+            Limit::Join => a.join(),
+            Limit::Sync => a.sync(&[]),
+            Limit::Session => a.heartbeat(),
+        }
+    }
+}
+
 /// A consumer group with the member m, and a classic member that has 1 s left to meet `limit`.
 fn group_near(limit: Limit) -> (ShardHarness, ClassicClient) {
-    let mut w = harness(|_| {});
+    let limits = Limits { step_partitions: 1, ..Limits::default() };
+    let mut w = ShardHarness::with_limits(&[("t", 4), ("u", 4)], limits);
+    w.set_config(Setting::AssignmentInterval, Some(0));
     let mut a = ClassicClient::consumer(1);
     consumer_heartbeat(&mut w, "m", 0, Some(&[]));
     w.request_member_id(&mut a);
@@ -55,14 +70,8 @@ fn survives(limit: Limit, converts: bool, sends_request: bool) -> bool {
     w.run();
     assert_eq!(w.response(slow), None, "the entry is in flight");
     if sends_request {
-        let request = match limit {
-            // A conversion starts a rebalance, so the member must rejoin.
-            _ if converts => a.join(),
-            Limit::Join => a.join(),
-            Limit::Sync => a.sync(&[]),
-            Limit::Session => a.heartbeat(),
-        };
-        w.submit(request, 0);
+        // A conversion starts a rebalance, so the member must rejoin.
+        w.submit(if converts { a.join() } else { limit.request(&a) }, 0);
     }
     if converts {
         w.submit(consumer_request("late", 0, Some(&[])), 0);
@@ -75,7 +84,7 @@ fn survives(limit: Limit, converts: bool, sends_request: bool) -> bool {
 #[test]
 fn a_request_that_arrived_in_time_keeps_its_member() {
     let mut removed = Vec::new();
-    for limit in [Limit::Join, Limit::Sync, Limit::Session] {
+    for limit in LIMITS {
         for converts in [false, true] {
             if !survives(limit, converts, true) {
                 removed.push((limit, converts));
@@ -87,7 +96,40 @@ fn a_request_that_arrived_in_time_keeps_its_member() {
 
 #[test]
 fn a_silent_member_is_removed_after_the_entry() {
-    for limit in [Limit::Join, Limit::Sync, Limit::Session] {
+    for limit in LIMITS {
         assert!(!survives(limit, false, false), "{limit:?}");
     }
+}
+
+/// Whether the member stays in the group while another member is granted a topic, one partition
+/// per entry. The first of these entries takes 2 s.
+fn survives_large_change(limit: Limit, sends_request: bool) -> bool {
+    let (mut w, a) = group_near(limit);
+    w.auto_commit = false;
+    let mut join = consumer_request("large", 0, Some(&[]));
+    if let Command::ConsumerGroupHeartbeat(h) = &mut join {
+        h.subscribed_topics = Some(["u".into()].into());
+    }
+    w.submit(join, 0);
+    w.run();
+    if sends_request {
+        // The new member starts a rebalance, so a SyncGroup would be refused.
+        w.submit(if limit == Limit::Sync { a.join() } else { limit.request(&a) }, 0);
+    }
+    w.advance(2_000);
+    // Check after each entry, because a JoinGroup would add a removed member again.
+    let mut stayed = true;
+    for _ in 0..8 {
+        w.commit();
+        w.run();
+        stayed &= w.group().has_member(&a.id);
+    }
+    assert_eq!(w.member("large").assigned.len(), 4);
+    stayed
+}
+
+#[test]
+fn an_expiry_does_not_overtake_a_request_that_waits_for_a_large_change() {
+    assert_eq!(LIMITS.map(|limit| survives_large_change(limit, true)), [true; 3]);
+    assert_eq!(LIMITS.map(|limit| survives_large_change(limit, false)), [false; 3]);
 }
