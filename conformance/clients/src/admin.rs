@@ -8,11 +8,14 @@ use std::{
     io::Write,
     process::{ChildStdin, Stdio},
     sync::mpsc::{Receiver, RecvTimeoutError, channel},
+    thread,
     time::Duration,
 };
 
 /// Longer than the longest wait in `admin.py`.
 const TIMEOUT: Duration = Duration::from_secs(300);
+const ATTEMPTS: u32 = 5;
+const BACKOFF: Duration = Duration::from_secs(2);
 
 pub struct Admin {
     addresses: String,
@@ -32,21 +35,22 @@ impl Admin {
     }
 
     /// Executes one of the functions of `admin.py`. librdkafka crashes when it reads offsets at a
-    /// former coordinator, and waits for a dead one until the time is over. Then another process
-    /// tries again.
+    /// former coordinator, waits for a dead one until it times out, and does not retry after
+    /// NOT_COORDINATOR. In these cases a new process retries.
     pub fn execute(&self, command: &str) -> Result<()> {
-        for _ in 0..3 {
+        for _ in 0..ATTEMPTS {
             match self.running.borrow_mut().execute(command)?.as_str() {
                 "ok" => return Ok(()),
                 "" => {}
                 error if error.contains("_TIMED_OUT") => {}
+                error if error.contains("NOT_COORDINATOR") => thread::sleep(BACKOFF),
                 error => bail!("{error}"),
             }
-            eprintln!("admin.py has crashed or timed out, and starts again: {command}");
+            eprintln!("admin.py has crashed or found no coordinator, and restarts: {command}");
             let running = Running::start(&self.addresses)?;
             self.running.replace(running);
         }
-        bail!("admin.py has failed three times during {command}")
+        bail!("admin.py has failed {ATTEMPTS} times during {command}")
     }
 }
 

@@ -213,7 +213,7 @@ impl Member {
     fn attempt(&mut self, command: &str) -> Result<bool> {
         self.send(command)?;
         let is_done = |members: &mut [Member]| members[0].has_succeeded.is_some();
-        wait_until(slice::from_mut(self), &format!("{command} is done"), is_done)?;
+        wait_until(slice::from_mut(self), &format!("{command} is done"), TIMEOUT, is_done)?;
         Ok(self.has_succeeded == Some(true))
     }
 
@@ -255,9 +255,10 @@ fn describe_all(members: &[Member]) -> String {
 fn wait_until(
     members: &mut [Member],
     what: &str,
+    timeout: Duration,
     mut condition: impl FnMut(&mut [Member]) -> bool,
 ) -> Result<()> {
-    let waited = try_eventually(what, TIMEOUT, || {
+    let waited = try_eventually(what, timeout, || {
         let updated = members.iter_mut().try_for_each(Member::update);
         (updated.is_err() || condition(members)).then_some(updated)
     });
@@ -267,7 +268,15 @@ fn wait_until(
 /// Waits until the members together have all partitions, each of them the same number. Before that
 /// a partition may still move, and its new owner reads records again that were not committed.
 pub fn wait_for_partitions(members: &mut [Member], partitions: u64) -> Result<()> {
-    wait_until(members, "the partitions are divided evenly", |members| {
+    wait_for_partitions_within(members, partitions, TIMEOUT)
+}
+
+pub fn wait_for_partitions_within(
+    members: &mut [Member],
+    partitions: u64,
+    timeout: Duration,
+) -> Result<()> {
+    wait_until(members, "the partitions are divided evenly", timeout, |members| {
         let count: usize = members.iter().map(|m| m.assigned.len()).sum();
         let all: BTreeSet<u64> = members.iter().flat_map(|m| m.assigned.keys()).copied().collect();
         let is_balanced = members.iter().all(|m| m.assigned.len() == count / members.len());
@@ -295,7 +304,7 @@ pub fn read_records(members: &mut [Member], expected: Range<u64>) -> Result<()> 
 /// Waits until the members have read the numbers of a range at least once.
 pub fn read_all_records(members: &mut [Member], expected: Range<u64>) -> Result<Vec<u64>> {
     let (mut read, mut missing) = (Vec::new(), BTreeSet::from_iter(expected.clone()));
-    let waited = wait_until(members, "all records are read", |members| {
+    let waited = wait_until(members, "all records are read", TIMEOUT, |members| {
         for record in members.iter_mut().flat_map(|m| m.records.drain(..)) {
             missing.remove(&record);
             read.push(record);

@@ -3,7 +3,9 @@
 use crate::{
     admin::Admin,
     languages::{Client, Lack},
-    member::{Member, Owners, TIMEOUT, read_records, wait_for_partitions},
+    member::{
+        Member, Owners, TIMEOUT, read_records, wait_for_partitions, wait_for_partitions_within,
+    },
     tools,
 };
 use anyhow::{Context, Result, ensure};
@@ -15,6 +17,10 @@ use std::{
 
 /// Each member has the same number of them, in groups of up to four, and of six members.
 pub const PARTITIONS: u64 = 12;
+
+/// Time limit for a session of 45 s to expire. Sessions restart whenever a busy machine makes the
+/// leader's lease lapse (`safety.md` 19).
+const EXPIRY_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub const STATIC_RESTART: &str = "static restart";
 pub const NEW_TOPIC: &str = "new topic";
@@ -198,7 +204,7 @@ fn join_and_leave(case: &mut Case<'_>) -> Result<()> {
 
     let bypassing = case.bypass_baton()?;
     drop(members.remove(0)); // without leaving the group
-    wait_for_partitions(&mut members, PARTITIONS)?;
+    wait_for_partitions_within(&mut members, PARTITIONS, EXPIRY_TIMEOUT)?;
     case.process_records(&mut members, 60)?;
     if let Some(member) = bypassing {
         ensure!(!member.has_been_assigned(), "Kafka has accepted a member that bypasses Baton");
