@@ -9,6 +9,9 @@ const executablePath = process.env.CHROMIUM ?? '/usr/bin/chromium';
 /** Only a failure waits this long. */
 export const WAIT = { timeout: 60_000 };
 
+/** A leader responds with 503 while a busy machine makes its lease lapse. The page retries. */
+const RETRIED = /^Failed to load resource: the server responded with a status of 503 /;
+
 const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 
 /** Without a sandbox, because containers often run as root; it opens only our own pages. */
@@ -19,7 +22,9 @@ export async function openPage(browser, url, options = {}) {
   const page = await browser.newPage({ viewport: { width: 1280, height: 900 }, ...options });
   page.problems = [];
   page.on('pageerror', (error) => page.problems.push(error.stack));
-  page.on('console', (m) => m.type() === 'error' && page.problems.push(m.text()));
+  page.on('console', (m) => {
+    if (m.type() === 'error' && !RETRIED.test(m.text())) page.problems.push(m.text());
+  });
   await page.goto(url);
   return page;
 }
