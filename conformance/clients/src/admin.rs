@@ -46,7 +46,7 @@ impl Admin {
                 error if error.contains("NOT_COORDINATOR") => thread::sleep(BACKOFF),
                 error => bail!("{error}"),
             }
-            eprintln!("admin.py has crashed or found no coordinator, and restarts: {command}");
+            eprintln!("restarting admin.py to retry: {command}");
             let running = Running::start(&self.addresses)?;
             self.running.replace(running);
         }

@@ -24,10 +24,7 @@ impl Limit {
 }
 
 /// A consumer group with the member m, and a classic member that has 1 s left to meet `limit`.
-fn group_near(limit: Limit) -> (ShardHarness, ClassicClient) {
-    let limits = Limits { step_partitions: 1, ..Limits::default() };
-    let mut w = ShardHarness::with_limits(&[("t", 4), ("u", 4)], limits);
-    w.set_config(Setting::AssignmentInterval, Some(0));
+fn group_near(mut w: ShardHarness, limit: Limit) -> (ShardHarness, ClassicClient) {
     let mut a = ClassicClient::consumer(1);
     consumer_heartbeat(&mut w, "m", 0, Some(&[]));
     w.request_member_id(&mut a);
@@ -53,7 +50,7 @@ fn group_near(limit: Limit) -> (ShardHarness, ClassicClient) {
 /// Whether the member is still in the group after an entry that takes 2 s. With `converts`, that
 /// entry makes the group a classic one, and the next entry converts it back.
 fn survives(limit: Limit, converts: bool, sends_request: bool) -> bool {
-    let (mut w, a) = group_near(limit);
+    let (mut w, a) = group_near(harness(|_| {}), limit);
     w.auto_commit = false;
     let slow = if converts {
         consumer_request("m", -1, None)
@@ -104,7 +101,10 @@ fn a_silent_member_is_removed_after_the_entry() {
 /// Whether the member stays in the group while another member is granted a topic, one partition
 /// per entry. The first of these entries takes 2 s.
 fn survives_large_change(limit: Limit, sends_request: bool) -> bool {
-    let (mut w, a) = group_near(limit);
+    let limits = Limits { step_partitions: 1, ..Limits::default() };
+    let mut w = ShardHarness::with_limits(&[("t", 4), ("u", 4)], limits);
+    w.set_config(Setting::AssignmentInterval, Some(0));
+    let (mut w, a) = group_near(w, limit);
     w.auto_commit = false;
     let mut join = consumer_request("large", 0, Some(&[]));
     if let Command::ConsumerGroupHeartbeat(h) = &mut join {
