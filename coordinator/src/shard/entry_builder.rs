@@ -137,20 +137,24 @@ impl EntryBuilder {
     /// but not a request of the same member: what the first one reports would be outdated.
     ///
     /// Once a request waits, so do the expiries behind it, because it may restart or cancel their
-    /// timers (`safety.md` 19).
+    /// timers (`safety.md` 19). A member's rebalance timeout also waits for its unfinished request,
+    /// whose remaining steps may confirm the revocation.
     pub(super) fn waits_for_unfinished(&mut self, w: &QueuedCommand) -> bool {
+        let mut senders = self.unfinished.iter().filter_map(|first| match &first.source {
+            CommandSource::Request(c) if first.group == w.group => Some(reporting_member(c)),
+            _ => None,
+        });
         let later = match &w.source {
             CommandSource::Request(later) => later,
-            CommandSource::Timer(_) => return self.held_back.contains(&w.group),
-            CommandSource::JobOutput(_) => return false,
-        };
-        let waits = self.unfinished.iter().filter(|first| first.group == w.group).any(|first| {
-            let CommandSource::Request(first) = &first.source else { return false };
-            match (reporting_member(first), reporting_member(later)) {
-                (Some(first), Some(later)) => first == later,
-                (_, None) => matches!(later, Command::Classic(_)),
-                (None, _) => false,
+            CommandSource::Timer(_) if self.held_back.contains(&w.group) => return true,
+            CommandSource::Timer(Timer::ExpireRebalance { member, .. }) => {
+                return senders.any(|sender| sender == Some(member));
             }
+            CommandSource::Timer(_) | CommandSource::JobOutput(_) => return false,
+        };
+        let waits = senders.any(|sender| match reporting_member(later) {
+            Some(member) => sender == Some(member),
+            None => matches!(later, Command::Classic(_)),
         });
         if waits {
             self.held_back.insert(w.group.clone());

@@ -1,5 +1,5 @@
-//! A classic member's request arrives in time, but its timer expires while the request waits for an
-//! entry in flight (`safety.md` 19).
+//! A member's request arrives in time, but its timer expires while the request waits for an entry
+//! in flight (`safety.md` 19).
 
 use super::*;
 
@@ -132,4 +132,47 @@ fn survives_large_change(limit: Limit, sends_request: bool) -> bool {
 fn an_expiry_does_not_overtake_a_request_that_waits_for_a_large_change() {
     assert_eq!(LIMITS.map(|limit| survives_large_change(limit, true)), [true; 3]);
     assert_eq!(LIMITS.map(|limit| survives_large_change(limit, false)), [false; 3]);
+}
+
+/// Whether a member that must release four partitions stays in the group if it reports `released` of
+/// them 1 s before its rebalance timeout. Each takes an entry, and the first entry takes 2 s.
+fn survives_large_confirmation(released: usize) -> bool {
+    let limits = Limits { step_partitions: 1, ..Limits::default() };
+    let mut w = ShardHarness::with_limits(&[("t", 8)], limits);
+    w.set_config(Setting::AssignmentInterval, Some(0));
+    let epoch = consumer_heartbeat(&mut w, "m", 0, Some(&[])).epoch;
+    consumer_heartbeat(&mut w, "n", 0, Some(&[]));
+    consumer_heartbeat(&mut w, "m", epoch, Some(&Vec::from_iter(0..8)));
+    let revoked: Vec<_> = w.member("m").pending.iter().map(|(p, _)| p.partition).collect();
+    assert_eq!(revoked.len(), 4);
+    let owned: Vec<_> = (0..8).filter(|p| !revoked[..released].contains(p)).collect();
+    w.advance(19_000);
+    w.auto_commit = false;
+    w.submit(consumer_request("m", epoch, Some(&owned)), 0);
+    w.run();
+    w.advance(2_000);
+    w.commit_all();
+    w.group().has_member(&"m".into())
+}
+
+#[test]
+fn a_rebalance_timeout_does_not_interrupt_a_large_confirmation() {
+    assert!(survives_large_confirmation(4));
+    assert!(!survives_large_confirmation(3));
+}
+
+#[test]
+fn a_session_does_not_expire_between_the_steps_of_a_heartbeat() {
+    let mut w = harness(|limits| limits.step_partitions = 1);
+    consumer_heartbeat(&mut w, "n", 0, Some(&[]));
+    let epoch = consumer_heartbeat(&mut w, "m", 0, Some(&[])).epoch;
+    w.request(consumer_request("n", -1, None)).unwrap();
+    w.advance(w.member("m").session_enforced_ms - 1_000);
+    assert!(w.member("m").assigned.is_empty());
+    w.auto_commit = false;
+    w.submit(consumer_request("m", epoch, Some(&[])), 0);
+    w.run();
+    w.advance(2_000);
+    w.commit_all();
+    assert_eq!(w.member("m").assigned.len(), 4);
 }
