@@ -87,7 +87,8 @@ fn reclaim_memory() {
 
 /// sled consolidates a page after this many changes.
 const CHANGES_PER_CONSOLIDATION: u8 = 10;
-/// Limits the work of one flush. Larger writes are sequential, and touch few pages per operation.
+/// Limits the cleanup between two flushes. Larger writes are sequential, and touch few pages per
+/// operation.
 const CLEANED_PAGES_MAX: usize = 10_000;
 
 /// [`Kv`] on sled.
@@ -133,6 +134,9 @@ impl SledKv {
     /// sled has no call for this. It moves one page whenever it consolidates another, which is too
     /// seldom: the pages of idle groups would pin ever more segments. Changes to a tiny page in a
     /// tree of its own cause cheap consolidations.
+    ///
+    /// This must follow each batch. After a restart, sled frees only a few segments at a time, and
+    /// then moves the same pages in circles until a write has used those segments.
     fn clean_segments(&self, pages: usize) -> io::Result<()> {
         let tree = self.db.open_tree("cleaner")?;
         for page in 1..=pages {
@@ -148,7 +152,9 @@ impl SledKv {
 }
 impl Kv for SledKv {
     fn write(&self, ops: Vec<KvOp>) -> io::Result<()> {
-        self.unflushed.fetch_add(ops.len(), Relaxed);
+        let earlier = self.unflushed.fetch_add(ops.len(), Relaxed);
+        // Each operation may leave one page in a segment.
+        let pages = ops.len().min(CLEANED_PAGES_MAX.saturating_sub(earlier));
         let mut batch = sled::Batch::default();
         for op in ops {
             match op {
@@ -158,14 +164,13 @@ impl Kv for SledKv {
         }
         self.db.apply_batch(batch)?;
         reclaim_memory();
-        Ok(())
+        self.clean_segments(pages)
     }
     fn batch_bytes(&self) -> usize {
         1 << 20
     }
     fn flush(&self) -> io::Result<()> {
-        // Each operation may leave one page in a segment.
-        self.clean_segments(self.unflushed.swap(0, Relaxed).min(CLEANED_PAGES_MAX))?;
+        self.unflushed.store(0, Relaxed);
         self.db.flush()?;
         reclaim_memory();
         Ok(())

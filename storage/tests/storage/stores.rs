@@ -244,24 +244,39 @@ fn key_value_stores_conform() {
     assert_eq!(sim.get(b"k").expect("read"), None, "an unsynced write survived");
 }
 
-/// Each round overwrites 400 KB, and leaves a small change in each of 60 pages that then stay idle.
-#[test]
-fn idle_pages_do_not_pin_the_space_around_them() {
-    let dir = std::env::temp_dir().join(format!("baton-idle-pages-{}", std::process::id()));
+/// The file's size in MiB after each round. A round overwrites 400 KB, and leaves a small change in
+/// each of 60 pages that then stay idle. With `flushes`, each round is a checkpoint of its own.
+fn sizes_with_idle_pages(rounds: usize, flushes: bool) -> Vec<u64> {
+    let name = format!("baton-idle-pages-{flushes}-{}", std::process::id());
+    let dir = std::env::temp_dir().join(name);
     let kv = SledKv::open(&dir).unwrap();
     let put = |kind: &str, n: usize, value| KvOp::Put(format!("{kind}{n:06}").into(), value);
-    for round in 0..80 {
+    for round in 0..rounds {
         kv.write((0..600).map(|n| put("idle", 600 * round + n, vec![])).collect()).unwrap();
         kv.flush().unwrap();
     }
     let mut sizes = Vec::new();
-    for round in 0..80 {
+    for round in 0..rounds {
         let idle = (0..60).map(|n| put("idle", 600 * round + 10 * n, vec![1]));
         let busy = (0..100).map(|n| put("busy", n, vec![round as u8; 4_000]));
         kv.write(idle.chain(busy).collect()).unwrap();
-        kv.flush().unwrap();
+        if flushes {
+            kv.flush().unwrap();
+        }
         sizes.push(std::fs::metadata(dir.join("db")).unwrap().len() >> 20);
     }
     let _ = std::fs::remove_dir_all(&dir);
+    sizes
+}
+
+#[test]
+fn idle_pages_do_not_pin_the_space_around_them() {
+    let sizes = sizes_with_idle_pages(80, true);
     assert!(sizes[79] < sizes[50] + 10, "{sizes:?} MiB");
+}
+
+#[test]
+fn idle_pages_move_between_the_batches_of_a_large_checkpoint() {
+    let sizes = sizes_with_idle_pages(60, false);
+    assert!(sizes[59] < sizes[20] + 20, "{sizes:?} MiB");
 }
