@@ -136,7 +136,7 @@ impl SledKv {
     /// tree of its own cause cheap consolidations.
     ///
     /// This must follow each batch. After a restart, sled frees only a few segments at a time, and
-    /// then moves the same pages in circles until a write has used those segments.
+    /// then keeps rewriting the same pages until a write has used those segments.
     fn clean_segments(&self, pages: usize) -> io::Result<()> {
         let tree = self.db.open_tree("cleaner")?;
         for page in 1..=pages {
