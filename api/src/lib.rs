@@ -1,9 +1,24 @@
-//! The HTTP server: translates JSON requests into commands and their results into JSON. It makes no
-//! decisions and has no state.
+//! Baton's HTTP server. It translates JSON requests into commands, and their results into JSON. It
+//! makes no decisions about groups, and stores none of their state.
 //!
-//! `router` builds the routes over a `Backend`, which is a node or a fake in tests. `serve` accepts
-//! connections. Every error is a problem document. Responses name the leader in the header
-//! `x-baton-leader` and the cluster in `x-baton-cluster`, if they are known.
+//! `router` builds the routes on top of a `Backend`, which is a node, or a fake in tests. `serve`
+//! accepts connections. Start reading at `operations`, which names the handler for each route.
+//!
+//! | purpose | modules |
+//! |---|---|
+//! | the table of operations, and what is built from it | `operations`, `routes`, `openapi` |
+//! | connections and shutdown | `serve`, `stopping`, `flush_on_write` |
+//! | access control | `access`, `caller`, `revocation`, `origin`, `identity` |
+//! | parsing requests | `extract`, `json`, `limits` |
+//! | handlers for workers and routers | `member`, `offsets`, `keys`, `key_routes` |
+//! | handlers for groups and topics | `groups`, `history`, `lag`, `load`, `topics` |
+//! | handlers for the cluster | `ops`, `nodes`, `upgrade`, `backup`, `events`, `dashboard` |
+//! | calling the node | `backend`, `node`, `group_request`, `metadata` |
+//! | building responses | `convert`, `error`, `page`, `line`, `reader`, `payload` |
+//! | metrics | `metrics`, `requests`, `readings` |
+//!
+//! Every error is a problem document. The response headers `x-baton-leader` and `x-baton-cluster`
+//! name the leader and the cluster, if they are known.
 mod access;
 pub mod backend;
 mod backup;

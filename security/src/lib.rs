@@ -1,16 +1,16 @@
-//! Who connects, and what they may do: TLS, authentication and authorization.
+//! TLS, authentication and authorization.
 //!
 //! | module | contains |
 //! |---|---|
-//! | `tls` | TLS of nodes and clients |
-//! | `principals` | the principals file: names, roles and hashes of tokens |
-//! | `secret` | the cluster secret, or several during a rotation |
-//! | `certificates` | why a certificate cannot work, and when it ends |
-//! | `budget` | the memory that requests in progress may take |
-//! | `text` | text files as editors on any system save them |
-//! | `reload` | files that are read again when they change |
-//! | `resolver` | connections by host name, which survive DNS outages |
-//! | `sasl` | the account of Baton at another system, with SASL PLAIN and SCRAM |
+//! | `tls` | TLS for nodes and clients |
+//! | `principals` | the principals file: names, roles and API token hashes |
+//! | `secret` | the cluster secret, or several secrets during a rotation |
+//! | `certificates` | certificate validation and expiry dates |
+//! | `budget` | the memory budget for requests in progress |
+//! | `text` | a reader for text files in UTF-8 or UTF-16, with any line endings |
+//! | `reload` | files that are reloaded when they change |
+//! | `resolver` | host name resolution that survives DNS outages |
+//! | `sasl` | SASL PLAIN and SCRAM, for Baton's account in Kafka |
 //! | `authority` | issues certificates (feature `test-ca`) |
 //! | `test_ca` | certificates for tests (feature `test-ca`) |
 //!

@@ -23,7 +23,7 @@ use std::{
 
 /// Maximum number of silent groups in a status, and of stalled groups.
 const REPORTED_GROUPS_MAX: usize = 1_000;
-/// A peer that has answered within this time answers now.
+/// A peer counts as responsive for this long after its last reply.
 const ANSWERS_MS: Millis = 1_000;
 
 impl Inner {
