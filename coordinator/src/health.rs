@@ -1,8 +1,17 @@
-//! What a leader knows about the work of a group's members: which partitions are stalled, and who has
-//! crashed (`safety.md` 47).
+//! Tracks which of a group's partitions are stalled, and which members have crashed (`safety.md`
+//! 47).
 //!
-//! None of it is replicated: a new leader relies on give-ups and heartbeats. It influences targets
-//! and descriptions, never the owner map. All times are on the leader's clock.
+//! A partition is *stalled* while it is loading or failing. A member reports its stalls in every
+//! heartbeat, and *gives up* a partition that keeps failing. This module collects the reports, and
+//! [`Checkup`] draws conclusions from them.
+//!
+//! For example, member A reports that the key `acme` is failing, and then gives it up. The key
+//! moves to B, but still counts as failing. If B runs it for long enough without an error, it has
+//! recovered. If it fails on B too, the failure is *widespread* and counts against neither member.
+//!
+//! This state is not replicated: a new leader rebuilds it from the recorded give-ups and from
+//! heartbeats. It influences targets and descriptions, but never the owner map. `now` is the
+//! leader's monotonic clock, `time_ms` the shard's replicated time, and `wall_ms` the wall clock.
 
 mod checkup;
 mod crashes;
@@ -24,54 +33,56 @@ use std::{
     sync::Arc,
 };
 
-/// Cheap to clone.
+/// The leader's view of one group's health. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Health {
     stalls: SharedMap<Partition, Stall>,
-    /// When the members joined that are not proven yet.
+    /// The join time of each member whose heartbeats do not span [`PROOF_MS`] yet.
     newcomers: SharedMap<MemberId, Millis>,
     pub postponed: SharedMap<MemberId, Postponement>,
     /// When a failure that needed attention last ended.
     pub recovered_at: Option<Millis>,
     pub crashes: Arc<Crashes>,
-    /// After a crash: what each member was preparing when it was last heard from. A later target
-    /// may withdraw the request that has killed it.
+    /// What each member was preparing at its last heartbeat, tracked only after a recent crash. For
+    /// example, preparing `acme` kills B, and a new target withdraws the request before B's session
+    /// expires. `acme` must still get a strike.
     pub preparing: SharedMap<MemberId, Upcoming>,
     starts: Box<Starts>,
-    /// The findings for the last provisional target of this leader, and its time.
+    /// The findings behind this leader's last provisional target, and when it was computed.
     pub target_findings: Option<(Arc<Findings>, Millis)>,
-    /// From this time on, a new leader has heard from every member.
+    /// The time by which a new leader will have heard from every live member.
     pub complete_at: Millis,
 }
 
-/// Why the moves to a member wait.
+/// Why the moves to a member are postponed.
 #[derive(Clone, Debug)]
 pub struct Postponement {
     pub reason: String,
-    /// The number of attempts that have failed. 0: the current one is overdue.
+    /// The number of failed attempts to prepare, or 0 if the current attempt is overdue.
     pub attempts: u32,
     pub since: Millis,
 }
 
-/// A partition that is loading or failing. A failure outlasts a change of the owner.
+/// A partition that is loading or failing. A failure persists when the partition moves.
 #[derive(Clone, Debug)]
 pub struct Stall {
     pub member: MemberId,
-    /// None: it is loading.
+    /// The last error, or `None` if the partition is loading.
     pub error: Option<Arc<str>>,
     pub since: Millis,
-    /// It has failed on several members, without a recovery in between.
+    /// Whether the partition has failed on several members, without a recovery in between.
     pub is_widespread: bool,
     evidence: Evidence,
-    /// The grant under which it has stalled, if its member also reports when that ends.
+    /// The token of the stalled grant. `None` after a give-up, because that member will not report
+    /// the recovery.
     token: Option<FencingToken>,
-    /// When this member first reported it.
+    /// When `member` first reported the stall.
     moved_at: Millis,
     seen_at: Millis,
     recovery_ms: Millis,
 }
 
-/// How a stall is known. Only a report says anything about its member's current attempt.
+/// How the leader knows of a stall. Only `Reported` describes the member's current attempt.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Evidence {
     Reported,
@@ -79,7 +90,8 @@ enum Evidence {
     Outdated,
     /// The partition was given up under an earlier leader.
     Inherited,
-    /// An operator has since declared its member repaired. The failure is only shown.
+    /// An operator has since declared the member repaired. The failure is still displayed, but
+    /// targets ignore it.
     Pardoned,
 }
 
@@ -127,8 +139,11 @@ impl Health {
         }
     }
 
-    /// What a new leader starts with: partitions that were just given up have not recovered yet.
-    /// Otherwise a handler that is about to fail again would count as a successful start.
+    /// Marks recently given-up partitions as failing when a new leader takes over. Otherwise a
+    /// handler that is about to fail again would count as a successful start.
+    ///
+    /// For example, a key that was given up 20 s before the election counts as failing for another
+    /// 55 s, which is the rest of [`RECOVERY_MAX_MS`].
     pub fn inherit_failures(&mut self, g: &Group, now: Millis, time_ms: u64, wall_ms: u64) {
         let error: Arc<str> = "it was given up; the group's history has the reason".into();
         for (id, stated) in g.members.iter().filter_map(|(id, m)| Some((id, m.statements()?))) {
@@ -147,7 +162,7 @@ impl Health {
         }
     }
 
-    /// Whether a heartbeat that reports nothing changes nothing.
+    /// Whether the leader can skip [`Self::note_heartbeat`] for a heartbeat that reports no stalls.
     pub fn is_quiet(&self, now: Millis) -> bool {
         self.stalls.is_empty()
             && self.newcomers.is_empty()
@@ -155,7 +170,8 @@ impl Health {
             && !self.crashes.has_recent(1, now)
     }
 
-    /// Notes a heartbeat of a member's current process. Returns whether a partition has just stalled.
+    /// Updates the stalls from a heartbeat of a member's current process. Returns whether a
+    /// partition has just stalled.
     pub fn note_heartbeat(&mut self, g: &Group, h: &Heartbeat, now: Millis, wall_ms: u64) -> bool {
         let m = &g.members[&h.member];
         if self.starts.are_failing() && self.failures(g).next().is_none() {
@@ -168,7 +184,8 @@ impl Health {
             true => self.preparing.insert(h.member.clone(), Upcoming::clone(&m.upcoming)),
             false => self.preparing.remove(&h.member),
         };
-        // A heartbeat says nothing about a grant that its sender did not know.
+        // Ignore grants that the sender had not received yet. For example, a heartbeat with
+        // revision 7 does not show that a partition granted at revision 8 is working.
         let is_known = |x: &&Grant| x.granted_at <= h.assignment_revision;
         let grant = |p: &Partition| m.assigned.get(p).filter(is_known);
         // A partition can fail for the first time while it is being revoked.
@@ -215,11 +232,15 @@ impl Health {
         has_stalled
     }
 
-    /// Merges a report with what is known of the partition.
+    /// Merges a report into the partition's existing stall, if there is one.
+    ///
+    /// For example, a key has been failing on A for 10 s and now fails on B. The stall keeps its
+    /// start time and becomes widespread. If B only reports that it is loading, A's error remains.
     fn note_stall(&mut self, g: &Group, p: Partition, grant: &Grant, mut new: Stall, wall_ms: u64) {
         let age_ms = age_ms(grant.granted_at, wall_ms).unwrap_or(GIVEN_UP_MS);
         new.recovery_ms = self.recovery_ms(g, &p, &new, age_ms);
-        // Once two members have failed at a partition, further failures say nothing about starts.
+        // A partition that has already failed on two members is probably broken itself, so its
+        // further failures do not indicate that other handlers cannot start.
         let mut is_news = new.error.is_some();
         match self.stalls.get_mut(&p) {
             // A failing partition has not recovered while its next owner loads it.
@@ -245,13 +266,24 @@ impl Health {
         self.stalls.insert(p, new);
     }
 
-    /// The time after which a failure counts as over on the next owner. No report says how long an
-    /// attempt took, but the age of the grant limits it, and so does the time that retries took.
+    /// How long the next owner must run the partition without an error before it has recovered.
+    ///
+    /// The aim is twice the time that an attempt takes to fail, between [`PROOF_MS`] and
+    /// [`RECOVERY_MAX_MS`]. Reports do not include that time, so this uses an upper bound:
+    ///
+    /// - The grant's age at the first report. A key that fails 16 s after its grant needs 32 s.
+    /// - The time from the first report to the give-up, if this leader saw the retries. A key that
+    ///   runs for an hour, fails, and is given up 3 s later needs 6 s.
+    ///
+    /// A give-up without an earlier report needs the maximum, unless the grant is very recent. If
+    /// the handler seems to hang repeatedly, the grant's age is added: a key that is given up again
+    /// after a progress timeout of 120 s needs 195 s.
     fn recovery_ms(&self, g: &Group, p: &Partition, new: &Stall, age_ms: Millis) -> Millis {
         let twice = |ms: Millis| (2 * ms).clamp(PROOF_MS, RECOVERY_MAX_MS);
         let old = self.stalls.get(p).filter(|old| old.error.is_some());
         if let Some(old) = old.filter(|old| old.token == Some(g.owners[p].token)) {
-            // Under later grants, retries are mostly backoff. A new leader may have missed some.
+            // Retries count only under the grant that failed first, because later retries are
+            // mostly backoff. They do not count if a new leader may have missed the first report.
             let retries_ms = new.since.saturating_sub(old.since);
             let saw_all =
                 (RETRY_MS..=age_ms).contains(&retries_ms) && old.since >= self.complete_at;
@@ -259,24 +291,27 @@ impl Health {
             return if gives_up && saw_all { twice(retries_ms) } else { old.recovery_ms };
         }
         if new.token.is_some() || age_ms < POLL_MS {
-            // A member that has failed before repeats its error at once.
+            // Never shorten the time here: a member that has failed before reports its old error at
+            // once, however long an attempt takes.
             return twice(age_ms).max(old.map_or(0, |old| old.recovery_ms));
         }
-        // A handler that hangs again and again is reported only after each progress timeout.
+        // A handler that hangs repeatedly is reported only after each progress timeout.
         let mut stated = g.members.values().filter_map(|m| m.statements());
         let hangs =
             (START_MS..GIVEN_UP_MS).contains(&age_ms) && stated.any(|s| s.given_up.contains_key(p));
         RECOVERY_MAX_MS + if hangs { age_ms } else { 0 }
     }
 
-    /// Forgets what the group has outlived. `changed` are the members that a batch has named.
+    /// Drops obsolete entries after a batch, such as the stalls of a deleted topic. `changed` lists
+    /// the members that the batch affected.
     pub fn follow(&mut self, g: &Group, changed: &BTreeSet<MemberId>) {
         for id in changed.iter().filter(|id| !g.members.contains_key(id)) {
             self.newcomers.remove(id);
             self.preparing.remove(id);
             self.starts.forget(id);
         }
-        // A failing singleton leaves its group between two starts.
+        // An empty group has no stalls, except for a failing singleton, whose process leaves the
+        // group between two attempts.
         let has_left_last = |x: &Stall| changed.is_empty() || changed.contains(&x.member);
         let lasts = |x: &Stall| !g.members.is_empty() || is_singleton(g) && has_left_last(x);
         self.stalls.retain(|p, x| g.topics.contains_key(&p.topic) && lasts(x));
@@ -284,7 +319,8 @@ impl Health {
         self.postponed.retain(|id, _| g.members.get(id).is_some_and(|m| has_to_prove(m)));
     }
 
-    /// The stall of a partition, unless the group has outlived it.
+    /// The partition's stall, unless it no longer applies, for example because the key is
+    /// suspended.
     pub fn stall(&self, g: &Group, p: &Partition) -> Option<&Stall> {
         self.stalls.get(p).filter(|stall| stall.applies(g, p))
     }
@@ -327,7 +363,8 @@ impl Stall {
         self.error.is_some() && self.evidence != Evidence::Pardoned
     }
 
-    /// Whether it has been failing on this member for so long that another one should try.
+    /// Whether the partition has been failing on this member for [`TURN_MS`], so that another
+    /// member should try it.
     pub fn has_had_turn(&self, id: &MemberId) -> bool {
         self.member == *id && self.seen_at >= self.moved_at + TURN_MS
     }
@@ -342,7 +379,11 @@ impl Stall {
         is_current && g.is_assignable(p)
     }
 
-    /// Whether the stall is over, given that the owner does not report it.
+    /// Whether the stall is over, given that the owner's heartbeat does not report it.
+    ///
+    /// For example, if A reports an error and then stops reporting it under the same grant, the
+    /// failure ends at once. If the key has moved to B, its first attempt may still be running, so
+    /// the failure ends only after `recovery_ms`.
     fn has_ended(&self, grant: &Grant, now: Millis, wall_ms: u64) -> bool {
         let age_ms = age_ms(grant.granted_at, wall_ms).unwrap_or(Millis::MAX);
         let quiet_ms = now.saturating_sub(self.seen_at).min(age_ms);

@@ -1,4 +1,9 @@
-//! Workers that vanish without notice: strikes for their keys, and automatic suspensions.
+//! Records worker crashes, and suspends the keys that seem to cause them.
+//!
+//! A crash gives a *strike* to every key that the worker owned or was asked to prepare. For
+//! example, with `consumer.suspend.after.crashes=4`, a key that kills four workers in a row is
+//! suspended before a fifth worker gets it. If several keys are tied, half of them are suspended
+//! *on trial*, so that the next crash tells them apart.
 
 use super::suspension;
 use crate::{
@@ -10,18 +15,20 @@ use crate::{
 };
 use std::sync::Arc;
 
-/// The most keys of a group that are suspended automatically at a time, apart from a trial.
+/// The maximum number of automatically suspended keys per group, not counting keys on trial. It
+/// limits the damage if the real cause is a bad release, for example.
 const SUSPENDED_MAX: usize = 3;
 
-/// What a member had when it crashed.
+/// A crashed member, and the keys that may have caused the crash.
 pub struct Crash {
     joined_at: AssignmentRevision,
-    /// The keys that it was granted or asked to prepare, in order.
+    /// The sorted numbers of the keys that the member was granted or asked to prepare.
     numbers: Vec<i32>,
 }
 
 impl Crash {
-    /// None if the member has announced its exit, or is a Kafka client.
+    /// Returns `None` if the removal does not count as a crash: the member has announced its exit,
+    /// or is a Kafka client.
     pub fn of(draft: &Draft, id: &MemberId) -> Option<Crash> {
         let (g, m) = (draft.group()?, draft.member(id)?);
         if m.is_kafka() || !m.stays() || m.epoch == STATIC_LEAVE_EPOCH {
@@ -41,8 +48,15 @@ impl Crash {
     }
 }
 
-/// Whether the member died before a key was suspended, and so possibly of that key: as its standby,
-/// for example. The other half of a trial can kill a member before its next heartbeat.
+/// Whether the member went silent before an automatic suspension began. The suspended key may then
+/// have caused this crash too, so the member's other keys get no strikes.
+///
+/// For example, `acme` kills both its owner and its standby. The owner's session expires first, and
+/// `acme` is suspended. The standby's expiry must not cast suspicion on other keys.
+///
+/// For a trial, the last heartbeat must precede the suspension by more than [`POLL_MS`]. A member
+/// that was heard later may have been alive when the trial began, and then have been killed by a
+/// key that was not suspended. That crash must count.
 fn precedes_suspension(draft: &Draft, g: &Group, id: &MemberId, m: &Member) -> bool {
     let remaining = draft.context.timing.remaining(&Timer::ExpireSession { member: id.clone() });
     let silent_ms = m.session_enforced_ms.saturating_sub(remaining.unwrap_or(0));
@@ -51,7 +65,11 @@ fn precedes_suspension(draft: &Draft, g: &Group, id: &MemberId, m: &Member) -> b
     automatic.any(|(_, s)| heard_at_ms + POLL_MS * u64::from(s.is_trial) < s.at_ms)
 }
 
-/// Follows the removal, and precedes the target that would give the keys to the next member.
+/// Counts the strikes, and suspends keys that have reached the group's threshold. Nothing is
+/// suspended during a pause, or in a group with only one key.
+///
+/// Call this after removing the member and before computing the next target, which would otherwise
+/// pass the suspect to another member.
 pub fn record_crash(draft: &mut Draft, crash: Option<Crash>) {
     let (Some(Crash { joined_at, numbers }), Some(checkup), Some(g)) =
         (crash, draft.checkup(), draft.group())

@@ -1,4 +1,7 @@
-//! Removed keys that can be restored: how long they are kept, and how they are listed.
+//! Expires and lists the removed keys that can still be restored.
+//!
+//! A group keeps a removed key's offset, weight and suspension for a day. For example, if a faulty
+//! sync removes `acme` at offset 4711, `baton keys add --restore` brings it back at that offset.
 
 use crate::{
     budget::Budget,
@@ -8,14 +11,22 @@ use crate::{
     types::{encoding::FeatureLevel, ids::KeyName, keys::*, state::Group},
 };
 
-/// None if keys that are removed now cannot be kept.
+/// The timestamp for keys that are removed now. Returns `None` if they cannot be kept, because the
+/// feature level is too low or the state budget is nearly exhausted.
 pub fn removal_time(c: &Context) -> Option<RemovalTime> {
     let keeps = c.metadata.feature_level >= FeatureLevel::V0_4 && !c.room.budget.is_tight();
     keeps.then_some(RemovalTime { wall_ms: c.wall_us / 1_000, time_ms: c.time_ms })
 }
 
-/// The time of the latest removal that must be forgotten now. Removed keys give way to all other
-/// state, and beyond [`KEYS_MAX`] to those that were removed later.
+/// Returns a cutoff in the shard's time: keys that were removed at or before it must be forgotten.
+/// Returns `None` if all removed keys can stay.
+///
+/// - A key expires after [`REMOVED_KEY_MS`]: if it is removed at noon, it stays until the next
+///   noon.
+/// - All removed keys expire when the state budget is tight, to make room for live state. With a
+///   budget of 128 MiB, that is when less than 8 MiB is free.
+/// - Above [`KEYS_MAX`] removed keys, the oldest expire first, and keys that were removed together
+///   expire together. After two removals of 60,000 keys each, only the second can be undone.
 pub fn expired_until(g: &Group, budget: Budget, time_ms: u64) -> Option<u64> {
     let mut times: Vec<u64> = g.removed_keys.values().map(|key| key.at.time_ms).collect();
     let is_expired = |at: &u64| budget.is_tight() || at + REMOVED_KEY_MS <= time_ms;
@@ -31,12 +42,15 @@ pub fn expire(draft: &mut Draft) {
     }
 }
 
+/// Lists up to `limit` removed keys whose names begin with `prefix`, starting at `first`.
 pub fn list(g: &Group, prefix: &str, first: &KeyName, limit: u32) -> Response {
     let keys = g.removed_keys.iter_from(&first.clone().max(prefix.into()));
     let keys = keys.take_while(|(name, _)| name.as_str().starts_with(prefix));
     Response::RemovedKeys(keys.take(limit as usize).map(|(name, key)| view(g, name, key)).collect())
 }
 
+/// Describes a removed key. Until its owner has released it, the owner can still commit, so the
+/// offset comes from the group's live offsets.
 pub fn view(g: &Group, name: &KeyName, key: &RemovedKey) -> RemovedKeyView {
     let of_owner = || g.offsets.get(&key_partition(g.keys.as_ref()?.find(name)?.0));
     RemovedKeyView {

@@ -1,4 +1,8 @@
-//! What follows from a group's [`Health`]: whether a partition or its member is to blame.
+//! Decides from a group's [`Health`] whether a partition, a member or an outage is to blame.
+//!
+//! - If the key `acme` fails on A and then on B, the key is to blame. Both members stay trusted.
+//! - If A gives up keys that then work on B, A is to blame. It is in [`Doubt`] for a while.
+//! - If most keys fail on all members at once, there is an outage, and moving keys would not help.
 
 use super::{DOUBT_MS, Evidence, Health, Stall, TOGETHER_MS};
 use crate::types::{
@@ -9,15 +13,16 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Why a member is not trusted with more partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Doubt {
-    /// It has given up one partition, which may be that partition's fault.
+    /// The member has given up one partition, which may be that partition's fault.
     Failed,
-    /// It has given up several partitions that fail nowhere else, or it works on none.
+    /// The member has given up several partitions that fail nowhere else, or it has failed and has
+    /// no working partition.
     Broken,
-    /// Members have crashed lately, and this one has just joined.
+    /// The member has just joined a group with recent crashes, so it may be in a crash loop.
     Probation,
 }
 
-/// The health of a group at one moment. It exists from feature level 6 on.
+/// A group's health at one moment. Available from feature level 6.
 #[derive(Clone, Debug)]
 pub struct Checkup {
     pub health: Health,
@@ -26,18 +31,20 @@ pub struct Checkup {
     pub time_ms: u64,
 }
 
-/// What a target has to respect. A provisional target is replaced when this changes.
+/// The conclusions that constrain a target. A provisional target is recomputed when they change.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Findings {
     pub doubts: BTreeMap<MemberId, Doubt>,
-    /// The members that work on nothing, and have failed while others work, or have failed all their
-    /// preparations.
+    /// The members without a working partition that have either failed while other members work, or
+    /// failed all their preparations. An example is a worker that cannot reconnect after a database
+    /// outage. These members are the last choice for a partition that nobody works on.
     pub idle: BTreeSet<MemberId>,
     /// The number of failing partitions.
     pub failing: usize,
     /// The number of restrictions that expire: give-ups, and the separation of suspects.
     pub expiring: usize,
-    /// How many more working partitions may move while starts fail: 1 or 0. None: any number.
+    /// How many more working partitions may move while handlers fail to start: 1 or 0. `None` means
+    /// that there is no limit.
     pub probes: Option<usize>,
 }
 
@@ -73,7 +80,11 @@ impl Checkup {
         idle.into_iter().filter(has_failed).map(|(id, _)| id.clone()).collect()
     }
 
-    /// See [`Findings::probes`].
+    /// Computes [`Findings::probes`].
+    ///
+    /// For example, a credentials service is down, so running handlers work but new handlers fail.
+    /// After the first failed start, one working key may move as a *probe*. The other keys stay
+    /// where they are until a start succeeds.
     pub fn probes(&self, g: &Group) -> Option<usize> {
         // A new leader does not know yet whether handlers start.
         if self.now < self.health.complete_at {
@@ -84,7 +95,9 @@ impl Checkup {
             .then(|| usize::from(!starts.has_probe(g)))
     }
 
-    /// Whether the target holds moves back for a start that may still succeed, or for a new leader.
+    /// Whether the target defers moves until a probe has started, or until a new leader has heard
+    /// from all members. For example, a drain waits while the probe is loading. Once the probe has
+    /// failed, this returns false.
     pub fn awaits_start(&self, g: &Group) -> bool {
         let Health { target_findings, starts, .. } = &self.health;
         let probe = starts.probe.as_ref().and_then(|(p, _)| self.health.stall(g, p));
@@ -93,15 +106,21 @@ impl Checkup {
             && probe.is_none_or(|stall| stall.error.is_none())
     }
 
-    /// Whether every member that has partitions is failing at half of an even share, so that the cause
-    /// lies in none of them. Two members must fail at several partitions: one partition may fail
-    /// wherever it runs, and one member may be broken.
+    /// Whether all members are failing together, which indicates a common cause.
+    ///
+    /// Each member must be failing at half of an even share and at least two partitions, or at all
+    /// that it owns. For example, if three members have ten keys each, five keys must be failing on
+    /// every member.
+    ///
+    /// At least two members must also be failing at several partitions. Otherwise a single bad
+    /// partition or a single broken member could explain the failures.
     pub fn is_outage(&self, g: &Group, topic: &TopicName) -> bool {
         let members = || g.members.iter().filter(|(_, m)| m.stays() && g.subscribes(m, topic));
         let enough = (g.owners.len() / members().count().max(1) / 2).max(2);
         let (failures, mut with_several) = (self.failures_by_member(g), 0);
         for (id, m) in members() {
-            // Old failures do not count at a member that works on other partitions.
+            // If the member has working partitions, only failures that began recently count.
+            // Otherwise bad keys that accumulate over hours would look like an outage.
             let works = self.health.works(g, m);
             let counts =
                 |x: &&&Stall| self.now < TOGETHER_MS + if works { x.since } else { x.seen_at };
@@ -114,7 +133,7 @@ impl Checkup {
         with_several > 1
     }
 
-    /// For each member, the failing partitions that it was the last to fail at.
+    /// Groups the failures by the member on which each partition failed last.
     fn failures_by_member<'a>(&'a self, g: &'a Group) -> BTreeMap<&'a MemberId, Vec<&'a Stall>> {
         let mut failures: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (_, stall) in self.health.failures(g) {
@@ -123,7 +142,15 @@ impl Checkup {
         failures
     }
 
-    /// A partition that has also failed on another member counts against neither.
+    /// Finds the members that are not trusted with more partitions.
+    ///
+    /// - A member is `Broken` while it has a failing partition in its target and no working
+    ///   partition. For example, it has lost its database and never gives keys up.
+    /// - Each give-up adds [`DOUBT_MS`]. A member that gives up one key and keeps working on others
+    ///   is `Failed` for a minute. After giving up four keys, it is `Broken` for four minutes.
+    /// - After two recent crashes, a new member is on `Probation` until its heartbeats span 5 s.
+    ///
+    /// A partition that has failed on two members counts against neither.
     fn doubts(&self, g: &Group) -> BTreeMap<MemberId, Doubt> {
         let health = &self.health;
         let works = |m: &Member| health.works(g, m);
@@ -135,8 +162,10 @@ impl Checkup {
                 doubts.insert(id.clone(), Doubt::Broken);
             }
         }
-        // Unlike stalls, what members have given up outlasts a recovery and a change of the leader.
-        // So it also has to show that a partition which works again has failed on other members.
+        // Unlike stalls, give-ups survive a recovery and a change of leader, so they must also
+        // serve as evidence that a partition has failed elsewhere. For example, A and B both give
+        // up `acme`, which then recovers. B is a witness for A, provided that B has a working
+        // partition.
         let stated =
             || g.members.iter().filter_map(|(id, m)| Some((id, m.statements()?, works(m))));
         let mut witnesses: BTreeMap<&Partition, usize> = BTreeMap::new();
