@@ -248,10 +248,14 @@ pub fn delete(
 }
 
 /// The id of a topic and the metadata revision that it comes from. The recorded metadata of the
-/// group takes precedence over the image.
+/// group takes precedence over the image, unless no member is left to keep it up to date.
 pub fn topic_id(draft: &Draft, g: &Group, topic: &TopicName) -> Option<(u128, u64)> {
+    let image = draft.context.metadata;
     let recorded = g.topics.get(topic).map(|t| (t.id, g.metadata_revision));
-    recorded.or_else(|| {
-        draft.context.metadata.topics.get(topic).map(|t| (t.id, draft.context.metadata.revision))
-    })
+    let current = || image.topics.get(topic).map(|t| (t.id, image.revision));
+    if g.members_count() == 0 && g.holds.is_empty() && !draft.image_is_behind() {
+        current().or(recorded)
+    } else {
+        recorded.or_else(current)
+    }
 }
