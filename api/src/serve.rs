@@ -13,7 +13,7 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
 };
 use baton_api_types::{PROBLEM_JSON, Problem, code};
-use baton_node::{Pool, Slot};
+use baton_node::{ClientSocket, Pool, Slot};
 use baton_security::{NodeTls, RequestBudget, Stream};
 use heads::{HEAD_BUFFER, HeadSize, MeteredStream};
 use http_body_util::BodyExt;
@@ -162,11 +162,12 @@ fn spawn_client(
     tokio::spawn(async move {
         let keep_alive = KeepAlive::new(KEEP_ALIVE, slot.pool.free.clone(), slot.pool.max);
         let admitted = Some((&slot, budget));
+        let socket = ClientSocket::of(&stream);
         let served =
             pin!(serve_client(stream, tls, router, stop, IDLE_LIMITS, keep_alive, admitted));
         tokio::select! { biased;
             // A panic, for example in the body of a response, closes only this connection.
-            _ = baton_node::catch_panic(served) => {}
+            _ = socket.scope(baton_node::catch_panic(served)) => {}
             () = slot.evicted() => {}
         }
     });

@@ -94,6 +94,7 @@ impl Shard {
     pub fn poll(&mut self, now: Now) -> Option<Action> {
         // Ready actions go first. Otherwise a long queue would be searched once per action.
         if self.out.is_empty() {
+            let now = self.leader_state.as_mut().map_or(now, |leader| leader.advance_clock(now));
             self.follow_replayed_batches(now);
             let budget = self.budget;
             if let Some(mut view) = self.leader_view() {

@@ -188,10 +188,11 @@ impl Gateway {
             };
             let gateway = self.clone();
             tokio::spawn(async move {
+                let socket = baton_node::ClientSocket::of(&stream);
                 let served = pin!(gateway.serve(stream, peer, slot, place.clone()));
                 tokio::select! { biased;
                     // A panic closes only this connection.
-                    _ = baton_node::catch_panic(served) => {}
+                    _ = socket.scope(baton_node::catch_panic(served)) => {}
                     () = place.evicted() => {}
                 }
             });

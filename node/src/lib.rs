@@ -16,6 +16,7 @@
 //! | `metrics`, `peer_requests` | the collector; the handler for other nodes' requests |
 //! | `node`, `start` | the public interface |
 
+mod client_socket;
 mod clock;
 mod cluster;
 mod config;
@@ -40,10 +41,11 @@ mod state;
 mod wall_clock;
 
 pub use baton_raft::PeerError;
+pub use client_socket::ClientSocket;
 pub use clock::Clock;
 pub use config::{NodeConfig, history_budget, read_budget, state_budget, storage_ident};
 pub use errors::{MetaRequestError, RequestError, StartError};
-pub use health::upgrade::version;
+pub use health::{quorum::Replicas, upgrade::version};
 pub use messages::{
     offsets::{
         GroupLag, GroupTotal, LagTotal, OffsetSource, PartitionLag, PartitionOffsets, TopicOffsets,

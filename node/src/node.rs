@@ -3,6 +3,7 @@
 use crate::{
     cluster::{balance, bootstrap},
     errors::{MetaRequestError, RequestError},
+    health::quorum::Replicas,
     locks::lock,
     messages::{
         peer::{NodeChange, NodeChangeStatus, PeerRequest},
@@ -213,6 +214,11 @@ impl Node {
     /// The periods in which the group's shard had no quorum, since this node started.
     pub fn outages(&self, group: &GroupId) -> Vec<Outage> {
         self.0.outages(self.0.raft_group_of(group))
+    }
+
+    /// Whether any of these replicas is cut off from its quorum, and so may have missed changes.
+    pub fn lacks_quorum(&self, replicas: &Replicas) -> bool {
+        self.0.lacks_quorum(replicas)
     }
 
     /// Whether another node leads the group. False while there is no leader.

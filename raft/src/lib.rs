@@ -62,7 +62,7 @@ pub use group::GroupHandle;
 pub use histogram::{Histogram, Observations};
 pub use identity::{AcceptAnyPeer, IdentityClaim, IdentityVerifier};
 pub use node::RaftNode;
-pub use peer::Refusals;
+pub use peer::{Delivery, Refusals};
 pub use refusals::{RefusalStore, RefusedPeer};
 pub use runtime::{BoxFuture, blocking};
 pub use stored_group::StoredGroup;

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::api::{GroupNo, NodeId, PeerError};
 use crate::election::LeaderContact;
-use crate::peer::Peers;
+use crate::peer::{Delivery, Peers};
 use crate::restore_guard::RestoreGuard;
 use crate::snapshot::SnapshotData;
 use crate::types::{LogId, Snapshot, TypeConfig, Vote, decode, encode};
@@ -162,7 +162,9 @@ impl PeerClient {
         bulk: bool,
         timeout_after: Duration,
     ) -> Result<R, Failure> {
-        let answer = self.peers.call(self.to, self.group, kind, body, bulk, timeout_after).await;
+        let delivery = if bulk { Delivery::Bulk } else { Delivery::Normal };
+        let answer =
+            self.peers.call(self.to, self.group, kind, body, delivery, timeout_after).await;
         let answer: Result<R, String> =
             decode(&answer.map_err(Failure::Lost)?).map_err(Failure::local)?;
         answer.map_err(Failure::Refused)
@@ -306,7 +308,7 @@ pub async fn send_positions(
             let (peers, statement) = (peers.clone(), statement.clone());
             // A lost statement is not repeated: the next one contains all of it.
             tokio::spawn(async move {
-                peers.call(to, 0, POSITIONS, statement, false, POSITIONS_INTERVAL).await
+                peers.call(to, 0, POSITIONS, statement, Delivery::Normal, POSITIONS_INTERVAL).await
             });
         }
     }

@@ -24,7 +24,7 @@ use crate::log_retention;
 use crate::log_store::{GroupLogStore, has_vote, mark_used};
 use crate::log_writer::LogWriter;
 use crate::network::{self, NetworkFactory, Replica};
-use crate::peer::{self, Handler, LocalIdentity, Peers};
+use crate::peer::{self, Delivery, Handler, LocalIdentity, Peers};
 use crate::restore_guard::RestoreGuard;
 use crate::runtime::{BoxFuture, Executor, RaftThread};
 use crate::snapshot::{SnapshotDir, SnapshotFile};
@@ -431,13 +431,13 @@ impl RaftNode {
         body: Vec<u8>,
         timeout: Duration,
     ) -> Result<Vec<u8>, PeerError> {
-        self.call_on(false, to, body, timeout).await
+        self.call_on(Delivery::Normal, to, body, timeout).await
     }
 
-    /// Like [`call`](Self::call). With `bulk`, a large reply does not delay Raft's messages.
+    /// Like [`call`](Self::call), with a choice of how the request travels.
     pub async fn call_on(
         &self,
-        bulk: bool,
+        delivery: Delivery,
         to: NodeId,
         body: Vec<u8>,
         timeout: Duration,
@@ -448,7 +448,7 @@ impl RaftNode {
                 .await
                 .map_err(|_| PeerError::OutcomeUnknown("timed out waiting for a reply".into()));
         }
-        self.shared.peers.call(to, 0, network::FORWARD, body, bulk, timeout).await
+        self.shared.peers.call(to, 0, network::FORWARD, body, delivery, timeout).await
     }
 
     /// Stops accepting peers, then all groups and the log writer. The disks can be opened again

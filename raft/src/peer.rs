@@ -48,7 +48,18 @@ const ANNOUNCE: u8 = 254;
 
 type Reply = oneshot::Sender<Result<Vec<u8>, PeerError>>;
 
+/// How a request travels to a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Delivery {
+    Normal,
+    /// On the second connection, so that a large request or reply does not delay Raft's messages.
+    Bulk,
+    /// Like `Normal`, but dropped if its caller gives up before it is written to the socket.
+    WhileAwaited,
+}
+
 struct Request {
+    delivery: Delivery,
     group: GroupNo,
     kind: u8,
     body: Vec<u8>,
@@ -72,13 +83,19 @@ struct Peer {
 }
 
 impl Peer {
-    async fn call(&self, group: GroupNo, kind: u8, body: Vec<u8>) -> Result<Vec<u8>, PeerError> {
+    async fn call(
+        &self,
+        group: GroupNo,
+        kind: u8,
+        body: Vec<u8>,
+        delivery: Delivery,
+    ) -> Result<Vec<u8>, PeerError> {
         if body.len() > MAX_BODY {
             return Err(PeerError::NotSent("the message is too large".into()));
         }
         let (reply, answer) = oneshot::channel();
         self.queue
-            .try_send(Request { group, kind, body, reply })
+            .try_send(Request { delivery, group, kind, body, reply })
             .map_err(|_| PeerError::NotSent("the peer's send queue is full".into()))?;
         answer
             .await
@@ -128,13 +145,13 @@ impl Peers {
         group: GroupNo,
         kind: u8,
         body: Vec<u8>,
-        bulk: bool,
+        delivery: Delivery,
         timeout_after: Duration,
     ) -> Result<Vec<u8>, PeerError> {
         let peer = self
-            .peer(to, bulk)
+            .peer(to, delivery == Delivery::Bulk)
             .ok_or_else(|| PeerError::NotSent(format!("the address of node {to} is unknown")))?;
-        timeout(timeout_after, peer.call(group, kind, body)).await.unwrap_or_else(|_| {
+        timeout(timeout_after, peer.call(group, kind, body, delivery)).await.unwrap_or_else(|_| {
             Err(PeerError::OutcomeUnknown("timed out waiting for a reply".into()))
         })
     }
@@ -228,13 +245,15 @@ async fn run_connection(
     let (mut last_received, mut pinged) = (Instant::now(), false);
     let mut next = Some(first);
     loop {
-        if next.is_some() && pending.is_empty() {
-            (last_received, pinged) = (Instant::now(), false);
+        if next.is_some() && pending.is_empty() && !pinged {
+            last_received = Instant::now();
         }
         while let Some(request) = next.take() {
-            last_id += 1;
-            put_frame(&mut out, last_id, request.group, request.kind, &request.body);
-            pending.insert(last_id, request.reply);
+            if request.delivery != Delivery::WhileAwaited || !request.reply.is_closed() {
+                last_id += 1;
+                put_frame(&mut out, last_id, request.group, request.kind, &request.body);
+                pending.insert(last_id, request.reply);
+            }
             next = requests.try_recv().ok();
         }
         if !out.is_empty() {
@@ -263,7 +282,9 @@ async fn run_connection(
                 Some(request) => next = Some(request),
                 None => return Ok(()),
             },
-            _ = tokio::time::sleep_until(wake), if !pending.is_empty() => {
+            // A ping needs its reply even if all callers have given up, because their requests may
+            // still be in the socket.
+            _ = tokio::time::sleep_until(wake), if pinged || !pending.is_empty() => {
                 if pinged {
                     return Err(io::Error::new(io::ErrorKind::TimedOut, "the peer is silent"));
                 }

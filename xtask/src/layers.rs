@@ -197,7 +197,7 @@ const SHARD_LAYERS: Layers = &[
 ];
 
 const NODE_LAYERS: Layers = &[
-    &["errors", "locks", "panics", "pool", "raft_group", "random"],
+    &["client_socket", "errors", "locks", "panics", "pool", "raft_group", "random"],
     &["placement", "read_budget", "wall_clock"],
     &["clock"],
     &["config"],
@@ -262,7 +262,7 @@ const CLI_LAYERS: Layers = &[
 const API_LAYERS: Layers = &[
     &["backend", "flush_on_write", "limits", "line", "readings", "stopping"],
     &["error", "node"],
-    &["caller", "convert", "identity", "json", "metadata", "page", "payload"],
+    &["caller", "convert", "identity", "json", "metadata", "outdated", "page", "payload"],
     &["extract", "group_request", "origin", "reader", "revocation"],
     // The handlers.
     &[

@@ -69,6 +69,12 @@ pub const BUGS: &[SeededBug] = &[
         found_by: Core(&["one-owner", "one-believer"]),
     },
     SeededBug {
+        number: 240,
+        what: "a delayed heartbeat restarts the session from its own arrival",
+        rule: 10,
+        found_by: Core(&["timers"]),
+    },
+    SeededBug {
         number: 214,
         what: "a closed connection removes a consumer although its group has not opted in",
         rule: 37,

@@ -85,6 +85,11 @@ impl Command {
         }
     }
 
+    /// Whether it changes the group on behalf of an administrator, rather than a member.
+    pub fn is_administrative_change(&self) -> bool {
+        matches!(self.class(), Class::Store { restores: true, .. } | Class::Change)
+    }
+
     /// Whether a quarantined group accepts it.
     pub fn works_in_quarantine(&self) -> bool {
         matches!(self.class(), Class::Lookup) || matches!(self, Command::Repair)

@@ -110,15 +110,6 @@ fn decide_if_possible(
         reply(view.out, w.ticket, Err(GroupError::Unavailable { reason }));
         return true;
     }
-    let have = view.metadata.revision;
-    if have < w.min_meta_revision {
-        // The metadata is on its way to this node. A request with a time limit can wait for it.
-        if w.budget_ms.is_some() {
-            return false;
-        }
-        reply(view.out, w.ticket, Err(GroupError::Loading { have, need: w.min_meta_revision }));
-        return true;
-    }
     if builder.waits_for_unfinished(w) {
         return false;
     }

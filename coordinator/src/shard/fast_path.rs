@@ -28,6 +28,7 @@ impl Shard {
         let Request { group, command, min_meta_revision, .. } = request;
         let member = command.heartbeat_member()?;
         let l = self.leader_state.as_mut()?;
+        let now = l.advance_clock(now);
         if must_queue(l, group) || self.metadata.revision < *min_meta_revision {
             return None;
         }
@@ -78,6 +79,7 @@ impl Shard {
     pub fn try_fast_offsets(&mut self, request: &Request, now: Now) -> Option<Response> {
         let Request { group, command, .. } = request;
         let l = self.leader_state.as_mut()?;
+        let now = l.advance_clock(now);
         let g = self.state.groups.get(group)?;
         if !self.limits.external_offsets || g.quarantined.is_some() || must_queue(l, group) {
             return None;

@@ -65,6 +65,8 @@ pub(super) struct LeaderState {
     pub(super) node: u64,
     pub(super) term: Term,
     pub(super) timers: Timers,
+    /// The newest clock reading that a caller has passed in.
+    clock_ms: Millis,
     /// When all timers were last started at full length.
     pub(super) rearmed_at: Millis,
     /// When the queue was last polled. A driver that runs polls all the time.
@@ -110,6 +112,7 @@ impl LeaderState {
             node,
             term,
             timers: Timers::default(),
+            clock_ms: now.mono_ms,
             rearmed_at: now.mono_ms,
             polled_at: now.mono_ms,
             time_from: (time_ms, now.mono_ms),
@@ -129,6 +132,13 @@ impl LeaderState {
             rejected: BTreeSet::new(),
             counts_growth: false,
         }
+    }
+    /// Returns `now`, or a newer reading that an earlier call has passed in. A thread can stall
+    /// between reading the clock and locking the shard, and must not start timers in the past
+    /// (`safety.md` 10).
+    pub(super) fn advance_clock(&mut self, now: Now) -> Now {
+        self.clock_ms = self.clock_ms.max(now.mono_ms);
+        Now { mono_ms: self.clock_ms, ..now }
     }
     pub(super) fn group(&self, id: &GroupId) -> &LeaderGroup {
         static NEW: LeaderGroup = LeaderGroup::NEW;
@@ -159,7 +169,6 @@ impl LeaderState {
             source,
             arrived: now.mono_ms,
             budget_ms: None,
-            min_meta_revision: 0,
             principal: None,
             wait_ms: 0,
             is_repeated: false,

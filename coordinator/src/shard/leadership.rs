@@ -92,6 +92,7 @@ impl Shard {
             self.leader_state = Some(LeaderState::new(node, term, self.state.time_ms, now));
         }
         let Some(l) = &mut self.leader_state else { return };
+        let now = l.advance_clock(now);
         (l.rearmed_at, l.polled_at) = (now.mono_ms, now.mono_ms);
         let in_flight = l.restart_timers_in_flight(now);
         l.timers = Timers::default();
@@ -163,22 +164,28 @@ impl Shard {
         if let Err(error) = decide::check_request(&request.group, &request.command, &self.limits) {
             return reply(&mut self.out, Some(ticket), Err(error));
         }
+        let now = l.advance_clock(now);
         note_sender(l, &self.state, &request, now);
         note_heartbeat(l, &self.state, &request, now);
+        // If the request waited here, later requests would overtake it (`safety.md` 23).
+        let have = self.metadata.revision;
+        if have < request.min_meta_revision {
+            let loading = GroupError::Loading { have, need: request.min_meta_revision };
+            return reply(&mut self.out, Some(ticket), Err(loading));
+        }
         if self.metadata.feature_level >= FeatureLevel::V0_4 {
             health::note_report(l, &self.state, &request, now);
         }
         load::note_report(l, &self.state, &request);
         let wait_ms = wait_ms.max(request.command.wait_ms());
         end_earlier_long_poll(l, &mut self.out, &request.group, &request.command, now);
-        let Request { group, command, budget_ms, min_meta_revision, principal } = request;
+        let Request { group, command, budget_ms, principal, .. } = request;
         l.enqueue(QueuedCommand {
             ticket: Some(ticket),
             group,
             source: CommandSource::Request(command),
             arrived: now.mono_ms,
             budget_ms,
-            min_meta_revision,
             principal,
             wait_ms,
             is_repeated: false,

@@ -56,7 +56,8 @@ impl QueuedCommand {
     /// no longer reports anything (`safety.md` 36). If the wait is over, its response does not wait
     /// again.
     fn again(mut self, is_over: bool) -> Self {
-        (self.is_repeated, self.budget_ms, self.min_meta_revision) = (true, None, 0);
+        self.is_repeated = true;
+        self.budget_ms = None;
         if let CommandSource::Request(command) = &mut self.source {
             command.drop_reports();
         }

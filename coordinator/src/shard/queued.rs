@@ -13,7 +13,6 @@ pub(super) struct QueuedCommand {
     pub(super) arrived: Millis,
     /// A request is refused if it is not decided within this time after its arrival.
     pub(super) budget_ms: Option<u64>,
-    pub(super) min_meta_revision: u64,
     pub(super) principal: Option<String>,
     /// How long the response to a heartbeat may wait.
     pub(super) wait_ms: Millis,

@@ -19,7 +19,8 @@ use crate::{
 /// Renews the session of an HTTP, consumer or Streams member whose heartbeat was accepted.
 ///
 /// The session lasts for the enforced time, not for a shorter advertised one (`safety.md` 11). It
-/// starts when the heartbeat arrived, but not before all timers were last restarted.
+/// starts when the heartbeat arrived, but not before its last renewal or the last restart of all
+/// timers (`safety.md` 10).
 pub(super) fn renew_session(
     leader: &mut LeaderState,
     group: &GroupId,
@@ -37,7 +38,7 @@ pub(super) fn renew_session(
     let Some(m) = g.and_then(|g| g.members.get(member)) else { return };
     let timer = Timer::ExpireSession { member: member.clone() };
     let from = arrived.max(leader.rearmed_at);
-    leader.timers.arm(group, timer, from + m.session_enforced_ms);
+    leader.timers.renew(group, timer, from, m.session_enforced_ms);
     if !m.is_kafka() {
         leader.group_mut(group).last_heard.note(member, m.incarnation, arrived);
     }

@@ -246,7 +246,7 @@ pub(super) fn follow_group(
                 // the change within its session, so a full session is safe for it too.
                 let at = now.mono_ms + member.session_enforced_ms;
                 if l.timers.deadline(id, &session).is_none_or(|old| restarts_sessions && old < at) {
-                    l.timers.arm(id, session, at);
+                    l.timers.renew(id, session, now.mono_ms, member.session_enforced_ms);
                 }
                 arm_member(l, id, m, member, now);
             }

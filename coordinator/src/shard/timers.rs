@@ -22,6 +22,8 @@ struct Armed {
     queued: Millis,
     /// How often it was armed again while it ran.
     renewals: u64,
+    /// The latest start that [`Timers::renew`] was given.
+    renewed_at: Millis,
 }
 
 /// A place in the queue.
@@ -46,19 +48,28 @@ impl Timers {
     pub fn arm(&mut self, group: &GroupId, timer: Timer, at: Millis) {
         match self.get_mut(group, &timer) {
             Some(old) if old.queued <= at => {
-                return *old = Armed { at, queued: old.queued, renewals: old.renewals + 1 };
+                return *old = Armed { at, renewals: old.renewals + 1, ..*old };
             }
             Some(old) => {
                 let queued = old.queued;
-                *old = Armed { at, queued: at, renewals: old.renewals + 1 };
+                *old = Armed { at, queued: at, renewals: old.renewals + 1, ..*old };
                 self.queue.remove(&Place::new(queued, group, &timer));
             }
             None => {
                 let timers = self.groups.entry(group.clone()).or_default();
-                timers.insert(timer.clone(), Armed { at, queued: at, renewals: 0 });
+                timers.insert(timer.clone(), Armed { at, queued: at, renewals: 0, renewed_at: 0 });
             }
         }
         self.queue.insert(Place::new(at, group, &timer));
+    }
+    /// Restarts a timer at `from`, or at its last renewal if that was later. Keeping the later
+    /// deadline instead would delay a lowered session timeout by another old session.
+    pub fn renew(&mut self, group: &GroupId, timer: Timer, from: Millis, length: Millis) {
+        let from = self.get(group, &timer).map_or(from, |armed| from.max(armed.renewed_at));
+        self.arm(group, timer.clone(), from + length);
+        if let Some(armed) = self.get_mut(group, &timer) {
+            armed.renewed_at = from;
+        }
     }
     /// Starts a timer unless it is running.
     pub fn arm_if_absent(&mut self, group: &GroupId, timer: Timer, at: Millis) {

@@ -15,6 +15,7 @@ mod consumer_protocol;
 mod conversion;
 mod copies;
 mod dead;
+mod delayed;
 mod diagnostics;
 mod drains;
 mod entry_builder;

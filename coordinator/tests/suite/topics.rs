@@ -200,48 +200,49 @@ fn leader_with_older_metadata_serves_only_unchanged_heartbeats() {
 }
 
 #[test]
-fn request_waits_for_its_minimum_metadata_revision() {
+fn request_is_refused_until_the_leader_has_its_minimum_metadata_revision() {
     let mut w = ShardHarness::new(&[("t", 4)]);
-    let a = HttpMember::new("a", &["t", "u"]);
+    let join = Command::Heartbeat(HttpMember::new("a", &["t", "u"]).join_request());
     let need = w.metadata.revision + 1;
-    let request = |budget_ms| Request {
-        group: "g".into(),
-        command: Command::Heartbeat(a.join_request()),
-        budget_ms,
-        min_meta_revision: need,
-        principal: None,
+    let send = |w: &mut ShardHarness, budget_ms| {
+        let request = Request::new("g".into(), join.clone());
+        w.shard.handle(
+            Ticket(901),
+            Request { budget_ms, min_meta_revision: need, ..request },
+            w.now,
+        );
+        w.run();
+        w.response(Ticket(901))
     };
-    w.shard.handle(Ticket(901), request(None), w.now);
-    w.run();
-    assert_eq!(
-        w.response(Ticket(901)),
-        Some(Err(GroupError::Loading { have: need - 1, need })),
-        "no wait without a time budget"
-    );
-    w.shard.handle(Ticket(902), request(Some(500)), w.now);
-    w.run();
-    assert_eq!(w.response(Ticket(902)), None);
+    for budget_ms in [None, Some(500)] {
+        assert_eq!(
+            send(&mut w, budget_ms),
+            Some(Err(GroupError::Loading { have: need - 1, need }))
+        );
+    }
     w.declare("u", 2);
-    let Some(Ok(Response::Heartbeat(v))) = w.response(Ticket(902)) else {
+    assert!(w.shard.state().groups.is_empty(), "no attempt has waited in the queue");
+    let Some(Ok(Response::Heartbeat(v))) = send(&mut w, Some(500)) else {
         panic!("a response after the metadata has arrived")
     };
     assert_eq!(v.assignment.map(|x| x.len()), Some(6), "includes the new topic");
-    let need = w.metadata.revision + 1;
-    w.shard.handle(
-        Ticket(903),
-        Request {
-            group: "g".into(),
-            command: Command::Describe,
-            budget_ms: Some(500),
-            min_meta_revision: need,
-            principal: None,
-        },
-        w.now,
-    );
-    w.run();
-    w.advance(501);
-    assert!(
-        matches!(w.response(Ticket(903)), Some(Err(GroupError::Unavailable { .. }))),
-        "the time budget is over"
-    );
+}
+
+/// The last member leaves under a leader that lacks the group's metadata, so the group keeps its
+/// record of the topic.
+#[test]
+fn offset_of_a_recreated_topic_stays_although_the_empty_group_recorded_the_old_topic() {
+    let mut w = ShardHarness::new(&[]);
+    let old = w.metadata.clone();
+    w.declare("t", 1);
+    let mut a = HttpMember::new("a", &["t"]);
+    w.join(&mut a);
+    w.lead_with_older_metadata(old);
+    w.request(a.leave_request()).expect("it leaves");
+    w.delete_topic("t");
+    w.declare("t", 1);
+    assert_ne!(w.group().topics[&"t".into()].id, w.metadata.topics[&"t".into()].id);
+    w.request(admin_commit("t", 0, 7)).expect("the group is empty");
+    w.join(&mut HttpMember::new("b", &["t"]));
+    assert_eq!(w.group().offsets.get(&Partition::new("t", 0)).map(|o| o.offset), Some(7));
 }

@@ -5,7 +5,10 @@ use crate::{
     errors::MetaRequestError,
     messages::peer::{PeerRequest, PeerResponse},
     placement::Nodes,
-    requests::forward::{self, PeerCallError},
+    requests::{
+        forward::{self, PeerCallError},
+        routing::require_connected_client,
+    },
     state::inner::Inner,
 };
 use baton_raft::NodeId;
@@ -54,6 +57,7 @@ impl Inner {
         if draining && let Err(refusal) = self.check_drain(node).await {
             return Ok(Err(refusal));
         }
+        require_connected_client()?;
         self.send_drain(node, draining).await.map_err(|reason| MetaRequestError::Unavailable {
             reason,
             leader_http: None,

@@ -19,7 +19,10 @@ use crate::{
     messages::peer::{NodeChange, NodeChangeStatus, PeerRequest, PeerResponse},
     placement::{self, Nodes, VOTERS},
     raft_group::{META, RaftGroup},
-    requests::forward::{self, PeerCallError},
+    requests::{
+        forward::{self, PeerCallError},
+        routing::require_connected_client,
+    },
     state::inner::Inner,
 };
 use baton_coordinator::types::ids::Millis;
@@ -41,6 +44,7 @@ impl Inner {
         &self,
         change: NodeChange,
     ) -> Result<Result<NodeChangeStatus, String>, MetaRequestError> {
+        require_connected_client()?;
         let unavailable = |reason: String| MetaRequestError::Unavailable {
             reason,
             leader_http: self.leader_http(META),

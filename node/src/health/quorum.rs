@@ -15,7 +15,10 @@ use crate::{
         outages::{Outage, SHORTEST_MS},
     },
 };
-use baton_coordinator::types::{encoding::FeatureLevel, ids::Millis};
+use baton_coordinator::types::{
+    encoding::FeatureLevel,
+    ids::{GroupId, Millis},
+};
 use baton_raft::NodeId;
 use std::{
     collections::BTreeMap,
@@ -31,7 +34,24 @@ const START_MS: Millis = 5_000;
 /// Checks between two reports of the same state of the disks. A group may have started meanwhile.
 const CHECKS_PER_REPORT: u64 = 10;
 
+/// The replicas that serve a read without asking a leader.
+#[derive(Clone, Debug)]
+pub enum Replicas {
+    Metadata,
+    AllShards,
+    ShardOf(GroupId),
+}
+
 impl Inner {
+    /// Whether any of these replicas is cut off from its quorum, and so may have missed changes.
+    pub fn lacks_quorum(&self, replicas: &Replicas) -> bool {
+        match replicas {
+            Replicas::Metadata => !self.has_quorum(META),
+            Replicas::AllShards => self.shard_groups().any(|no| !self.has_quorum(no)),
+            Replicas::ShardOf(group) => !self.has_quorum(self.raft_group_of(group)),
+        }
+    }
+
     /// Whether the node can serve requests. The error states why not.
     pub fn ready(&self) -> Result<(), String> {
         if let Some(f) = lock(&self.failure).clone() {

@@ -111,6 +111,11 @@ impl EventReader {
         if !self.has_begun {
             self.take_changes().await;
             self.has_begun = true;
+            // A deletion must precede the state of the new group, which the shard reports too.
+            if self.due.iter().any(|due| matches!(due, Due::ShardEvent(.., Event::GroupDeleted(_))))
+            {
+                self.due.retain(|due| !matches!(due, Due::Group(_)));
+            }
         }
         loop {
             while let Some(due) = self.next_due() {

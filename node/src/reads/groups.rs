@@ -14,7 +14,7 @@ use crate::{
     raft_group::RaftGroup,
     read_budget::{MEDIUM_READ_MAX, run_aside},
     replica::{
-        changes::{ChangeKind, Position},
+        changes::{Change, ChangeKind, Position},
         state_machine::SharedShard,
     },
     requests::forward,
@@ -30,11 +30,7 @@ use baton_coordinator::{
         streams::STREAMS_PROTOCOL_TYPE,
     },
 };
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Time for another node to answer. Then the next one is asked.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
@@ -142,12 +138,8 @@ impl Inner {
             || ShardEvents { events: vec![(newest, Event::Reset)], end: newest, has_more: false };
         let Some((after, (mut changes, end))) = found else { return missed() };
         changes.retain(|change| only.is_none_or(|group| *group == change.group));
-        let groups: BTreeSet<&GroupId> = changes.iter().map(|change| &change.group).collect();
-        let state = |group: &GroupId| match self.describe_groups(shard, Some(group)).pop() {
-            Some(info) => Event::Group(Box::new(info)),
-            None => Event::GroupDeleted(group.clone()),
-        };
-        let mut events: Vec<_> = groups.into_iter().map(|group| (after, state(group))).collect();
+        let states = self.state_events(shard, &changes);
+        let mut events: Vec<_> = states.into_iter().map(|event| (after, event)).collect();
         for change in changes {
             let ChangeKind::Record { number, revision } = change.kind else { continue };
             let (position, group) = (change.position, change.group);
@@ -176,6 +168,24 @@ impl Inner {
             }
         }
         ShardEvents { events, end, has_more: end < newest }
+    }
+
+    /// The current state of each changed group. If a group was deleted and created again, its
+    /// deletion comes first.
+    fn state_events(&self, shard: u16, changes: &[Change]) -> Vec<Event> {
+        let mut groups: BTreeMap<&GroupId, bool> = BTreeMap::new();
+        for change in changes {
+            *groups.entry(&change.group).or_default() |= change.kind == ChangeKind::Deleted;
+        }
+        let mut events = Vec::new();
+        for (group, was_deleted) in groups {
+            let state = self.describe_groups(shard, Some(group)).pop();
+            if was_deleted || state.is_none() {
+                events.push(Event::GroupDeleted(group.clone()));
+            }
+            events.extend(state.map(|info| Event::Group(Box::new(info))));
+        }
+        events
     }
 
     /// All groups, ordered by id. Fails if no node with the data of a shard answers.

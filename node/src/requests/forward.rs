@@ -8,7 +8,7 @@ use crate::{
     read_budget::is_in_large_read,
     state::inner::Inner,
 };
-use baton_raft::{NodeId, PeerError};
+use baton_raft::{Delivery, NodeId, PeerError};
 use std::time::Duration;
 
 /// Why a call to a peer failed.
@@ -48,12 +48,15 @@ pub async fn exchange(
         PeerRequest::Ping(status) => encode_status(request, status),
         _ => encode(inner.meta.image().feature_level, request),
     };
-    let bytes = raft.call_on(is_in_large_read(), to, body, timeout).await.map_err(|e| match e {
-        PeerError::NotSent(_) => {
-            PeerCallError::NotExecuted(format!("node {to} is unreachable: {e}"))
-        }
-        PeerError::OutcomeUnknown(_) => PeerCallError::OutcomeUnknown(format!("node {to}: {e}")),
-    })?;
+    let bytes =
+        raft.call_on(delivery_of(request), to, body, timeout).await.map_err(|e| match e {
+            PeerError::NotSent(_) => {
+                PeerCallError::NotExecuted(format!("node {to} is unreachable: {e}"))
+            }
+            PeerError::OutcomeUnknown(_) => {
+                PeerCallError::OutcomeUnknown(format!("node {to}: {e}"))
+            }
+        })?;
     match decode(&bytes).map(|(_, response)| response) {
         Some(PeerResponse::Pong(mut status)) => {
             let message = PeerResponse::Pong(status.clone());
@@ -64,6 +67,16 @@ pub async fn exchange(
         None => Err(PeerCallError::OutcomeUnknown(format!(
             "this version cannot read the response of node {to}"
         ))),
+    }
+}
+
+fn delivery_of(request: &PeerRequest) -> Delivery {
+    use PeerRequest::{CancelDrain, ChangeNodes, Drain, Meta, Request};
+    match request {
+        Request(request) if request.command.is_administrative_change() => Delivery::WhileAwaited,
+        Meta(_) | ChangeNodes(_) | Drain | CancelDrain => Delivery::WhileAwaited,
+        _ if is_in_large_read() => Delivery::Bulk,
+        _ => Delivery::Normal,
     }
 }
 

@@ -3,6 +3,7 @@
 //! A request is sent once. It is retried only if it was certainly not executed (`safety.md` 5).
 
 use crate::{
+    client_socket::{DISCONNECTED, has_disconnected},
     errors::{MetaRequestError, RequestError},
     messages::peer::{PeerRequest, PeerResponse},
     raft_group::{META, RaftGroup},
@@ -17,7 +18,7 @@ use crate::{
     state::inner::{Inner, Node},
 };
 use baton_coordinator::{
-    command::{GroupError, Request, Response},
+    command::{Command, GroupError, Request, Response},
     types::{
         encoding::FeatureLevel,
         ids::Millis,
@@ -29,6 +30,9 @@ use std::{sync::Arc, time::Duration};
 
 /// How long a request that was not executed is retried.
 const RETRY_MS: Millis = 1_500;
+/// Bounds of the pause before a request is sent again to a leader that lacked its metadata.
+const METADATA_PAUSE_MIN_MS: Millis = 5;
+const METADATA_PAUSE_MAX_MS: Millis = 500;
 
 impl Inner {
     /// Sends a request to the leader of its shard, which may be this node.
@@ -51,20 +55,22 @@ impl Inner {
             });
         };
         let end = start + deadline.as_millis() as Millis;
-        let retry_until = end.min(start + RETRY_MS);
-        let budget = request.budget_ms;
+        let budget_end = request.budget_ms.map_or(end, |ms| end.min(start.saturating_add(ms)));
+        let mut retry_until = end.min(start + RETRY_MS);
         // Only a request that has to wait needs it.
         let mut group: Option<GroupHandle> = None;
         loop {
             let now = self.now();
             let left = end.saturating_sub(now);
-            request.budget_ms =
-                Some(budget.map_or(left, |b| b.saturating_sub(now - start).min(left)));
+            request.budget_ms = Some(budget_end.saturating_sub(now));
             let wait = Duration::from_millis(left);
             let leader = self.leader(no);
             let (outcome, answered) = match leader {
                 _ if left == 0 => {
                     (Outcome::NotExecuted("the request's deadline has passed".into()), true)
+                }
+                _ if request.command.is_administrative_change() && has_disconnected() => {
+                    (Outcome::unknown(DISCONNECTED), true)
                 }
                 Some(n) => {
                     self.ask_leader(n, shard, request.clone(), wait, long_poll.clone()).await
@@ -74,23 +80,19 @@ impl Inner {
             let reason = match outcome {
                 Outcome::Done(Ok(response)) => return Ok(response),
                 Outcome::Done(Err(GroupError::Unavailable { reason })) => reason,
+                Outcome::Done(Err(loading @ GroupError::Loading { have, .. }))
+                    if have < request.min_meta_revision =>
+                {
+                    if self.pause_for_metadata(start, budget_end).await {
+                        retry_until = end.min(self.now() + RETRY_MS);
+                        continue;
+                    }
+                    loading.to_string()
+                }
                 Outcome::Done(Err(e)) => return Err(RequestError::Group(e)),
                 Outcome::NotExecuted(_) if self.now() < retry_until => {
-                    if !self.hosts(no) {
-                        self.status_wanted.notify_one();
-                    }
                     group = group.or_else(|| self.group(no));
-                    let changed = async {
-                        match &group {
-                            Some(group) => group.changed().await,
-                            None => std::future::pending().await,
-                        }
-                    };
-                    // Ends early when another node takes over.
-                    tokio::select! { biased;
-                        () = load.pause(&request.command) => {}
-                        () = changed => {}
-                    }
+                    self.pause_for_leader(shard, group.as_ref(), &request.command).await;
                     continue;
                 }
                 Outcome::NotExecuted(reason) => reason,
@@ -101,6 +103,34 @@ impl Inner {
                 retry_after_ms: load.ask_to_return(&request.command),
             });
         }
+    }
+
+    /// Waits before a request that was not executed is retried. Ends early when another node takes
+    /// over.
+    async fn pause_for_leader(&self, shard: u16, group: Option<&GroupHandle>, command: &Command) {
+        if !self.hosts(RaftGroup::of(shard)) {
+            self.status_wanted.notify_one();
+        }
+        let changed = async {
+            match group {
+                Some(group) => group.changed().await,
+                None => std::future::pending().await,
+            }
+        };
+        let load = self.client_load(shard);
+        tokio::select! { biased;
+            () = load.pause(command) => {}
+            () = changed => {}
+        }
+    }
+
+    /// Gives the leader time to receive the metadata that a request needs (`safety.md` 23). Returns
+    /// whether to retry. The pauses grow, because every attempt carries the whole request.
+    async fn pause_for_metadata(&self, start: Millis, end: Millis) -> bool {
+        let now = self.now();
+        let pause = ((now - start) / 2).clamp(METADATA_PAUSE_MIN_MS, METADATA_PAUSE_MAX_MS);
+        tokio::time::sleep(Duration::from_millis(pause.min(end.saturating_sub(now)))).await;
+        self.now() < end && !has_disconnected()
     }
 
     /// Executes a request on the leader, which may be this node. Also returns whether the leader
@@ -132,6 +162,9 @@ impl Inner {
         self.check_metadata_in_use()?;
         let retry_until = self.now() + 2 * RETRY_MS;
         loop {
+            if matches!(call, PeerRequest::Meta(_)) {
+                require_connected_client()?;
+            }
             let leader = self.leader(META);
             let mut silent = None;
             let outcome = match (leader, &call) {
@@ -255,6 +288,18 @@ impl Node {
             Ok(revision)
         })
     }
+}
+
+/// Drops a change of the metadata or of the nodes if its client has given up (`safety.md` 5).
+pub fn require_connected_client() -> Result<(), MetaRequestError> {
+    if !has_disconnected() {
+        return Ok(());
+    }
+    Err(MetaRequestError::Unavailable {
+        reason: DISCONNECTED.into(),
+        leader_http: None,
+        retry_after_ms: meta_retry_after_ms(),
+    })
 }
 
 const FIRST_LEVEL_TIMEOUT: Duration = Duration::from_secs(3);

@@ -105,6 +105,8 @@ async fn deleted_groups_are_reported() {
     rebalance(&w, &mut [Member::new("new")]).await;
     let expected = history(node).await;
     let mut late = node.events(Some("g".into()), Some(&start));
+    assert_eq!(late.next().await, Event::GroupDeleted("g".into()));
+    assert!(matches!(late.next().await, Event::Group(group) if group.members == 1));
     assert_eq!(records(&mut late, expected.len()).await, expected);
     w.stop_all().await;
 }

@@ -7,6 +7,7 @@ mod common;
 mod addresses;
 mod bound;
 mod cluster;
+mod delayed;
 mod events;
 mod faults;
 mod long_polls;

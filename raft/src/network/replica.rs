@@ -11,7 +11,7 @@ use crate::api::{GroupNo, NodeId};
 use crate::election::LeaderContact;
 use crate::group::GroupHandle;
 use crate::log_store::GroupLogStore;
-use crate::peer::Peers;
+use crate::peer::{Delivery, Peers};
 use crate::types::{LogId, Raft, Snapshot, TypeConfig, Vote, decode, encode};
 
 /// A replica belongs to a working quorum for this long after the last sign of one.
@@ -107,7 +107,14 @@ impl Replica {
     /// None: the leader has not replied.
     pub async fn compare_with(&self, leader: NodeId) -> Option<Result<(), String>> {
         let sample = encode(&self.store.sample()).ok()?;
-        let reply = self.peers.call(leader, self.group, COMPARE_LOG, sample, false, APPEND_TIMEOUT);
+        let reply = self.peers.call(
+            leader,
+            self.group,
+            COMPARE_LOG,
+            sample,
+            Delivery::Normal,
+            APPEND_TIMEOUT,
+        );
         match decode::<Result<Option<LogId>, String>>(&reply.await.ok()?).ok()? {
             Ok(Some(id)) => {
                 let evidence = format!("the leader lacks committed entry {}", id.index + 1);

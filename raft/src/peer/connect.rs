@@ -98,6 +98,10 @@ async fn connect_with(
     // Otherwise a heartbeat may wait for the TCP acknowledgement of the previous one. An error is
     // harmless.
     let _ = stream.set_nodelay(true);
+    // Closing the connection resets it. Otherwise the kernel would keep retransmitting requests
+    // that have been reported as failed, and deliver them when the link returns (`safety.md` 5).
+    #[cfg(not(madsim))]
+    stream.set_zero_linger()?;
     let handshake = async {
         let mut stream = own.secure_outgoing(stream, address).await?;
         connect_handshake(&mut stream, own, to, secret).await?;

@@ -1,3 +1,4 @@
+mod abandoned;
 mod rotation;
 
 use super::frames::{HEADER, MAX_FRAME};
@@ -316,7 +317,7 @@ async fn serve_peer(
 }
 async fn call(peers: &Peers, body: &[u8], timeout_ms: u64) -> Result<String, PeerError> {
     peers
-        .call(2, 7, 5, body.to_vec(), false, Duration::from_millis(timeout_ms))
+        .call(2, 7, 5, body.to_vec(), Delivery::Normal, Duration::from_millis(timeout_ms))
         .await
         .map(|b| String::from_utf8(b).unwrap())
 }
@@ -379,11 +380,14 @@ async fn replies_match_their_requests() {
         Err(PeerError::OutcomeUnknown(why)) if why.contains("timed out")
     ));
     assert!(matches!(
-        peers.call(9, 0, 5, vec![], false, Duration::from_secs(1)).await,
+        peers.call(9, 0, 5, vec![], Delivery::Normal, Duration::from_secs(1)).await,
         Err(PeerError::NotSent(why)) if why.contains("address of node 9")
     ));
     assert!(
-        matches!(peers.call(3, 0, 5, vec![], false, PATIENCE).await, Err(PeerError::NotSent(_))),
+        matches!(
+            peers.call(3, 0, 5, vec![], Delivery::Normal, PATIENCE).await,
+            Err(PeerError::NotSent(_))
+        ),
         "the call fails with its connection, not at its timeout"
     );
     // The peer moves to another address. New requests must go there.
@@ -448,44 +452,4 @@ async fn stopping_node_does_not_reply() {
         Err(PeerError::OutcomeUnknown(why)) if why.contains("broke")
     ));
     task.abort();
-}
-
-/// The caller gives up before the connection is open.
-#[tokio::test]
-async fn abandoned_requests_are_not_sent() {
-    let (a, b) = (test_node(1, "secret", 1), test_node(2, "secret", 2));
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let peers = Peers::new(
-        a.own.clone(),
-        BTreeMap::from([(2, listener.local_addr().unwrap().to_string())]),
-        Executor::current(),
-    );
-    // The handshake gets no reply, so both calls time out.
-    let (first, second) = tokio::join!(call(&peers, b"first", 100), call(&peers, b"second", 200));
-    assert!(matches!(
-        (first, second),
-        (Err(PeerError::OutcomeUnknown(_)), Err(PeerError::OutcomeUnknown(_)))
-    ));
-    let mut silent = listener.accept().await.unwrap().0;
-    let closed = timeout(PATIENCE, silent.read_to_end(&mut Vec::new())).await;
-    closed.expect("the handshake times out").unwrap();
-    let again = eventually_async("a new connection", async || call(&peers, b"third", 5_000).await);
-    let serve_peer = async {
-        let mut stream = listener.accept().await.unwrap().0;
-        accept_peer(&mut stream, &b.own).await;
-        let mut input = BytesMut::new();
-        let frame = loop {
-            stream.read_buf(&mut input).await.unwrap();
-            if let Some(f) = take_frame(&mut input).unwrap() {
-                break f;
-            }
-        };
-        assert_eq!(&frame.body[..], b"third");
-        let mut out = BytesMut::new();
-        put_frame(&mut out, frame.id, 0, 0, b"done");
-        write_out(&mut stream, &mut out).await.unwrap();
-        assert!(out.is_empty());
-    };
-    let (answer, ()) = tokio::join!(again, serve_peer);
-    assert_eq!(answer, "done");
 }
