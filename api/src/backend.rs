@@ -10,7 +10,7 @@ use baton_coordinator::{
 };
 use baton_node::{
     FoundKeys, GroupLag, GroupPage, GroupRead, GroupTotals, KeySearch, NodeChange,
-    NodeChangeStatus, OnAbort, ReadBudget, RoutesQuery, TopicOffsets,
+    NodeChangeStatus, OnAbort, ReadBudget, Replicas, RoutesQuery, TopicOffsets,
 };
 use futures_util::Stream;
 use prometheus_client::registry::Registry;
@@ -95,6 +95,8 @@ pub trait Backend: Clone + Send + Sync + 'static {
         node: u64,
         draining: bool,
     ) -> impl Future<Output = Result<Result<(), String>, BackendError>> + Send;
+    /// Whether any of these replicas is cut off from its quorum.
+    fn lacks_quorum(&self, replicas: &Replicas) -> bool;
     /// The cluster as this node sees it.
     fn cluster(&self) -> ClusterView;
     /// When no quorum answered for the group since the start of this node.

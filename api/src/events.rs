@@ -6,6 +6,7 @@ use crate::{
     convert,
     error::ApiError,
     extract::InQuery,
+    outdated::mark_if_outdated,
     stopping::Stopping,
 };
 use axum::{
@@ -16,7 +17,7 @@ use axum::{
 };
 use baton_api_types::{ChangeEvent, EventsQuery, GroupDeletedEvent, Problem, code};
 use baton_coordinator::types::ids::GroupId;
-use baton_node::Pool;
+use baton_node::{Pool, Replicas};
 use baton_security::Role;
 use futures_util::StreamExt;
 use std::{
@@ -64,7 +65,10 @@ pub async fn stream<B: Backend>(
     })?;
     let last_id = headers.get("last-event-id").and_then(|id| id.to_str().ok());
     let since = last_id.map(String::from).or(q.since).filter(|id| !id.is_empty());
-    let events = node.events(q.group.map(GroupId::from), since).map(move |(event, position)| {
+    let group = q.group.map(GroupId::from);
+    let mark =
+        mark_if_outdated(&node, group.clone().map_or(Replicas::AllShards, Replicas::ShardOf));
+    let events = node.events(group, since).map(move |(event, position)| {
         to_sse(visible_to(&caller, event)).map(|event| event.id(position))
     });
     let stopped = async move {
@@ -77,6 +81,7 @@ pub async fn stream<B: Backend>(
     // Proxies that know this header do not collect the events.
     Ok((
         [("x-accel-buffering", "no")],
+        mark,
         Sse::new(events.take_until(Box::pin(stopped)).take_until(evicted)),
     ))
 }

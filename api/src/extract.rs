@@ -82,7 +82,10 @@ async fn read_body(request: Request, max: usize) -> Result<(Vec<u8>, Claim), Api
         }
         Some(_) if body_is_delayed => return Err(too_large(max)),
         Some(_) => Err(too_large(max)),
-        None => receive(&mut body, BODY_MAX, budget.open_unknown_claim(BODY_MAX)).await,
+        None => match receive(&mut body, BODY_MAX, budget.open_unknown_claim(BODY_MAX)).await {
+            Err(e) if e.has_code(code::BODY_TOO_LARGE) && max > BODY_MAX => Err(lacks_length(max)),
+            received => received,
+        },
     };
     if received.as_ref().is_err_and(|e| !e.has_code(code::REQUEST_TIMEOUT)) {
         discard_body(&mut body, max.max(DISCARD_MAX)).await;
@@ -125,6 +128,14 @@ async fn receive(
 
 fn too_large(max: usize) -> ApiError {
     ApiError::new(code::BODY_TOO_LARGE, format!("the body is larger than {max} bytes"))
+}
+
+fn lacks_length(max: usize) -> ApiError {
+    let detail = format!(
+        "the body is larger than {BODY_MAX} bytes and has no content-length header; with that \
+         header, the limit is {max} bytes"
+    );
+    ApiError::new(code::BODY_TOO_LARGE, detail)
 }
 
 fn too_late() -> ApiError {

@@ -82,9 +82,10 @@ pub(crate) async fn request_group_at<B: Backend>(
     group: String,
     command: Command,
     q: MetaQuery,
+    timeout_ms: Option<u64>,
 ) -> Result<Response, ApiError> {
     let min_meta_revision = q.min_meta_revision.unwrap_or(0);
-    send(node, Request { min_meta_revision, ..request(group, command) }, None).await
+    send(node, Request { min_meta_revision, ..request(group, command) }, timeout_ms).await
 }
 
 fn request(group: String, command: Command) -> Request {

@@ -11,6 +11,7 @@ use crate::{
     json::Json,
     limits::PAGE_MAX,
     metadata::{WithRevision, change_metadata, with_revision},
+    outdated::{OutdatedMark, mark_if_outdated},
     page::paginate,
     payload::Payload,
     reader::{ReadResult, Reader},
@@ -27,14 +28,15 @@ use baton_coordinator::{
         topics::{MetaCommand, Metadata},
     },
 };
-use baton_node::{GroupPage, GroupRead, ITEM_BYTES};
+use baton_node::{GroupPage, GroupRead, ITEM_BYTES, Replicas};
 
 pub async fn list<B: Backend>(
     State(node): State<B>,
     caller: Caller,
     reader: Reader,
     InQuery(q): InQuery<ListQuery>,
-) -> ReadResult {
+) -> (OutdatedMark, ReadResult) {
+    let mark = mark_if_outdated(&node, Replicas::AllShards);
     let page = GroupPage {
         after: q.page.map(GroupId::from),
         prefixes: caller.visible_prefixes(q.prefix.unwrap_or_default()),
@@ -48,7 +50,7 @@ pub async fn list<B: Backend>(
         let groups = found.groups.into_iter().map(convert::group_summary);
         Payload::json(&paginate(groups, |g| &g.group, found.as_of_index))
     };
-    reader.respond(size, read).await
+    (mark, reader.respond(size, read).await)
 }
 
 /// The topology of a Kafka Streams application. None if the group has ended meanwhile.
@@ -63,7 +65,7 @@ async fn topology<B: Backend>(node: &B, view: &View) -> Result<Option<StreamsVie
 }
 
 async fn view<B: Backend>(node: &B, group: String, q: MetaQuery) -> Result<View, ApiError> {
-    match request_group_at(node, group, Command::Describe, q).await? {
+    match request_group_at(node, group, Command::Describe, q, None).await? {
         Response::Group(view) => Ok(*view),
         _ => Err(ApiError::unexpected_response()),
     }

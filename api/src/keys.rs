@@ -9,6 +9,7 @@ use crate::{
     group_request::{request_group, request_group_slowly, require_level},
     json::Json,
     limits::{KEYS_BODY_MAX, PAGE_MAX},
+    outdated::{OutdatedMark, mark_if_outdated},
     payload::Payload,
     reader::{ReadResult, Reader},
 };
@@ -18,7 +19,7 @@ use baton_coordinator::{
     command::{self as core, Command, GroupError, KeysChange, KeysCommand, Response},
     types::{encoding::FeatureLevel, ids::KeyName, names::check_id},
 };
-use baton_node::{GroupRead, ITEM_BYTES, KeySearch};
+use baton_node::{GroupRead, ITEM_BYTES, KeySearch, Replicas};
 
 pub async fn list<B: Backend>(
     State(node): State<B>,
@@ -63,7 +64,8 @@ pub async fn search<B: Backend>(
     caller: Caller,
     reader: Reader,
     InQuery(q): InQuery<KeySearchQuery>,
-) -> ReadResult {
+) -> (OutdatedMark, ReadResult) {
+    let mark = mark_if_outdated(&node, Replicas::AllShards);
     let (group_prefixes, limit) = (caller.prefixes(), page_size(q.limit));
     // The response is short, but the search reads all keys.
     let size = node.state_bytes();
@@ -73,7 +75,7 @@ pub async fn search<B: Backend>(
             found.keys.into_iter().map(|(k, g)| FoundKey { group: g.into(), key: k.into() });
         Payload::json(&KeySearchResponse { items: items.collect(), more: found.has_more })
     };
-    reader.respond(size, read).await
+    (mark, reader.respond(size, read).await)
 }
 
 /// One more key for the one that ended the last page, and one to see whether a page follows.

@@ -6,6 +6,7 @@ use crate::{
     convert::lag as convert,
     error::ApiError,
     extract::InPath,
+    outdated::{OutdatedMark, mark_if_outdated},
     payload::Payload,
     reader::{ReadResult, Reader},
 };
@@ -15,7 +16,7 @@ use baton_coordinator::types::{
     ids::TopicName,
     topics::{MetaError, Metadata},
 };
-use baton_node::{GroupRead, GroupTotals, ITEM_BYTES};
+use baton_node::{GroupRead, GroupTotals, ITEM_BYTES, Replicas};
 use futures_util::future::join;
 use std::sync::Arc;
 
@@ -23,13 +24,14 @@ pub async fn of_group<B: Backend>(
     State(node): State<B>,
     reader: Reader,
     InPath(group): InPath<String>,
-) -> ReadResult {
+) -> (OutdatedMark, ReadResult) {
+    let mark = mark_if_outdated(&node, Replicas::ShardOf(group.as_str().into()));
     let size = node.read_size(&group, GroupRead::Partitions).await;
     let read = async move {
         let lag = node.group_lag(group.as_str().into()).await?;
         Payload::json(&convert::group(group, lag))
     };
-    reader.respond(size, read).await
+    (mark, reader.respond(size, read).await)
 }
 
 async fn visible_totals(
@@ -42,14 +44,19 @@ async fn visible_totals(
     all
 }
 
-pub async fn list<B: Backend>(State(node): State<B>, caller: Caller, reader: Reader) -> ReadResult {
+pub async fn list<B: Backend>(
+    State(node): State<B>,
+    caller: Caller,
+    reader: Reader,
+) -> (OutdatedMark, ReadResult) {
+    let mark = mark_if_outdated(&node, Replicas::AllShards);
     let size = node.estimated_groups() * ITEM_BYTES;
     let read = async move {
         let all = visible_totals(&node, &caller, None).await;
         let groups = all.groups.into_iter().map(convert::summary).collect();
         Payload::json(&LagList { groups, problems: all.problems })
     };
-    reader.respond(size, read).await
+    (mark, reader.respond(size, read).await)
 }
 
 pub async fn topic_status<B: Backend>(

@@ -51,6 +51,7 @@ mod openapi;
 mod operations;
 mod ops;
 mod origin;
+mod outdated;
 mod page;
 mod payload;
 mod reader;
@@ -65,9 +66,9 @@ mod upgrade;
 
 pub use backend::{Backend, BackendError, Event, GroupItem, GroupList};
 pub use backup::{metadata_records, shard_records};
+pub use baton_api_types::META_REVISION_HEADER;
 pub use error::problem_of;
 pub use limits::{BODY_MAX, HEADERS_MAX, LARGE_BODY_MAX, PAGE_MAX, TIMEOUT_MS, TIMEOUT_MS_MAX};
-pub use metadata::META_REVISION_HEADER;
 pub use openapi::document as openapi_document;
 pub use readings::{Readings, TakeReadings};
 pub use routes::{authenticated_router, node_router, router, starting_router};

@@ -5,11 +5,9 @@ use crate::{
     error::ApiError,
     limits::TIMEOUT_MS,
 };
+use baton_api_types::META_REVISION_HEADER;
 use baton_coordinator::types::topics::{MetaCommand, Metadata};
 use std::{sync::Arc, time::Duration};
-
-/// Response header of a change of topics or settings: the revision that contains the change.
-pub const META_REVISION_HEADER: &str = "x-baton-meta-revision";
 
 /// A response with the revision of the change. A client that sends it as `min_meta_revision` reads
 /// its own change.

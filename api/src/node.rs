@@ -11,8 +11,8 @@ use baton_coordinator::{
 };
 use baton_node::{
     ClusterStatus, FoundKeys, GroupLag, GroupPage, GroupRead, GroupTotals, KeySearch,
-    MetaRequestError, Node, NodeChange, NodeChangeStatus, OnAbort, ReadBudget, RequestError,
-    RoutesQuery, ShardStatus, TopicOffsets,
+    MetaRequestError, Node, NodeChange, NodeChangeStatus, OnAbort, ReadBudget, Replicas,
+    RequestError, RoutesQuery, ShardStatus, TopicOffsets,
 };
 use futures_util::{Stream, stream};
 use prometheus_client::registry::Registry;
@@ -82,6 +82,9 @@ impl Backend for Node {
         Ok(Node::shard_state(self, shard).await?)
     }
 
+    fn lacks_quorum(&self, replicas: &Replicas) -> bool {
+        Node::lacks_quorum(self, replicas)
+    }
     fn read_budget(&self) -> ReadBudget {
         Node::read_budget(self).clone()
     }

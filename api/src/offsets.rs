@@ -6,7 +6,7 @@ use crate::{
     convert,
     error::ApiError,
     extract::{InBody, InPath, InQuery},
-    group_request::{request_group, require_level},
+    group_request::{request_group, request_group_at, require_level},
     json::Json,
     payload::Payload,
     reader::{ReadResult, Reader},
@@ -25,6 +25,7 @@ pub async fn commit<B: Backend>(
     State(node): State<B>,
     caller: Caller,
     InPath(group): InPath<String>,
+    InQuery(query): InQuery<MetaQuery>,
     InBody(b, _claim): InBody<CommitRequest>,
 ) -> Result<Json<CommitResponse>, ApiError> {
     let mut member = commit_member(b.member_id, b.incarnation, b.commit_seq)?;
@@ -40,12 +41,14 @@ pub async fn commit<B: Backend>(
         .enumerate()
         .map(|(i, o)| commit_offset(i, o, member.is_some(), !keys.is_empty()))
         .collect::<Result<_, _>>()?;
+    // A member's fencing token already ties its commit to the topic that it was granted.
+    let query = if member.is_some() { MetaQuery::default() } else { query };
     let commit = core::Commit { member, offsets };
     let command = match keys.is_empty() {
         true => Command::Commit(commit),
         false => Command::Keys(KeysCommand::Commit { keys: keys.clone(), commit }),
     };
-    match request_group(&node, group, command, b.timeout_ms).await? {
+    match request_group_at(&node, group, command, query, b.timeout_ms).await? {
         Response::Committed(results) => {
             let mut keys = keys.into_iter().map(String::from);
             let one = |(p, r): (Partition, Result<(), core::CommitError>)| CommitResult {

@@ -7,6 +7,7 @@ use crate::{
     json::Json,
     limits::{LARGE_BODY_MAX, PAGE_MAX},
     metadata::{WithRevision, change_metadata, with_revision},
+    outdated::{OutdatedMark, mark_if_outdated},
     page::paginate,
     payload::Payload,
     reader::{ReadResult, Reader},
@@ -17,7 +18,7 @@ use baton_coordinator::{
     types::ids::TopicName,
     types::topics::{Layout, MetaCommand, MetaError, Metadata, TopicMetadata},
 };
-use baton_node::ITEM_BYTES;
+use baton_node::{ITEM_BYTES, Replicas};
 
 pub async fn put<B: Backend>(
     State(node): State<B>,
@@ -44,8 +45,9 @@ pub async fn put<B: Backend>(
 pub async fn get<B: Backend>(
     State(node): State<B>,
     InPath(topic): InPath<String>,
-) -> Result<Json<TopicView>, ApiError> {
-    topic_view(&*node.fresh_metadata().await?, &TopicName::from(topic))
+) -> Result<WithRevision<Json<TopicView>>, ApiError> {
+    let image = node.fresh_metadata().await?;
+    Ok(with_revision(&image, topic_view(&image, &TopicName::from(topic))?))
 }
 
 pub async fn delete<B: Backend>(
@@ -98,13 +100,14 @@ pub async fn list<B: Backend>(
     State(node): State<B>,
     reader: Reader,
     InQuery(q): InQuery<ListQuery>,
-) -> ReadResult {
+) -> Result<(OutdatedMark, ReadResult), ApiError> {
     if q.state.is_some() {
         return Err(ApiError::invalid_field("state", "topics have no state and no type"));
     }
     if q.kind.is_some() {
         return Err(ApiError::invalid_field("type", "topics have no state and no type"));
     }
+    let mark = mark_if_outdated(&node, Replicas::Metadata);
     let image = node.served_metadata()?;
     let size = image.topics.len().min(PAGE_MAX) * ITEM_BYTES;
     let read = async move {
@@ -115,7 +118,7 @@ pub async fn list<B: Backend>(
             .map(|(name, facts)| view(&image, name, facts));
         Payload::json(&paginate(topics, |t| &t.topic, Some(image.revision)))
     };
-    reader.respond(size, read).await
+    Ok((mark, reader.respond(size, read).await))
 }
 
 fn view(image: &Metadata, name: &TopicName, facts: &TopicMetadata) -> TopicView {

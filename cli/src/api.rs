@@ -12,7 +12,15 @@ use baton_client::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
-use std::{io::IsTerminal, path::PathBuf, sync::Once, time::Duration};
+use std::{
+    io::IsTerminal,
+    path::PathBuf,
+    sync::{
+        Once,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 /// Time for a request, including retries on other nodes.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -211,6 +219,8 @@ pub struct Api {
     pub servers: Vec<String>,
     pub json: bool,
     notice: Once,
+    /// A read has found no node with a quorum.
+    is_outdated: AtomicBool,
 }
 
 impl Api {
@@ -230,7 +240,25 @@ impl Api {
             servers,
             json: c.output == Format::Json,
             notice: Once::new(),
+            is_outdated: AtomicBool::new(false),
         })
+    }
+
+    /// Runs a command, and warns if it has shown outdated data.
+    pub fn run_command(
+        connection: Connection,
+        command: impl FnOnce(&Api) -> Result<Exit, Failure>,
+    ) -> Result<Exit, Failure> {
+        let api = Api::new(connection)?;
+        let result = command(&api);
+        // After a failure, a script may parse all of standard error as JSON.
+        if api.is_outdated.load(Relaxed) && (result.is_ok() || !api.json) {
+            crate::output::print_error(
+                "warning: the result may be outdated, because no node with a quorum responded; \
+                 run `baton health`",
+            );
+        }
+        result
     }
 
     /// Sends a request. Retries it, also on the other nodes, if that does no harm.
@@ -279,7 +307,17 @@ impl Api {
 
     /// The response to a GET request.
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        parse(&self.call(Method::GET, path, None::<&()>)?)
+        Ok(self.get_with_revision(path)?.0)
+    }
+
+    /// As [`get`](Self::get), with the revision of topics and settings if the node reports it.
+    pub fn get_with_revision<T: DeserializeOwned>(
+        &self,
+        path: &str,
+    ) -> Result<(T, Option<u64>), Failure> {
+        let (reply, freshness) = self.run(self.http.read(path, TIMEOUT));
+        self.is_outdated.fetch_or(freshness.is_outdated, Relaxed);
+        Ok((parse(&reply?)?, freshness.meta_revision))
     }
 
     /// As [`get`](Self::get), with time for a large response.

@@ -169,9 +169,6 @@ impl Reader {
         let mut line = Vec::new();
         self.file.read_until(b'\n', &mut line).map_err(|e| cannot("read", &self.path, e))?;
         self.line += 1;
-        if line.last() != Some(&b'\n') {
-            return Err(self.damaged("is incomplete"));
-        }
         // Git and terminals add carriage returns, which the checksum does not cover.
         while line.ends_with(b"\r\n") {
             line.remove(line.len() - 2);
@@ -184,6 +181,8 @@ impl Reader {
             Ok(BackupRecord::End { .. }) => {
                 Err(self.damaged("has a checksum that does not match the file"))
             }
+            // Only the last record may lack its newline, which a shell's `$(…)` removes.
+            _ if !line.ends_with(b"\n") => Err(self.damaged("is incomplete")),
             Ok(record) => {
                 self.checksum = crc32c::crc32c_append(self.checksum, &line);
                 Ok(Some(record))

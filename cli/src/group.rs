@@ -125,6 +125,8 @@ pub enum Command {
         changes: plan::Changes,
     },
     /// Delete groups and the offsets that Baton stores for them; the groups must have no members
+    ///
+    /// A group's settings remain, and apply to a new group with the same name.
     Delete {
         /// The group ids
         #[arg(required = true, value_name = "GROUP")]

@@ -7,9 +7,9 @@ use crate::{
     output::{count, print, print_error},
     question::confirm,
     report::declined,
-    text::printable,
+    text::{printable, suggest},
 };
-use baton_api_types::{GroupLagView, GroupState, GroupView};
+use baton_api_types::{GroupLagView, GroupState, GroupView, SettingList};
 use baton_client::http::Method;
 use serde_json::{Value, json};
 
@@ -80,5 +80,22 @@ fn delete(api: &Api, group: &str, query: &str) -> Result<Value, Failure> {
     if !api.json {
         print(&format!("deleted {group}{rest}"));
     }
+    note_remaining_settings(api, group);
     Ok(json!({"group": group, "deleted": true}))
+}
+
+/// Settings outlive their group, and some of them permit a second owner.
+fn note_remaining_settings(api: &Api, group: &str) {
+    // The deletion has succeeded even if this read fails.
+    let Ok(SettingList { settings }) = api.get(&path(group, "/settings")) else { return };
+    let remaining = settings.iter().filter(|setting| setting.value.is_some());
+    let names: Vec<&str> = remaining.map(|setting| setting.name.as_str()).collect();
+    if !names.is_empty() {
+        print_error(&format!(
+            "note: these settings remain, and apply to a new group with the same name: {}. To \
+             remove one, run {}",
+            names.join(", "),
+            suggest("group config --unset NAME", &[group]),
+        ));
+    }
 }

@@ -184,6 +184,9 @@ fn remove(api: &Api, group: &str, names: Vec<String>) -> Result<Exit, Failure> {
     let patch = KeysPatch { remove: names, ..KeysPatch::default() };
     let changed = change(api, Method::PATCH, &path(group, "/keys"), &patch)?;
     removed::print_notes(group, &changed, false);
+    if changed.change.count == 0 && changed.change.removed_count == 0 {
+        warn_if_group_is_unknown(api, group);
+    }
     let unknown_count = unique.saturating_sub(changed.change.removed_count as usize);
     for name in &changed.change.removed {
         unknown.remove(name);
@@ -200,6 +203,14 @@ fn remove(api: &Api, group: &str, names: Vec<String>) -> Result<Exit, Failure> {
     let mut json = json!(changed);
     (json["unknown"], json["unknown_count"]) = (json!(unknown), json!(unknown_count));
     done(api, &json, &text)
+}
+
+/// Removing a key from a group that does not exist succeeds, which would hide a misspelled name.
+fn warn_if_group_is_unknown(api: &Api, group: &str) {
+    if api.get::<GroupView>(&path(group, "")).is_err_and(|e| e.exit == Exit::NotFound) {
+        let group = printable(group);
+        print_error(&format!("warning: group {group} does not exist; see `baton group list`"));
+    }
 }
 
 fn suspend(

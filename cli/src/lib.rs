@@ -130,15 +130,29 @@ pub fn run(command: Command) -> Result<Exit, Failure> {
 fn dispatch(command: Command) -> Result<Exit, Failure> {
     match command {
         Command::Health { connection, local } => health::run(&connection, local),
-        Command::Cluster(c) => cluster::show(&Api::new(c)?),
-        Command::Status(c) => cluster::status(&Api::new(c)?),
-        Command::Node { connection, command } => node::run(&Api::new(connection)?, command),
-        Command::Group { connection, command } => group::run(&Api::new(connection)?, command),
-        Command::Member { connection, command } => member::run(&Api::new(connection)?, command),
-        Command::Topic { connection, command } => topic::run(&Api::new(connection)?, command),
-        Command::Keys { connection, command } => keys::run(&Api::new(connection)?, command),
-        Command::Offsets { connection, command } => offsets::run(&Api::new(connection)?, command),
-        Command::Upgrade { connection, command } => upgrade::run(&Api::new(connection)?, command),
+        Command::Cluster(c) => Api::run_command(c, cluster::show),
+        Command::Status(c) => Api::run_command(c, cluster::status),
+        Command::Node { connection, command } => {
+            Api::run_command(connection, |api| node::run(api, command))
+        }
+        Command::Group { connection, command } => {
+            Api::run_command(connection, |api| group::run(api, command))
+        }
+        Command::Member { connection, command } => {
+            Api::run_command(connection, |api| member::run(api, command))
+        }
+        Command::Topic { connection, command } => {
+            Api::run_command(connection, |api| topic::run(api, command))
+        }
+        Command::Keys { connection, command } => {
+            Api::run_command(connection, |api| keys::run(api, command))
+        }
+        Command::Offsets { connection, command } => {
+            Api::run_command(connection, |api| offsets::run(api, command))
+        }
+        Command::Upgrade { connection, command } => {
+            Api::run_command(connection, |api| upgrade::run(api, command))
+        }
         Command::Backup(options) => backup::run(&options),
     }
 }

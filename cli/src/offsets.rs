@@ -189,7 +189,8 @@ fn reset(
     partitions: &[i32],
     yes: bool,
 ) -> Result<Exit, Failure> {
-    let known: TopicView = api.get(&format!("/v1/topics/{}", escape(topic)))?;
+    let (known, revision) =
+        api.get_with_revision::<TopicView>(&format!("/v1/topics/{}", escape(topic)))?;
     let before: BTreeMap<i32, i64> = match api.get::<OffsetsResponse>(&path(group, Some(topic))) {
         Ok(found) => found.offsets.iter().map(|o| (o.partition, o.offset)).collect(),
         Err(e) if e.exit == Exit::NotFound => BTreeMap::new(),
@@ -220,7 +221,9 @@ fn reset(
         offset: to,
         ..CommitOffset::default()
     };
-    commit(api, group, chosen.iter().map(offset).collect())
+    // A leader that still knows a deleted topic with this name would lose the offsets with it.
+    let query = revision.map(|n| format!("?min_meta_revision={n}")).unwrap_or_default();
+    commit(api, &(path(group, None) + &query), chosen.iter().map(offset).collect())
 }
 
 /// Commits by name, because the key's number can change while the user reads the question.
@@ -233,20 +236,21 @@ fn reset_key(api: &Api, group: &str, key: String, to: i64, yes: bool) -> Result<
         return declined(api);
     }
     let offset = CommitOffset { key: Some(key.clone()), offset: to, ..CommitOffset::default() };
-    commit(api, group, vec![offset]).map_err(|e| suggest_suspension(api, group, Some(&key), e))
+    commit(api, &path(group, None), vec![offset])
+        .map_err(|e| suggest_suspension(api, group, Some(&key), e))
 }
 
 /// Commits in one request if a node's limits allow it, and otherwise in batches.
-fn commit(api: &Api, group: &str, offsets: Vec<CommitOffset>) -> Result<Exit, Failure> {
+fn commit(api: &Api, path: &str, offsets: Vec<CommitOffset>) -> Result<Exit, Failure> {
     let sizes = offsets.iter().flat_map(serde_json::to_vec).map(|json| json.len() + 1);
     let fits = offsets.len() <= COMMIT_OFFSETS_MAX && sizes.sum::<usize>() <= COMMIT_BYTES_MAX;
     let mut response = CommitResponse { results: Vec::new() };
     for chunk in offsets.chunks(if fits { COMMIT_OFFSETS_MAX } else { BATCH }) {
         let request = CommitRequest { offsets: chunk.to_vec(), ..CommitRequest::default() };
         let reply = if offsets.len() > BATCH {
-            api.call_slowly(Method::PUT, &path(group, None), &request)
+            api.call_slowly(Method::PUT, path, &request)
         } else {
-            api.call(Method::PUT, &path(group, None), Some(&request))
+            api.call(Method::PUT, path, Some(&request))
         };
         let reply = reply.map_err(|mut e| {
             let set = response.results.iter().filter(|r| r.code.is_none()).count();

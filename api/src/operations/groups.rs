@@ -92,7 +92,12 @@ impl<B: Backend> Operation<B> {
                       suspended key",
             body: Some("CommitRequest"),
             response: Json("CommitResponse"),
-            query: &[],
+            query: &[optional(
+                "min_meta_revision",
+                Type::Count,
+                "An administrator's commit waits until the leader has this revision of topics and \
+                 settings. Has no effect on a member's commit.",
+            )],
         },
         Operation {
             method: "delete",
@@ -163,7 +168,8 @@ impl<B: Backend> Operation<B> {
             path: "/v1/groups/{group}",
             role: Some(Admin),
             handler: |method, _| on(method, groups::delete::<B>),
-            summary: "Delete an empty group",
+            summary: "Delete an empty group. Its settings remain, and apply to a new group with the \
+                      same name",
             body: None,
             response: Empty,
             query: &[

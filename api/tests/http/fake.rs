@@ -146,6 +146,9 @@ impl Backend for Fake {
         state.groups.insert(format!("g{shard}").as_str().into(), Arc::new(g));
         Ok(state)
     }
+    fn lacks_quorum(&self, _: &baton_node::Replicas) -> bool {
+        false
+    }
     fn read_budget(&self) -> ReadBudget {
         self.0.lock().unwrap().read_budget.clone()
     }

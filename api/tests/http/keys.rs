@@ -186,3 +186,16 @@ fn hashes_are_those_of_kafkas_producers() {
         assert_eq!((partition(KeyHash::Murmur2), partition(KeyHash::Crc32)), (murmur2, crc32));
     }
 }
+
+#[tokio::test]
+async fn refusal_of_a_large_chunked_body_names_the_missing_header() {
+    let body = " ".repeat(1_500_000);
+    let request = format!(
+        "PUT /v1/groups/g/keys HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\
+         transfer-encoding: chunked\r\n\r\n{:x}\r\n{body}\r\n0\r\n\r\n",
+        body.len()
+    );
+    let reply = raw(start(&Fake::default()).await, request.as_bytes()).await;
+    let problem = reply.problem(baton_api_types::code::BODY_TOO_LARGE);
+    assert!(problem.detail.contains("no content-length header"), "{problem:?}");
+}

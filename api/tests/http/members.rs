@@ -213,3 +213,15 @@ async fn preparations_are_translated_in_both_directions() {
     assert_eq!(h.prepared, [report(1, 15, None), report(2, 16, Some("no snapshot"))].into());
     assert!(h.profile.prepares);
 }
+
+#[tokio::test]
+async fn only_the_commit_of_an_administrator_waits_for_metadata() {
+    let member = json!({"member_id": "m", "incarnation": "1".repeat(32), "commit_seq": 1});
+    for (mut body, revision) in [(json!({}), 9), (member, 0)] {
+        body["offsets"] = json!([]);
+        let fake = Fake::default().respond(Ok(Response::Committed(Vec::new())));
+        let path = "/v1/groups/g/offsets?min_meta_revision=9";
+        assert_eq!(call(start(&fake).await, "PUT", path, &body.to_string()).await.status, 200);
+        assert_eq!(fake.last_request().0.min_meta_revision, revision);
+    }
+}

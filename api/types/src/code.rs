@@ -65,8 +65,8 @@ codes! {
         "Retry, and send the body immediately after the headers."
     BODY_TOO_LARGE 413 false
         "The body is too large"
-        "Split the request. The limit is 1 MiB, 8 MiB for heartbeats and layouts, and 64 MiB for \
-         keys."
+        "Split the request. The limit is 1 MiB. With a content-length header, it is 8 MiB for \
+         heartbeats and layouts, and 64 MiB for keys."
     HEADERS_TOO_LARGE 431 false
         "The headers are too large"
         "Send at most 16 KiB of headers."

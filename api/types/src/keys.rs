@@ -12,7 +12,7 @@ pub const KEYS_TOPIC: &str = "@keys";
 /// Maximum number of keys of a group, and of each list in a request.
 pub const KEYS_MAX: usize = 100_000;
 
-/// Body of `PATCH /v1/groups/{group}/keys`. The change is atomic and safe to retry.
+/// Body of `PATCH /v1/groups/{group}/keys`. The change is atomic and idempotent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]

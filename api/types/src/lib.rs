@@ -49,6 +49,13 @@ pub const LEADER_HEADER: &str = "x-baton-leader";
 /// cluster that it is meant for, and nodes of other clusters refuse it.
 pub const CLUSTER_HEADER: &str = "x-baton-cluster";
 
+/// Response header with the revision of topics and settings that contains a change, or that a topic
+/// was read at.
+pub const META_REVISION_HEADER: &str = "x-baton-meta-revision";
+
+/// Response header of a read that a node has served without a quorum. Its value is `true`.
+pub const OUTDATED_HEADER: &str = "x-baton-outdated";
+
 /// Partitions of one topic, in a response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -107,7 +107,8 @@ fn a_file_is_private_has_only_records_and_is_refused_if_cut_at_any_byte() {
     assert!(text.contains(&PARTS.concat()) && !text.contains("count"), "{text}");
     for end in 0..text.len() {
         fs::write(setup.file(), &text[..end]).unwrap();
-        assert!(Summary::read(&setup.file()).is_err(), "{}", &text[..end]);
+        let lacks_only_newline = &text[end..] == "\n";
+        assert_eq!(Summary::read(&setup.file()).is_ok(), lacks_only_newline, "{}", &text[..end]);
     }
 }
 

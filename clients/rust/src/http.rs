@@ -9,6 +9,7 @@ mod exchange;
 mod failure;
 mod identity;
 mod nodes;
+mod read;
 mod replacement;
 mod retry_after;
 #[cfg(madsim)]
@@ -19,6 +20,7 @@ pub use download::Download;
 pub(crate) use exchange::Outgoing;
 pub(crate) use failure::Failure;
 pub use hyper::Method;
+pub use read::Freshness;
 pub(crate) use replacement::Replacement;
 
 use crate::{credentials::Credentials, error::Error};

@@ -54,7 +54,7 @@ fn a_damaged_backup_is_refused_and_changes_nothing() {
         let error = folder.error_of(&text);
         assert!(error.contains(expected), "{expected:?}: {error}");
     }
-    for end in 0..OF_0_2.len() {
+    for end in 0..OF_0_2.trim_end().len() {
         assert!(folder.error_of(&OF_0_2[..end]).contains("damaged"), "cut at {end}");
     }
     for line in OF_0_2.split_inclusive('\n') {

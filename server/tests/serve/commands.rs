@@ -286,3 +286,25 @@ fn past_rebalances_can_be_narrowed_to_a_key() {
     assert_ne!(s.run("group why g --since 1h --key acme", 0), json!([]));
     assert_eq!(s.run("group why g --since 1h --key bolt", 0), json!([]));
 }
+
+#[test]
+fn commands_mention_an_unknown_group_and_settings_that_remain() {
+    let dir = Dir::new("notes");
+    let (_node, http) = Node::single(&dir);
+    let stderr_of = |line: &str| {
+        let words: Vec<&str> = line.split(' ').collect();
+        let result = output(&mut dir.baton(&words, &[("BATON_SERVERS", &http)]));
+        assert!(result.status.success(), "{line}: {result:?}");
+        String::from_utf8(result.stderr).unwrap()
+    };
+    assert!(stderr_of("keys remove g acme").contains("group g does not exist"));
+    stderr_of("keys add g acme");
+    stderr_of("keys remove g acme");
+    assert!(!stderr_of("keys remove g acme").contains("does not exist"));
+    assert!(!stderr_of("group delete g --keys --yes").contains("settings"));
+
+    stderr_of("keys add g acme");
+    stderr_of("group config g --set consumer.takeover.timeout.ms=500");
+    let note = stderr_of("group delete g --keys --yes");
+    assert!(note.contains("the same name: consumer.takeover.timeout.ms. "), "{note}");
+}

@@ -47,7 +47,8 @@ A failed request returns a [`Problem`](#problem) with a machine-readable `code`.
 |---|---|
 | `x-baton-leader` | In a response: the address of the node that leads the group. Requests sent there need no forwarding. |
 | `x-baton-cluster` | The cluster id. Send it in a request, and any other cluster rejects the request. |
-| `x-baton-meta-revision` | In the response to a change of topics or settings: the revision to pass as `min_meta_revision`. |
+| `x-baton-meta-revision` | In the response to a change of topics or settings, and to `GET /v1/topics/{topic}`: the revision to pass as `min_meta_revision`. |
+| `x-baton-outdated` | In a response: `true` if the node has no quorum, and has read from its own replica. See [Reads that can lag](protocol.md#reads-that-can-lag). |
 | `Retry-After` | In an error response: the seconds to wait before retrying. |
 ";
 

@@ -7,6 +7,7 @@ use crate::error::Error;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{
+    HeaderMap,
     body::Incoming,
     header::{AUTHORIZATION, CONTENT_TYPE, HOST},
     http::response::Parts,
@@ -88,6 +89,16 @@ impl HttpClient {
         request: &Outgoing,
         timeout: Duration,
     ) -> Result<Reply, Failure> {
+        Ok(self.exchange(address, request, timeout).await?.0)
+    }
+
+    /// Like [`transmit`](Self::transmit), but also returns the headers of the response.
+    pub(super) async fn exchange(
+        &self,
+        address: &Address,
+        request: &Outgoing,
+        timeout: Duration,
+    ) -> Result<(Reply, HeaderMap), Failure> {
         let is_sent = AtomicBool::new(false);
         let work = async {
             let (sender, head, body) = self.request(address, request, &is_sent).await?;
@@ -99,7 +110,7 @@ impl HttpClient {
                 kept.push(sender);
             }
             drop(idle);
-            Ok(reply)
+            Ok((reply, head.headers))
         };
         tokio::time::timeout(timeout, work)
             .await
