@@ -2,7 +2,7 @@
 //! connected by a bridge. Routes that drop packets disconnect nodes. Needs root and `ip`.
 //! [`Network`] removes everything on drop.
 
-use std::{io, path::Path, process::Command};
+use std::{fs::File, io, os::fd::AsRawFd, path::Path, process::Command};
 
 /// These addresses exist only inside the namespaces.
 const PREFIX: &str = "10.77.0";
@@ -60,6 +60,15 @@ impl Network {
     /// The command prefix to run a program as node `n` or in the hub.
     pub fn exec(&self, n: usize) -> Vec<String> {
         ["ip", "netns", "exec", &self.name(n)].map(String::from).to_vec()
+    }
+    /// Moves the calling thread into the hub, with the threads and processes that it starts later.
+    pub fn enter_hub(&self) -> io::Result<()> {
+        let hub = File::open(Path::new("/var/run/netns").join(self.name(HUB)))?;
+        // SAFETY: the call only reads an open file descriptor.
+        match unsafe { libc::setns(hub.as_raw_fd(), libc::CLONE_NEWNET) } {
+            0 => Ok(()),
+            _ => Err(io::Error::last_os_error()),
+        }
     }
     /// Drops all packets from `from` to `to`, but not in the other direction.
     pub fn disconnect(&self, from: usize, to: usize) -> io::Result<()> {

@@ -3,6 +3,7 @@
 mod addresses;
 mod backup;
 mod bad_input;
+mod cut_links;
 mod faults;
 mod full_disks;
 mod languages;

@@ -1,0 +1,163 @@
+//! A change fails at the node that should forward it. The client retries elsewhere and reverses the
+//! change. When the forwarder returns, the reversal must stand (`safety.md` 5).
+
+use super::{
+    TIMEOUT,
+    changes::{Change, EXEMPT, OF_GROUPS_AND_TOPICS, OF_NODES},
+    cut, heal, in_parallel, operations, send, start,
+};
+use baton_process_tests::{ProcessCluster, http::boottime_ns, namespaces::Network};
+use baton_testkit::eventually;
+use serde_json::Value;
+use std::{fs, slice, thread::sleep, time::Duration};
+
+const FORWARDER: usize = 3;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Fault {
+    CutLink,
+    Freeze,
+}
+
+/// A change, the name of its group and topic, and the address of the node that executes it.
+struct Trial<'a> {
+    change: &'a Change,
+    name: String,
+    server: String,
+}
+
+impl Trial<'_> {
+    fn fill_in(&self, request: &str) -> String {
+        request
+            .replace("NAME", &self.name)
+            .replace("INCARNATION", &format!("{:032x}", boottime_ns()))
+    }
+
+    fn execute(&self, request: &str) -> Value {
+        eventually(request, || match send(&self.server, &self.fill_in(request), TIMEOUT) {
+            (200..300 | 404, body) => Ok(body),
+            other => Err(other),
+        })
+    }
+
+    fn read(&self) -> Option<Value> {
+        let (request, pointer) = self.change.shown_by;
+        self.execute(request).pointer(pointer).cloned()
+    }
+
+    fn execute_all(&self, requests: &[&str]) -> Option<Value> {
+        for request in requests {
+            self.execute(request);
+        }
+        self.read()
+    }
+
+    /// Repeats the requests until they show, as a change of nodes requires. Returns the new state.
+    fn move_from(&self, state: &Option<Value>, requests: &[&str]) -> Option<Value> {
+        eventually(&format!("{requests:?} takes effect"), || match self.execute_all(requests) {
+            same if same == *state => Err(same),
+            new => Ok(new),
+        })
+    }
+}
+
+/// Makes node 1 the leader of everything.
+fn drain_others(cluster: &ProcessCluster) {
+    eventually("node 1 leads everything", || {
+        for node in [2, FORWARDER] {
+            send(&cluster.http[0], &format!("POST /v1/nodes/{node}/drain"), TIMEOUT);
+        }
+        let (_, view) = send(&cluster.http[FORWARDER - 1], "GET /v1/cluster", TIMEOUT);
+        let mut groups = view["shards"].as_array().into_iter().flatten().chain([&view["meta"]]);
+        groups.all(|group| group["leader"] == 1 && group["quorum"] == true)
+    });
+}
+
+/// Waits until everything that the forwarder may still deliver has arrived.
+fn wait_for_late_attempts(cluster: &ProcessCluster) {
+    const FIN_WAIT_1: &str = "04";
+    eventually("no closed socket is retransmitting", || {
+        let sockets = fs::read_to_string(format!("/proc/{}/net/tcp", cluster.pid(FORWARDER)));
+        sockets.unwrap().lines().all(|line| line.split_whitespace().nth(3) != Some(FIN_WAIT_1))
+    });
+    eventually("the forwarder reaches the leader", || {
+        send(&cluster.http[FORWARDER - 1], "GET /v1/topics/work", TIMEOUT).0 == 200
+    });
+    sleep(Duration::from_secs(1));
+}
+
+/// Returns the requests whose reversals were undone. `target` is the node that executes them.
+fn run_round(
+    network: &Network,
+    cluster: &mut ProcessCluster,
+    fault: Fault,
+    target: usize,
+    changes: &[Change],
+) -> Vec<&'static str> {
+    drain_others(cluster);
+    let mut trials = Vec::new();
+    for (number, change) in changes.iter().enumerate() {
+        let server = cluster.http[target - 1].clone();
+        let trial = Trial { change, name: format!("case-{number}"), server };
+        trials.push((trial.execute_all(change.reversal), trial));
+    }
+
+    let timeout = if fault == Fault::Freeze {
+        cluster.signal_node(FORWARDER, libc::SIGSTOP);
+        Duration::from_millis(200)
+    } else {
+        cut(network, FORWARDER, target);
+        TIMEOUT
+    };
+    let forwarder = &cluster.http[FORWARDER - 1];
+    let results = in_parallel(&trials, |(before, trial)| {
+        let Change { request, reversal, .. } = trial.change;
+        let (status, _) = send(forwarder, &trial.fill_in(request), timeout);
+        let changed = trial.move_from(before, &[request]);
+        (status, trial.move_from(&changed, reversal))
+    });
+    match fault {
+        Fault::CutLink => heal(network, FORWARDER, target),
+        Fault::Freeze => cluster.signal_node(FORWARDER, libc::SIGCONT),
+    }
+    wait_for_late_attempts(cluster);
+
+    // On a busy machine, an election can let a single attempt through.
+    let failure = if fault == Fault::Freeze { 0 } else { 503 };
+    let has_failed = results.iter().any(|(status, _)| *status == failure);
+    assert!(has_failed || changes.len() == 1, "the fault had no effect: {results:?}");
+    let undone = trials.iter().zip(results).filter(|((_, trial), (_, kept))| trial.read() != *kept);
+    undone.map(|((_, trial), _)| trial.change.request).collect()
+}
+
+fn is_instance_of(request: &str, operation: &str) -> bool {
+    let target = request.split(" {").next().unwrap().split('?').next().unwrap();
+    target.split('/').count() == operation.split('/').count()
+        && target.split('/').zip(operation.split('/')).all(|(a, b)| a == b || b.starts_with('{'))
+}
+
+fn check_reversals(name: &str, fault: Fault) {
+    let Some((network, mut cluster)) = start(name) else { return };
+    for operation in operations(&cluster) {
+        let mut all = OF_GROUPS_AND_TOPICS.iter().chain(OF_NODES.iter().map(|(_, change)| change));
+        let is_exempt = operation.starts_with("GET ") || EXEMPT.contains(&&*operation);
+        let has_row = all.any(|change| is_instance_of(change.request, &operation));
+        assert!(is_exempt || has_row, "{operation} needs a row in changes.rs");
+    }
+    let mut undone = run_round(&network, &mut cluster, fault, 1, OF_GROUPS_AND_TOPICS);
+    for (target, change) in OF_NODES {
+        undone.extend(run_round(&network, &mut cluster, fault, *target, slice::from_ref(change)));
+    }
+    assert!(undone.is_empty(), "{} abandoned attempts took effect: {undone:#?}", undone.len());
+    cluster.delete_files();
+}
+
+#[test]
+fn reversal_stands_when_a_cut_link_heals() {
+    check_reversals("heal", Fault::CutLink);
+}
+
+#[test]
+fn reversal_stands_when_a_frozen_forwarder_resumes() {
+    check_reversals("thaw", Fault::Freeze);
+}
