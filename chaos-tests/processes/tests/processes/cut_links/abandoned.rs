@@ -12,6 +12,8 @@ use serde_json::Value;
 use std::{fs, slice, thread::sleep, time::Duration};
 
 const FORWARDER: usize = 3;
+/// These fit into one packet. A closed socket delivers no more, because the first reply resets it.
+const CHANGES_PER_ROUND: usize = 6;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Fault {
@@ -96,9 +98,9 @@ fn run_round(
 ) -> Vec<&'static str> {
     drain_others(cluster);
     let mut trials = Vec::new();
-    for (number, change) in changes.iter().enumerate() {
+    for change in changes {
         let server = cluster.http[target - 1].clone();
-        let trial = Trial { change, name: format!("case-{number}"), server };
+        let trial = Trial { change, name: format!("case-{}", boottime_ns()), server };
         trials.push((trial.execute_all(change.reversal), trial));
     }
 
@@ -144,7 +146,10 @@ fn check_reversals(name: &str, fault: Fault) {
         let has_row = all.any(|change| is_instance_of(change.request, &operation));
         assert!(is_exempt || has_row, "{operation} needs a row in changes.rs");
     }
-    let mut undone = run_round(&network, &mut cluster, fault, 1, OF_GROUPS_AND_TOPICS);
+    let mut undone = Vec::new();
+    for changes in OF_GROUPS_AND_TOPICS.chunks(CHANGES_PER_ROUND) {
+        undone.extend(run_round(&network, &mut cluster, fault, 1, changes));
+    }
     for (target, change) in OF_NODES {
         undone.extend(run_round(&network, &mut cluster, fault, *target, slice::from_ref(change)));
     }
