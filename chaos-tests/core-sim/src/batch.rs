@@ -3,7 +3,7 @@
 use crate::{
     RunResult,
     plan::{BATCH, CLIENT_FAULTS, FAULTS, REQUIRED_EVENTS},
-    run,
+    request_fields, run,
     simulation::streams,
     totals::{RunCounts, Totals},
 };
@@ -66,7 +66,8 @@ impl Summary {
 
     /// The events that should have occurred.
     fn missing(&self) -> Vec<&'static str> {
-        let required = [CLIENT_FAULTS, REQUIRED_EVENTS, &streams::REQUIRED_EVENTS];
+        let fields = request_fields::required_events();
+        let required = [CLIENT_FAULTS, REQUIRED_EVENTS, &streams::REQUIRED_EVENTS, &fields];
         [self.totals.strict_events.missing(&[FAULTS]), self.totals.events.missing(&required)]
             .concat()
     }

@@ -13,6 +13,7 @@ pub mod client_checker;
 pub mod member;
 pub mod plan;
 pub mod replicas;
+mod request_fields;
 pub mod simulation;
 pub mod timeline;
 pub mod totals;

@@ -114,6 +114,10 @@ pub struct FaultPlan {
     pub by_load: bool,
     /// The budgets are nearly full: tombstones expire within a second, and leaders trim the history.
     pub old_age: bool,
+    /// Requests carry fields that the model members do not need.
+    pub rare_fields: bool,
+    /// HTTP members join for a singleton job.
+    pub singleton: bool,
 }
 
 impl FaultPlan {
@@ -182,6 +186,8 @@ impl FaultPlan {
             takeover_ms: 0,
             by_load: false,
             old_age: false,
+            rare_fields: false,
+            singleton: false,
         }
     }
 
@@ -253,6 +259,7 @@ pub const REQUIRED_EVENTS: &[&str] = &[
     "layout changed",
     "limit on moves changed",
     "heartbeats on the fast path",
+    "heartbeat stalled before the lock",
     "responses withheld without a lease",
     "commits",
     "duplicated requests",

@@ -8,6 +8,7 @@ mod client_checks;
 mod client_faults;
 mod clients;
 mod connections;
+mod events;
 mod faults;
 mod keys;
 mod load;
@@ -15,6 +16,7 @@ mod member_faults;
 mod nodes;
 mod phases;
 mod proposals;
+mod rare_fields;
 mod rebalance_timeouts;
 mod requests;
 mod scenarios;
@@ -24,7 +26,7 @@ mod upcoming;
 
 use crate::{
     client::KafkaClient, client_checker::ClientChecker, member::*, plan::*, replicas::Replicas,
-    timeline::Timeline,
+    request_fields::SentFields, timeline::Timeline,
 };
 use baton_checkers::{
     CheckResult, GroupPartition, InvariantViolation,
@@ -43,6 +45,7 @@ use baton_coordinator::{
     types::topics::*,
 };
 use baton_testkit::Rng;
+use events::Event;
 use requests::Call;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -72,43 +75,6 @@ pub struct RunResult {
     /// The extent of the linearizability check.
     pub linearizability: Report,
     pub simulated_ms: Ms,
-}
-
-enum Event {
-    /// With `node: None` the request goes to the leader at the time of arrival.
-    Request {
-        node: Option<usize>,
-        call: usize,
-    },
-    SendResponse {
-        node: usize,
-        term: Term,
-        call: usize,
-        result: Result<Response, GroupError>,
-    },
-    Response {
-        call: usize,
-        result: Result<Response, GroupError>,
-    },
-    Metadata {
-        node: usize,
-        image: Arc<Metadata>,
-    },
-    CrashLeader,
-    PollAborted {
-        call: usize,
-        open_ms: Ms,
-    },
-    /// A write reaches the sink, up to one session after its member has checked the lease.
-    LateWrite {
-        process: usize,
-        partition: GroupPartition,
-        token: u64,
-    },
-    JobDone {
-        node: usize,
-        done: Box<baton_coordinator::decide::offload::JobResult>,
-    },
 }
 
 /// Beliefs are checked whenever one may have started, and at least this often.
@@ -146,6 +112,7 @@ pub struct Simulation {
     /// The same for late writes.
     write_rng: Rng,
     event_counts: EventCounts,
+    sent_fields: SentFields,
     log: Option<Vec<String>>,
     timeline: Timeline,
     digest: u64,
@@ -230,6 +197,7 @@ impl Simulation {
         let plan = streams::with_application(seed, FaultPlan::draw(&mut r));
         let plan = upcoming::with_options(seed, plan);
         let plan = keys::with_keys(seed, if is_strict(seed) { plan.strict() } else { plan });
+        let plan = rare_fields::with_rare_fields(seed, plan);
         let replicas = Replicas::new(&mut r, &plan);
         let groups = (0..plan.groups).map(|g| GroupId::from(format!("g{g}").as_str())).collect();
         let mut w = Simulation {
@@ -255,6 +223,7 @@ impl Simulation {
             admin_rng: Rng(seed ^ 0x7001),
             write_rng: Rng(seed ^ 0x1a7e),
             event_counts: EventCounts::default(),
+            sent_fields: SentFields::default(),
             log: keep_log.then(Vec::new),
             timeline: Timeline::default(),
             digest: 0,
@@ -312,6 +281,7 @@ impl Simulation {
                 self.set_session(&g, self.plan.session_ms);
                 self.set_up_application(&g);
                 self.set_up_options(&g);
+                self.set_rare_settings(&g);
             }
             let mix = self.plan.mixes[self.groups.iter().position(|x| *x == g).unwrap_or(0)];
             for m in 0..self.plan.members {
@@ -449,51 +419,5 @@ impl Simulation {
             .iter()
             .flat_map(|c| c.owned.keys().map(|q| (format!("{} {q}", c.group), c.name.clone(), 0)));
         self.timeline.record_beliefs(self.now, members.chain(clients).collect());
-    }
-
-    fn run_events(&mut self) -> CheckResult {
-        while let Some((&(at, _), _)) = self.queue.first_key_value() {
-            if at > self.now {
-                break;
-            }
-            let Some((_, event)) = self.queue.pop_first() else { break };
-            match *event {
-                Event::Request { node, call } => self.receive_request(node, call)?,
-                Event::SendResponse { node, term, call, result } => {
-                    self.send_response(node, term, call, result)?
-                }
-                Event::Response { call, result } => self.deliver_to_member(call, result)?,
-                Event::Metadata { node, image } => {
-                    let clocks = self.replicas.clocks(node, self.now);
-                    let n = &mut self.replicas.nodes[node];
-                    if image.revision > n.image.revision {
-                        n.image = image.clone();
-                    }
-                    // The shard itself ignores outdated metadata.
-                    if n.up {
-                        n.shard.update_metadata(image, clocks);
-                    }
-                }
-                Event::JobDone { node, done } => {
-                    let clocks = self.replicas.clocks(node, self.now);
-                    if self.replicas.nodes[node].up {
-                        self.replicas.nodes[node].shard.complete_job(*done, clocks);
-                    }
-                }
-                Event::PollAborted { call, open_ms } => self.deliver_abort(call, open_ms),
-                Event::LateWrite { process, partition, token } => {
-                    self.deliver_late_write(process, &partition, token)?
-                }
-                Event::CrashLeader => {
-                    if self.replicas.healthy() {
-                        self.event_counts.hit("leader crashed after a metadata change");
-                        self.log_event(|_| "leader crashes after a metadata change".into());
-                        let now = self.now;
-                        self.replicas.change_leader(&mut self.rng, now, 0);
-                    }
-                }
-            }
-        }
-        Ok(())
     }
 }

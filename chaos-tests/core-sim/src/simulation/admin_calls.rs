@@ -191,7 +191,7 @@ impl Simulation {
                     );
                 }
                 Ok(Response::Committed(results))
-                    if results.iter().any(|(q, r)| *q == p && r.is_err()) =>
+                    if !results.iter().any(|(q, r)| *q == p && r.is_ok()) =>
                 {
                     self.call_history.discard_call(id)
                 }

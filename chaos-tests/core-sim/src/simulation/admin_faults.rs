@@ -20,6 +20,11 @@ impl Simulation {
         if let MetaCommand::DeleteTopic { name } = &c {
             self.record_topic_deletion(name.clone())
         }
+        if let MetaCommand::SetGroupConfig { settings, .. } = &c {
+            for (setting, _) in settings.iter().filter(|(_, value)| value.is_some()) {
+                self.event_counts.hit(setting.name());
+            }
+        }
         self.log_event(|w| format!("metadata revision {}: {c:?}", w.metadata.revision));
         self.topics = Arc::new(
             self.metadata.topics.iter().map(|(t, f)| (t.clone(), (f.id, f.partitions))).collect(),

@@ -22,7 +22,7 @@ impl Simulation {
     /// The subscription of an HTTP member. In a run with keys, most members subscribe to them.
     pub(super) fn random_subscription(&mut self) -> BTreeSet<TopicName> {
         let mut topics = self.random_topics();
-        if self.plan.keys > 0 && self.rng.pct(85) {
+        if self.plan.singleton || (self.plan.keys > 0 && self.rng.pct(85)) {
             topics.insert(keys_topic().clone());
         }
         topics

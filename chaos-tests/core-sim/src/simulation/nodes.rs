@@ -31,7 +31,8 @@ impl Simulation {
             return Ok(());
         }
         self.note_late_first_join(call);
-        let clocks = self.replicas.clocks(n, self.now);
+        self.stall_copy_before_lock(n, call);
+        let clocks = self.replicas.clocks(n, self.calls[call].stalled_at.unwrap_or(self.now));
         self.record_arrival(call);
         self.note_contact(n, call);
         let request = self.request(call);
@@ -67,7 +68,7 @@ impl Simulation {
         Ok(())
     }
 
-    fn request(&self, call: usize) -> Request {
+    fn request(&mut self, call: usize) -> Request {
         let c = &self.calls[call];
         // Kafka requests have no timeout field; the Kafka front end sets one.
         let http = matches!(
@@ -82,13 +83,13 @@ impl Simulation {
         if let Command::Heartbeat(h) = &mut command {
             h.poll = self.poll_id(call);
         }
-        Request {
-            group: c.group.clone(),
-            command,
-            budget_ms: Some(if http { self.plan.timeout_ms } else { 5_000 }),
-            min_meta_revision: 0,
-            principal: None,
+        let budget_ms = Some(if http { self.plan.timeout_ms } else { 5_000 });
+        let mut request = Request { budget_ms, ..Request::new(c.group.clone(), command) };
+        if self.plan.rare_fields {
+            self.add_rare_fields(call, &mut request);
         }
+        self.sent_fields.note_request(&request, &mut self.event_counts);
+        request
     }
 
     /// A Kafka client gets its responses in the order of its requests. So another request ends the
@@ -239,7 +240,7 @@ impl Simulation {
                 let received = (v.assignment_revision.0, v.member_epoch);
                 self.responses.answered(&member, &c.last_response, received)?;
                 let last = self.last_heartbeats.entry(member).or_default();
-                *last = (*last).max(c.arrived);
+                *last = (*last).max(c.stalled_at.unwrap_or(c.arrived));
                 Ok(())
             }
             (Command::Heartbeat(h), Err(why)) => {

@@ -15,6 +15,8 @@ pub(super) struct Call {
     pub(super) sent: Ms,
     pub(super) arrived: Ms,
     pub(super) copy: bool,
+    /// When its thread read the clock, if it then stalled before locking the shard.
+    pub(super) stalled_at: Option<Ms>,
     /// How long the response to the heartbeat of a Kafka client may be held.
     pub(super) wait_ms: Ms,
     pub(super) group: GroupId,
@@ -59,6 +61,7 @@ impl Simulation {
             sent,
             arrived: 0,
             copy: false,
+            stalled_at: None,
             wait_ms: 0,
             group,
             command,
@@ -77,6 +80,7 @@ impl Simulation {
         let copy = Call {
             arrived: 0,
             copy: true,
+            stalled_at: None,
             group: c.group.clone(),
             command: c.command.clone(),
             recorded_calls: Vec::new(),
@@ -88,6 +92,22 @@ impl Simulation {
         };
         self.calls.push(copy);
         self.calls.len() - 1
+    }
+
+    /// Sometimes a node's thread reads the clock for a copy of a heartbeat, and gets the shard's
+    /// lock only after later heartbeats have renewed the session (`safety.md` 10).
+    pub(super) fn stall_copy_before_lock(&mut self, node: usize, call: usize) {
+        let is_heartbeat = matches!(self.calls[call].command, Command::Heartbeat(_));
+        if !is_heartbeat || self.calls[call].copy || !self.admin_rng.pct(self.plan.copies_pct) {
+            return;
+        }
+        let resumes_at = self.now + TICK + self.admin_rng.below(self.plan.session_ms);
+        if resumes_at < self.plan.chaos_ms {
+            self.event_counts.hit("heartbeat stalled before the lock");
+            let copy = self.copy_call(call);
+            self.calls[copy].stalled_at = Some(self.now);
+            self.schedule(resumes_at, Event::Request { node: Some(node), call: copy });
+        }
     }
 
     pub(super) fn send(&mut self, call: usize, to: Option<usize>) {
