@@ -41,6 +41,14 @@ pub fn admin() -> Admin {
 pub fn admin_of(node: u64) -> Admin {
     Admin::new([http(node)]).expect("an address with a port")
 }
+/// Adds `min_meta_revision` to a third of the paths. The client hides response headers, so the
+/// revision comes from the source of `x-baton-meta-revision`: the metadata that a node has applied.
+pub fn sometimes_with_revision(cluster: &Cluster, path: String) -> String {
+    let newest = cluster.observed().nodes.values().map(|node| node.metadata().revision).max();
+    let Some(revision) = newest.filter(|_| thread_rng().gen_ratio(1, 3)) else { return path };
+    let separator = if path.contains('?') { '&' } else { '?' };
+    format!("{path}{separator}min_meta_revision={revision}")
+}
 /// Whether a response confirms the request.
 pub fn succeeded(answer: Option<Result<(u16, Value), Error>>) -> bool {
     matches!(answer, Some(Ok((status, _))) if status < 300)
@@ -284,9 +292,9 @@ pub async fn reader(cluster: Arc<Cluster>) {
         let g = group(thread_rng().gen_range(0..cluster.plan.groups));
         let t = g.replacen('g', "t", 1);
         let path = match thread_rng().gen_range(0..20) {
-            0 => format!("/v1/groups/{g}"),
-            1 => format!("/v1/groups/{g}/config"),
-            2 => format!("/v1/topics/{t}"),
+            0..3 => sometimes_with_revision(&cluster, format!("/v1/groups/{g}")),
+            3 => format!("/v1/groups/{g}/config"),
+            4 => format!("/v1/topics/{t}"),
             _ => {
                 let observed = cluster.observed();
                 let n =

@@ -5,7 +5,7 @@ use super::super::{
     members::topic,
     plan::Ms,
     runner::{as_admin, pause},
-    workload::{admin, admin_of, delete, succeeded},
+    workload::{admin, admin_of, delete, sometimes_with_revision, succeeded},
 };
 use baton_client::sim_intercept;
 use baton_coordinator::{
@@ -135,8 +135,8 @@ fn to(offset: i64) -> Value {
     json!({"offsets": [{"topic": topic(0), "partition": 0, "offset": offset}]})
 }
 async fn set(cluster: &Cluster, node: u64, offset: i64) -> bool {
-    let done =
-        as_admin(cluster, async move { admin_of(node).put(&path(), &to(offset)).await }).await;
+    let path = sometimes_with_revision(cluster, path());
+    let done = as_admin(cluster, async move { admin_of(node).put(&path, &to(offset)).await }).await;
     succeeded(done)
 }
 async fn offset(cluster: &Cluster, node: u64) -> Option<i64> {

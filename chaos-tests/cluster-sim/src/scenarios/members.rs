@@ -8,7 +8,7 @@ use super::super::{
     plan::Ms,
     runner::{as_admin, pause, running_members},
     step::Step,
-    workload::{admin, delete, is_running, pick_member},
+    workload::{admin, delete, is_running, pick_member, sometimes_with_revision},
 };
 use baton_coordinator::types::ids::GroupId;
 use baton_raft::faults;
@@ -157,6 +157,9 @@ async fn ask(
     path: String,
     body: Option<Value>,
 ) -> Option<(u16, Value)> {
+    // A read of offsets rejects the parameter.
+    let reads_offsets = method == "GET" && path.ends_with("/offsets");
+    let path = if reads_offsets { path } else { sometimes_with_revision(cluster, path) };
     as_admin(cluster, async move {
         match (method, &body) {
             ("PUT", Some(b)) => admin().put(&path, b).await,
