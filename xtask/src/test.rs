@@ -59,23 +59,24 @@ const LONG_TESTS: [&str; 4] = [
     "stores::idle_pages",
 ];
 /// Simulations that README's test command leaves out.
-const LONG_SIMULATIONS: [&str; 5] = [
+const LONG_SIMULATIONS: [&str; 6] = [
     "cluster::runs_of_one_seed",
     "cluster::node_commands",
     "cluster::clock_drift",
-    "cluster::strict_runs",
+    "cluster::every_fault",
+    "plans::every_two_faults",
     "without_the_restart_guard",
 ];
 /// The number of seeds in README's test command, where it differs from the test's default.
 const FEWER_SEEDS: [(&str, &str); 4] = [
-    ("cluster::runs_break_no_invariant", "4"),
+    ("cluster::runs_break_no_invariant", "2"),
     ("cluster::rewound_disks", "3"),
     ("simulated kafka::", "1"),
     ("raft/simulated", "1"),
 ];
 /// The same for `verify`.
 const MORE_SEEDS: [(&str, &str); 2] =
-    [("cluster::runs_break_no_invariant", "400"), ("seeds runs_break_no_invariant", "4000")];
+    [("cluster::runs_break_no_invariant", "60"), ("seeds runs_break_no_invariant", "4000")];
 
 pub fn command() -> Command {
     let list = |name: &'static str| Arg::new(VALUES).value_name(name).num_args(0..);

@@ -95,9 +95,10 @@ pub async fn run_disk_step(cluster: &Arc<Cluster>, step: Step) -> bool {
         }
         Step::SlowDisk { node, by_ms, ms } => {
             faults::change(cluster.host(node), |h| h.slow_disk_ms = by_ms);
+            let was_up = cluster.is_up(node);
             pause(ms).await;
             faults::change(cluster.host(node), |h| h.slow_disk_ms = 0);
-            true
+            was_up
         }
         Step::FullDisk { node, ms } => {
             if !cluster.is_up(node) {

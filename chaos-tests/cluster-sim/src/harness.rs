@@ -2,9 +2,9 @@
 //! log lines, violations.
 
 use super::{
-    DRIFT_PPM, InvariantViolation, Plan, Report, Work, checkers::Checker, disks::Disks,
-    history::ClientHistory, leases::check_lease_repeatedly, members::Process, plan::Ms,
-    timers::Timers,
+    DRIFT_PPM, InvariantViolation, Plan, PlannedStep, Report, Work, checkers::Checker,
+    disks::Disks, history::ClientHistory, leases::check_lease_repeatedly, members::Process,
+    plan::Ms, timers::Timers,
 };
 use baton_checkers::state::Waiver;
 use baton_core_sim::{plan::EventCounts, timeline::Timeline};
@@ -13,7 +13,7 @@ use baton_raft::{RaftConfig, faults};
 use baton_storage::Crash;
 use madsim::{
     net::NetSim,
-    rand::{Rng, thread_rng},
+    rand::{Rng, seq::IteratorRandom, thread_rng},
     runtime::Handle,
     task::NodeId,
     time::{Instant, sleep},
@@ -36,6 +36,8 @@ pub struct Observed {
     pub now_ms: Ms,
     pub log: Vec<String>,
     pub event_counts: EventCounts,
+    /// The steps that have taken effect, with their actual start times.
+    pub effective_steps: Vec<PlannedStep>,
     pub broken: Option<(Ms, InvariantViolation)>,
     pub checker: Checker,
     pub timers: Timers,
@@ -217,7 +219,7 @@ impl Cluster {
     }
     /// Reserves all nodes if all are up.
     pub fn reserve_all(&self) -> Option<Vec<u64>> {
-        let all: Vec<u64> = NODES.collect();
+        let all = Vec::from_iter(self.members());
         (all.iter().all(|n| self.is_up(*n)) && self.reserve(&all)).then_some(all)
     }
     pub fn release(&self, nodes: &[u64]) {
@@ -311,6 +313,22 @@ impl Cluster {
             (leader == Some(*id)).then_some((term, *id))
         });
         claims.max().map(|(_, id)| id)
+    }
+    /// Two other voters of a shard, as its leader knows them.
+    pub fn followers(&self, shard: u16, leader: u64) -> Option<[u64; 2]> {
+        let node = self.observed().nodes.get(&leader).cloned()?;
+        let voters = node.raft_group(shard)?.status().voters;
+        let mut others = self.others(leader).into_iter().filter(|id| voters.contains(id));
+        Some([others.next()?, others.next()?])
+    }
+    /// The cluster's other nodes, starting with the next higher id.
+    pub fn others(&self, id: u64) -> Vec<u64> {
+        let members = self.members();
+        members.range(id + 1..).chain(members.range(..id)).copied().collect()
+    }
+    /// One of the cluster's current nodes.
+    pub fn random_node(&self) -> u64 {
+        self.members().into_iter().choose(&mut thread_rng()).expect("a cluster has nodes")
     }
     /// Whether a node is running.
     pub fn is_up(&self, id: u64) -> bool {

@@ -11,6 +11,7 @@
 #![cfg(madsim)]
 
 mod checkers;
+mod coverage;
 mod disks;
 mod events;
 mod harness;
@@ -34,11 +35,12 @@ mod workload;
 mod writes;
 
 pub use baton_checkers::{InvariantViolation, linear::Report};
-pub use events::{BATCH, FAULTS, REQUIRED_EVENTS};
+pub use coverage::{cover_events, fault_events, required_events};
+pub use events::BATCH;
 pub use history::ClientHistory;
 pub use kafka::{KafkaRun, run_kafka_seed};
 pub use node_commands::NodeCase;
-pub use plan::{DRIFT_PPM, Plan};
+pub use plan::{DRIFT_PPM, FAULTS, Fault, Mixing, Plan, PlannedStep, Target, is_mixed};
 pub use rewinds::{RewindOutcome, run_rewind};
 pub use step::Step;
 
@@ -63,6 +65,8 @@ pub struct ClusterRunResult {
     /// The simulated time in ms and the description of the broken invariant.
     pub broken: Option<(u64, InvariantViolation)>,
     pub event_counts: EventCounts,
+    /// Different faults have overlapped, and each has taken effect. See [`is_mixed`].
+    pub is_mixed: bool,
     /// The cause of each overlap that was waived.
     pub waived: Vec<Waiver>,
     /// Equal for two runs of the same seed.
@@ -182,6 +186,7 @@ pub fn run_plan(seed: u64, plan: Plan, bug: u8) -> ClusterRunResult {
         broken: observed.broken.take(),
         event_counts: std::mem::take(&mut observed.event_counts),
         waived: observed.waived_grants.values().copied().collect(),
+        is_mixed: is_mixed(&observed.effective_steps),
         digest: observed.digest,
         events: observed.events,
         log: std::mem::take(&mut observed.log),

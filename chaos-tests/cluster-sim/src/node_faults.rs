@@ -2,8 +2,9 @@
 
 use super::{
     DRIFT_PPM, disks,
+    events::ADDED_NODE_HIT,
     harness::{Cluster, NODES},
-    plan::Ms,
+    plan::{Ms, PlannedStep, Target},
     runner::{pause, running_members, shard},
     scenarios::{self, failover},
     step::Step,
@@ -21,8 +22,11 @@ use std::{
 };
 
 /// Runs a step and counts it if it was possible.
-pub async fn run_step(cluster: &Arc<Cluster>, topics: &Topics, step: Step) {
-    let kind = step.kind();
+pub async fn run_step(cluster: &Arc<Cluster>, topics: &Topics, mut planned: PlannedStep) {
+    planned.at = cluster.now();
+    let nodes = planned.step.select_nodes(&Vec::from_iter(cluster.members()));
+    let step = planned.step;
+    let kind = planned.fault.name;
     cluster.event(format!("step: {kind}: {step:?}"));
     cluster.running_steps.fetch_add(u64::from(step.must_end()), SeqCst);
     let done = match step {
@@ -38,12 +42,16 @@ pub async fn run_step(cluster: &Arc<Cluster>, topics: &Topics, step: Step) {
     cluster.running_steps.fetch_sub(u64::from(step.must_end()), SeqCst);
     if done {
         cluster.count_event(kind);
+        cluster.observed().effective_steps.push(planned);
+        if planned.fault.target != Target::Workload && nodes.iter().any(|id| !NODES.contains(id)) {
+            cluster.count_event(ADDED_NODE_HIT);
+        }
     }
 }
 
 async fn run_node_step(cluster: &Arc<Cluster>, topics: &Topics, step: Step) -> bool {
     let leader = |s: u64| cluster.leader(shard(cluster, s));
-    let all: Vec<u64> = NODES.collect();
+    let all = Vec::from_iter(cluster.members());
     match step {
         Step::KillLeader { shard, down } => {
             let Some(n) = leader(shard) else { return false };
@@ -67,7 +75,7 @@ async fn run_node_step(cluster: &Arc<Cluster>, topics: &Topics, step: Step) -> b
         }
         Step::PauseAll { ms, links: false } => pause_nodes(cluster, &all, ms).await,
         Step::RollingRestart { down } => {
-            for n in NODES {
+            for n in cluster.members() {
                 // An operator's tool stops a node with or without a shutdown.
                 if thread_rng().gen_bool(0.5) && failover::stop(cluster, n, down).await {
                     cluster.count_event("node shut down")
@@ -115,9 +123,13 @@ async fn run_node_step(cluster: &Arc<Cluster>, topics: &Topics, step: Step) -> b
 async fn run_network_step(cluster: &Arc<Cluster>, topics: &Topics, step: Step) -> bool {
     match step {
         Step::PauseAll { ms, .. } => {
-            NODES.for_each(|n| cluster.set_connected(n, false));
+            for node in cluster.nodes() {
+                cluster.set_connected(node, false);
+            }
             pause(ms).await;
-            NODES.for_each(|n| cluster.set_connected(n, true));
+            for node in cluster.nodes() {
+                cluster.set_connected(node, true);
+            }
             true
         }
         Step::DisconnectLeader { shard: s, ms } => {
@@ -175,7 +187,12 @@ async fn split(cluster: &Cluster, s: u64, odd: bool, ms: Ms) -> bool {
     let across = |up: bool| {
         for (i, h) in hosts.iter().enumerate() {
             let with_leader = i.is_multiple_of(2) != odd;
-            for node in NODES.filter(|o| (*o == n) != with_leader).map(|o| cluster.host(o)) {
+            for node in cluster
+                .nodes()
+                .into_iter()
+                .filter(|o| (*o == n) != with_leader)
+                .map(|o| cluster.host(o))
+            {
                 if up {
                     net.unclog_link(*h, node);
                     net.unclog_link(node, *h)
@@ -196,11 +213,11 @@ async fn split(cluster: &Cluster, s: u64, odd: bool, ms: Ms) -> bool {
 
 async fn restart_follower_under_lease(cluster: &Cluster, s: u64) -> bool {
     let Some(leader) = cluster.leader(shard(cluster, s)) else { return false };
-    let (first, second) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let Some([first, second]) = cluster.followers(shard(cluster, s), leader) else { return false };
     if cluster.plan.single_kind {
         // The clocks differ as much as the margins allow: the leader's lease lasts long, and the
         // promises of the others end early.
-        for n in NODES {
+        for n in cluster.members() {
             faults::drift(cluster.host(n), if n == leader { -DRIFT_PPM } else { DRIFT_PPM });
         }
     }
@@ -246,7 +263,8 @@ pub async fn restart_nodes(cluster: &Cluster, nodes: &[u64], down: Ms, gently: b
 
 /// Restarts a node, or all with 0, at another address. Returns whether all nodes know it in time.
 async fn move_nodes(cluster: &Cluster, node: u64, down: Ms) -> bool {
-    let nodes: Vec<u64> = NODES.filter(|n| node == 0 || *n == node).collect();
+    let moves = |id: &u64| (node == 0 || *id == node) && cluster.is_free(*id);
+    let nodes: Vec<u64> = cluster.members().into_iter().filter(moves).collect();
     nodes.iter().for_each(|n| cluster.with_control(*n, |c| c.moves += 1));
     if !restart_nodes(cluster, &nodes, down, false).await {
         return false;
@@ -261,7 +279,7 @@ async fn move_nodes(cluster: &Cluster, node: u64, down: Ms) -> bool {
                 .iter()
                 .all(|n| n.cluster().nodes.iter().any(|m| m.id == *id && m.peer == address))
         };
-        if running.len() == NODES.count() && nodes.iter().all(is_known) {
+        if running.len() == cluster.members().len() && nodes.iter().all(is_known) {
             return true;
         }
         if cluster.now() > end {

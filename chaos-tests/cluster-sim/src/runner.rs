@@ -63,8 +63,8 @@ pub async fn run_cluster(plan: Plan, observed: Arc<Mutex<Observed>>) {
         if cluster.plan.has_warm_group {
             madsim::task::spawn(warm::run(cluster.clone()));
         }
-        for (at, step) in cluster.plan.steps.clone() {
-            wait_until(&cluster, at).await;
+        for step in cluster.plan.steps.clone() {
+            wait_until(&cluster, step.at).await;
             if cluster.has_violation() {
                 break;
             }

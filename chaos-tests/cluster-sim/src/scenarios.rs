@@ -9,7 +9,7 @@ pub(super) mod metadata;
 pub(super) mod strain;
 
 use super::{
-    harness::{Cluster, NODES},
+    harness::Cluster,
     runner::shard,
     step::Step,
     workload::{self, Topics},
@@ -61,7 +61,7 @@ async fn run_failpoint_scenario(cluster: &Arc<Cluster>, topics: &Topics, step: S
             failpoints::crash_install(cluster, node, point, ms, down).await
         }
         Step::CrashVoterAfterVote { shard: s } => {
-            let all: Vec<u64> = NODES.collect();
+            let all = Vec::from_iter(cluster.members());
             if !cluster.reserve(&all) {
                 return false;
             }

@@ -2,7 +2,7 @@
 //! the command can be stopped and repeated. For each failing seed it contains the steps that are
 //! enough to break the invariant; the log and the page are in a folder beside it.
 
-use super::{ClusterRunResult, Plan, Step, plan::Ms, run_plan, run_seeds};
+use super::{ClusterRunResult, Plan, PlannedStep, run_plan, run_seeds};
 use anyhow::{Context, Result, bail};
 use baton_core_sim::{plan::EventCounts, timeline::About};
 use serde::{Deserialize, Serialize};
@@ -231,7 +231,7 @@ fn cluster_failed(
     } else {
         reduce(o, |plan| run_plan(o.seed, plan, bug))
             .iter()
-            .map(|(at, step)| format!("{at} ms {step:?}"))
+            .map(|step| format!("{step:?}"))
             .collect()
     };
     let reduced = if similar {
@@ -271,7 +271,7 @@ fn save(state: &State, file: &Path) -> Result<()> {
 pub fn reduce(
     o: &ClusterRunResult,
     mut run_plan: impl FnMut(Plan) -> ClusterRunResult,
-) -> Vec<(Ms, Step)> {
+) -> Vec<PlannedStep> {
     let Some((_, why)) = &o.broken else { return o.plan.steps.clone() };
     let mut steps = o.plan.steps.clone();
     let (mut length, mut runs) = (steps.len().div_ceil(2), 0);

@@ -2,7 +2,8 @@
 
 use super::plan::Ms;
 
-/// A step of a run. Numbers without a range select one of the present members, groups or shards.
+/// A step of a run. Numbers without a range select one of the current nodes, members, groups or
+/// shards.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Step {
     /// The leader of a shard loses power.
@@ -179,18 +180,69 @@ pub enum Step {
 }
 
 impl Step {
-    /// The closest step that changes no setting of a group, and needs no exemption.
-    pub fn without_risk(self) -> Step {
-        match self {
-            Step::StopClock { member, ms } => Step::PauseMember { member, ms: ms / 2 },
-            Step::SetSession { group, .. } => Step::Join { group },
-            Step::LowerSessionAndKillLeader { group, down, .. } => {
-                Step::KillLeader { shard: group, down }
-            }
-            Step::ReplaceStaticMember { group, how, ms } => {
-                Step::ReplaceStaticMember { group, how: how.min(1), ms }
-            }
-            _ => self,
+    /// Turns the step's node numbers into the ids of `present` nodes, and returns those ids. The
+    /// number 0 keeps its special meaning.
+    pub fn select_nodes(&mut self, present: &[u64]) -> Vec<u64> {
+        let numbers = match self {
+            Step::KillNode { node, .. }
+            | Step::CrashAtDiskOperation { node, .. }
+            | Step::PauseNode { node, .. }
+            | Step::MoveNodes { node, .. }
+            | Step::Reconfigure { node, .. }
+            | Step::RunOldVersion { node, .. }
+            | Step::Failpoint { node, .. }
+            | Step::CrashInstall { node, .. }
+            | Step::SlowDisk { node, .. }
+            | Step::FullDisk { node, .. }
+            | Step::FailSync { node, .. }
+            | Step::FlipBit { node, .. }
+            | Step::RestoreOldCopy { node, .. }
+            | Step::EmptyDisk { node, .. }
+            | Step::CutPowerAfterCheckpoint { node, .. }
+            | Step::RestartAfterGroupDeletion { node, .. }
+            | Step::DelayPersistence { node, .. }
+            | Step::ShutDownNode { node, .. }
+            | Step::ReplaceNode { node }
+            | Step::Transfer { to: node, .. } => vec![node],
+            Step::DisconnectOneWay { from, to, .. } => vec![from, to],
+            Step::FlapLink { a, b, .. } => vec![a, b],
+            _ => Vec::new(),
+        };
+        let mut selected = Vec::new();
+        for number in numbers.into_iter().filter(|number| **number > 0) {
+            *number = present[(*number - 1) as usize % present.len()];
+            selected.push(*number);
+        }
+        selected
+    }
+    /// How long the step disturbs the cluster from its start. `None` if that depends on the run, as
+    /// it does when a step waits for a failpoint.
+    pub fn outage(&self) -> Option<Ms> {
+        match *self {
+            Step::KillLeader { down, .. }
+            | Step::KillNode { down, .. }
+            | Step::MoveNodes { down, .. }
+            | Step::Reconfigure { down, .. }
+            | Step::ShutDownNode { down, .. }
+            | Step::FlipBit { down, .. }
+            | Step::KillAll { down } => Some(down),
+            Step::PauseNode { ms, .. }
+            | Step::PauseLeader { ms, .. }
+            | Step::PauseAll { ms, .. }
+            | Step::DisconnectLeader { ms, .. }
+            | Step::Split { ms, .. }
+            | Step::DisconnectOneWay { ms, .. }
+            | Step::Loss { ms, .. }
+            | Step::Latency { ms, .. }
+            | Step::RunOldVersion { ms, .. }
+            | Step::CrashInstall { ms, .. }
+            | Step::SlowDisk { ms, .. }
+            | Step::FullDisk { ms, .. }
+            | Step::DelayMetadata { ms, .. }
+            | Step::DelayPersistence { ms, .. } => Some(ms),
+            Step::FlapLink { times, ms, .. } => Some((2 * times - 1) * ms),
+            Step::WallClock { .. } => Some(0),
+            _ => None,
         }
     }
     /// The maximum duration of the step's effect.
@@ -280,107 +332,5 @@ impl Step {
                 | Step::ReplaceStaticMember { .. }
                 | Step::StartDuplicateInstance { .. }
         )
-    }
-    /// The name under which the step is counted.
-    pub fn kind(&self) -> &'static str {
-        match self {
-            Step::KillLeader { .. } => "leader killed",
-            Step::KillNode { .. } => "node killed",
-            Step::KillAll { .. } => "all nodes killed",
-            Step::CrashAtDiskOperation { .. } => "node killed during a disk operation",
-            Step::PauseNode { .. } => "node paused",
-            Step::PauseLeader { .. } => "leader paused",
-            Step::PauseAll { links: false, .. } => "all nodes paused",
-            Step::PauseAll { .. } => "all nodes disconnected",
-            Step::DisconnectLeader { .. } => "leader disconnected",
-            Step::Split { .. } => "network split",
-            Step::DisconnectOneWay { .. } => "link fails in one direction",
-            Step::FlapLink { .. } => "link flaps",
-            Step::RestartFollowerUnderLease { .. } => "follower restarted under a lease",
-            Step::CrashVoterAfterVote { .. } => "voter loses power after its vote",
-            Step::Loss { .. } => "packet loss",
-            Step::Latency { .. } => "high latency",
-            Step::Transfer { .. } => "leadership transferred",
-            Step::RollingRestart { .. } => "rolling restart",
-            Step::MoveNodes { node: 0, .. } => "all nodes return with other addresses",
-            Step::MoveNodes { .. } => "node returns with another address",
-            Step::Reconfigure { .. } => "restart with other settings",
-            Step::RunOldVersion { .. } => "node with an earlier version",
-            Step::CrashInstall { .. } => "node killed during a snapshot installation",
-            Step::Failpoint { pause: 0, .. } => "node killed at a failpoint",
-            Step::Failpoint { .. } => "node paused at a failpoint",
-            Step::WallClock { by_ms, .. } if *by_ms > 86_400_000 => {
-                "leader with a wall clock 30 days ahead"
-            }
-            Step::WallClock { .. } => "wall clock jumps",
-            Step::SlowDisk { .. } => "slow disk",
-            Step::FullDisk { .. } => "full disk",
-            Step::FailSync { .. } => "sync failed",
-            Step::FlipBit { of: 0, .. } => "bit flipped in the log",
-            Step::FlipBit { of: 1, .. } => "bit flipped in a snapshot",
-            Step::FlipBit { .. } => "checkpoint store damaged",
-            _ => self.scenario_kind(),
-        }
-    }
-    fn scenario_kind(&self) -> &'static str {
-        match self {
-            Step::RestoreOldCopy { .. } => "old copy refused",
-            Step::EmptyDisk { .. } => "empty disk refused",
-            Step::DelayMetadata { .. } => "leader with outdated metadata",
-            Step::ReorderResponses { .. } => "responses out of order",
-            Step::DisconnectAtClockBound { .. } => "member disconnected at the clock bound",
-            Step::ProposePoisonRecord { .. } => "poison record",
-            Step::ResetOffsets { .. } => "offsets reset with members in the group",
-            Step::ReplaceStaticMember { .. } => "static member restarted",
-            Step::FailOverToLaggingFollower { .. } => "failover to a lagging follower",
-            Step::DropForwardedReply => "forwarded request without a response",
-            Step::PauseLeaderBeforeResponse { .. } => "leader paused before a response",
-            Step::CutPowerAfterCheckpoint { .. } => "power loss after a checkpoint on a slow disk",
-            Step::ShutDownNode { .. } => "node shut down",
-            Step::QueryDeposedMetaLeader { .. } => "request to a replaced meta leader",
-            Step::DropMetadataReply => "forwarded change of topics without a response",
-            Step::RestartAfterGroupDeletion { .. } => "restart after the deletion of a group",
-            Step::ReviveReplacedMember { .. } => "replaced process joins again",
-            Step::DelayRequestPastTimeout => "request delayed past its timeout",
-            Step::QueryLaggingMetaNode { .. } => "request to a node with lagging metadata",
-            Step::ExpireLeaseCheck { .. } => "response under an expired lease check",
-            Step::CutPowerBeforeFollowerSync { .. } => {
-                "power loss while the disks of followers lag"
-            }
-            Step::RemoveAndReaddVoter { .. } => "voter removed and added again",
-            Step::RemoveLeaderVote => "leader removed from the voters under load",
-            Step::ReplaceNode { .. } => "node replaced",
-            Step::GrowToFive => "cluster grows to five nodes",
-            Step::ShrinkToThree => "cluster shrinks to three nodes",
-            Step::DelayPersistence { .. } => "power loss between the steps of a checkpoint",
-            Step::FailLoneFollowerDisk { .. } => "disk of the only connected follower fails",
-            Step::StrainDisks { .. } => "restart on a slow or full disk",
-            Step::IsolateLeaderAfterTransfer => "leader disconnected after a transfer",
-            Step::StartDuplicateInstance { .. } => "two members with one instance id",
-            _ => self.workload_kind(),
-        }
-    }
-    fn workload_kind(&self) -> &'static str {
-        match self {
-            Step::Join { .. } => "member joins",
-            Step::JoinStorm { .. } => "join storm",
-            Step::CrashMemberRepeatedly { .. } => "member crashes repeatedly",
-            Step::Leave { .. } => "member leaves",
-            Step::KillMember { .. } => "member killed",
-            Step::DisconnectMember { how: 0, .. } => "member disconnected: both directions",
-            Step::DisconnectMember { how: 1, .. } => "member disconnected: requests",
-            Step::DisconnectMember { .. } => "member disconnected: responses",
-            Step::PauseMember { .. } => "member paused",
-            Step::StopClock { .. } => "member with a stopped clock",
-            Step::StartDuplicateMember { .. } => "two processes with one member id",
-            Step::ExtendTopic { .. } => "topic extended",
-            Step::DeleteTopic { .. } => "topic deleted and created again",
-            Step::DeleteGroup { .. } => "group deleted",
-            Step::DeclareDead { .. } => "member killed and declared dead",
-            Step::RemoveMember { .. } => "member removed by an administrator",
-            Step::SetSession { .. } => "session changed",
-            Step::LowerSessionAndKillLeader { .. } => "leader killed after a session change",
-            _ => "other step",
-        }
     }
 }

@@ -309,7 +309,7 @@ pub async fn reader(cluster: Arc<Cluster>) {
             }
         };
         // In half of the cases one node without a retry at others.
-        let node = thread_rng().gen_bool(0.5).then(|| thread_rng().gen_range(NODES));
+        let node = thread_rng().gen_bool(0.5).then(|| cluster.random_node());
         let response = as_admin(&cluster, async move {
             match node {
                 Some(n) => admin_of(n).get(&path).await,

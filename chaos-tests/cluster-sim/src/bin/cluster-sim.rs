@@ -22,8 +22,8 @@ fn main() -> std::process::ExitCode {
 mod cli {
     use anyhow::{Context, Result, bail};
     use baton_cluster_sim::{
-        BATCH, ClusterRunResult, FAULTS, Plan, REQUIRED_EVENTS, Report, cpu_seconds, run_plan,
-        run_rewind, run_seed, run_seeds, soak,
+        BATCH, ClusterRunResult, Plan, Report, cover_events, cpu_seconds, fault_events, is_mixed,
+        required_events, run_plan, run_rewind, run_seed, run_seeds, soak,
     };
     use baton_core_sim::{timeline::About, totals::Totals};
     use baton_seeded_bugs::{BUGS, FoundBy};
@@ -105,7 +105,36 @@ usage: cluster-sim COMMAND
 
     /// Whether a run has a step of this kind.
     fn has_step(seed: u64, name: &str) -> bool {
-        Plan::draw(seed).steps.iter().any(|(_, step)| format!("{step:?}").starts_with(name))
+        Plan::draw(seed).steps.iter().any(|planned| format!("{:?}", planned.step).starts_with(name))
+    }
+
+    /// How many runs had each property.
+    #[derive(Default)]
+    struct Shares {
+        planned_mixed: u64,
+        mixed: u64,
+        strict_mixed: u64,
+        keys: u64,
+        node_changes: u64,
+    }
+
+    impl Shares {
+        fn add(&mut self, run: &ClusterRunResult) {
+            self.planned_mixed += u64::from(is_mixed(&run.plan.steps));
+            self.mixed += u64::from(run.is_mixed);
+            self.strict_mixed += u64::from(run.is_mixed && run.plan.strict);
+            self.keys += u64::from(run.plan.has_keys);
+            self.node_changes += u64::from(run.plan.nodes_change);
+        }
+
+        fn print(&self, runs: u64) {
+            println!("Of {runs} runs:");
+            println!("{:>8}  were planned to mix faults", self.planned_mixed);
+            println!("{:>8}  mixed faults that took effect", self.mixed);
+            println!("{:>8}  of those were strict", self.strict_mixed);
+            println!("{:>8}  had keys", self.keys);
+            println!("{:>8}  changed nodes", self.node_changes);
+        }
     }
 
     fn run(
@@ -119,9 +148,11 @@ usage: cluster-sim COMMAND
         let (mut runs, mut failed, mut simulated_ms) = (0, Vec::new(), 0);
         let (mut page, begin) = (Ok(()), Instant::now());
         let selected = seeds.clone().filter(|seed| step.is_none_or(|name| has_step(*seed, name)));
-        run_seeds(selected, jobs, bug, |o| {
+        let mut shares = Shares::default();
+        let mut record = |totals: &mut Totals, o: ClusterRunResult| {
             runs += 1;
-            totals.add(o.counts(), FAULTS);
+            shares.add(&o);
+            totals.add(o.counts(), &fault_events());
             simulated_ms += o.simulated_ms;
             report += o.linearizability.clone();
             if let Some(text) = violation(&o, bug) {
@@ -131,11 +162,18 @@ usage: cluster-sim COMMAND
                 }
                 failed.push(o.seed);
             }
-        });
+        };
+        run_seeds(selected, jobs, bug, |run| record(&mut totals, run));
+        let is_full_batch = seeds.end >= seeds.start + BATCH && step.is_none() && bug == 0;
+        if is_full_batch {
+            let missing = totals.events.missing(&[&required_events()]);
+            cover_events(missing, seeds.end.., |run| record(&mut totals, run));
+        }
         page?;
         println!("\nevents in seeds {}..{}:", seeds.start, seeds.end);
         totals.print();
-        let missing = totals.events.missing(&[FAULTS, REQUIRED_EVENTS]);
+        shares.print(runs);
+        let missing = totals.events.missing(&[&required_events()]);
         if !missing.is_empty() {
             println!("events that did not occur: {}", missing.join(", "));
         }
@@ -149,7 +187,7 @@ usage: cluster-sim COMMAND
         if !failed.is_empty() {
             bail!("{} of {runs} runs failed: {failed:?}", failed.len())
         }
-        if !missing.is_empty() && runs >= BATCH && bug == 0 {
+        if !missing.is_empty() && is_full_batch {
             bail!("required events did not occur: {missing:?}")
         }
         println!("{runs} runs, no invariant broken");
@@ -171,7 +209,7 @@ usage: cluster-sim COMMAND
         };
         let steps: Vec<String> = soak::reduce(&o, |plan: Plan| run_plan(seed, plan, bug))
             .iter()
-            .map(|(at, step)| format!("  {at:>7} ms  {step:?}"))
+            .map(|step| format!("  {step:?}"))
             .collect();
         bail!("{text}\nof its {} steps these are enough:\n{}", o.plan.steps.len(), steps.join("\n"))
     }

@@ -1,11 +1,6 @@
 //! Scenarios between two steps of a disk operation. These moments are too short for random faults.
 
-use super::super::{
-    disks,
-    harness::{Cluster, NODES},
-    plan::Ms,
-    runner::pause,
-};
+use super::super::{disks, harness::Cluster, plan::Ms, runner::pause};
 use baton_raft::faults;
 use baton_storage::Crash;
 use std::sync::Arc;
@@ -27,7 +22,7 @@ pub const POINTS: [&str; 7] = [
 pub async fn delay_persistence(cluster: &Arc<Cluster>, node: u64, ms: Ms, most: Ms) -> bool {
     let Some(all) = cluster.reserve_all() else { return false };
     let set_delay = |most: Ms| {
-        for n in NODES {
+        for &n in &all {
             faults::change(cluster.host(n), |h| h.failpoint_delay = (&POINTS, most));
         }
     };
@@ -38,12 +33,12 @@ pub async fn delay_persistence(cluster: &Arc<Cluster>, node: u64, ms: Ms, most: 
     cluster.set_connected(node, true);
     // The node receives the missing entries.
     pause(2_500).await;
-    for n in NODES {
+    for &n in &all {
         cluster.kill_as(n, Crash::LoseUnsynced);
     }
     set_delay(0);
     pause(50).await;
-    for n in NODES {
+    for &n in &all {
         cluster.restart(n);
     }
     cluster.release(&all);
@@ -63,8 +58,8 @@ pub async fn fail_lone_follower_disk(cluster: &Arc<Cluster>, s: u16, clean: bool
 }
 async fn fails_once(cluster: &Arc<Cluster>, s: u16, clean: bool) -> bool {
     let Some(leader) = cluster.leader(s) else { return false };
+    let Some([fails, other]) = cluster.followers(s, leader) else { return false };
     let Some(all) = cluster.reserve_all() else { return false };
-    let (fails, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     cluster.set_connected(other, false);
     pause(300).await;
     let failed = disks::fail_next_sync(cluster, fails, false).await;

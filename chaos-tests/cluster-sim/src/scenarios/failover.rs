@@ -1,7 +1,7 @@
 //! Scenarios for a change of leader, for forwarded requests, and for a node that an operator stops.
 
 use super::super::{
-    harness::{Cluster, NODES, http},
+    harness::{Cluster, http},
     members::topic,
     plan::Ms,
     runner::{as_admin, pause},
@@ -31,7 +31,7 @@ const SHORT_LIVED: &str = "passing";
 /// must not answer before it has caught up (`safety.md` 19).
 pub async fn fail_over_to_lagging_follower(cluster: &Arc<Cluster>, s: u16, ms: Ms) -> bool {
     let Some(leader) = cluster.leader(s) else { return false };
-    let others: Vec<u64> = NODES.filter(|n| *n != leader).collect();
+    let Some(others) = cluster.followers(s, leader) else { return false };
     if !cluster.is_free(leader) || others.iter().any(|n| !cluster.is_up(*n)) {
         return false;
     }
@@ -71,7 +71,7 @@ pub async fn fail_over_to_lagging_follower(cluster: &Arc<Cluster>, s: u16, ms: M
 /// commit on disk.
 pub async fn cut_power_before_follower_sync(cluster: &Arc<Cluster>, s: u16) -> bool {
     let Some(leader) = cluster.leader(s) else { return false };
-    let others: Vec<u64> = NODES.filter(|n| *n != leader).collect();
+    let Some(others) = cluster.followers(s, leader) else { return false };
     let Some(all) = cluster.reserve_all() else { return false };
     let slow = |ms: Ms| {
         for n in &others {
@@ -86,7 +86,7 @@ pub async fn cut_power_before_follower_sync(cluster: &Arc<Cluster>, s: u16) -> b
         pause(2).await;
     }
     let acknowledged = cluster.observed().work.commits > before;
-    for n in NODES {
+    for n in [leader, others[0], others[1]] {
         cluster.kill_as(n, Crash::LoseUnsynced);
     }
     slow(0);
@@ -151,8 +151,8 @@ async fn offset_of(cluster: &Cluster, node: u64, group: &str) -> Option<(u16, Va
 pub async fn drop_forwarded_reply(cluster: &Arc<Cluster>) -> bool {
     let s = shard_of(&GroupId::from(RESETS), cluster.plan.shards);
     let Some(leader) = cluster.leader(s) else { return false };
-    let forwards = leader % 3 + 1;
-    if NODES.into_iter().any(|n| !cluster.is_up(n)) {
+    let forwards = cluster.others(leader)[0];
+    if cluster.members().into_iter().any(|n| !cluster.is_up(n)) {
         return false;
     }
     let first = thread_rng().gen_range(1_000..2_000);
@@ -200,7 +200,9 @@ pub async fn delay_request_past_timeout(cluster: &Arc<Cluster>) -> bool {
     let s = shard_of(&GroupId::from(RESETS), cluster.plan.shards);
     let Some(leader) = cluster.leader(s).filter(|n| cluster.is_free(*n)) else { return false };
     let first = thread_rng().gen_range(1_000..2_000);
-    if NODES.into_iter().any(|n| !cluster.is_up(n)) || !set(cluster, leader, first).await {
+    if cluster.members().into_iter().any(|n| !cluster.is_up(n))
+        || !set(cluster, leader, first).await
+    {
         return false;
     }
     let send = |offset: i64, timeout_ms: Ms| {
@@ -273,7 +275,7 @@ pub async fn delete_group(cluster: &Arc<Cluster>) -> bool {
 /// Sends a request for the group to every node.
 pub async fn query_group(cluster: &Arc<Cluster>) -> bool {
     let mut answers = 0;
-    for n in NODES {
+    for n in cluster.members() {
         answers += u64::from(get(cluster, n, format!("/v1/groups/{SHORT_LIVED}")).await.is_some());
         answers += u64::from(offset_of(cluster, n, SHORT_LIVED).await.is_some());
     }
@@ -316,13 +318,8 @@ pub async fn isolate_leader_after_transfer(cluster: &Arc<Cluster>) -> bool {
         let observed = cluster.observed();
         (observed.checker.newest_term(s), cluster.now() + 2_500)
     };
-    let (node, to) = {
-        let observed = cluster.observed();
-        (
-            observed.nodes.get(&leader).cloned(),
-            NODES.filter(|n| *n != leader && observed.nodes.contains_key(n)).min(),
-        )
-    };
+    let node = cluster.observed().nodes.get(&leader).cloned();
+    let to = cluster.followers(s, leader).into_iter().flatten().find(|id| cluster.is_up(*id));
     let (mut asked, member) = (false, MemberId::from("beats"));
     if let (Some(node), Some(to), Some(host)) =
         (node, to, cluster.sim.get_node(cluster.host(leader)))

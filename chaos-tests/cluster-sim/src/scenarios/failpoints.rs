@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        harness::{Cluster, NODES},
+        harness::Cluster,
         node_faults::{restart_nodes, transfer},
         plan::Ms,
         runner::pause,
@@ -60,8 +60,8 @@ pub async fn stop_at_failpoint(
 /// return. If the voter has forgotten its vote, it votes again in the same term.
 pub async fn crash_voter_after_vote(cluster: &Arc<Cluster>, s: u16) -> bool {
     let Some(leader) = cluster.leader(s) else { return false };
-    let others: Vec<u64> = NODES.filter(|n| *n != leader).collect();
-    if cluster.observed().nodes.len() < 3 {
+    let Some(others) = cluster.followers(s, leader) else { return false };
+    if others.iter().any(|node| !cluster.is_up(*node)) {
         return false;
     }
     for n in &others {
@@ -86,7 +86,7 @@ pub async fn crash_voter_after_vote(cluster: &Arc<Cluster>, s: u16) -> bool {
         cluster.restart(leader);
         return false;
     };
-    let elected = 6 - leader - voter;
+    let elected = if voter == others[0] { others[1] } else { others[0] };
     // The new leader learns of the vote and states that it leads, but no message of its term
     // reaches the others.
     let before = cluster.observed().checker.newest_term(s);
@@ -166,7 +166,7 @@ pub async fn pause_leader_before_response(cluster: &Arc<Cluster>, s: u16, stop: 
     let until = cluster.now() + stop + 2_500;
     // Through the other nodes: they forward the requests, and the leader does not notice that they
     // have given up.
-    for n in NODES.filter(|n| *n != leader) {
+    for n in cluster.others(leader) {
         cluster.spawn_on_admin(failover::fetch_repeatedly(cluster.clone(), n, until));
     }
     let term = cluster.observed().checker.newest_term(s);
@@ -276,7 +276,7 @@ pub async fn restart_after_group_deletion(
     // All nodes start from their checkpoints, so no node has the correct state in memory.
     if all {
         pause(2_500).await;
-        restart_nodes(cluster, &NODES.collect::<Vec<_>>(), 50, true).await;
+        restart_nodes(cluster, &Vec::from_iter(cluster.members()), 50, true).await;
     }
     pause(down + 3_000).await;
     let asked = failover::query_group(cluster).await;

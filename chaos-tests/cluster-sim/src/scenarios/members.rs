@@ -291,7 +291,6 @@ async fn propose_poison_record(cluster: &Arc<Cluster>) -> bool {
         );
         return false;
     }
-    cluster.count_event("poison record");
     let mut repaired = None;
     for _ in 0..30 {
         repaired = ask(cluster, "POST", poisoned("/repair"), None).await.map(|r| r.0);
@@ -306,11 +305,8 @@ async fn propose_poison_record(cluster: &Arc<Cluster>) -> bool {
     cluster.event(format!(
         "the quarantined group is repaired: {repaired:?}; a member joins: {joined:?}"
     ));
-    if joined.is_some_and(|s| s < 300) {
-        cluster.count_event("quarantined group repaired");
-    }
     delete(cluster, poisoned("/members/x?force=true")).await;
-    true
+    joined.is_some_and(|status| status < 300)
 }
 
 /// A path of the quarantined group.

@@ -98,7 +98,7 @@ fn handle(cluster: &Cluster, s: u16) -> Option<(u64, GroupHandle)> {
 
 /// Asks the current leader until the shard has these voters.
 async fn set(cluster: &Arc<Cluster>, s: u16, wanted: BTreeSet<u64>) -> bool {
-    let end = cluster.now() + 15_000;
+    let end = cluster.now().max(cluster.plan.disturbed_until()) + 15_000;
     while cluster.now() < end && !cluster.has_violation() {
         if let Some((leader, group)) = handle(cluster, s)
             && let Some(host) = cluster.sim.get_node(cluster.host(leader))
@@ -140,8 +140,9 @@ const DATA_REMOVAL: Ms = 60_000;
 /// A node loses its disk, and a new one replaces it.
 pub async fn replace_node(cluster: &Arc<Cluster>, node: u64) -> bool {
     let _one_at_a_time = cluster.nodes_change.lock().await;
-    if !cluster.is_up(node) || !cluster.is_free(node) {
-        return false;
+    // A step that has reserved the node expects it to return.
+    while cluster.with_control(node, |control| control.busy) {
+        pause(50).await;
     }
     cluster.kill_as(node, Crash::LoseUnsynced);
     cluster.with_control(node, |c| c.out = true);
@@ -213,15 +214,19 @@ pub async fn shrink_to_three(cluster: &Arc<Cluster>) -> bool {
 
 async fn add_node(cluster: &Arc<Cluster>, replaces: Option<u64>) -> bool {
     let node = cluster.start_new_node();
-    change_nodes(cluster, node, Some(json!({"peer": cluster.peer(node), "replaces": replaces})))
-        .await
+    change_nodes(cluster, node, Some(json!({"replaces": replaces}))).await
 }
 
 /// Repeats the request to add or to remove a node until the change is done, like `baton node`.
 async fn change_nodes(cluster: &Arc<Cluster>, node: u64, add: Option<serde_json::Value>) -> bool {
     let (end, mut last) = (cluster.now() + NODE_CHANGE, None);
     while cluster.now() < end && !cluster.has_violation() {
-        let (path, add) = (format!("/v1/nodes/{node}"), add.clone());
+        let path = format!("/v1/nodes/{node}");
+        let mut add = add.clone();
+        // The node may have moved since the last request.
+        if let Some(body) = &mut add {
+            body["peer"] = json!(cluster.peer(node));
+        }
         let response = as_admin(cluster, async move {
             match add {
                 Some(body) => admin().put(&path, &body).await,

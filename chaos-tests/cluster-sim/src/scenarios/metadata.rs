@@ -3,7 +3,7 @@
 
 use super::{
     super::{
-        harness::{Cluster, NODES, http},
+        harness::{Cluster, http},
         plan::Ms,
         runner::{as_admin, pause},
         workload::{admin_of, succeeded},
@@ -27,7 +27,7 @@ fn leader(cluster: &Cluster) -> Option<u64> {
     claims.max().map(|(_, id)| id)
 }
 fn all_up(cluster: &Cluster) -> bool {
-    NODES.into_iter().all(|n| cluster.is_up(n) && cluster.is_free(n))
+    cluster.members().into_iter().all(|n| cluster.is_up(n) && cluster.is_free(n))
 }
 async fn put(cluster: &Cluster, node: u64, topic: &str, partitions: i32) -> bool {
     let path = path(topic);
@@ -98,7 +98,8 @@ async fn change(cluster: &Cluster, node: u64, name: &str, changes: i32) -> bool 
 /// return an error (`safety.md` 2).
 pub async fn query_lagging_node(cluster: &Arc<Cluster>, ms: Ms) -> bool {
     let Some(leads) = leader(cluster).filter(|_| all_up(cluster)) else { return false };
-    let (late, name) = (leads % 3 + 1, format!("late{}", cluster.now()));
+    let late = cluster.others(leads)[0];
+    let name = format!("late{}", cluster.now());
     if !put(cluster, leads, &name, 1).await || !session(cluster, leads, &name, 5_000).await {
         return false;
     }
@@ -137,7 +138,8 @@ async fn query_repeatedly(cluster: Arc<Cluster>, node: u64, path: String, until:
 /// again, because another change may have followed (`safety.md` 5).
 pub async fn drop_metadata_reply(cluster: &Arc<Cluster>) -> bool {
     let Some(leader) = leader(cluster).filter(|_| all_up(cluster)) else { return false };
-    let (forwards, name) = (leader % 3 + 1, format!("twice{}", cluster.now()));
+    let forwards = cluster.others(leader)[0];
+    let name = format!("twice{}", cluster.now());
     if !put(cluster, leader, &name, 2).await {
         return false;
     }

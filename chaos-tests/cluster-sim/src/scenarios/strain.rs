@@ -32,12 +32,18 @@ pub async fn strain_disks(cluster: &Arc<Cluster>, ms: Ms) -> bool {
     let end = cluster.now() + ms;
     let mut strain = Strain { cluster, full: Vec::new(), slow_until: 0, has_restarted: false };
     while cluster.now() < end && !cluster.has_violation() {
-        strain.take_turn().await;
+        strain.take_turn(&all).await;
     }
-    NODES.for_each(|node| disks::end_faults(cluster, node));
+    for node in &all {
+        disks::end_faults(cluster, *node);
+    }
     pause(strain.slow_until.saturating_sub(cluster.now())).await;
     cluster.event("the disks work again".into());
-    check_recovery(cluster).await;
+    // Other faults may prevent a recovery for now. The end of the run checks it then.
+    if cluster.plan.single_kind {
+        check_recovery(cluster).await;
+    }
+    check_logs(cluster);
     cluster.release(&all);
     strain.has_restarted
 }
@@ -52,8 +58,8 @@ struct Strain<'a> {
 }
 
 impl Strain<'_> {
-    async fn take_turn(&mut self) {
-        let nodes: Vec<u64> = NODES.filter(|_| thread_rng().gen_bool(0.45)).collect();
+    async fn take_turn(&mut self, all: &[u64]) {
+        let nodes: Vec<u64> = all.iter().copied().filter(|_| thread_rng().gen_bool(0.45)).collect();
         let kind = thread_rng().gen_range(0..10);
         match kind {
             0..4 => self.fill(&nodes).await,
@@ -123,7 +129,7 @@ impl Strain<'_> {
 
 /// Commits an offset with this much metadata through a random node. Returns whether it succeeded.
 async fn commit_ballast(cluster: &Cluster, bytes: usize) -> bool {
-    let id = thread_rng().gen_range(NODES);
+    let id = cluster.random_node();
     let node = cluster.observed().nodes.get(&id).cloned();
     let (Some(node), Some(host)) = (node, cluster.sim.get_node(cluster.host(id))) else {
         return false;
@@ -162,7 +168,7 @@ async fn check_recovery(cluster: &Cluster) {
         let has_caught_up =
             positions.iter().all(|node| node.iter().zip(target).all(|(a, b)| a >= b));
         if has_caught_up && check_ready(cluster).await.is_ok() && commit_ballast(cluster, 0).await {
-            return check_logs(cluster);
+            return;
         }
     }
     let positions: Vec<Vec<u64>> = NODES.map(|node| applied(cluster, node)).collect();

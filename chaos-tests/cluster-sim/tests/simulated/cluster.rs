@@ -1,18 +1,15 @@
 //! The simulated cluster.
 
-use baton_cluster_sim::{self as cluster, ClusterRunResult, DRIFT_PPM, Plan, Report, Step};
-use baton_core_sim::{
-    batch::seeds_of_test,
-    plan::{EventCounts, is_strict},
-    totals::Totals,
+use baton_cluster_sim::{
+    self as cluster, ClusterRunResult, DRIFT_PPM, FAULTS, Plan, PlannedStep, Report, Step,
 };
+use baton_core_sim::{batch::seeds_of_test, plan::is_strict, totals::Totals};
 use baton_testkit::Count;
 use std::collections::{BTreeMap, BTreeSet};
 
 const RUNS: u64 = 30;
-/// A larger batch ends after this many runs, once every required event has occurred.
-const ENOUGH_RUNS: u64 = 60;
-const MORE_RUNS: u64 = 10;
+/// README's test command has this many strict runs that mix faults.
+const STRICT_MIXED_RUNS: usize = 6;
 /// The number is odd, so that both kinds of runs are repeated.
 const REPEAT_INTERVAL: usize = 15;
 
@@ -41,34 +38,23 @@ fn random_numbers_come_from_the_seed() {
     assert_ne!(draw(1).0, draw(1).1);
 }
 
-/// The events that have not occurred yet.
-fn missing(events: &EventCounts) -> Vec<&'static str> {
-    events.missing(&[cluster::FAULTS, cluster::REQUIRED_EVENTS])
-}
-
 /// Runs on two threads. Some runs are repeated to verify that runs are deterministic.
 #[test]
 fn runs_break_no_invariant() {
     let (mut totals, mut digests, mut broken, mut report) =
         (Totals::default(), BTreeMap::new(), Vec::new(), Report::default());
-    let std::ops::Range { start, end } = seeds_of_test(RUNS);
-    let mut next = start..end.min(start + ENOUGH_RUNS);
-    while !next.is_empty() && broken.is_empty() {
-        cluster::run_seeds(next.clone(), 2, 0, |o| {
-            println!(
-                "seed {}: digest {:016x}, {} events, {} ms, {:?}",
-                o.seed, o.digest, o.events, o.simulated_ms, o.work
-            );
-            totals.add(o.counts(), cluster::FAULTS);
-            report += o.linearizability.clone();
-            digests.insert(o.seed, (o.digest, o.events));
-            if o.broken.is_some() {
-                broken.push(o);
-            }
-        });
-        let more = if missing(&totals.events).is_empty() { 0 } else { MORE_RUNS };
-        next = next.end..end.min(next.end + more);
-    }
+    cluster::run_seeds(seeds_of_test(RUNS), 2, 0, |run| {
+        println!(
+            "seed {}: digest {:016x}, {} events, {} ms, {:?}",
+            run.seed, run.digest, run.events, run.simulated_ms, run.work
+        );
+        totals.add(run.counts(), &cluster::fault_events());
+        report += run.linearizability.clone();
+        digests.insert(run.seed, (run.digest, run.events));
+        if run.broken.is_some() {
+            broken.push(run);
+        }
+    });
     totals.print();
     totals.counts().report();
     if let Some(o) = broken.iter().min_by_key(|o| o.seed) {
@@ -80,37 +66,63 @@ fn runs_break_no_invariant() {
     }
     println!("linearizability: {report}");
     assert!(report.undecided.is_empty() && report.objects > digests.len(), "{report}");
-    let missing = missing(&totals.events);
-    assert!(
-        end - start < cluster::BATCH || missing.is_empty(),
-        "required events did not occur: {missing:?}"
-    );
 }
 
-/// For each kind of step that any run has, runs strict seeds until the step has had its effect.
+/// Seeds that `runs_break_no_invariant` does not use.
+fn later_seeds() -> std::ops::RangeFrom<u64> {
+    seeds_of_test(0).start + cluster::BATCH..
+}
+
+fn check_and_count(totals: &mut Totals, run: &ClusterRunResult) {
+    totals.add(run.counts(), &cluster::fault_events());
+    if run.broken.is_some() {
+        totals.counts().report();
+    }
+    check(run);
+}
+
+/// A run counts only if its overlapping faults have taken effect. The plans are small, because
+/// README's test command does not optimize the simulation.
 #[test]
-fn strict_runs_have_every_fault() {
-    let risky =
-        ["member with a stopped clock", "session changed", "leader killed after a session change"];
-    let kinds = |seed| Vec::from_iter(Plan::draw(seed).steps.iter().map(|(_, step)| step.kind()));
-    let drawn: BTreeSet<&str> = (0..2_000).flat_map(kinds).collect();
-    let required = cluster::FAULTS.iter().chain(cluster::REQUIRED_EVENTS);
+fn strict_mixed_runs_break_no_invariant() {
+    let is_suitable = |seed: &u64| {
+        let plan = Plan::draw(*seed);
+        let is_small = plan.shards == 1 && plan.groups * plan.members <= 4;
+        let is_short = plan.disturbed_until() < 40_000 && plan.wait_for_copies_ms == 0;
+        plan.strict && is_small && is_short && cluster::is_mixed(&plan.steps)
+    };
     let mut totals = Totals::default();
-    // These seeds follow those of `runs_break_no_invariant`.
-    let strict_seeds = (cluster::BATCH..20 * cluster::BATCH).filter(|seed| is_strict(*seed));
-    let mut used = BTreeSet::new();
-    for kind in required.filter(|kind| drawn.contains(*kind) && !risky.contains(kind)) {
-        let mut seeds = strict_seeds.clone().filter(|seed| kinds(*seed).contains(kind)).take(20);
-        while totals.strict_events.total(&[kind]) == 0 {
-            let seed = seeds.next().unwrap_or_else(|| panic!("no strict run has: {kind}"));
-            if used.insert(seed) {
-                let run = cluster::run_seed(seed, 0);
-                totals.add(run.counts(), cluster::FAULTS);
-                check(&run);
-            }
+    let mut mixed = 0;
+    for seed in later_seeds().take(100_000).filter(is_suitable).take(10 * STRICT_MIXED_RUNS) {
+        let run = cluster::run_seed(seed, 0);
+        check_and_count(&mut totals, &run);
+        mixed += usize::from(run.is_mixed);
+        if mixed == STRICT_MIXED_RUNS {
+            break;
         }
     }
     totals.counts().report();
+    assert_eq!(mixed, STRICT_MIXED_RUNS, "too few runs have mixed their faults");
+}
+
+/// Each fault must take effect in a strict run, unless it is risky.
+#[test]
+fn every_fault_and_required_event_occurs() {
+    let mut totals = Totals::default();
+    let safe =
+        Vec::from_iter(FAULTS.iter().filter(|fault| !fault.is_risky).map(|fault| fault.name));
+    let seeds = later_seeds().filter(|seed| is_strict(*seed));
+    cluster::cover_events(safe.clone(), seeds, |run| check_and_count(&mut totals, &run));
+    let missing = totals.strict_events.missing(&[&safe]);
+    assert!(missing.is_empty(), "no strict run had these faults: {missing:?}");
+
+    let required = cluster::required_events();
+    let missing = totals.events.missing(&[&required]);
+    let seeds = later_seeds().filter(|seed| !is_strict(*seed));
+    cluster::cover_events(missing, seeds, |run| check_and_count(&mut totals, &run));
+    totals.counts().report();
+    let missing = totals.events.missing(&[&required]);
+    assert!(missing.is_empty(), "required events did not occur: {missing:?}");
 }
 
 /// The margins allow clocks that differ by 5 %. With 20 % a member uses its partitions for too
@@ -135,12 +147,29 @@ fn clock_drift_beyond_the_margins_is_detected() {
 #[test]
 fn a_static_member_leaves_and_is_then_killed() {
     let steps = vec![
-        (6_000, Step::ReplaceStaticMember { group: 0, how: 1, ms: 2_000 }),
-        (8_000, Step::Leave { member: 1 }),
+        PlannedStep::new(
+            6_000,
+            "static member restarted",
+            Step::ReplaceStaticMember { group: 0, how: 1, ms: 2_000 },
+        ),
+        PlannedStep::new(8_000, "member leaves", Step::Leave { member: 1 }),
     ];
-    let plan =
-        Plan { groups: 1, members: 1, session_ms: 6_000, slow_pct: 0, ..Plan::draw_as(0, false) };
-    let plan = Plan { has_keys: false, has_warm_group: false, steps, faults_end: 12_000, ..plan };
+    let plan = Plan {
+        shards: 1,
+        groups: 1,
+        members: 1,
+        partitions: 3,
+        session_ms: 6_000,
+        long_poll_ms: 700,
+        snapshot_every: 155,
+        guard_ms: 664,
+        half_open: 9,
+        late_timers: (14, 200),
+        readers: 1,
+        steps,
+        faults_end: 12_000,
+        ..Plan::default()
+    };
     let run = cluster::run_plan(0, plan, 0);
     check(&run);
     let mut log = run.log.iter();

@@ -7,6 +7,8 @@ mod cluster;
 mod history;
 #[cfg(madsim)]
 mod kafka;
+#[cfg(madsim)]
+mod plans;
 
 #[cfg(not(madsim))]
 #[test]
