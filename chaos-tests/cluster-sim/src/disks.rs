@@ -84,12 +84,13 @@ async fn wait_for_start(cluster: &Cluster, id: u64, within: Ms) -> bool {
 pub async fn run_disk_step(cluster: &Arc<Cluster>, step: Step) -> bool {
     match step {
         Step::CrashAtDiskOperation { node, op, down } => {
-            if !cluster.is_up(node) || !cluster.is_free(node) {
+            if !cluster.is_up(node) || !cluster.reserve(&[node]) {
                 return false;
             }
             cluster.with_control(node, |c| c.may_end = true);
             disks(cluster, node).wal.crash_at(op);
             pause(400).await;
+            cluster.release(&[node]);
             super::node_faults::restart_nodes(cluster, &[node], down, false).await;
             true
         }

@@ -252,13 +252,24 @@ pub async fn restart_nodes(cluster: &Cluster, nodes: &[u64], down: Ms, gently: b
         cluster.kill(*n, gently);
     }
     pause(down).await;
-    // Another step may have started it in the meantime.
-    for n in &nodes {
-        if cluster.sim.is_exit(cluster.host(*n)) && cluster.is_free(*n) {
-            cluster.restart(*n);
-        }
+    for node in nodes {
+        restart_when_free(cluster, node).await;
     }
     any_up
+}
+
+/// Restarts a node that a step has killed. Another step may have reserved or started it meanwhile.
+pub async fn restart_when_free(cluster: &Cluster, node: u64) {
+    wait_until_released(cluster, node).await;
+    if cluster.sim.is_exit(cluster.host(node)) {
+        cluster.restart(node);
+    }
+}
+
+pub async fn wait_until_released(cluster: &Cluster, node: u64) {
+    while cluster.with_control(node, |control| control.busy) {
+        pause(50).await;
+    }
 }
 
 /// Restarts a node, or all with 0, at another address. Returns whether all nodes know it in time.

@@ -61,10 +61,7 @@ async fn run_failpoint_scenario(cluster: &Arc<Cluster>, topics: &Topics, step: S
             failpoints::crash_install(cluster, node, point, ms, down).await
         }
         Step::CrashVoterAfterVote { shard: s } => {
-            let all = Vec::from_iter(cluster.members());
-            if !cluster.reserve(&all) {
-                return false;
-            }
+            let Some(all) = cluster.reserve_all() else { return false };
             let done = failpoints::crash_voter_after_vote(cluster, shard(s)).await;
             cluster.release(&all);
             done

@@ -3,6 +3,7 @@
 use super::super::{
     harness::{Cluster, http},
     members::topic,
+    node_faults::restart_when_free,
     plan::Ms,
     runner::{as_admin, pause},
     workload::{admin, admin_of, delete, sometimes_with_revision, succeeded},
@@ -60,9 +61,7 @@ pub async fn fail_over_to_lagging_follower(cluster: &Arc<Cluster>, s: u16, ms: M
     pause(ms).await;
     pause_nodes(false);
     pause(until.saturating_sub(cluster.now())).await;
-    if cluster.sim.is_exit(cluster.host(leader)) && cluster.is_free(leader) {
-        cluster.restart(leader);
-    }
+    restart_when_free(cluster, leader).await;
     acknowledged && elected
 }
 

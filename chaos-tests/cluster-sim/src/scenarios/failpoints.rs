@@ -3,7 +3,7 @@
 use super::{
     super::{
         harness::Cluster,
-        node_faults::{restart_nodes, transfer},
+        node_faults::{restart_nodes, restart_when_free, transfer},
         plan::Ms,
         runner::pause,
     },
@@ -61,9 +61,6 @@ pub async fn stop_at_failpoint(
 pub async fn crash_voter_after_vote(cluster: &Arc<Cluster>, s: u16) -> bool {
     let Some(leader) = cluster.leader(s) else { return false };
     let Some(others) = cluster.followers(s, leader) else { return false };
-    if others.iter().any(|node| !cluster.is_up(*node)) {
-        return false;
-    }
     for n in &others {
         set_failpoint(
             cluster,
@@ -343,9 +340,7 @@ pub fn on_failpoint(cluster: &Arc<Cluster>, node: u64, point: &'static str) {
         }
         if action.down < 60_000 {
             pause(action.down).await;
-            if w.sim.is_exit(w.host(node)) && w.is_free(node) {
-                w.restart(node);
-            }
+            restart_when_free(&w, node).await;
         }
     });
 }

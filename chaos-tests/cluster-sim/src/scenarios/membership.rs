@@ -3,6 +3,7 @@
 
 use super::super::{
     harness::{Cluster, NODES},
+    node_faults::wait_until_released,
     plan::Ms,
     runner::{as_admin, pause},
     scenarios::{
@@ -141,9 +142,7 @@ const DATA_REMOVAL: Ms = 60_000;
 pub async fn replace_node(cluster: &Arc<Cluster>, node: u64) -> bool {
     let _one_at_a_time = cluster.nodes_change.lock().await;
     // A step that has reserved the node expects it to return.
-    while cluster.with_control(node, |control| control.busy) {
-        pause(50).await;
-    }
+    wait_until_released(cluster, node).await;
     cluster.kill_as(node, Crash::LoseUnsynced);
     cluster.with_control(node, |c| c.out = true);
     add_node(cluster, Some(node)).await
