@@ -39,7 +39,7 @@ pub use coverage::{cover_events, fault_events, required_events};
 pub use events::BATCH;
 pub use history::ClientHistory;
 pub use kafka::{KafkaRun, run_kafka_seed};
-pub use node_commands::NodeCase;
+pub use node_commands::{NodeCase, NodeCommand};
 pub use plan::{DRIFT_PPM, FAULTS, Fault, Mixing, Plan, PlannedStep, Target, is_mixed};
 pub use rewinds::{RewindOutcome, run_rewind};
 pub use step::Step;

@@ -5,6 +5,7 @@
 
 use super::{
     harness::{Cluster, NODES, http},
+    node_faults::transfer,
     plan::Plan,
     runner::{as_admin, pause},
 };
@@ -26,6 +27,9 @@ pub enum NodeCommand {
     /// Adds a node at an address where none runs, then removes it.
     AddAndCancel,
     Remove(u64),
+    /// Removes a node that restarts and becomes a shard's leader halfway through. The node that is
+    /// down returns only then.
+    RemoveAndElect(u64),
     Replace(u64),
     /// Drains a node, then cancels the drain.
     DrainAndCancel(u64),
@@ -113,6 +117,11 @@ impl Operator {
                 let loses_quorum = case.nodes == 3 && case.down.is_some_and(|down| down != node);
                 expect(case.nodes == 1 || loses_quorum, self.remove(node).await?)
             }
+            NodeCommand::RemoveAndElect(node) => {
+                self.elect_during_removal(node).await?;
+                case.down.inspect(|down| self.cluster.restart(*down));
+                expect(false, self.remove(node).await?)
+            }
             // The request cannot reach the node, and says so.
             NodeCommand::DrainAndCancel(node) if case.down == Some(node) => {
                 let answer =
@@ -174,6 +183,24 @@ impl Operator {
             self.stop(node);
         }
         Ok(is_done)
+    }
+
+    /// Lets a node lead a shard after it has left the meta group. The shard cannot move meanwhile,
+    /// because its next voter is down.
+    async fn elect_during_removal(&self, node: u64) -> Result<(), String> {
+        let has_left = |answer: &Value| answer["detail"].to_string().contains("in place");
+        self.repeat(Method::DELETE, &format!("/v1/nodes/{node}"), None, has_left).await?;
+        // The restart ends the node's drain.
+        self.cluster.kill_as(node, Crash::KillProcess);
+        self.cluster.restart(node);
+        for shard in (0..self.cluster.plan.shards).cycle().take(ATTEMPTS) {
+            transfer(&self.cluster, shard, node).await;
+            pause(100).await;
+            if self.cluster.leader(shard) == Some(node) {
+                return Ok(());
+            }
+        }
+        Err(format!("node {node} does not become a leader"))
     }
 
     fn stop(&mut self, node: u64) {

@@ -205,6 +205,14 @@ fn node_commands_end_or_are_refused_and_leave_a_quorum() {
     assert_eq!(failed.collect::<Vec<_>>().join("\n"), "");
 }
 
+#[test]
+fn removal_finishes_although_the_removed_node_is_elected() {
+    let command = cluster::NodeCommand::RemoveAndElect(3);
+    for seed in seeds_of_test(3) {
+        assert_eq!(cluster::NodeCase { nodes: 4, down: Some(4), command }.run(seed), Ok(()));
+    }
+}
+
 /// A batch of the usual size continues until each mechanism has been needed.
 #[test]
 fn rewound_disks_never_leave_replicas_silently_different() {
