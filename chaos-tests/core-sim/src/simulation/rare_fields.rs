@@ -29,7 +29,7 @@ const SETTINGS: [(Setting, u64, u64); 11] = [
 
 pub(super) fn with_rare_fields(seed: u64, plan: FaultPlan) -> FaultPlan {
     let rare_fields = Rng(seed ^ 0xf1e1d).pct(RUNS_PCT);
-    let has_only_http = plan.mixes.iter().take(plan.groups as usize).all(|mix| *mix == Mix::Http);
+    let has_only_http = plan.mixes.iter().take(plan.groups).all(|mix| *mix == Mix::Http);
     FaultPlan { rare_fields, singleton: rare_fields && has_only_http && plan.keys == 0, ..plan }
 }
 
