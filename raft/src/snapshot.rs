@@ -5,7 +5,7 @@
 //! snapshot never replaces a newer one.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use baton_storage::{Disk, DiskFile};
 
@@ -14,6 +14,8 @@ use crate::types::{LogId, SnapshotMeta};
 
 mod content;
 mod copies;
+#[cfg(test)]
+mod tests;
 
 use content::Writer;
 pub use content::{Pairs, SnapshotData, StoredSnapshot};
@@ -42,6 +44,8 @@ pub struct SnapshotDir<D> {
     group: GroupNo,
     /// Held while the temporary file is written, which may take long.
     writing: Mutex<()>,
+    /// The file that `received_name` refers to. Held while that name changes.
+    receiving: Mutex<Option<Weak<Mutex<dyn DiskFile>>>>,
     /// Last log id of the file.
     newest: Mutex<Option<LogId>>,
 }
@@ -52,7 +56,13 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl<D: Disk + Sync> SnapshotDir<D> {
     pub fn new(disk: D, group: GroupNo) -> SnapshotDir<D> {
-        SnapshotDir { disk, group, writing: Mutex::new(()), newest: Mutex::new(None) }
+        SnapshotDir {
+            disk,
+            group,
+            writing: Mutex::new(()),
+            receiving: Mutex::new(None),
+            newest: Mutex::new(None),
+        }
     }
 
     fn name(&self) -> String {
@@ -124,14 +134,19 @@ impl<D: Disk + Sync> SnapshotFile for SnapshotDir<D> {
     }
 
     fn adopt(&self, meta: &SnapshotMeta, snapshot: &StoredSnapshot) -> io::Result<()> {
-        if !snapshot.received {
-            return self.replace(meta, |file| snapshot.copy_to(file));
+        {
+            let _writing = lock(&self.writing);
+            let mut receiving = lock(&self.receiving);
+            if receiving.take_if(|file| snapshot.is_in(file)).is_some() {
+                if *lock(&self.newest) > meta.last_log_id {
+                    return self.remove_file(&self.received_name());
+                }
+                return self.publish(&self.received_name(), meta);
+            }
         }
-        let _writing = lock(&self.writing);
-        if *lock(&self.newest) > meta.last_log_id {
-            return self.discard_received();
-        }
-        self.publish(&self.received_name(), meta)
+        // The next transfer can take over the name while a snapshot waits to be installed. The
+        // snapshot's own file is still open, so it can be copied.
+        self.replace(meta, |file| snapshot.copy_to(file))
     }
 
     fn open(&self) -> io::Result<Option<(SnapshotMeta, StoredSnapshot)>> {
@@ -147,12 +162,19 @@ impl<D: Disk + Sync> SnapshotFile for SnapshotDir<D> {
     }
 
     fn receive(&self) -> io::Result<Arc<Mutex<dyn DiskFile>>> {
+        let mut receiving = lock(&self.receiving);
+        *receiving = None;
         // A late part of an earlier snapshot must not end up in the new file.
-        self.discard_received()?;
-        Ok(Arc::new(Mutex::new(self.disk.create(&self.received_name())?)))
+        self.remove_file(&self.received_name())?;
+        let file: Arc<Mutex<dyn DiskFile>> =
+            Arc::new(Mutex::new(self.disk.create(&self.received_name())?));
+        *receiving = Some(Arc::downgrade(&file));
+        Ok(file)
     }
 
     fn discard_received(&self) -> io::Result<()> {
+        let mut receiving = lock(&self.receiving);
+        *receiving = None;
         self.remove_file(&self.received_name())
     }
 

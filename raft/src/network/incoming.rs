@@ -197,9 +197,8 @@ impl Incoming {
         };
         let opened = blocking(move || {
             lock(&*arrival.file).sync_data()?;
-            let (meta, mut stored) = StoredSnapshot::open(arrival.file)?;
+            let (meta, stored) = StoredSnapshot::open(arrival.file)?;
             stored.verify()?;
-            stored.received = true;
             Ok::<_, io::Error>(Snapshot { meta, snapshot: SnapshotData::Stored(stored) })
         });
         let snapshot = opened.await??;

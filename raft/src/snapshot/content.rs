@@ -5,7 +5,7 @@
 //! length and the checksum of the rest.
 
 use std::io::{self, BufRead, BufReader, Read};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use baton_storage::{DiskFile, Pair, Visitor};
 
@@ -98,8 +98,6 @@ pub struct StoredSnapshot {
     checksum: u32,
     /// Where the pairs begin.
     pairs_at: u64,
-    /// The file has arrived from the leader, and does not have its final name yet.
-    pub received: bool,
     /// Set while the snapshot is sent to another node.
     pub copy: Option<Arc<CopyGuard>>,
 }
@@ -107,14 +105,8 @@ pub struct StoredSnapshot {
 impl StoredSnapshot {
     /// Opens a file and reads its position. Does not verify the checksum.
     pub fn open(file: Arc<Mutex<dyn DiskFile>>) -> io::Result<(SnapshotMeta, StoredSnapshot)> {
-        let mut stored = StoredSnapshot {
-            file,
-            length: HEADER as u64,
-            checksum: 0,
-            pairs_at: 0,
-            received: false,
-            copy: None,
-        };
+        let mut stored =
+            StoredSnapshot { file, length: HEADER as u64, checksum: 0, pairs_at: 0, copy: None };
         let start = stored.read(0, HEADER)?;
         if &start[..8] != MAGIC {
             return Err(invalid("this is not a snapshot"));
@@ -132,6 +124,11 @@ impl StoredSnapshot {
 
     fn lock(&self) -> MutexGuard<'_, dyn DiskFile + 'static> {
         self.file.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether the snapshot was opened from this handle.
+    pub(super) fn is_in(&self, file: &Weak<Mutex<dyn DiskFile>>) -> bool {
+        Arc::downgrade(&self.file).ptr_eq(file)
     }
 
     /// Length of the file in bytes.
