@@ -97,8 +97,28 @@ fn handle(cluster: &Cluster, s: u16) -> Option<(u64, GroupHandle)> {
     Some((leader, node.raft_group(s)?))
 }
 
+/// Sets a shard's voters. The caller has reserved all nodes, so no other step restarts a node that
+/// crashes at a failpoint meanwhile. The change may need that node for its quorum.
+async fn set(cluster: &Arc<Cluster>, shard: u16, wanted: BTreeSet<u64>) -> bool {
+    let supervisor = madsim::task::spawn(restart_crashed_nodes(cluster.clone()));
+    let is_set = request_voters(cluster, shard, wanted).await;
+    supervisor.abort();
+    is_set
+}
+
+async fn restart_crashed_nodes(cluster: Arc<Cluster>) {
+    loop {
+        pause(1_000).await;
+        for node in cluster.members() {
+            if cluster.sim.is_exit(cluster.host(node)) {
+                cluster.restart(node);
+            }
+        }
+    }
+}
+
 /// Asks the current leader until the shard has these voters.
-async fn set(cluster: &Arc<Cluster>, s: u16, wanted: BTreeSet<u64>) -> bool {
+async fn request_voters(cluster: &Arc<Cluster>, s: u16, wanted: BTreeSet<u64>) -> bool {
     let end = cluster.now().max(cluster.plan.disturbed_until()) + 15_000;
     while cluster.now() < end && !cluster.has_violation() {
         if let Some((leader, group)) = handle(cluster, s)
