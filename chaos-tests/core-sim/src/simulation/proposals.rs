@@ -30,6 +30,8 @@ const COUNTED_KINDS: [(&str, &str); 10] = [
 struct ProposedChanges {
     /// Removed members, and whether their partitions are held.
     removed: Vec<(GroupId, MemberId, bool)>,
+    /// The tokens of the holds that have ended.
+    released_holds: BTreeSet<FencingToken>,
     revoked: Vec<(GroupId, MemberId, Vec<Partition>)>,
     /// Classic groups with a new phase, and whether it is the join phase.
     rebalances: Vec<(GroupId, bool)>,
@@ -107,6 +109,9 @@ impl Simulation {
             Record::Removed { member, held, .. } => {
                 changes.removed.push((b.group.clone(), member.clone(), !held.is_empty()))
             }
+            Record::HoldReleased { token, .. } => {
+                changes.released_holds.insert(*token);
+            }
             Record::Keys(change) => self.record_changed_keys(n, b, change),
             Record::TombstonesExpired(_) => self.event_counts.hit("tombstones expired"),
             Record::DeclaredDead { member, .. } if changes.removes(&b.group, member) => {
@@ -115,13 +120,7 @@ impl Simulation {
             Record::DeclaredDead { .. } => self.event_counts.hit("holder declared dead"),
             Record::PlaceTaken { .. } => self.event_counts.hit("place taken during a pause"),
             Record::OffsetsExpired { partitions } => {
-                let removed = changes
-                    .removed
-                    .iter()
-                    .filter(|(g, ..)| *g == b.group)
-                    .map(|(_, m, _)| m.clone())
-                    .collect();
-                self.check_expired_offsets(n, &b.group, partitions, &removed)?;
+                self.check_expired_offsets(n, &b.group, partitions, changes)?;
             }
             Record::Classic(c) => {
                 self.check_proposed_phase(n, &b.group, c)?;
@@ -306,14 +305,14 @@ impl Simulation {
     }
 
     /// Offsets expire only for deleted topics, or after their retention if no member subscribes to
-    /// the topic and no removed member holds the partition. `removed` are the members that the same
-    /// batch has removed before.
+    /// the topic and no removed member holds the partition. `earlier` is what the preceding records
+    /// of the same entry have changed.
     fn check_expired_offsets(
         &mut self,
         n: usize,
         group: &GroupId,
         partitions: &[Partition],
-        gone: &BTreeSet<MemberId>,
+        earlier: &ProposedChanges,
     ) -> CheckResult {
         let Some(g) = self.replicas.nodes[n].shard.group(group) else { return Ok(()) };
         let image = &self.replicas.nodes[n].image;
@@ -323,9 +322,11 @@ impl Simulation {
                 .is_some_and(|o| image.topics.get(&p.topic).is_some_and(|t| t.id == o.topic_id))
         };
         let old: BTreeSet<Partition> = partitions.iter().filter(there).cloned().collect();
+        let stays = |member: &MemberId| !earlier.removes(group, member);
         if let Some(p) = old.iter().find(|p| {
-            g.owners.get(*p).is_some_and(|o| !gone.contains(&o.member))
-                || g.members.iter().any(|(id, m)| !gone.contains(id) && g.subscribes(m, &p.topic))
+            let owner = g.owners.get(*p).filter(|o| !earlier.released_holds.contains(&o.token));
+            owner.is_some_and(|o| stays(&o.member))
+                || g.members.iter().any(|(id, m)| stays(id) && g.subscribes(m, &p.topic))
         }) {
             return violation(
                 "durable",
