@@ -7,6 +7,9 @@
 //! Every election starts with a pre-vote, which nodes refuse while they hear from the leader or are
 //! bound by their promise. The order therefore only decides who asks first, never who may lead
 //! (`safety.md` 3). The random election timer of openraft remains as a fallback.
+//!
+//! An election takes four syncs in a row. On slow disks the next one would interrupt it, so a node
+//! that has voted backs off until the winner has a quorum.
 
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
@@ -21,6 +24,14 @@ use crate::quorum::QuorumContact;
 /// Elections that a node starts after one contact. A node that is disconnected for longer relies on
 /// the timer of openraft.
 const MAX_ELECTIONS: u32 = 8;
+/// How long a node starts no election after storing a vote. It doubles with each further one until
+/// a leader has a quorum. The winner is stored as a second vote, so the backoff then outlasts the
+/// silence of a leader whose first replies come late. Pre-votes are not stored, so they do not delay
+/// the recovery from a partition.
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(4);
+/// Replies to a leader's first messages prove nothing, because they may have come too late.
+const FIRST_MESSAGES: Duration = Duration::from_millis(300);
 
 /// This node's last contact with a group's leader.
 #[derive(Default)]
@@ -40,6 +51,13 @@ struct LastContact {
     leader: Option<NodeId>,
     /// Elections started since the last contact.
     elections: u32,
+    vote: Option<LastVote>,
+}
+
+#[derive(Clone, Copy)]
+struct LastVote {
+    stored_at: Instant,
+    backoff: Duration,
 }
 
 /// State of a group that decides whether this node may start an election.
@@ -99,6 +117,25 @@ impl LeaderContact {
             last.elections += 1;
             due_now = true;
         }
+    }
+
+    /// Notes that this node has stored a vote, or the result of an election.
+    pub fn record_vote(&self, now: Instant) {
+        let doubled = self.open_vote(now).map(|open| BACKOFF_MAX.min(2 * open.backoff));
+        let backoff = doubled.unwrap_or(BACKOFF_MIN);
+        self.last().vote = Some(LastVote { stored_at: now, backoff });
+    }
+
+    /// Whether the last election may still succeed, so that this node must not start another.
+    pub fn awaits_election(&self, now: Instant) -> bool {
+        self.open_vote(now).is_some_and(|vote| now < vote.stored_at + vote.backoff)
+    }
+
+    /// The last vote, unless a leader has had a quorum since.
+    fn open_vote(&self, now: Instant) -> Option<LastVote> {
+        let vote = self.last().vote?;
+        let is_too_old = |age| vote.stored_at + FIRST_MESSAGES + age >= now;
+        self.quorum.age().is_none_or(is_too_old).then_some(vote)
     }
 
     fn last(&self) -> std::sync::MutexGuard<'_, LastContact> {
@@ -173,6 +210,23 @@ mod tests {
         assert_eq!(turns(3, 2, 1, 900), vec![750]);
         assert_eq!(turns(1, 2, 1, 900), vec![630, 870]);
         assert_eq!(turns(1, 2, 1, 60_000).len(), 8, "a disconnected node stops after 8 elections");
+    }
+
+    #[test]
+    #[cfg(not(madsim))]
+    fn backoff_doubles_until_a_leader_has_a_quorum() {
+        let (contact, now) = (LeaderContact::default(), Instant::now());
+        assert!(!contact.awaits_election(now));
+        for backoff in [1_000, 2_000, 4_000, 4_000] {
+            contact.record_vote(now);
+            assert!(contact.awaits_election(now + (backoff - 1) * MS));
+            assert!(!contact.awaits_election(now + backoff * MS));
+        }
+        contact.quorum.receive(&[]);
+        assert!(contact.awaits_election(now + FIRST_MESSAGES));
+        assert!(!contact.awaits_election(now + 3_999 * MS));
+        contact.record_vote(now + 60_000 * MS);
+        assert_eq!(contact.last().vote.map(|vote| vote.backoff), Some(BACKOFF_MIN));
     }
 
     #[test]

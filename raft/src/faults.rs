@@ -4,6 +4,8 @@
 //! The state is thread-local, because a simulation runs on one thread. Hosts without an entry have
 //! no faults.
 
+pub mod links;
+
 use madsim::{
     rand::{Rng, thread_rng},
     task::NodeId,
@@ -81,6 +83,8 @@ struct Table {
     /// earlier terms, because responses to old requests may arrive late.
     promises: BTreeMap<(u16, u64), BTreeMap<NodeId, u64>>,
     counts: BTreeMap<&'static str, u64>,
+    /// By the ids of the two nodes, the lower one first.
+    links: BTreeMap<(u64, u64), links::LinkFaults>,
 }
 
 thread_local! { static TABLE: RefCell<Table> = RefCell::default(); }

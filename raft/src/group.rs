@@ -423,10 +423,15 @@ impl GroupHandle {
     ///
     /// # Errors
     ///
-    /// The voter has been silent for three heartbeats. After the request a leader serves nothing
-    /// more, so if the voter is down the group has no leader for an election timeout.
+    /// The voter has been silent for three heartbeats longer than the quorum. After the request a
+    /// leader serves nothing more, so if the voter is down the group has no leader for an election
+    /// timeout.
     pub async fn transfer_leadership_to(&self, to: NodeId) -> Result<(), String> {
-        let recent = Duration::from_millis(3 * self.shared.raft.config().heartbeat_interval);
+        let config = self.shared.raft.config();
+        // Replies are dated by their requests, so on a slow link even the newest one is old.
+        let delay_max = Duration::from_millis(config.election_timeout_max);
+        let delay = self.quorum_age().unwrap_or_default().min(delay_max);
+        let recent = delay + Duration::from_millis(3 * config.heartbeat_interval);
         match self.time_since_reply(to) {
             Some(silent) if silent <= recent => {}
             Some(silent) => {

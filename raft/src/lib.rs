@@ -50,6 +50,7 @@ mod state_machine;
 mod stored_formats;
 mod stored_group;
 pub mod tick;
+mod timings;
 mod types;
 
 pub use api::{
@@ -66,6 +67,7 @@ pub use peer::{Delivery, Refusals};
 pub use refusals::{RefusalStore, RefusedPeer};
 pub use runtime::{BoxFuture, blocking};
 pub use stored_group::StoredGroup;
+pub use timings::Condition;
 
 /// Internals for tests. Not part of the interface.
 #[doc(hidden)]

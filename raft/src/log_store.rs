@@ -22,6 +22,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
 use crate::api::RaftStartError;
+use crate::election::LeaderContact;
 use crate::log_writer::{Admission, LogWriter, WriteCallback, stopped};
 use crate::restore_guard::DurablePosition;
 use crate::types::{Entry, LogId, TypeConfig, Vote, decode, encode};
@@ -140,6 +141,8 @@ pub struct GroupLogStore {
     group: u16,
     cache: Arc<Mutex<Cache>>,
     writer: LogWriter,
+    /// Learns of every stored vote.
+    pub(crate) leader_contact: Arc<LeaderContact>,
 }
 
 impl GroupLogStore {
@@ -164,7 +167,12 @@ impl GroupLogStore {
         cache.committed_submitted = cache.committed;
         cache.purged = read_slot(&stored.meta, SLOT_PURGED)?;
         cache.announced = read_slot(&stored.meta, SLOT_INSTALL)?;
-        Ok(GroupLogStore { group, cache: Arc::new(Mutex::new(cache)), writer })
+        Ok(GroupLogStore {
+            group,
+            cache: Arc::new(Mutex::new(cache)),
+            writer,
+            leader_contact: Arc::default(),
+        })
     }
 
     /// Admits a proposal of this size. `None`: the disk is full.
@@ -367,6 +375,7 @@ impl RaftLogStorage<TypeConfig> for GroupLogStore {
             self.writer.submit(self.group, records, WriteCallback::Reply(tx))?;
         }
         rx.await.map_err(|_| stopped())??;
+        self.leader_contact.record_vote(tokio::time::Instant::now());
         crate::failpoint!("vote durable, not answered", self.group);
         Ok(())
     }

@@ -23,6 +23,7 @@ use crate::failure::NodeFailure;
 use crate::histogram::Histogram;
 use crate::log_store::durable_position;
 use crate::restore_guard::DurablePosition;
+use crate::timings::Timings;
 use crate::types::TypeConfig;
 
 mod admission;
@@ -116,6 +117,7 @@ pub struct LogHealth {
     pinning: Mutex<BTreeSet<GroupNo>>,
     /// How long it takes to write and sync a batch of records.
     pub sync_time: Histogram,
+    pub recent_syncs: Mutex<Timings>,
     pub changed: Notify,
 }
 
@@ -137,6 +139,14 @@ impl LogHealth {
             }
             tokio::time::sleep(Duration::from_millis(SPACE_POLL_MS)).await;
         }
+    }
+    fn record_sync(&self, took: Duration) {
+        // A simulated sync spends its time before the write.
+        #[cfg(madsim)]
+        let took = took + crate::faults::slow_disk();
+        self.sync_time.record(took);
+        let mut recent = self.recent_syncs.lock().unwrap_or_else(PoisonError::into_inner);
+        recent.record(Some(took), tokio::time::Instant::now());
     }
     pub fn is_pinning(&self, group: GroupNo) -> bool {
         self.pinning.lock().unwrap_or_else(PoisonError::into_inner).contains(&group)
@@ -216,8 +226,11 @@ impl LogWriter {
                 } else {
                     madsim::rand::thread_rng().gen_range(200..3_000)
                 };
+                // What arrives during the sync waits for the next one.
+                let mut batch = 0..queue.len();
                 tokio::time::sleep(Duration::from_micros(us) + crate::faults::slow_disk()).await;
-                if writer.write_batch(Some(first), || queue.try_recv().ok()).is_break() {
+                let more = || batch.next().and_then(|_| queue.try_recv().ok());
+                if writer.write_batch(Some(first), more).is_break() {
                     return;
                 }
             }
@@ -432,7 +445,7 @@ impl<D: Disk> Writer<D> {
         if self.failed.is_none() && !records.is_empty() {
             let began = Instant::now();
             match self.wal.commit(&records) {
-                Ok(()) => self.health.sync_time.record(began.elapsed()),
+                Ok(()) => self.health.record_sync(began.elapsed()),
                 Err(e) if e.kind() == io::ErrorKind::StorageFull => return None,
                 Err(e) => self.fail(e),
             }

@@ -21,7 +21,6 @@ use tokio::time::Instant;
 use crate::api::{GroupNo, NodeId, PeerError};
 use crate::election::LeaderContact;
 use crate::peer::{Delivery, Peers};
-use crate::restore_guard::RestoreGuard;
 use crate::snapshot::SnapshotData;
 use crate::types::{LogId, Snapshot, TypeConfig, Vote, decode, encode};
 
@@ -65,9 +64,12 @@ const COMPARE_LOG: u8 = 12;
 /// nodes of Baton 0.2 compare it with this one, so it serves as a code and must not change.
 const UNKNOWN_KIND: &str = "unknown message kind";
 
-const POSITIONS_INTERVAL: Duration = Duration::from_millis(1000);
-
+/// openraft's own timeouts suit only a fast network and disk, but it accepts later replies. A lease
+/// counts from the time of sending, so a late reply cannot lengthen it.
 const APPEND_TIMEOUT: Duration = Duration::from_millis(1000);
+const PRE_VOTE_TIMEOUT: Duration = Duration::from_millis(1000);
+/// A vote waits for the voter's disk.
+const VOTE_TIMEOUT: Duration = Duration::from_millis(3000);
 /// Interval between two attempts to send parts to a peer of an earlier version.
 const PARTS_RETRY: Duration = Duration::from_secs(10);
 
@@ -229,17 +231,15 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     async fn append_entries(
         &mut self,
         q: AppendEntriesRequest<TypeConfig>,
-        o: RPCOption,
+        _o: RPCOption,
     ) -> Appended {
         let mut body = encode(&q).map_err(Failure::local)?;
         // Before the request: a conflict that precedes the acknowledgement proves nothing.
         let acknowledged = self.leader_contact.quorum.acknowledged(self.to, q.vote);
         let response = if q.entries.is_empty() {
             body.extend_from_slice(&self.leader_contact.quorum.statement());
-            self.call(APPEND, body, false, o.hard_ttl()).await?
+            self.call(APPEND, body, false, APPEND_TIMEOUT).await?
         } else {
-            // openraft allows one heartbeat interval. Entries wait for the peer's disk, which may
-            // take longer, and a retry would only send them again.
             self.send_entries(body).await?
         };
         if response == AppendResponse::Conflict
@@ -253,17 +253,21 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     async fn vote(
         &mut self,
         q: VoteRequest<TypeConfig>,
-        o: RPCOption,
+        _o: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.rpc(VOTE, &wire::VoteRequest::from(q), o.hard_ttl()).await
+        self.rpc(VOTE, &wire::VoteRequest::from(q), VOTE_TIMEOUT).await
     }
 
     async fn pre_vote(
         &mut self,
         q: VoteRequest<TypeConfig>,
-        o: RPCOption,
+        _o: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.rpc(PRE_VOTE, &wire::VoteRequest::from(q), o.hard_ttl()).await
+        // Every election starts here, whichever timer has triggered it.
+        if self.leader_contact.awaits_election(Instant::now()) {
+            return Err(Failure::Refused("the last election may still succeed".into()).into());
+        }
+        self.rpc(PRE_VOTE, &wire::VoteRequest::from(q), PRE_VOTE_TIMEOUT).await
     }
 
     async fn transfer_leader(
@@ -289,28 +293,6 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
 
     fn backoff(&self) -> Option<Backoff> {
         Some(Backoff::new(std::iter::repeat(Duration::from_millis(100))))
-    }
-}
-
-/// Sends the durable positions of this node to its peers every second, so that they can detect an
-/// old copy of its data directory. Runs until `receivers` returns `None`.
-pub async fn send_positions(
-    restore_guard: RestoreGuard,
-    peers: Peers,
-    receivers: impl Fn() -> Option<Vec<NodeId>>,
-) {
-    loop {
-        crate::tick::sleep(POSITIONS_INTERVAL).await;
-        let Some(receivers) = receivers() else { return };
-        // An error means that the log has failed, which is reported elsewhere.
-        let Ok(statement) = restore_guard.make_statement().await else { return };
-        for to in receivers {
-            let (peers, statement) = (peers.clone(), statement.clone());
-            // A lost statement is not repeated: the next one contains all of it.
-            tokio::spawn(async move {
-                peers.call(to, 0, POSITIONS, statement, Delivery::Normal, POSITIONS_INTERVAL).await
-            });
-        }
     }
 }
 

@@ -16,7 +16,7 @@ use crate::api::{
     ForwardHandler, GroupNo, NodeId, PeerError, RaftConfig, RaftStartError, StateMachine,
 };
 use crate::checkpoint_store::{self, CheckpointStore};
-use crate::election::{self, LeaderContact};
+use crate::election;
 use crate::failure::NodeFailure;
 use crate::group::GroupHandle;
 use crate::histogram::{Histogram, Observations};
@@ -29,9 +29,11 @@ use crate::restore_guard::RestoreGuard;
 use crate::runtime::{BoxFuture, Executor, RaftThread};
 use crate::snapshot::{SnapshotDir, SnapshotFile};
 use crate::state_machine::StateMachineAdapter;
+use crate::timings::Timings;
 use crate::types::Raft;
 
 mod addresses;
+mod probes;
 mod removal;
 
 struct Shared {
@@ -52,6 +54,8 @@ struct Shared {
     adapters: Mutex<BTreeMap<GroupNo, StateMachineAdapter>>,
     failure: Arc<NodeFailure>,
     checkpointer: Mutex<Option<(Arc<Notify>, JoinHandle<()>)>>,
+    /// The recent round trips to each peer.
+    links: Mutex<BTreeMap<NodeId, Timings>>,
     /// Allows one `add_group` at a time, so that no group starts twice.
     adding: tokio::sync::Mutex<()>,
     closing: Arc<AtomicBool>,
@@ -81,6 +85,9 @@ fn openraft_config(c: &RaftConfig) -> Result<Config, RaftStartError> {
         // (`safety.md` 20).
         enable_leader_restore: Some(false),
         enable_pre_vote: Some(true),
+        // A leader without a quorum falls silent for this long. Otherwise its heartbeats could keep
+        // the followers from electing another one.
+        quorum_loss_probe_interval: Some(2 * c.election_max_ms),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(every),
         max_in_snapshot_log_to_keep: every / 5,
         replication_lag_threshold: every + every / 2,
@@ -167,6 +174,7 @@ impl RaftNode {
                 adapters: Mutex::new(BTreeMap::new()),
                 failure,
                 checkpointer: Mutex::new(None),
+                links: Mutex::default(),
                 adding: tokio::sync::Mutex::new(()),
                 closing: Arc::new(AtomicBool::new(false)),
                 listener: Mutex::new(None),
@@ -248,12 +256,7 @@ impl RaftNode {
         let longest = Duration::from_millis(self.shared.config.election_max_ms);
         let raft = &self.shared.thread.executor;
         raft.spawn(election::run(groups.clone(), longest));
-        let shared = Arc::downgrade(&self.shared);
-        raft.spawn(network::send_positions(
-            self.shared.restore_guard.clone(),
-            self.shared.peers.clone(),
-            move || shared.upgrade()?.current_peers(),
-        ));
+        raft.spawn(probes::run(Arc::downgrade(&self.shared)));
         tokio::spawn(log_retention::run(
             groups,
             self.shared.writer.health().clone(),
@@ -343,7 +346,7 @@ impl RaftNode {
             store.repair(s.config.node, adapter.last_applied()?).await?;
             let mut raft_config = s.raft_config.clone();
             Arc::make_mut(&mut raft_config).enable_elect = !store.lacks_removed_entries();
-            let leader_contact = Arc::<LeaderContact>::default();
+            let leader_contact = store.leader_contact.clone();
             let network = NetworkFactory {
                 peers: s.peers.clone(),
                 group: no,

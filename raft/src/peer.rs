@@ -39,7 +39,8 @@ use handshake::{accept_handshake, exchange_statements};
 pub use refusals::Refusals;
 use revocable::Revocable;
 
-const HANDSHAKE: Duration = Duration::from_millis(1000);
+/// With TLS, a handshake takes several round trips and waits for both disks.
+const HANDSHAKE: Duration = Duration::from_millis(2000);
 /// Silence after which a ping is sent, if replies are pending.
 const PING_AFTER: Duration = Duration::from_millis(300);
 const PING: u8 = 255;

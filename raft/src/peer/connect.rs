@@ -104,6 +104,10 @@ async fn connect_with(
     stream.set_zero_linger()?;
     let handshake = async {
         let mut stream = own.secure_outgoing(stream, address).await?;
+        #[cfg(madsim)]
+        {
+            stream = crate::faults::links::degrade(stream, own.node, to);
+        }
         connect_handshake(&mut stream, own, to, secret).await?;
         exchange_statements(&mut stream, &own.restore_guard, to).await?;
         Ok::<_, io::Error>(Revocable::wrap(stream, &own.secret, secret.clone()))
