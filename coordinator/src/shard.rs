@@ -22,6 +22,7 @@ mod fast_path;
 mod fields;
 mod group_timers;
 mod health;
+mod lapses;
 mod last_heard;
 mod leader_group;
 mod leader_state;
@@ -40,6 +41,7 @@ mod timers;
 pub use crate::{command::Ticket, timer::Timer};
 pub use actions::{Action, ChangedGroup, Now, ShardStats};
 pub use fields::Shard;
+pub use lapses::SHORT_LAPSE_MS;
 
 use crate::{
     budget::Budget,

@@ -30,11 +30,21 @@ pub struct Replica {
     /// The replica does nothing until this time; requests queue.
     pub paused: Ms,
     slow_pct: u64,
-    /// The time of its last call of `Shard::lead`.
+    /// When it began to lead, or its last lapse ended.
     pub led_at: Ms,
+    /// When it last had to start all timers at full length.
+    pub armed_at: Ms,
+    /// The short lapses in its term.
+    short_lapses: Vec<std::ops::Range<Ms>>,
 }
 
 impl Replica {
+    /// How long short lapses have postponed a timer that started at `since`.
+    pub fn postponed_since(&self, since: Ms) -> Ms {
+        let later = self.short_lapses.iter().filter(|lapse| lapse.start >= since);
+        later.map(|lapse| lapse.end - lapse.start).sum()
+    }
+
     /// The snapshot as another node receives it.
     fn serialized_snapshot(&self) -> (usize, Vec<u8>) {
         let mut shard = Shard::new(1, limits());
@@ -117,6 +127,8 @@ impl Replicas {
             wall_ahead_us: *r.pick(&[0, 0, 250_000, 60_000_000, 30 * DAY_US]).unwrap_or(&0),
             slow_pct: r.range(5, 60),
             led_at: 0,
+            armed_at: 0,
+            short_lapses: Vec::new(),
         };
         let mut nodes: Vec<Replica> = (0..3).map(new_replica).collect();
         let limits = limits_of(plan);
@@ -242,10 +254,10 @@ impl Replicas {
             }
             self.nodes[d.node].shard.step_down();
         }
-        if self.lapse.take_if(|(_, until)| now >= *until || faults_over).is_some()
+        if let Some((from, _)) = self.lapse.take_if(|(_, until)| now >= *until || faults_over)
             && let (Some(n), true) = (self.leader, self.ready)
         {
-            self.lead(n, now);
+            self.resume(n, now.min(from + LEASE_AGE), now, events);
         }
         if self.leader.is_none() && now >= self.elect_at {
             self.elect(r, events);
@@ -296,7 +308,23 @@ impl Replicas {
     fn lead(&mut self, n: usize, now: Ms) {
         let clocks = self.clocks(n, now);
         self.nodes[n].shard.lead(n as u64, self.term, clocks);
-        self.nodes[n].led_at = now;
+        (self.nodes[n].led_at, self.nodes[n].armed_at) = (now, now);
+        self.nodes[n].short_lapses.clear();
+    }
+
+    /// Ends a lapse of the lease that began at `from`.
+    fn resume(&mut self, n: usize, from: Ms, now: Ms, events: &mut EventCounts) {
+        let clocks = self.clocks(n, now);
+        let lapse_ms = clocks.mono_ms - self.clocks(n, from).mono_ms;
+        let node = &mut self.nodes[n];
+        node.shard.resume(lapse_ms, clocks);
+        node.led_at = now;
+        if lapse_ms > baton_coordinator::shard::SHORT_LAPSE_MS {
+            node.armed_at = now;
+        } else {
+            events.hit("timers postponed by a short lapse");
+            node.short_lapses.push(from..now);
+        }
     }
 
     /// Applies entries, starts a new leader, and takes or installs snapshots.

@@ -67,7 +67,7 @@ pub(super) struct LeaderState {
     pub(super) timers: Timers,
     /// The newest clock reading that a caller has passed in.
     clock_ms: Millis,
-    /// When all timers were last started at full length.
+    /// When the term began here, or the last lapse of the lease ended.
     pub(super) rearmed_at: Millis,
     /// When the queue was last polled. A driver that runs polls all the time.
     pub(super) polled_at: Millis,
@@ -139,6 +139,24 @@ impl LeaderState {
     pub(super) fn advance_clock(&mut self, now: Now) -> Now {
         self.clock_ms = self.clock_ms.max(now.mono_ms);
         Now { mono_ms: self.clock_ms, ..now }
+    }
+    /// Notes that requests are served from now on, and returns the advanced clock.
+    pub(super) fn start_serving(&mut self, now: Now) -> Now {
+        let now = self.advance_clock(now);
+        (self.rearmed_at, self.polled_at) = (now.mono_ms, now.mono_ms);
+        // Heartbeats that were refused during a lapse are newer than those that this leader knows.
+        self.groups.values_mut().for_each(|g| g.contacts.forget_all());
+        now
+    }
+    /// Lets every long poll end when its member expects it.
+    pub(super) fn arm_long_polls(&mut self, now: Now) {
+        for (id, g) in &self.groups {
+            for (member, long_poll) in &g.long_polls {
+                // A deadline in the past would mean that the driver was late, and move all timers.
+                let timer = Timer::EndLongPoll { member: member.clone() };
+                self.timers.arm(id, timer, long_poll.until.max(now.mono_ms));
+            }
+        }
     }
     pub(super) fn group(&self, id: &GroupId) -> &LeaderGroup {
         static NEW: LeaderGroup = LeaderGroup::NEW;

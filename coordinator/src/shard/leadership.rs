@@ -83,26 +83,19 @@ impl Shard {
         }
     }
 
-    /// Starts to lead, or continues after a lapse of the leader lease. The caller must have applied
-    /// every entry that was committed before `term`. All timers start at full length (`safety.md`
-    /// 19).
+    /// Starts to lead, or continues after a long lapse of the leader lease. The caller must have
+    /// applied every entry that was committed before `term`. All timers start at full length
+    /// (`safety.md` 19).
     pub fn lead(&mut self, node: u64, term: Term, now: Now) {
         if self.leader_state.as_ref().is_none_or(|l| l.term != term || l.node != node) {
             self.step_down();
             self.leader_state = Some(LeaderState::new(node, term, self.state.time_ms, now));
         }
         let Some(l) = &mut self.leader_state else { return };
-        let now = l.advance_clock(now);
-        (l.rearmed_at, l.polled_at) = (now.mono_ms, now.mono_ms);
+        let now = l.start_serving(now);
         let in_flight = l.restart_timers_in_flight(now);
         l.timers = Timers::default();
-        for (id, g) in &l.groups {
-            for (member, long_poll) in &g.long_polls {
-                // A deadline in the past would mean that the driver was late, and move all timers.
-                let timer = Timer::EndLongPoll { member: member.clone() };
-                l.timers.arm(id, timer, long_poll.until.max(now.mono_ms));
-            }
-        }
+        l.arm_long_polls(now);
         for (id, g) in &self.state.groups {
             arm_group(l, id, g, now);
             classic::take_over(l, id, g, &self.limits, now);
@@ -110,8 +103,6 @@ impl Shard {
         for ArmedTimer { group, timer, at } in in_flight {
             l.timers.arm(&group, timer, at);
         }
-        // Heartbeats that were refused during a lapse are newer than those that this leader knows.
-        l.groups.values_mut().for_each(|g| g.contacts.forget_all());
         self.refresh_groups(now);
     }
 

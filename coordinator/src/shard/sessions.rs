@@ -19,8 +19,8 @@ use crate::{
 /// Renews the session of an HTTP, consumer or Streams member whose heartbeat was accepted.
 ///
 /// The session lasts for the enforced time, not for a shorter advertised one (`safety.md` 11). It
-/// starts when the heartbeat arrived, but not before its last renewal or the last restart of all
-/// timers (`safety.md` 10).
+/// starts when the heartbeat arrived, but not before its last renewal or the end of the last
+/// lapse (`safety.md` 10).
 pub(super) fn renew_session(
     leader: &mut LeaderState,
     group: &GroupId,

@@ -156,7 +156,7 @@ impl Timers {
         }
         None
     }
-    /// Moves every deadline by `by` ms, because the driver was late.
+    /// Moves every deadline by `by` ms, because the driver was late or the lease had lapsed.
     pub fn postpone(&mut self, by: Millis) {
         self.queue.clear();
         for (group, timers) in &mut self.groups {

@@ -81,6 +81,15 @@ fn a_new_leader_gives_each_member_its_whole_session() {
 }
 
 #[test]
+fn a_short_lapse_leaves_the_decision_to_the_session() {
+    let (mut w, _) = harness();
+    end_connection(&mut w, "a", 0);
+    w.shard.resume(0, w.now);
+    w.advance(44_999);
+    assert!(has_members(&w));
+}
+
+#[test]
 fn the_timeout_applies_only_where_it_is_set() {
     for (timeout_ms, ends_after_ms) in
         [(None, 45_000), (Some(500), 500), (Some(0), 45_000), (Some(60_000), 45_000)]

@@ -141,6 +141,16 @@ fn a_new_leader_or_a_lapsed_lease_restarts_the_silence() {
 }
 
 #[test]
+fn even_a_short_lapse_restarts_the_silence() {
+    for case in CASES {
+        let (mut w, a, _) = start(case);
+        w.advance(60_000);
+        w.shard.resume(100, w.now);
+        assert_refused_for(&mut w, &a, 15_000);
+    }
+}
+
+#[test]
 fn a_long_heartbeat_interval_requires_a_longer_silence() {
     let (mut w, mut a, _) = start(Case::Member);
     w.set_config(Setting::HeartbeatInterval, Some(15_000));

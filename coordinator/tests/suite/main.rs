@@ -29,6 +29,7 @@ mod kafka_bugs;
 mod kafka_heartbeat;
 mod kafka_long_polls;
 mod keys;
+mod lapses;
 mod large_groups;
 mod leader_state;
 mod load;

@@ -186,6 +186,15 @@ fn leader_that_was_stalled_or_is_new_removes_nobody() {
 }
 
 #[test]
+fn short_lapse_cancels_a_takeover() {
+    let mut p = four();
+    p.abort(0);
+    p.w.shard.resume(1, p.w.now);
+    p.abort(1);
+    assert_eq!(p.removed(), 0);
+}
+
+#[test]
 fn timeout_is_off_or_between_100_ms_and_the_session() {
     let is_valid =
         |ms| GroupConfig { takeover_timeout_ms: ms, ..Default::default() }.validate().is_ok();

@@ -121,8 +121,8 @@ pub struct ShardDriver {
     check_began: Millis,
     /// When the last successful lease check ended.
     check_succeeded: Millis,
-    /// The lease has lapsed in this term. No request is served until all timers are armed again.
-    lapsed: bool,
+    /// When the lease lapsed in this term. No request is served until the timers have been moved.
+    lapsed_at: Option<Millis>,
 
     /// The wait until everything of a new term is applied.
     catch_up: Pending<Result<(), String>>,
@@ -176,7 +176,7 @@ impl ShardDriver {
             check_timers: false,
             check_began: now,
             check_succeeded: now,
-            lapsed: false,
+            lapsed_at: None,
             catch_up: None,
             catch_up_term: 0,
             catch_up_began: 0,
@@ -257,7 +257,7 @@ impl ShardDriver {
     fn sleep_duration(&self, now: Millis) -> Millis {
         let tick = if !self.ended_polls.is_empty() {
             self.next_refusals.saturating_sub(now)
-        } else if self.lapsed || now < self.catch_up_retry {
+        } else if self.lapsed_at.is_some() || now < self.catch_up_retry {
             RETRY_MS
         } else {
             TICK_MS - now % TICK_MS
@@ -265,7 +265,7 @@ impl ShardDriver {
         let timer = self.shared.shard().poll_timeout();
         let until_timer = timer.map_or(tick, |due| due.saturating_sub(now).min(tick));
         // A due timer may have to wait for a lease check. The loop must not spin during that time.
-        let shortest = if self.lease_check.is_some() || self.lapsed { 20 } else { 1 };
+        let shortest = if self.lease_check.is_some() || self.lapsed_at.is_some() { 20 } else { 1 };
         until_timer.clamp(shortest, TICK_MS)
     }
 
@@ -296,7 +296,7 @@ impl ShardDriver {
             ))
         } else if !self.cluster_exists && !request.command.restores_backup() {
             Some(Outcome::NotExecuted("the cluster is forming".into()))
-        } else if self.lapsed {
+        } else if self.lapsed_at.is_some() {
             Some(Outcome::NotExecuted("the shard's leader cannot reach a majority".into()))
         } else if self.shared.shard().leading_term().is_none() {
             Some(Outcome::NotExecuted("this node does not serve the shard".into()))

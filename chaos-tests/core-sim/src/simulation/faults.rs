@@ -40,7 +40,8 @@ impl Simulation {
             }
         }
         if self.rng.ppm(plan.lapse) && self.replicas.healthy() {
-            let until = now + self.rng.range(500, 8_000);
+            let longest = if self.rng.pct(50) { 2_000 } else { 8_000 };
+            let until = now + self.rng.range(500, longest);
             self.event_counts.hit("lease lapsed without an election");
             self.log_event(|_| format!("leader lease lapses until {until} ms without an election"));
             self.replicas.lapse(now, until);

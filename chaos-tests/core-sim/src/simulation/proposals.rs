@@ -367,7 +367,8 @@ impl Simulation {
             .get(&(group.clone(), m.clone(), incarnation))
             .copied()
             .unwrap_or_default();
-        let since = heard.max(self.replicas.nodes[n].led_at);
+        let since = heard.max(self.replicas.nodes[n].armed_at);
+        let since = since + self.replicas.nodes[n].postponed_since(since);
         timers::check_session_expiry(
             group,
             m,

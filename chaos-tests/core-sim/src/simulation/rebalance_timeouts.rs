@@ -154,7 +154,7 @@ impl Simulation {
         since: Option<Ms>,
     ) -> CheckResult {
         let node = &self.replicas.nodes[n];
-        let since = since.unwrap_or_default().max(node.led_at);
+        let since = since.unwrap_or_default().max(node.armed_at);
         let passed_ms = node.clock.at(self.now) - node.clock.at(since);
         timers::check_rebalance_expiry(group, member, timeout_ms, passed_ms)
     }

@@ -1,16 +1,17 @@
 //! Execution of the actions that a shard returns.
 
-use super::{Caller, DecidedResponse, ShardDriver, lease_lost};
+use super::{Caller, DecidedResponse, RETRY_MS, ShardDriver, lease_lost};
 use crate::replica::latency::between;
 use baton_coordinator::{
     command::GroupError,
     decide::offload::{Job, JobResult},
     records::{LogEntry, only_offsets},
-    shard::{Action, Now},
+    shard::{Action, Now, SHORT_LAPSE_MS},
     types::{encoding::FeatureLevel, ids::Millis},
 };
-use baton_raft::CommitNotice;
-use std::sync::atomic::Ordering;
+use baton_raft::{CommitNotice, GroupHandle, ProposeError};
+use std::{sync::atomic::Ordering, time::Duration};
+use tokio::time::Instant;
 
 /// After this time the loop of the shard lets other tasks run.
 const MAX_STEP_MS: Millis = 10;
@@ -72,8 +73,7 @@ impl ShardDriver {
     fn propose(&self, entry: LogEntry) {
         #[cfg(madsim)]
         let entry = poison(entry);
-        let (term, payload) = (entry.term, entry.encode(self.feature_level()));
-        let notice = commit_notice(&entry);
+        let (term, level) = (entry.term, self.feature_level());
         self.proposals.pending.fetch_add(1, Ordering::AcqRel);
         let (group, proposals, shared, clock, began) = (
             self.group.clone(),
@@ -84,8 +84,8 @@ impl ShardDriver {
         );
         tokio::spawn(async move {
             baton_raft::failpoint!("entry about to be proposed", group.number());
-            match group.propose_with(payload, notice).await {
-                Ok(_) => shared.latency.commit.record(between(began, clock.mono_ms())),
+            match propose_across_lapse(&group, entry, level).await {
+                Ok(()) => shared.latency.commit.record(between(began, clock.mono_ms())),
                 Err(error) => {
                     tracing::debug!(group = group.number(), %error, "proposal failed");
                     proposals.failed_term.fetch_max(term, Ordering::AcqRel);
@@ -118,6 +118,27 @@ impl ShardDriver {
             shared.shard().complete_job(result, clock.now());
             shared.wake.notify_one();
         });
+    }
+}
+
+/// Raft refuses entries while the lease has lapsed. A failed proposal restarts all timers, so this
+/// retries for the length of a short lapse (`safety.md` 19).
+async fn propose_across_lapse(
+    group: &GroupHandle,
+    entry: LogEntry,
+    level: FeatureLevel,
+) -> Result<(), ProposeError> {
+    let end = Instant::now() + Duration::from_millis(SHORT_LAPSE_MS);
+    loop {
+        let proposal = group.propose_with(entry.encode(level), commit_notice(&entry));
+        let Err(error) = proposal.await else { return Ok(()) };
+        if error.outcome_unknown || error.leader.is_some() || group.has_full_disk() {
+            return Err(error);
+        }
+        tokio::time::sleep(Duration::from_millis(RETRY_MS)).await;
+        if Instant::now() > end || group.term_and_leadership() != (entry.term, true) {
+            return Err(error);
+        }
     }
 }
 

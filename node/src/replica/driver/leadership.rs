@@ -79,7 +79,7 @@ impl ShardDriver {
         self.end_long_polls();
         while self.run_actions(now) {}
         self.lease_check = None;
-        self.lapsed = false;
+        self.lapsed_at = None;
         let unchecked: Vec<_> =
             self.checked_responses.drain(..).chain(self.decided.take_all()).collect();
         for r in unchecked {
@@ -107,7 +107,7 @@ impl ShardDriver {
         }
         self.last_led = term;
         self.transfers_before = self.group.transfer_count();
-        (self.lapsed, self.check_succeeded, self.check_began) = (false, now.mono_ms, now.mono_ms);
+        (self.lapsed_at, self.check_succeeded, self.check_began) = (None, now.mono_ms, now.mono_ms);
         self.update_metadata(self.meta.image(), now);
         let mut shard = self.shared.shard();
         shard.lead(self.node, term, now);

@@ -3,15 +3,13 @@
 use super::{RETRY_MS, ShardDriver, lease_lost};
 use crate::{locks::lock, replica::state_machine::LeaseCheck};
 use baton_coordinator::{
-    shard::Now,
-    types::ids::{Millis, Term},
+    shard::{Now, SHORT_LAPSE_MS},
+    types::ids::Term,
 };
 use baton_raft::tick::TICK_MS;
 use std::time::Duration;
 
 const CHECK_TIMEOUT: Duration = Duration::from_millis(1_000);
-/// A longer time without a successful check counts as a lapse. The process may have been suspended.
-const MAX_CHECK_GAP_MS: Millis = 1_500;
 
 impl ShardDriver {
     /// Starts a lease check if a response or a due timer needs one, or if the interval is over.
@@ -20,10 +18,11 @@ impl ShardDriver {
             let shard = self.shared.shard();
             (shard.leading_term().is_some(), shard.poll_timeout().is_some_and(|d| d <= now.mono_ms))
         };
+        let lapsed = self.lapsed_at.is_some();
         // An idle leader checks its lease at every tick, so that it notices a lapse.
-        let interval = if self.lapsed { RETRY_MS } else { TICK_MS - self.check_began % TICK_MS };
+        let interval = if lapsed { RETRY_MS } else { TICK_MS - self.check_began % TICK_MS };
         let needed = !self.decided.is_empty()
-            || (timers_due && !self.lapsed)
+            || (timers_due && !lapsed)
             || now.mono_ms >= self.check_began + interval;
         if !leading || self.lease_check.is_some() || !needed {
             return;
@@ -44,7 +43,7 @@ impl ShardDriver {
     }
 
     /// Releases or replaces the responses that waited for the lease check. Fires the due timers, or
-    /// arms all timers again after a lapse.
+    /// moves all timers after a lapse.
     pub(super) fn finish_lease_check(&mut self, result: Result<Term, String>, now: Now) {
         let leading = self.shared.shard().leading_term();
         let term = result.ok().filter(|t| leading == Some(*t));
@@ -62,16 +61,23 @@ impl ShardDriver {
             transfers: self.transfers_before,
         });
         let Some(term) = term else {
-            self.lapsed = leading.is_some();
+            // If the process was suspended, the check was due before it began.
+            let due = self.check_began.min(self.check_succeeded + TICK_MS);
+            self.lapsed_at = leading.and(self.lapsed_at.or(Some(due)));
             return;
         };
-        let lapsed =
-            self.lapsed || now.mono_ms.saturating_sub(self.check_succeeded) > MAX_CHECK_GAP_MS;
-        (self.lapsed, self.check_succeeded) = (false, now.mono_ms);
+        // A long time without any check is a lapse too.
+        let last_success = std::mem::replace(&mut self.check_succeeded, now.mono_ms);
+        let unchecked = Some(last_success).filter(|at| now.mono_ms > at + SHORT_LAPSE_MS);
         let mut shard = self.shared.shard();
-        if lapsed {
-            tracing::info!(shard = shard.id(), term, "lease expired, restarting all timers");
-            shard.lead(self.node, term, now);
+        if let Some(lapsed_at) = self.lapsed_at.take().or(unchecked) {
+            let ms = now.mono_ms.saturating_sub(lapsed_at);
+            if ms > SHORT_LAPSE_MS {
+                tracing::info!(shard = shard.id(), term, "lease expired, restarting all timers");
+            } else {
+                tracing::debug!(shard = shard.id(), term, ms, "lease expired, postponing timers");
+            }
+            shard.resume(ms, now);
         } else if self.check_timers {
             shard.handle_timeout(now);
         }

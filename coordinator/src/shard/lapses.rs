@@ -1,0 +1,60 @@
+//! What a lapse of the leader lease does to the timers (`safety.md` 19).
+
+use super::{actions::Now, fields::Shard, leader_state::LeaderState, queued::CommandSource};
+use crate::{timer::Timer, types::ids::Millis};
+
+/// After a longer lapse all timers restart, because Kafka clients need time to return.
+pub const SHORT_LAPSE_MS: Millis = 1_500;
+
+impl Shard {
+    /// Continues to lead after the leader lease has lapsed for `lapse_ms` within one term.
+    ///
+    /// A short lapse only postpones the deadlines. If it restarted them, one lapse per session
+    /// would keep a dead member from ever expiring.
+    pub fn resume(&mut self, lapse_ms: Millis, now: Now) {
+        let Some(l) = &mut self.leader_state else { return };
+        if lapse_ms > SHORT_LAPSE_MS {
+            let (node, term) = (l.node, l.term);
+            return self.lead(node, term, now);
+        }
+        let now = l.start_serving(now);
+        rearm_queued_expiries(l, now);
+        for id in self.state.groups.keys() {
+            l.timers.cancel_if(id, relies_on_silence);
+        }
+        l.postpone_timers(lapse_ms);
+        l.arm_long_polls(now);
+    }
+
+    /// The longest time for which a new leader would wait for a dead member.
+    pub fn longest_session_ms(&self) -> Millis {
+        let sessions = self.state.groups.values().flat_map(|g| {
+            let classic = g.as_classic().into_iter().flat_map(|classic| classic.members.values());
+            let members = g.members.values().map(|member| member.session_enforced_ms);
+            members
+                .chain(classic.map(|member| member.session_timeout_ms))
+                .chain(g.holds.values().map(|hold| hold.enforced_session_ms))
+        });
+        sessions.max().unwrap_or(0)
+    }
+}
+
+/// Whether the timer removes a member before its session ends. A heartbeat that was refused during
+/// the lapse would have stopped it.
+fn relies_on_silence(timer: &Timer) -> bool {
+    matches!(timer, Timer::Takeover { .. } | Timer::Disconnected { .. })
+}
+
+/// Turns the expiries that wait in the queue into timers again. A request that was refused during
+/// the lapse would have overtaken them.
+fn rearm_queued_expiries(l: &mut LeaderState, now: Now) {
+    l.deferred = Default::default();
+    l.queue.retain(|queued| match &queued.source {
+        CommandSource::Timer(Timer::Refresh | Timer::Sweep | Timer::ExpireTombstones(_)) => true,
+        CommandSource::Timer(timer) => {
+            l.timers.arm_if_absent(&queued.group, timer.clone(), now.mono_ms);
+            false
+        }
+        CommandSource::Request(_) | CommandSource::JobOutput(_) => true,
+    });
+}
