@@ -15,6 +15,7 @@ tests:
       - {series: 'baton_log_dropped_lines_total{instance="a"}', values: 7x60}
       - {series: 'baton_problem_groups{instance="a"}', values: 0x60}
       - {series: 'baton_upstream_problems{instance="a"}', values: 0x60}
+      - {series: 'baton_node_sick{instance="a", node_id="3"}', values: 1x4 0x56}
       - {series: 'baton_stalled_nodes{instance="a"}', values: 0x60}
       - {series: 'baton_clock_offset_seconds{instance="a"}', values: -1x60}
       - {series: 'baton_state_bytes{instance="a"}', values: 7x60}
@@ -39,6 +40,7 @@ tests:
       - {series: 'baton_diverged_replicas{instance="b"}', values: 1x60}
       - {series: 'baton_raft_has_quorum{instance="b", raft_group="shard-1"}', values: 0x60}
       - {series: 'baton_quarantined_groups{instance="b"}', values: 1x60}
+      - {series: 'baton_node_sick{instance="b", node_id="3"}', values: 1x15 0 1x44}
       - {series: 'baton_stalled_nodes{instance="b"}', values: 1x60}
       - {series: 'baton_clock_offset_seconds{instance="b"}', values: -6x60}
       - {series: 'baton_state_bytes{instance="b"}', values: 9x60}
@@ -69,6 +71,7 @@ tests:
           - {labels: '{alertname="BatonNoQuorum"}', value: 1}
           - {labels: '{alertname="BatonNodeNotReady"}', value: 1}
           - {labels: '{alertname="BatonNodeStalled"}', value: 1}
+          - {labels: '{alertname="BatonNodeSick"}', value: 1}
           - {labels: '{alertname="BatonStateNearBudget"}', value: 1}
           - {labels: '{alertname="BatonConnectionsNearLimit"}', value: 1}
           - {labels: '{alertname="BatonClockWrong"}', value: 1}

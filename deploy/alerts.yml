@@ -55,6 +55,15 @@ groups:
           summary: "A Baton node is stalled"
           action: "Run `baton cluster` for the node and the reason."
           runbook_url: "docs/operations/runbook.md#batonnodestalled"
+      - alert: BatonNodeSick
+        # The range bridges the moments in which the node looks well.
+        expr: max by (cluster, namespace, node_id) (max_over_time(baton_node_sick[1m])) > 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "Baton node {{ $labels.node_id }} is slow or unsteady"
+          action: "Run `baton health` for the reason."
+          runbook_url: "docs/operations/runbook.md#batonnodesick"
       - alert: BatonStateNearBudget
         expr: baton_state_bytes > 0.8 * baton_state_budget_bytes
         for: 1m

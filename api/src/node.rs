@@ -208,6 +208,7 @@ fn cluster(v: ClusterStatus) -> api::ClusterView {
         draining: n.draining,
         version: n.version,
         stall: n.stall,
+        sickness: n.sickness,
         divergence: n.divergence,
         principals_differ: differing.contains(&n.id),
         clock_offset_ms: n.clock_offset_ms,

@@ -47,6 +47,21 @@ def stalled(operator: Operator) -> None:
     cluster.end()
 
 
+def sick(operator: Operator) -> None:
+    cluster = operator.cluster.start()
+    watcher, node = cluster.nodes[0], cluster.nodes[2]
+    for _ in range(3):
+        wait_until("all are connected", lambda: "can fail: yes" in cluster.run("baton cluster"))
+        # Peers measure a link once a second, and nothing shows when they have.
+        time.sleep(3)
+        node.end(signal.SIGKILL)
+        wait_until("it is missed", lambda: watcher.metric("baton_nodes_alive") == [2])
+        node.start()
+    wait_until("the alert", lambda: watcher.metric("baton_node_sick")[2] == 1)
+    operator.run("baton health", "Node 3 is sick: it keeps losing contact")
+    cluster.end()
+
+
 def near_budget(operator: Operator) -> None:
     cluster, node = operator.cluster, operator.cluster.nodes[0]
     for each in cluster.nodes:
@@ -134,6 +149,7 @@ def lost_volume(operator: Operator) -> None:
 
 DRILLS: dict[str, tuple[str, Callable[[Operator], None]]] = {
     "BatonNodeStalled": ("new", stalled),
+    "BatonNodeSick": ("new", sick),
     "BatonStateNearBudget": ("new", near_budget),
     "BatonConnectionsNearLimit": ("new", near_connection_limit),
     "A node was added by mistake": ("plain", added_by_mistake),

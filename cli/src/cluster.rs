@@ -182,6 +182,7 @@ fn names_text(cluster: &ClusterView) -> Option<String> {
 /// What is wrong with a node, and what to do.
 pub fn node_problems(n: &NodeView) -> impl Iterator<Item = String> {
     let stall = n.stall.as_ref().map(|why| format!("Node {} is stalled: {why}.", n.node_id));
+    let sickness = n.sickness.as_ref().map(|why| format!("Node {} is sick: {why}.", n.node_id));
     let clock = n.clock_offset_ms.filter(|ms| ms.unsigned_abs() > CLOCK_OFFSET_MAX_MS).map(|ms| {
         let direction = if ms > 0 { "ahead of" } else { "behind" };
         let seconds = ms.unsigned_abs() / 1_000;
@@ -204,7 +205,7 @@ pub fn node_problems(n: &NodeView) -> impl Iterator<Item = String> {
             n.node_id
         )
     });
-    divergence.into_iter().chain(stall).chain(clock).chain(principals)
+    divergence.into_iter().chain(stall).chain(sickness).chain(clock).chain(principals)
 }
 
 /// What keeps groups from working outside Baton.

@@ -87,17 +87,26 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
         Command::Drain { node, .. } => {
             require_member(&api.get("/v1/cluster")?, node)?;
             api.send(Method::POST, &format!("/v1/nodes/{node}/drain"))?;
-            wait(api, || {
-                let cluster: ClusterView = api.get("/v1/cluster")?;
-                let led = cluster.shards.iter().filter(|s| s.leader == Some(node)).count();
-                Ok(NodeChangeResponse { done: led == 0, detail: format!("it leads {led} shards") })
-            })?;
+            wait(api, || Ok(drain_progress(&api.get("/v1/cluster")?, node)))?;
             let text = format!(
                 "node {node} will not lead shards until its drain is cancelled or it restarts"
             );
             done(api, &json!({"node_id": node, "draining": true}), &text)
         }
     }
+}
+
+/// A shard without a quorum shows no leader, but the node may still hold it.
+fn drain_progress(cluster: &ClusterView, node: u64) -> NodeChangeResponse {
+    let shards = cluster.shards.iter();
+    let led = shards.clone().filter(|s| s.leader == Some(node)).count();
+    let may_vote = |voters: &[u64]| voters.is_empty() || voters.contains(&node);
+    let lost = shards.filter(|s| s.leader.is_none() && may_vote(&s.voters)).count();
+    let mut detail = format!("it leads {led} shards");
+    if lost > 0 {
+        detail += &format!(", and waits for a quorum in {}", count(lost, "shard"));
+    }
+    NodeChangeResponse { done: led + lost == 0, detail }
 }
 
 fn require_member(cluster: &ClusterView, node: u64) -> Result<(), Failure> {
@@ -258,6 +267,19 @@ fn wait(
 mod tests {
     use super::*;
     use baton_api_types::ShardView;
+
+    #[test]
+    fn a_shard_without_a_quorum_is_not_drained() {
+        let is_done = |leader, voters: [u64; 3]| {
+            let voters = voters.to_vec();
+            let shards = vec![baton_api_types::ShardView { leader, voters, ..Default::default() }];
+            drain_progress(&ClusterView { shards, ..Default::default() }, 3).done
+        };
+        assert!(is_done(Some(1), [1, 2, 3]));
+        assert!(!is_done(Some(3), [1, 2, 3]));
+        assert!(!is_done(None, [1, 2, 3]));
+        assert!(is_done(None, [1, 2, 4]));
+    }
 
     #[test]
     fn removal_warns_if_no_other_node_could_fail_afterwards() {

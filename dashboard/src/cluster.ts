@@ -55,6 +55,7 @@ export function clusterProblems(c: ClusterView): Attention[] {
     const more =
       spareNodes(c) > 0 ? 'another node can still fail' : 'NO other node can fail safely';
     if (!n.alive) add(`node ${n.node_id}`, lost > 0 ? 'not responding' : `not responding; ${more}`);
+    if (n.sickness) add(`node ${n.node_id}`, `is sick: ${n.sickness}`);
     if (hasWrongClock(n)) add(`node ${n.node_id}`, `its clock is ${clockText(n.clock_offset_ms!)}`);
     if (n.divergence)
       add(`node ${n.node_id}`, `has diverged in ${n.divergence}: keep its data, see the runbook`);

@@ -4,6 +4,7 @@ pub mod addresses;
 pub mod balance;
 pub mod bootstrap;
 pub mod drain;
+pub mod handover;
 pub mod history_budget;
 pub mod identity;
 pub mod membership;

@@ -35,6 +35,8 @@ pub struct NodeConfig {
     pub read_budget: usize,
     /// A node that has made no progress for this time is stalled.
     pub stall_ms: u64,
+    /// How long the voters of a shard must be steady before the balancer moves it.
+    pub steady_ms: u64,
     /// The topics follow those of a Kafka cluster, so users cannot change them here.
     pub topics_from_upstream: bool,
     /// The field `node` above replaces `raft.node`.
@@ -66,6 +68,7 @@ impl Default for NodeConfig {
             history_budget: history_budget(8 << 30),
             read_budget: read_budget(8 << 30),
             stall_ms: 4_000,
+            steady_ms: 30_000,
             topics_from_upstream: false,
             raft: RaftConfig::default(),
             directory: 0,

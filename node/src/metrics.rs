@@ -141,6 +141,13 @@ fn add_health(samples: &mut Samples, inner: &Inner) -> Result {
         "Nodes whose disk, shards or threads are stalled, as seen by this node.",
         inner.cluster().nodes.iter().filter(|node| node.stall.is_some()).count(),
     )?;
+    let vitals = inner.cluster_vitals();
+    let is_sick = |node| u64::from(vitals.describe_sickness(node).is_some());
+    samples.labeled_gauge(
+        "baton_node_sick",
+        "1 if the node has a slow disk or link, or keeps losing contact, as seen by this node.",
+        inner.nodes().into_keys().map(|node| ([("node_id", node.to_string())], is_sick(node))),
+    )?;
     samples.gauge(
         "baton_diverged_replicas",
         "Raft groups in which this node's data differs from a peer's, and no quorum agrees with it.",

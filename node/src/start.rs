@@ -2,8 +2,8 @@
 
 use crate::{
     cluster::{
-        addresses, balance, bootstrap, history_budget::trim_history, identity::PeerVerifier,
-        membership, moved_shards::remove_moved, stall,
+        addresses, balance, bootstrap, handover, history_budget::trim_history,
+        identity::PeerVerifier, membership, moved_shards::remove_moved, stall,
     },
     config::{NodeConfig, storage_ident},
     errors::StartError,
@@ -100,9 +100,9 @@ fn run(
         inner.shards.iter().for_each(|shard| inner.start_driver(shard));
         inner.spawn(bootstrap::initialize_groups(inner.clone()));
         inner.spawn(bootstrap::register(inner.clone()));
-        inner.spawn(balance::exchange_status(inner.clone()));
+        inner.spawn(handover::exchange_status(inner.clone()));
         inner.spawn(quorum::log_changes(inner.clone()));
-        inner.spawn(balance::balance(inner.clone()));
+        inner.spawn(balance::balance(inner.clone(), empty && !inner.config.join));
         inner.spawn(upgrade::raise_feature_level(inner.clone()));
         inner.spawn(addresses::follow(inner.clone()));
         inner.spawn(membership::place_shards(inner.clone()));

@@ -103,7 +103,7 @@ const MODULES: &[(&str, &[&str], Layers)] = &[
     (
         "node",
         &["health"],
-        &[&["clocks", "divergence", "principals", "quorum", "upgrade"], &["status"]],
+        &[&["clocks", "divergence", "principals", "quorum", "sickness", "upgrade"], &["status"]],
     ),
     ("node", &["cluster"], CLUSTER_LAYERS),
     (
@@ -193,7 +193,7 @@ const SHARD_LAYERS: Layers = &[
     &["decide_command"],
     &["decide_queue"],
     // What the driver calls.
-    &["fast_path", "leadership", "replica"],
+    &["fast_path", "lapses", "leadership", "replica"],
 ];
 
 const NODE_LAYERS: Layers = &[
@@ -220,8 +220,8 @@ const REPLICA_LAYERS: Layers = &[
 ];
 
 const CLUSTER_LAYERS: Layers = &[
-    &["balance", "bootstrap", "history_budget", "identity", "moved_shards"],
-    &["drain", "stall"],
+    &["bootstrap", "handover", "history_budget", "identity", "moved_shards"],
+    &["balance", "drain", "stall"],
     &["membership"],
     &["addresses"],
 ];

@@ -114,6 +114,9 @@ pub struct NodeView {
     /// Why the node is stalled; null if it is not.
     #[serde(default)]
     pub stall: Option<String>,
+    /// In what way the node is slow or unsteady; absent if it is neither.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sickness: Option<String>,
     /// Which of the node's data differs from that of other nodes; absent if none does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub divergence: Option<String>,

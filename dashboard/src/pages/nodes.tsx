@@ -65,6 +65,7 @@ function state(n: NodeView): string {
   if (!n.alive) return 'not responding';
   if (n.divergence) return 'diverged';
   if (n.principals_differ) return 'principals differ';
+  if (n.sickness) return 'sick';
   return !n.voter ? 'joining' : n.draining ? 'draining' : 'ok';
 }
 
@@ -75,7 +76,7 @@ function nodeColumns(view: ClusterView): Column<NodeView>[] {
     {
       head: 'State',
       cell: (n) => (
-        <span class={n.alive && !n.principals_differ && !n.divergence ? '' : 'alert'}>
+        <span class={n.alive && !n.principals_differ && !n.divergence && !n.sickness ? '' : 'alert'} title={n.sickness}>
           {state(n)}
         </span>
       ),

@@ -1,188 +1,126 @@
-//! Exchange of status between nodes, balancing of leaderships, and their transfer before a stop.
+//! Distributes the leaderships evenly over the nodes.
 //!
-//! Safety does not depend on this module, because Raft executes every transfer.
+//! Balancing is optional, and has a price: a new leader restarts all sessions (`safety.md` 19), and a
+//! transfer that involves a sick node can leave the shard without a leader. So a shard moves only
+//! while its voters are steady, and after its leader has had the time to expire dead members.
 
 use crate::{
-    locks::lock,
-    messages::{
-        peer::{PeerRequest, PeerResponse},
-        status::NodeStatus,
-    },
-    placement,
+    cluster::handover::{self, TRANSFER_TIME, accepts_leaderships, led_groups},
+    placement::{Leaders, Nodes, next_transfer},
     raft_group::RaftGroup,
-    requests::forward::{self, PeerCallError},
     state::inner::Inner,
 };
+use baton_coordinator::types::ids::Millis;
 use baton_raft::NodeId;
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
-const STATUS_INTERVAL: Duration = Duration::from_millis(1_000);
-/// Shortest interval, while requests wait for the leader of a shard that this node does not host.
-const MIN_STATUS_INTERVAL: Duration = Duration::from_millis(100);
-const BALANCE_INTERVAL: Duration = Duration::from_millis(2_000);
-/// The time that nodes need to learn of a new leader.
-const TRANSFER_TIME: Duration = Duration::from_millis(300);
-const DRAIN_MS: u64 = 8_000;
-pub const PING_TIMEOUT: Duration = Duration::from_millis(300);
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The time to remove a member whose session has expired.
+const EXPIRY_MS: Millis = 2_000;
+/// A cluster counts as new until its leaderships are even, but at most for this long.
+const NEW_CLUSTER_MS: Millis = 30_000;
 
-/// Exchanges the status with every peer, until the node stops. All at the same time, so that silent
-/// peers do not make the others look dead.
-pub async fn exchange_status(inner: Arc<Inner>) {
+struct Balancer {
+    inner: Arc<Inner>,
+    /// Until then the cluster is new, and its shards move without waiting.
+    new_until: Millis,
+    /// A transfer has failed, so no shard moves before this time.
+    paused_until: Millis,
+}
+
+/// Runs until this node stops. `is_founder`: this process takes part in forming the cluster.
+pub async fn balance(inner: Arc<Inner>, is_founder: bool) {
+    let new_until = if is_founder { Millis::MAX } else { 0 };
+    let mut balancer = Balancer { inner: inner.clone(), new_until, paused_until: 0 };
     loop {
-        let exchange = |node| tokio::spawn(exchange_status_with(inner.clone(), node));
-        let running: Vec<_> = inner.other_nodes().chain(strangers(&inner)).map(exchange).collect();
-        let regular = async {
-            for exchange in running {
-                // An error means that the node stops.
-                let _ = exchange.await;
-            }
-            baton_raft::tick::sleep(STATUS_INTERVAL).await;
-        };
-        let earliest = tokio::time::Instant::now() + MIN_STATUS_INTERVAL;
-        let early = async {
-            inner.status_wanted.notified().await;
-            tokio::time::sleep_until(earliest).await;
-        };
-        tokio::select! { biased;
-            () = regular => {}
-            () = early => {}
-        }
-    }
-}
-
-/// The nodes in the settings that have never belonged to this cluster. If they refuse this node, it
-/// has another cluster's data directory.
-fn strangers(inner: &Inner) -> Vec<NodeId> {
-    let (image, members) = (inner.meta.image(), inner.nodes());
-    let is_known =
-        |node: &NodeId| members.contains_key(node) || image.directories.contains_key(node);
-    inner.config.peers.keys().copied().filter(|n| *n != inner.config.node && !is_known(n)).collect()
-}
-
-async fn exchange_status_with(inner: Arc<Inner>, node: NodeId) {
-    let status = inner.own_status();
-    if ping(&inner, node, status, STATUS_INTERVAL).await.is_none() {
-        inner.note_silence(node);
-    }
-}
-
-/// Sends the status of this node to a peer, and returns that of the peer if it answers in time.
-pub async fn ping(
-    inner: &Inner,
-    node: NodeId,
-    own: NodeStatus,
-    timeout: Duration,
-) -> Option<NodeStatus> {
-    let sent = inner.now();
-    let response = forward::call(inner, node, &PeerRequest::Ping(own), timeout).await;
-    if let Err(PeerCallError::NotExecuted(_)) = response
-        && let Some(peer) = lock(&inner.peers).get_mut(&node)
-        && !peer.is_unreachable
-    {
-        peer.is_unreachable = true;
-        inner.peer_lost.notify_one();
-    }
-    let Ok(PeerResponse::Pong(status)) = response else { return None };
-    inner.compare_clock(node, status.details.wall_us, sent);
-    inner.receive_status(node, status.clone());
-    Some(status)
-}
-
-/// Whether the node answers now and accepts leaderships.
-async fn accepts_leaderships(inner: &Inner, node: NodeId) -> bool {
-    ping(inner, node, inner.own_status(), PING_TIMEOUT).await.is_some_and(|status| !status.draining)
-}
-
-/// Distributes the leaderships evenly over the nodes, until this node stops.
-pub async fn balance(inner: Arc<Inner>) {
-    loop {
-        baton_raft::tick::sleep(BALANCE_INTERVAL).await;
+        baton_raft::tick::sleep(INTERVAL).await;
         // A draining node may have been elected since.
         if inner.draining.load(Ordering::Acquire) && led_groups(&inner).next().is_some() {
-            drain(&inner).await;
+            handover::drain(&inner).await;
         }
-        while transfer_one(&inner).await {}
+        handover::give_way_if_unfit(&inner).await;
+        while balancer.transfer_one().await {}
     }
 }
 
-/// Transfers one leadership if this node leads too many shards. Returns whether the transfer has
-/// succeeded.
-async fn transfer_one(inner: &Inner) -> bool {
-    if inner.draining.load(Ordering::Acquire) {
-        return false;
+impl Balancer {
+    /// Transfers one leadership if this node leads too many shards. Returns whether the transfer
+    /// has succeeded.
+    async fn transfer_one(&mut self) -> bool {
+        let inner = self.inner.clone();
+        let (mut leaders, this) = (current_leaders(&inner), inner.config.node);
+        let available = inner.nodes().into_keys().filter(|n| inner.is_available(*n)).collect();
+        let is_new = self.is_cluster_new(&leaders, &available);
+        if !inner.is_available(this) || next_transfer(&leaders, &available, this).is_none() {
+            return false;
+        }
+        for (no, (leader, targets)) in &mut leaders {
+            if *leader == this && !is_new && !self.may_move(*no) {
+                targets.clear();
+            }
+        }
+        let Some((no, to)) = next_transfer(&leaders, &available, this) else { return false };
+        let shard = no.shard();
+        // The node may have stopped since its last status.
+        if !accepts_leaderships(&inner, to).await {
+            return false;
+        }
+        if let Err(reason) = inner.transfer_local(shard, to).await {
+            tracing::debug!(shard, to, %reason, "leadership not transferred");
+            return false;
+        }
+        let has_moved = wait_for_leader(&inner, no, to).await;
+        if !has_moved {
+            self.paused_until = inner.now() + inner.config.steady_ms;
+        }
+        has_moved
     }
-    let voters = inner.shard_voters().into_iter();
-    let leaders = voters.filter_map(|(no, mut voters)| {
+
+    fn is_cluster_new(&mut self, leaders: &Leaders, available: &Nodes) -> bool {
+        let inner = &self.inner;
+        if inner.now() < self.new_until && leaders.len() == inner.shards.len() {
+            let is_even = available.len() == inner.nodes().len()
+                && available.iter().all(|node| next_transfer(leaders, available, *node).is_none());
+            let remaining_ms = if is_even { 0 } else { NEW_CLUSTER_MS };
+            self.new_until = self.new_until.min(inner.now() + remaining_ms);
+        }
+        inner.now() < self.new_until
+    }
+
+    /// Whether a shard that this node leads may move for the sake of balance.
+    fn may_move(&self, no: RaftGroup) -> bool {
+        let (inner, now) = (&self.inner, self.inner.now());
+        let report = inner.report(no);
+        let is_steady = now >= self.paused_until
+            && report.ready.is_some_and(|ready| ready == report.voters)
+            && inner.cluster_vitals().are_steady(&report.voters, inner.config.steady_ms);
+        is_steady && {
+            let shard = inner.shards[usize::from(no.shard())].shard();
+            let has_outlasted = |since| now >= since + shard.longest_session_ms() + EXPIRY_MS;
+            shard.leading_since().is_some_and(has_outlasted)
+        }
+    }
+}
+
+/// The leader of each shard that has one, and the voters that may lead it.
+fn current_leaders(inner: &Inner) -> Leaders {
+    let leaders = inner.shard_voters().into_iter().filter_map(|(no, mut voters)| {
         voters.retain(|node| !inner.is_outvoted(*node, no));
         Some((no, (inner.leader(no)?, voters)))
     });
-    let available = inner.nodes().into_keys().filter(|node| inner.is_available(*node)).collect();
-    let next = placement::next_transfer(&leaders.collect(), &available, inner.config.node);
-    let Some((no, to)) = next else { return false };
-    let shard = no.shard();
-    // The node may have stopped since its last status.
-    if !accepts_leaderships(inner, to).await {
-        return false;
-    }
-    if let Err(reason) = inner.transfer_local(shard, to).await {
-        tracing::debug!(shard, to, %reason, "leadership not transferred");
-        return false;
-    }
-    tokio::time::sleep(TRANSFER_TIME).await;
-    !inner.leads(no)
+    leaders.collect()
 }
 
-/// The Raft groups that this node leads.
-fn led_groups(inner: &Inner) -> impl Iterator<Item = RaftGroup> {
-    inner.raft_groups().filter(|no| inner.leads(*no))
-}
-
-/// Transfers all leaderships, including that of the meta group. Long polls end when this node steps
-/// down. The caller has marked the node as draining.
-pub async fn drain(inner: &Inner) {
-    let _one_at_a_time = inner.transferring.lock().await;
-    let end = inner.now() + DRAIN_MS;
-    while inner.now() < end && inner.draining.load(Ordering::Acquire) {
-        // This also reports the draining state, so that no node transfers a leadership back.
-        let mut targets = Vec::new();
-        for node in inner.other_nodes() {
-            if accepts_leaderships(inner, node).await {
-                targets.push(node);
-            }
-        }
-        if led_groups(inner).next().is_none() {
-            return;
-        }
-        if targets.is_empty() {
-            tracing::warn!("no other node is available: this node keeps its leaderships");
-            return;
-        }
-        hand_over(inner, &targets).await;
-        // A transfer usually takes a few ms.
-        for _ in 0..20 {
-            tokio::time::sleep(TRANSFER_TIME / 20).await;
-            if led_groups(inner).next().is_none() {
-                return;
-            }
+/// Returns whether `node` has taken over. On a slow link, that takes several times as long.
+async fn wait_for_leader(inner: &Inner, no: RaftGroup, node: NodeId) -> bool {
+    for _ in 0..4 {
+        tokio::time::sleep(TRANSFER_TIME).await;
+        if inner.leader(no) == Some(node) {
+            return true;
         }
     }
-}
-
-/// Asks these nodes to take over the Raft groups that this node leads.
-pub async fn hand_over(inner: &Inner, targets: &[NodeId]) {
-    let led: Vec<RaftGroup> = led_groups(inner).collect();
-    for (i, no) in led.into_iter().enumerate() {
-        let Some(group) = inner.group(no) else { continue };
-        let mut voters = group.voters();
-        voters.retain(|node| !inner.is_outvoted(*node, no));
-        let mut next = targets.iter().cycle().skip(i).take(targets.len());
-        if let Some(to) = next.find(|node| voters.contains(node)).copied()
-            && let Err(reason) = group.transfer_leadership_to(to).await
-        {
-            tracing::debug!(group = no.0, to, %reason, "leadership not transferred");
-        }
-    }
+    false
 }

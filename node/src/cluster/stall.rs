@@ -5,7 +5,7 @@
 //! own turns instead of time: a process that was suspended as a whole is not stalled.
 
 use crate::{
-    cluster::balance::{self, PING_TIMEOUT},
+    cluster::handover::{self, PING_TIMEOUT},
     locks::lock,
     raft_group::META,
     state::inner::Inner,
@@ -87,8 +87,8 @@ fn report(inner: &Inner, stall: Option<String>) {
 async fn give_way(inner: &Inner) {
     let mut targets = Vec::new();
     for node in inner.other_nodes() {
-        let status = balance::ping(inner, node, inner.brief_status(), PING_TIMEOUT).await;
+        let status = handover::ping(inner, node, inner.brief_status(), PING_TIMEOUT).await;
         targets.extend(status.filter(|status| !status.draining).map(|_| node));
     }
-    balance::hand_over(inner, &targets).await;
+    handover::hand_over(inner, &targets).await;
 }

@@ -68,6 +68,7 @@ impl Inner {
                 free_bytes: Some(self.budget.own_free()),
                 profile: self.profile_of(self.config.node),
                 checksums: self.checksum_reports(),
+                vitals: self.own_vitals(),
             },
         }
     }
@@ -121,7 +122,7 @@ impl Inner {
     pub fn cluster(&self) -> ClusterStatus {
         let image = self.meta.image();
         let peers = lock(&self.peers).clone();
-        let this = self.config.node;
+        let (this, vitals) = (self.config.node, self.cluster_vitals());
         let (mut members, voters) = (self.nodes(), self.voters());
         let known = members.keys().chain(image.directories.keys());
         let next_node = known.max().map_or(1, |id| id + 1);
@@ -150,23 +151,10 @@ impl Inner {
                 let alive = peers.get(id).filter(|p| p.is_alive(self.now()));
                 alive.and_then(|p| p.status.details.stall.clone())
             },
+            sickness: vitals.describe_sickness(*id),
             divergence: self.describe_divergence(*id),
             clock_offset_ms: self.clock_offset_ms(*id),
             profile: self.profile_of(*id),
-        });
-        let shards = (0..).zip(&self.shards).map(|(s, shared)| {
-            let raft = self.raft_status(RaftGroup::of(s));
-            ShardStatus {
-                shard: s,
-                // The lock of a stalled shard may never become free.
-                serving: raft.quorum
-                    && !self.is_stalled()
-                    && shared.shard().leading_term().is_some(),
-                stopped: shared.stopped(),
-                // Raft reports an entry somewhat later than the shard.
-                applied: raft.applied.max(shared.applied()),
-                ..raft
-            }
         });
         ClusterStatus {
             cluster_id: image.cluster_id,
@@ -182,8 +170,22 @@ impl Inner {
             state_budget: self.budget_usage(),
             nodes: nodes.collect(),
             meta: ShardStatus { stopped: self.meta.stopped(), ..self.raft_status(META) },
-            shards: shards.collect(),
+            shards: (0..self.config.shards).map(|shard| self.shard_status(shard)).collect(),
             problems: self.known_problems(&peers),
+        }
+    }
+
+    fn shard_status(&self, shard: u16) -> ShardStatus {
+        let shared = &self.shards[usize::from(shard)];
+        let raft = self.raft_status(RaftGroup::of(shard));
+        ShardStatus {
+            shard,
+            // The lock of a stalled shard may never become free.
+            serving: raft.quorum && !self.is_stalled() && shared.shard().leading_term().is_some(),
+            stopped: shared.stopped(),
+            // Raft reports an entry somewhat later than the shard.
+            applied: raft.applied.max(shared.applied()),
+            ..raft
         }
     }
 

@@ -9,7 +9,7 @@ use baton_coordinator::{
         ids::{GroupId, Term, TopicName},
     },
 };
-use baton_raft::NodeId;
+use baton_raft::{Condition, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -78,6 +78,19 @@ pub struct NodeDetails {
     /// The Raft groups that the node hosts, from feature level 7.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub checksums: BTreeMap<RaftGroup, ChecksumReport>,
+    /// None before version 0.7.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vitals: Option<Vitals>,
+}
+
+/// What a node has measured of its disk and links.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Vitals {
+    pub disk: Condition,
+    pub links: BTreeMap<NodeId, Condition>,
+    /// The node hears from a leader of the meta group that has a quorum.
+    pub has_meta_leader: bool,
 }
 
 impl NodeDetails {
@@ -199,6 +212,8 @@ pub struct ClusterNode {
     pub version: Option<String>,
     /// Why the node makes no progress.
     pub stall: Option<String>,
+    /// In what way the node is slow or unsteady, and what to check.
+    pub sickness: Option<String>,
     /// Which of its data differs from that of other nodes.
     pub divergence: Option<String>,
     /// How far its wall clock is ahead of that of the cluster, in ms. None if that is unknown.

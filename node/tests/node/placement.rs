@@ -41,6 +41,7 @@ async fn wait_until_even(w: &NodeHarness, nodes: &[u64]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shards_move_when_nodes_come_and_go() {
     let mut w = NodeHarness::stopped(5);
+    w.configure = Box::new(|config| config.steady_ms = 0);
     let later = w.peers.split_off(&4);
     let mut w = w.start_stopped(&vec![Handle::current(); 3]).await;
     extend_sessions(w.any(0), "g").await;
