@@ -92,7 +92,8 @@ pub const ALL: [Invariant; 25] = [
         "I8",
         "live",
         &[Core, Cluster, Processes],
-        "After the faults stop, every group becomes stable within a limited time.",
+        "After the faults stop, every group becomes stable within a limited time. One sick node \
+         stops no group.",
     ),
     i(
         "I9",

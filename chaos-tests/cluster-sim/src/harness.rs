@@ -57,6 +57,7 @@ pub struct Observed {
     pub deleting: u64,
     /// The grants that a member has used beside their next owner, and why that is waived.
     pub waived_grants: BTreeMap<(String, u64), Waiver>,
+    pub sick_node: Option<(u64, super::sickness::Sickness)>,
     pub warm: super::warm::WarmGroup,
 }
 impl Observed {
@@ -325,6 +326,12 @@ impl Cluster {
     pub fn others(&self, id: u64) -> Vec<u64> {
         let members = self.members();
         members.range(id + 1..).chain(members.range(..id)).copied().collect()
+    }
+    /// The addresses that a new client is given. A sick node comes first.
+    pub fn client_addresses(&self) -> Vec<String> {
+        let mut addresses: Vec<String> = NODES.map(http).collect();
+        addresses.rotate_left(self.observed().sick_node.map_or(0, |(node, _)| node as usize - 1));
+        addresses
     }
     /// One of the cluster's current nodes.
     pub fn random_node(&self) -> u64 {

@@ -27,6 +27,7 @@ mod rewinds;
 mod runner;
 mod scenarios;
 mod settled;
+mod sickness;
 pub mod soak;
 mod step;
 mod timers;

@@ -3,7 +3,7 @@
 //! events of the library are recorded.
 
 use super::{
-    harness::{Cluster, NODES, http},
+    harness::Cluster,
     keys::has_keys,
     plan::Ms,
     writes::{write, write_as_zombie},
@@ -252,6 +252,16 @@ fn record_event(cluster: &Arc<Cluster>, name: &str, event: &Event) {
     cluster.record_result(result);
 }
 
+/// No member loses its lease to a fault that the cluster must mask.
+fn check_lease_kept(cluster: &Cluster, name: &str, event: &Event) {
+    if let Event::Stopped { reason: StopReason::Lapsed | StopReason::Fenced, .. } = event
+        && cluster.plan.must_mask
+        && cluster.observed().processes.get(name).is_some_and(Process::is_running)
+    {
+        cluster.record_violation("live", format!("{name} has lost its lease"));
+    }
+}
+
 /// No other member believes that it owns the partition.
 fn check_grant(
     processes: &BTreeMap<String, Process>,
@@ -297,12 +307,11 @@ async fn run_member(
 ) {
     let (w, n) = (cluster.clone(), name.clone());
     let listener = Worker { cluster: cluster.clone(), name: name.clone(), group: group(g) };
-    let nodes: Vec<String> = NODES.map(http).collect();
-    let mut builder = Member::builder(nodes, group(g));
+    let mut builder = Member::builder(cluster.client_addresses(), group(g));
     if let Some((instance, dead)) = instance {
         builder = builder.instance_id(instance).predecessor_dead(dead);
     }
-    if !cluster.plan.strict {
+    if !cluster.plan.strict && !cluster.plan.must_mask {
         builder = builder.rebalance_timeout(Duration::from_secs(8));
     }
     let has_keys = has_keys(&cluster, &group(g));
@@ -310,7 +319,10 @@ async fn run_member(
         .member_id(&member_id)
         .long_poll(Duration::from_millis(cluster.plan.long_poll_ms))
         .listener(listener)
-        .on_event(move |e| record_event(&w, &n, e))
+        .on_event(move |event| {
+            record_event(&w, &n, event);
+            check_lease_kept(&w, &n, event);
+        })
         .spawn()
         .await;
     let member = match member {

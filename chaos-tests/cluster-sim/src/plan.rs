@@ -3,6 +3,7 @@
 
 mod fault;
 mod schedule;
+mod sick;
 mod table;
 
 pub use fault::{Fault, Mixing, Target};
@@ -56,6 +57,10 @@ pub struct Plan {
     pub at_bound: bool,
     /// The run tests one kind of step without other faults, and the step must have its effect.
     pub single_kind: bool,
+    /// The cluster must mask the run's fault, so no member may lose its lease.
+    pub must_mask: bool,
+    /// The additional round trip between any two nodes. Only for a run that must mask its fault.
+    pub round_trip_ms: Ms,
     /// Nodes join and leave, and the cluster distributes the shards over them.
     pub nodes_change: bool,
     /// One more group has named keys.
@@ -131,14 +136,11 @@ impl Plan {
             late_timers: (rate(&mut rng, 40, 50) as u32, *rng.pick(&[20, 200]).unwrap_or(&20)),
             zombie_pct: rate(&mut rng, 40, 60),
             readers: rng.below(3),
-            wait_for_copies_ms: 0,
-            at_bound: false,
             single_kind: rng.pct(SINGLE_KIND_PCT),
-            nodes_change: false,
             has_keys: rng.pct(KEYS_PCT),
             has_warm_group: rng.pct(35) && !strict,
-            steps: Vec::new(),
             faults_end: BEGIN + rng.range(12_000, 28_000),
+            ..Plan::default()
         };
         if plan.copies.1 == 120_000 && plan.copies.0 > 0 && rng.pct(25) {
             plan.wait_for_copies_ms = 100_000;

@@ -12,6 +12,7 @@ use super::{
     plan::{Ms, Plan},
     scenarios::failpoints,
     settled::{check_work, settle},
+    sickness,
     timers::Departure,
     warm,
     workload::{self, Topics, declare, set_up_group},
@@ -39,6 +40,9 @@ use std::{
 
 pub async fn run_cluster(plan: Plan, observed: Arc<Mutex<Observed>>) {
     baton_client::clock::set_source(faults::now_ns);
+    if plan.must_mask {
+        sickness::set_distance(plan.round_trip_ms);
+    }
     let cluster = Cluster::new(plan, observed);
     let weak = Arc::downgrade(&cluster);
     faults::on_failpoint(move |host, point| {

@@ -3,6 +3,7 @@
 pub(super) mod disk;
 pub(super) mod failover;
 pub(super) mod failpoints;
+pub(super) mod masking;
 pub(super) mod members;
 pub(super) mod membership;
 pub(super) mod metadata;
@@ -47,6 +48,10 @@ pub async fn run_scenario(cluster: &Arc<Cluster>, topics: &Topics, step: Step) -
             disk::fail_lone_follower_disk(cluster, shard(s), clean).await
         }
         Step::StrainDisks { ms } => strain::strain_disks(cluster, ms).await,
+        Step::SickenNode { node, sickness, ms } => {
+            masking::sicken_node(cluster, node, sickness, ms).await
+        }
+        Step::FailOverSlowly { sync_ms } => masking::fail_over_slowly(cluster, sync_ms).await,
         _ => run_failpoint_scenario(cluster, topics, step).await,
     }
 }

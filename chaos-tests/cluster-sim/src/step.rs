@@ -1,6 +1,6 @@
 //! The steps of a run: faults and workload.
 
-use super::plan::Ms;
+use super::{plan::Ms, sickness::Sickness};
 
 /// A step of a run. Numbers without a range select one of the current nodes, members, groups or
 /// shards.
@@ -139,6 +139,10 @@ pub enum Step {
     FailLoneFollowerDisk { shard: u64, clean: bool },
     /// The disks of random nodes are full or very slow, while random nodes crash and restart.
     StrainDisks { ms: Ms },
+    /// A node stays sick, while members join and die. Node 0 is the leader of the first group.
+    SickenNode { node: u64, sickness: Sickness, ms: Ms },
+    /// A leader loses power while all disks or links are slow.
+    FailOverSlowly { sync_ms: Ms },
     /// An operator stops a node: it transfers its leaderships and shuts down.
     ShutDownNode { node: u64, down: Ms },
     /// Two processes start with one instance id.
@@ -202,6 +206,7 @@ impl Step {
             | Step::RestartAfterGroupDeletion { node, .. }
             | Step::DelayPersistence { node, .. }
             | Step::ShutDownNode { node, .. }
+            | Step::SickenNode { node, .. }
             | Step::ReplaceNode { node }
             | Step::Transfer { to: node, .. } => vec![node],
             Step::DisconnectOneWay { from, to, .. } => vec![from, to],
@@ -255,6 +260,8 @@ impl Step {
             Step::RemoveLeaderVote => 8_000,
             Step::DelayPersistence { ms, .. } => ms + 8_000,
             Step::FailLoneFollowerDisk { .. } => 20_000,
+            Step::SickenNode { ms, .. } => *ms,
+            Step::FailOverSlowly { .. } => 16_000,
             Step::StrainDisks { ms } => ms + 5_000,
             Step::ShutDownNode { .. } | Step::CutPowerBeforeFollowerSync { .. } => 8_000,
             Step::QueryDeposedMetaLeader { ms } | Step::QueryLaggingMetaNode { ms } => ms + 4_000,
@@ -318,6 +325,8 @@ impl Step {
                 | Step::DelayPersistence { .. }
                 | Step::FailLoneFollowerDisk { .. }
                 | Step::StrainDisks { .. }
+                | Step::SickenNode { .. }
+                | Step::FailOverSlowly { .. }
                 | Step::QueryDeposedMetaLeader { .. }
                 | Step::DropMetadataReply
                 | Step::RestartAfterGroupDeletion { .. }

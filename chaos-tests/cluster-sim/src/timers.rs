@@ -57,6 +57,10 @@ impl Timers {
         }
         l.last = now;
     }
+    /// When a node last held the lease of a shard.
+    pub fn last_lease(&self, shard: u16) -> Ms {
+        self.leases.get(&shard).map_or(0, |lease| lease.last)
+    }
     /// Checks the applied state of a shard. `departure` returns the facts about a member that is no
     /// longer in it.
     pub fn check(

@@ -6,6 +6,7 @@ use super::{
     plan::Ms,
     runner::{as_admin, pause, running_members},
     scenarios,
+    sickness::Sickness,
     step::Step,
 };
 use baton_client::{
@@ -91,7 +92,10 @@ pub async fn set_up_group(cluster: &Cluster, g: u64) {
 }
 pub async fn session(cluster: &Cluster, g: u64, ms: Ms) {
     assert!(!cluster.plan.strict, "a strict run changes no session");
-    let body = json!({"consumer.session.timeout.ms": ms, "consumer.heartbeat.interval.ms": 500});
+    let mut body = json!({"consumer.session.timeout.ms": ms});
+    if !cluster.plan.must_mask {
+        body["consumer.heartbeat.interval.ms"] = json!(500);
+    }
     let done = as_admin(cluster, async move {
         admin().patch(&format!("/v1/groups/{}/config", group(g)), &body).await
     })
@@ -327,6 +331,9 @@ pub fn intercept_requests(cluster: &Arc<Cluster>) {
     let (weak, admin) = (Arc::downgrade(cluster), cluster.admin);
     sim_intercept::set_interceptor(move |sent| {
         let Some(cluster) = weak.upgrade() else { return Delivery::Carried };
+        if let Some(delay) = delay_of_sick_node(&cluster, sent.addr) {
+            return Delivery::Late(delay);
+        }
         let (per_mille, most) = cluster.plan.copies;
         // A copy of an administrative request would be another administrative action.
         if madsim::plugin::node() == admin || cluster.finished.load(SeqCst) {
@@ -377,6 +384,14 @@ pub fn intercept_requests(cluster: &Arc<Cluster>) {
         }
         Delivery::Carried
     });
+}
+
+/// If both links of a node are bad, so are those to its clients.
+fn delay_of_sick_node(cluster: &Cluster, address: &str) -> Option<Duration> {
+    let (node, Sickness::BadLinks { faults, peers: 2 }) = cluster.observed().sick_node? else {
+        return None;
+    };
+    (address == http(node)).then(|| faults.draw_delay() + faults.draw_delay())
 }
 
 /// A node cannot tell the copy of a dead process's heartbeat from a new one, so the session starts

@@ -46,7 +46,7 @@ usage: cluster-sim COMMAND
     const BUG_SEEDS: u64 = 10_000;
     /// The fault that exposes each seeded bug. The search runs only the seeds that repeat this
     /// fault, which are about one in a hundred. For a bug without a row, it runs all seeds.
-    const EXPOSED_BY: [(u8, &str); 8] = [
+    const EXPOSED_BY: [(u8, &str); 11] = [
         (7, "leader disconnected after a transfer"),
         (11, "voter loses power after its vote"),
         (12, "power loss while the disks of followers lag"),
@@ -55,6 +55,9 @@ usage: cluster-sim COMMAND
         (85, "member disconnected at the clock bound"),
         (94, "forwarded request without a response"),
         (134, "leader removed from the voters under load"),
+        (241, "sick node: slow links"),
+        (242, "sick node: recurring crashes"),
+        (243, "sick node: recurring lapses"),
     ];
 
     pub fn main() -> Result<()> {
@@ -117,7 +120,7 @@ usage: cluster-sim COMMAND
 
     /// Whether a run has a step of this kind.
     fn has_step(seed: u64, name: &str) -> bool {
-        Plan::draw(seed).steps.iter().any(|planned| format!("{:?}", planned.step).starts_with(name))
+        Plan::draw(seed).steps.iter().any(|planned| format!("{:?}", planned.step).contains(name))
     }
 
     /// How many runs had each property.

@@ -106,7 +106,7 @@ pub(super) fn draw_single_kind(plan: &mut Plan, rng: &mut Rng) {
         }
         at += duration + rng.range(500, 4_000);
         // Steps that outlast the default session take too long to repeat.
-        if plan.strict && duration > plan.session_ms {
+        if plan.must_mask || plan.strict && duration > plan.session_ms {
             break;
         }
     }

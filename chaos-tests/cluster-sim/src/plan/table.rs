@@ -9,9 +9,10 @@ use super::{
     fault::{
         Draw, Fault,
         Mixing::{self, Alone, Background, FixedNodes, NodeChange},
-        Target::{Clock, Disk, Link, Member, Node, Workload},
+        Target::{self, Clock, Disk, Link, Member, Node, Workload},
         row,
     },
+    sick,
 };
 use crate::{
     events::{INSTALL, OFTEN, POINTS},
@@ -249,6 +250,18 @@ pub static FAULTS: &[Fault] = &[
     row(Link, "request delayed past its timeout", 0, |_| Step::DelayRequestPastTimeout)
         .single(2)
         .mixing(Alone("its verdict assumes that the request reaches the leader without delay")),
+    masked(Link, "sick node: slow links", sick::slow_links).single(3),
+    masked(Link, "sick node: packet loss", sick::lossy_links),
+    masked(Link, "sick node: cut links", sick::cut_links),
+    masked(Disk, "sick node: slow disk", sick::slow_disk),
+    masked(Node, "sick node: recurring crashes", sick::crashes),
+    masked(Node, "sick node: recurring pauses", sick::pauses),
+    masked(Link, "sick node: recurring cuts", sick::cuts),
+    masked(Link, "sick node: recurring lapses", sick::lapses).single(1),
+    masked(Disk, "failover on slow disks", |_| Step::FailOverSlowly { sync_ms: 300 }).single(1),
+    masked(Link, "failover between distant nodes", |_| Step::FailOverSlowly { sync_ms: 0 })
+        .single(1)
+        .needs(sick::distant_nodes),
     row(Clock, "wall clock jumps", 20, |draw| Step::WallClock {
         shard: draw.any(),
         by_ms: draw.pick(&[-3_600_000, -900, 700]),
@@ -351,6 +364,14 @@ pub static FAULTS: &[Fault] = &[
         to: draw.node(),
     }),
 ];
+
+/// A fault during which the cluster must make progress.
+const fn masked(target: Target, name: &'static str, draw: fn(&mut Draw) -> Step) -> Fault {
+    row(target, name, 0, draw)
+        .single(2)
+        .needs(sick::masked_fault)
+        .mixing(Alone("progress is promised only while the rest of the cluster is healthy"))
+}
 
 fn draw_failpoint(draw: &mut Draw, pauses: bool) -> Step {
     Step::Failpoint {

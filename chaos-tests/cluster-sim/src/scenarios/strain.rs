@@ -153,7 +153,7 @@ async fn commit_ballast(cluster: &Cluster, bytes: usize) -> bool {
 }
 
 /// Checks that all nodes run, take writes and catch up in time.
-async fn check_recovery(cluster: &Cluster) {
+pub async fn check_recovery(cluster: &Cluster) {
     let end = cluster.now() + RECOVERY;
     let mut target = None;
     while cluster.now() < end && !cluster.has_violation() {
@@ -175,7 +175,7 @@ async fn check_recovery(cluster: &Cluster) {
     cluster.record_violation(
         "live",
         format!(
-            "no recovery within {RECOVERY} ms after the disks work again: the nodes have applied \
+            "no recovery within {RECOVERY} ms after the fault has ended: the nodes have applied \
              {positions:?} of {target:?}"
         ),
     );

@@ -129,7 +129,7 @@ fn every_fault_and_required_event_occurs() {
 /// long, and a checker must detect it.
 #[test]
 fn clock_drift_beyond_the_margins_is_detected() {
-    let found = (0..400).find_map(|seed| {
+    let found = (0..400).filter(|seed| !Plan::draw_as(*seed, false).must_mask).find_map(|seed| {
         cluster::run_plan(seed, Plan { drift_ppm: 4 * DRIFT_PPM, ..Plan::draw_as(seed, false) }, 0)
             .broken
             .map(|(_, why)| (seed, why))

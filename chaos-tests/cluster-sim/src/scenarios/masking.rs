@@ -1,0 +1,150 @@
+//! One sick node is no worse than one dead node. These scenarios require progress *during* a fault:
+//! no member loses its lease, requests succeed in time, and dead members' partitions move.
+
+use super::{
+    super::{
+        harness::{Cluster, NODES},
+        members::{self, Process, group},
+        plan::Ms,
+        runner::{as_admin, pause},
+        sickness::{Sickness, set_sync_time},
+        workload::shard_of_group,
+    },
+    strain::check_recovery,
+};
+use baton_checkers::worker_log::WorkerRecord;
+use baton_client::Admin;
+use baton_raft::faults;
+use madsim::rand::{Rng, thread_rng};
+use std::sync::Arc;
+
+/// How long a request may take, including its retries.
+const REQUEST_MS: Ms = 15_000;
+/// How many sessions a dead member's partitions may take to move.
+const TAKEOVER_SESSIONS: u64 = 4;
+/// How long an election may take on slow disks or links.
+const ELECTION_MS: Ms = 10_000;
+
+/// Keeps a node sick for `ms`. Node 0 is the leader of the first group.
+pub async fn sicken_node(cluster: &Arc<Cluster>, node: u64, sickness: Sickness, ms: Ms) -> bool {
+    let node = if node == 0 { cluster.leader(shard_of_group(cluster, 0)) } else { Some(node) };
+    let Some(node) = node else { return false };
+    let end = cluster.now() + ms;
+    cluster.event(format!("node {node} falls sick"));
+    cluster.observed().sick_node = Some((node, sickness));
+    let requests = madsim::task::spawn(check_requests(cluster.clone(), end));
+    for g in 0..cluster.plan.groups {
+        madsim::task::spawn(check_takeovers(cluster.clone(), g, end));
+    }
+    sickness.afflict(cluster, node, end).await;
+    cluster.event(format!("node {node} is well again"));
+    cluster.observed().sick_node = None;
+    check_recovery(cluster).await;
+    requests.await.is_ok()
+}
+
+/// Kills a leader while every sync takes `sync_ms`, and waits until all shards are served again.
+pub async fn fail_over_slowly(cluster: &Arc<Cluster>, sync_ms: Ms) -> bool {
+    NODES.for_each(|node| set_sync_time(cluster, node, sync_ms));
+    pause(thread_rng().gen_range(3_000..6_000)).await;
+    let leader = cluster.leader(shard_of_group(cluster, 0));
+    if let Some(leader) = leader {
+        cluster.kill(leader, false);
+        let killed_at = cluster.now();
+        pause(ELECTION_MS).await;
+        let is_served = |shard: &u16| cluster.observed().timers.last_lease(*shard) > killed_at;
+        if let Some(shard) = (0..cluster.plan.shards).find(|shard| !is_served(shard)) {
+            let what = format!("shard {shard} has no leader after {ELECTION_MS} ms");
+            cluster.record_violation("live", what);
+        }
+        cluster.restart(leader);
+    }
+    NODES.for_each(|node| set_sync_time(cluster, node, 0));
+    check_recovery(cluster).await;
+    leader.is_some()
+}
+
+/// The requests that depend on different leaders.
+#[derive(Clone, Copy, Debug)]
+enum Probe {
+    ReadGroup,
+    DeclareTopic,
+    /// Needs a shard leader that knows the topic of the previous probe.
+    AddKey,
+}
+
+impl Probe {
+    async fn send(self, admin: &Admin, round: u64) -> bool {
+        let name = format!("probe-{round}");
+        match self {
+            Probe::ReadGroup => {
+                matches!(admin.get(&format!("/v1/groups/{}", group(0))).await, Ok((200, _)))
+            }
+            Probe::DeclareTopic => admin.declare_topic(&name, 1).await.is_ok(),
+            Probe::AddKey => admin.add_keys(&name, ["key"], None).await.is_ok(),
+        }
+    }
+}
+
+/// Sends requests until `end`, each from a new client that starts on the sick node.
+async fn check_requests(cluster: Arc<Cluster>, end: Ms) {
+    for round in (0..).take_while(|_| cluster.now() < end) {
+        for probe in [Probe::ReadGroup, Probe::DeclareTopic, Probe::AddKey] {
+            let addresses = cluster.client_addresses();
+            let retries = async move {
+                let admin = Admin::new(addresses).expect("three addresses with ports");
+                while !probe.send(&admin, round).await {
+                    pause(100).await;
+                }
+            };
+            let limit = std::time::Duration::from_millis(REQUEST_MS);
+            if madsim::time::timeout(limit, as_admin(&cluster, retries)).await.is_err() {
+                let what = format!("{probe:?} {round} has not succeeded within {REQUEST_MS} ms");
+                return cluster.record_violation("live", what);
+            }
+        }
+        pause(thread_rng().gen_range(0..cluster.plan.session_ms / 2)).await;
+    }
+}
+
+/// Replaces one owner in a group after another until `end`, and waits for its partitions to move.
+async fn check_takeovers(cluster: Arc<Cluster>, g: u64, end: Ms) {
+    let session_ms = cluster.plan.session_ms;
+    loop {
+        pause(thread_rng().gen_range(0..session_ms)).await;
+        if cluster.now() + session_ms > end {
+            return;
+        }
+        let is_owner = |p: &Process| p.is_running() && p.group == group(g) && !p.owned.is_empty();
+        let victim = cluster.observed().processes.values().find(|p| is_owner(p)).cloned();
+        members::start(&cluster, g);
+        let Some(victim) = victim else { continue };
+        members::kill(&cluster, &victim.member_id);
+        while let Some(waited_ms) = time_without_successor(&cluster, &victim) {
+            if waited_ms > TAKEOVER_SESSIONS * session_ms {
+                let name = &victim.member_id;
+                let what = format!("the partitions of {name} have not moved after {waited_ms} ms");
+                return cluster.record_violation("live", what);
+            }
+            pause(1_000).await;
+        }
+    }
+}
+
+/// How long some partition of a dead member has waited for a new owner. It counts from the group's
+/// last death, because another step may have killed the successor.
+fn time_without_successor(cluster: &Cluster, dead: &Process) -> Option<Ms> {
+    let observed = cluster.observed();
+    let all = || observed.processes.values().filter(|p| p.group == dead.group);
+    let has_moved = |(name, old): (&String, &u64)| {
+        all().flat_map(|p| &p.records).any(|record| {
+            matches!(record, WorkerRecord::Grant { partition, token, .. }
+                if partition == name && token > old)
+        })
+    };
+    if !all().any(Process::is_running) || dead.owned.iter().all(has_moved) {
+        return None;
+    }
+    let last_death = all().filter_map(|p| p.killed_at).max()?;
+    Some((faults::true_now_ns() - last_death) / 1_000_000)
+}
