@@ -339,6 +339,24 @@ pub const BUGS: &[SeededBug] = &[
         found_by: Cluster(&["linearizable"]),
     },
     SeededBug {
+        number: 241,
+        what: "a leader with slow links neither serves nor gives way",
+        rule: 41,
+        found_by: Cluster(&["live"]),
+    },
+    SeededBug {
+        number: 242,
+        what: "the balancer returns shards to an unsteady node",
+        rule: 19,
+        found_by: Cluster(&["live"]),
+    },
+    SeededBug {
+        number: 243,
+        what: "every short lapse of the leader lease restarts all sessions",
+        rule: 19,
+        found_by: Cluster(&["live"]),
+    },
+    SeededBug {
         number: 134,
         what: "a removed leader transfers its leadership without ending its lease checks",
         rule: 20,
