@@ -124,48 +124,6 @@ impl ConsumerProtocolAssignment {
     }
 }
 
-/// The user data of the assignor `sticky`: the member's previous assignment, and its generation
-/// since version 1.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct StickyData {
-    pub owned: Vec<Partition>,
-    pub generation: Option<i32>,
-}
-impl StickyData {
-    /// Version 1 has a generation after the partitions.
-    pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let mut r = Reader::new("sticky user data", bytes);
-        let owned = partitions(&mut r, "previous assignment")?;
-        Ok(Self { owned, generation: r.i32("generation").ok() })
-    }
-
-    pub fn encode(&self) -> Result<Vec<u8>, TooLong> {
-        let mut w = Writer::default();
-        write_partitions(&mut w, &self.owned)?;
-        if let Some(g) = self.generation {
-            w.i32(g);
-        }
-        Ok(w.done())
-    }
-}
-
-/// The user data of the assignor `cooperative-sticky`: the generation of the owned partitions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CooperativeData {
-    pub generation: i32,
-}
-impl CooperativeData {
-    pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        Reader::new("cooperative-sticky user data", bytes)
-            .i32("generation")
-            .map(|generation| Self { generation })
-    }
-
-    pub fn encode(&self) -> Vec<u8> {
-        self.generation.to_be_bytes().to_vec()
-    }
-}
-
 fn version(r: &mut Reader<'_>) -> Result<i16, Malformed> {
     let version = r.i16("version")?;
     if version < 0 { Err(r.refuse("version", "is negative")) } else { Ok(version) }

@@ -1,22 +1,18 @@
-//! The assignors of Kafka's classic clients.
+//! Simple strategies for the model clients of classic groups.
 //!
-//! In a classic group the assigning member computes the assignment, and the coordinator only
-//! distributes it. The tests' model clients play that member.
-//!
-//! These assignors resemble the server's, but members report what they own in their subscriptions
-//! and user data.
+//! In a classic group one member computes the assignment, and the coordinator only distributes it.
+//! The strategies have Kafka's names but use the server's assignors, because the coordinator depends
+//! on only one of their properties: a moving partition has no owner until it is released.
 
-mod racks;
-pub mod range;
-pub mod round_robin;
-pub mod sticky;
-
-use baton_coordinator::assign::{
-    Assignment, AssignmentInput, id_mapping,
-    spec::{GroupSpec, Owners},
+use crate::run_assignor;
+use baton_coordinator::{
+    assign::{Assignment, AssignmentInput},
+    consumer_protocol::{COOPERATIVE_STRATEGY, ConsumerProtocolSubscription},
+    types::ids::*,
 };
-use baton_coordinator::{consumer_protocol::ConsumerProtocolSubscription, types::ids::*};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+
+pub const STRATEGIES: [&str; 4] = ["range", "roundrobin", "sticky", COOPERATIVE_STRATEGY];
 
 /// A member as the assigning member sees it.
 #[derive(Clone, Debug, Default)]
@@ -25,70 +21,45 @@ pub struct ClientMember {
     pub subscription: ConsumerProtocolSubscription,
 }
 
-/// An existing topic.
-#[derive(Clone, Debug, Default)]
-pub struct ClientTopic {
-    pub partitions: i32,
-    /// The racks of each partition's replicas. Partitions beyond the end have none.
-    pub racks: Vec<BTreeSet<String>>,
-}
-
-/// The input of a client-side assignor.
+/// The input of a strategy.
 #[derive(Clone, Debug, Default)]
 pub struct ClientGroup {
     pub members: BTreeMap<MemberId, ClientMember>,
-    pub topics: BTreeMap<TopicName, ClientTopic>,
+    /// The number of partitions of each existing topic.
+    pub topics: BTreeMap<TopicName, i32>,
 }
 
-/// A client-side assignor, with the same properties as [`Assignor`](baton_coordinator::assign::Assignor). One
-/// exception: `cooperative-sticky` needs two rounds, and leaves a partition that changes its owner
-/// unassigned in the first.
-pub trait ClientAssignor: Sync {
-    /// The name of the strategy.
-    fn name(&self) -> &'static str;
-    /// Computes the owners for a group with at least one member.
-    fn owners(&self, group: &ClientGroup, spec: &GroupSpec) -> Owners;
-    /// The user data in the subscription of a member that was assigned `owned` in `generation`.
-    fn user_data(&self, _owned: &[Partition], _generation: i32) -> Option<Vec<u8>> {
-        None
+/// Runs the strategy with this name. None if there is no such strategy.
+pub fn assign(strategy: &str, group: &ClientGroup) -> Option<Assignment> {
+    if !STRATEGIES.contains(&strategy) {
+        return None;
     }
+    let mut input = AssignmentInput { topics: group.topics.clone(), ..Default::default() };
+    for (id, member) in &group.members {
+        let topics = member.subscription.topics.iter().cloned().collect();
+        input.subscriptions.insert(id.clone(), topics);
+        input.instances.extend(member.instance.clone().map(|instance| (id.clone(), instance)));
+    }
+    let owners =
+        if strategy == COOPERATIVE_STRATEGY { reported_owners(group) } else { BTreeMap::new() };
+    for (&partition, &owner) in &owners {
+        input.previous.entry(owner.clone()).or_default().insert(partition.clone());
+    }
+    let assignor = if strategy == "range" { "range" } else { "uniform" };
+    let mut assignment = run_assignor(assignor, &input);
+    for (member, partitions) in &mut assignment {
+        partitions.retain(|partition| owners.get(partition).is_none_or(|owner| *owner == member));
+    }
+    Some(assignment)
 }
 
-/// All client-side assignors.
-pub const CLIENT_ASSIGNORS: [&dyn ClientAssignor; 4] =
-    [&range::ClientRange, &round_robin::RoundRobin, &sticky::Sticky, &sticky::CooperativeSticky];
-
-/// Runs the assignor with this name. None if there is no such assignor. A group without members
-/// gets an empty assignment.
-pub fn assign(name: &str, group: &ClientGroup) -> Option<Assignment> {
-    let assignor = CLIENT_ASSIGNORS.iter().find(|a| a.name() == name)?;
-    if group.members.is_empty() {
-        return Some(Assignment::new());
+/// If several members report a partition, the one with the newest generation owns it.
+fn reported_owners(group: &ClientGroup) -> BTreeMap<&Partition, &MemberId> {
+    let mut members = Vec::from_iter(&group.members);
+    members.sort_by_key(|(_, member)| member.subscription.generation);
+    let mut owners = BTreeMap::new();
+    for (id, member) in members {
+        owners.extend(member.subscription.owned.iter().map(|partition| (partition, id)));
     }
-    let input = AssignmentInput {
-        subscriptions: group
-            .members
-            .iter()
-            .map(|(id, m)| (id.clone(), m.subscription.topics.iter().cloned().collect()))
-            .collect(),
-        topics: group.topics.iter().map(|(name, t)| (name.clone(), t.partitions)).collect(),
-        instances: group
-            .members
-            .iter()
-            .filter_map(|(id, m)| Some((id.clone(), m.instance.clone()?)))
-            .collect(),
-        ..AssignmentInput::default()
-    };
-    Some(id_mapping::named(&input, &assignor.owners(group, &id_mapping::spec(&input))))
-}
-
-/// The subscribers of each topic, in ascending order.
-fn subscribers(spec: &GroupSpec) -> Vec<Vec<u32>> {
-    let mut subscribers = vec![Vec::new(); spec.topics()];
-    for m in 0..spec.members() as u32 {
-        for t in spec.subscription(m) {
-            subscribers[*t as usize].push(m);
-        }
-    }
-    subscribers
+    owners
 }

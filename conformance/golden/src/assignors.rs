@@ -1,7 +1,6 @@
 //! Compares Baton's assignors with recorded results of Kafka's assignors.
 
 pub mod case;
-pub mod client;
 pub mod comparison;
 pub mod server;
 
@@ -28,12 +27,14 @@ pub fn run(folder: &Path) -> Result<Vec<FileReport>> {
 
 /// Runs the assignor that the case names and compares the result.
 pub fn compare(case: &Case) -> Result<Comparison> {
-    match run_assignor(case)? {
+    if case.side == Side::Client {
+        return Ok(Comparison::Skipped);
+    }
+    match server::run(case)? {
         AssignorResult::Assignment(given) => comparison::compare_assignment(case, &given),
-        AssignorResult::Unknown => Ok(Comparison::Unexplained(format!(
-            "Baton has no {:?} assignor {:?}",
-            case.side, case.assignor
-        ))),
+        AssignorResult::Unknown => {
+            Ok(Comparison::Unexplained(format!("Baton has no assignor {:?}", case.assignor)))
+        }
     }
 }
 
@@ -41,11 +42,4 @@ pub fn compare(case: &Case) -> Result<Comparison> {
 pub enum AssignorResult {
     Assignment(RecordedAssignment),
     Unknown,
-}
-
-fn run_assignor(case: &Case) -> Result<AssignorResult> {
-    match case.side {
-        Side::Server => server::run(case),
-        Side::Client => client::run(case),
-    }
 }

@@ -2,14 +2,7 @@
 use baton_golden::{own_data, report, run};
 
 /// Files that must be compared. Without this list an empty or skipped file would pass.
-const COMPARED: [&str; 6] = [
-    "assignors/client-cooperative-sticky.jsonl",
-    "assignors/client-range.jsonl",
-    "assignors/client-roundrobin.jsonl",
-    "assignors/client-sticky.jsonl",
-    "assignors/server-range.jsonl",
-    "assignors/server-uniform.jsonl",
-];
+const COMPARED: [&str; 2] = ["assignors/server-range.jsonl", "assignors/server-uniform.jsonl"];
 
 /// Files with traces and the minimum number of traces in each. `walk-late` contains walks that once
 /// differed. `walk-slips` contains walks for the rules `renamed-instance` and `kind-before`.

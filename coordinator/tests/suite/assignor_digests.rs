@@ -3,10 +3,8 @@
 //! changed digest is an intended change that needs an entry in the changelog.
 use baton_coordinator::{
     assign::{ASSIGNOR_NAMES, Assignment, AssignmentInput},
-    consumer_protocol::*,
     types::ids::*,
 };
-use baton_shard_harness::client_assignors::{self, *};
 use baton_shard_harness::run_assignor;
 use baton_testkit::Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -134,74 +132,5 @@ fn server_assignors_have_the_same_results_as_before() {
             0xce80_cc38_d434_528a, // without measurements, `load` is `weighted`
         ],
         "of {ASSIGNOR_NAMES:?}"
-    );
-}
-
-#[test]
-fn client_assignors_have_the_same_results_as_before() {
-    let names = CLIENT_ASSIGNORS.map(|a| a.name());
-    let mut digests = [0xcbf2_9ce4_8422_2325_u64; CLIENT_ASSIGNORS.len()];
-    for (assignor, digest) in CLIENT_ASSIGNORS.iter().zip(&mut digests) {
-        for seed in 0..GROUPS {
-            let mut group = RandomGroup::new(seed);
-            let racks_of = |t: &TopicName, input: &AssignmentInput| {
-                input.zones.iter().filter(|(p, _)| p.topic == *t).map(|(_, z)| z.clone()).collect()
-            };
-            let topics: BTreeMap<TopicName, ClientTopic> = group
-                .input
-                .topics
-                .iter()
-                .map(|(t, n)| {
-                    (t.clone(), ClientTopic { partitions: *n, racks: racks_of(t, &group.input) })
-                })
-                .collect();
-            let (mut before, with_racks) = (Assignment::new(), group.r.one_in(2));
-            for generation in 1..=ROUNDS as i32 {
-                let members = group.input.subscriptions.iter().map(|(m, subscribed)| {
-                    // Some members report an older assignment.
-                    let (owned, lags) = (
-                        before.get(m).into_iter().flatten().cloned().collect::<Vec<_>>(),
-                        group.r.one_in(8),
-                    );
-                    let generation = generation - 1 - i32::from(lags);
-                    let rack = group.input.racks.get(m).filter(|_| with_racks).cloned();
-                    let user_data = assignor.user_data(&owned, generation);
-                    let subscription = ConsumerProtocolSubscription {
-                        topics: subscribed.iter().cloned().collect(),
-                        rack,
-                        user_data,
-                        owned,
-                        generation,
-                    };
-                    (
-                        m.clone(),
-                        ClientMember {
-                            instance: group.input.instances.get(m).cloned(),
-                            subscription,
-                        },
-                    )
-                });
-                let input = ClientGroup { members: members.collect(), topics: topics.clone() };
-                for m in input.members.values() {
-                    add(digest, &m.subscription.user_data.clone().unwrap_or_default());
-                }
-                let out =
-                    client_assignors::assign(assignor.name(), &input).expect("a known assignor");
-                add_all(digest, &out);
-                // Absent members return with their last assignment.
-                before.extend(out);
-                group.change_members();
-            }
-        }
-    }
-    assert_eq!(
-        digests,
-        [
-            0x1614_4f61_58d9_66e5,
-            0x2991_f207_f247_ad9b,
-            0x2a72_dbd1_3e1e_0f01,
-            0xb0aa_8bed_9756_36ff
-        ],
-        "of {names:?}"
     );
 }

@@ -52,19 +52,14 @@ proptest! {
     #[test]
     fn assignment_and_user_data_survive_encoding(
         owned in partitions(),
-        generation in prop::option::of(any::<i32>()),
         user_data in prop::option::of(prop::collection::vec(any::<u8>(), 0..40)),
         version in 0i16..=VERSION_MAX
     ) {
-        let a = ConsumerProtocolAssignment { partitions: owned.clone(), user_data };
+        let a = ConsumerProtocolAssignment { partitions: owned, user_data };
         prop_assert_eq!(
             ConsumerProtocolAssignment::decode(&a.encode(version).unwrap()).unwrap(),
             a
         );
-        let s = StickyData { owned, generation };
-        prop_assert_eq!(StickyData::decode(&s.encode().unwrap()).unwrap(), s);
-        let c = CooperativeData { generation: generation.unwrap_or(7) };
-        prop_assert_eq!(CooperativeData::decode(&c.encode()).unwrap(), c);
     }
     #[test]
     fn truncated_subscription_is_rejected(
@@ -97,9 +92,7 @@ proptest! {
         if small { for b in &mut bytes { *b %= 3; } }
         let _ = (
             ConsumerProtocolSubscription::decode(&bytes),
-            ConsumerProtocolAssignment::decode(&bytes),
-            StickyData::decode(&bytes),
-            CooperativeData::decode(&bytes)
+            ConsumerProtocolAssignment::decode(&bytes)
         );
     }
     #[test]

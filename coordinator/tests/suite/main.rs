@@ -7,7 +7,6 @@ mod blame;
 mod budget;
 mod bursts;
 mod classic;
-mod client_assignors;
 mod common;
 mod connections;
 mod constraints;

@@ -9,7 +9,7 @@ use baton_coordinator::{
     consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription},
     types::classic::*,
 };
-use baton_shard_harness::client_assignors::{self, ClientGroup, ClientMember, ClientTopic};
+use baton_shard_harness::client_assignors::{self, ClientGroup, ClientMember};
 
 impl KafkaClient {
     /// The name of the assignor.
@@ -20,13 +20,10 @@ impl KafkaClient {
         let cooperative = self.protocol == ClientProtocol::Cooperative;
         let owned: Vec<Partition> =
             if cooperative { self.owned.keys().cloned().collect() } else { Vec::new() };
-        let assignor =
-            client_assignors::CLIENT_ASSIGNORS.iter().find(|a| a.name() == self.strategy());
         let generation = if cooperative { self.assigned_epoch } else { -1 };
-        let user_data = assignor.and_then(|a| a.user_data(&owned, generation));
         ConsumerProtocolSubscription {
             topics: self.subscribed.iter().cloned().collect(),
-            user_data,
+            user_data: None,
             owned,
             generation,
             rack: None,
@@ -115,10 +112,7 @@ impl KafkaClient {
                 )
             })
             .collect();
-        let topics = topics
-            .iter()
-            .map(|(t, (_, n))| (t.clone(), ClientTopic { partitions: *n, racks: Vec::new() }))
-            .collect();
+        let topics = topics.iter().map(|(t, (_, n))| (t.clone(), *n)).collect();
         let assignment =
             client_assignors::assign(self.strategy(), &ClientGroup { members, topics })
                 .unwrap_or_default();

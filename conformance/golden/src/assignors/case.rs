@@ -50,23 +50,15 @@ pub struct CaseTopic {
     pub name: String,
     /// -1: there is no such topic.
     pub parts: i32,
-    #[serde(default)]
-    pub racks: bool,
 }
 
 #[derive(Clone, Debug, Deserialize)]
 pub struct CaseMember {
     pub id: String,
     pub inst: Option<String>,
-    pub rack: Option<String>,
     pub subs: Option<Vec<String>>,
     #[serde(default)]
     pub cur: Ranges,
-    #[serde(default = "no_generation")]
-    pub r#gen: i32,
-}
-fn no_generation() -> i32 {
-    -1
 }
 
 #[derive(Clone, Debug, Deserialize)]

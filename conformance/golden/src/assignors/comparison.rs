@@ -10,8 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// the others.
 pub const MISSING_TOPIC: &str = "missing-topic: Kafka's assignor fails if a subscribed \
                                  topic does not exist; Baton assigns the other topics";
-/// Kafka's client-side assignors fail without members. Baton returns an empty assignment.
-pub const NO_MEMBERS: &str = "no-members: Kafka's client-side assignors fail without members; Baton returns an empty assignment";
 /// Kafka assigned a partition to a member that does not subscribe to its topic. Baton's assignment
 /// is valid.
 pub const ASSIGNED_UNSUBSCRIBED: &str = "assigned-unsubscribed: Kafka assigned a partition to \
@@ -19,7 +17,7 @@ pub const ASSIGNED_UNSUBSCRIBED: &str = "assigned-unsubscribed: Kafka assigned a
 
 /// Compares the assignment `given` with the recorded one.
 pub fn compare_assignment(case: &Case, given: &RecordedAssignment) -> Result<Comparison> {
-    let errors = errors(case, given)?;
+    let errors = errors(case, given);
     if let Some(error) = errors.first() {
         return Ok(Comparison::Unexplained(format!(
             "not a valid assignment: {error} ({} flaws)",
@@ -43,9 +41,6 @@ pub fn compare_assignment(case: &Case, given: &RecordedAssignment) -> Result<Com
 /// The rule that explains an exception of Kafka.
 fn rule_for_an_error(case: &Case) -> Option<&'static str> {
     case.error.as_ref()?;
-    if case.members.is_empty() {
-        return Some(NO_MEMBERS);
-    }
     case.members
         .iter()
         .flat_map(|m| case.subscription(m))
@@ -54,9 +49,8 @@ fn rule_for_an_error(case: &Case) -> Option<&'static str> {
 }
 
 /// The errors of an assignment: partitions with two owners, unknown members, missing subscriptions
-/// and partitions without an owner. Cooperative-sticky must omit a partition that another member
-/// still has to release.
-fn errors(case: &Case, given: &RecordedAssignment) -> Result<Vec<String>> {
+/// and partitions without an owner.
+fn errors(case: &Case, given: &RecordedAssignment) -> Vec<String> {
     let mut errors = Vec::new();
     let mut owners: BTreeMap<&(String, i32), &str> = BTreeMap::new();
     for (member, partitions) in given {
@@ -76,29 +70,12 @@ fn errors(case: &Case, given: &RecordedAssignment) -> Result<Vec<String>> {
             }
         }
     }
-    // The members that claim each partition.
-    let mut claims: BTreeMap<(String, i32), Vec<String>> = BTreeMap::new();
-    if case.assignor == "cooperative-sticky" {
-        for (member, partitions) in case.current()? {
-            for tp in partitions {
-                claims.entry(tp).or_default().push(member.clone());
-            }
-        }
-    }
-    for (tp, owner) in &owners {
-        if let Some([holder]) = claims.get(*tp).map(Vec::as_slice)
-            && holder != owner
-        {
-            errors
-                .push(format!("{}:{} goes to {owner} before {holder} has given it up", tp.0, tp.1));
-        }
-    }
     let topics: BTreeSet<&String> =
         case.members.iter().flat_map(|m| case.subscription(m)).collect();
     for topic in topics {
         for p in 0..case.partitions(topic).unwrap_or(0) {
             let tp = (topic.clone(), p);
-            if !owners.contains_key(&tp) && !claims.contains_key(&tp) {
+            if !owners.contains_key(&tp) {
                 errors.push(format!("{topic}:{p} has no owner"));
             }
         }
@@ -109,7 +86,7 @@ fn errors(case: &Case, given: &RecordedAssignment) -> Result<Vec<String>> {
             .filter(|m| !given.contains_key(&m.id))
             .map(|m| format!("{} is left out", m.id)),
     );
-    Ok(errors)
+    errors
 }
 
 fn equal(expected: &RecordedAssignment, given: &RecordedAssignment) -> Comparison {
@@ -180,7 +157,7 @@ mod tests {
 
     fn case(extra: &str) -> Case {
         let text = format!(
-            r#"{{"id":"x","event":"none","assignor":"sticky","side":"client","topics":[{{"name":"t","parts":4}}],"homogeneous":true,"subs":["t"],
+            r#"{{"id":"x","event":"none","assignor":"uniform","side":"server","topics":[{{"name":"t","parts":4}}],"homogeneous":true,"subs":["t"],
                "members":[{{"id":"a","cur":{{"t":"0-1"}}}},{{"id":"b","cur":{{"t":"2"}}}}],{extra}}}"#
         );
         serde_json::from_str(&text).expect("a case")
@@ -238,21 +215,5 @@ mod tests {
         );
         assert!(unexplained(&props(3), &given(&[0, 3], &[2, 1])).contains("2 partitions stayed"));
         assert!(unexplained(&props(2), &given(&[0, 1, 3], &[2])).contains("the sizes are [1, 3]"));
-    }
-
-    #[test]
-    fn cooperatively_moved_partition_has_no_owner_in_the_first_round() {
-        let mut cooperative = case(
-            r#""det":"props","out":{"a":{"t":"0"},"b":{"t":"2-3"}},"stats":{"kept":2,"kept_min":2,"sizes_same":true}"#,
-        );
-        cooperative.assignor = "cooperative-sticky".into();
-        assert_eq!(
-            compare_assignment(&cooperative, &given(&[0], &[2, 3])).expect("readable"),
-            Comparison::Agreed
-        );
-        assert!(
-            unexplained(&cooperative, &given(&[0], &[1, 2, 3]))
-                .contains("t:1 goes to b before a has given it up")
-        );
     }
 }

@@ -1,5 +1,5 @@
 //! A Kafka client with the classic protocol: join, sync, heartbeat. The group leader computes the
-//! assignment with the client-side assignors of `baton-coordinator`.
+//! assignment with the strategies of `baton-shard-harness`.
 //!
 //! An eager client releases all partitions before it joins again. A cooperative one (all its
 //! strategies are cooperative) keeps processing them, releases those that it lost in the new
@@ -13,9 +13,7 @@ use baton_coordinator::{
     },
     types::classic::*,
 };
-use baton_shard_harness::client_assignors::{
-    self, CLIENT_ASSIGNORS, ClientGroup, ClientMember, ClientTopic,
-};
+use baton_shard_harness::client_assignors::{self, ClientGroup, ClientMember};
 
 #[derive(Clone, Debug, PartialEq)]
 enum Phase {
@@ -37,8 +35,6 @@ pub struct Classic {
     id: MemberId,
     generation: i32,
     phase: Phase,
-    /// Its last assignment, which sticky strategies report.
-    last: BTreeSet<Partition>,
     /// Set on the group leader: the partition counts used for the assignment, and the time of the
     /// next check for new partitions.
     leader_check: Option<(BTreeMap<TopicName, i32>, Ms)>,
@@ -54,7 +50,6 @@ impl Classic {
             id: MemberId::default(),
             generation: NO_GENERATION,
             phase: Phase::Out,
-            last: BTreeSet::new(),
             leader_check: None,
             rejoin_after_release: false,
         }
@@ -90,26 +85,19 @@ impl Classic {
         b.next_send = b.stalled_since.is_none().then_some(now);
     }
     fn join(&self, b: &MemberBase) -> JoinGroup {
-        let last: Vec<Partition> = self.last.iter().cloned().collect();
         let owned: Vec<Partition> = if b.spec.is_cooperative() {
             b.work.processing.iter().cloned().collect()
         } else {
             Vec::new()
         };
-        let subscription = |strategy: &str| {
-            let assignor = CLIENT_ASSIGNORS.iter().find(|a| a.name() == strategy);
-            let user_data = assignor
-                .filter(|_| self.generation >= 0)
-                .and_then(|a| a.user_data(&last, self.generation));
-            let subscription = ConsumerProtocolSubscription {
-                topics: b.spec.topics.iter().map(|t| t.as_str().into()).collect(),
-                user_data,
-                owned: owned.clone(),
-                generation: self.generation,
-                rack: None,
-            };
-            Opaque::from(subscription.encode(VERSION_MAX).unwrap_or_default())
+        let subscription = ConsumerProtocolSubscription {
+            topics: b.spec.topics.iter().map(|t| t.as_str().into()).collect(),
+            user_data: None,
+            owned,
+            generation: self.generation,
+            rack: None,
         };
+        let subscription = Opaque::from(subscription.encode(VERSION_MAX).unwrap_or_default());
         JoinGroup {
             member: self.id.clone(),
             instance_id: b.spec.instance.as_deref().map(InstanceId::from),
@@ -122,10 +110,7 @@ impl Classic {
                 .spec
                 .offered_strategies()
                 .into_iter()
-                .map(|s| {
-                    let subscription = subscription(&s);
-                    (s, subscription)
-                })
+                .map(|strategy| (strategy, subscription.clone()))
                 .collect(),
             version: 9,
             random: self.random,
@@ -154,16 +139,9 @@ impl Classic {
             group.members.values().flat_map(|m| &m.subscription.topics).collect();
         group.topics = topics
             .into_iter()
-            .filter_map(|t| {
-                meta.topics.get(t).map(|f| {
-                    (t.clone(), ClientTopic { partitions: f.partitions, racks: Vec::new() })
-                })
-            })
+            .filter_map(|t| meta.topics.get(t).map(|f| (t.clone(), f.partitions)))
             .collect();
-        self.leader_check = Some((
-            group.topics.iter().map(|(t, f)| (t.clone(), f.partitions)).collect(),
-            now + b.spec.metadata_age_ms,
-        ));
+        self.leader_check = Some((group.topics.clone(), now + b.spec.metadata_age_ms));
         let strategy = j.protocol.as_deref().unwrap_or("");
         b.log(format!("computes the assignment of generation {} with {strategy}", j.generation));
         let Some(assignments) = client_assignors::assign(strategy, &group) else {
@@ -201,7 +179,6 @@ impl Classic {
         let keeps_all = b.work.processing.is_subset(&target);
         self.phase = Phase::In;
         self.rejoin_after_release = !keeps_all;
-        self.last = target.clone();
         b.next_send = Some(now + b.spec.heartbeat_ms);
         if !b.apply_target(&target, now) && self.rejoin_after_release {
             self.released(b, now);

@@ -2,7 +2,7 @@
 
 use super::{ParseError, Words, duration};
 use crate::{Ms, parse::words::TIME};
-use baton_shard_harness::client_assignors::CLIENT_ASSIGNORS;
+use baton_shard_harness::client_assignors::STRATEGIES;
 use std::{collections::BTreeSet, fmt};
 
 /// The protocol of a member.
@@ -125,10 +125,9 @@ pub fn parse_options(spec: &mut MemberSpec, text: &str, w: &Words) -> Result<(),
 }
 
 fn strategies(values: &[&str], w: &Words) -> Result<Vec<String>, ParseError> {
-    let known: Vec<&str> = CLIENT_ASSIGNORS.iter().map(|a| a.name()).collect();
-    match values.iter().find(|v| !known.contains(v)) {
+    match values.iter().find(|v| !STRATEGIES.contains(v)) {
         Some(unknown) => {
-            Err(w.error_at(unknown, &format!("one of the strategies {}", known.join(", "))))
+            Err(w.error_at(unknown, &format!("one of the strategies {}", STRATEGIES.join(", "))))
         }
         None => Ok(values.iter().map(|v| v.to_string()).collect()),
     }
