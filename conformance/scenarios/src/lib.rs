@@ -6,7 +6,6 @@
 //! core.
 
 pub mod compare;
-pub mod diff;
 pub mod members;
 pub mod parse;
 pub mod print;
@@ -87,7 +86,7 @@ pub fn run_text(file: &str, text: String) -> Result<ScenarioResult> {
 impl ScenarioResult {
     /// The difference between expected and produced output, if there is one.
     pub fn difference(&self) -> Option<String> {
-        diff::lines(&self.scenario.expect, &self.produced)
+        diff_lines(&self.scenario.expect, &self.produced)
     }
     /// The text of the file with the produced output as its `expect` block.
     pub fn blessed(&self) -> String {
@@ -95,4 +94,10 @@ impl ScenarioResult {
             self.text.lines().take_while(|l| l.trim_end() != parse::EXPECT).collect();
         format!("{}\n\n{}\n{}", before.join("\n").trim_end(), parse::EXPECT, self.produced)
     }
+}
+
+/// A unified diff from the expected to the produced text. `None` if their lines are equal.
+pub fn diff_lines(expected: &str, produced: &str) -> Option<String> {
+    let diff = || similar::TextDiff::from_lines(expected, produced).unified_diff().to_string();
+    expected.lines().ne(produced.lines()).then(diff)
 }

@@ -3,7 +3,7 @@
 //! produced output to the files.
 
 use anyhow::{Context, Result, bail};
-use baton_scenarios::{all, compare, diff, find, name, run_file};
+use baton_scenarios::{all, compare, diff_lines, find, name, run_file};
 use std::{path::Path, process::ExitCode};
 
 const USAGE: &str = "usage: scenario [NAME|FILE] [--bless] | --all [--bless] | compare [--bless]";
@@ -91,7 +91,7 @@ fn run_comparison(bless: bool) -> Result<bool> {
         return Ok(true);
     }
     let expected = std::fs::read_to_string(&path).unwrap_or_default();
-    if let Some(d) = diff::lines(&expected, &table) {
+    if let Some(d) = diff_lines(&expected, &table) {
         println!("\nDIFFERS from {} (- expected, + produced):\n{d}", path.display());
         return Ok(false);
     }

@@ -45,9 +45,9 @@ fn changed_expectation_is_reported_and_bless_restores_it() {
     let result = changed("P3: assigned to C3", "P3: assigned to C2");
     let difference = result.difference().expect("it differs");
     assert!(
-        difference.contains("- ")
+        difference.contains("\n-")
             && difference.contains("P3: assigned to C2")
-            && difference.contains("+ "),
+            && difference.contains("\n+"),
         "{difference}"
     );
     let blessed = run_text("revoke-before-assign.scenario", result.blessed()).expect("it runs");
