@@ -7,14 +7,12 @@ KAFKA is the address of a broker without a password, BATON that of its listener 
 has the version of the broker.
 """
 
-import json
-import re
 import socket
 import struct
 import sys
-import zipfile
 
-SIZES = {"int8": 1, "int16": 2, "int32": 4, "int64": 8, "uint16": 2, "bool": 1, "uuid": 16}
+from answers import wire
+
 API_VERSIONS = 18
 # Their responses contain addresses: Metadata, FindCoordinator, DescribeCluster.
 WITH_ADDRESSES = {3, 10, 60}
@@ -27,61 +25,12 @@ UNANSWERED = {(24, 4), (24, 5)}
 ONLY_ANSWERED = WITH_ADDRESSES | CHANGING
 
 
-def requests(jar):
-    """Kafka's descriptions of all requests by key."""
-    found = {}
-    archive = zipfile.ZipFile(jar)
-    for name in archive.namelist():
-        if name.startswith("common/message/") and name.endswith("Request.json"):
-            text = re.sub(r"(?m)^\s*//.*$", "", archive.read(name).decode())
-            message = json.loads(text)
-            found[message["apiKey"]] = message
-    return found
-
-
-def contains(versions, version):
-    if versions in (None, "none"):
-        return False
-    if versions.endswith("+"):
-        return version >= int(versions[:-1])
-    first, _, last = versions.partition("-")
-    return int(first) <= version <= int(last or first)
-
-
-def value(field, version, flexible):
-    kind, default = field["type"], field.get("default")
-    if kind.startswith("[]") or kind in ("string", "bytes", "records"):
-        is_null = default == "null" and contains(field.get("nullableVersions"), version)
-        if flexible:
-            return b"\0" if is_null else b"\1"
-        return struct.pack(">h" if kind == "string" else ">i", -1 if is_null else 0)
-    if kind not in SIZES:
-        if default == "null":
-            return b"\xff"
-        return fields(field["fields"], version, flexible)
-    number = 0
-    if field["name"] == "Acks":
-        number = 1  # 0 has no response
-    elif default in ("true", True):
-        number = 1
-    elif kind != "uuid" and default not in (None, "", "false", False):
-        number = int(str(default), 0)
-    return number.to_bytes(SIZES[kind], "big", signed=number < 0)
-
-
-def fields(descriptions, version, flexible):
-    out = b""
-    for field in descriptions:
-        if contains(field["versions"], version) and "tag" not in field:
-            out += value(field, version, flexible)
-    return out + (b"\0" if flexible else b"")
-
-
 def call(address, message, version):
     """The response, or what happened instead."""
-    flexible = contains(message["flexibleVersions"], version)
+    codec = wire.Codec(message, version)
     frame = struct.pack(">hhih3s", message["apiKey"], version, 7, 3, b"old")
-    frame += (b"\0" if flexible else b"") + fields(message["fields"], version, flexible)
+    # With the default of 0 acks, Produce has no response.
+    frame += (b"\0" if codec.flexible else b"") + codec.write_struct(message, {"Acks": 1})
     host, port = address.rsplit(":", 1)
     with socket.create_connection((host, int(port)), 5) as connection:
         connection.settimeout(8)
@@ -97,7 +46,7 @@ def call(address, message, version):
 
 
 def main(kafka, baton, jar):
-    messages = requests(jar)
+    messages = {m["apiKey"]: m for m in wire.load(jar).values() if m["type"] == "request"}
     offered = call(baton, messages[API_VERSIONS], 0)
     (count,) = struct.unpack(">i", offered[6:10])
     same, different = 0, 0

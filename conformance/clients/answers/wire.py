@@ -60,6 +60,8 @@ class Codec:
             return given in ("true", True) if field["type"] == "bool" else int(str(given or 0), 0)
         if given == "null" and self.version in versions(field.get("nullableVersions")):
             return None
+        if field["type"][0].isupper():
+            return {}
         return {"string": "", "bytes": b""}.get(field["type"], [])
 
     def write_struct(self, parent: Message, values: Message) -> bytes:

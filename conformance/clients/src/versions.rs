@@ -15,7 +15,7 @@ pub(crate) fn compare(version: &str, kafka: SocketAddr, baton: &str) -> Result<(
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("compare_versions.py");
     let jar = kafka::jars(version)?.join(format!("kafka-clients-{version}.jar"));
     let mut command = Command::new("python3");
-    succeed(command.arg(script).args([&kafka.to_string(), baton]).arg(jar))
+    succeed(command.arg("-B").arg(script).args([&kafka.to_string(), baton]).arg(jar))
         .context("Baton answers other versions of requests than Kafka")?;
     println!("| {version} | versions of requests: {:.1} s", began.elapsed().as_secs_f32());
     Ok(())
