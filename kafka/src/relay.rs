@@ -66,7 +66,8 @@ impl Gateway {
         let Ok(Some(hello)) = timeout(HELLO_TIMEOUT, first_record(client)).await else {
             return false;
         };
-        let node = server_name(&hello).and_then(|host| self.config.entry.node(host));
+        let host = baton_security::requested_host(&hello);
+        let node = host.and_then(|host| self.config.entry.node(&host));
         let other = node.filter(|node| *node != self.config.node);
         let address = other.and_then(|node| self.relay.nodes().get(&node).cloned());
         let Some(address) = address else { return false };
@@ -131,69 +132,5 @@ async fn first_record(client: &TcpStream) -> Option<Vec<u8>> {
             return Some(bytes);
         }
         tokio::time::sleep(INTERVAL).await;
-    }
-}
-
-/// The host name in a ClientHello (RFC 8446, section 4.1.2, and RFC 6066, section 3).
-fn server_name(record: &[u8]) -> Option<&str> {
-    const CLIENT_HELLO: u8 = 1;
-    const SERVER_NAME: usize = 0;
-    let mut hello = record.get(5..)?;
-    if take(&mut hello, 4)?[0] != CLIENT_HELLO {
-        return None;
-    }
-    take(&mut hello, 2 + 32)?; // version and random bytes
-    for width in [1, 2, 1] {
-        take_list(&mut hello, width)?; // session, ciphers, compression
-    }
-    let mut extensions = take_list(&mut hello, 2)?;
-    loop {
-        let kind = number(take(&mut extensions, 2)?);
-        let mut content = take_list(&mut extensions, 2)?;
-        if kind == SERVER_NAME {
-            let mut names = take_list(&mut content, 2)?;
-            let is_host = take(&mut names, 1)? == [0];
-            let name = take_list(&mut names, 2).filter(|_| is_host)?;
-            return std::str::from_utf8(name).ok();
-        }
-    }
-}
-
-fn number(bytes: &[u8]) -> usize {
-    bytes.iter().fold(0, |n, byte| n << 8 | usize::from(*byte))
-}
-
-fn take<'a>(bytes: &mut &'a [u8], n: usize) -> Option<&'a [u8]> {
-    let (taken, rest) = bytes.split_at_checked(n)?;
-    *bytes = rest;
-    Some(taken)
-}
-
-/// Bytes after their length, which has `width` bytes.
-fn take_list<'a>(bytes: &mut &'a [u8], width: usize) -> Option<&'a [u8]> {
-    let length = number(take(bytes, width)?);
-    take(bytes, length)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_damaged_hello_has_no_name() {
-        let extension = [&[0, 0, 0, 9, 0, 7, 0, 0, 4][..], b"n1.a"].concat();
-        let mut hello = vec![22, 3, 1, 0, 0, 1, 0, 0, 0];
-        hello.extend([0; 34]);
-        hello.extend([1, 9, 0, 2, 8, 8, 1, 0, 0, 5 + extension.len() as u8, 0, 10, 0, 1, 7]);
-        hello.extend(extension);
-        assert_eq!(server_name(&hello), Some("n1.a"));
-        for length in 0..hello.len() {
-            assert_eq!(server_name(&hello[..length]), None, "{length}");
-        }
-        for i in 0..hello.len() {
-            let mut damaged = hello.clone();
-            damaged[i] ^= 0xff;
-            server_name(&damaged); // does not panic
-        }
     }
 }

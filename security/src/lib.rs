@@ -44,7 +44,7 @@ pub use sasl::scram_server_response;
 pub use sasl::{Credentials, Mechanism, Scram, ServerProof};
 pub use secret::{ClusterSecret, Secret};
 pub use text::{content_lines, decode_text, encode_like, read_text};
-pub use tls::{BoxStream, ClientTls, ClientTlsFiles, NodeTls, Stream, TlsFiles};
+pub use tls::{BoxStream, ClientTls, ClientTlsFiles, NodeTls, Stream, TlsFiles, requested_host};
 
 /// A file cannot be used. The text names the file and the reason, and contains no secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

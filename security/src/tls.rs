@@ -14,7 +14,7 @@ use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
     crypto::{CryptoProvider, ring},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
-    server::{NoServerSessionStorage, WebPkiClientVerifier},
+    server::{Acceptor, NoServerSessionStorage, WebPkiClientVerifier},
     sign::{CertifiedKey, SingleCertAndKey},
 };
 use std::{
@@ -31,6 +31,15 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + Any {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin + Any> Stream for S {}
 pub type BoxStream = Box<dyn Stream>;
+
+/// The host name that a client asks for in the first record of a TLS connection.
+pub fn requested_host(mut record: &[u8]) -> Option<String> {
+    let mut acceptor = Acceptor::default();
+    while !record.is_empty() {
+        acceptor.read_tls(&mut record).ok().filter(|length| *length > 0)?;
+    }
+    Some(acceptor.accept().ok()??.client_hello().server_name()?.to_owned())
+}
 
 /// Time limit for a handshake with a client.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);

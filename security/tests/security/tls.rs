@@ -214,3 +214,22 @@ async fn a_certificate_of_version_1_needs_its_ca_its_key_and_a_valid_date() {
         }
     }
 }
+
+#[test]
+fn only_a_complete_hello_names_a_host() {
+    let provider = rustls::crypto::ring::default_provider().into();
+    let mut config = rustls::ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(rustls::RootCertStore::empty())
+        .with_no_client_auth();
+    // More than rustls reads at once.
+    config.alpn_protocols = vec![vec![b'x'; 250]; 20];
+    let host = "n1.example.com".try_into().unwrap();
+    let mut hello = Vec::new();
+    rustls::ClientConnection::new(config.into(), host).unwrap().write_tls(&mut hello).unwrap();
+    assert_eq!(baton_security::requested_host(&hello).as_deref(), Some("n1.example.com"));
+    for length in [0, 5, 100, hello.len() - 1] {
+        assert_eq!(baton_security::requested_host(&hello[..length]), None, "{length}");
+    }
+}
