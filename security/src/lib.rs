@@ -11,12 +11,12 @@
 //! | `reload` | files that are reloaded when they change |
 //! | `resolver` | host name resolution that survives DNS outages |
 //! | `sasl` | SASL PLAIN and SCRAM, for Baton's account in Kafka |
-//! | `authority` | issues certificates (feature `test-ca`) |
-//! | `test_ca` | certificates for tests (feature `test-ca`) |
+//! | `authority` | issues certificates (feature `authority`) |
+//! | `test_ca` | certificates for tests (feature `authority`) |
 //!
 //! The HTTP API, the connections between nodes and the Kafka listeners use this crate.
 
-#[cfg(feature = "test-ca")]
+#[cfg(feature = "authority")]
 pub mod authority;
 mod budget;
 mod certificates;
@@ -25,7 +25,7 @@ mod reload;
 mod resolver;
 mod sasl;
 mod secret;
-#[cfg(feature = "test-ca")]
+#[cfg(feature = "authority")]
 pub mod test_ca;
 mod text;
 mod tls;
@@ -39,7 +39,7 @@ pub use principals::{
 };
 pub use reload::Reloaded;
 pub use resolver::{Patience, Resolver};
-#[cfg(feature = "test-ca")]
+#[cfg(feature = "authority")]
 pub use sasl::scram_server_response;
 pub use sasl::{Credentials, Mechanism, Scram, ServerProof};
 pub use secret::{ClusterSecret, Secret};

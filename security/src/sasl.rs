@@ -158,7 +158,7 @@ impl ServerProof {
 
 /// The last response of a server in tests, after `response` to the first message of a client. `None`:
 /// the client does not know the password.
-#[cfg(feature = "test-ca")]
+#[cfg(feature = "authority")]
 pub fn scram_server_response(
     credentials: &Credentials,
     (first, response, last): (&[u8], &[u8], &[u8]),
