@@ -11,6 +11,10 @@ concurrency:
   cancel-in-progress: true
 jobs:
   verify:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [lint, readme, simulations, clients, crates]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     # .ci/run expects to be root on Debian. Some tests create namespaces and mounts.
@@ -31,4 +35,13 @@ jobs:
           cache: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
-      - run: .ci/run
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.part }}
+          save-if: ${{ github.ref == 'refs/heads/main' }}
+          cache-directories: |
+            ~/.m2/repository
+            ~/.npm
+            ~/.cache/pip
+            ~/go/pkg/mod
+      - run: .ci/run ${{ matrix.part }}

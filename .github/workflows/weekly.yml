@@ -22,6 +22,29 @@ jobs:
       - run: git config --global --add safe.directory '*'
       - run: apt-get update && apt-get install -y iproute2 libfaketime
       - run: cargo xtask soak seeds bugs upgrade
+  rotation:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    container:
+      image: rust:1.94-bookworm
+      options: --init --privileged --shm-size 2g
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
+      - uses: actions/setup-go@v6
+        with:
+          go-version: stable
+          cache: false
+      - run: git config --global --add safe.directory '*'
+      - run: rustup component add clippy
+      - run: apt-get update && apt-get install -y libfaketime nginx haproxy prometheus
+      - run: . .ci/tools && cargo xtask soak rotation
+        shell: bash
   advisories:
     runs-on: ubuntu-24.04
     timeout-minutes: 20

@@ -105,10 +105,25 @@ const PARTS: &[Part] = &[
     Part { name: "platforms", what: "macOS and Windows pass the compiler", run: platforms::check },
 ];
 
+/// The parts that run every week, and those that need what a hosted runner lacks: a Kubernetes
+/// cluster, and micromamba.
+const NOT_ROTATED: [&str; 5] = ["seeds", "bugs", "upgrade", "kubernetes", "platforms"];
+const PARTS_PER_WEEK: usize = 3;
+const WEEK_SECONDS: u64 = 7 * 24 * 60 * 60;
+
+/// The parts whose turn it is. Long parts are listed together, so a week takes none that are
+/// adjacent.
+fn rotation(week: usize) -> impl Iterator<Item = &'static Part> {
+    let rotated = PARTS.iter().filter(|part| !NOT_ROTATED.contains(&part.name));
+    let weeks = rotated.clone().count().div_ceil(PARTS_PER_WEEK);
+    rotated.skip(week % weeks).step_by(weeks)
+}
+
 pub fn command() -> Command {
+    let rotation = PossibleValue::new("rotation").help("this week's share of the parts");
     let list = PossibleValue::new("list").help("print the parts, and run nothing");
     let parts = PARTS.iter().map(|part| PossibleValue::new(part.name).help(part.what));
-    let parts: Vec<_> = parts.chain([list]).collect();
+    let parts: Vec<_> = parts.chain([rotation, list]).collect();
     let parts = Arg::new(VALUES).value_name("PART").num_args(0..).value_parser(parts);
     let minutes = Arg::new("minutes").long("minutes").value_name("N");
     let minutes = minutes.value_parser(value_parser!(u32).range(1..));
@@ -127,6 +142,9 @@ pub fn run(arguments: &ArgMatches) -> Result<()> {
     }
     let find = |name: &String| PARTS.iter().find(|part| part.name == name);
     let mut parts: Vec<_> = names.iter().filter_map(find).collect();
+    if names.iter().any(|name| name == "rotation") {
+        parts.extend(rotation((UNIX_EPOCH.elapsed()?.as_secs() / WEEK_SECONDS) as usize));
+    }
     if parts.is_empty() {
         parts = PARTS.iter().collect();
     }
@@ -256,4 +274,18 @@ fn streams() -> Result<()> {
 fn with_kafka_clients(command: &str) -> Result<()> {
     cargo("build -p baton-server")?;
     run_package("baton-kafka-clients", &[command.into()])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_part_has_its_turn_within_a_quarter() {
+        let rotated: Vec<_> = (3_000..3_013).flat_map(rotation).map(|part| part.name).collect();
+        assert!(rotated.len() <= 13 * PARTS_PER_WEEK);
+        for Part { name, .. } in PARTS {
+            assert_ne!(rotated.contains(name), NOT_ROTATED.contains(name), "{name}");
+        }
+    }
 }

@@ -15,6 +15,9 @@ use std::thread;
 
 pub fn command() -> Command {
     let parts = [
+        PossibleValue::new("lint").help("The same as `lint`"),
+        PossibleValue::new("readme").help("The same as `test`"),
+        PossibleValue::new("simulations").help("The optimized simulations"),
         PossibleValue::new("clients").help("The same as `test clients`"),
         PossibleValue::new("crates").help("The same as `test system`"),
     ];
@@ -32,6 +35,12 @@ pub fn run(parts: &[String]) -> Result<()> {
         }
         for part in parts {
             match part.as_str() {
+                "lint" => {
+                    lint::check_sources(report);
+                    lint::run_clippy(report);
+                }
+                "readme" => test::run_default(report),
+                "simulations" => test::run_long_simulations(report),
                 "clients" => clients::run(report, &[], false),
                 "crates" => test::run_system_alone(report, &[]),
                 _ => unreachable!("clap accepts no part {part}"),
@@ -59,4 +68,15 @@ fn run_all(report: &Report) {
         test::run_system(report, tests);
     }
     clients::test(report, &suites, false);
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn github_has_a_job_for_each_part() {
+        let parts = super::command().get_arguments().next().unwrap().get_possible_values();
+        let names: Vec<&str> = parts.iter().map(|part| part.get_name()).collect();
+        let matrix = format!("part: [{}]", names.join(", "));
+        assert!(include_str!("../../.github/workflows/ci.yml").contains(&matrix), "{matrix}");
+    }
 }
