@@ -283,6 +283,12 @@ fn go_program() -> Result<PathBuf> {
     build_go("go", &sources(), &["member.go", "kafka_go.go", "transactions.go"])
 }
 
+/// Lints the Go members. They have no module until they are built.
+pub fn vet_go() -> Result<()> {
+    let module = go_program()?.with_file_name("");
+    succeed(Command::new("go").current_dir(module).args(["vet", "."]))
+}
+
 fn build_go(name: &str, folder: &Path, files: &[&str]) -> Result<PathBuf> {
     let modules = ["franz-go", "sarama", "kafka-go"].map(go_module);
     let texts = files.iter().map(|file| fs::read_to_string(folder.join(file)));

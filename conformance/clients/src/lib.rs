@@ -8,7 +8,7 @@ pub mod disconnects;
 pub mod held;
 pub mod kafka;
 pub mod lag;
-mod languages;
+pub mod languages;
 pub mod locks;
 pub mod lost_node;
 mod member;

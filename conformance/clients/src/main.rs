@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail};
 use baton_kafka_clients::{
     churn, clients, disconnects, held,
     kafka::{self, Kafka},
-    lag, locks, lost_node, procedures, rebalances, streams, suites, timing, versions,
+    lag, languages, locks, lost_node, procedures, rebalances, streams, suites, timing, versions,
 };
 use baton_testkit::reserve_ports;
 use clap::Parser;
@@ -79,7 +79,11 @@ Follows docs/kafka/migrate.md, and runs kafka-consumer-groups beside HTTP worker
 
        cargo run -p baton-kafka-clients -- held
 
-Runs clients that have to log in again, or give up, while their heartbeats are held.";
+Runs clients that have to log in again, or give up, while their heartbeats are held.
+
+       cargo run -p baton-kafka-clients -- vet
+
+Runs `go vet` on the Go members.";
 
 fn main() -> Result<()> {
     let args: Vec<String> = env::args().skip(1).collect();
@@ -120,6 +124,7 @@ fn main() -> Result<()> {
         Some((command, rest)) if command == "lost-node" => lost_node::run(&client_options(rest)?),
         Some((command, [])) if command == "procedures" => procedures::run(),
         Some((command, [])) if command == "held" => held::run(reserve_ports(3).start),
+        Some((command, [])) if command == "vet" => languages::vet_go(),
         _ => bail!("{USAGE}"),
     }
 }

@@ -27,6 +27,7 @@ const JAVA: &str = "clients/java";
 const SCENARIOS: &str = "clients/scenarios";
 const CHAOS_TESTS: &str = "chaos-tests";
 pub const SOAK: &str = "chaos-tests/soak";
+const KAFKA_CLIENTS: &str = "conformance/clients";
 const CHURN: &str = "conformance/clients/churn";
 
 /// One case of `cargo xtask soak churn`.
@@ -103,7 +104,7 @@ const SUITES: &[Suite] = &[
         name: "dashboard",
         needs: &[Tool::Node, Tool::Chromium],
         uses_services: false,
-        prepare: |report, _| dashboard::check(report),
+        prepare: prepare_dashboard,
         tests: |_| vec![command("dashboard", "npm", "run test:browser")],
     },
     Suite {
@@ -210,9 +211,10 @@ fn lint(report: &Report, mut command: Command) {
 
 fn prepare_kafka(report: &Report, soak: bool) -> Result<()> {
     install_python_packages(soak)?;
-    for linter in ["ruff format --check .", "ruff check .", "mypy"] {
-        lint(report, python(CHURN, linter));
+    for linter in ["ruff format --check .", "ruff check ."] {
+        lint(report, python(KAFKA_CLIENTS, linter));
     }
+    lint(report, python(CHURN, "mypy"));
     Ok(())
 }
 
@@ -243,8 +245,15 @@ fn prepare_typescript(report: &Report, _soak: bool) -> Result<()> {
     Ok(())
 }
 
+fn prepare_dashboard(report: &Report, _soak: bool) -> Result<()> {
+    // Installs ESLint.
+    build_typescript()?;
+    lint(report, command("dashboard", "npm", "run lint"));
+    dashboard::check(report)
+}
+
 fn prepare_go(report: &Report, _soak: bool) -> Result<()> {
-    for directory in [GO, GO_WORKER, CHURN] {
+    for directory in [GO, GO_WORKER, KAFKA_CLIENTS] {
         let formatted = job::run(&mut command(directory, "gofmt", "-l .")).and_then(|files| {
             ensure!(files.is_empty(), "run gofmt on {files}");
             Ok(files)
@@ -254,6 +263,7 @@ fn prepare_go(report: &Report, _soak: bool) -> Result<()> {
     for directory in [GO, GO_WORKER] {
         lint(report, command(directory, "go", "vet ./..."));
     }
+    lint(report, command(".", built("baton-kafka-clients"), "vet"));
     // Fills the build cache.
     job::run(&mut command(GO, "go", "test -race -run ^$ ./...")).map(drop)
 }
