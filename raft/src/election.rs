@@ -52,6 +52,8 @@ struct LastContact {
     /// Elections started since the last contact.
     elections: u32,
     vote: Option<LastVote>,
+    /// When this node last granted a pre-vote to a node with a lower id.
+    yielded_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy)]
@@ -129,6 +131,17 @@ impl LeaderContact {
     /// Whether the last election may still succeed, so that this node must not start another.
     pub fn awaits_election(&self, now: Instant) -> bool {
         self.open_vote(now).is_some_and(|vote| now < vote.stored_at + vote.backoff)
+    }
+
+    /// Notes that this node has granted a pre-vote to a node with a lower id.
+    pub fn record_yield(&self, now: Instant) {
+        self.last().yielded_at = Some(now);
+    }
+
+    /// Whether a pre-vote, answered just now, has crossed that of a node with a lower id. Both would
+    /// succeed and split the vote, which turns cannot prevent on a slow link.
+    pub fn must_yield(&self, round_trip: Duration, now: Instant) -> bool {
+        self.last().yielded_at.is_some_and(|at| now < at + 2 * round_trip)
     }
 
     /// The last vote, unless a leader has had a quorum since.

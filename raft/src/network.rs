@@ -267,7 +267,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         if self.leader_contact.awaits_election(Instant::now()) {
             return Err(Failure::Refused("the last election may still succeed".into()).into());
         }
-        self.rpc(PRE_VOTE, &wire::VoteRequest::from(q), PRE_VOTE_TIMEOUT).await
+        let sent = Instant::now();
+        let mut response: VoteResponse<TypeConfig> =
+            self.rpc(PRE_VOTE, &wire::VoteRequest::from(q), PRE_VOTE_TIMEOUT).await?;
+        response.vote_granted &= !self.leader_contact.must_yield(sent.elapsed(), Instant::now());
+        Ok(response)
     }
 
     async fn transfer_leader(

@@ -46,10 +46,7 @@ pub async fn handle(replica: &Replica, kind: u8, body: &[u8], health: &LogHealth
             Err(e) => refuse(e),
         },
         VOTE => handle_vote(replica, request!()).await,
-        PRE_VOTE => {
-            let VoteRequest { vote, last_log_id, .. } = request!();
-            reply(raft.pre_vote(openraft::raft::VoteRequest::new(vote, last_log_id)).await)
-        }
+        PRE_VOTE => handle_pre_vote(replica, request!()).await,
         TRANSFER => reply(raft.handle_transfer_leader(request!()).await),
         SNAPSHOT_PART | SNAPSHOT | SNAPSHOT_END if health.has_full_disk() => refuse(DISK_FULL),
         MESSAGE_PART => {
@@ -89,6 +86,16 @@ pub async fn handle(replica: &Replica, kind: u8, body: &[u8], health: &LogHealth
         }
         _ => refuse(UNKNOWN_KIND),
     }
+}
+
+async fn handle_pre_vote(replica: &Replica, request: VoteRequest) -> Vec<u8> {
+    let VoteRequest { vote, last_log_id, .. } = request;
+    let answer = replica.raft.pre_vote(openraft::raft::VoteRequest::new(vote, last_log_id)).await;
+    let has_precedence = vote.leader_id.voted_for < *replica.raft.node_id();
+    if has_precedence && answer.as_ref().is_ok_and(|answer| answer.vote_granted) {
+        replica.leader.record_yield(Instant::now());
+    }
+    reply(answer)
 }
 
 async fn handle_vote(replica: &Replica, request: VoteRequest) -> Vec<u8> {

@@ -30,9 +30,16 @@ pub(super) fn masked_fault(plan: &mut Plan) {
     };
 }
 
+/// A failover has several elections, and commits keep the disks busy.
+pub(super) fn slow_failover(plan: &mut Plan) {
+    masked_fault(plan);
+    plan.shards = 8;
+    plan.commit_pct = 40;
+}
+
 /// The simulated network adds about 10 ms.
 pub(super) fn distant_nodes(plan: &mut Plan) {
-    masked_fault(plan);
+    slow_failover(plan);
     plan.round_trip_ms = 190;
 }
 

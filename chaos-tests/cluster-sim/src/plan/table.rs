@@ -258,7 +258,9 @@ pub static FAULTS: &[Fault] = &[
     masked(Node, "sick node: recurring pauses", sick::pauses),
     masked(Link, "sick node: recurring cuts", sick::cuts),
     masked(Link, "sick node: recurring lapses", sick::lapses).single(1),
-    masked(Disk, "failover on slow disks", |_| Step::FailOverSlowly { sync_ms: 300 }).single(1),
+    masked(Disk, "failover on slow disks", |_| Step::FailOverSlowly { sync_ms: 300 })
+        .single(1)
+        .needs(sick::slow_failover),
     masked(Link, "failover between distant nodes", |_| Step::FailOverSlowly { sync_ms: 0 })
         .single(1)
         .needs(sick::distant_nodes),
