@@ -3,6 +3,7 @@ package baton
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -28,6 +29,26 @@ func TestPublishHasNoEffectAfterAFailureOrDuringARelease(t *testing.T) {
 	a.expectState()
 	if admits(true) {
 		t.Error("admitted during a release")
+	}
+}
+
+func TestOnlyARoutersTimeoutLosesItsRefusal(t *testing.T) {
+	timeout := new(Router).explainAttempt("acme", route{}, errors.Join(ErrNotOwner, context.DeadlineExceeded))
+	for _, cause := range []error{timeout, fmt.Errorf("credit: %w", timeout), errors.Join(timeout, context.Canceled)} {
+		err := hideRefusal(cause)
+		if errors.Is(err, ErrNotOwner) || !errors.Is(cause, ErrNotOwner) {
+			t.Error("the refusal must match only outside Serve:", err)
+		}
+		var own *Error
+		if !errors.Is(err, ErrNoOwner) || !errors.Is(err, context.DeadlineExceeded) ||
+			!errors.As(err, &own) || own.Code != "NO_OWNER" || err.Error() != cause.Error() {
+			t.Error("more than the refusal is hidden:", err)
+		}
+	}
+	for _, err := range []error{nil, ErrNotOwner, fmt.Errorf("reload: %w", ErrNotOwner), ErrLost, ErrNoOwner} {
+		if hideRefusal(err) != err {
+			t.Error("changed:", err)
+		}
 	}
 }
 

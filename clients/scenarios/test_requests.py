@@ -99,6 +99,23 @@ def test_requests_need_published_state_and_delay_a_retry(
     assert state_of(process, admit(process)) == "2"
 
 
+def test_a_routers_timeout_inside_a_request_is_not_a_refusal(
+    server: Server, worker: Worker, name: str
+) -> None:
+    def times_out_after_an_attempt() -> bool:
+        request = admit(process)
+        process.create(f"call-{request}")
+        finish(process, request)
+        wait_until(lambda: [request] in process.events("failed") + process.events("refused"))
+        return [request] in process.events("attempt")
+
+    server.declare(name, 1)
+    process = worker("serve", ADDRESS="127.0.0.1:1")
+    process.wait_for("published")
+    wait_until(times_out_after_an_attempt)
+    assert process.events("refused") == []
+
+
 @pytest.mark.parametrize("cause", ["move", "shutdown"])
 def test_a_release_waits_for_requests_before_it_stops_the_handler(
     server: Server, worker: Worker, name: str, cause: str

@@ -1,7 +1,8 @@
 //! The Rust worker of `clients/scenarios`, whose README describes what it prints.
 
 use baton_client::{
-    Builder, Error, Guard, KeyHash, ListenerError, Lost, Member, Service, Upcoming,
+    Builder, Error, Guard, KeyHash, ListenerError, Lost, Member, NotOwner, Router, Service,
+    Upcoming,
 };
 use std::{
     env, fs,
@@ -192,6 +193,23 @@ async fn serve(service: Service<u32>, id: u32) {
     if is_told("raise") {
         panic!("the request is invalid");
     }
+    if is_told("call") {
+        match call_refusing_owner(id).await {
+            Err(error) if error.is::<NotOwner>() || error.is::<Lost>() => println!("refused {id}"),
+            Err(_) => println!("failed {id}"),
+            Ok(()) => {}
+        }
+    }
+}
+
+async fn call_refusing_owner(id: u32) -> Result<(), ListenerError> {
+    let builder = Router::from_env(env::var("GROUP")?).topic(env::var("TOPIC")?, KeyHash::Murmur2);
+    let router = builder.timeout(Duration::from_millis(500)).spawn().await?;
+    let refuse = |_| async move {
+        println!("attempt {id}");
+        Err(NotOwner.into())
+    };
+    router.call("acme", refuse).await
 }
 
 fn journal_size() -> u64 {

@@ -4,7 +4,7 @@ import { appendFileSync, existsSync, open, openSync } from 'node:fs';
 import { readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
 import { promisify } from 'node:util';
-import { BatonError, Lost, Member, NotOwner, partitionOf, run, sleep } from 'baton-client';
+import { BatonError, Lost, Member, NotOwner, partitionOf, Router, run, sleep } from 'baton-client';
 import { consume } from 'baton-client/kafka';
 import { fence, fenced, register } from 'baton-client/postgres';
 
@@ -236,6 +236,15 @@ async function publishing(guard) {
   if (!existsSync('return')) await loop(guard);
 }
 
+async function callRefusingOwner(id) {
+  const router = new Router(env.GROUP, { topic: env.TOPIC });
+  const refuse = () => {
+    print('attempt', id);
+    throw new NotOwner();
+  };
+  await router.call('acme', refuse, { timeout: 500 }).finally(() => router.close());
+}
+
 async function respond(member, id) {
   try {
     await member.serveOf(env.TOPIC, 0, async (state, guard) => {
@@ -250,9 +259,11 @@ async function respond(member, id) {
         print('finished', id, 'lost');
       }
       if (existsSync(`raise-${id}`)) throw new RangeError('the request has failed');
+      if (existsSync(`call-${id}`)) await callRefusingOwner(id);
     });
   } catch (error) {
     if (error instanceof NotOwner) print('refused', id);
+    else if (error instanceof BatonError) print('failed', id);
     else if (!(error instanceof RangeError)) throw error;
   }
 }

@@ -371,8 +371,21 @@ def serve_request(member: baton.Member, number: str) -> Iterator[None]:
                 say("finished", number, "lost")
             if Path(f"raise-{number}").exists():
                 raise ArithmeticError
-    except baton.NotOwner:
+            if Path(f"call-{number}").exists():
+                call_refusing_owner(number)
+    except (baton.NotOwner, baton.Lost):
         say("refused", number)
+    except baton.BatonError:
+        say("failed", number)
+
+
+def call_refusing_owner(number: str) -> None:
+    def refuse(_address: str) -> None:
+        say("attempt", number)
+        raise baton.NotOwner
+
+    with baton.Router(os.environ["GROUP"], os.environ["TOPIC"]) as router:
+        router.call("acme", refuse, timeout=0.5)
 
 
 def serve() -> None:

@@ -50,9 +50,28 @@ func serveRequest(member *baton.Member, id string) {
 		if exists("raise-" + id) {
 			panic("the request failed")
 		}
+		if exists("call-" + id) {
+			return callRefusingOwner(id)
+		}
 		return nil
 	})
-	if errors.Is(err, baton.ErrNotOwner) {
+	if errors.Is(err, baton.ErrNotOwner) || errors.Is(err, baton.ErrLost) {
 		fmt.Println("refused", id)
+	} else if err != nil {
+		fmt.Println("failed", id)
 	}
+}
+
+func callRefusingOwner(id string) error {
+	router, err := baton.NewRouter(os.Getenv("GROUP"), baton.RouterOptions{Topic: os.Getenv("TOPIC")})
+	if err != nil {
+		return err
+	}
+	defer router.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), 500*time.Millisecond)
+	defer cancel()
+	return router.Call(ctx, "acme", func(string) error {
+		fmt.Println("attempt", id)
+		return baton.ErrNotOwner
+	})
 }

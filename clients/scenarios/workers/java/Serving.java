@@ -1,9 +1,13 @@
+import baton.client.BatonException;
 import baton.client.Guard;
+import baton.client.Hash;
 import baton.client.LostException;
 import baton.client.Member;
 import baton.client.NotOwnerException;
+import baton.client.Router;
 import java.io.File;
 import java.io.IOException;
+import java.time.Duration;
 import java.util.concurrent.atomic.AtomicInteger;
 
 /** The worker's handler `serve`, and its requests. */
@@ -33,6 +37,18 @@ final class Serving {
     }
   }
 
+  private static void callRefusingOwner(String id) throws IOException, InterruptedException {
+    var builder = Router.newBuilder(System.getenv("GROUP"))
+        .setTopic(System.getenv("TOPIC"), Hash.MURMUR2)
+        .setTimeout(Duration.ofMillis(500));
+    try (Router router = builder.build()) {
+      router.call("acme", address -> {
+        Worker.print("attempt", id);
+        throw new NotOwnerException();
+      });
+    }
+  }
+
   private static void serve(Member member, String id) {
     File raise = new File("raise-" + id);
     try (var request = member.serve(System.getenv("TOPIC"), 0, Integer.class)) {
@@ -49,8 +65,13 @@ final class Serving {
       if (raise.exists()) {
         throw new IOException("the request failed");
       }
+      if (new File("call-" + id).exists()) {
+        callRefusingOwner(id);
+      }
     } catch (NotOwnerException e) {
       Worker.print("refused", id);
+    } catch (BatonException e) {
+      Worker.print("failed", id);
     } catch (IOException | InterruptedException e) {
       System.err.println(e);
     }
