@@ -14,16 +14,14 @@ const (
 	crowdedAfter = 50 * time.Millisecond
 	yieldMax     = 5 * time.Second
 	yieldStep    = 20 * time.Millisecond
+	// A longer lease is in no danger, although its heartbeat is overdue throughout an outage.
+	yieldWithin = time.Minute
 )
 
-// yield pauses the caller while a heartbeat is overdue in a busy process. The scheduler has no
+// yield pauses the caller while the lease is in danger in a busy process. The scheduler has no
 // priorities, so each step of a request queues behind all goroutines that compute.
 func (l *lease) yield() {
-	isOverdue := func() bool {
-		now := clock.Now()
-		return time.Duration(l.due.Load()) < now && now < l.Deadline()
-	}
-	if !isOverdue() {
+	if !l.isInDanger(clock.Now()) {
 		return
 	}
 	began := clock.Now()
@@ -31,7 +29,13 @@ func (l *lease) yield() {
 	if clock.Now()-began < crowdedAfter {
 		return
 	}
-	for end := clock.Now() + yieldMax; isOverdue() && clock.Now() < end; {
+	for end := clock.Now() + yieldMax; l.isInDanger(clock.Now()) && clock.Now() < end; {
 		time.Sleep(yieldStep)
 	}
+}
+
+// isInDanger reports whether a heartbeat is overdue, and the lease expires soon.
+func (l *lease) isInDanger(now time.Duration) bool {
+	left := l.Deadline() - now
+	return time.Duration(l.due.Load()) < now && 0 < left && left < yieldWithin
 }
