@@ -132,10 +132,15 @@ func (r *Router) findOwner(ctx context.Context, key string) (route, error) {
 func (r *Router) Call(ctx context.Context, key string, send func(address string) error) error {
 	ctx, cancel := withRouteTimeout(ctx)
 	defer cancel()
+	var tried route
 	for pause := routePauseMin; ; pause = min(2*pause, routePauseMax) {
 		owner, err := r.findOwner(ctx, key)
 		if err != nil {
 			return err
+		}
+		if owner != tried {
+			tried = owner
+			pause = routePauseMin
 		}
 		if err = send(owner.Address); !errors.Is(err, ErrNotOwner) && !isConnectionError(err) {
 			return err

@@ -18,7 +18,7 @@ func (r *Router) explainNoOwner(key string, found route, failure *transport.Fail
 	case failure != nil && failure.Code != "UNKNOWN_GROUP":
 		return ErrNoOwner.with("%q has no owner that the router knows of, and it cannot read the routes: %w", key, cause)
 	}
-	return ErrNoOwner.with("%q has no owner; start a member, or run `baton group why %s`: %w", key, group, cause)
+	return ErrNoOwner.with("%q has no owner; run `baton group why %s`: %w", key, group, cause)
 }
 
 // explainAttempt describes the last attempt of a call that has timed out.

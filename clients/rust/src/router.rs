@@ -22,7 +22,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-/// The pause before a retry doubles from the first value to the second.
+/// The pause before a retry doubles from the first value to the second, for each owner.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
 /// Settings of a router.
@@ -83,6 +83,7 @@ pub struct Router {
     _task: Task<()>,
 }
 
+#[derive(PartialEq)]
 struct Owner {
     member: String,
     address: String,
@@ -122,8 +123,12 @@ impl Router {
         F: Future<Output = Result<T, ListenerError>>,
     {
         let (began, mut pause) = (Instant::now(), PAUSES.0);
+        let mut tried = None;
         loop {
             let owner = self.find(key, began).await?;
+            if tried.as_ref() != Some(&owner) {
+                pause = PAUSES.0;
+            }
             let route = self.routes.borrow().get(key);
             let error = match send(owner.address.clone()).await {
                 Err(error) if is_misdirected(&*error) => error,
@@ -137,6 +142,7 @@ impl Router {
                 return Err(io::Error::new(io::ErrorKind::TimedOut, text).into());
             }
             pause = (2 * pause).min(PAUSES.1);
+            tried = Some(owner);
         }
     }
 
@@ -174,7 +180,7 @@ impl Router {
         if route.suspended {
             ("is suspended", format!("Resume it with `baton keys resume {group} {}`.", quote(key)))
         } else {
-            ("has no owner", format!("Start a member, or run `baton group why {group}`."))
+            ("has no owner", format!("Run `baton group why {group}`."))
         }
     }
 

@@ -95,9 +95,12 @@ export class Router {
     options: { timeout?: number } = {},
   ): Promise<T> {
     const end = deadlineOf(options.timeout);
+    let tried: Owner | undefined;
     for (let pause = PAUSE_MIN; ; pause = Math.min(2 * pause, PAUSE_MAX)) {
       const owner = await this.#find(key, end);
       const { address } = owner;
+      if (owner.memberId !== tried?.memberId || address !== tried.address) pause = PAUSE_MIN;
+      tried = owner;
       try {
         return await send(address);
       } catch (cause) {
@@ -152,7 +155,7 @@ export class Router {
     const group = shellWord(this.group);
     return route?.suspended
       ? `${key} is suspended: run \`baton keys resume ${group} ${shellWord(key)}\``
-      : `${key} has no owner: start a member, or run \`baton group why ${group}\``;
+      : `${key} has no owner: run \`baton group why ${group}\``;
   }
 
   #describeAttempt(key: string, owner: Owner, error: unknown): string {

@@ -123,9 +123,13 @@ class Router:
 
     async def _call(self, io: _Io, key: str, send: Callable[[str], Any], timeout: float) -> Any:
         end, pause = time.monotonic() + timeout, PAUSE_MIN_SECONDS
+        tried = None
         while True:
             known = self._find(key)
             owner = await self._owner(io, key, end)
+            if owner != tried:
+                tried = owner
+                pause = PAUSE_MIN_SECONDS
             try:
                 return await io.send(send, owner.address)
             except Exception as error:
@@ -156,7 +160,7 @@ class Router:
         group = shlex.quote(self._group)
         if route.is_suspended:
             return f"{key!r} is suspended: run `baton keys resume {group} {shlex.quote(key)}`"
-        return f"{key!r} has no owner: start a member, or run `baton group why {group}`"
+        return f"{key!r} has no owner: run `baton group why {group}`"
 
     def _describe_attempt(self, key: str, owner: _Owner, error: Exception) -> str:
         # The route may have changed since the attempt.

@@ -104,8 +104,13 @@ public final class Router implements AutoCloseable {
    */
   public <T> T call(String key, Sender<T> sender) throws IOException, InterruptedException {
     long end = Clock.after(timeout);
+    Route tried = null;
     for (long pause = PAUSE_MIN_MS; ; pause = Math.min(2 * pause, PAUSE_MAX_MS)) {
       Route owner = findOwner(key, end);
+      if (!owner.equals(tried)) {
+        tried = owner;
+        pause = PAUSE_MIN_MS;
+      }
       String address = owner.address;
       try {
         return sender.send(address);
@@ -169,8 +174,7 @@ public final class Router implements AutoCloseable {
       return key + " has no owner that the router knows of, and it cannot read the routes: "
           + failure.getMessage();
     }
-    return key + " has no owner: start a member, or run `baton group why " + quoteForShell(group)
-        + "`";
+    return key + " has no owner: run `baton group why " + quoteForShell(group) + "`";
   }
 
   private String explainAttempt(String key, Route owner, Exception error) {
