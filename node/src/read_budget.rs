@@ -2,13 +2,14 @@
 //!
 //! - A read states its estimated size before it starts. Small reads are not counted and never wait.
 //!   The others belong to one of two classes, so a read never waits for a much larger one.
+//! - Routes and backups have classes of their own, so no other read can starve them.
 //! - A class admits a read whenever its share is not used up. So a response of any size succeeds,
 //!   and the bound is the share plus one response.
 //! - A read is charged generously while its response is built, and exactly while it is sent.
 //! - Responses are built beside the threads that serve heartbeats, only a few at a time.
 //! - The oldest and the newest waiting reader take turns. The oldest has waited patiently. The newest
 //!   is the one most likely to be still there when its response is ready.
-//! - While readers wait, a client that has stalled is disconnected.
+//! - A client that has stalled is disconnected only if a waiting reader needs its memory.
 
 use crate::{locks::lock, panics::catch};
 use baton_coordinator::panics::Panicked;
@@ -50,11 +51,22 @@ pub fn is_in_large_read() -> bool {
 #[error("the node has too many reads of this size in progress")]
 pub struct TooManyReads;
 
+/// Decides which part of the budget a read uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadPurpose {
+    Routes,
+    Backup,
+    Other,
+}
+
 /// The memory for a node's responses to reads. Clones share it.
 #[derive(Clone)]
 pub struct ReadBudget {
     medium: Arc<Class>,
     large: Arc<Class>,
+    medium_routes: Arc<Class>,
+    large_routes: Arc<Class>,
+    backups: Arc<Class>,
 }
 
 struct Class {
@@ -86,6 +98,8 @@ struct Waiter {
 /// A client to which a response is being sent.
 struct Receiver {
     disconnect: Arc<Notify>,
+    /// The memory that its response takes.
+    bytes: usize,
     /// The bytes that it has accepted since `counted_from`.
     accepted: usize,
     counted_from: Instant,
@@ -99,22 +113,45 @@ impl Default for ReadBudget {
 }
 
 impl ReadBudget {
-    /// Large reads get `share` bytes, and medium ones half as much.
+    /// Large reads get `share` bytes, and medium ones half as much. Routes get half of each on top
+    /// of that, and backups half of `share`.
     pub fn with_share(share: usize) -> Self {
         let class = |share: usize, is_large, threads| {
             let threads = Semaphore::new(threads);
             Arc::new(Class { share: share.max(1), is_large, threads, state: Mutex::default() })
         };
-        Self { medium: class(share / 2, false, 2), large: class(share, true, 1) }
+        Self {
+            medium: class(share / 2, false, 2),
+            large: class(share, true, 1),
+            medium_routes: class(share / 4, false, 2),
+            large_routes: class(share / 2, true, 1),
+            // A backup is written while it is sent, so building its response costs little.
+            backups: class(share / 2, false, 1),
+        }
+    }
+
+    /// [`admit_for`](Self::admit_for) a read that has no reserved room.
+    pub async fn admit(&self, size: usize) -> Result<ReadClaim, TooManyReads> {
+        self.admit_for(ReadPurpose::Other, size).await
     }
 
     /// Waits until a response of about `size` bytes may be built. A reader that is dropped meanwhile
     /// causes no work.
-    pub async fn admit(&self, size: usize) -> Result<ReadClaim, TooManyReads> {
+    pub async fn admit_for(
+        &self,
+        purpose: ReadPurpose,
+        size: usize,
+    ) -> Result<ReadClaim, TooManyReads> {
         if size <= SMALL_READ_MAX {
             return Ok(ReadClaim(None));
         }
-        let class = if size <= MEDIUM_READ_MAX { &self.medium } else { &self.large };
+        let class = match purpose {
+            ReadPurpose::Backup => &self.backups,
+            ReadPurpose::Routes if size <= MEDIUM_READ_MAX => &self.medium_routes,
+            ReadPurpose::Routes => &self.large_routes,
+            ReadPurpose::Other if size <= MEDIUM_READ_MAX => &self.medium,
+            ReadPurpose::Other => &self.large,
+        };
         let bytes = if class.is_large { class.share } else { BUILD_FACTOR * size };
         let (admit, mut admitted) = oneshot::channel();
         lock(&class.state).waiting.push_back(Waiter { bytes, admit });
@@ -166,7 +203,8 @@ impl Class {
         None
     }
 
-    /// Called by waiting readers only.
+    /// Makes room for the waiting readers, starting with the client that has stalled longest.
+    /// Responses that are being built do not count, because their charge ends by itself.
     fn disconnect_stalled(&self) {
         let (state, now) = (&mut *lock(&self.state), Instant::now());
         if state.checked_at.is_some_and(|at| now < at + CHECK_INTERVAL) {
@@ -174,9 +212,18 @@ impl Class {
         }
         state.checked_at = Some(now);
         state.waiting.retain(|waiter| !waiter.admit.is_closed());
-        let has_stalled =
-            |_: &u64, receiver: &mut Receiver| now >= receiver.counted_from + STALL_TIME;
-        for (_, receiver) in state.receivers.extract_if(.., has_stalled) {
+        // The last waiter is admitted as soon as any of the share is free.
+        let wanted: usize = state.waiting.iter().skip(1).map(|waiter| waiter.bytes).sum();
+        let mut sending: usize = state.receivers.values().map(|receiver| receiver.bytes).sum();
+        if sending < self.share {
+            return;
+        }
+        while sending + wanted >= self.share
+            && let Some((&id, slowest)) = state.receivers.iter().min_by_key(|(_, r)| r.counted_from)
+            && now >= slowest.counted_from + STALL_TIME
+            && let Some(receiver) = state.receivers.remove(&id)
+        {
+            sending -= receiver.bytes;
             receiver.disconnect.notify_one();
             state.disconnections += 1;
             if state.disconnections.is_power_of_two() {
@@ -221,7 +268,7 @@ impl ReadClaim {
         let mut state = lock(&charge.class.state);
         state.used = state.used - charge.bytes + bytes;
         charge.bytes = bytes;
-        let receiver = Receiver { disconnect, accepted: 0, counted_from: Instant::now() };
+        let receiver = Receiver { disconnect, bytes, accepted: 0, counted_from: Instant::now() };
         state.receivers.insert(charge.id, receiver);
         drop(state);
         charge.class.admit_waiting();

@@ -107,3 +107,40 @@ async fn a_build_blocks_no_other_task_and_keeps_its_claim_when_the_reader_leaves
     finish.send(()).unwrap();
     budget.admit(LARGE).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_stalled_client_stays_connected_until_its_memory_is_needed() {
+    let budget = ReadBudget::with_share(SHARE);
+    let _stalled = [2, 3].map(|stalls| {
+        let mut claim = admit_now(&budget, LARGE).unwrap();
+        claim.start_sending(SHARE / 4, Arc::default());
+        let mut state = lock(&budget.large.state);
+        state.receivers.values_mut().next_back().unwrap().counted_from -= stalls * STALL_TIME;
+        claim
+    });
+    let connected_after_check = || {
+        lock(&budget.large.state).checked_at = None;
+        budget.large.disconnect_stalled();
+        Vec::from_iter(lock(&budget.large.state).receivers.keys().copied())
+    };
+    let mut building = admit_now(&budget, LARGE).unwrap();
+    let _waiting = start_waiting(&budget);
+    assert_eq!(connected_after_check(), [1, 2], "the reader waits only for a build");
+    building.start_sending(SHARE / 2, Arc::default());
+    assert_eq!(connected_after_check(), [1, 3], "the longest stall makes enough room");
+}
+
+#[tokio::test]
+async fn every_class_is_bounded_and_independent_of_the_others() {
+    use ReadPurpose::{Backup, Other, Routes};
+    let budget = ReadBudget::with_share(SHARE);
+    let medium = MEDIUM_READ_MAX;
+    let mut claims = Vec::new();
+    for (purpose, size) in
+        [(Other, LARGE), (Other, medium), (Routes, LARGE), (Routes, medium), (Backup, LARGE)]
+    {
+        let admit = || poll(&mut (Box::pin(budget.admit_for(purpose, size)) as Waiting));
+        claims.push(admit().expect("the class has room"));
+        assert!(admit().is_none(), "{purpose:?} of {size} bytes");
+    }
+}
