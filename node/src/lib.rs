@@ -61,7 +61,8 @@ pub use messages::{
 pub use panics::catch_panic;
 pub use pool::{Busy, Pool, Slot};
 pub use read_budget::{
-    MEDIUM_READ_MAX, ReadBudget, ReadClaim, SMALL_READ_MAX, TooManyReads, is_in_large_read,
+    MEDIUM_READ_MAX, ReadBudget, ReadClaim, ReadPurpose, SMALL_READ_MAX, TooManyReads,
+    is_in_large_read,
 };
 pub use reads::{events::EventReader, lag::GroupTotals, sizes::ITEM_BYTES, stopped::StoppedNodes};
 pub use requests::{aborted_polls::OnAbort, leader::LongPoll};

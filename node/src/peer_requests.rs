@@ -3,7 +3,7 @@
 use crate::{
     cluster::handover,
     messages::peer::{PeerRequest, PeerResponse, decode, encode, encode_status, read_rest},
-    read_budget::SMALL_READ_MAX,
+    read_budget::{ReadPurpose, SMALL_READ_MAX},
     replica::queue::Outcome,
     requests::forward::PeerCallError,
     state::inner::Inner,
@@ -51,7 +51,11 @@ async fn read(
     size: usize,
 ) -> Vec<u8> {
     let refuse = |reason: String| encode(level, &PeerResponse::NotExecuted(reason));
-    let claim = match inner.forwarded_reads.admit(size).await {
+    let purpose = match request {
+        PeerRequest::Routes(_) => ReadPurpose::Routes,
+        _ => ReadPurpose::Other,
+    };
+    let claim = match inner.forwarded_reads.admit_for(purpose, size).await {
         Ok(claim) => claim,
         Err(refusal) => return refuse(refusal.to_string()),
     };
