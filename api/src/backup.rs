@@ -22,6 +22,7 @@ use baton_coordinator::types::{
     state::{CommittedOffset, Group, ShardState},
     topics::{Layout, Metadata},
 };
+use baton_node::ReadPurpose;
 use std::sync::Arc;
 
 /// Maximum number of offsets or keys in one record.
@@ -35,7 +36,7 @@ pub async fn get<B: Backend>(
     InQuery(q): InQuery<BackupQuery>,
 ) -> ReadResult {
     let size = node.state_bytes().min(HELD_MAX);
-    reader.respond(size, read(node, q, size)).await
+    reader.with_purpose(ReadPurpose::Backup).respond(size, read(node, q, size)).await
 }
 
 async fn read<B: Backend>(node: B, q: BackupQuery, held_bytes: usize) -> Result<Payload, ApiError> {

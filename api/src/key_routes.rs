@@ -21,7 +21,7 @@ use baton_coordinator::{
         topics::MetaError,
     },
 };
-use baton_node::{GroupRead, RoutesQuery, SMALL_READ_MAX};
+use baton_node::{GroupRead, ReadPurpose, RoutesQuery, SMALL_READ_MAX};
 use std::future::pending;
 
 /// A long poll takes no part of the read budget while it waits. If its response turns out to need
@@ -68,7 +68,7 @@ pub async fn get<B: Backend>(
         };
         to_payload(&node, found, query.selection, topic).await
     };
-    reader.respond(size, read).await
+    reader.with_purpose(ReadPurpose::Routes).respond(size, read).await
 }
 
 async fn to_payload<B: Backend>(

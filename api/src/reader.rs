@@ -13,7 +13,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use baton_api_types::{Problem, code};
-use baton_node::{ReadBudget, ReadClaim};
+use baton_node::{ReadBudget, ReadClaim, ReadPurpose};
 use hyper::body::{Frame, SizeHint};
 use std::{
     convert::Infallible,
@@ -31,6 +31,7 @@ pub type ReadResult = Result<Response, ApiError>;
 /// The sender of a read. Every operation whose cost grows with the state responds through it.
 pub struct Reader {
     budget: ReadBudget,
+    purpose: ReadPurpose,
     disconnect: Arc<Notify>,
 }
 
@@ -38,11 +39,20 @@ impl<B: Backend> FromRequestParts<B> for Reader {
     type Rejection = Infallible;
     async fn from_request_parts(parts: &mut Parts, node: &B) -> Result<Self, Infallible> {
         let disconnect = parts.extensions.get::<Connection>().map(|c| c.disconnect.clone());
-        Ok(Reader { budget: node.read_budget(), disconnect: disconnect.unwrap_or_default() })
+        Ok(Reader {
+            budget: node.read_budget(),
+            purpose: ReadPurpose::Other,
+            disconnect: disconnect.unwrap_or_default(),
+        })
     }
 }
 
 impl Reader {
+    /// Uses the room that is reserved for this purpose.
+    pub fn with_purpose(self, purpose: ReadPurpose) -> Reader {
+        Reader { purpose, ..self }
+    }
+
     /// Waits for room for about `size` bytes, and then responds with the result of `read`.
     pub async fn respond(
         self,
@@ -58,7 +68,7 @@ impl Reader {
         size: usize,
         read: Pin<Box<dyn Future<Output = Result<Payload, ApiError>> + Send>>,
     ) -> ReadResult {
-        let claim = self.budget.admit(size).await;
+        let claim = self.budget.admit_for(self.purpose, size).await;
         let claim =
             claim.map_err(|e| Problem::new(code::UNAVAILABLE, e.to_string()).after(RETRY_MS))?;
         let built = claim.build(read).await;

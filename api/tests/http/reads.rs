@@ -2,7 +2,7 @@
 
 use crate::fake::*;
 use baton_coordinator::{command::Response, routes::Route};
-use baton_node::{MEDIUM_READ_MAX, ReadBudget};
+use baton_node::{MEDIUM_READ_MAX, ReadBudget, ReadPurpose::Routes};
 use baton_testkit::{PATIENCE, eventually_async};
 use std::net::SocketAddr;
 use tokio::{
@@ -62,6 +62,7 @@ async fn heartbeats_small_reads_and_parked_polls_need_no_room() {
     wait_for_queries(&fake, 1).await;
     let budget = fake.0.lock().unwrap().read_budget.clone();
     let _all_room = (budget.admit(LARGE).await.unwrap(), budget.admit(LARGE - 1).await.unwrap());
+    let _room_for_routes = budget.admit_for(Routes, LARGE).await.unwrap();
     fake.0.lock().unwrap().routes.routes.truncate(1);
     let fake = fake.respond(Ok(Response::Heartbeat(heartbeat_view())));
     assert_eq!(call(at, "POST", HEARTBEAT, &heartbeat().to_string()).await.status, 200);
@@ -78,12 +79,12 @@ async fn heartbeats_small_reads_and_parked_polls_need_no_room() {
 async fn a_reader_that_leaves_while_it_waits_causes_no_work() {
     let (at, fake) = start_full_server().await;
     let budget = fake.0.lock().unwrap().read_budget.clone();
-    let all_room = budget.admit(LARGE).await.unwrap();
+    let all_room = budget.admit_for(Routes, LARGE).await.unwrap();
     let mut leaving = request(at, ROUTES).await;
     wait_for_queries(&fake, 1).await;
     leaving.shutdown().await.unwrap();
     let _ = timeout(PATIENCE, leaving.read_to_end(&mut Vec::new())).await.expect("it is closed");
     drop(all_room);
-    budget.admit(LARGE).await.unwrap();
+    budget.admit_for(Routes, LARGE).await.unwrap();
     assert!(fake.0.lock().unwrap().routes_queries.iter().all(|query| query.only_if_small));
 }
