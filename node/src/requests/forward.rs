@@ -1,15 +1,17 @@
 //! Calls to other nodes outside Raft: forwarded requests and status reports.
 //!
 //! A request is forwarded once, over one hop. The sender keeps no lease, cache or timer for it
-//! (`safety.md` 5), and the receiver never forwards it again.
+//! (`safety.md` 5), and the receiver never forwards it again. Only a large read may be sent twice.
 
 use crate::{
     messages::peer::{PeerRequest, PeerResponse, decode, encode, encode_status, read_rest},
     read_budget::is_in_large_read,
     state::inner::Inner,
 };
+use baton_coordinator::command::Command;
 use baton_raft::{Delivery, NodeId, PeerError};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Why a call to a peer failed.
 pub enum PeerCallError {
@@ -19,7 +21,7 @@ pub enum PeerCallError {
     OutcomeUnknown(String),
 }
 
-/// Sends a request to a peer once and waits for the response.
+/// Sends a request to a peer and waits for the response.
 pub async fn call(
     inner: &Inner,
     to: NodeId,
@@ -48,15 +50,20 @@ pub async fn exchange(
         PeerRequest::Ping(status) => encode_status(request, status),
         _ => encode(inner.meta.image().feature_level, request),
     };
-    let bytes =
-        raft.call_on(delivery_of(request), to, body, timeout).await.map_err(|e| match e {
-            PeerError::NotSent(_) => {
-                PeerCallError::NotExecuted(format!("node {to} is unreachable: {e}"))
-            }
-            PeerError::OutcomeUnknown(_) => {
-                PeerCallError::OutcomeUnknown(format!("node {to}: {e}"))
-            }
-        })?;
+    let delivery = delivery_of(request);
+    let sent = if delivery == Delivery::Bulk && is_read(request) {
+        let send = |timeout| raft.call_on(delivery, to, body.clone(), timeout);
+        // Boxed to keep the future of a long poll small.
+        Box::pin(retry_if_broken(send, timeout)).await
+    } else {
+        raft.call_on(delivery, to, body, timeout).await
+    };
+    let bytes = sent.map_err(|e| match e {
+        PeerError::NotSent(_) => {
+            PeerCallError::NotExecuted(format!("node {to} is unreachable: {e}"))
+        }
+        PeerError::OutcomeUnknown(_) => PeerCallError::OutcomeUnknown(format!("node {to}: {e}")),
+    })?;
     match decode(&bytes).map(|(_, response)| response) {
         Some(PeerResponse::Pong(mut status)) => {
             let message = PeerResponse::Pong(status.clone());
@@ -67,6 +74,40 @@ pub async fn exchange(
         None => Err(PeerCallError::OutcomeUnknown(format!(
             "this version cannot read the response of node {to}"
         ))),
+    }
+}
+
+/// The connection for large reads can be idle for so long that a firewall forgets it. The first
+/// attempt then finds it broken, and the second one opens a new connection.
+async fn retry_if_broken<F>(send: impl Fn(Duration) -> F, timeout: Duration) -> F::Output
+where
+    F: Future<Output = Result<Vec<u8>, PeerError>>,
+{
+    let began = Instant::now();
+    let result = send(timeout).await;
+    let left = timeout.saturating_sub(began.elapsed());
+    match result {
+        Err(PeerError::OutcomeUnknown(_)) if !left.is_zero() => send(left).await,
+        result => result,
+    }
+}
+
+/// Whether a request that is part of a large read is known to change nothing.
+fn is_read(request: &PeerRequest) -> bool {
+    use Command::{Describe, DescribeStreams, FetchOffsets, History, KafkaFetch, Load, Plan};
+    use PeerRequest::{Lag, MetaRevision, ReadShards, Request, Routes};
+    match request {
+        Request(request) => matches!(
+            request.command,
+            Describe
+                | DescribeStreams
+                | FetchOffsets { .. }
+                | History { .. }
+                | KafkaFetch(_)
+                | Load { .. }
+                | Plan(_)
+        ),
+        _ => matches!(request, Lag(_) | MetaRevision | ReadShards(_) | Routes(_)),
     }
 }
 
@@ -83,4 +124,30 @@ fn delivery_of(request: &PeerRequest) -> Delivery {
 /// The error for a response that does not match the request.
 pub fn unexpected_response(from: NodeId) -> String {
     format!("node {from} sent an unexpected response: report this as a bug")
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+    use baton_testkit::PATIENCE;
+    use std::{cell::Cell, future::ready};
+
+    #[tokio::test]
+    async fn a_read_is_retried_once_and_only_within_its_timeout() {
+        for (breaks, timeout, expected) in [
+            (0, PATIENCE, (true, 1)),
+            (1, PATIENCE, (true, 2)),
+            (2, PATIENCE, (false, 2)),
+            (1, Duration::ZERO, (false, 1)),
+        ] {
+            let attempts = Cell::new(0);
+            let send = |_| {
+                attempts.set(attempts.get() + 1);
+                let broken = PeerError::OutcomeUnknown("the connection broke".into());
+                ready(if attempts.get() > breaks { Ok(Vec::new()) } else { Err(broken) })
+            };
+            let result = retry_if_broken(send, timeout).await;
+            assert_eq!((result.is_ok(), attempts.get()), expected);
+        }
+    }
 }
