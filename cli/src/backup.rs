@@ -151,7 +151,9 @@ fn download_part(api: &Api, shard: Option<u16>, file: &mut Writer) -> Result<Par
         }
         count = Some(serde_json::from_slice::<BackupCount>(line).map_err(|_| incomplete())?.count);
         Ok(())
-    })?;
+    })
+    // The node has responded, so a broken connection says nothing about the quorum.
+    .map_err(|failure| if failure.exit == Exit::NoQuorum { incomplete() } else { failure })?;
     // Every shard has at least the record with its counters.
     let is_whole = if is_counted { count == Some(records) } else { shard.is_none() || records > 0 };
     if is_whole { Ok(Part { is_counted, topics }) } else { Err(incomplete()) }

@@ -331,13 +331,17 @@ fn list(api: &Api, group: &str, prefix: Option<&str>, suspended: bool) -> Result
 }
 
 fn row(KeyDetails { view: k, stall, suspended }: KeyDetails) -> Vec<String> {
-    let is_usual = matches!(k.state, OwnerState::Assigned | OwnerState::Free);
+    let ownership = match k.state {
+        OwnerState::Assigned | OwnerState::Free => None,
+        OwnerState::PendingRevocation => Some("pending revocation"),
+        OwnerState::Held => Some("held"),
+    };
     let stall = stall.map(|s| {
         let state = if s.error.is_some() { "failing" } else { "loading" };
         format!("{state} {}", stalls::describe_stall(&s))
     });
     let states = [
-        (!is_usual).then(|| format!("{:?}", k.state).to_lowercase()),
+        ownership.map(String::from),
         stall,
         suspended.map(|s| format!("suspended {}", stalls::describe_suspension(&s))),
     ];

@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How long past moves and takeovers are mentioned.
 const PERIOD_MS: u64 = 600_000;
+/// A member whose last heartbeat is older has outlasted even the longest long poll.
+const SILENCE_MS: u64 = 11_000;
 /// The number of members or records in one list.
 const SHOWN_MAX: usize = 10;
 
@@ -68,6 +70,16 @@ pub fn moves(g: &GroupView) -> Option<String> {
         let limit = all.iter().filter_map(|x| x.remaining_ms).max();
         let limit = limit.map(|ms| format!(". Preparing times out in {}", duration(ms)));
         (!all.is_empty()).then(|| {
+            if m.since_heartbeat_ms > SILENCE_MS {
+                return format!(
+                    "{} was asked to prepare {}{meanwhile}.\n  Its last heartbeat arrived {} ago. \
+                     If it stays silent, it is removed in {}.",
+                    m.member_id,
+                    name(&all),
+                    duration(m.since_heartbeat_ms),
+                    duration(m.session_remaining_ms)
+                );
+            }
             format!(
                 "{} is preparing {}{meanwhile}.\n  Each moves when it is prepared{}.",
                 m.member_id,

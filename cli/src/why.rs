@@ -1,5 +1,6 @@
 //! `baton group why`: what a group waits for, since when, and until when at most.
 
+mod blocked;
 mod delay;
 
 use crate::{
@@ -25,6 +26,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const RELEASE_MS: u64 = 10_000;
 /// Only a longer wait is worth the risk of declaring a process dead.
 const LONG_WAIT_MS: u64 = 60_000;
+/// The epoch of a static member that has left, and whose place is kept.
+const STATIC_LEAVE_EPOCH: i32 = -2;
 
 pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
     let problem = listed_problem(api, group)?;
@@ -44,6 +47,7 @@ pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
     let whole = g.clone();
     if subject.is_some() {
         focus.narrow(&mut g);
+        blocked::narrow(&mut g, &whole, focus);
         focus.narrow_health(&mut g, keys.first());
     }
     let verdict = Verdict::of(&whole, subject.as_ref().map(|_| &g), problem, &keys);
@@ -324,6 +328,17 @@ fn silences(g: &GroupView) -> Vec<String> {
     delays
         .iter()
         .map(|(member, d)| {
+            let has_exited =
+                |m: &MemberView| m.member_id == *member && m.member_epoch == STATIC_LEAVE_EPOCH;
+            if g.members.iter().any(has_exited) {
+                return format!(
+                    "{member} has shut down, and keeps its place as a static member: {}.\n  Unless \
+                     it restarts, it is removed in {}, and other members get its {}s{when}.",
+                    d.describe_stalled(),
+                    duration(d.at_most_ms),
+                    partition_noun(d.partitions.keys().copied()),
+                );
+            }
             format!(
                 "{member} has stopped sending heartbeats: {}.\n  The last one arrived {} ago. If \
                  it stays silent, it is removed in {}, and other members get its {}s{when}.{}",
@@ -356,6 +371,7 @@ fn revocations(g: &GroupView) -> Vec<String> {
     let waits = |s: &&StuckView| {
         !has_left(g, s) && !is_held(&held, s) && !silent.contains(s.member_id.as_str())
     };
+    let blocked = blocked::by_member(g);
     delays(g.stuck_because.iter().filter(waits))
         .iter()
         .map(|(member, d)| {
@@ -376,6 +392,13 @@ fn revocations(g: &GroupView) -> Vec<String> {
                 duration(d.since_ms),
                 duration(d.at_most_ms),
             );
+            if let Some(waiting) = blocked.get(member) {
+                text += &format!(
+                    "\n  Without an owner until then: {}. {member} is the next owner, and receives \
+                     nothing while it is releasing.",
+                    waiting.describe()
+                );
+            }
             if d.since_ms >= RELEASE_MS {
                 let remove = suggest("member remove", &[&g.group, member]);
                 text += &format!("\n  To speed this up, stop that process or run {remove}.");

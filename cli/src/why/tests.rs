@@ -347,3 +347,57 @@ fn only_a_long_wait_for_a_worker_mentions_declaring_it_dead() {
         }
     }
 }
+
+#[test]
+fn keys_that_wait_for_an_unrelated_release_are_named_with_that_release() {
+    let whole = group(json!({
+        "state": "reconciling",
+        "members": [{
+            "member_id": "eve", "incarnation": "", "member_epoch": 3, "session_remaining_ms": 1,
+            "member_state": "unrevoked_partitions",
+            "pending_revocation": [{ "topic": "@keys", "partitions": [0], "keys": ["slow"] }],
+            "assigned": [{ "topic": "@keys", "partitions": [1], "keys": ["kept"] }],
+            "target": [{
+                "topic": "@keys", "partitions": [1, 2, 3, 4],
+                "keys": ["kept", "acme", "bolt", "held"],
+            }],
+        }],
+        "stuck_because": [{
+            "member_id": "eve", "topic": "@keys", "partition": 0, "key": "slow",
+            "since_ms": 20_000, "at_most_ms": 40_000,
+        }],
+        "holds": [{
+            "member_id": "dead", "topic": "@keys", "partition": 4, "key": "held", "remaining_ms": 1,
+        }],
+    }));
+    let explain_key = |key: Option<&str>| {
+        let focus = Focus { key: key.map(String::from), ..Focus::default() };
+        let mut part = whole.clone();
+        focus.narrow(&mut part);
+        blocked::narrow(&mut part, &whole, &focus);
+        explain(&part).unwrap()
+    };
+    for (key, waiting) in [(None, "2 keys (acme, bolt)"), (Some("bolt"), "1 key (bolt)")] {
+        let text = explain_key(key);
+        assert!(text.starts_with("Waiting for eve: it has not released 1 key (slow)."), "{text}");
+        assert!(text.contains(&format!("Without an owner until then: {waiting}.")), "{text}");
+    }
+    for key in ["slow", "kept", "held"] {
+        assert!(!explain_key(Some(key)).contains("Without an owner"), "{key}");
+    }
+}
+
+#[test]
+fn members_that_have_gone_are_not_described_as_preparing_or_hung() {
+    let mut g = warm_group();
+    g.members[1].since_heartbeat_ms = 17_000;
+    let text = warm::moves(&g).unwrap();
+    assert!(text.contains("arrived 17.0 s ago") && !text.contains("is preparing"), "{text}");
+
+    let stuck = json!([
+        { "member_id": "eve", "topic": "orders", "partition": 0, "since_ms": 1, "at_most_ms": 1 },
+    ]);
+    g.stuck_because = serde_json::from_value(stuck).unwrap();
+    g.members[0].member_epoch = STATIC_LEAVE_EPOCH;
+    assert!(explain(&g).unwrap().starts_with("eve has shut down"));
+}
