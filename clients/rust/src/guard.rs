@@ -201,7 +201,7 @@ impl Guard {
             notified.await;
         }
     }
-    /// Sleeps, but wakes early if the partition must be released. Returns
+    /// Sleeps, but wakes early if the handler must stop. Returns
     /// [`is_active`](Self::is_active).
     pub async fn sleep(&self, time: Duration) -> bool {
         select! { biased;

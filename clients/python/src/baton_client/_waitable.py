@@ -63,6 +63,8 @@ class Waitable:
         """`asyncio.to_thread`, except that a cancellation waits until the function has returned.
 
         This keeps the handler from cleaning up resources that the function is still using.
+        AnyIO, and so FastAPI, cancels repeatedly, which makes that wait spin. Call it inside
+        `anyio.CancelScope(shield=True)` there.
         """
         call = partial(contextvars.copy_context().run, function, *args, **kwargs)
         running = asyncio.get_running_loop().run_in_executor(None, call)

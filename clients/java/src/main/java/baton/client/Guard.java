@@ -123,8 +123,10 @@ public final class Guard {
   }
 
   /**
-   * Waits, and returns false as soon as the partition must be released. The thread is then not
-   * interrupted, so the handler can make blocking calls while it finishes.
+   * Waits, and returns false as soon as the handler must stop. The thread is then not interrupted,
+   * so the handler can make blocking calls while it finishes.
+   *
+   * <p>A release stops the handler only after the last request, so a request must not loop on this.
    *
    * @throws InterruptedException if something else interrupts the thread
    */
