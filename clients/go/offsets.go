@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"net/url"
 	"slices"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,10 +20,6 @@ const (
 	batchBytes = 512 << 10
 	// batchCommits take the server only a fraction of an attempt's time.
 	batchCommits = 500
-	// With more waiting partitions than singleReadsMax, the offsets of the whole topic are read,
-	// which gets more time.
-	singleReadsMax   = 8
-	topicReadTimeout = 4 * time.Second
 )
 
 // An offsetEntry is a commit, or a part of a response.
@@ -43,18 +37,19 @@ func (e offsetEntry) id() hook.Place {
 	return idOf(hook.Place{Topic: e.Topic, Partition: e.Partition, Key: e.Key})
 }
 
-// offsets commits and reads offsets. One request of each kind runs at a time and carries all that
-// wait, so that thousands of partitions do not open thousands of connections.
+// offsets commits and reads offsets. One commit request runs at a time and carries all that wait, so
+// that thousands of partitions do not open thousands of connections.
 type offsets struct {
-	commits, reads batcher
-	identity       atomic.Pointer[[2]string]
+	commits  batcher
+	reads    *offsetReader
+	identity atomic.Pointer[[2]string]
 	// sequence lets the server refuse a late copy of an earlier request.
 	sequence atomic.Int64
 }
 
 func newOffsets(ctx context.Context, client *transport.Client, group string) *offsets {
 	o, path := &offsets{}, transport.GroupPath(group)+"/offsets"
-	o.commits.ctx, o.commits.choose = ctx, chooseCommits
+	o.commits.ctx = ctx
 	o.commits.send = func(batch []offsetEntry) ([]offsetEntry, *transport.Failure) {
 		identity := o.identity.Load()
 		body := map[string]any{
@@ -72,12 +67,7 @@ func newOffsets(ctx context.Context, client *transport.Client, group string) *of
 		}
 		return response.Results, failure
 	}
-	o.reads.ctx, o.reads.choose = ctx, chooseReads
-	o.reads.send = func(batch []offsetEntry) ([]offsetEntry, *transport.Failure) {
-		var response struct{ Offsets []offsetEntry }
-		failure := client.Do(ctx, readRequest(path, batch), &response)
-		return response.Offsets, failure
-	}
+	o.reads = newOffsetReader(ctx, client, path)
 	return o
 }
 
@@ -108,25 +98,11 @@ func (o *offsets) Commit(ctx context.Context, p hook.Place, token, offset int64,
 
 // Committed reads an offset.
 func (o *offsets) Committed(ctx context.Context, p hook.Place) (int64, bool, error) {
-	result, err := o.reads.do(ctx, offsetEntry{Topic: p.Topic, Partition: p.Partition, Key: p.Key})
+	result, err := o.reads.read(ctx, p)
 	if err != nil || result.Offset == nil {
 		return 0, false, err
 	}
 	return *result.Offset, true, nil
-}
-
-func readRequest(path string, batch []offsetEntry) transport.Request {
-	first := batch[0]
-	query, timeout := url.Values{"topic": {first.Topic}}, transport.Attempt
-	switch {
-	case len(batch) > 1:
-		timeout = topicReadTimeout
-	case first.Key != "":
-		query = url.Values{"key": {first.Key}}
-	default:
-		query.Set("partition", strconv.Itoa(first.Partition))
-	}
-	return transport.Request{Method: http.MethodGet, Path: path + "?" + query.Encode(), Timeout: timeout}
 }
 
 // chooseCommits takes the oldest commit of each partition, as far as they fit into a request.
@@ -145,21 +121,11 @@ func chooseCommits(waiting []*offsetCall) (batch []*offsetCall) {
 	return batch
 }
 
-func chooseReads(waiting []*offsetCall) []*offsetCall {
-	topic := waiting[0].entry.Topic
-	batch := slices.DeleteFunc(slices.Clone(waiting), func(c *offsetCall) bool { return c.entry.Topic != topic })
-	if len(batch) > singleReadsMax {
-		return batch
-	}
-	return batch[:1]
-}
-
-// A batcher serves calls in order and in batches, and retries each until its context ends.
+// A batcher sends commits in order and in batches, and retries each until its context ends.
 type batcher struct {
 	// ctx ends with the member.
-	ctx    context.Context
-	choose func([]*offsetCall) []*offsetCall
-	send   func([]offsetEntry) ([]offsetEntry, *transport.Failure)
+	ctx  context.Context
+	send func([]offsetEntry) ([]offsetEntry, *transport.Failure)
 
 	mu        sync.Mutex
 	waiting   []*offsetCall
@@ -203,7 +169,7 @@ func (b *batcher) next() []*offsetCall {
 	if b.isRunning = len(b.waiting) > 0; !b.isRunning {
 		return nil
 	}
-	return b.choose(b.waiting)
+	return chooseCommits(b.waiting)
 }
 
 func (b *batcher) run() {

@@ -22,6 +22,8 @@ class Ingress(http.server.ThreadingHTTPServer):
         self.reloads = []
         # By method: the statuses and JSON bodies with which it answers the next requests itself.
         self.pages = {}
+        # Whether it refuses the GET request with this path.
+        self.refuses_read = lambda _path: False
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def __exit__(self, *_):
@@ -37,7 +39,8 @@ class Forward(http.server.BaseHTTPRequestHandler):
         ingress = self.server
         body = self.rfile.read(int(self.headers.get("content-length", 0)))
         served = (f"{ingress.prefix}/v1/", f"{ingress.prefix}/healthz")
-        if ingress.status or not self.path.startswith(served):
+        is_refused = self.command == "GET" and ingress.refuses_read(self.path)
+        if ingress.status or is_refused or not self.path.startswith(served):
             ingress.refused += 1
             self.answer(ingress.status or 404, "text/html", b"<h1>A page of the ingress</h1>")
             return

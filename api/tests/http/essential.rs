@@ -1,7 +1,7 @@
 //! Every request that a worker, a router or a backup depends on succeeds while other reads fill the
 //! read budget. A library that sends a new kind of request adds it here.
 //!
-//! A worker may also read all offsets of a topic, but does not wait for that response.
+//! A worker may also read all offsets of a topic, but falls back to single reads.
 
 use crate::{
     fake::{Reply, call, start_router},

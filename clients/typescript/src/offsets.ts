@@ -1,5 +1,5 @@
-// Commits and reads of offsets, on the lease thread. One request of each kind runs at a time and
-// carries all that wait, so that thousands of partitions do not take the heartbeats' sockets.
+// Commits and reads of offsets, on the lease thread. Commits share requests, and reads run a few at
+// a time, so that thousands of partitions do not take the heartbeats' sockets.
 import { setTimeout as delay } from 'node:timers/promises';
 import { ATTEMPT_MS, noAnswer, RETRY_MS, type Answer, type Client, type Failure } from './http.js';
 import { hex128, type Machine } from './machine.js';
@@ -12,24 +12,40 @@ const BATCH_BYTES = 512 << 10;
 const BATCH_COMMITS = 500;
 /** A read gets more time: the response can have all partitions of a topic. */
 const TOPIC_READ_MS = 4_000;
-/** With more waiting partitions, the offsets of the whole topic are read. */
-const SINGLE_READS_MAX = 8;
+const READERS_MAX = 4;
+/** A topic has a backlog if more than this many reads are still waiting after this time. */
+const BACKLOG_MAX = 32;
+const BACKLOG_MS = 1_000;
+/** So many reads are a backlog without that wait. */
+const LARGE_BACKLOG = 1_000;
+const BACKLOG_POLL_MS = 200;
 
 /** Serves items in order and in batches, and retries each until its time is over. */
 class Queue<T extends Place> {
   readonly #waiting = new Map<T, (answer: Answer) => void>();
   #failure: Failure | undefined;
-  #isRunning = false;
+  readonly #sending = new Set<T>();
+  #runners = 0;
 
   constructor(
     /** Chooses the next batch from the waiting items. */
-    private readonly choose: (waiting: T[]) => T[],
+    private readonly choose: (unsent: Iterable<T>) => T[],
     /** Resolves to an object with one entry for each partition in `field`. */
     private readonly send: (batch: T[]) => Promise<Answer>,
     private readonly field: string,
     /** Equal for an item and its entry. */
     private readonly id: (place: Place) => string,
+    /** How many requests run at a time. */
+    private readonly runnersMax = 1,
   ) {}
+
+  get size(): number {
+    return this.#waiting.size;
+  }
+
+  *unsent(): Iterable<T> {
+    for (const item of this.#waiting.keys()) if (!this.#sending.has(item)) yield item;
+  }
 
   /** The answer's body is the partition's entry, or empty. */
   add(item: T, timeout: number): Promise<Answer> {
@@ -47,30 +63,37 @@ class Queue<T extends Place> {
         );
       }, timeout);
       this.#waiting.set(item, finish);
-      if (!this.#isRunning) void this.#run();
+      if (this.#runners < this.runnersMax) void this.#run();
     });
   }
 
+  /** Gives the items their entries. False if the answer has none. */
+  resolve(batch: T[], answer: Answer): boolean {
+    const entries = answer.body?.[this.field];
+    if (!Array.isArray(entries)) return false;
+    this.#failure = undefined;
+    const found = new Map((entries as Place[]).map((e) => [this.id(e), e]));
+    for (const item of batch) {
+      this.#waiting.get(item)?.({ body: { ...found.get(this.id(item)) } });
+    }
+    return true;
+  }
+
   async #run(): Promise<void> {
-    this.#isRunning = true;
-    while (this.#waiting.size > 0) {
-      const batch = this.choose([...this.#waiting.keys()]);
+    this.#runners += 1;
+    for (;;) {
+      const batch = this.choose(this.unsent());
+      if (batch.length === 0) break;
+      for (const item of batch) this.#sending.add(item);
       const answer = await this.send(batch);
-      const entries = answer.body?.[this.field];
-      if (Array.isArray(entries)) {
-        this.#failure = undefined;
-        const found = new Map((entries as Place[]).map((e) => [this.id(e), e]));
-        for (const item of batch) {
-          this.#waiting.get(item)?.({ body: { ...found.get(this.id(item)) } });
-        }
-        continue;
-      }
+      for (const item of batch) this.#sending.delete(item);
+      if (this.resolve(batch, answer)) continue;
       const failure = answer.failure ?? noAnswer('the response did not come from Baton').failure;
       this.#failure = failure.retriable ? failure : undefined;
       if (failure.retriable) await delay(RETRY_MS);
       else for (const item of batch) this.#waiting.get(item)?.({ failure });
     }
-    this.#isRunning = false;
+    this.#runners -= 1;
   }
 }
 
@@ -81,7 +104,18 @@ export class Offsets {
     'results',
     (place) => key(place.topic, place.partition),
   );
-  readonly reads = new Queue<Place>(chooseReads, (batch) => this.#read(batch), 'offsets', idOf);
+  readonly #reads = new Queue<Place>(
+    ([first]) => (first ? [first] : []),
+    (batch) => this.#readOne(batch),
+    'offsets',
+    idOf,
+    READERS_MAX,
+  );
+  #isWatching = false;
+  // Single reads would only slow down the read of a large backlog, so they pause for it.
+  // After a failure they no longer do, because a busy node may keep refusing large reads.
+  #pause: Promise<unknown> | undefined;
+  #hasTopicReadFailed = false;
   #sequence = 0;
 
   constructor(
@@ -89,6 +123,12 @@ export class Offsets {
     private readonly machine: Machine,
     private readonly groupPath: string,
   ) {}
+
+  read(place: Place, timeout: number): Promise<Answer> {
+    const answer = this.#reads.add(place, timeout);
+    if (!this.#isWatching) void this.#clearBacklogs();
+    return answer;
+  }
 
   #commit(offsets: Commit[]): Promise<Answer> {
     const body = {
@@ -102,18 +142,42 @@ export class Offsets {
     return this.client.request('PUT', `${this.groupPath}/offsets`, body, ATTEMPT_MS);
   }
 
-  #read([first, second]: Place[]): Promise<Answer> {
-    const query = new URLSearchParams();
-    if (!second && first?.key !== undefined) query.set('key', first.key);
-    else query.set('topic', first?.topic ?? '');
-    if (!second && first?.key === undefined) query.set('partition', String(first?.partition));
-    const path = `${this.groupPath}/offsets?${query.toString()}`;
-    return this.client.request('GET', path, undefined, second ? TOPIC_READ_MS : ATTEMPT_MS);
+  async #readOne([place]: Place[]): Promise<Answer> {
+    await this.#pause;
+    if (place?.key !== undefined) return this.#fetch({ key: place.key }, ATTEMPT_MS);
+    const query = { topic: place?.topic ?? '', partition: String(place?.partition) };
+    return this.#fetch(query, ATTEMPT_MS);
+  }
+
+  async #clearBacklogs(): Promise<void> {
+    this.#isWatching = true;
+    while (this.#reads.size > BACKLOG_MAX) {
+      for (let waited = 0; waited < BACKLOG_MS; waited += BACKLOG_POLL_MS) {
+        await delay(BACKLOG_POLL_MS);
+        if (this.#reads.size > LARGE_BACKLOG) break;
+      }
+      // A read that begins after the request could miss an earlier commit in its response.
+      const waiting = [...this.#reads.unsent()];
+      for (const topic of new Set(waiting.map((place) => place.topic))) {
+        const backlog = waiting.filter((place) => place.topic === topic);
+        if (backlog.length <= BACKLOG_MAX) continue;
+        const answer = this.#fetch({ topic }, TOPIC_READ_MS);
+        if (backlog.length > LARGE_BACKLOG && !this.#hasTopicReadFailed) this.#pause = answer;
+        this.#hasTopicReadFailed = !this.#reads.resolve(backlog, await answer);
+        this.#pause = undefined;
+      }
+    }
+    this.#isWatching = false;
+  }
+
+  #fetch(query: Record<string, string>, timeout: number): Promise<Answer> {
+    const path = `${this.groupPath}/offsets?${new URLSearchParams(query).toString()}`;
+    return this.client.request('GET', path, undefined, timeout);
   }
 }
 
 /** The oldest commit of each partition, as far as they fit into a request. */
-function chooseCommits(waiting: Commit[]): Commit[] {
+function chooseCommits(waiting: Iterable<Commit>): Commit[] {
   const batch = new Map<string, Commit>();
   let bytes = 0;
   for (const commit of waiting) {
@@ -124,9 +188,4 @@ function chooseCommits(waiting: Commit[]): Commit[] {
     batch.set(name, commit);
   }
   return [...batch.values()];
-}
-
-function chooseReads(waiting: Place[]): Place[] {
-  const ofTopic = waiting.filter(({ topic }) => topic === waiting[0]?.topic);
-  return ofTopic.length > SINGLE_READS_MAX ? ofTopic : ofTopic.slice(0, 1);
 }

@@ -362,7 +362,7 @@ function ask(question: Question, timeout: number): Promise<Answer> {
     case 'commit':
       return offsets.commits.add(question.commit, timeout);
     case 'committed':
-      return offsets.reads.add(question.place, timeout);
+      return offsets.read(question.place, timeout);
     case 'topic':
       return client.persist('GET', `/v1/topics/${encodeURIComponent(question.topic)}`, timeout);
   }

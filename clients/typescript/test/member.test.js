@@ -165,12 +165,12 @@ test('commits share requests, stay in order, and fail alone', options, async (t)
     );
   }
   await Promise.all(commits);
+  assert.ok(requests < 100, `${requests} requests`);
   const stored = await Promise.all(guards.map((guard) => guard.committed(patient)));
   assert.deepEqual(
     stored,
     guards.map(({ partition }) => partition),
   );
-  assert.ok(requests < 100, `${requests} requests`);
   await m.leave();
 });
 

@@ -1,6 +1,7 @@
 """Commits and reads of the program, on the lease thread.
 
-Thousands of partitions may ask at once. They share requests, so a member needs few connections.
+Thousands of partitions may ask at once. Commits share requests, and reads run a few at a time, so
+a member needs few connections.
 """
 
 from __future__ import annotations
@@ -20,8 +21,12 @@ from ._tasks import sleep
 REQUEST_SECONDS = 1.5
 RETRY_SECONDS = 0.2
 READERS_MAX = 4
-# With more reads of a topic waiting, one request fetches all its offsets, and gets more time.
-SINGLE_READS_MAX = 32
+# A topic has a backlog if more than this many reads are still waiting after this time.
+BACKLOG_MAX = 32
+BACKLOG_SECONDS = 1.0
+# So many reads are a backlog without that wait.
+LARGE_BACKLOG = 1_000
+BACKLOG_POLL_SECONDS = 0.2
 TOPIC_READ_SECONDS = 4.0
 # Half of what the server accepts in one request.
 BATCH_BYTES = 512 << 10
@@ -80,15 +85,23 @@ class Requests:
         self._path = f"/v1/groups/{quote(group, '')}/offsets"
         self._http, self._machine, self._spawn = http, machine, spawn
         self._commits: deque[Commit] = deque()
-        self._reads: dict[str, deque[Read]] = {}
+        self._reads: deque[Read] = deque()
         self._is_committing = False
         self._readers = 0
+        self._is_watching = False
+        # Single reads would only slow down the read of a large backlog, so they pause for it.
+        # After a failure they no longer do, because a busy node may keep refusing large reads.
+        self._is_paused = False
+        self._has_topic_read_failed = False
         # Of two commits of a partition, the server keeps the one with the higher number.
         self._sequence = 0
 
     def submit(self, request: Read | Commit) -> None:
         if isinstance(request, Read):
-            self._reads.setdefault(request.topic, deque()).append(request)
+            self._reads.append(request)
+            if len(self._reads) > BACKLOG_MAX and not self._is_watching:
+                self._is_watching = True
+                self._spawn(self._clear_backlogs())
             if self._readers < READERS_MAX:
                 self._readers += 1
                 self._spawn(self._read_all())
@@ -100,31 +113,52 @@ class Requests:
 
     async def _read_all(self) -> None:
         while self._reads:
-            topic, waiting = next(iter(self._reads.items()))
-            batch = [waiting.popleft()]
-            if batch[0].partition is not None and len(waiting) >= SINGLE_READS_MAX:
-                batch += (read for read in waiting if read.partition is not None)
-                self._reads[topic] = deque(read for read in waiting if read.partition is None)
-            if not self._reads[topic]:
-                del self._reads[topic]
-            if batch := [read for read in batch if not read.is_abandoned]:
-                await self._read(topic, batch)
+            if self._is_paused:
+                await sleep(BACKLOG_POLL_SECONDS)
+            elif not (read := self._reads.popleft()).is_abandoned:
+                await self._read(read)
         self._readers -= 1
 
-    async def _read(self, topic: str, batch: list[Read]) -> None:
-        if batch[0].partition is None:
-            if found := await self._try(batch, "GET", f"/v1/topics/{quote(topic, '')}"):
-                batch[0].answer(found)
+    async def _read(self, read: Read) -> None:
+        if read.partition is None:
+            if found := await self._try([read], "GET", f"/v1/topics/{quote(read.topic, '')}"):
+                read.answer(found)
             return
-        query: Json = {"topic": topic}
-        if len(batch) == 1:
-            key = batch[0].key
-            query = query | {"partition": batch[0].partition} if key is None else {"key": key}
-        if found := await self._try(batch, "GET", f"{self._path}?{urlencode(query)}"):
-            # A key is found by name: its number may belong to another key by now.
-            offsets = {entry.get("key") or entry["partition"]: entry for entry in found["offsets"]}
-            for read in batch:
-                read.answer(offsets.get(read.key or read.partition, {}))
+        query: Json = {"key": read.key}
+        if read.key is None:
+            query = {"topic": read.topic, "partition": read.partition}
+        if found := await self._try([read], "GET", f"{self._path}?{urlencode(query)}"):
+            _answer_reads([read], found)
+
+    async def _clear_backlogs(self) -> None:
+        while len(self._reads) > BACKLOG_MAX:
+            for _ in range(round(BACKLOG_SECONDS / BACKLOG_POLL_SECONDS)):
+                await sleep(BACKLOG_POLL_SECONDS)
+                if len(self._reads) > LARGE_BACKLOG:
+                    break
+            by_topic: dict[str, set[Read]] = {}
+            for read in self._reads:
+                if read.partition is not None and not read.is_abandoned:
+                    by_topic.setdefault(read.topic, set()).add(read)
+            for topic, backlog in by_topic.items():
+                if len(backlog) > BACKLOG_MAX:
+                    is_large = len(backlog) > LARGE_BACKLOG
+                    self._is_paused = is_large and not self._has_topic_read_failed
+                    self._has_topic_read_failed = not await self._read_topic(topic, backlog)
+                    self._is_paused = False
+        self._is_watching = False
+
+    async def _read_topic(self, topic: str, backlog: set[Read]) -> bool:
+        """Answers only reads that began before its request, so none misses an earlier commit."""
+        path = f"{self._path}?{urlencode({'topic': topic})}"
+        try:
+            response = await self._http.request("GET", path, None, TOPIC_READ_SECONDS)
+        except NoAnswer:
+            return False
+        if response.status == 200:
+            _answer_reads([read for read in self._reads if read in backlog], response.body)
+            self._reads = deque(read for read in self._reads if read not in backlog)
+        return response.status == 200
 
     async def _commit_all(self) -> None:
         while batch := self._next_batch():
@@ -160,9 +194,8 @@ class Requests:
         self, requests: Sequence[Read | Commit], method: str, path: str, body: object = None
     ) -> Json | None:
         """One attempt. After a failure the requests are answered, or back in their queue."""
-        seconds = TOPIC_READ_SECONDS if body is None and len(requests) > 1 else REQUEST_SECONDS
         try:
-            response = await self._http.request(method, path, body, seconds)
+            response = await self._http.request(method, path, body, REQUEST_SECONDS)
         except NoAnswer as error:
             cause = str(error)
         else:
@@ -178,11 +211,18 @@ class Requests:
             if isinstance(request, Commit):
                 self._commits.appendleft(request)
             else:
-                self._reads.setdefault(request.topic, deque()).appendleft(request)
-        for waiting in itertools.chain(self._commits, *self._reads.values()):
+                self._reads.appendleft(request)
+        for waiting in itertools.chain(self._commits, self._reads):
             waiting.cause = cause
         await sleep(RETRY_SECONDS)
         return None
+
+
+def _answer_reads(reads: list[Read], found: Json) -> None:
+    # A key is found by name: its number may belong to another key by now.
+    offsets = {entry.get("key") or entry["partition"]: entry for entry in found["offsets"]}
+    for read in reads:
+        read.answer(offsets.get(read.key or read.partition, {}))
 
 
 def _commit_error(request: Commit, code: str | None) -> BatonError | None:

@@ -1,5 +1,7 @@
 package baton.client;
 
+import static java.util.stream.Collectors.groupingBy;
+
 import baton.client.internal.Client;
 import baton.client.internal.Client.Request;
 import baton.client.internal.Failure;
@@ -9,33 +11,40 @@ import baton.client.internal.Threads;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.HashSet;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.OptionalLong;
 import java.util.Set;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Executor;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Function;
-import java.util.function.UnaryOperator;
 
 /**
- * Commits and reads offsets. One request of each kind runs at a time and carries all that wait, so
- * that thousands of partitions do not open thousands of connections.
+ * Commits and reads offsets. Commits share requests, and reads run a few at a time, so that
+ * thousands of partitions do not open thousands of connections.
  */
 final class Offsets {
   /** Half of the server's limit for a body. */
   private static final int BATCH_BYTES = 512 << 10;
   private static final int BATCH_COMMITS = 500;
-  /** With more waiting partitions, the offsets of the whole topic are read. */
-  private static final int SINGLE_READS_MAX = 8;
+  private static final int READERS_MAX = 4;
+  /** A topic has a backlog if more than this many reads are still waiting after this time. */
+  private static final int BACKLOG_MAX = 32;
+  private static final long BACKLOG_MS = 1_000;
+  /** So many reads are a backlog without that wait. */
+  private static final int LARGE_BACKLOG = 1_000;
+  private static final long BACKLOG_POLL_MS = 200;
   private static final long TOPIC_READ_MS = 4_000;
 
   private static final class Call {
     final Place place;
     final Map<String, Object> commit;
     final CountDownLatch done = new CountDownLatch(1);
+    boolean isSending;
     Json result;
     Failure failure;
 
@@ -53,12 +62,14 @@ final class Offsets {
   private final Client client;
   private final Executor io;
   private final String path;
-  private final Batcher commits = new Batcher(Offsets::chooseCommits, this::commitRequest);
-  private final Batcher reads = new Batcher(Offsets::chooseReads, this::readRequest);
+  private final Batcher commits = new Batcher(1, Offsets::chooseCommits, this::commitRequest);
+  private final Batcher reads = new Batcher(READERS_MAX, Offsets::chooseRead, this::readRequest);
+  private final AtomicBoolean isWatching = new AtomicBoolean();
   /** Lets the server refuse a late copy of an earlier request. */
   private final AtomicLong sequence = new AtomicLong();
   private volatile Map<String, Object> identity;
   private volatile boolean isClosed;
+  private volatile boolean hasTopicReadFailed;
 
   Offsets(Client client, Executor io, String group) {
     this.io = io;
@@ -87,12 +98,15 @@ final class Offsets {
   }
 
   OptionalLong committed(Place place, long end) {
+    if (reads.size() >= BACKLOG_MAX && isWatching.compareAndSet(false, true)) {
+      io.execute(this::clearBacklogs);
+    }
     Json result = reads.call(new Call(place, null), end);
     return result.has("offset") ? OptionalLong.of(result.number("offset")) : OptionalLong.empty();
   }
 
   /** The oldest commit of each partition, as far as they fit into a request. */
-  private static List<Call> chooseCommits(List<Call> waiting) {
+  private static List<Call> chooseCommits(Set<Call> waiting) {
     List<Call> batch = new ArrayList<>();
     Set<Object> ids = new HashSet<>();
     int bytes = 0;
@@ -109,10 +123,46 @@ final class Offsets {
     return batch;
   }
 
-  private static List<Call> chooseReads(List<Call> waiting) {
-    String topic = waiting.get(0).place.partition().topic();
-    var batch = waiting.stream().filter(c -> c.place.partition().topic().equals(topic)).toList();
-    return batch.size() > SINGLE_READS_MAX ? batch : batch.subList(0, 1);
+  private static List<Call> chooseRead(Set<Call> waiting) {
+    return waiting.stream().filter(call -> !call.isSending).limit(1).toList();
+  }
+
+  private void clearBacklogs() {
+    try {
+      do {
+        for (long waited = 0; waited < BACKLOG_MS; waited += BACKLOG_POLL_MS) {
+          Thread.sleep(BACKLOG_POLL_MS);
+          if (reads.size() > LARGE_BACKLOG) {
+            break;
+          }
+        }
+        for (var backlog : reads.byTopic().entrySet()) {
+          if (backlog.getValue().size() > BACKLOG_MAX) {
+            readTopic(backlog.getKey(), backlog.getValue());
+          }
+        }
+      } while (reads.size() > BACKLOG_MAX);
+    } catch (InterruptedException e) {
+      Thread.currentThread().interrupt();
+    } finally {
+      isWatching.set(false);
+    }
+  }
+
+  /** Answers only reads that began before its request, so none misses an earlier commit. */
+  private void readTopic(String topic, List<Call> backlog) throws InterruptedException {
+    String query = "?topic=" + Client.escape(topic);
+    // Single reads would only slow down the read of a large backlog, so they pause for it.
+    // After a failure they no longer do, because a busy node may keep refusing large reads.
+    reads.isPaused = backlog.size() > LARGE_BACKLOG && !hasTopicReadFailed;
+    try {
+      reads.send(backlog, new Request("GET", path + query, null, TOPIC_READ_MS, "offsets"));
+      hasTopicReadFailed = false;
+    } catch (Failure | RuntimeException | OutOfMemoryError e) {
+      hasTopicReadFailed = true;
+    } finally {
+      reads.isPaused = false;
+    }
   }
 
   private Request commitRequest(List<Call> batch) {
@@ -127,9 +177,6 @@ final class Offsets {
   private Request readRequest(List<Call> batch) {
     Place first = batch.get(0).place;
     String topic = path + "?topic=" + Client.escape(first.partition().topic());
-    if (batch.size() > 1) {
-      return new Request("GET", topic, null, TOPIC_READ_MS, "offsets");
-    }
     String single = first.key() != null
         ? path + "?key=" + Client.escape(first.key())
         : topic + "&partition=" + first.partition().number();
@@ -138,27 +185,42 @@ final class Offsets {
 
   /** Serves calls in order and in batches, and retries each until its time is over. */
   private final class Batcher {
-    private final UnaryOperator<List<Call>> choose;
+    /** How many requests run at a time. */
+    private final int runnersMax;
+    private final Function<Set<Call>, List<Call>> choose;
     private final Function<List<Call>, Request> request;
-    private final List<Call> waiting = new ArrayList<>();
-    private boolean isRunning;
+    private final Set<Call> waiting = new LinkedHashSet<>();
+    private int runners;
     private volatile String lastFailure;
+    private volatile boolean isPaused;
 
-    Batcher(UnaryOperator<List<Call>> choose, Function<List<Call>, Request> request) {
+    Batcher(
+        int runnersMax,
+        Function<Set<Call>, List<Call>> choose,
+        Function<List<Call>, Request> request) {
+      this.runnersMax = runnersMax;
       this.choose = choose;
       this.request = request;
     }
 
+    synchronized int size() {
+      return waiting.size();
+    }
+
+    synchronized Map<String, List<Call>> byTopic() {
+      return waiting.stream().collect(groupingBy(call -> call.place.partition().topic()));
+    }
+
     Json call(Call call, long end) {
       synchronized (this) {
-        if (!isRunning) {
+        if (runners < runnersMax) {
           io.execute(this::run);
-          isRunning = true;
+          runners++;
         }
         waiting.add(call);
       }
       if (!Threads.await(call.done, end)) {
-        call.done.countDown();
+        finish(call, null, null);
         String why = lastFailure;
         throw new BatonException("NO_ANSWER", why != null ? why : "no node responded in time");
       } else if (call.failure != null) {
@@ -169,19 +231,36 @@ final class Offsets {
       return call.result;
     }
 
-    private synchronized List<Call> next() {
-      if (isClosed) {
-        waiting.forEach(call -> call.done.countDown());
+    /** Only the first outcome of a call counts. */
+    private synchronized void finish(Call call, Json result, Failure failure) {
+      if (waiting.remove(call)) {
+        call.result = result;
+        call.failure = failure;
+        call.done.countDown();
       }
-      waiting.removeIf(call -> call.done.getCount() == 0);
-      isRunning = !waiting.isEmpty();
-      return isRunning ? choose.apply(waiting) : null;
+    }
+
+    /** A runner ends when its batch is empty. */
+    private synchronized List<Call> next(List<Call> previous) {
+      previous.forEach(call -> call.isSending = false);
+      if (isClosed) {
+        List.copyOf(waiting).forEach(call -> finish(call, null, null));
+      }
+      List<Call> batch = choose.apply(waiting);
+      batch.forEach(call -> call.isSending = true);
+      if (batch.isEmpty()) {
+        runners--;
+      }
+      return batch;
     }
 
     private void run() {
-      for (List<Call> batch = next(); batch != null; batch = next()) {
+      for (List<Call> batch = next(List.of()); !batch.isEmpty(); batch = next(batch)) {
         try {
-          send(batch);
+          while (isPaused) {
+            Thread.sleep(BACKLOG_POLL_MS);
+          }
+          send(batch, request.apply(batch));
           lastFailure = null;
         } catch (Failure | InterruptedException | RuntimeException | Error e) {
           lastFailure = e.getMessage();
@@ -191,9 +270,8 @@ final class Offsets {
     }
 
     /** Throws if the batch has to be retried. */
-    private void send(List<Call> batch) throws Failure, InterruptedException {
+    void send(List<Call> batch, Request r) throws Failure, InterruptedException {
       Map<Object, Json> found = new HashMap<>();
-      Request r = request.apply(batch);
       try {
         for (Json result : client.send(r, false).list(r.expected())) {
           found.put(new Partition(result.text("topic"), (int) result.number("partition")), result);
@@ -203,11 +281,11 @@ final class Offsets {
         if (failure.isRetriable()) {
           throw failure;
         }
-        batch.forEach(call -> call.failure = failure);
+        batch.forEach(call -> finish(call, null, failure));
+        return;
       }
       for (Call call : batch) {
-        call.result = found.getOrDefault(call.id(), new Json(null));
-        call.done.countDown();
+        finish(call, found.getOrDefault(call.id(), new Json(null)), null);
       }
     }
   }
