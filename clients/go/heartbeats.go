@@ -35,6 +35,7 @@ func (l *lease) memberPath() string {
 // send leaves a long poll that this heartbeat replaces open until the server ends it: a closed
 // connection looks like a crash.
 func (l *lease) send(h *machine.Heartbeat) {
+	l.client.RecheckCluster(l.ctx)
 	l.heartbeats.awaited = h.Ticket
 	wait := time.Duration(h.Body.WaitMs) * time.Millisecond
 	l.due.CompareAndSwap(int64(machine.Never), int64(clock.Now()+wait+lateAfter))

@@ -60,6 +60,23 @@ def test_a_worker_follows_only_most_addresses_and_only_without_a_lease(server, o
         assert len({join["incarnation"] for join in joins}) == 2
 
 
+def test_a_worker_corrects_a_choice_that_it_made_while_most_addresses_were_silent(
+    server: Server, other: Server, worker: Callable[..., Process], name: str
+) -> None:
+    for cluster in (server, other):
+        cluster.declare(name, 1)
+    other.shorten_sessions(name)
+    with Ingress(other.address) as a, Ingress(server.address) as b, Ingress(server.address) as c:
+        b.status = c.status = 502
+        process = worker("monthly", BATON_SERVERS=f"{a.url},{b.url},{c.url}")
+        process.wait_for("start")
+        b.status = c.status = None
+        wait_until(lambda: server.owners(name) and "joins it" in process.log)
+        before_the_move = process.log.partition("joins it")[0]
+        assert f"leads to cluster {cluster_id(server)}" in before_the_move
+        assert "lost" in before_the_move
+
+
 def test_a_router_takes_no_revision_to_another_cluster(
     server: Server, other: Server, counters: Callable[..., Process], name: str
 ) -> None:

@@ -23,6 +23,7 @@ pub(crate) async fn send(
     let request = Outgoing::new(Method::POST, &path, Some(body));
     let limit = Duration::from_millis(heartbeat.timeout_ms.saturating_add(heartbeat.body.wait_ms));
     http.choose_cluster().await;
+    http.recheck_cluster();
     http.take_warnings().into_iter().for_each(|text| context.notice(text));
     let token = http.authorization();
     let response = if heartbeat.hedged {

@@ -232,6 +232,11 @@ export class Client {
     }
   }
 
+  /** Repeats the survey in the background, if that is due. */
+  recheckCluster(): void {
+    if (this.identity.takeRecheck()) void this.#survey();
+  }
+
   close(): void {
     this.#agents.http.destroy();
     this.#agents.https.destroy();
@@ -277,6 +282,9 @@ export class Client {
   async #ask(index: number, request: Request): Promise<Answer> {
     const server = this.#servers[index];
     if (!server) throw new RangeError('no such server');
+    if (this.identity.isOutvoted(addressOf(server))) {
+      throw new Error('it is not used, because most addresses lead to another cluster');
+    }
     const { response, text, disconnect } = await this.#exchange(server, request).catch(
       (error: unknown) => {
         throw request.signal.aborted ? new Error('the request timed out') : error;

@@ -113,6 +113,7 @@ async function send(next: Heartbeat): Promise<void> {
     limit,
     options,
   );
+  client.recheckCluster();
   for (const text of client.identity.takeWarnings()) post({ kind: 'log', level: 'warn', text });
   if (awaited !== next.ticket) return;
   if (joins && join.singleton && answer.failure?.code === 'INVALID_FIELD') {

@@ -212,6 +212,9 @@ func (c *Client) firstAnswer(ctx context.Context, r Request, content []byte, fir
 
 func (c *Client) ask(ctx context.Context, index int, r Request, content []byte) answer {
 	server := c.settings.Servers[index]
+	if c.isOutvoted(server) {
+		return answer{err: errors.New("it is not used, because most addresses lead to another cluster")}
+	}
 	header := http.Header{"Content-Type": {"application/json"}}
 	token := c.currentToken()
 	if token != "" {
@@ -278,6 +281,13 @@ func (c *Client) exchange(
 		err = errors.New("the response is larger than 64 MiB")
 	}
 	return response, body, err
+}
+
+// RecheckCluster repeats the survey in the background, if that is due.
+func (c *Client) RecheckCluster(ctx context.Context) {
+	if c.takeRecheck() {
+		go c.survey(ctx)
+	}
 }
 
 // survey asks all servers for their cluster at the same time.

@@ -8,13 +8,21 @@ import (
 	"baton/internal/clock"
 )
 
-const clusterHeader = "X-Baton-Cluster"
+const (
+	clusterHeader   = "X-Baton-Cluster"
+	recheckInterval = 2 * time.Second
+	// An address that is silent for longer may be out of use, and later lead to another cluster.
+	recheckPeriod = 5 * time.Minute
+)
 
 // Identity decides which cluster a client belongs to.
 //
 // An address can lead to another cluster, for example after it was reused. So a client chooses one
 // cluster and names it in every request, and nodes of other clusters refuse these requests. Nodes
 // of version 0.2 name no cluster, and are accepted.
+//
+// If most addresses were silent, the choice may be wrong, so a member asks again. If most then name
+// another cluster, it uses only those addresses, and so finds its cluster replaced.
 type Identity struct {
 	size     int
 	isPinned bool
@@ -30,6 +38,10 @@ type Identity struct {
 	// sightings has what the servers have named since the last response of this cluster.
 	sightings  map[Server]*sighting
 	staysUntil time.Duration
+	// When to repeat the survey, while fewer than half of the servers have named the cluster.
+	recheckAt, recheckUntil time.Duration
+	// outvotedBy is the majority that has named another cluster in a survey, if there is one.
+	outvotedBy map[Server]bool
 }
 
 func newIdentity(s Settings) *Identity {
@@ -63,6 +75,7 @@ func (i *Identity) FollowMajority() bool {
 			i.cluster = cluster
 			clear(i.votes)
 			clear(i.foreign)
+			i.outvotedBy = nil
 			i.warn(fmt.Errorf("most addresses lead to cluster %s now, so this process joins it", cluster))
 			return true
 		}
@@ -80,6 +93,9 @@ func (i *Identity) current() (cluster string, needsSurvey bool) {
 func (i *Identity) choose(servers []Server, named []string) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
+	if i.cluster == "" {
+		i.recheckUntil = clock.Now() + recheckPeriod
+	}
 	if len(named) > 0 && i.needsSurvey {
 		i.needsSurvey = false
 		counts := map[string]int{}
@@ -98,6 +114,45 @@ func (i *Identity) choose(servers []Server, named []string) {
 			_ = i.recordForeign(servers[n], cluster)
 		}
 	}
+	if i.cluster != "" {
+		i.reviewChoice(servers, named)
+	}
+}
+
+// reviewChoice compares the chosen cluster with a survey. It needs the lock.
+func (i *Identity) reviewChoice(servers []Server, named []string) {
+	for _, cluster := range named {
+		voters := map[Server]bool{}
+		for n, server := range servers {
+			if named[n] == cluster {
+				voters[server] = true
+			}
+		}
+		if cluster == i.cluster && 2*len(voters) >= i.size {
+			i.recheckUntil = 0
+		} else if cluster != "" && 2*len(voters) > i.size {
+			i.outvotedBy = voters
+		}
+	}
+}
+
+// takeRecheck reports whether the caller must repeat the survey now.
+func (i *Identity) takeRecheck() bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	now := clock.Now()
+	if i.cluster == "" || now < i.recheckAt || now >= i.recheckUntil {
+		return false
+	}
+	i.recheckAt = now + recheckInterval
+	return true
+}
+
+// isOutvoted reports whether the server must not get a request.
+func (i *Identity) isOutvoted(server Server) bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.outvotedBy != nil && !i.outvotedBy[server]
 }
 
 // check fails for a response of another cluster, which has executed nothing.
@@ -117,6 +172,9 @@ func (i *Identity) check(server Server, named string, isSuccess bool) error {
 	clear(i.sightings)
 	if named == "" {
 		return nil
+	}
+	if i.outvotedBy[server] {
+		i.outvotedBy = nil
 	}
 	delete(i.foreign, server)
 	delete(i.votes, server)

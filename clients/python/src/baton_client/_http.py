@@ -78,7 +78,7 @@ class Client:
         Raises `NoAnswer` with the cause, even if a proxy has answered in Baton's place.
         """
         if self.identity.needs_survey:
-            await self._survey()
+            await self.survey()
         for _ in range(1 if self._is_rejected else max(len(self._servers), TOKEN_ATTEMPTS)):
             response = await self._attempt(method, path, body, seconds, hedged)
             if response.status != 401:
@@ -117,7 +117,7 @@ class Client:
         for inherited in self._sockets:
             inherited.close()
 
-    async def _survey(self) -> None:
+    async def survey(self) -> None:
         """Asks all servers for their cluster at the same time."""
         answers: dict[Server, str | None] = {}
 
@@ -145,6 +145,10 @@ class Client:
         return await connect(self._resolvers[server], tls, server.host, self._sockets)
 
     async def _send(self, server: Server, method: str, path: str, content: bytes) -> Response:
+        if self.identity.is_outvoted(server):
+            raise NoAnswer(
+                f"{server.netloc}: it is not used, because most addresses lead to another cluster"
+            )
         lines = [
             f"{method} {server.prefix}{path} HTTP/1.1",
             f"host: {server.netloc}",

@@ -316,6 +316,8 @@ class LeaseKeeper:
             self._machine.expire(_clock.now())
 
     async def _send(self, heartbeat: Heartbeat) -> None:
+        if self._http.identity.take_recheck():
+            self._spawn(self._http.survey())
         number = heartbeat.ticket.number
         path = self._member_path(heartbeat.member_id) + "/heartbeat"
         seconds = (heartbeat.timeout_ms + heartbeat.ticket.wait_ms) / 1_000

@@ -125,6 +125,7 @@ impl HttpClient {
         request: &Outgoing,
         is_sent: &AtomicBool,
     ) -> Result<(Sender, Parts, Incoming), Failure> {
+        self.check_not_outvoted(address)?;
         let mut message = hyper::Request::builder()
             .method(&request.method)
             .uri(format!("{}{}", address.prefix, request.path))

@@ -3,6 +3,9 @@
 //! An address can lead to another cluster, for example after it was reused. So a client chooses one
 //! cluster and names it in every request, and nodes of other clusters refuse these requests. Nodes
 //! of version 0.2 name no cluster, and are accepted.
+//!
+//! If most addresses were silent, the choice may be wrong, so a member asks again. If most then name
+//! another cluster, it uses only those addresses, and so finds its cluster replaced.
 
 use super::{
     HttpClient, Method, Outgoing,
@@ -11,7 +14,7 @@ use super::{
     replacement::{Replacement, Sightings},
 };
 use crate::{
-    clock::{self, Nanos},
+    clock::{self, MS, Nanos},
     error::Error,
 };
 use baton_api_types::{CLUSTER_HEADER, Problem, code, hex128, parse_hex128};
@@ -25,6 +28,9 @@ use std::{
 
 /// How long the first request waits for the addresses to name their clusters.
 const SURVEY_TIMEOUT: Duration = Duration::from_millis(500);
+const RECHECK_INTERVAL: Nanos = 2_000 * MS;
+/// An address that stays silent for longer may be out of use, and later be given to another cluster.
+const RECHECK_PERIOD: Nanos = 300_000 * MS;
 
 #[derive(Default)]
 pub(super) struct Identity {
@@ -43,6 +49,11 @@ pub(super) struct Identity {
     foreign: BTreeMap<Address, (u128, bool)>,
     sightings: Sightings,
     stays_until: Nanos,
+    /// When to repeat the survey, while fewer than half of the addresses have named the cluster.
+    recheck_at: Nanos,
+    recheck_until: Nanos,
+    /// The majority that has named another cluster in a survey, if there is one.
+    outvoted_by: Vec<Address>,
 }
 
 impl Identity {
@@ -54,6 +65,9 @@ impl Identity {
 
     /// Takes the cluster that most addresses lead to; in a tie, that of the earliest one.
     fn choose(&mut self, answers: &[(Address, Option<u128>)]) {
+        if self.cluster.is_none() {
+            self.recheck_until = clock::now().saturating_add(RECHECK_PERIOD);
+        }
         let count = |id: &Option<u128>| answers.iter().filter(|(_, named)| named == id).count();
         let Some(chosen) = answers.iter().rev().map(|(_, id)| *id).max_by_key(count) else {
             return;
@@ -65,6 +79,15 @@ impl Identity {
             if let Some(named) = named.filter(|id| self.cluster.is_some_and(|own| own != *id)) {
                 self.record_foreign(address, named);
             }
+        }
+        if self.cluster.is_none() {
+            return;
+        }
+        if 2 * count(&self.cluster) >= self.given.len() {
+            self.recheck_until = 0;
+        } else if chosen.is_some() && 2 * count(&chosen) > self.given.len() {
+            let majority = answers.iter().filter(|(_, named)| *named == chosen);
+            self.outvoted_by = majority.map(|(address, _)| address.clone()).collect();
         }
     }
 
@@ -85,6 +108,7 @@ impl Identity {
         self.cluster = Some(new);
         self.votes.clear();
         self.foreign.clear();
+        self.outvoted_by.clear();
         Some(new)
     }
 
@@ -128,10 +152,39 @@ impl HttpClient {
             identity.given.clone()
         };
         // Boxed, because every request contains this future.
-        let answers = Box::pin(join_all(given.into_iter().map(|address| self.ask(address)))).await;
+        Box::pin(self.survey(given)).await;
+        self.identity().cluster.map(hex128)
+    }
+
+    /// Repeats the survey in the background, if that is due.
+    pub(crate) fn recheck_cluster(&self) {
         let mut identity = self.identity();
-        identity.choose(&answers.into_iter().flatten().collect::<Vec<_>>());
-        identity.cluster.map(hex128)
+        let now = clock::now();
+        if identity.cluster.is_some()
+            && (identity.recheck_at..identity.recheck_until).contains(&now)
+        {
+            identity.recheck_at = now.saturating_add(RECHECK_INTERVAL);
+            let given = identity.given.clone();
+            let http = self.clone();
+            tokio::spawn(async move { http.survey(given).await });
+        }
+    }
+
+    async fn survey(&self, given: Vec<Address>) {
+        let answers = join_all(given.into_iter().map(|address| self.ask(address))).await;
+        self.identity().choose(&answers.into_iter().flatten().collect::<Vec<_>>());
+    }
+
+    /// Fails if the address must not get a request.
+    pub(super) fn check_not_outvoted(&self, address: &Address) -> Result<(), Failure> {
+        let majority = &self.identity().outvoted_by;
+        if majority.is_empty() || majority.contains(address) {
+            return Ok(());
+        }
+        Err(Failure::not_sent(
+            address,
+            "it is not used, because most addresses lead to another cluster",
+        ))
     }
 
     /// The cluster that an address names, if a node responds there.
@@ -191,6 +244,9 @@ impl HttpClient {
         identity.has_response |= named.is_some() || head.status.is_success();
         let Some(named) = named else { return Ok(()) };
         if *identity.cluster.get_or_insert(named) == named {
+            if identity.outvoted_by.contains(address) {
+                identity.outvoted_by.clear();
+            }
             identity.foreign.remove(address);
             identity.votes.remove(address);
             if head.status.is_success() {

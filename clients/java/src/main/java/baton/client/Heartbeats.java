@@ -32,6 +32,7 @@ final class Heartbeats {
 
   /** A long poll that this one replaces stays open: a closed connection looks like a crash. */
   void send(Machine.Heartbeat h) {
+    lease.client.recheckCluster(lease.io);
     awaited = h.ticket();
     boolean joins = lease.machine.epoch() == 0;
     if (!joins) {

@@ -12,6 +12,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Executor;
 import java.util.concurrent.ExecutorCompletionService;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
@@ -79,6 +80,19 @@ public final class Client {
   /** Moves to a cluster that most servers name, and returns whether it has. Not under a lease. */
   public boolean followMajority() {
     return identity.followMajority();
+  }
+
+  /** Repeats the survey in the background, if that is due. */
+  public void recheckCluster(Executor background) {
+    if (identity.takeRecheck()) {
+      background.execute(() -> {
+        try {
+          survey();
+        } catch (InterruptedException e) {
+          Thread.currentThread().interrupt();
+        }
+      });
+    }
   }
 
   public Replacement replacement() {
@@ -163,6 +177,9 @@ public final class Client {
 
   private Json ask(int index, Request r) throws Failure, InterruptedException {
     Server server = servers.get(index);
+    if (identity.isOutvoted(server)) {
+      throw noAnswer(index, "it is not used, because most addresses lead to another cluster");
+    }
     Map<String, String> headers = new LinkedHashMap<>();
     String token = credentials.token(warn);
     if (!token.isEmpty()) {

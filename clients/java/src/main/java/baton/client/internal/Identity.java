@@ -1,9 +1,11 @@
 package baton.client.internal;
 
+import java.time.Duration;
 import java.util.Collection;
 import java.util.Collections;
 import java.util.Comparator;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.function.Consumer;
 
@@ -13,8 +15,15 @@ import java.util.function.Consumer;
  * <p>An address can lead to another cluster, for example after it was reused. So a client chooses
  * one cluster and names it in every request, and nodes of other clusters refuse these requests.
  * Nodes of version 0.2 name no cluster, which is the empty string here, and are accepted.
+ *
+ * <p>If most addresses were silent, the choice may be wrong, so a member asks again. If most then
+ * name another cluster, it uses only those addresses, and so finds its cluster replaced.
  */
 final class Identity {
+  private static final Duration RECHECK_INTERVAL = Duration.ofSeconds(2);
+  /** An address that is silent for longer may be out of use, and later lead to another cluster. */
+  private static final Duration RECHECK_PERIOD = Duration.ofMinutes(5);
+
   final Replacement replacement;
   private final int size;
   private final boolean isPinned;
@@ -25,6 +34,11 @@ final class Identity {
   private final Map<Server, String> foreign = new HashMap<>();
   private String cluster;
   private boolean needsSurvey;
+  /** When to repeat the survey, while fewer than half of the servers have named the cluster. */
+  private long recheckAt;
+  private long recheckUntil;
+  /** The majority that has named another cluster in a survey, if there is one. */
+  private List<Server> outvotedBy = List.of();
 
   Identity(int size, String pinned, Consumer<String> warn) {
     this.size = size;
@@ -51,12 +65,16 @@ final class Identity {
     cluster = named;
     votes.clear();
     foreign.clear();
+    outvotedBy = List.of();
     warn.accept("most addresses lead to cluster " + named + " now, so this process joins it");
     return true;
   }
 
   /** Takes the cluster that most servers name; in a tie, that of the earliest one. */
   synchronized void choose(Map<Server, String> answers) {
+    if (cluster.isEmpty()) {
+      recheckUntil = Clock.after(RECHECK_PERIOD);
+    }
     if (needsSurvey && !answers.isEmpty()) {
       needsSurvey = false;
       cluster = mostFrequent(answers.values());
@@ -66,6 +84,31 @@ final class Identity {
         recordForeign(server, named);
       }
     });
+    if (cluster.isEmpty()) {
+      return;
+    }
+    for (String named : answers.values()) {
+      var voters = answers.keySet().stream().filter(s -> answers.get(s).equals(named)).toList();
+      if (named.equals(cluster) && 2 * voters.size() >= size) {
+        recheckUntil = 0;
+      } else if (!named.isEmpty() && 2 * voters.size() > size) {
+        outvotedBy = voters;
+      }
+    }
+  }
+
+  /** Whether the caller must repeat the survey now. */
+  synchronized boolean takeRecheck() {
+    if (cluster.isEmpty() || Clock.now() < recheckAt || Clock.now() >= recheckUntil) {
+      return false;
+    }
+    recheckAt = Clock.after(RECHECK_INTERVAL);
+    return true;
+  }
+
+  /** Whether the server must not get a request. */
+  synchronized boolean isOutvoted(Server server) {
+    return !outvotedBy.isEmpty() && !outvotedBy.contains(server);
   }
 
   /** Fails for a response of another cluster, which has executed nothing. */
@@ -81,6 +124,9 @@ final class Identity {
     replacement.clear();
     if (named.isEmpty()) {
       return;
+    }
+    if (outvotedBy.contains(server)) {
+      outvotedBy = List.of();
     }
     foreign.remove(server);
     votes.remove(server);
