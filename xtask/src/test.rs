@@ -28,16 +28,17 @@ pub const WITH_MADSIM: &str = "test -p baton-raft -p baton-cluster-sim --test si
 pub const DETERMINISTIC: [&str; 2] = [
     "test -p baton-coordinator -p baton-storage -p baton-core-sim -p baton-golden \
      -p baton-scenarios --test suite --test storage --test seeds --test golden --test files",
-    "test -p baton-checkers --lib",
+    "test -p baton-checkers -p baton-verdict --lib",
 ];
 /// The labels of those tests.
-const DETERMINISTIC_TARGETS: [&str; 6] = [
+const DETERMINISTIC_TARGETS: [&str; 7] = [
     "coordinator/suite ",
     "storage/storage ",
     "core-sim/seeds ",
     "golden/golden ",
     "scenarios/files ",
     "checkers/baton_checkers ",
+    "verdict/baton_verdict ",
 ];
 pub const SERVER: &str = "build -p baton-server";
 /// With the server's package, so that the workers reuse the libraries of its build.

@@ -15,8 +15,8 @@ pub mod plan;
 pub mod replicas;
 mod request_fields;
 pub mod simulation;
-pub mod timeline;
 pub mod totals;
 pub mod work;
 
+pub use baton_verdict::timeline;
 pub use simulation::{RunResult, run};

@@ -1,9 +1,8 @@
 //! The charts: an overview of the run, and its last moments.
 
 use super::{
-    Colours, Focus, Span, Timeline, escape, log_lines, log_lines::LineKind, push_fmt, seconds,
+    Colours, Focus, Ms, Span, Timeline, escape, log_lines, log_lines::LineKind, push_fmt, seconds,
 };
-use crate::plan::Ms;
 use std::collections::BTreeSet;
 
 const WIDTH: f64 = 940.0;

@@ -1,10 +1,9 @@
 //! The page with its texts.
 
 use super::{
-    About, Colours, Focus, Timeline, chart, escape, log_lines, log_lines::LineKind, push_fmt,
+    About, Colours, Focus, Ms, Timeline, chart, escape, log_lines, log_lines::LineKind, push_fmt,
     seconds,
 };
-use crate::plan::Ms;
 use std::collections::BTreeSet;
 
 const STYLE: &str = "body{font:14px/1.4 system-ui,sans-serif;margin:16px 20px;color:#1c2733;max-width:1460px}h1{font-size:20px;margin:0 0 8px}h2{font-size:15px;margin:14px 0 4px}\
@@ -109,7 +108,7 @@ fn verdict(focus: Option<&Focus>, about: &About) -> String {
 
 /// The statement of the invariant.
 fn meaning(invariant: &str) -> String {
-    baton_checkers::names::find(invariant)
+    crate::names::find(invariant)
         .map(|i| format!("<br>Invariant {}: {}", i.number, escape(&i.statement.replace('*', ""))))
         .unwrap_or_default()
 }

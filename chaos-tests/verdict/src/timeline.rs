@@ -8,12 +8,14 @@ mod chart;
 mod log_lines;
 mod page;
 
-use crate::plan::Ms;
-use baton_checkers::InvariantViolation;
+use crate::InvariantViolation;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write,
 };
+
+/// Milliseconds since the start of the run.
+type Ms = u64;
 
 /// A period in which a member believed that it owned a partition.
 #[derive(Clone, Debug)]

@@ -1,7 +1,6 @@
 //! The log lines on the page: their kinds, and which of them concern a violation.
 
-use super::{Focus, Timeline};
-use crate::plan::Ms;
+use super::{Focus, Ms, Timeline};
 
 /// The kind of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
