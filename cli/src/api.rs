@@ -244,6 +244,12 @@ impl Api {
         })
     }
 
+    /// Omits the notice that no node can be reached, for a caller that expects outages.
+    pub fn quiet(self) -> Api {
+        self.notice.call_once(|| {});
+        self
+    }
+
     /// Runs a command, and warns if it has shown outdated data.
     pub fn run_command(
         connection: Connection,

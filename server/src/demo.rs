@@ -5,9 +5,9 @@
 //! worker ends in its process id, so that the user can kill it.
 
 use crate::{
-    LINES_PRINTED, config,
-    dev::{describe_exit, end_with_parent, send_signal},
-    print_line, worker,
+    LINES_PRINTED,
+    child::{describe_exit, end_with_parent, send_signal},
+    config, print_line, worker,
 };
 use anyhow::{Context, Result, bail};
 use baton_api_types::{AssignmentResponse, OwnerState, OwnerView, TopicRequest};

@@ -6,6 +6,7 @@
 mod backup;
 mod certificate;
 mod check;
+mod child;
 mod config;
 mod data_dir;
 mod demo;

@@ -1,6 +1,6 @@
 //! What `baton dev --upstream` adds for Kafka clients.
 
-use super::Node;
+use super::{Node, Ports};
 use crate::{kafka::UpstreamSecurity, print_line};
 use std::{
     net::TcpStream,
@@ -16,15 +16,16 @@ const INTERVAL: Duration = Duration::from_millis(300);
 /// Adds the options for Kafka clients to the commands of the nodes.
 pub fn serve_clients(
     nodes: &mut [Node],
-    addresses: &[String],
+    ports: &Ports,
     upstream: &str,
     security: &UpstreamSecurity,
 ) {
     let advertise: Vec<String> =
-        addresses.iter().zip(1..).map(|(address, id)| format!("{id}={address}")).collect();
+        ports.kafka.iter().zip(1..).map(|(address, id)| format!("{id}={address}")).collect();
     let advertise = advertise.join(",");
-    for (node, address) in nodes.iter_mut().zip(addresses) {
-        let options = ["--upstream", upstream, "--kafka", address, "--kafka-advertise", &advertise];
+    for (node, address) in nodes.iter_mut().zip(&ports.kafka) {
+        let listen = ports.listen_address(address);
+        let options = ["--upstream", upstream, "--kafka", &listen, "--kafka-advertise", &advertise];
         node.command.extend(options.map(String::from));
         node.command.extend(security.arguments());
     }

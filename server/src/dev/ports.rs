@@ -1,4 +1,4 @@
-//! Chooses the ports of `baton dev`.
+//! Chooses the ports of `baton dev` and `baton stress`.
 //!
 //! The nodes bind their ports after they are chosen, and again after each restart. To keep other
 //! clusters away in between, ports come in blocks, and a UDP socket on a block's first port is its
@@ -30,6 +30,7 @@ pub struct Ports {
     /// Empty without an upstream.
     pub kafka: Vec<String>,
     picked_kafka: bool,
+    listen_all: bool,
     _locks: Locks,
 }
 
@@ -63,9 +64,33 @@ impl Ports {
         if picked_kafka {
             kafka = locks.pick(kafka_count)?;
         }
-        let address = |port| format!("127.0.0.1:{port}");
         let kafka = kafka.step_by(KAFKA_PER_NODE.into()).map(address).collect();
-        Ok(Ports { http: http.map(address).collect(), peers, kafka, picked_kafka, _locks: locks })
+        Ok(Ports {
+            http: http.map(address).collect(),
+            peers,
+            kafka,
+            picked_kafka,
+            listen_all: options.listen_all,
+            _locks: locks,
+        })
+    }
+
+    /// Picks all ports of a cluster without Kafka clients.
+    pub fn pick(nodes: u16) -> Result<Ports> {
+        let mut locks = Locks::default();
+        Ok(Ports {
+            http: locks.pick(nodes)?.map(address).collect(),
+            peers: locks.pick(nodes)?.collect(),
+            kafka: Vec::new(),
+            picked_kafka: false,
+            listen_all: false,
+            _locks: locks,
+        })
+    }
+
+    /// Where a node listens for the clients of one of these addresses.
+    pub fn listen_address(&self, address: &str) -> String {
+        if self.listen_all { address.replace("127.0.0.1", "0.0.0.0") } else { address.into() }
     }
 
     /// The last line of the startup output. Programs parse it.
@@ -113,6 +138,10 @@ impl Locks {
             RANGE.end - 1
         )
     }
+}
+
+fn address(port: u16) -> String {
+    format!("127.0.0.1:{port}")
 }
 
 fn check(port: u16) -> std::io::Result<()> {

@@ -5,7 +5,7 @@ use super::{
     children::Children,
     keeper::{self, Deadlines, Outcome},
 };
-use crate::dev::describe_exit;
+use crate::child::describe_exit;
 use baton_client::{
     Guard, ListenerError,
     clock::{self, Nanos},
