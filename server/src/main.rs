@@ -24,6 +24,7 @@ mod security;
 mod serve;
 mod settings;
 mod signals;
+mod stress;
 mod upgrade;
 mod worker;
 
@@ -68,6 +69,12 @@ enum Command {
     /// Join a group and print its partitions; a demo worker that does no real work
     #[command(after_help = config::ENVIRONMENT_HELP)]
     Worker(worker::Options),
+    /// Inject faults into a temporary cluster, or test your own, and check Baton's guarantees
+    #[command(after_help = stress::HELP)]
+    Stress(stress::Options),
+    /// A worker process of `baton stress`
+    #[command(hide = true)]
+    StressWorker(stress::worker::Options),
     /// Create API tokens for users and workers
     #[command(subcommand)]
     Token(security::TokenCommand),
@@ -201,6 +208,8 @@ fn run(command: Command, inherited: run::Inherited) -> Result<ExitCode> {
         }
         Command::Run(options) => run::run(options, inherited),
         Command::Worker(options) => worker::run(options),
+        Command::Stress(options) => stress::run(options),
+        Command::StressWorker(options) => stress::worker::run(options),
         Command::Token(command) => security::token(command),
         Command::Certificate(command) => certificate::run(command),
         Command::Config(command) => config::check(command),

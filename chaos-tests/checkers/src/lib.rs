@@ -15,8 +15,8 @@ pub mod work;
 
 use baton_coordinator::types::ids::{GroupId, Partition};
 pub use baton_verdict::{
-    CheckResult, InvariantViolation, belief, durable, linear, names, process_run, takeovers,
-    violation, worker_log,
+    CheckResult, InvariantViolation, belief, durable, linear, names, process_run, summary,
+    takeovers, violation, worker_log,
 };
 
 /// A partition of a group.

@@ -8,6 +8,7 @@ pub mod durable;
 pub mod linear;
 pub mod names;
 pub mod process_run;
+pub mod summary;
 pub mod takeovers;
 pub mod timeline;
 pub mod worker_log;

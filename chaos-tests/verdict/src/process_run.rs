@@ -3,7 +3,7 @@
 
 use crate::{
     InvariantViolation,
-    belief::{self, Belief},
+    belief::{self, Belief, BeliefViolation},
     durable::CommitChecker,
     linear::{
         Report,
@@ -20,6 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct RunReport {
     pub beliefs: Vec<Belief>,
     pub violations: Vec<InvariantViolation>,
+    /// The earliest of the violations whose time is known, with that time in ns.
+    pub first_violation: Option<(u64, InvariantViolation)>,
     /// The times of acknowledged commits in ns, sorted.
     pub acks: Vec<u64>,
     /// The number of partitions with an acknowledged commit.
@@ -34,6 +36,15 @@ pub struct RunReport {
     pub linearizability: Report,
 }
 
+impl RunReport {
+    fn add_violation(&mut self, at: u64, violation: InvariantViolation) {
+        if at < self.first_violation.as_ref().map_or(u64::MAX, |(first, _)| *first) {
+            self.first_violation = Some((at, violation.clone()));
+        }
+        self.violations.push(violation);
+    }
+}
+
 /// Runs all checks. `final_offsets` are the committed offsets at the end of the run, by partition.
 pub fn check_run(processes: &[WorkerLog], final_offsets: &BTreeMap<String, i64>) -> RunReport {
     check_run_with_takeovers(processes, final_offsets, &[])
@@ -45,18 +56,32 @@ pub fn check_run_with_takeovers(
     final_offsets: &BTreeMap<String, i64>,
     takeovers: &[Takeover],
 ) -> RunReport {
+    check(processes, Some(final_offsets), takeovers)
+}
+
+/// As [`check_run`], for a run whose final offsets could not be read.
+pub fn check_unfinished_run(processes: &[WorkerLog]) -> RunReport {
+    check(processes, None, &[])
+}
+
+fn check(
+    processes: &[WorkerLog],
+    final_offsets: Option<&BTreeMap<String, i64>>,
+    takeovers: &[Takeover],
+) -> RunReport {
     let (beliefs, mut violations) = belief::beliefs(processes);
     let (unexcused, excused) = takeovers::excuse(&beliefs, takeovers, processes);
     violations.extend(belief::check_beliefs(&unexcused));
-    let mut report = RunReport {
-        beliefs,
-        excused,
-        violations: violations
-            .iter()
-            .map(|v| InvariantViolation { invariant: v.invariant(), details: v.to_string() })
-            .collect(),
-        ..RunReport::default()
-    };
+    let mut report = RunReport { beliefs, excused, ..RunReport::default() };
+    for violation in violations {
+        let at = match &violation {
+            BeliefViolation::TwoOwners { second, .. }
+            | BeliefViolation::TokenNotGreater { second, .. } => second.from,
+            BeliefViolation::WithoutGrant { .. } => u64::MAX,
+        };
+        let details = violation.to_string();
+        report.add_violation(at, InvariantViolation { invariant: violation.invariant(), details });
+    }
     let mut commits = CommitChecker::default();
     for r in processes.iter().flat_map(|p| &p.records) {
         match r {
@@ -76,26 +101,27 @@ pub fn check_run_with_takeovers(
             | WorkerRecord::CallAnswered { .. } => {}
         }
     }
-    report.violations.extend(
-        commits
-            .lost("", final_offsets)
-            .into_iter()
-            .map(|what| InvariantViolation { invariant: "durable", details: what }),
-    );
-    let (linearizability, verdict) = history(processes, final_offsets).check();
-    report.linearizability = linearizability;
-    report.violations.extend(verdict.err());
+    for details in final_offsets.iter().flat_map(|offsets| commits.lost("", offsets)) {
+        report.violations.push(InvariantViolation { invariant: "durable", details });
+    }
+    for history in histories(processes, final_offsets).into_values() {
+        let (extent, result) = history.check();
+        if let Err(violation) = result {
+            report.add_violation(extent.broke.unwrap_or(u64::MAX), violation);
+        }
+        report.linearizability += extent;
+    }
     report.committed = commits.acked_partitions();
     report.acks.sort_unstable();
     report
 }
 
-/// The history of all commits and fetches, with a fetch of every partition at the end.
-fn history(
-    processes: &[WorkerLog],
-    final_offsets: &BTreeMap<String, i64>,
-) -> CallHistory<String, Offsets> {
-    let mut linearizability: CallHistory<String, Offsets> = CallHistory::default();
+/// Each partition's commits and fetches, with a fetch of its final offset at the end.
+fn histories<'a>(
+    processes: &'a [WorkerLog],
+    final_offsets: Option<&BTreeMap<String, i64>>,
+) -> BTreeMap<&'a str, CallHistory<&'a str, Offsets>> {
+    let mut histories: BTreeMap<&str, CallHistory<&str, Offsets>> = BTreeMap::new();
     let mut open: BTreeMap<(&str, u64, &str), CallId> = BTreeMap::new();
     let mut partitions: BTreeSet<&str> = BTreeSet::new();
     for r in processes.iter().flat_map(|p| &p.records) {
@@ -103,38 +129,30 @@ fn history(
             WorkerRecord::CommitSent { at, member, call, partition, token, seq, offset } => {
                 partitions.insert(partition);
                 let op = OffsetOp::Commit { token: *token, seq: *seq, value: Value::of(*offset) };
-                open.insert(
-                    (member, *call, partition),
-                    linearizability.begin_call(*at, partition.clone(), op),
-                );
+                let history = histories.entry(partition).or_default();
+                open.insert((member, *call, partition), history.begin_call(*at, partition, op));
             }
             WorkerRecord::FetchSent { at, member, call, partition } => {
-                open.insert(
-                    (member, *call, partition),
-                    linearizability.begin_call(
-                        *at,
-                        partition.clone(),
-                        OffsetOp::Fetch { found: None },
-                    ),
-                );
+                let op = OffsetOp::Fetch { found: None };
+                let history = histories.entry(partition).or_default();
+                open.insert((member, *call, partition), history.begin_call(*at, partition, op));
             }
             WorkerRecord::CallAnswered { at, member, call, partition, result } => {
                 let Some(call) = open.remove(&(member.as_str(), *call, partition.as_str())) else {
                     continue;
                 };
+                let history = histories.entry(partition).or_default();
                 match result {
-                    OffsetResult::Accepted => linearizability.complete_call(call, *at),
-                    OffsetResult::Refused => linearizability.discard_call(call),
-                    OffsetResult::Found(offset) => linearizability.complete_call_with(
+                    OffsetResult::Accepted => history.complete_call(call, *at),
+                    OffsetResult::Refused => history.discard_call(call),
+                    OffsetResult::Found(offset) => history.complete_call_with(
                         call,
                         *at,
                         OffsetOp::Fetch { found: Some(Value::of(*offset)) },
                     ),
-                    OffsetResult::None => linearizability.complete_call_with(
-                        call,
-                        *at,
-                        OffsetOp::Fetch { found: None },
-                    ),
+                    OffsetResult::None => {
+                        history.complete_call_with(call, *at, OffsetOp::Fetch { found: None })
+                    }
                 }
             }
             WorkerRecord::Grant { .. }
@@ -145,19 +163,14 @@ fn history(
             | WorkerRecord::Acked { .. } => {}
         }
     }
+    let Some(final_offsets) = final_offsets else { return histories };
     for partition in partitions {
-        let call = linearizability.begin_call(
-            u64::MAX - 1,
-            partition.to_string(),
-            OffsetOp::Fetch { found: None },
-        );
-        linearizability.complete_call_with(
-            call,
-            u64::MAX,
-            OffsetOp::Fetch { found: final_offsets.get(partition).map(|o| Value::of(*o)) },
-        );
+        let found = final_offsets.get(partition).map(|offset| Value::of(*offset));
+        let history = histories.entry(partition).or_default();
+        let call = history.begin_call(u64::MAX - 1, partition, OffsetOp::Fetch { found });
+        history.complete_call(call, u64::MAX);
     }
-    linearizability
+    histories
 }
 
 #[cfg(test)]

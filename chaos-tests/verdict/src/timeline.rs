@@ -35,6 +35,8 @@ pub struct Timeline {
     /// The time and text of each event.
     pub marks: Vec<(Ms, String)>,
     pub broken: Option<(Ms, String)>,
+    /// Why a run without a violation is inconclusive.
+    pub doubts: Vec<String>,
     open: BTreeMap<(String, String, u64), Ms>,
 }
 

@@ -34,7 +34,7 @@ impl Axis {
         let step = [100, 200, 250, 500, 1_000, 2_000, 5_000, 10_000, 20_000, 60_000]
             .into_iter()
             .find(|s| (self.to - self.from) / s <= 10)
-            .unwrap_or(120_000);
+            .unwrap_or(((self.to - self.from) / 10).next_multiple_of(120_000));
         let mut t = self.from.next_multiple_of(step);
         while t <= self.to {
             let text = if step < 1_000 {
@@ -75,7 +75,7 @@ pub fn overview(t: &Timeline, focus: Option<&Focus>, colours: &Colours, from: Ms
     let mut rows: Vec<&str> =
         t.spans.iter().map(|s| s.row.as_str()).collect::<BTreeSet<_>>().into_iter().collect();
     rows.sort_by_key(|r| focus.is_some_and(|f| !f.rows.iter().any(|x| x == r)));
-    let (top, row) = (52.0, (260.0 / rows.len().max(1) as f64).clamp(7.0, 16.0));
+    let (top, row) = (52.0, (400.0 / rows.len().max(1) as f64).clamp(7.0, 16.0));
     let bottom = top + row * rows.len() as f64;
     let mut out = String::new();
     if let Some(f) = focus {

@@ -17,7 +17,9 @@ pub enum LineKind {
 impl LineKind {
     pub fn of(line: &str) -> LineKind {
         let has = |words: &[&str]| words.iter().any(|w| line.contains(w));
-        if has(&[" -> node ", " <- "]) {
+        if line.starts_with("fault: ") {
+            LineKind::Fault
+        } else if has(&[" -> node ", " <- "]) {
             LineKind::Message
         } else if has(&[" decides for ", "metadata revision ", " leads shard "]) {
             LineKind::Decision
@@ -122,8 +124,8 @@ pub fn shorten(line: &str) -> String {
 
 /// A short label for a fault, for example `leader crashes`.
 pub fn label(line: &str) -> String {
-    // Steps of the simulated cluster start with their kind.
-    if let Some(step) = line.strip_prefix("step: ") {
+    // Steps of the simulated cluster and faults of `baton stress` start with their kind.
+    if let Some(step) = line.strip_prefix("step: ").or(line.strip_prefix("fault: ")) {
         return step.split(": ").next().unwrap_or(step).chars().take(48).collect();
     }
     let who = line.split(' ').next().unwrap_or_default();

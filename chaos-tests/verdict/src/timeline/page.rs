@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 const STYLE: &str = "body{font:14px/1.4 system-ui,sans-serif;margin:16px 20px;color:#1c2733;max-width:1460px}h1{font-size:20px;margin:0 0 8px}h2{font-size:15px;margin:14px 0 4px}\
 .verdict{border-left:6px solid #d21f1f;background:#fdeeee;padding:8px 14px;margin:0 0 8px}.verdict.fine{border-color:#2b9348;background:#eef8f0}.verdict b{color:#b01010}.fine b{color:#1e6b34}\
+.verdict.open{border-color:#c98a00;background:#fff8e6}.open b{color:#7a5400}\
 code{background:#f0f2f5;padding:1px 5px;border-radius:3px;font-size:13px}.two-panes{display:grid;grid-template-columns:minmax(0,1fr) 420px;gap:22px}\
 .legend{font-size:12px;color:#445;margin:6px 0}.legend span{white-space:nowrap;margin-right:12px}.swatch{display:inline-block;width:22px;height:11px;border-radius:2px;vertical-align:-1px;margin-right:4px}\
 .dot{display:inline-block;width:12px;height:12px;border-radius:6px;vertical-align:-2px;margin-right:4px}\
@@ -32,7 +33,7 @@ pub fn page(t: &Timeline, about: &About) -> String {
         "<!doctype html><html lang=\"en\"><meta \
          charset=\"utf-8\"><title>{0}</title><style>{STYLE}</style><h1>{0}</h1>{1}",
         escape(&about.title),
-        verdict(focus.as_ref(), about)
+        verdict(focus.as_ref(), &t.doubts, about)
     );
     match &focus {
         Some(f) => {
@@ -81,7 +82,7 @@ pub fn page(t: &Timeline, about: &About) -> String {
     out
 }
 
-fn verdict(focus: Option<&Focus>, about: &About) -> String {
+fn verdict(focus: Option<&Focus>, doubts: &[String], about: &About) -> String {
     let bug = about
         .bug
         .as_ref()
@@ -94,14 +95,20 @@ fn verdict(focus: Option<&Focus>, about: &About) -> String {
     };
     match focus {
         Some(f) => format!(
-            "<p class=\"verdict\"><b>{}</b> was broken at {} s: {}.{}{bug}{replay}</p>",
+            "<p class=\"verdict\"><b>Violated:</b> <b>{}</b> was broken at {} s: {}.{}{bug}{replay}</p>",
             escape(&f.invariant),
             seconds(f.at),
             escape(&f.what),
             meaning(&f.invariant)
         ),
+        None if !doubts.is_empty() => format!(
+            "<p class=\"verdict open\"><b>Inconclusive:</b> {}.{bug}{replay}</p>",
+            escape(&doubts.join("; "))
+        ),
         None => {
-            format!("<p class=\"verdict fine\"><b>No invariant was broken.</b>{bug}{replay}</p>")
+            format!(
+                "<p class=\"verdict fine\"><b>Passed. No invariant was broken.</b>{bug}{replay}</p>"
+            )
         }
     }
 }
