@@ -80,7 +80,7 @@ impl Monitor {
 async fn observe(nodes: &[(String, HttpClient)]) -> Result<Vec<u64>> {
     for (address, client) in nodes {
         match client.call(Method::GET, "/readyz", None, TIMEOUT).await {
-            Err(Error::Unreachable(_)) => bail!("{address} does not respond"),
+            Err(Error::Unreachable(_)) => bail!("{address} does not respond in time"),
             Err(Error::Refused(_)) => bail!("{address} is not ready"),
             // A proxy may pass on nothing but `/v1/`.
             _ => {}
@@ -89,7 +89,7 @@ async fn observe(nodes: &[(String, HttpClient)]) -> Result<Vec<u64>> {
     // The addresses need not cover all nodes.
     let (address, client) = &nodes[0];
     let reply = client.call(Method::GET, "/v1/cluster", None, TIMEOUT).await;
-    let reply = reply.with_context(|| format!("{address} does not respond"))?;
+    let reply = reply.with_context(|| format!("{address} does not respond in time"))?;
     let cluster: ClusterView = serde_json::from_slice(&reply.body)?;
     let mut voters = cluster.nodes.iter().filter(|node| node.voter);
     if let Some(node) = voters.find(|node| !node.alive || node.stall.is_some()) {

@@ -25,7 +25,7 @@ const SECONDS_PER_COMMIT_MAX: u32 = 5;
 
 #[derive(clap::Args, Debug)]
 pub struct Options {
-    /// How long to inject faults; a fault that has begun is always completed
+    /// How long to inject faults; the run takes longer if keys are slow to recover
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = duration)]
     pub duration: Duration,
     /// Number of worker processes, 2 to 64
@@ -34,7 +34,8 @@ pub struct Options {
     /// Number of keys in all groups together, at most 1000 [default: one per worker and shard]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(2..=1_000))]
     pub keys: Option<u32>,
-    /// Commits per second of all workers together; each follows one read
+    /// Commits per second of all workers together, each after one read; fewer if the cluster is
+    /// slow
     #[arg(long, value_name = "N", default_value = "100", value_parser = value_parser!(u32).range(1..=100_000))]
     pub rate: u32,
     /// Repeats the faults of an earlier run, but not their exact timing [default: random]

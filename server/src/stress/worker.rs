@@ -13,7 +13,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering::SeqCst},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 use tokio::{task::JoinSet, time::sleep};
 
@@ -22,6 +22,11 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// A handler keeps a revoked key this long, as if it finished its work. A grant that does not wait
 /// for the release then overlaps it.
 const FINISH: Duration = Duration::from_millis(200);
+/// After slow turns, a key rests for a multiple of their time, so that the test itself does not
+/// cause an outage.
+const SLOW: Duration = Duration::from_millis(20);
+const REST_FACTOR: u32 = 10;
+const REST_MAX: Duration = Duration::from_secs(4);
 
 #[derive(clap::Args, Debug)]
 pub struct Options {
@@ -110,14 +115,26 @@ impl Recorder {
         let builder = builder.work(move |guard| {
             let recorder = self.clone();
             async move {
-                while guard.sleep(recorder.time_until_turn(&guard)).await {
-                    recorder.take_turn(&guard).await;
-                }
-                sleep(FINISH).await;
+                recorder.work(&guard).await;
                 Ok(())
             }
         });
         Ok(builder.spawn().await?)
+    }
+
+    async fn work(&self, guard: &Guard) {
+        let mut previous = Duration::ZERO;
+        while guard.sleep(self.time_until_turn(guard)).await {
+            let began = Instant::now();
+            self.take_turn(guard).await;
+            let took = began.elapsed();
+            // One slow turn indicates a failover, but two indicate an overloaded cluster.
+            let usual = took.min(std::mem::replace(&mut previous, took));
+            if usual > SLOW {
+                guard.sleep((REST_FACTOR * usual).min(REST_MAX)).await;
+            }
+        }
+        sleep(FINISH).await;
     }
 
     fn member(&self) -> String {
