@@ -123,12 +123,8 @@ fn build_commit(commit: &str, profile: &str) -> Result<PathBuf> {
 fn upgrade(commit: &str) -> Result<()> {
     let target = build_commit(commit, "dev")?;
     cargo(BINARIES)?;
-    let log = upgrade_dir()?.join("nemesis.jsonl");
-    let _ = std::fs::remove_file(&log);
     run(cargo_command("run --quiet -p baton-process-tests --bin nemesis -- --kills 10 --old")
-        .arg(target.join("debug/baton"))
-        .arg("--state")
-        .arg(log))
+        .arg(target.join("debug/baton")))
 }
 
 fn simulate(args: &[String]) -> Result<()> {

@@ -10,6 +10,7 @@ pub mod namespaces;
 mod nodes;
 mod relay;
 mod sink;
+pub mod slow_link;
 pub mod transfers;
 mod warm;
 pub mod worker;

@@ -18,7 +18,7 @@ pub fn address(n: usize) -> String {
 }
 pub const HUB: usize = 254;
 
-fn ip(args: &str) -> io::Result<()> {
+pub(crate) fn ip(args: &str) -> io::Result<()> {
     let out = Command::new("ip").args(args.split(' ')).output()?;
     if out.status.success() {
         Ok(())
@@ -63,9 +63,12 @@ impl Network {
     }
     /// Moves the calling thread into the hub, with the threads and processes that it starts later.
     pub fn enter_hub(&self) -> io::Result<()> {
-        let hub = File::open(Path::new("/var/run/netns").join(self.name(HUB)))?;
+        self.enter(HUB)
+    }
+    pub(crate) fn enter(&self, n: usize) -> io::Result<()> {
+        let namespace = File::open(Path::new("/var/run/netns").join(self.name(n)))?;
         // SAFETY: the call only reads an open file descriptor.
-        match unsafe { libc::setns(hub.as_raw_fd(), libc::CLONE_NEWNET) } {
+        match unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) } {
             0 => Ok(()),
             _ => Err(io::Error::last_os_error()),
         }

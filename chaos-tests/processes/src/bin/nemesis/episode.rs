@@ -1,11 +1,6 @@
-//! The nemesis: real nodes under kills, pauses, restarts, partitions, slow and full disks and wrong
-//! clocks.
-//!
-//! Each episode starts a new cluster and ends with the checks of the process tests. A state file
-//! contains one line for each episode, so that a run can be interrupted and continued. The number
-//! of an episode determines all its faults.
+//! One cluster under a series of faults. The number of an episode determines all its faults.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 use baton_checkers::process_run;
 use baton_client::clock;
 use baton_process_tests::{
@@ -14,28 +9,15 @@ use baton_process_tests::{
     http::call,
     launcher::baton_path,
     namespaces::{HUB, Network, address},
-    transfers::check_transfers,
+    slow_link,
 };
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
-    fs::OpenOptions,
-    io::Write,
-    os::unix::process::CommandExt,
     path::{Path, PathBuf},
-    process::Command,
     time::Duration,
 };
 
-const USAGE: &str = "\
-usage: nemesis [--kills N] [--state FILE] [--first EPISODE] [--old BATON] [--plain]
-
-  --kills N      run until the state file contains this many kills of nodes [100]
-  --state FILE   the results; a later call continues after them [target/nemesis.jsonl]
-  --first N      the number of the first episode [after the last one in the state file]
-  --old BATON    an older server binary; each episode starts with it and upgrades node by node.
-                 Leadership transfers to and from it are checked first
-  --plain        loopback only: no namespaces, so no partitions";
 /// The number of faults in an episode.
 const FAULTS: usize = 24;
 const PARTITIONS: usize = 24;
@@ -45,164 +27,31 @@ const SESSION: Duration = Duration::from_secs(6);
 /// The maximum age of the last acknowledged commit before a fault, in ns. Twelve members commit all
 /// the time.
 const MAX_ACK_AGE_NS: u64 = 100_000_000;
-/// Set for the process that runs inside the namespaces.
-const TAG: &str = "BATON_NEMESIS_TAG";
+const ROUND_TRIPS_MS: [u64; 8] = [50, 100, 200, 350, 500, 800, 1_200, 2_000];
 
 /// The result of an episode.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct EpisodeResult {
-    number: u64,
-    kills: u64,
-    leader_kills: u64,
-    faults: BTreeMap<String, u64>,
+pub struct EpisodeResult {
+    pub number: u64,
+    pub kills: u64,
+    pub leader_kills: u64,
+    pub faults: BTreeMap<String, u64>,
     /// The longest times without an acknowledged commit after kills of the leader and of other
     /// nodes, in ms.
-    gaps_leader_ms: Vec<u64>,
-    gaps_other_ms: Vec<u64>,
-    beliefs: u64,
-    acknowledged: u64,
-    writes: u64,
+    pub gaps_leader_ms: Vec<u64>,
+    pub gaps_other_ms: Vec<u64>,
+    pub beliefs: u64,
+    pub acknowledged: u64,
+    pub writes: u64,
     /// The number of commits and fetches in the linearizability check.
     #[serde(default)]
-    ordered: u64,
+    pub ordered: u64,
     /// Members that lost partitions without a request to give them up.
-    fenced: Vec<String>,
-    violations: Vec<String>,
-}
-
-fn main() -> Result<()> {
-    let (mut kills, mut state, mut first, mut old, mut plain) =
-        (100u64, PathBuf::from("target/nemesis.jsonl"), None, None, false);
-    let argv: Vec<String> = std::env::args().collect();
-    let mut args = argv.iter().skip(1).cloned();
-    while let Some(a) = args.next() {
-        if a == "--plain" {
-            plain = true;
-            continue;
-        }
-        if a == "--help" {
-            println!("{USAGE}");
-            return Ok(());
-        }
-        let v = args.next().with_context(|| format!("{a} needs a value\n{USAGE}"))?;
-        match a.as_str() {
-            "--kills" => kills = v.parse()?,
-            "--state" => state = v.into(),
-            "--first" => first = Some(v.parse()?),
-            "--old" => old = Some(PathBuf::from(v)),
-            _ => bail!("unknown option {a}\n{USAGE}"),
-        }
-    }
-    let tag = std::env::var(TAG).ok();
-    if let (Some(old), None) = (&old, &tag) {
-        check_transfers(old);
-    }
-    if tag.is_none() && !plain && Network::possible() {
-        return run_in_namespace(&argv);
-    }
-    if tag.is_none() && !plain {
-        println!("no permission for network namespaces, so no partitions");
-    }
-    let net = tag.as_deref().map(Network::existing);
-    let mut done = read(&state)?;
-    let mut number =
-        first.unwrap_or_else(|| done.iter().map(|e| e.number).max().map_or(1, |n| n + 1));
-    while done.iter().map(|e| e.kills).sum::<u64>() < kills {
-        let e = run_episode(number, net.as_deref(), old.as_deref())?;
-        let mut file = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(&state)
-            .with_context(|| state.display().to_string())?;
-        writeln!(file, "{}", serde_json::to_string(&e)?)?;
-        println!(
-            "episode {number}: {} kills, {} of leaders, {} beliefs, {} commits, fenced {:?}, \
-             violations {:?}",
-            e.kills, e.leader_kills, e.beliefs, e.acknowledged, e.fenced, e.violations
-        );
-        done.push(e);
-        number += 1;
-    }
-    summary(&done)
-}
-
-/// Runs this program again in the hub of a separate network, and removes the network afterwards.
-fn run_in_namespace(argv: &[String]) -> Result<()> {
-    let tag = format!("bn{}", std::process::id());
-    let net = Network::create(&tag)?;
-    let exec = net.exec(HUB);
-    let mut c = Command::new(&exec[0]);
-    c.args(&exec[1..]).arg(std::env::current_exe()?).args(&argv[1..]).env(TAG, &tag);
-    // SAFETY: prctl is async-signal-safe.
-    unsafe {
-        c.pre_exec(|| {
-            libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
-            Ok(())
-        })
-    };
-    let status = c.status()?;
-    drop(net);
-    if status.success() { Ok(()) } else { bail!("the run ended with {status}") }
-}
-
-fn read(state: &Path) -> Result<Vec<EpisodeResult>> {
-    match std::fs::read_to_string(state) {
-        Ok(text) => text
-            .lines()
-            .map(|l| serde_json::from_str(l).with_context(|| format!("{}: {l}", state.display())))
-            .collect(),
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
-        Err(e) => Err(e).with_context(|| state.display().to_string()),
-    }
-}
-
-/// Prints the totals. Fails if an episode had a violation.
-fn summary(done: &[EpisodeResult]) -> Result<()> {
-    let sum = |f: fn(&EpisodeResult) -> u64| done.iter().map(f).sum::<u64>();
-    let spread = |f: fn(&EpisodeResult) -> &Vec<u64>| {
-        let mut all: Vec<u64> = done.iter().flat_map(|e| f(e).iter().copied()).collect();
-        all.sort_unstable();
-        let at = |per_mille: usize| {
-            all.get((all.len() * per_mille / 1_000).min(all.len().saturating_sub(1)))
-                .copied()
-                .unwrap_or(0)
-        };
-        format!(
-            "{} times without commits: median {} ms, p90 {} ms, p99 {} ms, longest {} ms",
-            all.len(),
-            at(500),
-            at(900),
-            at(990),
-            at(1_000)
-        )
-    };
-    let mut faults: BTreeMap<&str, u64> = BTreeMap::new();
-    for (name, n) in done.iter().flat_map(|e| &e.faults) {
-        *faults.entry(name).or_default() += n;
-    }
-    println!(
-        "{} episodes, {} kills of nodes ({} of leaders), {} beliefs, {} acknowledged commits, {} \
-         writes",
-        done.len(),
-        sum(|e| e.kills),
-        sum(|e| e.leader_kills),
-        sum(|e| e.beliefs),
-        sum(|e| e.acknowledged),
-        sum(|e| e.writes)
-    );
-    println!("faults: {faults:?}");
-    println!("after kills of the leader: {}", spread(|e| &e.gaps_leader_ms));
-    println!("after kills of other nodes: {}", spread(|e| &e.gaps_other_ms));
-    let wrong: Vec<String> = done
-        .iter()
-        .flat_map(|e| {
-            e.violations.iter().chain(&e.fenced).map(move |v| format!("episode {}: {v}", e.number))
-        })
-        .collect();
-    for w in &wrong {
-        println!("VIOLATION {w}");
-    }
-    if wrong.is_empty() { Ok(()) } else { bail!("{} violations", wrong.len()) }
+    pub fenced: Vec<String>,
+    pub violations: Vec<String>,
+    /// Why the episode is inconclusive.
+    #[serde(default)]
+    pub doubts: Vec<String>,
 }
 
 /// A linear congruential generator. The faults of an episode depend on its sequence.
@@ -232,9 +81,13 @@ struct Episode<'a> {
     other_kills: Vec<u64>,
 }
 
-/// Runs one cluster with workers and a number of faults. No fault lasts as long as a session, so no
-/// member may be fenced.
-fn run_episode(number: u64, net: Option<&Network>, old: Option<&Path>) -> Result<EpisodeResult> {
+/// Runs one cluster with workers and a number of faults. A quorum is never missing for as long as a
+/// session, so no member may be fenced.
+pub fn run_episode(
+    number: u64,
+    net: Option<&Network>,
+    old: Option<&Path>,
+) -> Result<EpisodeResult> {
     let mut e = Episode::start(number, net, old);
     let (mut fault_times, mut returned) = (Vec::new(), 1);
     for turn in 0..FAULTS {
@@ -254,7 +107,7 @@ fn run_episode(number: u64, net: Option<&Network>, old: Option<&Path>) -> Result
             (Some(_), 4) => e.upgrade(returned),
             (Some(_), 5) => e.finish_upgrade(),
             _ => {
-                let kind = 1 + e.random.below(18);
+                let kind = 1 + e.random.below(22);
                 e.run_fault(kind, node, node == leader, leader)?
             }
         };
@@ -267,7 +120,7 @@ fn run_episode(number: u64, net: Option<&Network>, old: Option<&Path>) -> Result
     e.cluster.assert_nodes_alive();
     e.cluster.stop_workers();
     e.check(&fault_times);
-    if e.result.violations.is_empty() && e.result.fenced.is_empty() {
+    if e.result.violations.is_empty() && e.result.fenced.is_empty() && e.result.doubts.is_empty() {
         e.cluster.delete_files()
     }
     Ok(e.result)
@@ -403,6 +256,10 @@ impl<'a> Episode<'a> {
                 disk.free()?;
                 if *n == leader { "full disk of the leader" } else { "full disk of a follower" }
             }
+            19 | 20 if self.net.is_some() && slow_link::possible() => {
+                self.slow_link(node, leads)?
+            }
+            21 | 22 => self.crash_loop(node, leads),
             _ => {
                 let at = w.kill_node(node);
                 self.result.kills += 1;
@@ -417,6 +274,31 @@ impl<'a> Episode<'a> {
                 if leads { "leader killed" } else { "follower killed" }
             }
         })
+    }
+
+    /// Delays a node's traffic with the other nodes, but not with the workers.
+    fn slow_link(&mut self, node: usize, leads: bool) -> Result<&'static str> {
+        let net = self.net.context("no network namespaces")?;
+        let round_trip = ROUND_TRIPS_MS[self.random.below(ROUND_TRIPS_MS.len() as u64) as usize];
+        let length = SESSION + Duration::from_millis(self.random.below(4_000));
+        println!("slow link of node {node}: round trips of {round_trip} ms for {length:.1?}");
+        let packets = slow_link::delay(net, node, Duration::from_millis(round_trip), length)?;
+        ensure!(packets > 0, "the slow link has delayed no packet");
+        Ok(if leads { "slow link of the leader" } else { "slow link of a follower" })
+    }
+
+    /// Kills a node repeatedly, sometimes before it is ready.
+    fn crash_loop(&mut self, node: usize, leads: bool) -> &'static str {
+        self.result.leader_kills += u64::from(leads);
+        for _ in 0..3 + self.random.below(3) {
+            self.cluster.assert_nodes_alive();
+            self.cluster.kill_node(node);
+            self.result.kills += 1;
+            pause(self.random.below(1_000));
+            self.cluster.start_node(node);
+            pause(100 + self.random.below(4_000));
+        }
+        if leads { "crash loop of the leader" } else { "crash loop of a follower" }
     }
 
     /// Disconnects a node from the other nodes, but not from the workers.
@@ -453,7 +335,7 @@ impl<'a> Episode<'a> {
         e.fenced.extend(report.fenced);
         e.ordered = report.linearizability.calls as u64;
         let undecided = report.linearizability.undecided.iter();
-        e.violations.extend(undecided.map(|o| format!("linearizability not decided: {o}")));
+        e.doubts.extend(undecided.map(|o| format!("linearizability not decided: {o}")));
         let acks = report.acks;
         // The window of a kill is 4 s, or shorter if another fault follows. Times that start with
         // the next fault belong to that one.
@@ -471,7 +353,7 @@ impl<'a> Episode<'a> {
         (e.beliefs, e.acknowledged, e.writes) =
             (report.beliefs.len() as u64, acks.len() as u64, sink.writes);
         if report.beliefs.len() < PARTITIONS || report.committed < PARTITIONS / 2 {
-            e.violations.push("too few grants and commits for a valid test".into());
+            e.doubts.push("too few grants and commits for a valid test".into());
         }
     }
 }

@@ -1,0 +1,195 @@
+//! The nemesis: real nodes under kills, crash loops, pauses, restarts, partitions, slow links, slow
+//! and full disks and wrong clocks.
+//!
+//! Each episode starts a new cluster and ends with the checks of the process tests. An optional state
+//! file contains one line for each episode, so that a run can be interrupted and continued.
+
+mod episode;
+
+use anyhow::{Context, Result, bail};
+use baton_checkers::{InvariantViolation, names, summary::Summary};
+use baton_process_tests::{
+    namespaces::{HUB, Network},
+    slow_link,
+    transfers::check_transfers,
+};
+use episode::{EpisodeResult, run_episode};
+use std::{
+    collections::BTreeMap,
+    fs::OpenOptions,
+    io::Write,
+    os::unix::process::CommandExt,
+    path::{Path, PathBuf},
+    process::{Command, ExitCode},
+};
+
+const USAGE: &str = "\
+usage: nemesis [--kills N] [--state FILE] [--first EPISODE] [--old BATON] [--plain]
+
+  --kills N      run until nodes have been killed this many times [100]
+  --state FILE   keep the results in this file, and continue after those that it contains
+  --first N      the number of the first episode [1, or after the last one in the state file]
+  --old BATON    an older server binary; each episode starts with it and upgrades node by node.
+                 Leadership transfers to and from it are checked first
+  --plain        loopback only: no namespaces, so no partitions or slow links";
+/// Set for the process that runs inside the namespaces.
+const TAG: &str = "BATON_NEMESIS_TAG";
+
+fn main() -> Result<ExitCode> {
+    let (mut kills, mut state, mut first, mut old, mut plain) = (100u64, None, None, None, false);
+    let argv: Vec<String> = std::env::args().collect();
+    let mut args = argv.iter().skip(1).cloned();
+    while let Some(a) = args.next() {
+        if a == "--plain" {
+            plain = true;
+            continue;
+        }
+        if a == "--help" {
+            println!("{USAGE}");
+            return Ok(ExitCode::SUCCESS);
+        }
+        let v = args.next().with_context(|| format!("{a} needs a value\n{USAGE}"))?;
+        match a.as_str() {
+            "--kills" => kills = v.parse()?,
+            "--state" => state = Some(PathBuf::from(v)),
+            "--first" => first = Some(v.parse()?),
+            "--old" => old = Some(PathBuf::from(v)),
+            _ => bail!("unknown option {a}\n{USAGE}"),
+        }
+    }
+    let tag = std::env::var(TAG).ok();
+    if let (Some(old), None) = (&old, &tag) {
+        check_transfers(old);
+    }
+    if tag.is_none() && !plain && Network::possible() {
+        return run_in_namespace(&argv);
+    }
+    if tag.is_none() && !plain {
+        println!("no permission for network namespaces, so no partitions or slow links");
+    } else if !plain && !slow_link::possible() {
+        println!("no TUN devices, so no slow links");
+    }
+    let net = tag.as_deref().map(Network::existing);
+    let mut done = state.as_deref().map(read).transpose()?.unwrap_or_default();
+    let resumed = done.len();
+    let mut number =
+        first.unwrap_or_else(|| done.iter().map(|e| e.number).max().map_or(1, |n| n + 1));
+    while done.iter().map(|e| e.kills).sum::<u64>() < kills {
+        let e = run_episode(number, net.as_deref(), old.as_deref())?;
+        if let Some(state) = &state {
+            append(state, &e).with_context(|| state.display().to_string())?;
+        }
+        println!(
+            "episode {number}: {} kills, {} of leaders, {} grants, {} commits: {}",
+            e.kills,
+            e.leader_kills,
+            e.beliefs,
+            e.acknowledged,
+            summarize(std::slice::from_ref(&e)).verdict().name()
+        );
+        done.push(e);
+        number += 1;
+    }
+    print_figures(&done);
+    let mut summary = summarize(&done);
+    summary
+        .doubts
+        .extend((done.len() == resumed).then(|| "no new episode ran; raise --kills".into()));
+    println!("{summary}");
+    Ok(summary.verdict().exit_code().into())
+}
+
+/// Runs this program again in the hub of a separate network, and removes the network afterwards.
+fn run_in_namespace(argv: &[String]) -> Result<ExitCode> {
+    let tag = format!("bn{}", std::process::id());
+    let net = Network::create(&tag)?;
+    let exec = net.exec(HUB);
+    let mut c = Command::new(&exec[0]);
+    c.args(&exec[1..]).arg(std::env::current_exe()?).args(&argv[1..]).env(TAG, &tag);
+    // SAFETY: prctl is async-signal-safe.
+    unsafe {
+        c.pre_exec(|| {
+            libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
+            Ok(())
+        })
+    };
+    let status = c.status()?;
+    drop(net);
+    let code = status.code().with_context(|| format!("the run ended with {status}"))?;
+    Ok(ExitCode::from(code as u8))
+}
+
+fn append(state: &Path, episode: &EpisodeResult) -> Result<()> {
+    let mut file = OpenOptions::new().create(true).append(true).open(state)?;
+    Ok(writeln!(file, "{}", serde_json::to_string(episode)?)?)
+}
+
+fn read(state: &Path) -> Result<Vec<EpisodeResult>> {
+    match std::fs::read_to_string(state) {
+        Ok(text) => text
+            .lines()
+            .map(|l| serde_json::from_str(l).with_context(|| format!("{}: {l}", state.display())))
+            .collect(),
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
+        Err(e) => Err(e).with_context(|| state.display().to_string()),
+    }
+}
+
+fn print_figures(done: &[EpisodeResult]) {
+    let sum = |f: fn(&EpisodeResult) -> u64| done.iter().map(f).sum::<u64>();
+    let spread = |f: fn(&EpisodeResult) -> &Vec<u64>| {
+        let mut all: Vec<u64> = done.iter().flat_map(|e| f(e).iter().copied()).collect();
+        all.sort_unstable();
+        let at = |per_mille: usize| {
+            all.get((all.len() * per_mille / 1_000).min(all.len().saturating_sub(1)))
+                .copied()
+                .unwrap_or(0)
+        };
+        format!(
+            "{} times without commits: median {} ms, p90 {} ms, p99 {} ms, longest {} ms",
+            all.len(),
+            at(500),
+            at(900),
+            at(990),
+            at(1_000)
+        )
+    };
+    let mut faults: BTreeMap<&str, u64> = BTreeMap::new();
+    for (name, n) in done.iter().flat_map(|e| &e.faults) {
+        *faults.entry(name).or_default() += n;
+    }
+    println!(
+        "{} episodes, {} kills of nodes ({} of leaders), {} writes",
+        done.len(),
+        sum(|e| e.kills),
+        sum(|e| e.leader_kills),
+        sum(|e| e.writes)
+    );
+    println!("faults: {faults:?}");
+    println!("after kills of the leader: {}", spread(|e| &e.gaps_leader_ms));
+    println!("after kills of other nodes: {}", spread(|e| &e.gaps_other_ms));
+}
+
+fn summarize(done: &[EpisodeResult]) -> Summary {
+    let mut summary = Summary { unit: "partition", ..Summary::default() };
+    for episode in done {
+        summary.faults += episode.faults.values().sum::<u64>();
+        summary.grants += episode.beliefs;
+        summary.commits += episode.acknowledged;
+        let locate = |text: &str| format!("episode {}: {text}", episode.number);
+        for text in &episode.violations {
+            // Only the sink's own findings do not start with the name of an invariant.
+            let named = text
+                .split_once(": ")
+                .and_then(|(name, rest)| Some((names::find(name)?.name, rest)));
+            let (invariant, details) = named.unwrap_or(("sink", text));
+            summary.violations.push(InvariantViolation { invariant, details: locate(details) });
+        }
+        for member in &episode.fenced {
+            let details = locate(&format!("a member lost a partition: {member}"));
+            summary.violations.push(InvariantViolation { invariant: "live", details });
+        }
+        summary.doubts.extend(episode.doubts.iter().map(|doubt| locate(doubt)));
+    }
+    summary
+}
