@@ -3,7 +3,8 @@
 
 use crate::{
     arguments::{passed_on, values},
-    cargo::{cargo_command, run as run_command, simulated_command, target_dir},
+    cargo::{built, cargo, cargo_command, run as run_command, simulated_command, target_dir},
+    test::SERVER,
 };
 use anyhow::{Context, Result, bail};
 use baton_seeded_bugs::{BUGS, FoundBy};
@@ -11,7 +12,7 @@ use std::{
     collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
-    process::Command,
+    process::{Command, Stdio},
 };
 
 const PATCHES: &str = "chaos-tests/seeded-bugs/patches";
@@ -23,6 +24,7 @@ pub const CLUSTER_SIM: &str = "run --quiet -p baton-cluster-sim --bin cluster-si
 const SLOW_TO_BUILD: [&str; 2] = ["baton-raft", "baton-kafka"];
 /// The patched copy that is built.
 const COPY: &str = "target/bugs/workspace";
+const STRESS_LOGS: &str = "target/bugs/stress";
 /// Where `edit` puts a copy to work in.
 const EDIT: &str = "target/bugs/edit";
 
@@ -76,6 +78,7 @@ pub fn check() -> Result<()> {
 pub fn detect() -> Result<()> {
     detect_quickly()?;
     find_by_tests(|package| SLOW_TO_BUILD.contains(&package))?;
+    find_by_stress()?;
     run_command(in_copy(simulated_command(CLUSTER_SIM)).args(["bugs", "--jobs", "2"]))
 }
 
@@ -115,6 +118,32 @@ fn find_by_tests(is_chosen: impl Fn(&str) -> bool) -> Result<()> {
         println!("bug {}: {}: found by {package} {target}", bug.number, bug.what);
     }
     Ok(())
+}
+
+/// Fails unless default runs of `baton stress` report its own bugs, and the second owner of bug 2.
+pub fn find_by_stress() -> Result<()> {
+    patch_copy()?;
+    run_command(&mut in_copy(cargo_command(SERVER)))?;
+    // Both builds use the same path, and no other test may start the patched server.
+    let server = built("baton-with-bugs");
+    fs::copy(built("baton"), &server)?;
+    fs::remove_file(built("baton"))?;
+    cargo(SERVER)?;
+    let own = BUGS.iter().filter_map(|bug| match bug.found_by {
+        FoundBy::Stress(invariant) => Some((bug.number, invariant)),
+        _ => None,
+    });
+    for (number, invariant) in own.chain([(2, "one-believer")]) {
+        let mut stress = Command::new(&server);
+        stress.args(["stress", "--dir", STRESS_LOGS]).env("SEEDED_BUG", number.to_string());
+        let output = stress.stderr(Stdio::inherit()).output()?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        if output.status.code() != Some(3) || !text.contains(&format!("violation: {invariant}: ")) {
+            bail!("bug {number} is not detected by `baton stress`:\n{text}");
+        }
+        println!("bug {number}: found by `baton stress` as {invariant}");
+    }
+    Ok(fs::remove_dir_all(STRESS_LOGS)?)
 }
 
 fn test_command(package: &str, target: &str) -> String {

@@ -4,6 +4,7 @@
 mod age;
 mod compatibility;
 mod runbook;
+mod stress;
 
 use crate::{
     arguments::{VALUES, values},
@@ -49,6 +50,11 @@ const PARTS: &[Part] = &[
         run: compatibility::run,
     },
     Part { name: "nemesis", what: "100 killed nodes", run: nemesis },
+    Part {
+        name: "stress",
+        what: "`baton stress` finds bugs, and passes 20 seeds",
+        run: stress::run,
+    },
     Part { name: "steps", what: "no shard step exceeds a tenth of the leader lease", run: steps },
     Part { name: "members", what: "an hour of faults in Python and Node.js", run: members },
     Part { name: "warm", what: "an hour of hand-overs, standbys and takeovers", run: warm },

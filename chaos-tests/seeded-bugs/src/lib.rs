@@ -53,12 +53,14 @@ pub enum FoundBy {
     Cluster(&'static [&'static str]),
     /// The simulation of rewound disks.
     Rewinds,
+    /// A default run of `baton stress`, by this invariant.
+    Stress(&'static str),
     /// A test target of a package, which fails with `SEEDED_BUG` set. `lib`: the unit tests.
     /// A filter for test names may follow the target, after a space.
     Test { package: &'static str, target: &'static str },
 }
 
-use FoundBy::{Cluster, Core, Rewinds, Test};
+use FoundBy::{Cluster, Core, Rewinds, Stress, Test};
 
 /// One bug for each rule that a test layer guards.
 pub const BUGS: &[SeededBug] = &[
@@ -313,6 +315,12 @@ pub const BUGS: &[SeededBug] = &[
         what: "an entry is acknowledged before it is synced",
         rule: 28,
         found_by: Cluster(&["durable", "replicas-agree", "epochs", "live"]),
+    },
+    SeededBug {
+        number: 250,
+        what: "a new leader loses the commits of its predecessor's last 200 ms",
+        rule: 28,
+        found_by: Stress("linearizable"),
     },
     SeededBug {
         number: 30,

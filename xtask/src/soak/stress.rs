@@ -1,0 +1,38 @@
+//! `baton stress` reports seeded bugs, and raises no false alarm on the real server.
+
+use crate::{bugs, cargo::built};
+use anyhow::{Result, ensure};
+use std::{ops::Range, process::Command, thread};
+
+pub fn run() -> Result<()> {
+    // This builds the real server too.
+    bugs::find_by_stress()?;
+    let mut failed = run_seeds(0..10)?;
+    println!("with all cores busy:");
+    let runs = thread::spawn(|| run_seeds(10..20));
+    let cores = thread::available_parallelism()?.get();
+    thread::scope(|scope| {
+        for _ in 0..cores {
+            scope.spawn(|| {
+                while !runs.is_finished() {
+                    std::hint::spin_loop();
+                }
+            });
+        }
+    });
+    failed.extend(runs.join().expect("the thread does not panic")?);
+    ensure!(failed.is_empty(), "these seeds did not pass: {failed:?}");
+    Ok(())
+}
+
+/// Returns the seeds whose runs were violated or inconclusive.
+fn run_seeds(seeds: Range<u64>) -> Result<Vec<u64>> {
+    let mut failed = Vec::new();
+    for seed in seeds {
+        let mut stress = Command::new(built("baton"));
+        if !stress.args(["stress", "--seed", &seed.to_string()]).status()?.success() {
+            failed.push(seed);
+        }
+    }
+    Ok(failed)
+}
