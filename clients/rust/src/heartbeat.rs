@@ -42,7 +42,12 @@ pub(crate) async fn send(
         Ok(reply) => {
             let problem = reply.problem();
             let file = http.token_problem().map_or(String::new(), |e| format!(" ({e})"));
-            context.log.failure(&problem.code, &format!("{problem}{file}"));
+            let text = match problem.code.as_str() {
+                // The advice to retry is meant for this library.
+                code::UNAVAILABLE => format!("{}: {}{file}", problem.code, problem.detail),
+                _ => format!("{problem}{file}"),
+            };
+            context.log.failure(&problem.code, &text);
             // Another node may accept the token before the lease expires.
             if reply.status == 401 && heartbeat.body.member_epoch != 0 {
                 return HeartbeatOutcome::NoAnswer;
