@@ -77,11 +77,16 @@ pub async fn join(inner: &Arc<Inner>) -> Result<(), StartError> {
     let (node, directory) = (inner.config.node, inner.config.directory);
     let register = PeerRequest::Meta(MetaCommand::RegisterDirectory { node, directory });
     let mut rounds = 0u32;
+    // Nodes that join together list each other too, but they have higher ids than the first node.
+    let first_node = inner.other_nodes().min();
+    let mut cluster_exists = false;
     loop {
+        let mut listed_by = None;
         for peer in inner.other_nodes() {
             let ping = PeerRequest::Ping(inner.own_status());
             match forward::call(inner, peer, &ping, PING_TIMEOUT).await {
                 Ok(PeerResponse::Pong(status)) if status.phase == Phase::Member => {
+                    cluster_exists = true;
                     if status.shards != inner.config.shards {
                         return Err(StartError::Config(format!(
                             "the cluster has {} shards: set --shards {}",
@@ -93,6 +98,10 @@ pub async fn join(inner: &Arc<Inner>) -> Result<(), StartError> {
                         return Err(StartError::NodeIdUsed { node });
                     }
                 }
+                Ok(PeerResponse::Pong(status)) if Some(peer) == first_node => {
+                    listed_by = status.peers.contains(&node).then_some(peer);
+                    continue;
+                }
                 _ => continue,
             }
             match forward::call(inner, peer, &register, PING_TIMEOUT).await {
@@ -103,6 +112,12 @@ pub async fn join(inner: &Arc<Inner>) -> Result<(), StartError> {
                 // Only the leader of the meta group can register it.
                 _ => {}
             }
+        }
+        if let Some(peer) = listed_by.filter(|_| !cluster_exists) {
+            return Err(StartError::Config(format!(
+                "there is no cluster to join yet, and node {peer} lists node {node} as an initial \
+                 node: start all initial nodes without --join"
+            )));
         }
         if rounds.is_multiple_of(25) {
             tracing::info!("waiting for the cluster to accept this node");

@@ -1,7 +1,7 @@
 //! Verification of peers in every handshake: a peer must belong to this cluster and have the data
 //! directory that is registered for its node id (`safety.md` 22).
 
-use crate::{locks::lock, state::inner::Inner};
+use crate::{locks::lock, raft_group::META, state::inner::Inner};
 use baton_raft::{IdentityClaim, IdentityVerifier, NodeId};
 use std::{
     collections::BTreeMap,
@@ -82,15 +82,25 @@ impl IdentityVerifier for PeerVerifier {
         ));
     }
 
-    /// Stops this node if a majority of the cluster refuses it. A single peer may be wrong itself.
+    /// Stops this node if a majority of the cluster refuses it. A single peer may be wrong itself,
+    /// and so may any number of nodes that are still being added.
     fn claim_refused(&self, by: NodeId, reason: &str) {
         let Some(inner) = self.node.upgrade() else { return };
         let mut refusals = lock(&self.refusals);
         if refusals.insert(by, reason.to_string()).is_none() {
             tracing::warn!(by, reason, "a peer refuses this node");
         }
-        let count = refusals.len();
-        if count * 2 > inner.nodes().len() {
+        let members = inner.nodes();
+        let mut voters = inner.group(META).map(|group| group.status().voters).unwrap_or_default();
+        if voters.is_empty() {
+            voters.extend(members.keys());
+        }
+        // Another cluster's data directory does not know the nodes in the settings.
+        let is_stranger =
+            |peer| inner.config.peers.contains_key(peer) && !members.contains_key(peer);
+        let count =
+            refusals.keys().filter(|peer| voters.contains(peer) || is_stranger(*peer)).count();
+        if count * 2 > voters.len() {
             inner.fail(format!(
                 "{count} nodes refuse this node: {reason}. The data directory does not belong to \
                  node {} in this cluster: correct --data or --peers, or join under a new node id \
