@@ -102,7 +102,7 @@ impl Problem {
 
 impl std::fmt::Display for Problem {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}: {} {}", self.code, self.detail, self.action)
+        write!(f, "{}: {}. {}", self.code, self.detail.trim_end_matches('.'), self.action)
     }
 }
 impl std::error::Error for Problem {}

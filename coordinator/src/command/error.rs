@@ -25,7 +25,8 @@ pub enum GroupError {
     FencedIncarnation,
     #[error(
         "the member was removed: stop its partitions, then leave or rejoin with epoch 0 (they are \
-         held for {remaining_ms} ms more)"
+         held for {remaining_ms} ms more). The group's history has the cause, such as a revocation \
+         that was not confirmed within rebalance_timeout_ms"
     )]
     FencedRemoved { remaining_ms: u64 },
     #[error(

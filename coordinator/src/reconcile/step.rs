@@ -79,7 +79,8 @@ pub fn record_step(draft: &mut Draft, id: &MemberId, step: Reconciled) {
     draft.unfinished |= largest >= draft.context.step_max;
     draft.add_record(Record::Reconciled(Box::new(step)));
     if revoked > 0 {
-        let cause = format!("{revoked} partitions are revoked from {id}");
+        let partitions = if revoked == 1 { "partition is" } else { "partitions are" };
+        let cause = format!("{revoked} {partitions} revoked from {id}");
         draft.add_history(HistoryKind::Revoking, cause, Some(id));
     }
     if has_moves {
